@@ -12,8 +12,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
 
@@ -52,6 +54,7 @@ type loader struct {
 	claimed    bool                // one of those saves has succeeded
 	fencedTerm uint64              // lease term in which this instance was fenced; 0 if it was not
 	known      *knownPoison        // where the next session halts
+	permit     *badrows.Permit     // from the request that has ended the last halt, or nil
 	purged     *binlog.SourceError // if set, the next session begins with a snapshot
 	gap        uint64              // number of purged transactions that the next session gives up
 	topicSkip  *topicSkipRequest   // what the next session gives up, if it is open
@@ -160,12 +163,12 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		}
 		r.halts.finishSkip(errors.New("another instance changed the checkpoint, so nothing was skipped"))
 		l.topicSkip.finish(errors.New("another instance changed the checkpoint, so nothing was skipped"))
-		skip, l.known = nil, nil
+		skip, l.known, l.permit = nil, nil, nil
 		r.history.followed.Store(true)
 	}
 	if skip != nil {
 		skip.apply(c)
-		l.known = nil
+		l.known, l.permit = nil, skip.plan.permit
 	}
 	l.review(ctx, c, r.history.last.Load() == nil)
 	if h := r.o.RuleHistory; h != nil && h.FollowRenames != nil {
@@ -184,6 +187,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	l.keepStalled(c)
 	l.planTopicSkip(c)
 	c.RuleHistory = r.o.RuleHistory.Continue(ctx, c, time.Now())
+	permit := l.planPermit(c)
 	l.token = c.FencingToken + 1
 	s, err := newSession(r, l.store, c, term)
 	if err != nil {
@@ -195,7 +199,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		}
 	}
 	r.history.losses.loaded(c.Losses)
-	s.known, s.gap = l.known, l.gap
+	s.known, s.gap, s.permit = l.known, l.gap, permit
 	s.established = l.isEstablished()
 	if err := s.saver.save(ctx); err != nil {
 		return nil, err
@@ -216,6 +220,19 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		r.halts.finishSkip(nil)
 	}
 	return s, nil
+}
+
+// planPermit returns the permit for a session that continues from c, or nil. c gets only its range, for verify.
+func (l *loader) planPermit(c *checkpoint.Checkpoint) *badrows.Pass {
+	read := l.relay.o.Wiring.StandIns
+	if l.permit == nil || read == nil || c.GTIDSet.ContainsSet(l.permit.Through) {
+		l.permit = nil
+		return nil
+	}
+
+	since := time.UnixMicro(l.permit.Rows[0].CommitMicros)
+	c.RuleHistory = rulehistory.WithPermit(c.RuleHistory, gtid.Minus(l.permit.Through, c.GTIDSet), since, time.Now())
+	return badrows.NewPass(l.permit, read)
 }
 
 // load returns the checkpoint to continue from. The caller may change it.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -19,7 +20,7 @@ func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was tried: %w", err)
 	}
-	req, err := r.halts.requestRetry(position)
+	req, err := r.halts.requestRetry(position, badrows.PermitOf(ctx))
 	if err != nil {
 		return "", err
 	}
@@ -32,17 +33,17 @@ func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
 	return "trying " + quote.Terminal(position) + " again", nil
 }
 
-// requestRetry ends the halted session as a skip does, with a plan that leaves nothing out.
-func (s *haltState) requestRetry(position string) (*skipRequest, error) {
+// requestRetry ends the halted session as a skip does. Without a permit, its plan leaves nothing out.
+func (s *haltState) requestRetry(position string, permit *badrows.Permit) (*skipRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch h := s.current; {
-	case s.skip != nil && s.skip.plan.retry:
+	case s.skip != nil && s.skip.plan.retry && s.skip.plan.permit == permit:
 		return s.skip, nil
 	case s.skip != nil:
 		return nil, errors.New("nothing was tried: a skip is being stored; see outbox-relay status")
 	case h == nil || h.Poison == nil || h.Poison.Position != position || s.o.exitsOn(h):
 		return nil, fmt.Errorf("nothing was tried: this instance is not halted at row %q; see outbox-relay status", position)
 	}
-	return s.accept(skipPlan{retry: true}, false), nil
+	return s.accept(skipPlan{retry: true, permit: permit}, false), nil
 }

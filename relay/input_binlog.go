@@ -7,7 +7,6 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/table/rowdiff"
 )
 
@@ -19,7 +18,6 @@ type binlogInput struct {
 	follower follower // may be nil
 	partial  partials
 	overlap  *overlap // with the last snapshot, or nil
-	held     *hold.Ledger
 	updates  *updatedRows
 	repeats  repeatWatch
 	file     string // binlog of the previous transaction
@@ -45,8 +43,7 @@ func (s *session) openBinlog() error {
 		return err
 	}
 	in := &binlogInput{
-		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, held: s.stalls.held,
-		updates: updates,
+		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, updates: updates,
 		repeats: repeatWatch{o: s.o, log: s.log, problems: s.saver.problems, highest: map[string]uint64{}},
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)

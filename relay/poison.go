@@ -172,11 +172,7 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 		}
 		return instead, false
 	}
-	failed := h.failed
-	if h.failedEvidently != nil && bad.evident() {
-		failed = h.failedEvidently
-	}
-	failed(bad.Position, bad.Reason, bad.Reason+bad.detail())
+	h.fail(bad)
 	if byOperator || !deadLettering {
 		h.skipped(bad.Position)
 	}
@@ -203,6 +199,15 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 		h.warnValueLost(bad)
 	}
 	return deadLetter(rec, bad, policy.Topic, h.o.Name, time.Now()), false
+}
+
+// fail calls failed or failedEvidently.
+func (h *poisonHandler) fail(bad *Poison) {
+	failed := h.failed
+	if h.failedEvidently != nil && bad.evident() {
+		failed = h.failedEvidently
+	}
+	failed(bad.Position, bad.Reason, bad.Reason+bad.detail())
 }
 
 func (h *poisonHandler) warnValueLost(bad *Poison) {

@@ -14,6 +14,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/kafka/hold"
@@ -39,8 +40,9 @@ type session struct {
 	poison   *poisonHandler
 	stalls   *stalls
 	keeps    *keptState
-	known    *knownPoison // where the pump must halt, or nil
-	gap      uint64       // for SourceHooks.Gap
+	known    *knownPoison  // where the pump must halt, or nil
+	permit   *badrows.Pass // may be nil
+	gap      uint64        // for SourceHooks.Gap
 
 	established bool // see loader.isEstablished
 

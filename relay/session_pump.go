@@ -12,6 +12,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/rulehistory"
@@ -37,6 +39,8 @@ type pump struct {
 	progress  *progress
 	poison    *poisonHandler
 	known     *knownPoison
+	permit    *badrows.Pass // nil unless rows that fix has counted are ahead
+	held      *hold.Ledger
 	rereading *rereading // nil unless rows are to be left out after a stall
 	skips     *topicSkips
 	rules     *rulehistory.Recorder // may be nil
@@ -81,7 +85,7 @@ func newPump(s *session, sink Sink) *pump {
 	return &pump{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, halts: s.halts,
 		pulse: &s.pulses.pump, doubts: &s.doubts, sink: sink, committer: s.committer, encoder: s.encoder,
-		tracker: s.tracker, progress: s.progress, poison: s.poison, known: s.known,
+		tracker: s.tracker, progress: s.progress, poison: s.poison, known: s.known, permit: s.permit, held: s.stalls.held,
 		rereading: newRereading(s.stalls), skips: &s.stalls.skips, rules: s.saver.rules,
 		bindings: map[*event.Table]*router.Binding{}, established: s.established,
 	}
@@ -225,6 +229,15 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, err er
 	if p.encoder != nil && outcome == router.Routed && skip == nil {
 		p.pulse.enter(phaseWaiting)
 		err = p.encoder.encode(ctx, &p.rec)
+	}
+	if err != nil && p.permit != nil {
+		switch p.applyPermit(ctx, err) {
+		case leftOut:
+			return false, nil
+		case replaced:
+			outcome = router.Routed
+			skip, err = p.prepareCorrected(ctx)
+		}
 	}
 	if p.o.Trace != nil && outcome != router.Ignored {
 		p.rec.Trace = p.o.Trace(&p.row, &p.rec, micros)

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
@@ -72,8 +73,9 @@ type skipPlan struct {
 	// forgetFile is set if the source would otherwise find the same gap again, from the stored binlog coordinates or
 	// by asking for the last transaction once more.
 	forgetFile bool
-	// retry is set if the halted row is only to be tried again.
-	retry bool
+	// retry is set if the halted row is only to be tried again, perhaps with a permit.
+	retry  bool
+	permit *badrows.Permit
 }
 
 // kind says whether the skip may abandon rows.
@@ -241,6 +243,14 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 // record counts and logs a stored skip.
 func (r *skipRequest) record(log *slog.Logger, m *metrics) {
 	h := r.halt.status()
+	if p := r.plan.permit; p != nil {
+		lost := len(p.Rows.In(badrows.StillBad, badrows.Gone))
+		if lost > 0 {
+			m.skips.WithLabelValues(h.Reason).Inc()
+		}
+		log.Info("passing the rows that fix has counted", "position", h.Position, "rows", len(p.Rows), "given_up", lost)
+		return
+	}
 	if r.plan.retry {
 		log.Info("trying the halted row again", "position", h.Position, "table", h.Table, "id", h.ID)
 		return

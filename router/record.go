@@ -24,7 +24,8 @@ type Record struct {
 	Rule int32
 	// ID is the text of the row's id column, for messages. It is nil if there is none.
 	ID []byte
-	// Position is the value of [PositionHeader] if the rule omits that header, and otherwise nil.
+	// Position is the value of [PositionHeader] if the rule omits that header, and otherwise nil. Errors name the
+	// record by it, if it is set.
 	Position []byte
 	// PartitionKey is hashed in place of Key to choose the partition, unless it is nil. It is not published.
 	PartitionKey []byte

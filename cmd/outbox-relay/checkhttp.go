@@ -49,7 +49,7 @@ func checkHTTPAddress(cfg *config.Config) (preflight.State, string) {
 
 // mayBeOwnRelay reports whether the listener could be this relay, with an earlier token or certificate.
 func mayBeOwnRelay(h config.HTTP) bool {
-	response, err := callRelay(h, http.MethodGet, "/status", statusTimeout)
+	response, err := callRelay(h, http.MethodGet, "/status", nil, statusTimeout)
 	if err != nil {
 		return h.TLS.Cert != ""
 	}

@@ -52,7 +52,7 @@ func (a *cli) withRelay(source string, do func(*config.Config) error) error {
 // fetchStatus returns the parsed and the raw /status of the process that runs with this configuration.
 func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 	address := cfg.HTTP.Address
-	r, err := callRelay(cfg.HTTP, http.MethodGet, "/status", statusTimeout)
+	r, err := callRelay(cfg.HTTP, http.MethodGet, "/status", nil, statusTimeout)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -79,7 +79,7 @@ func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 
 // control posts a command to the relay and prints its response.
 func (a *cli) control(h config.HTTP, verb string, query url.Values, timeout time.Duration) error {
-	text, err := post(h, verb, query, timeout)
+	text, err := post(h, verb, query, nil, timeout)
 	if err == nil {
 		_, err = fmt.Fprintln(a.out, text)
 	}
@@ -87,8 +87,8 @@ func (a *cli) control(h config.HTTP, verb string, query url.Values, timeout time
 }
 
 // post posts a command to the relay and returns its response.
-func post(h config.HTTP, verb string, query url.Values, timeout time.Duration) (string, error) {
-	r, err := callRelay(h, http.MethodPost, "/"+verb+"?"+query.Encode(), timeout)
+func post(h config.HTTP, verb string, query url.Values, body io.Reader, timeout time.Duration) (string, error) {
+	r, err := callRelay(h, http.MethodPost, "/"+verb+"?"+query.Encode(), body, timeout)
 	if err != nil {
 		return "", err
 	}
@@ -109,7 +109,7 @@ type relayResponse struct {
 }
 
 // callRelay sends a request to the relay that runs with this http section.
-func callRelay(h config.HTTP, method, path string, timeout time.Duration) (*relayResponse, error) {
+func callRelay(h config.HTTP, method, path string, content io.Reader, timeout time.Duration) (*relayResponse, error) {
 	address, scheme := h.Address, "http://"
 	transport := &http.Transport{DisableKeepAlives: true} // no proxy: the relay is local
 	at, err := reachable(address)
@@ -124,7 +124,7 @@ func callRelay(h config.HTTP, method, path string, timeout time.Duration) (*rela
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, scheme+at+path, nil)
+	request, err := http.NewRequestWithContext(ctx, method, scheme+at+path, content)
 	if err != nil {
 		return nil, err
 	}

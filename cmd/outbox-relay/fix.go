@@ -35,6 +35,9 @@ func (a *cli) fixCommand() *cobra.Command {
 It then publishes the rows that Kafka lacks, reads them back, marks or deletes them and closes the problem. They arrive
 after newer rows of their keys. It is safe to interrupt and to repeat. Only one fix runs at a time.
 
+At a halt, it counts the rows that a rule or a schema rejects. The relay publishes those that you have corrected in
+their tables, each in the place of its INSERT.
+
 Rows that were left out on purpose, and rows that Kafka has with other values, are published only if you give the ID.
 A copied or restored server and a lost checkpoint need the ID too.
 
@@ -60,16 +63,21 @@ Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 
 			if f.request.GiveUp && f.request.ID == "" {
 				return usageError{errors.New("--give-up needs the ID of one problem")}
 			}
+			if f.request.All && !f.request.GiveUp {
+				return usageError{errors.New("--all needs --give-up; fix without flags publishes all corrected rows")}
+			}
 			if f.request.NothingDeleted && f.request.ID == "" {
 				return usageError{errors.New("--nothing-deleted needs the ID of one problem")}
 			}
 			return a.pointToActive(f.run(), f.source)
 		},
 	}
-	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "accept the plans; this neither gives up rows nor answers a question")
+	yesFlag(c, &f.yes, "accept the plans; this neither gives up rows nor answers a question")
 	c.Flags().BoolVar(&f.request.DryRun, "dry-run", false, "show the plans and change nothing")
 	c.Flags().BoolVar(&f.asJSON, "json", false, "print one JSON object per problem")
 	c.Flags().BoolVar(&f.request.GiveUp, "give-up", false, "close the problem even if rows are gone or cannot be checked")
+	c.Flags().BoolVar(&f.request.All, "all", false,
+		"with --give-up at a halt, drop all counted rows that are deleted or still bad, and not only the first")
 	c.Flags().BoolVar(&f.request.NothingDeleted, "nothing-deleted", false,
 		"answer that no row in doubt was deleted, so that gaps in the ids are rollbacks")
 	sourceFlag(c, &f.source, "by default all, one after the other")

@@ -1,12 +1,15 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"net/url"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/edit"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/relay"
 )
 
@@ -31,6 +34,16 @@ func (c relayClient) Skip(position string) error { return c.post("skip", "positi
 
 func (c relayClient) Retry(position string) error { return c.post("retry", "position", position) }
 
+func (c relayClient) Permit(position string, p *badrows.Permit) error {
+	body, err := json.Marshal(p)
+	if err != nil {
+		return err
+	}
+	query := url.Values{"position": {position}, "source": {c.source.Name}, "permit": {"true"}}
+	_, err = post(c.whole.HTTP, "retry", query, bytes.NewReader(body), skipTimeout)
+	return err
+}
+
 func (c relayClient) Dismiss(ctx context.Context, id string) error {
 	_, err := c.Status()
 	if errors.Is(err, errNoRelay) || errors.Is(err, errRandomPort) {
@@ -43,6 +56,6 @@ func (c relayClient) Dismiss(ctx context.Context, id string) error {
 }
 
 func (c relayClient) post(verb, key, value string) error {
-	_, err := post(c.whole.HTTP, verb, url.Values{key: {value}, "source": {c.source.Name}}, skipTimeout)
+	_, err := post(c.whole.HTTP, verb, url.Values{key: {value}, "source": {c.source.Name}}, nil, skipTimeout)
 	return err
 }

@@ -58,7 +58,7 @@ func (a *cli) liveness(cfg *config.Config) error {
 
 func checkAlive(h config.HTTP) error {
 	h.TokenFile = "" // /healthz needs none
-	r, err := callRelay(h, http.MethodGet, "/healthz", statusTimeout)
+	r, err := callRelay(h, http.MethodGet, "/healthz", nil, statusTimeout)
 	if err != nil {
 		return err
 	}

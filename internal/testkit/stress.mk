@@ -29,6 +29,12 @@ stress.mark-crash = $(E2E) -run '^TestMarkSurvivesKills$$/^(mark|delete)$$' -mar
 ## Kill fix while it publishes lost rows under load [KILLS=20]
 stress.fix-crash = $(E2E) -run '^TestFixSurvivesKills$$' -fix-kills $(or $(KILLS),20)
 
+## Kill the relay or fix during the repair of 5,000 corrected rows, with takeovers [KILLS=20]
+stress.deploy-crash = $(E2E) -run '^TestABadDeploySurvivesKills$$' -deploy-rows 5000 -deploy-kills $(or $(KILLS),20)
+
+## Compare the rate of fix for 5,000 corrected rows with that of release 0.7.0
+stress.bench-bad-deploy = $(E2E) -run '^TestOneFixEndsABadDeploy$$' -deploy-rows 5000 -deploy-release 2c72013
+
 ## Compare the CPU time and memory of fix for 100,000 and 1,000,000 rows
 stress.bench-fix = $(E2E) -run '^TestTheCostOfFix$$' -fix-digits 6
 

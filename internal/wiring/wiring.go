@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
@@ -31,6 +32,8 @@ type Relay struct {
 	// DeadLetterACLs returns the steps that grant what a rule's dead letters are known to lack. unwritable is set if
 	// they cannot even be published. It blocks for the network.
 	DeadLetterACLs func(ctx context.Context, rule int) (grants problem.Steps, unwritable bool)
+	// StandIns reads the rows of a permit from their tables.
+	StandIns badrows.Read
 }
 
 // Topics are the topics that a relay has written.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -68,7 +69,7 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 	serveStored(w, r, func(ctx context.Context) (string, error) { return skipper.Skip(ctx, position, deadLetter) })
 }
 
-// serveRetry tries the halted row of one relay again.
+// serveRetry tries the halted row of one relay again. fix may send a permit for that row and later ones.
 func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 	position := r.URL.Query().Get("position")
 	if position == "" || len(chosen) != 1 {
@@ -79,6 +80,15 @@ func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 	if !ok {
 		plain(w, http.StatusNotImplemented, "this relay cannot retry")
 		return
+	}
+
+	if r.URL.Query().Has("permit") {
+		permit, err := badrows.ReadPermit(r.Body)
+		if err != nil {
+			plain(w, http.StatusBadRequest, quote.Terminal(err.Error()))
+			return
+		}
+		r = r.WithContext(badrows.WithPermit(r.Context(), permit))
 	}
 	serveStored(w, r, func(ctx context.Context) (string, error) { return retrier.Retry(ctx, position) })
 }

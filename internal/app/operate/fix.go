@@ -12,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
@@ -120,6 +121,16 @@ func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (nam
 		names = append(names, router.TableName(table).String())
 	}
 	return names, err
+}
+
+// CountBadRows implements fix.Source.
+func (s *FixSource) CountBadRows(ctx context.Context) (*badrows.Count, error) {
+	return history.CountBadRows(ctx, s.Config)
+}
+
+// AllowSize implements fix.Source.
+func (s *FixSource) AllowSize(topic string, size int) string {
+	return setup.KafkaCommands(s.Config).AllowSize(topic, size)
 }
 
 // Executed implements fix.Source.

@@ -66,6 +66,7 @@ type Ledger struct {
 
 	loaded   *checkpoint.Stalled // from the checkpoint, until the position has passed it; immutable
 	diverged bool                // the source has lost transactions that may be in a pin or in flight
+	rerouted *gtid.GTID          // the last one of Rerouted, until the position has passed it
 }
 
 type ledgerTopic struct {
@@ -266,6 +267,15 @@ func (l *Ledger) Forget(lost *gtid.Set) {
 	}
 }
 
+// Rerouted reports a transaction with a record for another topic than its INSERT names, before that is enqueued. A
+// Replay knows only the INSERT's topic, so it could take the row for published while its record was still waiting.
+// Until their position has passed it, checkpoints therefore say nothing about what is published beyond.
+func (l *Ledger) Rerouted(id gtid.GTID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.rerouted = &id
+}
+
 // Position returns Progress.Position, apart from its Generation.
 func (l *Ledger) Position() checkpoint.Position {
 	l.mu.Lock()
@@ -303,8 +313,14 @@ func (l *Ledger) Progress(server string) Progress {
 	if l.loaded != nil && out.Position.Set.ContainsSet(l.loaded.Through) {
 		l.loaded = nil
 	}
+	if l.rerouted != nil && out.Position.Set.Contains(*l.rerouted) {
+		l.rerouted = nil
+	}
+
 	// A second SELECT may return other rows, so nothing of a snapshot, or after it, can be left out.
-	if (len(l.pins) > 0 || l.loaded != nil) && !l.diverged && !out.Position.Snapshot.Reading() {
+	repeatable := !l.diverged && l.rerouted == nil && !out.Position.Snapshot.Reading()
+	stalls := len(l.pins) > 0 || l.loaded != nil
+	if stalls && repeatable {
 		out.Stalled = l.stalled(out.Position.Set, ahead)
 	}
 	return out

@@ -203,7 +203,7 @@ func (e *Encoder) frame(s *Schema, rec *router.Record) error {
 func Mismatch(rec *router.Record, detail string, cause error) *router.Poison {
 	position := rec.Position
 	for _, h := range rec.Headers {
-		if h.Key == router.PositionHeader {
+		if h.Key == router.PositionHeader && rec.Position == nil {
 			position = h.Value
 		}
 	}

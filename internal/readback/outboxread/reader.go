@@ -252,3 +252,13 @@ func (r *Reader) Record(ctx context.Context, row *Row, rec *router.Record) (bool
 	err := r.Encode(ctx, rec)
 	return err == nil, err
 }
+
+// BatchSize returns the size of an uncompressed batch with one record, in bytes, rounded up.
+func BatchSize(rec *router.Record) int {
+	const batchFraming, headerFraming = 80, 4
+	size := batchFraming + len(rec.Key) + len(rec.Value)
+	for _, h := range rec.Headers {
+		size += headerFraming + len(h.Key) + len(h.Value)
+	}
+	return size
+}

@@ -2,6 +2,7 @@ package verify
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -23,6 +24,8 @@ import (
 // For example, row 7 has the topic "a b", and fix publishes it to "orders" with the position snapshot:shop.outbox:7.
 // That record proves no content, so it permits no DELETE. It proves nothing if a second row 7 was read, or if another
 // source may have one, unless this relay has stored that the row's dead letter is repaired.
+//
+// Under a permit, the relay publishes that version itself, with the position of the INSERT. No other row has that.
 
 const (
 	wasCorrected      = "a command has published it after a correction; only the values of its INSERT are known"
@@ -59,8 +62,8 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	row := &badRow{repaired: l.state == deadletter.Repaired}
 	leftOut := hasLetter || e.shape.has(poison|oversized) || e.history.has(skippedByHand)
 	mayBeCorrected := leftOut || status == DeadLettered || status == Different
-	ownRecord := row.repaired || j.OtherSources == nil
-	if !mayBeCorrected || !ownRecord {
+	findable := j.isOnlyOwner(row) || j.rejected[e.seq] != ""
+	if !mayBeCorrected || !findable {
 		return j.conclude(e, status, detail)
 	}
 
@@ -69,6 +72,17 @@ func (j *joiner) settle(e *entry, status Status, detail string) error {
 	row.joined |= when(superseded, row.repaired && l.reason != kafka.ReasonParked)
 	j.badRows = append(j.badRows, row)
 	return nil
+}
+
+// isOnlyOwner reports whether no other source can have published a record from a row's table, with its id.
+func (r *run) isOnlyOwner(row *badRow) bool { return row.repaired || r.OtherSources == nil }
+
+// noteRejected remembers the position of an INSERT that an operator may have let the relay pass, by its seq.
+func (r *run) noteRejected(row *outboxread.Row, e *entry) {
+	passed := e.shape.has(poison) || e.history.has(skippedByHand)
+	if passed && r.window == nil && len(r.rejected) < maxBadRows {
+		r.rejected[e.seq] = fmt.Sprintf("%s#%d", row.Position, row.Number)
+	}
 }
 
 // noteAhead remembers the id of an INSERT that the relay has yet to pass. If the row was corrected, the joins may not
@@ -113,24 +127,36 @@ func (j *joiner) settleBadRows() error {
 	return j.ctx.Err()
 }
 
-// unsoughtBadRows returns those that no earlier join has looked for, and whose ids no other row has.
-func (j *joiner) unsoughtBadRows() (map[rowName]*badRow, error) {
-	sought := map[rowName]*badRow{}
+// soughtRows are bad rows, by what a record may show of them.
+type soughtRows struct {
+	byName     map[rowName]*badRow // those whose ids no other row has
+	byPosition map[string]*badRow
+}
+
+// unsoughtBadRows returns those that no earlier join has looked for.
+func (j *joiner) unsoughtBadRows() (soughtRows, error) {
+	sought := soughtRows{map[rowName]*badRow{}, map[string]*badRow{}}
 	for _, row := range j.badRows {
-		if _, known := j.corrections[row.seq]; !known {
-			sought[j.nameOf(&row.entry)] = row
+		if _, known := j.corrections[row.seq]; known {
+			continue
+		}
+		if j.isOnlyOwner(row) {
+			sought.byName[j.nameOf(&row.entry)] = row
+		}
+		if position := j.rejected[row.seq]; position != "" {
+			sought.byPosition[position] = row
 		}
 	}
-	if len(sought) == 0 {
-		return nil, nil
+	if len(sought.byName) == 0 {
+		return sought, nil
 	}
 
 	return sought, j.entries.each(j.ctx, func(e *entry) error {
 		if !e.isRow() {
 			return nil
 		}
-		if name := j.nameOf(e); sought[name] != nil && sought[name].seq != e.seq {
-			delete(sought, name)
+		if name := j.nameOf(e); sought.byName[name] != nil && sought.byName[name].seq != e.seq {
+			delete(sought.byName, name)
 		}
 		return nil
 	}, nil)
@@ -138,18 +164,19 @@ func (j *joiner) unsoughtBadRows() (map[rowName]*badRow, error) {
 
 // findCorrections reads the rules' topics once. A row that nothing shows to be corrected, and that raises no alarm, is
 // not worth more than the topics of the other rows.
-func (j *joiner) findCorrections(sought map[rowName]*badRow) error {
-	if len(sought) == 0 {
+func (j *joiner) findCorrections(sought soughtRows) error {
+	rows := slices.AppendSeq(slices.Collect(maps.Values(sought.byName)), maps.Values(sought.byPosition))
+	if len(rows) == 0 {
 		return nil
 	}
 
 	since, everywhere := j.began.UnixMilli(), j.named || j.request.ID != ""
 	tables := map[string]bool{}
-	for name, row := range sought {
+	for _, row := range rows {
 		quiet := row.status == DeadLettered || row.status == Skipped
 		everywhere = everywhere || row.repaired || !quiet
 		since = min(since, cmp.Or(row.millis, since), row.committed)
-		tables[name.table] = true
+		tables[j.nameOf(&row.entry).table] = true
 		j.corrections[row.seq] = nil
 	}
 
@@ -163,11 +190,29 @@ func (j *joiner) findCorrections(sought map[rowName]*badRow) error {
 	names := slices.Collect(maps.Keys(tables))
 	return j.searchTopics(j.ctx, s, func(m *sarama.ConsumerMessage) {
 		fillRecord(&rec, m)
-		if row := correctedBy(&rec, sought, names, j.IDHeaders); row != nil && j.corrections[row.seq] == nil {
+		row := cmp.Or(replacedBy(&rec, sought.byPosition), correctedBy(&rec, sought.byName, names, j.IDHeaders))
+		if row != nil && j.corrections[row.seq] == nil {
 			j.corrections[row.seq] = &Location{m.Topic, m.Partition, m.Offset}
 		}
 	})
 }
+
+// replacedBy returns the row in whose place the relay has published a record, or nil.
+func replacedBy(rec *router.Record, byPosition map[string]*badRow) *badRow {
+	published, replayed := replay.TimeOf(rec)
+	if !replayed {
+		return nil
+	}
+
+	for _, h := range rec.Headers {
+		if row := byPosition[string(h.Value)]; h.Key == router.PositionHeader && row != nil && !row.isNewerThan(published) {
+			return row
+		}
+	}
+	return nil
+}
+
+func (r *badRow) isNewerThan(t time.Time) bool { return t.Add(haltMargin).UnixMilli() < r.committed }
 
 // correctedBy returns the row from whose table a command has published a record, or nil. tables are those of the rows.
 func correctedBy(rec *router.Record, rows map[rowName]*badRow, tables, idHeaders []string) *badRow {
@@ -192,7 +237,7 @@ func correctedBy(rec *router.Record, rows map[rowName]*badRow, tables, idHeaders
 	for _, table := range tables {
 		for _, id := range ids {
 			row := rows[nameOf(table, id)]
-			if row == nil || published.Add(haltMargin).UnixMilli() < row.committed {
+			if row == nil || row.isNewerThan(published) {
 				continue
 			}
 			if position != nil || row.repaired { // an id alone proves nothing

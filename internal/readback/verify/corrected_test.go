@@ -42,6 +42,30 @@ func TestWhichRecordIsThatOfACorrectedRow(t *testing.T) {
 	}
 }
 
+func TestWhichRecordHasReplacedAnInsert(t *testing.T) {
+	committed := time.Now()
+	for name, c := range map[string]struct {
+		position      string
+		after         time.Duration
+		relayed, want bool
+	}{
+		"its position":              {position: "g:7#1", want: true},
+		"another row":               {position: "g:7#10"},
+		"without the replay header": {position: "g:7#1", relayed: true},
+		"before a reuse of GTIDs":   {position: "g:7#1", after: -time.Hour},
+	} {
+		rec := &router.Record{Headers: []router.Header{{Key: router.PositionHeader, Value: []byte(c.position)}}}
+		if !c.relayed {
+			rec = replay.Marked(rec, committed.Add(c.after))
+		}
+
+		rows := map[string]*badRow{"g:7#1": {entry: entry{committed: committed.UnixMilli()}}}
+		if got := replacedBy(rec, rows) != nil; got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
 func TestNoCorrectionIsSoughtForAnIDThatWasUsedAgain(t *testing.T) {
 	for otherTable, want := range map[int32]int{0: 0, 1: 1} {
 		r := (&Verifier{Rows: new(outboxread.Reader)}).newRun(Request{})
@@ -52,7 +76,7 @@ func TestNoCorrectionIsSoughtForAnIDThatWasUsedAgain(t *testing.T) {
 		sandbox.Require(t, r.add(t.Context(), &entry{kind: kindTableRow, seq: 2, id: bad.id, table: otherTable}))
 
 		j := joiner{run: r, ctx: t.Context(), badRows: []*badRow{{entry: bad}}}
-		if sought, err := j.unsoughtBadRows(); err != nil || len(sought) != want {
+		if sought, err := j.unsoughtBadRows(); err != nil || len(sought.byName) != want {
 			t.Errorf("with the id in table %d: %v, %v", otherTable, sought, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
@@ -96,11 +97,7 @@ func (t *topic) noteStreamed(rec *router.Record) {
 
 // exceedsLimit reports whether a record is too large for its topic or for a request, unless it compresses well.
 func (r *run) exceedsLimit(rec *router.Record, t *topic) bool {
-	const batchFraming, headerFraming = 80, 4 // bytes, rounded up
-	size := batchFraming + len(rec.Key) + len(rec.Value)
-	for _, h := range rec.Headers {
-		size += headerFraming + len(h.Key) + len(h.Value)
-	}
+	size := outboxread.BatchSize(rec)
 	return t.MaxMessage > 0 && size > t.MaxMessage || r.Kafka.MaxRequestSize > 0 && size > r.Kafka.MaxRequestSize
 }
 

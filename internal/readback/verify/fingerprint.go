@@ -151,6 +151,12 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 	return e
 }
 
+// HasRowID reports whether a record names its row apart from its position. idHeaders are as in Verifier.
+func HasRowID(rec *router.Record, idHeaders []string) bool {
+	h := hasher{idHeaders: idHeaders}
+	return h.entryOf(rec).ids.has(rowID)
+}
+
 // serialOf returns 0 unless id is a decimal number. Unlike strconv it does not allocate for other text.
 func serialOf(id []byte) (n int64) {
 	for _, digit := range id {

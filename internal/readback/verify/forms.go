@@ -167,7 +167,8 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 		return err
 	}
 	built := r.addEarlierForms(ctx, t, place.Possible|place.Due, row, d)
-	skipped := t.Skipped(&at, row.Position, &d.rec)
+	permitted := d.wasRejected(place.Due) && t.Permitted(&at)
+	skipped := permitted || t.Skipped(&at, row.Position, &d.rec)
 	if built&place.Due == 0 && place.Era == rulehistory.Recorded && !skipped {
 		if err != nil {
 			return err
@@ -178,6 +179,17 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	d.due, d.era = place.Due, place.Era
 	d.history |= when(eraProved, place.Proved) | when(skippedByHand, skipped) | when(inherited, place.Inherited)
 	return nil
+}
+
+// wasRejected reports whether the rules of one of some periods have no record for the row.
+func (d *description) wasRejected(periods rulehistory.PeriodSet) bool {
+	rejects := func(f *form) bool { return f.shape.has(poison) && f.periods&periods != 0 }
+	for i := range d.others {
+		if rejects(&d.others[i]) {
+			return true
+		}
+	}
+	return rejects(&d.form)
 }
 
 // isUnfit reports whether an error means that a row lacks the columns that some rules need.

@@ -8,12 +8,14 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
+	"outbox-relay/internal/repair/standin"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -111,14 +113,26 @@ func (w *world) Skip(string) error {
 	err := w.change()
 	if err == nil {
 		w.rows[w.passed].skippedByHand = true
+		w.permit = nil
 		w.runRelay()
 	}
 	return err
 }
 
 func (w *world) Retry(string) error {
+	w.permit = nil
 	w.runRelay()
 	return nil
+}
+
+func (w *world) Permit(_ string, p *badrows.Permit) error {
+	err := w.change()
+	if err == nil {
+		rows := standin.Reader{Rules: w.reader, Server: w, IDHeaders: []string{"id", "ce_id"}}
+		w.permit = badrows.NewPass(p, rows.Versions)
+		w.runRelay()
+	}
+	return err
 }
 
 func (w *world) Dismiss(_ context.Context, id string) error {
@@ -127,6 +141,28 @@ func (w *world) Dismiss(_ context.Context, id string) error {
 		stored.Dismiss(&w.stored, id)
 	}
 	return err
+}
+
+// These implement standin.Server.
+
+func (w *world) ReadAfter(
+	_ context.Context, _ *checkpoint.Checkpoint, _ outboxread.Selection, visit func(*outboxread.Row) error,
+) (err error) {
+	for _, row := range w.rows[w.passed:] {
+		err = errors.Join(err, visit(row.read(true)))
+	}
+	return err
+}
+
+func (w *world) ReadTable(
+	_ context.Context, _ *outboxread.Table, s outboxread.Selection, _ outboxread.Scan, visit func(*outboxread.Row) error,
+) (_ outboxread.Dating, err error) {
+	for _, row := range w.rows {
+		if now := row.read(false); !row.deleted && s.Names(now) {
+			err = errors.Join(err, visit(now))
+		}
+	}
+	return outboxread.Dating{}, err
 }
 
 // lifeSource implements fix.Source, for a table without after_publish.
@@ -142,6 +178,17 @@ func (lifeSource) PassedPending(context.Context, time.Duration) ([]string, error
 func (lifeSource) DeleteReadBack(context.Context, *outboxread.Named) (int64, error) { return 0, nil }
 
 func (lifeSource) DeadLetterTopics(context.Context) ([]string, error) { return []string{"dead"}, nil }
+
+func (lifeSource) AllowSize(string, int) string { return "kafka-configs.sh" }
+
+func (s lifeSource) CountBadRows(ctx context.Context) (*badrows.Count, error) {
+	w := s.w
+	count, err := standin.Reader{Rules: w.reader, Server: w}.Count(ctx, &w.stored, func(int) bool { return true })
+	if err == nil {
+		count.Through, err = gtid.ParseSet(fmt.Sprintf("%s:1-%d", lifeServer, len(w.rows)))
+	}
+	return count, err
+}
 
 func (s lifeSource) Checkpoint(context.Context) (*checkpoint.Checkpoint, error) {
 	return new(s.w.stored), nil

@@ -84,7 +84,7 @@ func (l *life) run() {
 		time.Sleep(time.Minute)
 		before := len(l.journal)
 		draw(l, l.insert, l.correct, l.correct, l.correct, l.delete, l.delete, l.fixAll, l.fixAll, l.killedFix, l.giveUp,
-			l.redrive, l.replayOne, l.discard, l.loseTopic, l.raiseLimit)()
+			l.redrive, l.replayOne, l.discard, l.loseTopic, l.raiseLimit, l.endBadDeploy)()
 		if len(l.journal) > before { // otherwise it has found nothing to do
 			l.checkReaders()
 		}
@@ -99,7 +99,10 @@ func (l *life) run() {
 }
 
 func (l *life) insert() {
-	c := draw(l, sound, sound, sound, nullKey, badTopic, badHeaders, large, large, huge)
+	l.insertWith(draw(l, sound, sound, sound, nullKey, badTopic, badHeaders, large, large, huge))
+}
+
+func (l *life) insertWith(c cause) {
 	row := &lifeRow{id: strconv.Itoa(len(l.rows) + 1), key: draw(l, "a", "a", "b"), inserted: c, now: c}
 	row.written = time.Now()
 	l.note("insert row %s, key %s: %s", row.id, row.key, c)
@@ -202,6 +205,46 @@ func (l *life) giveUp() {
 	}
 	_, err := l.job(fix.Request{ID: p.ID, GiveUp: true}).Run(l.t.Context())
 	l.require(err)
+}
+
+// endBadDeploy adds several rows that the rules reject, corrects or deletes some, and ends all with one command.
+func (l *life) endBadDeploy() {
+	if l.policy != "halt" {
+		return
+	}
+	for range 4 {
+		l.insertWith(draw(l, sound, nullKey, badTopic, badHeaders))
+	}
+	if l.halt == nil {
+		return
+	}
+
+	givesUp := draw(l, true, false)
+	for _, row := range l.rows[l.passed:] {
+		if slices.Contains([]cause{nullKey, badTopic, badHeaders}, row.inserted) && !row.deleted {
+			row.now, row.deleted = draw(l, sound, sound, row.now), draw(l, false, false, false, true)
+			l.note("row %s is %s; deleted: %t", row.id, row.now, row.deleted)
+		}
+	}
+
+	ahead := l.rows[l.passed:]
+	l.crashesAfter = draw(l, -1, -1, 1, 2)
+	l.note("fix, giving up all: %t; the relay crashes at its row %d", givesUp, l.crashesAfter)
+	halt := slices.IndexFunc(l.problems(), func(p problem.Problem) bool { return p.Code == problem.PoisonRow })
+	_, err := l.job(fix.Request{ID: l.problems()[halt].ID, GiveUp: givesUp, All: givesUp}).Run(l.t.Context())
+	l.require(err)
+	crashed := l.crashesAfter == 0
+	l.crashesAfter = -1
+
+	for _, row := range ahead {
+		refused := row.inserted == large || row.inserted == huge
+		if givesUp && !refused && !l.publishable(row) && !l.inKafka(row) {
+			row.givenUp, row.unordered = true, true
+		}
+	}
+	if l.halt != nil && l.halt.PoisonReason != "too_large" && !crashed {
+		l.expect(!givesUp && !l.publishable(l.rows[l.passed]), "one command has left the halt at row %s", l.halt.ID)
+	}
 }
 
 func (l *life) openLetters() fix.DeadLetters {

@@ -2,6 +2,7 @@ package verify_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/updated"
@@ -74,6 +76,9 @@ type world struct {
 	passed int // rows
 	halt   *relay.HaltStatus
 	stored checkpoint.Checkpoint
+	permit *badrows.Pass // may be nil
+	// crashesAfter is how many rows of permits the relay takes before it is killed; negative for no limit.
+	crashesAfter int
 
 	// fuse is how many changes the running command makes before it is killed; negative for no limit.
 	fuse    int
@@ -109,7 +114,7 @@ func newWorld(rule, policy string) (*world, error) {
 
 	tables := []outboxread.Table{{Name: binlog.TableName{Schema: "shop", Name: "outbox"}}}
 	return &world{
-		rule: rule, policy: policy, limit: topicLimit, fuse: -1, place: kafka.Place{Offset: -1},
+		rule: rule, policy: policy, limit: topicLimit, fuse: -1, crashesAfter: -1, place: kafka.Place{Offset: -1},
 		reader: &outboxread.Reader{Router: rules, Tables: tables, Binlog: new(outboxread.Binlog)},
 		topics: map[string][]*sarama.ConsumerMessage{"orders": nil, "dead": nil},
 	}, err
@@ -192,6 +197,8 @@ func (w *world) runRelay() {
 
 		reason := kafka.ReasonTooLarge
 		switch bad, rejected := errors.AsType[*router.Poison](err); {
+		case rejected && !row.skippedByHand && w.passes(row, bad):
+			continue
 		case rejected:
 			reason, rec.Topic = string(bad.Reason), cmp.Or(bad.Topic, rec.Topic)
 		case w.isParked(rec):
@@ -215,6 +222,29 @@ func (w *world) runRelay() {
 	}
 }
 
+// passes applies the permit to a rejected row. A crash comes after the row's record, and before its checkpoint.
+func (w *world) passes(row *lifeRow, bad *router.Poison) bool {
+	if w.permit == nil {
+		return false
+	}
+	inserted := row.read(true)
+	state, rec, _ := w.permit.Take(context.Background(), badrows.Insert{
+		Name: badrows.NameOf(&inserted.Row), GTID: string(inserted.Position), CommitMicros: inserted.Micros,
+		Reason: bad.Reason,
+	})
+	if state == "" || rec != nil && !w.produce(rec) {
+		return false
+	}
+
+	w.crashesAfter--
+	if w.crashesAfter == 0 {
+		w.permit = nil
+		return false
+	}
+	row.skippedByHand = true
+	return true
+}
+
 func (w *world) isParked(rec *router.Record) bool {
 	return w.policy == "park" && slices.ContainsFunc(w.letters[max(w.place.Offset, 0):], func(l kafka.Letter) bool {
 		info, _ := relay.ReadDeadLetter(l.Record)
@@ -222,7 +252,7 @@ func (w *world) isParked(rec *router.Record) bool {
 	})
 }
 
-// addLetter writes the format of docs/fix/poison-rows.md.
+// addLetter writes the format of docs/reference/dead-letters.md.
 func (w *world) addLetter(rec *router.Record, reason string, row *lifeRow) {
 	out := &router.Record{Topic: "dead", Key: rec.Key, Value: rec.Value, TimestampMillis: row.written.UnixMilli()}
 	out.Headers = slices.DeleteFunc(rec.Headers, func(h router.Header) bool { return h.Key == router.PositionHeader })

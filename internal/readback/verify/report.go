@@ -64,6 +64,8 @@ type Finding struct {
 	// OriginOf that record's position in the binlog.
 	Relayed bool   `json:"-"`
 	Origin  uint64 `json:"-"`
+	// NoTopic is set if Repair would leave the row out with ErrNoTopic.
+	NoTopic bool `json:"-"`
 
 	// Repairable is set if Repair would publish the row, and Compacts if its topic is compacted.
 	Repairable, Compacts bool `json:"-"`
@@ -153,7 +155,7 @@ func (r *run) finding(e *entry) Finding {
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
 		Detail: e.detail, Copies: e.copies, Relayed: e.record.has(relayed), Origin: e.recordOrigin,
 		Serial: e.rowKey, Unlogged: e.isUnlogged(), Rekeyed: e.joined.has(rekeyed),
-		Outnumbered: e.joined.has(outnumbered),
+		Outnumbered: e.joined.has(outnumbered), NoTopic: e.repairable() && r.absentTopic(e) != "",
 	}
 	f.Repairable, f.Compacts = e.repairable(), r.topics.list[e.topic].Compacted
 	if t := r.topics.list[e.topic]; !t.former {

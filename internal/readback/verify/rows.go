@@ -139,6 +139,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		}
 		if row.FromBinlog {
 			e.inserted, e.committed = e.seq, row.Micros/1000
+			r.noteRejected(row, e)
 		}
 		e.state |= when(markedEarlier, r.markedBeforeLoss(row))
 		if e.timing.has(doubtful) || e.millis == 0 {

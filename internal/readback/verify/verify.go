@@ -168,6 +168,7 @@ type run struct {
 	letters     map[rowName]letter
 	naming      map[location]bool   // those that are in letters, or were
 	ahead       map[uint64]bool     // see noteAhead
+	rejected    map[int64]string    // see noteRejected
 	corrections map[int64]*Location // by seq; nil for a row that was sought in vain
 
 	again        Rows // reads the rows for a repair
@@ -191,7 +192,7 @@ func (v *Verifier) newRun(q Request) *run {
 		named: q.Named != nil, repeatable: map[uint64]bool{}, filter: &rowFilter{thorough: true}, hints: Hints{},
 		keyWidths: map[string]int{}, firstCommits: map[gtid.GTID]int64{}, ruleTopics: map[ruleID][]string{},
 		letters: map[rowName]letter{}, ahead: map[uint64]bool{}, corrections: map[int64]*Location{},
-		naming: map[location]bool{}, searchTopics: v.readRuleTopics,
+		naming: map[location]bool{}, rejected: map[int64]string{}, searchTopics: v.readRuleTopics,
 	}
 	r.again = r.ownRows()
 	for _, t := range v.Rows.Tables {

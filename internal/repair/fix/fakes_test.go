@@ -24,9 +24,11 @@ import (
 // world is a relay, its source and an operator who agrees to every plan.
 type world struct {
 	Source // nil; for the methods that a test does not need
+	deploy
 
-	config config.Config
-	stored checkpoint.Checkpoint
+	position string // of the relay
+	config   config.Config
+	stored   checkpoint.Checkpoint
 	// halts are those that the relay meets, in turn. A skip passes one.
 	halts []halt
 	// rows are what a comparison finds, and logged what it finds besides if it reads the binlog. A repair delivers
@@ -105,7 +107,7 @@ func (w *world) expect(t *testing.T, q Request, want outcome) {
 
 func (w *world) Status() (*relay.Status, error) {
 	st := &relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true}
-	st.Checkpoint.SavedAt = time.Now()
+	st.Checkpoint.SavedAt, st.Checkpoint.GTIDSet = time.Now(), w.position
 	found := append(stored.Problems(&w.stored), w.warnings...)
 	for _, l := range w.stored.Losses {
 		st.PossibleLosses = append(st.PossibleLosses, relay.DescribeLoss(l, nil))
@@ -169,7 +171,7 @@ func (w *world) Compare(_ context.Context, q verify.Request) (Comparison, error)
 	add := func(rows []verify.Finding) {
 		for i := range rows {
 			// Only a halt selects some of the rows.
-			if !q.PastInserts || rows[i].ID == w.halts[0].ID {
+			if q.Halted.GTID == "" || rows[i].ID == w.halts[0].ID {
 				c.rows = append(c.rows, &rows[i])
 				c.totals.Rows++
 				c.totals.Counts[rows[i].Status]++

@@ -52,6 +52,8 @@ type Request struct {
 	ID     string
 	DryRun bool
 	GiveUp bool
+	// All extends GiveUp from the row of a halt to all counted rows that are not corrected.
+	All bool
 	// NothingDeleted answers the question whether the rows in doubt can have been deleted. It needs an ID.
 	NothingDeleted bool
 }

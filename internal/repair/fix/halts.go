@@ -21,7 +21,7 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	switch {
 	case !in.skippable():
 		return in.needsOperator()
-	case in.problem.Code == problem.PoisonRow && !in.GiveUp:
+	case in.problem.Code == problem.PoisonRow && in.GiveUp == in.All:
 		return in.fixPoison(ctx)
 	case in.status.Halt.Loss == string(loss.BinlogReset):
 		return in.fixRestore(ctx)
@@ -48,7 +48,12 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	if in.problem.Code != problem.PoisonRow {
 		return nil
 	}
-	return in.unlistSkipped(ctx, before)
+
+	err := in.unlistSkipped(ctx, before)
+	if err == nil && in.refresh(ctx) == nil && in.halt().Code == problem.PoisonRow {
+		in.next = &sequel{problem: in.withGiveUpAll(in.halt())}
+	}
+	return err
 }
 
 // unlistSkipped takes a row that was given up off the list of skipped rows. The relay lists it only once it has met

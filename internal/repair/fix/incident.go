@@ -59,6 +59,8 @@ func (e *openError) Error() string { return e.why }
 
 func staysOpen(why string, steps ...problem.Step) error { return &openError{why, steps} }
 
+func isOpen(err error) bool { return errors.As(err, new(*openError)) }
+
 // These need no step, because the operator has chosen to stop.
 var (
 	errDryRun   = staysOpen("this is a dry run")

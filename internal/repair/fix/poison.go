@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
@@ -15,9 +16,9 @@ import (
 	"outbox-relay/relay"
 )
 
-// The INSERT of a row that was corrected in its table stays poison. So fix publishes the table's row while the relay is
-// still halted, which keeps the order of its key, and then skips the INSERT. If it is interrupted in between, the next
-// run finds the record and only skips.
+// The INSERT of a row that was corrected in its table stays poison. Where no permit of counted.go can pass it, fix
+// publishes the table's row while the relay is still halted, which keeps the order of its key, and then skips the
+// INSERT. If it is interrupted in between, the next run finds the record and only skips.
 
 // earlierRowsWait is how long Kafka may take for the rows before a halt.
 const earlierRowsWait = 30 * time.Second
@@ -32,38 +33,59 @@ func (in *incident) fixPoison(ctx context.Context) error {
 		before = new(checkpoint.Checkpoint) // a retry needs no privileges
 	}
 	c := &corrections{incident: in, ids: map[string][]string{}}
-	for first := true; ; first = false {
-		if err := in.awaitEarlierRows(ctx); err != nil {
-			return err
-		}
-		if in.halt().Code != problem.PoisonRow || !in.skippable() {
-			break
-		}
-		halt := *in.status.Halt
-		corrected, err := c.passCorrected(ctx, &halt)
-		if err == nil && !corrected {
-			if !first { // the relay has just tried it
-				break
-			}
-			err = c.retryRow(ctx, &halt)
-		}
-		if err == nil {
-			err = in.awaitBacklog(ctx)
-		}
-		if err == nil && corrected {
-			err = in.awaitSkipped(ctx, &halt)
-		}
-		if err != nil {
-			return err
-		}
+	c.published = map[badrows.Insert]bool{}
+
+	end := c.passEach
+	if in.All {
+		end = c.giveUpCounted
 	}
+	if err := end(ctx); err != nil {
+		return err
+	}
+
 	switch p := in.halt(); {
 	case p.Code == problem.PoisonRow:
+		p.Steps = c.stepsOfHalt()
 		in.next = &sequel{p, c.whyHalted("the relay has halted at another row, which cannot be published as it is")}
 	case in.status.Halt != nil:
 		in.next = &sequel{p, "the relay has halted again"}
 	}
 	return c.settle(ctx, before)
+}
+
+// passEach takes the halts in turn, until one is at a row that is not corrected.
+func (c *corrections) passEach(ctx context.Context) error {
+	start := c.status.Halt.Position
+	for halts := 0; ; halts++ {
+		if err := c.awaitEarlierRows(ctx); err != nil {
+			return err
+		}
+		if c.halt().Code != problem.PoisonRow || !c.skippable() {
+			return nil
+		}
+
+		halt := *c.status.Halt
+		passed, err := c.passCounted(ctx, &halt)
+		if err == nil && !passed {
+			c.adviseOnMany(ctx, &halt)
+			passed, err = c.passCorrected(ctx, &halt)
+		}
+		if err == nil && !passed {
+			if halts > 0 && halt.Position != start { // the relay has just tried it
+				return nil
+			}
+			err = c.retryRow(ctx, &halt)
+		}
+		if err == nil {
+			err = c.awaitBacklog(ctx)
+		}
+		if err == nil && passed {
+			err = c.awaitSkipped(ctx, &halt)
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // awaitSkipped returns once the relay has met a skipped row again, or has halted. Only then does it list the row.
@@ -103,6 +125,7 @@ func (in *incident) awaitEarlierRows(ctx context.Context) error {
 // corrections are the rows that one run has published in place of their INSERTs.
 type corrections struct {
 	*incident
+	counting
 
 	ids    map[string][]string // by table
 	agreed bool
@@ -169,11 +192,16 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 		}
 		c.say("Published the corrected row %s of %s.", halt.ID, halt.Table)
 	}
-	if len(c.ids) == 0 || t.HaltedSince.Before(c.halted.Since) {
-		c.halted.Since = t.HaltedSince
-	}
+	c.haltedSince(t.HaltedSince)
 	c.ids[halt.Table] = append(c.ids[halt.Table], loss.ID(halt.ID))
 	return true, c.skipHalt(ctx)
+}
+
+// haltedSince notes the commit time of a row, before the row itself.
+func (c *corrections) haltedSince(t time.Time) {
+	if len(c.ids)+len(c.delivered) == 0 || t.Before(c.halted.Since) {
+		c.halted.Since = t
+	}
 }
 
 // halt returns the relay's present halt.
@@ -273,7 +301,7 @@ func (c *corrections) retryRow(ctx context.Context, halt *relay.HaltStatus) erro
 	if passed, err := c.retry(ctx, halt); err != nil || passed {
 		return err
 	}
-	return staysOpen(c.whyHalted("the row still cannot be published"), c.halt().Steps...)
+	return staysOpen(c.whyHalted("the row still cannot be published"), c.stepsOfHalt()...)
 }
 
 // retry has the relay try the row of its halt again, and reports whether it has got past it.

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
@@ -22,6 +23,8 @@ type Relay interface {
 	// Skip and Retry end the halt at a position. They return once the relay has stored that.
 	Skip(position string) error
 	Retry(position string) error
+	// Permit is Retry with a permit for that row and later ones.
+	Permit(position string, p *badrows.Permit) error
 	// Dismiss closes a problem, or a part of it. It works on a stopped relay too.
 	Dismiss(ctx context.Context, id string) error
 }
@@ -44,6 +47,10 @@ type Source interface {
 	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)
 	// PassedPending returns the tables with outbox.Policy.Prompt whose first pending row stays pending for some time.
 	PassedPending(ctx context.Context, stays time.Duration) ([]string, error)
+	// CountBadRows counts the rows after the checkpoint at which a rule or a schema would halt the relay.
+	CountBadRows(ctx context.Context) (*badrows.Count, error)
+	// AllowSize returns the command that lets a topic take a record of so many bytes.
+	AllowSize(topic string, size int) string
 	// Executed returns the transactions that the server has committed.
 	Executed(ctx context.Context) (*gtid.Set, error)
 	// DeadLetterTopics returns the topics that may hold dead letters.

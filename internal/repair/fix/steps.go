@@ -55,7 +55,7 @@ func (q Request) flagsOf(step problem.Step) (flags []string, runsFix bool) {
 // hasTried reports whether a run with those flags would do nothing that the request has not.
 func (q Request) hasTried(flags []string) bool {
 	answers := slices.Contains(flags, "--nothing-deleted") && !q.NothingDeleted
-	return slices.Contains(flags, "--give-up") == q.GiveUp && !answers
+	return slices.Contains(flags, "--give-up") == q.GiveUp && slices.Contains(flags, "--all") == q.All && !answers
 }
 
 func fixCommand(id string) string { return "outbox-relay fix " + quote.Shell(id) }

@@ -21,9 +21,10 @@ type History struct {
 	Horizon *Boundary `json:"horizon,omitempty"`
 	Starts  []Start   `json:"starts,omitempty"`
 	// Move is the last change to another Kafka cluster, or nil. It applies to all tables.
-	Move    *Start  `json:"move,omitempty"`
-	Skips   []Skip  `json:"skips,omitempty"`
-	Renames Renames `json:"renames,omitzero"`
+	Move    *Start   `json:"move,omitempty"`
+	Skips   []Skip   `json:"skips,omitempty"`
+	Permits []Permit `json:"permits,omitempty"`
+	Renames Renames  `json:"renames,omitzero"`
 }
 
 // Period is a time during which the rules did not change.
@@ -142,6 +143,7 @@ func (h *History) Since(t time.Time) *History {
 	if h.Move != nil && h.Move.Planned && h.Move.At >= oldest {
 		recent.Move = h.Move
 	}
+	recent.Permits = h.Permits // the audit stores too few skips to know their rows after a restart
 	for _, s := range h.Starts {
 		if s.At < oldest {
 			s = Start{Tables: s.Tables} // all rows are after it

@@ -18,6 +18,7 @@ func TestSchemaRegistry(t *testing.T) {
 	registry := sandbox.RunRegistry(t)
 	t.Run("Confluent's deserializers", func(t *testing.T) { confluentReadsAllFormats(t, registry) })
 	t.Run("Debezium's preset", func(t *testing.T) { confluentReadsThePreset(t, registry) })
+	t.Run("corrections", func(t *testing.T) { correctedRowsAreFramed(t, registry) })
 	t.Run("polling", func(t *testing.T) { polledRowsAreFramed(t, registry) })
 	t.Run("isolation", func(t *testing.T) { missingSchemaStopsOnlyItsTopic(t, registry) })
 	for _, exactlyOnce := range []bool{false, true} {
@@ -142,6 +143,29 @@ func registryOutageStalls(t *testing.T, registry *sandbox.Registry, exactlyOnce 
 	})
 	if exactlyOnce && len(got) != 2 || got[0].Value != nil || string(got[len(got)-1].Value[5:]) != "\x02" {
 		t.Errorf("records %+v", got)
+	}
+}
+
+func correctedRowsAreFramed(t *testing.T, registry *sandbox.Registry) {
+	t.Parallel()
+	topic := sandbox.SharedKafka(t).NewTopic(t, 1, nil)
+	registry.Register(t, topic+"-value", "AVRO", avroRecord(`"int"`))
+	s := markSite{framedSite(t, registry.URL(), e2e.SiteOptions{}, "topic: "+topic+", schema: {format: avro}"), t}
+	s.exec(`ALTER TABLE framed ADD created_at DATETIME DEFAULT NOW();
+		INSERT INTO framed (k, v) VALUES ('c', '{"m":1}'), ('b', '{"n":2}'), ('a', '{"m":3}')`)
+	r := start(t, s.Site, e2e.RelayOptions{})
+	waitHalted(t, r, "schema_mismatch")
+
+	s.exec(`UPDATE framed SET v = REPLACE(v, 'm', 'n')`)
+	expectCommand(t, r, 0, `"published":2`, "fix", "--yes", "--json")
+	expectCodes(t, r)
+
+	var got string
+	for _, m := range committedMessages(t, topic) {
+		got += string(m.Value[5:])
+	}
+	if got != "\x02\x04\x06" {
+		t.Errorf("Kafka has %q", got)
 	}
 }
 

@@ -60,7 +60,7 @@ var rules = []rule{
 	{name: "relay", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/cleanup/mark", "internal/table/poll",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
-		"internal/mysql/lease", "internal/resume", "internal/wiring",
+		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/badrows",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
 	}},
 	{name: "relay/kafka", imports: []string{
@@ -75,7 +75,7 @@ var rules = []rule{
 	}},
 	{name: "relay/stdout", imports: []string{"router"}},
 	{name: "relay/fleet", imports: []string{"relay"}},
-	{name: "relay/httpd", imports: []string{"relay", "internal/report"}},
+	{name: "relay/httpd", imports: []string{"relay", "internal/report", "internal/badrows"}},
 	{name: "internal/problem/stored", imports: []string{
 		"binlog", "checkpoint", "internal/table/rulehistory",
 	}, pure: true},
@@ -100,7 +100,7 @@ var rules = []rule{
 		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/report",
 		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
-		"internal/deadletter",
+		"internal/deadletter", "internal/badrows",
 	}},
 	{name: "internal/app/authtoken", imports: []string{
 		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
@@ -114,7 +114,12 @@ var rules = []rule{
 	{name: "internal/app/edit", imports: componentsAnd("setup", "history", "start", "check")},
 	{name: "internal/app/operate", imports: componentsAnd("setup", "history", "start", "check", "edit")},
 	{name: "internal/app", imports: componentsAnd("*")},
-	{name: "internal/wiring", imports: []string{"checkpoint"}, pure: true},
+	{name: "internal/wiring", imports: []string{"checkpoint", "internal/badrows"}, pure: true},
+	{name: "internal/badrows", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
+	{name: "internal/repair/standin", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "internal/badrows", "internal/mysql/mysqlconn",
+		"internal/readback/outboxread", "internal/readback/verify", "internal/repair/replay",
+	}},
 	{name: "internal/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
 	{name: "internal/cleanup", imports: []string{"router", "internal/table/outbox"}, pure: true},
 	{name: "internal/table/outbox", imports: []string{
@@ -159,7 +164,7 @@ var rules = []rule{
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
-		"internal/deadletter", "internal/readback/verify", "internal/problem/stored",
+		"internal/deadletter", "internal/readback/verify", "internal/problem/stored", "internal/badrows",
 	}, pure: true},
 	{name: "internal/readback/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/readback/outboxread", "internal/readback/verify",
@@ -251,7 +256,7 @@ func componentsAnd(layers ...string) []string {
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
 		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
-		"internal/wiring", "internal/resume", "internal/deadletter",
+		"internal/wiring", "internal/resume", "internal/deadletter", "internal/badrows",
 	}
 	for _, layer := range layers {
 		imports = append(imports, "internal/app/"+layer)

@@ -66,7 +66,22 @@ func badRowActions() (actions []action) {
 			})
 		}
 	}
+
+	for _, e := range []ending{corrected, givenUp} {
+		actions = append(actions, action{
+			name: "deploy-" + string(e), kind: writesBadRow, weight: 1, only: plan.hasBadRows,
+			do: func(r *run) { r.writeBadDeploy(e) },
+		})
+	}
 	return actions
+}
+
+// writeBadDeploy commits several rows that the rule rejects. Every other one is corrected in any case.
+func (r *run) writeBadDeploy(e ending) {
+	ofRule := defects[2:]
+	for n := range 2 * len(ofRule) {
+		r.writeBadRow(ofRule[n%len(ofRule)], []ending{e, corrected}[n%2])
+	}
 }
 
 // setUpBadRows lets the first table take bad rows, and creates the dead-letter topic.

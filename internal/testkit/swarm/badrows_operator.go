@@ -23,9 +23,14 @@ func (r *run) endPoisonHalt(in *instance, halt listedProblem) {
 	}
 
 	command := "outbox-relay fix " + halt.ID
-	if r.unresolved[i].ending == givenUp {
+	counted := !r.plan.is("mode", "poll") && halt.Reason != "too_large"
+	switch {
+	case counted && anyGivenUp(r.unresolved[i+1:]):
+		r.correctRows()
+		command += " --give-up --all"
+	case r.unresolved[i].ending == givenUp:
 		command += " --give-up"
-	} else {
+	default:
 		r.correctRows()
 	}
 	code := r.fix(in, command, halt.Code)

@@ -49,6 +49,7 @@ type listedProblem struct {
 	ID     string `json:"id"`
 	Code   string `json:"code"`
 	What   string `json:"what"`
+	Reason string `json:"reason"`
 	Blocks bool   `json:"blocks_publishing"`
 	Rows   struct {
 		FirstIDs []string `json:"first_ids"`

@@ -1,0 +1,137 @@
+package fix
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"testing"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/readback/verify"
+)
+
+const countedServer = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
+
+// deploy is the part of a world that counts bad rows.
+type deploy struct {
+	counted        badrows.Rows
+	countErr       error
+	resumes        bool
+	ignoresPermits bool // as release 0.7.0 does
+}
+
+// deployed returns a world with a halt for each letter: a row that is corrected, still bad or gone, or a large one that
+// Kafka refuses and that is corrected too.
+func deployed(letters string) *world {
+	w := new(world)
+	for n, letter := range letters {
+		h := poisonAt(strconv.Itoa(n + 1))
+		h.GTID, h.PoisonReason = countedServer+":"+h.ID, "null_key"
+		h.Position = h.GTID + "#0"
+		if letter == 'c' || letter == 'l' {
+			w.rows = append(w.rows, row(h.ID, verify.Missing))
+		}
+
+		if letter == 'l' {
+			h.PoisonReason = "too_large"
+		} else {
+			insert := badrows.Insert{Name: badrows.Name{Table: h.Table, ID: h.ID}, GTID: h.GTID, Reason: "null_key"}
+			state := map[rune]badrows.State{'c': badrows.Corrected, 'b': badrows.StillBad, 'g': badrows.Gone}[letter]
+			w.counted = append(w.counted, badrows.Row{Insert: insert, State: state})
+		}
+		w.halts = append(w.halts, h)
+	}
+	return w
+}
+
+func (w *world) AllowSize(_ string, size int) string { return fmt.Sprint("allow ", size) }
+
+func (w *world) CountBadRows(context.Context) (*badrows.Count, error) {
+	if w.countErr != nil {
+		return nil, w.countErr
+	}
+	through, err := gtid.ParseSet(countedServer + ":1-9")
+	return &badrows.Count{
+		Rows: slices.Clone(w.counted), Through: through, Resumes: w.resumes, Largest: map[string]int{"": 77},
+	}, err
+}
+
+func (w *world) Permit(_ string, p *badrows.Permit) error {
+	var passed []string
+	for len(w.halts) > 0 && !w.ignoresPermits {
+		i := p.Rows.Index(w.halts[0].Position)
+		if i < 0 {
+			break
+		}
+		passed = append(passed, string(p.Rows[i].State))
+		w.position = countedServer + ":1-" + w.halts[0].ID
+		w.halts = w.halts[1:]
+	}
+	w.note("permit %v", passed)
+	return nil
+}
+
+func TestManyBadRows(t *testing.T) {
+	const first, second = countedServer + ":1#0", countedServer + ":2#0"
+	all := Request{ID: "first", GiveUp: true, All: true}
+
+	for name, c := range map[string]struct {
+		rows    string
+		change  func(*world)
+		request Request
+		want    outcome
+	}{
+		"all corrected": {
+			rows: "cc", want: outcome{"permit [corrected corrected]", true, "Published 2 corrected rows"},
+		},
+		"a dry run": {
+			rows: "cgg", request: Request{DryRun: true}, want: outcome{says: "2 deleted, in app.o (null_key)"},
+		},
+		"up to one that is not": {rows: "cbc", want: outcome{"permit [corrected]", false, "--give-up --all"}},
+		"none corrected":        {rows: "gg", want: outcome{"retry " + first, false, "--give-up --all"}},
+		"giving up all": {
+			rows: "gcb", request: all, want: outcome{"permit [gone corrected still_bad], gave up", true, "Dropped 2 rows"},
+		},
+		"giving up one": {
+			rows: "gg", request: Request{ID: "first", GiveUp: true},
+			want: outcome{"skip " + first + ", dismiss, gave up", true, "--give-up --all"},
+		},
+		"giving up all spares a row that Kafka refuses": {
+			rows: "glg", request: all, want: outcome{"permit [gone], gave up", false, "Dropped 1 row"},
+		},
+		"giving up all at such a row": {rows: "ll", request: all, want: outcome{says: "allow 77"}},
+		"giving up all without a count": {
+			rows: "gg", request: all, change: func(w *world) { w.countErr = errors.New("denied") },
+			want: outcome{says: "cannot be counted: denied"},
+		},
+		"a second refused row": {rows: "ll", want: outcome{
+			"retry " + first + ", publish 1, skip " + first + ", publish 2, skip " + second + ", dismiss", true, "allow 77",
+		}},
+		"replay has sent one": {
+			rows: "cc", change: func(w *world) { w.rows[0].Status = verify.Delivered },
+			want: outcome{"permit [sent corrected]", true, "Published the corrected row 2"},
+		},
+		"a crash has followed its record": {
+			rows: "c", change: func(w *world) { w.rows[0].Status, w.resumes = verify.Delivered, true },
+			want: outcome{did: "permit [corrected]", closed: true},
+		},
+		"its new topic does not exist": {
+			rows: "cc", request: all, change: func(w *world) { w.rows[0].NoTopic = true }, want: outcome{says: "does not exist"},
+		},
+		"an older relay": {
+			rows: "c", change: func(w *world) { w.ignoresPermits = true },
+			want: outcome{did: "permit [], permit [], publish 1, skip " + first + ", dismiss", closed: true},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := deployed(c.rows)
+			if c.change != nil {
+				c.change(w)
+			}
+			w.expect(t, c.request, c.want)
+		})
+	}
+}

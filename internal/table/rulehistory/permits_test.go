@@ -1,0 +1,49 @@
+package rulehistory
+
+import (
+	"testing"
+	"time"
+
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/router"
+)
+
+func TestWhichRowsAPermitExplains(t *testing.T) {
+	const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562:"
+	since := time.Now()
+	encoded := (&History{Periods: []Period{{}}}).encode()
+	for _, numbers := range []string{"5-7", "7-9"} { // the second follows a crash
+		set, _ := gtid.ParseSet(server + numbers)
+		encoded = WithPermit(encoded, set, since, since.Add(time.Hour))
+	}
+	h := Decode(encoded).Since(since)
+	if len(h.Permits) != 1 {
+		t.Fatalf("one incident has the permits %+v", h.Permits)
+	}
+
+	for name, c := range map[string]struct {
+		transaction string // empty for a row of the table
+		after       time.Duration
+		want        bool
+	}{
+		"the first INSERT":    {"5", 0, true},
+		"the last":            {"9", time.Minute, true},
+		"a later one":         {"10", time.Minute, false},
+		"a reused GTID":       {"9", 2 * time.Hour, false},
+		"a row of that time":  {"", time.Minute, true},
+		"one from days later": {"", 48 * time.Hour, false},
+		"one from days ago":   {"", -48 * time.Hour, false},
+	} {
+		id, err := gtid.Parse(server + c.transaction)
+		row := Row{Logged: err == nil, Transaction: id, Written: since.Add(c.after).UnixMilli()}
+		if got := h.Table(router.TableName{}).Permitted(&row); got != c.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+
+	for position, want := range map[string]bool{"1-8": true, "1-9": false} {
+		if set, _ := gtid.ParseSet(server + position); h.PermitsAfter(set) != want {
+			t.Errorf("a permit reaches beyond %s: want %t", position, want)
+		}
+	}
+}

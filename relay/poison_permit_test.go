@@ -1,0 +1,66 @@
+package relay
+
+import (
+	"context"
+	"log/slog"
+	"testing"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/router"
+)
+
+func TestWhatAPermitDoesWithARow(t *testing.T) {
+	const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562:"
+	for name, c := range map[string]struct {
+		state  badrows.State
+		topic  string // of the corrected row
+		policy PoisonAction
+		skip   string
+
+		want         permitted
+		forgetsStall bool
+	}{
+		"corrected":                  {state: badrows.Corrected, topic: "orders", want: replaced},
+		"corrected to another topic": {state: badrows.Corrected, topic: "other", want: replaced, forgetsStall: true},
+		"given up":                   {state: badrows.Gone, want: leftOut},
+		"a stored skip":              {state: badrows.Corrected, topic: "orders", skip: server + "2#0"},
+		"the policy dead_letter":     {state: badrows.Gone, policy: DeadLetterPoison},
+	} {
+		id, _ := gtid.Parse(server + "2")
+		published, _ := gtid.ParseSet(server + "1")
+		var told string
+		p := &pump{
+			log: slog.New(slog.DiscardHandler), pulse: new(pulse), from: origin{name: []byte(server + "2"), id: id},
+			held: hold.NewLedger(checkpoint.NewTracker(new(gtid.Set)), "", &checkpoint.Stalled{Through: published}),
+			poison: &poisonHandler{
+				o:       &Options{PoisonPolicy: func(int) PoisonPolicy { return PoisonPolicy{Action: c.policy} }},
+				skips:   newRowSkips([]checkpoint.Skip{{Position: c.skip}}),
+				failed:  func(_, _, _ string) { told += "the marker, " },
+				skipped: func(string) { told += "the audit" },
+				dropped: func(*Poison) { told += "the list" },
+			},
+		}
+		p.row.Table = &event.Table{Schema: "app", Name: "o"}
+
+		row := badrows.Row{Insert: badrows.Insert{Name: badrows.NameOf(&p.row), GTID: server + "2"}, State: c.state}
+		read := func(context.Context, badrows.Rows) ([]badrows.Version, error) {
+			if c.topic == "" {
+				return []badrows.Version{{}}, nil
+			}
+			return []badrows.Version{{Record: &router.Record{Topic: c.topic}}}, nil
+		}
+		p.permit = badrows.NewPass(&badrows.Permit{Rows: badrows.Rows{row}}, read)
+
+		got := p.applyPermit(t.Context(), &router.Poison{Position: server + "2#0", Topic: "orders"})
+		if got != c.want || (told == "the marker, the audit") != (got != notPermitted) {
+			t.Errorf("%s: got %d, and it has told %q", name, got, told)
+		}
+		if stalled := p.held.Progress("").Stalled; (stalled == nil) != c.forgetsStall {
+			t.Errorf("%s: the checkpoint says %+v", name, stalled)
+		}
+	}
+}
