@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -39,21 +40,14 @@ func Review(
 	}
 	ctx, cancel := context.WithTimeout(ctx, reviewTimeout)
 	defer cancel()
-	var server *binlog.Server
-	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) (err error) {
-		if server, err = conn.Server(l.At()); err == nil && server.ReadOnly {
-			return errors.New("a replica may lag, so another server is better")
-		}
-		return err
-	})
-	switch {
-	case server == nil:
-		return nil
-	case server.UUID.Kind() == gtid.KindMariaDB && f.Source != "":
-		return nil // shards may share a topic, a domain and a server id
-	case first:
+	if first {
+		server := sync.OnceValue(func() *binlog.Server { return reviewedServer(ctx, cfg, f) })
 		return lostCheckpoint(ctx, cfg, server, c.GTIDSet)
-	case server.ReadOnly:
+	}
+
+	server := reviewedServer(ctx, cfg, f)
+	switch {
+	case server == nil, server.ReadOnly:
 		return nil
 	case continuesAfterRestore(ctx, cfg, c):
 		return restoredServer(ctx, cfg, newUndone(server, c).afterSkip())
@@ -63,12 +57,30 @@ func Review(
 	return restoredServer(ctx, cfg, newUndone(server, c).onOtherServer())
 }
 
+// reviewedServer returns the server with which to compare Kafka's positions, or nil.
+func reviewedServer(ctx context.Context, cfg *config.Config, f setup.RunOptions) (server *binlog.Server) {
+	_ = setup.OnSource(ctx, cfg, func(conn *binlog.Conn, l binlog.Login) (err error) {
+		if server, err = conn.Server(l.At()); err == nil && server.ReadOnly {
+			return errors.New("a replica may lag, so another server is better")
+		}
+		return err
+	})
+	if server != nil && server.UUID.Kind() == gtid.KindMariaDB && f.Source != "" {
+		return nil // shards may share a topic, a domain and a server id
+	}
+	return server
+}
+
 // lostCheckpoint returns the problem of a first start at a position after which Kafka has rows already, or nil.
-func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, start *gtid.Set) *problem.Problem {
+// Empty topics need no call of server, which saves a connection.
+func lostCheckpoint(
+	ctx context.Context, cfg *config.Config, server func() *binlog.Server, start *gtid.Set,
+) *problem.Problem {
 	snapshot := cfg.Source.Start == config.StartSnapshot
 	var records []lastRecord // one of each topic
 	err := readLastRecords(ctx, cfg, glanceDepth, func(r lastRecord) {
-		if !s.Executed.Contains(r.gtid) || !snapshot && start.Contains(r.gtid) {
+		beforeStart := !snapshot && start.Contains(r.gtid)
+		if beforeStart || server() == nil || !server().Executed.Contains(r.gtid) {
 			return
 		}
 		if n := len(records); n > 0 && records[n-1].topic == r.topic {
@@ -80,7 +92,7 @@ func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, s
 	if len(records) > 0 {
 		search, cancel := context.WithTimeout(ctx, reviewTimeout/2)
 		defer cancel()
-		own, err := ownRecord(search, cfg, s.Executed, records)
+		own, err := ownRecord(search, cfg, server().Executed, records)
 		if own != nil {
 			evidence = fmt.Sprintf("topic %s has the row at %s", own.topic, own.position)
 		}
@@ -98,10 +110,11 @@ func lostCheckpoint(ctx context.Context, cfg *config.Config, s *binlog.Server, s
 		"marked or not", setup.StoreLocation(cfg), evidence, repeated)
 	if evidence == "" {
 		// Every table that is taken over from a worker has marks, so they matter only if this start repeats their rows.
-		if !undecided || !snapshot && cfg.Source.Start != config.StartEarliest {
+		repeats := snapshot || cfg.Source.Start == config.StartEarliest
+		if !undecided || !repeats || server() == nil {
 			return nil
 		}
-		if evidence = markedRows(ctx, cfg, s); evidence == "" {
+		if evidence = markedRows(ctx, cfg, server()); evidence == "" {
 			return nil
 		}
 		what = fmt.Sprintf("this start without a checkpoint publishes rows of %s that are marked as published; the relay "+

@@ -52,9 +52,8 @@ func TestFootprintOfManyTables(t *testing.T) {
 	t.Logf("%d records, %d connections, checkpoint %d KiB, RSS %d MiB", records, connections, file.Size()>>10, rss>>20)
 	// The checkpoint has room for one layout and each table's name: 256 KiB for 2,000 tables.
 	limit := int64(2<<10 + 130**tableCount)
-	// One of the connections is that of a first start, which looks for a checkpoint in the MySQL store.
-	if records != *tableCount || connections > 11 || file.Size() > limit || rss > 64<<20 {
-		t.Errorf("want %d records and at most 11 connections, %d KiB and 64 MiB", *tableCount, limit>>10)
+	if records != *tableCount || connections > 10 || file.Size() > limit || rss > 64<<20 {
+		t.Errorf("want %d records and at most 10 connections, %d KiB and 64 MiB", *tableCount, limit>>10)
 	}
 }
 
