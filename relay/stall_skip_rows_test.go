@@ -141,7 +141,7 @@ func TestARestartDuringAStallRepeatsNothingWhateverTheCommitTimes(t *testing.T) 
 	for _, micros := range [][]int64{{100, 200}, {200, 100}} {
 		tracker := checkpoint.NewTracker(readThrough(10))
 		held := hold.NewLedger(tracker, "", &checkpoint.Stalled{Through: readThrough(50)}) // keeps a claim in the saves
-		in := binlogInput{pump: &pump{tracker: tracker, progress: newProgress(tracker)}, held: held}
+		in := binlogInput{pump: &pump{tracker: tracker, progress: newProgress(tracker), held: held}}
 		for i, at := range micros {
 			if err := in.transaction(t.Context(), committedAt(11+int64(i), at)); err != nil {
 				t.Fatal(err)
