@@ -108,6 +108,8 @@ func (f *fixing) run() error {
 		}
 	}
 	switch err := errors.Join(errs...); {
+	case err != nil && ctx.Err() != nil:
+		return errors.New("interrupted; repeat the command to finish")
 	case err != nil:
 		return err
 	case remains:

@@ -182,6 +182,10 @@ func (r *replaying) printUnsent(w io.Writer, source *history.History, unsent []*
 			"  first: "+u.Error,
 			"  "+step)
 	}
+	if len(unsent) > 0 {
+		printEscaped(w, "No replay can send such a row once it is deleted, unless its rule or topic changes.",
+			`If fix has published a correction, "outbox-relay trace ID" shows its record.`)
+	}
 }
 
 func printReplayPlan(w io.Writer, plan shownReplay) {

@@ -84,7 +84,11 @@ func (c *corrections) passCounted(ctx context.Context, halt *relay.HaltStatus) (
 	if err := c.Relay.Permit(halt.Position, permit); err != nil {
 		return false, err
 	}
-	return true, c.follow(ctx, halt, ahead)
+	err := c.follow(ctx, halt, ahead)
+	if ctx.Err() != nil {
+		c.say("The relay goes on with that plan.")
+	}
+	return true, err
 }
 
 // consultKafka finds the corrected rows that replay has already published. It refuses a row whose new topic does not

@@ -80,18 +80,21 @@ func planOf(rows, others badrows.Rows) string {
 	return strings.Join(parts, "; ")
 }
 
-// stepsOfHalt returns the steps of the present halt, and the one for all counted rows if there are several.
+// stepsOfHalt returns the steps of the present halt, and the one for all counted rows if that is another.
 func (c *corrections) stepsOfHalt() problem.Steps {
-	p := c.halt()
-	if c.count == nil || c.status.Halt == nil {
+	p, halt := c.halt(), c.status.Halt
+	if c.count == nil || halt == nil {
 		return p.Steps
 	}
 
-	at := c.count.Rows.Index(c.status.Halt.Position)
-	if at < 0 || at == len(c.count.Rows)-1 {
-		return p.Steps
+	if step, large := c.limitForAll(halt); large {
+		if !slices.ContainsFunc(p.Steps, func(s problem.Step) bool { return s.Command == step.Command }) {
+			return slices.Concat(problem.Steps{step}, p.Steps)
+		}
+	} else if at := c.count.Rows.Index(halt.Position); at >= 0 && at < len(c.count.Rows)-1 {
+		return c.withGiveUpAll(p).Steps
 	}
-	return c.withGiveUpAll(p).Steps
+	return p.Steps
 }
 
 // withGiveUpAll adds the step to a halt that ends it together with the following ones.
@@ -121,15 +124,26 @@ func (c *corrections) adviseOnMany(ctx context.Context, halt *relay.HaltStatus) 
 
 // stepsForAll returns the changes that end a halt and all like it, where no permit can.
 func (c *corrections) stepsForAll(halt *relay.HaltStatus) (steps problem.Steps) {
-	switch {
-	case halt.GTID == "":
+	if halt.GTID == "" {
 		steps = append(steps, problem.Do("to end all such halts at once, correct or delete their rows, and run fix"))
-	case halt.PoisonReason == "too_large" && c.count != nil && c.count.Largest[halt.Topic] > 0:
-		size := c.count.Largest[halt.Topic]
-		steps = append(steps, problem.Run(problem.Fix, fmt.Sprintf("to publish all large rows as they were inserted, "+
-			"allow the largest (%d bytes) in kafka.max_request_size and in the topic, with", size),
-			c.Source.AllowSize(halt.Topic, size)))
+	} else if step, large := c.limitForAll(halt); large {
+		steps = append(steps, step)
 	}
 	return append(steps, problem.Do("to pass all such rows at once, set poison.policy to dead_letter and reload; "+
 		"fix then publishes the corrected ones or gives up the others, and poison.park_keys keeps their order"))
+}
+
+// limitForAll returns the step with which the topic of a halt takes its largest waiting row, if size is the cause.
+// A counted row is too large only as it was corrected.
+func (c *corrections) limitForAll(halt *relay.HaltStatus) (_ problem.Step, large bool) {
+	if halt.PoisonReason != "too_large" || c.count == nil || c.count.Rows.Index(halt.Position) >= 0 {
+		return problem.Step{}, false
+	}
+
+	size := c.count.Largest[halt.Topic]
+	text := fmt.Sprintf("to publish all large rows as they were inserted, allow the largest (%d bytes)", size)
+	if size > int(c.Config.Kafka.MaxRequestSize) {
+		text += " in kafka.max_request_size, restart, and allow it"
+	}
+	return problem.Run(problem.Fix, text+" with", c.Source.AllowSize(halt.Topic, size)), true
 }

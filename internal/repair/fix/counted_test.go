@@ -9,8 +9,11 @@ import (
 	"testing"
 
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/config"
 	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/relay"
 )
 
 const countedServer = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
@@ -107,6 +110,9 @@ func TestManyBadRows(t *testing.T) {
 			rows: "gg", request: all, change: func(w *world) { w.countErr = errors.New("denied") },
 			want: outcome{says: "cannot be counted: denied"},
 		},
+		"a refused row that is not corrected": {
+			rows: "ll", change: func(w *world) { w.rows = nil }, want: outcome{did: "retry " + first, says: "allow 77"},
+		},
 		"a second refused row": {rows: "ll", want: outcome{
 			"retry " + first + ", publish 1, skip " + first + ", publish 2, skip " + second + ", dismiss", true, "allow 77",
 		}},
@@ -133,5 +139,23 @@ func TestManyBadRows(t *testing.T) {
 			}
 			w.expect(t, c.request, c.want)
 		})
+	}
+}
+
+func TestASlowRetryIsNotTakenForAnOutage(t *testing.T) {
+	for name, c := range map[string]struct {
+		status relay.Status
+		reason string
+		waits  bool
+	}{
+		"the session starts":         {status: relay.Status{Cause: relay.CauseStarting}, waits: true},
+		"the relay is about to halt": {reason: "poison", waits: true},
+		"the topic is missing":       {reason: "missing"},
+	} {
+		in := incident{Job: &Job{Config: new(config.Config)}, status: &c.status}
+		got := in.patienceWith(problem.Problem{Code: problem.TopicStalled, Reason: c.reason})
+		if (got == earlierRowsWait) != c.waits {
+			t.Errorf("%s: it waits for %v", name, got)
+		}
 	}
 }

@@ -324,9 +324,8 @@ func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error 
 		if err := in.refresh(ctx); err != nil || in.status.Halt != nil {
 			return err
 		}
-		// The row's partition stops a moment before the relay halts.
 		if p, blocked := findProblem(in.status, func(p problem.Problem) bool { return p.Blocks }); blocked {
-			if time.Since(unblocked) > in.settling() {
+			if time.Since(unblocked) > in.patienceWith(p) {
 				return staysOpen("the row is not known to be published: "+p.What, p.Steps...)
 			}
 			continue
@@ -336,6 +335,16 @@ func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error 
 		}
 		unblocked = time.Now()
 	}
+}
+
+// patienceWith returns how long a problem may block the relay before it counts as more than a moment of the retry. A
+// new session has to start, and a refused row stops its partition before the relay halts.
+func (in *incident) patienceWith(p problem.Problem) time.Duration {
+	halting := p.Code == problem.TopicStalled && p.Reason == "poison"
+	if halting || in.status.Cause == relay.CauseStarting {
+		return max(earlierRowsWait, in.settling())
+	}
+	return in.settling()
 }
 
 // haltedRow follows the row of a halt after its retry.
