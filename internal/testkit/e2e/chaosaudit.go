@@ -77,10 +77,10 @@ const extraRow = "INSERT INTO extra_outbox (aggregate_type, aggregate_id, event_
 
 var (
 	revisionHeader = regexp.MustCompile(`value: r\d+`)
-	auditAlarm     = regexp.MustCompile(`.*(reason=audit|the audit could not check).*`)
+	auditAlarm     = regexp.MustCompile(`.*(reason=audit|reason=kafka_truncated|the audit could not check).*`)
 )
 
-// auditAlarms returns the audit's alarms and doubts in the logs of all the site's relays.
+// auditAlarms returns the audit's alarms and doubts, and any truncation, in the logs of all the site's relays.
 func (s *Site) auditAlarms() (lines []string) {
 	for _, r := range s.all() {
 		lines = append(lines, auditAlarm.FindAllString(r.Log(), -1)...)
