@@ -165,6 +165,9 @@ func (r *replaying) unsentError(result replay.Result) error {
 	return nil
 }
 
+// shownUnsent is how many ids precede a command that has them all.
+const shownUnsent = 5
+
 func (r *replaying) printUnsent(w io.Writer, source *history.History, unsent []*replay.Unsent) {
 	advice := r.adviceFor(r.whole, source.Config())
 	for _, u := range unsent {
@@ -176,9 +179,13 @@ func (r *replaying) printUnsent(w io.Writer, source *history.History, unsent []*
 		if command != "" {
 			step = "once the table's rows fit their rule and topic, run: " + advice.CompleteAdvice(command)
 		}
+
+		ids := loss.NewIDs(u.IDs...).String()
+		if commandHasIDs := command != "" && !r.updated; commandHasIDs && len(u.IDs) > shownUnsent {
+			ids = loss.NewIDs(u.IDs[:shownUnsent]...).String() + ", ..."
+		}
 		printEscaped(w,
-			fmt.Sprintf("cannot send %s of %s (%s): %s",
-				quote.Count(len(u.IDs), "row"), u.Table, u.Reason, loss.NewIDs(u.IDs...)),
+			fmt.Sprintf("cannot send %s of %s (%s): %s", quote.Count(len(u.IDs), "row"), u.Table, u.Reason, ids),
 			"  first: "+u.Error,
 			"  "+step)
 	}

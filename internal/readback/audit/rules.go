@@ -39,10 +39,16 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 }
 
 // earlierRules returns the history of the unaudited rows, or nil if today's rules and cluster apply to them all.
+// A permit needs it too, because a restart forgets all but a few skips.
 func (p *pass) earlierRules() *rulehistory.History {
 	same := func(a, b Fingerprint) bool { return a.Route == b.Route && a.Content == b.Content }
 	recent := p.history.Since(p.last.Through)
-	if recent == nil || recent.Move == nil && len(p.retired) == 0 && maps.EqualFunc(p.last.Rules, p.o.Rules, same) {
+	if recent == nil {
+		return nil
+	}
+
+	sameRules := len(p.retired) == 0 && maps.EqualFunc(p.last.Rules, p.o.Rules, same)
+	if sameRules && recent.Move == nil && len(recent.Permits) == 0 {
 		return nil
 	}
 	return recent

@@ -27,7 +27,7 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	deleted := e.shape.has(earlierRules) && t.former && t.name != "" && t.Partitions == 0
 	switch {
 	case e.history.has(skippedByHand) && (status != Different || e.isDeleted()):
-		return Skipped, `an operator has dropped it with "outbox-relay skip"; once it is corrected, ` +
+		return Skipped, `an operator has dropped it with "outbox-relay skip" or "fix --give-up"; once it is corrected, ` +
 			"verify publishes it with --ids, --strict and --repair"
 	case e.shape.has(oversized) && status == Missing:
 		return Skipped, "it is too large for its topic, and the poison policy was skip"

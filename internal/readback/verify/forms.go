@@ -168,7 +168,8 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	}
 	built := r.addEarlierForms(ctx, t, place.Possible|place.Due, row, d)
 	permitted := d.wasRejected(place.Due) && t.Permitted(&at)
-	skipped := permitted || t.Skipped(&at, row.Position, &d.rec)
+	named := t.Skipped(&at, row.Position, &d.rec)
+	skipped := permitted || named
 	if built&place.Due == 0 && place.Era == rulehistory.Recorded && !skipped {
 		if err != nil {
 			return err
@@ -178,6 +179,7 @@ func (r *run) describe(ctx context.Context, row *outboxread.Row, d *description)
 	r.past.beforeSnapshot = r.past.beforeSnapshot || place.Era == rulehistory.BeforeSnapshot
 	d.due, d.era = place.Due, place.Era
 	d.history |= when(eraProved, place.Proved) | when(skippedByHand, skipped) | when(inherited, place.Inherited)
+	d.history |= when(underPermit, permitted && !named)
 	return nil
 }
 

@@ -120,7 +120,9 @@ func (p *pairing) mergePast(insert *entry) {
 	default:
 		row.due, row.era = insert.due, insert.era
 	}
-	row.history |= insert.history & skippedByHand
+	if !insert.history.has(underPermit) || row.shape.has(poison) { // Kafka should have a corrected row
+		row.history |= insert.history & skippedByHand
+	}
 	migrated := row.columns != insert.columns || row.shape.has(emptyKey) && !insert.shape.has(emptyKey)
 	if row.history.has(unbuilt) || migrated && row.value == insert.value && row.content != insert.content {
 		row.forms = append(appendForm(row.forms, insert), insert.forms...)

@@ -29,8 +29,9 @@ const (
 type counting struct {
 	count     *badrows.Count // nil before the first, and after a permit
 	countErr  error
-	unused    int // permits
-	uncounted int // halts
+	unused    int  // permits
+	resumes   bool // an earlier permit has published rows of this incident
+	uncounted int  // halts
 
 	published map[badrows.Insert]bool // by the relay, during this run
 	delivered badrows.Rows
@@ -164,6 +165,7 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows b
 	}
 	c.result.GaveUp = c.result.GaveUp || len(rows.In(badrows.StillBad, badrows.Gone)) > 0
 	c.haltedSince(time.UnixMicro(rows[0].CommitMicros))
+	c.resumes = c.resumes || c.count.Resumes
 
 	found, err := c.compareCounted(ctx, rows.In(badrows.Corrected, badrows.Sent), true)
 	if err != nil && ctx.Err() == nil {
@@ -222,6 +224,9 @@ func (c *corrections) sayPassed(published, dropped badrows.Rows) {
 	}
 	if len(dropped) > 0 {
 		c.say("Dropped %s; the relay's log has the ids.", quote.Count(len(dropped), "row"))
+	}
+	if len(dropped.In(badrows.StillBad)) > 0 {
+		c.say("The rows that are still bad stay in their tables until you delete them.")
 	}
 }
 

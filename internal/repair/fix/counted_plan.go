@@ -14,10 +14,10 @@ import (
 
 // This file has what fix says about many bad rows.
 
-// sayCount describes the counted rows from the halt on, if there are several.
+// sayCount describes the counted rows from the halt on, unless the halt says it all.
 func (c *corrections) sayCount(at int) {
 	rows := c.count.Rows[at:]
-	if len(rows) < 2 {
+	if len(rows) == 1 && rows[0].State != badrows.Gone {
 		return
 	}
 
@@ -142,7 +142,7 @@ func (c *corrections) limitForAll(halt *relay.HaltStatus) (_ problem.Step, large
 
 	size := c.count.Largest[halt.Topic]
 	text := fmt.Sprintf("to publish all large rows as they were inserted, allow the largest (%d bytes)", size)
-	if size > int(c.Config.Kafka.MaxRequestSize) {
+	if limit := int(c.Config.Kafka.MaxRequestSize); limit > 0 && size > limit {
 		text += " in kafka.max_request_size, restart, and allow it"
 	}
 	return problem.Run(problem.Fix, text+" with", c.Source.AllowSize(halt.Topic, size)), true

@@ -213,11 +213,15 @@ func (in *incident) halt() problem.Problem {
 // settle takes the corrected rows off the list of skipped rows, and reads them back. before is the checkpoint from
 // before the first skip.
 func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint) error {
+	if c.resumes { // nothing names the earlier rows
+		c.halted, c.only = verify.Halted{}, nil
+	}
+
 	after, err := c.Source.Checkpoint(ctx)
 	if err != nil || len(after.Skipped)+len(after.Filled) == 0 {
 		return nil // they stay listed
 	}
-	c.settleUnlisted(ctx, after)
+	c.settleUnlisted(ctx, after, c.resumes)
 	done := c.Operator.ShowProgress("")
 	c.unlist(ctx, before, after)
 	done()

@@ -76,14 +76,16 @@ func (in *incident) settleCorrected(ctx context.Context) {
 	defer cancel()
 	_ = in.awaitBacklog(waiting) // the next fix closes what is listed later
 	if c, err := in.Source.Checkpoint(ctx); err == nil {
-		in.settleUnlisted(ctx, c)
+		in.settleUnlisted(ctx, c, false)
 	}
 }
 
-// settleUnlisted closes the lists of changed rows that lack ids, and that this run may have published.
-func (in *incident) settleUnlisted(ctx context.Context, c *checkpoint.Checkpoint) {
+// settleUnlisted closes the lists of changed rows that lack ids, and that this run may have published. resumes is
+// set if it has finished the work of an earlier run.
+func (in *incident) settleUnlisted(ctx context.Context, c *checkpoint.Checkpoint, resumes bool) {
 	for _, n := range c.Filled {
-		if in.result.Published >= n.Unlisted && in.publishedUnlisted(ctx, &n) {
+		enough := resumes || in.result.Published >= n.Unlisted
+		if enough && in.publishedUnlisted(ctx, &n) {
 			_ = in.Relay.Dismiss(ctx, n.ID())
 		}
 	}

@@ -143,7 +143,7 @@ func (h *History) Since(t time.Time) *History {
 	if h.Move != nil && h.Move.Planned && h.Move.At >= oldest {
 		recent.Move = h.Move
 	}
-	recent.Permits = h.Permits // the audit stores too few skips to know their rows after a restart
+	recent.Permits = slices.DeleteFunc(slices.Clone(h.Permits), func(p Permit) bool { return p.At < oldest })
 	for _, s := range h.Starts {
 		if s.At < oldest {
 			s = Start{Tables: s.Tables} // all rows are after it

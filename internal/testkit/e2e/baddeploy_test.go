@@ -5,8 +5,10 @@ package e2e_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/testkit/checklist"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -79,6 +81,9 @@ func TestGivingUpAllDropsOnlyTheCountedRows(t *testing.T) {
 		t.Errorf("rows are listed as skipped: %+v", c.Skipped)
 	}
 	expectCommand(t, s.relay, 0, `"skipped":41`, "verify", "--table", s.Database()+".plain_1", "--ids", "4..48", "--json")
+
+	s.exec("UPDATE plain_1 SET k = 'k', status = 'PENDING' WHERE v = 'y'")
+	expectCommand(t, s.relay, 1, `"missing":1`, "verify", "--table", s.Database()+".plain_1", "--ids", "4..48", "--json")
 }
 
 func TestFixDoesNotRepeatTheCorrectedRowsThatReplayHasSent(t *testing.T) {
@@ -118,4 +123,24 @@ func TestFixNamesTheLimitThatEndsAllLargeRows(t *testing.T) {
 		t.Errorf("it names no policy: %s", text)
 	}
 	s.expectValues("a")
+}
+
+// The second command restarts the audit, and only then does the relay read the UPDATEs.
+func TestAnIncidentThatTakesTwoCommandsRaisesNoAlarm(t *testing.T) {
+	t.Parallel()
+	s := newFixSite(t, e2e.SiteOptions{}, false, checklist.RuleConfig(time.Second))
+	stop(t, s.relay)
+	s.run(auditWaits)
+	s.exec(rowsOf(strings.Repeat("B", 250) + "X"))
+	s.listed(problem.PoisonRow)
+	s.exec("UPDATE plain_1 SET k = 'wrong' WHERE v = 'b'; UPDATE plain_1 SET k = 'k' WHERE v = 'b'")
+	s.fix(exitOpen, `"published":250`, "--yes", "--json")
+
+	s.exec("DELETE FROM plain_1 WHERE v = 'x'")
+	s.fix(0, "is closed", s.listed(problem.PoisonRow).ID, "--give-up", "--all", "--yes")
+	stop(t, s.relay)
+	s.run()
+	s.audited()
+	expectCodes(t, s.relay)
+	s.await("SELECT COUNT(*) FROM plain_1", "0")
 }
