@@ -8,12 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/jcmturner/gokrb5/v8/client"
 	"github.com/jcmturner/gokrb5/v8/config"
 	"github.com/jcmturner/gokrb5/v8/iana/etypeID"
-	"github.com/jcmturner/gokrb5/v8/iana/nametype"
 	"github.com/jcmturner/gokrb5/v8/keytab"
-	"github.com/jcmturner/gokrb5/v8/messages"
 	"github.com/jcmturner/gokrb5/v8/types"
 
 	"outbox-relay/internal/support/textfile"
@@ -34,6 +31,7 @@ type account struct {
 	keys        *keytab.Keytab
 	config      *config.Config
 	files       fingerprint
+	responded   map[string]string // the last KDC of each realm that has
 }
 
 // ticket lets the account log in to one broker.
@@ -53,6 +51,7 @@ func loadAccount(s Settings) (*account, error) {
 	}
 	name, realm, _ := strings.Cut(s.Principal, "@")
 	a := &account{settings: s, name: name, realm: cmp.Or(realm, conf.LibDefaults.DefaultRealm), config: conf}
+	a.responded = map[string]string{}
 	if a.realm == "" {
 		return nil, &Error{
 			Cause:  CauseSetting,
@@ -113,52 +112,4 @@ func (a *account) selectKeys(raw []byte) error {
 	}
 	a.config.LibDefaults.DefaultTktEnctypeIDs = offered
 	return nil
-}
-
-// request logs in to the KDC, which tries the key once, and asks for a ticket for a service principal.
-func (a *account) request(service string) (ticket, *Error) {
-	// Active Directory fails gokrb5's negotiation of FAST.
-	kdc := client.NewWithKeytab(a.name, a.realm, a.keys, a.config, client.DisablePAFXFAST(true))
-	defer kdc.Destroy()
-
-	login, err := messages.NewASReqForTGT(a.realm, a.config, kdc.Credentials.CName())
-	if err != nil {
-		return ticket{}, a.explain(err, everyService)
-	}
-	granted, err := kdc.ASExchange(a.realm, login, 0)
-	if err != nil {
-		return ticket{}, a.explain(err, everyService)
-	}
-
-	last := granted.KDCRepFields
-	for _, hop := range a.route(service) {
-		name := types.NewPrincipalName(nametype.KRB_NT_PRINCIPAL, hop.service)
-		_, next, err := kdc.TGSREQGenerateAndExchange(name, hop.realm, last.Ticket, last.DecryptedEncPart.Key, false)
-		if err != nil {
-			return ticket{}, a.explain(err, hop.service+"@"+hop.realm)
-		}
-		last = next.KDCRepFields
-	}
-
-	// sarama finds a ticket by this name, which is not signed and which a KDC may spell in another case.
-	last.Ticket.SName.NameString = strings.Split(service, "/")
-	encoded, err := last.Ticket.Marshal()
-	if err != nil {
-		return ticket{}, a.explain(err, service)
-	}
-	terms := last.DecryptedEncPart
-	return ticket{encoded: encoded, key: terms.Key, lifetime: max(terms.EndTime.Sub(terms.AuthTime), time.Second)}, nil
-}
-
-// hop is one request for a ticket, to the KDC of a realm.
-type hop struct{ service, realm string }
-
-// route returns the requests that lead to a service. One in another realm needs a ticket for that realm first.
-func (a *account) route(service string) []hop {
-	_, host, _ := strings.Cut(service, "/")
-	realm := cmp.Or(a.config.ResolveRealm(host), a.realm)
-	if realm == a.realm {
-		return []hop{{service, realm}}
-	}
-	return []hop{{"krbtgt/" + realm, a.realm}, {service, realm}}
 }

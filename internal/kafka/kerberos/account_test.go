@@ -79,18 +79,26 @@ func TestKeytabs(t *testing.T) {
 	}
 }
 
-func TestRoutes(t *testing.T) {
+func TestTheRealmsOfAService(t *testing.T) {
 	t.Parallel()
-	a, err := loadAccount(testSettings(t))
+	s := testSettings(t)
+	s.Principal = "relay@A.TEST"
+	write(t, s.Config, "[libdefaults]\ndefault_realm = D\n[domain_realm]\n.b.test = B\nb.test = HOST\nc.b.test = C")
+	a, err := loadAccount(s)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for service, want := range map[string]string{
-		"kafka/k.a.test": "[{kafka/k.a.test A.TEST}]",
-		"kafka/k.b.test": "[{krbtgt/B.TEST A.TEST} {kafka/k.b.test B.TEST}]",
+
+	for host, want := range map[string]string{
+		"k.b.test":     "[B A.TEST]",
+		"b.test":       "[HOST A.TEST]",
+		"k.x.c.b.test": "[C A.TEST]",
+		"k.ab.test":    "[A.TEST AB.TEST D]",
+		"k.a.test":     "[A.TEST D]",
+		"k":            "[A.TEST D]",
 	} {
-		if got := fmt.Sprint(a.route(service)); got != want {
-			t.Errorf("got %s, want %s", got, want)
+		if got := fmt.Sprint(a.realmsOf("kafka/" + host)); got != want {
+			t.Errorf("%s: got %s, want %s", host, got, want)
 		}
 	}
 }

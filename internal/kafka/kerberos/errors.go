@@ -85,7 +85,7 @@ func (a *account) explain(err error, service string) *Error {
 		e.Cause = CauseService
 		e.What = fmt.Sprintf("the Kerberos KDC has no ticket for %s: %s", service, after("KRB Error: "))
 		e.Remedy = "check kafka.sasl.kerberos.service_name, and use the host names of the brokers' principals in " +
-			"kafka.brokers and advertised.listeners"
+			"kafka.brokers and advertised.listeners; if they are in another realm, name it under [domain_realm]"
 
 	// Without preauthentication the KDC responds to anyone, and a wrong key fails to decrypt the response.
 	case hasCode(errorcode.KDC_ERR_PREAUTH_FAILED, errorcode.KRB_AP_ERR_BAD_INTEGRITY),

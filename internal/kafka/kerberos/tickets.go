@@ -44,6 +44,8 @@ type Tickets struct {
 	settings Settings
 	file     *cacheFile
 	request  func(a *account, service string) (ticket, *Error)
+	// responded is account.responded. Only the running request uses it.
+	responded map[string]string
 
 	mu       sync.Mutex
 	held     map[string]heldTicket // by service principal
@@ -86,7 +88,7 @@ func For(s Settings) (*Tickets, error) {
 		return nil, cacheError(err)
 	}
 	t := &Tickets{
-		settings: s, file: file, request: (*account).request,
+		settings: s, file: file, request: (*account).request, responded: map[string]string{},
 		held: map[string]heldTicket{}, failures: map[string]failure{},
 	}
 	shared.tickets[s] = t
@@ -157,6 +159,7 @@ func (t *Tickets) start(service string) error {
 		}
 	}
 
+	a.responded = t.responded
 	t.running = make(chan struct{})
 	go t.fetch(a, service)
 	return nil

@@ -12,23 +12,30 @@ import (
 	"time"
 )
 
-// Realm is the realm of every KDC.
+// Realm is the realm of RunKDC.
 const Realm = "SANDBOX.TEST"
 
-const brokerPrincipal = "kafka/127.0.0.1@" + Realm
+const brokerPrincipal = "kafka/127.0.0.1"
 
 // KDC is an MIT Kerberos server on loopback. Like Debian's default one, it requires preauthentication.
 type KDC struct {
 	// Config is a krb5.conf for clients. As on RHEL, it includes a directory. It allows no DNS look-ups.
 	Config string
+	Addr   string
 
-	addr      string
+	realm     string
 	root, dir string
 	run       *Process
 }
 
 // RunKDC starts a KDC, which is fetched with apt-get on first use. It runs until the test ends.
 func RunKDC(tb TB) *KDC {
+	tb.Helper()
+	return RunKDCOf(tb, Realm)
+}
+
+// RunKDCOf is RunKDC for any realm.
+func RunKDCOf(tb TB, realm string) *KDC {
 	tb.Helper()
 	NeedServers(tb)
 	ctx := context.Background()
@@ -40,7 +47,7 @@ func RunKDC(tb TB) *KDC {
 	dir, err := newFolder("kdc")
 	Require(tb, err)
 
-	k := &KDC{Config: filepath.Join(dir, "krb5.conf"), addr: ReserveAddr(tb), root: root, dir: dir}
+	k := &KDC{Config: filepath.Join(dir, "krb5.conf"), Addr: ReserveAddr(tb), realm: realm, root: root, dir: dir}
 	tb.Cleanup(func() {
 		k.Stop()
 		if tb.Failed() {
@@ -91,7 +98,7 @@ var kdcFiles = map[string]string{
 func (k *KDC) configure(tb TB) {
 	tb.Helper()
 	modules := strings.Join(glob(k.root, "usr/lib/*/krb5/plugins/kdb"), "")
-	values := strings.NewReplacer("$DIR", k.dir, "$REALM", Realm, "$ADDR", k.addr, "$MODULES", modules)
+	values := strings.NewReplacer("$DIR", k.dir, "$REALM", k.realm, "$ADDR", k.Addr, "$MODULES", modules)
 
 	Require(tb, os.Mkdir(filepath.Join(k.dir, "krb5.conf.d"), 0o755))
 	for name, text := range kdcFiles {
@@ -130,7 +137,7 @@ func (k *KDC) Start(tb TB, skew time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	Require(tb, run.Await(ctx, func(context.Context) error {
-		conn, err := net.Dial("tcp", k.addr)
+		conn, err := net.Dial("tcp", k.Addr)
 		if err != nil {
 			return err
 		}
@@ -157,5 +164,5 @@ func (k *KDC) Log() string {
 // jaas is the login module of a broker, which only accepts tickets and so never contacts the KDC.
 func (k *KDC) jaas() string {
 	return fmt.Sprintf("com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true "+
-		"isInitiator=false keyTab=%q principal=%q;", k.brokerKeytab(), brokerPrincipal)
+		"isInitiator=false keyTab=%q principal=%q;", k.brokerKeytab(), brokerPrincipal+"@"+k.realm)
 }
