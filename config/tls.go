@@ -88,10 +88,26 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 		c.InsecureSkipVerify = true
 		roots := c.RootCAs
 		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyChain(s, roots) }
+	case TLSPreferred:
+		c.InsecureSkipVerify = true
+		c.CipherSuites = suitesWithRSA()
 	default:
 		c.InsecureSkipVerify = true
 	}
 	return c, nil
+}
+
+// suitesWithRSA adds RSA key exchange to Go's suites, which it still prefers. Many builds of MySQL 5.7 have no other
+// that Go knows (https://github.com/go-sql-driver/mysql/issues/1635), and it is better than no encryption.
+func suitesWithRSA() []uint16 {
+	suites := []uint16{
+		tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384,
+		tls.TLS_RSA_WITH_AES_128_CBC_SHA, tls.TLS_RSA_WITH_AES_256_CBC_SHA,
+	}
+	for _, suite := range tls.CipherSuites() {
+		suites = append(suites, suite.ID)
+	}
+	return suites
 }
 
 func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {

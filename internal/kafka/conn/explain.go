@@ -149,6 +149,10 @@ func explain(o *Options, l *Link, addr string, err error) *Error {
 func explainTLS(l *Link, at string, err error) *Error {
 	own := l.ownCertificate()
 	if f, ok := tlsfault.Find(err, "kafka.tls", "kafka.brokers and the brokers' advertised.listeners", own); ok {
+		if missing := tlsfault.Missing("kafka.tls"); f == tlsfault.NoSuite("kafka.tls") {
+			f.What = missing.What + " that it trusts, or " + f.What
+			f.Do = missing.Do + ", or " + tlsfault.EnableSuite
+		}
 		if f.Client() {
 			return explained(f.Kind, at+" "+f.What, f.Do)
 		}

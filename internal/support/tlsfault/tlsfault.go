@@ -62,12 +62,24 @@ func alert(text, key string, own bool) Fault {
 	switch {
 	case strings.Contains(text, "protocol version"):
 		return Fault{"protocol", "supports neither TLS 1.2 nor 1.3", "enable TLS 1.2 or 1.3 on the server"}
+	case strings.Contains(text, "handshake failure"):
+		return NoSuite(key)
 	case !own:
 		return Missing(key)
 	}
 	return Fault{"client_certificate", "refuses the client's certificate (" + text + ")",
 		fmt.Sprintf("check that the authority which signed %s.cert is among those that the server trusts, and that it is for clients and has not expired", key)}
 }
+
+// NoSuite is the fault that the server accepts none of the client's cipher suites. Under TLS 1.2, a server that demands
+// a certificate in its handshake can send the same alert. MySQL does not: it refuses the login instead.
+func NoSuite(key string) Fault {
+	return Fault{"protocol", "accepts none of the relay's cipher suites", EnableSuite +
+		"; if it has only RSA key exchange, set " + key + ".mode to preferred, which checks no certificate"}
+}
+
+// EnableSuite is the remedy of NoSuite that fits any server.
+const EnableSuite = "enable TLS 1.3 or a suite with ECDHE on the server"
 
 // Missing is the fault that the server demands a certificate of the client and none is configured.
 func Missing(key string) Fault {
