@@ -127,6 +127,10 @@ func (s *serials) lacking(from uint64) string {
 // Incomplete. It ignores the Doubts.
 func (r *Report) Gaps(ctx context.Context) (gaps []Gap, _ error) {
 	run, l := r.run, *r.run.request.Loss
+	if r.survivors.boundLoss() && !run.polls() && !slices.ContainsFunc(run.losses, mayBeUnread) {
+		return nil, nil
+	}
+
 	for _, rule := range run.Rows.Router.Tables() {
 		exists := func(t outboxread.Table) bool { return rule.Covers(router.TableName(t.Name), run.Rows.FoldCase) }
 		if !slices.ContainsFunc(run.Rows.Tables, exists) {

@@ -273,6 +273,9 @@ func (j *joiner) deliver(e, record *entry, detail string, partly bool) (counted 
 	e.record |= record.record & relayed
 	e.recordOrigin = record.origin
 	j.noteMatch(e, record, !partly)
+	if j.repairsTruncation() {
+		j.report.survivors.add(e)
+	}
 	if j.request.Partition != "" && e.state.has(waiting) {
 		return true, j.settle(e, InFlight, notMarked)
 	}

@@ -131,6 +131,7 @@ type Report struct {
 	Cleared int64 `json:"-"`
 
 	unmarked  unmarkedRows
+	survivors survivors
 	leftovers leftoverRows
 
 	run      *run

@@ -66,7 +66,7 @@ func (j *joiner) scopeOf(e *entry, found Status) lossScope {
 		s.reusedID = e.committed != 0 && l.EndedBefore(time.UnixMilli(e.committed).Add(-namedSlack))
 	case found != Delivered:
 		s.elsewhere = !namesTable(*l, j.tables.list[e.table].parsed) || !j.namesTopic(e)
-		s.unwanted = loss.OfAnyPartition(*l) && j.isUnwanted(e)
+		s.unwanted = j.repairsTruncation() && j.isUnwanted(e)
 		s.outside = j.outsideLoss(e)
 		s.explained = e.joined.has(explained)
 		s.repeatable = !e.shape.has(poison) && !j.topics.list[e.topic].Compacted
@@ -85,10 +85,10 @@ func (j *joiner) namesTopic(e *entry) bool {
 }
 
 // isUnwanted reports whether a row's present values were never published to this cluster, or have gone with their
-// topic. A truncation is no reason to publish them.
+// topic or its size limit. A truncation is no reason to publish them.
 func (j *joiner) isUnwanted(e *entry) bool {
 	switch {
-	case j.topics.list[e.topic].isAbsent(), e.joined.has(edited):
+	case j.topics.list[e.topic].isAbsent(), e.joined.has(edited), j.madeRoom(e):
 		return true
 	case e.shape.has(poison), e.state.has(dropped):
 		return true

@@ -151,6 +151,9 @@ func (in *incident) publish(ctx context.Context, r Comparison, first []verify.Fi
 	if in.problem.Reason == string(loss.KafkaTruncated) && !r.Totals().BinlogSince.IsZero() {
 		in.say("Note: deleted rows return as they were inserted, with any values that were erased since.")
 	}
+	if in.problem.Reason == string(loss.KafkaTruncated) {
+		in.say("Note: rows that you have dismissed, or whose records you have deleted, look lost too.")
+	}
 	for _, f := range first {
 		in.say("%s id %s is %s", f.Table, f.ID, f.Status)
 	}

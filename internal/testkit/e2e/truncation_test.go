@@ -45,6 +45,7 @@ func (s *auditSite) createFragileTopics() {
 func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
 	t.Parallel()
 	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Brokers: 3, JVMFlags: e2e.ChaosKafka.JVMFlags})
+	purging := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	restart := func(s *auditSite) {
 		stop(s.t, s.relay)
 		s.run()
@@ -62,6 +63,7 @@ func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
 		site    *auditSite
 	}{
 		"the same process":              {then: func(*auditSite) {}},
+		"a purged binlog":               {then: restart, options: e2e.SiteOptions{MySQL: purging}},
 		"a restart":                     {then: restart},
 		"a takeover":                    {then: takeOver, options: e2e.SiteOptions{MySQLStore: true}},
 		"exactly-once":                  {then: func(*auditSite) {}, options: e2e.SiteOptions{ExactlyOnce: true}},
@@ -81,6 +83,12 @@ func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
 		c.options.Kafka, c.options.NoTopics = k, true
 		c.site = newDeletingSite(t, c.options, deleteLate)
 		c.site.createFragileTopics()
+		if c.options.MySQL == purging { // as on any established server, deleted rows are older than the binlog
+			c.site.add("order", "a0")
+			c.site.exec("DELETE FROM orders_outbox; DO SLEEP(2); FLUSH BINARY LOGS")
+			sandbox.Require(t, purging.PurgeAllBut(t.Context(), 1))
+			c.site.options.Args = append(c.site.options.Args, "--set=source.start=snapshot")
+		}
 		c.site.run()
 	}
 	publish([]string{"a1"}, []string{"q1"})
