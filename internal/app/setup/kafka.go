@@ -46,7 +46,7 @@ func KafkaOptions(cfg *config.Config) kafka.Options {
 	}
 	if k.Timestamp == config.TimestampPublish {
 		o.PublishTime = func(rule int32) bool {
-			if rule == router.NoRule { // a redriven record, which any rule may have made
+			if rule == router.NoRule || int(rule) >= len(cfg.Tables) { // a redriven record, or one of earlier rules
 				return !slices.ContainsFunc(cfg.Tables, hasTimestampColumn)
 			}
 			return !hasTimestampColumn(cfg.Tables[rule])
