@@ -33,6 +33,7 @@ func (c *chooser) candidates() (all []*evidence) {
 	slices.SortFunc(all, func(a, b *evidence) int {
 		return cmp.Or(b.values-a.values, len(b.matches)-len(a.matches), b.long-a.long,
 			count(b.Record.inHeader())-count(a.Record.inHeader()),
+			count(a.Record.inArray())-count(b.Record.inArray()),
 			count(a.Column.Path != "")-count(b.Column.Path != ""), comparePairs(a.Pair, b.Pair))
 	})
 	return all
@@ -157,6 +158,12 @@ func (c *chooser) complete(e *evidence) choice {
 		// The content must also be that of the records without the id, which may be an earlier sender's.
 		m.Content = slices.DeleteFunc(c.overlapOf(e).usualContent(), func(p Pair) bool {
 			return p.Record.inHeader() && !nearlyAll(c.having[p.Record], len(c.records))
+		})
+	}
+	if _, first, isBatch := m.batch(); isBatch { // its key and headers may be those of only one event
+		m.Content = slices.DeleteFunc(m.Content, func(p Pair) bool {
+			_, isOwn := p.Record.within(first)
+			return !isOwn
 		})
 	}
 	m.partial = e.share < 0.9 && !m.given

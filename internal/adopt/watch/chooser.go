@@ -34,12 +34,22 @@ type sampledValue struct {
 // sampled is the fields of a row or a record.
 type sampled map[Field]sampledValue
 
+// add takes the fields in arrays last, so that they crowd out no others.
 func (s sampled) add(part string, text []byte) {
-	eachField(Field{Part: part}, text, 0, func(f Field, text []byte) {
-		if len(s) < maxFields || f.Path == "" {
-			s[f] = sampledValue{hashText(text), len(text) >= longID, isDocument(text)}
-		}
-	})
+	for _, inArray := range []bool{false, true} {
+		eachField(Field{Part: part}, text, 0, func(f Field, text []byte) {
+			hasRoom := len(s) < maxFields || f.Path == ""
+			if hasRoom && f.inArray() == inArray {
+				s.set(f, text)
+			}
+		})
+	}
+}
+
+func (s sampled) set(f Field, text []byte) {
+	if len(text) > 0 {
+		s[f] = sampledValue{hashText(text), len(text) >= longID, isDocument(text)}
+	}
 }
 
 type sampledRecord struct {
@@ -187,7 +197,9 @@ func (c *chooser) roleOf(p Pair, v sampledValue) role {
 	switch {
 	case whole && slices.Contains(c.idColumns, column.Part):
 		return asEventID
-	case p.Record.Part == partValue && (whole && isBody || v.document && !strings.Contains(column.Path, ".")):
+	case column.inArray() && column != c.given.Column && !eventIDName.MatchString(column.name()):
+		return noRole // such as the id of an order's first item
+	case p.Record.Part == partValue && (whole && isBody || v.document && strings.Count(column.Path, ".") <= 1):
 		return asContent
 	case column == c.given.Column:
 		return asEventID

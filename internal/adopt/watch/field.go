@@ -18,14 +18,15 @@ import (
 const (
 	partKey, partValue = "key", "value"
 	headerPrefix       = "header:"
-	pathPrefix         = ":$."
+	pathPrefix         = ":$"
+	firstElement       = "[0]"
 	maxDepth           = 3 // of the members that are sampled
 )
 
 // Field is a part of a record or a column of a row, or a JSON member within either.
 type Field struct {
 	Part string // key, value, header:NAME, or the name of a column
-	Path string // names joined by dots; empty for the whole part
+	Path string // what follows the $ of a JSON path; empty for the whole part
 }
 
 // ParseColumn reads COLUMN or COLUMN:$.PATH.
@@ -40,6 +41,7 @@ func ParseRecordField(text string) (Field, error) {
 	if f.Part != partKey && f.Part != partValue && (!f.inHeader() || f.Part == headerPrefix) {
 		return Field{}, fmt.Errorf("%.100q is not header:NAME, key, key:$.PATH or value:$.PATH", text)
 	}
+	f.Path = strings.Replace(f.Path, "[*]", firstElement, 1) // see Matching.batch
 	return f, nil
 }
 
@@ -55,6 +57,14 @@ func (f Field) MarshalText() ([]byte, error) { return []byte(f.String()), nil }
 
 func (f Field) inHeader() bool { return strings.HasPrefix(f.Part, headerPrefix) }
 
+func (f Field) inArray() bool { return strings.Contains(f.Path, "[") }
+
+// within returns the path of the field from another, if that contains it.
+func (f Field) within(outer Field) (path string, ok bool) {
+	path, ok = strings.CutPrefix(f.Path, outer.Path)
+	return path, ok && f.Part == outer.Part
+}
+
 // wholeValue is a record's value, as opposed to a member of it.
 var wholeValue = Field{Part: partValue}
 
@@ -63,7 +73,7 @@ func (f Field) name() string {
 	if f.Path == "" {
 		return strings.TrimPrefix(f.Part, headerPrefix)
 	}
-	return f.Path[strings.LastIndexByte(f.Path, '.')+1:]
+	return strings.Trim(f.Path[strings.LastIndexByte(f.Path, '.')+1:], `"`)
 }
 
 // eachField visits a field and those within it.
@@ -76,11 +86,11 @@ func eachField(f Field, text []byte, depth int, visit func(Field, []byte)) {
 	if depth == maxDepth {
 		return
 	}
-	outboxread.Members(text, func(name, value []byte) {
-		if depth == 0 && string(name) == "schema" { // of Kafka Connect's JsonConverter
-			return
+	jsonpath.Outline(outboxread.AsJSON(text), func(step string, value []byte) {
+		isSchema := depth == 0 && step == ".schema" // of Kafka Connect's JsonConverter
+		if !isSchema && string(value) != "null" {
+			eachField(Field{f.Part, f.Path + step}, value, depth+1, visit)
 		}
-		eachField(Field{f.Part, strings.TrimPrefix(f.Path+"."+string(name), ".")}, value, depth+1, visit)
 	})
 }
 

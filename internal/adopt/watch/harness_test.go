@@ -74,7 +74,7 @@ func (s *memorySite) send(second int, key, value string, headers ...string) {
 func (s *memorySite) choose() bool {
 	sampler := &rowSampler{chooser: newChooser(s.ID, s.Table.IDColumns), Options: &s.Options}
 	for _, m := range s.records[:min(len(s.records), sampledRecords)] {
-		sampler.addRecord(sampleRecord(m))
+		sampler.addRecord(sampler.sampleRecord(m))
 	}
 	for _, row := range s.rowList {
 		if errors.Is(sampler.visit(row), errEnough) {

@@ -69,7 +69,15 @@ func (w *Watcher) addRecord(ctx context.Context, p *partition, m *sarama.Consume
 	if w.changes.isLater(m) {
 		return nil
 	}
-	f := w.Matching.ofRecord(m)
+	for _, f := range w.Matching.ofRecord(m) {
+		if err := w.addEvent(ctx, p, m, f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *Watcher) addEvent(ctx context.Context, p *partition, m *sarama.ConsumerMessage, f fingerprint) error {
 	if f.blank && !w.Matching.matchesBlank() {
 		w.judge.addNameless(f.content)
 		return nil

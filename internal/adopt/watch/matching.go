@@ -1,9 +1,12 @@
 package watch
 
 import (
+	"strings"
+
 	"github.com/IBM/sarama"
 
 	binlogevent "outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/jsonpath"
 	"outbox-relay/internal/readback/outboxread"
 )
 
@@ -61,12 +64,42 @@ func (m *Matching) ofRow(r *outboxread.Row) fingerprint {
 	return m.fingerprint(rowField(r, m.ID.Column), content)
 }
 
-func (m *Matching) ofRecord(r *sarama.ConsumerMessage) fingerprint {
+// batch returns the array whose first element has the id, unless it is a copy of the row's. Each further object in it
+// is an event too: Canal sends the rows of one INSERT in one record.
+func (m *Matching) batch() (array, first Field, ok bool) {
+	id := m.ID.Record
+	path, _, ok := strings.Cut(id.Path, firstElement)
+	return Field{id.Part, path}, Field{id.Part, path + firstElement}, ok && !m.ID.Column.inArray()
+}
+
+// ofRecord returns a fingerprint for each event in a record, at least one.
+func (m *Matching) ofRecord(r *sarama.ConsumerMessage) []fingerprint {
+	all := []fingerprint{m.ofEvent(func(f Field) []byte { return recordField(r, f) })}
+	array, first, isBatch := m.batch()
+	if !isBatch {
+		return all
+	}
+
+	for i, element := range jsonpath.Elements(recordField(r, array)) {
+		field := func(f Field) []byte {
+			if path, ok := f.within(first); ok {
+				return outboxread.Lookup(element, path)
+			}
+			return recordField(r, f)
+		}
+		if i > 0 && isDocument(outboxread.Unquoted(element)) && field(m.ID.Record) != nil {
+			all = append(all, m.ofEvent(field))
+		}
+	}
+	return all
+}
+
+func (m *Matching) ofEvent(field func(Field) []byte) fingerprint {
 	var content uint64
 	for _, p := range m.Content {
-		content = combine(content, hashText(recordField(r, p.Record)))
+		content = combine(content, hashText(field(p.Record)))
 	}
-	return m.fingerprint(recordField(r, m.ID.Record), content)
+	return m.fingerprint(field(m.ID.Record), content)
 }
 
 func rowField(r *outboxread.Row, f Field) []byte {

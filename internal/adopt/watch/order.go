@@ -46,7 +46,7 @@ func (o *orderCheck) each(ctx context.Context, visit func(late, early ordered) e
 			o.compared += int64(count(fresh) + count(uncompared))
 		}
 		uncompared = key.Group != group && fresh
-		if key.Group != group || this.record.offset < early.record.offset {
+		if key.Group != group || this.record.offset <= early.record.offset {
 			group, early = key.Group, this
 			return nil
 		}

@@ -132,9 +132,9 @@ func (r *Recent) Pair(ctx context.Context, o Options, table *outboxread.Table, v
 		}
 		events = append(events, i)
 		if i < RecentRows {
-			c.addRecord(sampleRecord(m), m.Topic, newestCohort)
+			c.addRecord(c.sampleRecord(m), m.Topic, newestCohort)
 		} else {
-			c.addRecord(sampleRecord(m), m.Topic)
+			c.addRecord(c.sampleRecord(m), m.Topic)
 		}
 	}
 	source := &rowSource{Options: &o, table: table}
@@ -196,10 +196,13 @@ func (r *Recent) visitPairs(
 	ctx context.Context, m *Matching, events []int, readers []rowReader, visit PairVisitor,
 ) error {
 	const enoughPairs = 10 * sampledRecords
-	byHash, contents := map[uint64][]int{}, map[int]uint64{}
+	byHash, byFingerprint := map[uint64][]int{}, map[fingerprint][]int{}
 	for _, i := range events {
-		if f := m.ofRecord(r.Records[i]); !f.blank || m.matchesBlank() {
-			byHash[f.hash], contents[i] = append(byHash[f.hash], i), f.content
+		for _, f := range m.ofRecord(r.Records[i]) {
+			if !f.blank || m.matchesBlank() {
+				byHash[f.hash] = append(byHash[f.hash], i)
+				byFingerprint[f] = append(byFingerprint[f], i)
+			}
 		}
 	}
 	for _, read := range readers {
@@ -207,11 +210,11 @@ func (r *Recent) visitPairs(
 		err := read(ctx, func(row *outboxread.Row) error {
 			f := m.ofRow(row)
 			records := byHash[f.hash]
+			if m.short && f.content != 0 { // another table may have the same ids
+				records = byFingerprint[f]
+			}
 			if f.blank && row.Limit > 0 { // its payload was too large to keep
 				records = nil
-			}
-			if m.short && f.content != 0 { // another table may have the same ids
-				records = slices.DeleteFunc(slices.Clone(records), func(i int) bool { return contents[i] != f.content })
 			}
 			if pairs += count(len(records) > 0); pairs > enoughPairs {
 				return errEnough

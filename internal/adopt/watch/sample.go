@@ -43,7 +43,7 @@ func (s *rowSampler) visit(row *outboxread.Row) error {
 	s.Progress.Count()
 	s.fromBinlog += count(row.FromBinlog)
 	s.fromTable += count(!row.FromBinlog)
-	s.addRow(sampleRow(row), s.Table.identify(row))
+	s.addRow(s.sampleRow(row), s.Table.identify(row))
 	n := s.fromBinlog + s.fromTable
 	if s.full() {
 		return errEnough
@@ -67,7 +67,7 @@ func (w *Watcher) chooseMatching(ctx context.Context) (Matching, error) {
 			cohorts = append(cohorts, periodCohort)
 		}
 		if !w.changes.isLater(m) {
-			c.addRecord(sampleRecord(m), cohorts...)
+			c.addRecord(c.sampleRecord(m), cohorts...)
 		}
 	})
 	if err != nil {
@@ -112,20 +112,26 @@ func (w *Watcher) refusal(s *rowSampler) error {
 	}
 }
 
-func sampleRecord(m *sarama.ConsumerMessage) sampled {
+func (c *chooser) sampleRecord(m *sarama.ConsumerMessage) sampled {
 	s := sampled{}
 	for _, h := range slices.Backward(m.Headers[:min(len(m.Headers), maxFields)]) { // the first of a name counts
 		s.add(headerPrefix+string(h.Key), h.Value)
 	}
 	s.add(partKey, m.Key)
 	s.add(partValue, m.Value)
+	if f := c.given.Record; f.Path != "" {
+		s.set(f, recordField(m, f))
+	}
 	return s
 }
 
-func sampleRow(row *outboxread.Row) sampled {
+func (c *chooser) sampleRow(row *outboxread.Row) sampled {
 	s := sampled{}
 	for i := range row.Cells {
 		s.add(row.Table.Columns[i].Name, row.Document(i))
+	}
+	if f := c.given.Column; f.Path != "" {
+		s.set(f, rowField(row, f))
 	}
 	return s
 }

@@ -1,7 +1,7 @@
 // Package jsonpath evaluates MySQL's JSON paths on binary and text documents, with the results of JSON_EXTRACT.
 //
 // It differs in one point: a number in a text document keeps its digits where MySQL would round it to a double. The
-// package does no I/O, and allocates nothing once an Evaluator's buffers have grown.
+// package does no I/O, and an Evaluator allocates nothing once its buffers have grown.
 package jsonpath
 
 import (

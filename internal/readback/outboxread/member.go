@@ -2,8 +2,10 @@ package outboxread
 
 import (
 	"bytes"
+	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
@@ -13,15 +15,42 @@ import (
 )
 
 // pathStart matches what separates a column from a path: as watch prints it, or as a rule has it.
-var pathStart = regexp.MustCompile(`(:|->>?)\$\.`)
+var pathStart = regexp.MustCompile(`(:|->>?)\$[.\[]`)
 
-// CutPath splits COLUMN:$.PATH. The path is names joined by dots, and empty for a whole column.
+// CutPath splits COLUMN:$.PATH. It returns what follows the $ as a rule would have it, and "" for a whole column.
+// What no rule would accept is taken for names that lack their quotes, as in $.meta.event-id.
 func CutPath(text string) (column, path string) {
 	at := pathStart.FindStringIndex(text)
 	if at == nil {
 		return text, ""
 	}
-	return text[:at[0]], text[at[1]:]
+	column, written := text[:at[0]], strings.TrimSuffix(text[at[1]-1:], ".")
+	if parsePath(written) != nil {
+		return column, written
+	}
+
+	var steps []string
+	for name := range strings.SplitSeq(strings.TrimPrefix(written, "."), ".") {
+		steps = append(steps, jsonpath.Step([]byte(name)))
+	}
+	return column, strings.Join(steps, "")
+}
+
+// parsedPaths has the few paths that a command looks up in every row or record.
+var parsedPaths sync.Map
+
+// parsePath takes what follows the $. It returns nil if that is invalid.
+func parsePath(text string) *jsonpath.Path {
+	if known, ok := parsedPaths.Load(text); ok {
+		return known.(*jsonpath.Path)
+	}
+
+	path, rest, err := jsonpath.Cut("$"+text, "")
+	if err != nil || rest != "" {
+		return nil
+	}
+	parsedPaths.Store(text, path)
+	return path
 }
 
 // Unquoted returns the text of a JSON string, and anything else as it is.
@@ -35,37 +64,35 @@ func Unquoted(text []byte) []byte {
 // structMember matches the last member of what Kafka Connect's StringConverter makes of an envelope.
 var structMember = regexp.MustCompile(`[,{](\w+)=([^,{}"]*)$`)
 
-// Members visits the members of a JSON object that are not null, or the plain ones at the end of a Struct{...}.
-func Members(document []byte, visit func(name, value []byte)) {
-	if bytes.HasPrefix(document, []byte("Struct{")) {
-		const longestTail = 1 << 10
-		rest := bytes.TrimSuffix(document[max(len(document)-longestTail, 0):], []byte("}"))
-		for m := structMember.FindSubmatch(rest); m != nil; m = structMember.FindSubmatch(rest) {
-			visit(m[1], m[2])
-			rest = rest[:len(rest)-len(m[0])]
-		}
-		return
-	}
-	jsonpath.Members(bytes.TrimSpace(document), func(name, value []byte) {
-		if string(value) != "null" {
-			visit(Unquoted(name), value)
-		}
-	})
-}
-
-// Lookup returns the text at a path, or nil. It also descends into strings that hold JSON.
-func Lookup(document []byte, path string) (found []byte) {
+// AsJSON returns the JSON that a string holds, an object of the plain members at the end of a Struct{...}, and
+// anything else as it is.
+func AsJSON(document []byte) []byte {
 	document = Unquoted(document)
-	if path == "" {
+	if !bytes.HasPrefix(document, []byte("Struct{")) {
 		return document
 	}
-	Members(document, func(name, value []byte) {
-		rest, ok := strings.CutPrefix(path, string(name))
-		if ok && found == nil && (rest == "" || rest[0] == '.') {
-			found = Lookup(value, strings.TrimPrefix(rest, "."))
+
+	const longestTail = 1 << 10
+	var members [][]byte
+	rest := bytes.TrimSuffix(document[max(len(document)-longestTail, 0):], []byte("}"))
+	for m := structMember.FindSubmatch(rest); m != nil; m = structMember.FindSubmatch(rest) {
+		members = append(members, jsonpath.AppendQuoted(fmt.Appendf(nil, "%q:", m[1]), m[2]))
+		rest = rest[:len(rest)-len(m[0])]
+	}
+	return fmt.Appendf(nil, "{%s}", bytes.Join(members, []byte(",")))
+}
+
+// Lookup returns the text at a path of CutPath, or nil if that is absent or null. It sees into what AsJSON does.
+func Lookup(document []byte, path string) []byte {
+	if path == "" {
+		return Unquoted(document)
+	}
+	if parsed := parsePath(path); parsed != nil {
+		if found := parsed.Find(document, AsJSON); string(found) != "null" {
+			return Unquoted(found)
 		}
-	})
-	return found
+	}
+	return nil
 }
 
 // Document is AppendText, except that the bytes of a BLOB or a long VARBINARY stay as they are.
