@@ -65,9 +65,18 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 		return fmt.Sprintf("in %s, set %s: %q", rule, d.part, template) + otherChoice(s.templates(d.part))
 	case d.part == topicPart:
 		return copyOf(rule) + fmt.Sprintf("a when for these rows, and topic: %q", first.old.Topic)
+	case d.part == valuePart:
+		if _, unfit := s.envelope(); len(unfit) > 0 {
+			return unfitAdvice(unfit) + `; "outbox-relay init --topics" drafts the other members`
+		}
 	}
 	return fmt.Sprintf("no column or member has it in every row; in %s, set %s to a template that builds it "+
 		"(docs/build/rules.md)", rule, d.part)
+}
+
+func unfitAdvice(paths []string) string {
+	return "no column fits " + listed(paths) + " in the old sender's value; have the application store what consumers " +
+		"need of that, and add it to the rule's value; if they need none of it, you can switch despite that difference"
 }
 
 const initWrites = `"outbox-relay init --topics" writes such a rule`

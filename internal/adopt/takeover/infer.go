@@ -12,8 +12,8 @@ import (
 type Inference struct {
 	// Rules replace the guess, if there are any. Several differ in their conditions.
 	Rules []config.Table
-	// Proved has those of "topic", "key" and "value" that the rules yield for every record. It also has
-	// each reference, such as id|uuid_swapped, that shows a UUID's bytes to be swapped.
+	// Proved has those of "topic", "key" and "value" that the rules yield for every record, but for what Steps name.
+	// It also has each reference, such as id|uuid_swapped, that shows a UUID's bytes to be swapped.
 	Proved []string
 	// Notes are comments for the file. Warnings must be seen, and Steps must be taken before the rules are used.
 	Notes, Warnings, Steps []string
@@ -85,10 +85,18 @@ func (in *inference) note(format string, args ...any) {
 }
 
 // choose returns the template of a part, which is the guessed one if that fits. It has no text if none fits.
+// An envelope may lack members, which a step then names.
 func (in *inference) choose(part, guessed string) template {
 	found := in.templates(part)
 	if guessed != "" && in.agrees(part) {
 		found = slices.Insert(found, 0, template{text: guessed})
+	}
+	if len(found) == 0 && part == valuePart {
+		if draft, unfit := in.envelope(); len(unfit) > 0 {
+			found = append(found, draft)
+			in.Steps = append(in.Steps, unfitAdvice(unfit))
+			in.note("The value lacks the old sender's %s.", listed(unfit))
+		}
 	}
 	if len(found) == 0 {
 		return template{}

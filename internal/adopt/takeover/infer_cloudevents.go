@@ -28,8 +28,7 @@ func (s *sample) areCloudEvents() bool {
 
 // areStructuredEvents reports whether the records seem to be CloudEvents in structured mode.
 func (s *sample) areStructuredEvents() bool {
-	_, members := membersOf(s.sent(valuePart)[:1])
-	return members[`"specversion"`] != nil
+	return slices.ContainsFunc(membersOf(s.sent(valuePart)[:1]), func(m member) bool { return m.step == ".specversion" })
 }
 
 // useCloudEvents turns the rule's headers into the options of the preset, if that can send them. spread has the names

@@ -46,6 +46,7 @@ type pair struct {
 	differences []difference // but for the partition
 	affinity    int          // how much of the old key and topic the row has, which tells equal rows apart
 	respelled   bool         // the value is equal JSON in other bytes
+	otherValue  []byte       // the relay's, if it differs
 	added       []string     // the headers that only the relay sends
 	untraced    []string     // the tracing headers that it would not send like that
 
@@ -93,6 +94,7 @@ func (p *pair) compare(rec *router.Record) {
 	case watch.SameJSON(rec.Value, old.Value):
 		p.respelled = true
 	default:
+		p.otherValue = bytes.Clone(rec.Value)
 		from := excerptStart(old.Value, rec.Value)
 		p.differences = append(p.differences, difference{
 			part: valuePart, what: fmt.Sprintf(both, size(old.Value), size(rec.Value)),

@@ -61,14 +61,30 @@ func (c *comparison) summarize(pairs []*pair) *Result {
 		ofRule := slices.DeleteFunc(slices.Clone(pairs), func(p *pair) bool { return p.rule != first.rule })
 		r.Differences = append(r.Differences, Difference{
 			Part: part, Values: d.values, Fix: c.fix(r, d, first, newSample(ofRule, false)),
-			What: fmt.Sprintf("it differs for %s; for row %s in %s partition %d offset %d, %s",
-				quote.Count(len(differing[part]), "row"), first.row, first.old.Topic, first.old.Partition, first.old.Offset,
-				d.what),
+			What: fmt.Sprintf("it differs for %s%s; for row %s in %s partition %d offset %d, %s",
+				quote.Count(len(differing[part]), "row"), inMembers(part, differing[part]),
+				first.row, first.old.Topic, first.old.Partition, first.old.Offset, d.what),
 		})
 	}
 	r.addNotes(pairs)
 	r.otherTopics = c.addGaps(r)
 	return r
+}
+
+// inMembers says where the values of any of the pairs differ, if they are JSON. It has no member's value.
+func inMembers(part string, pairs []*pair) string {
+	if part != valuePart {
+		return ""
+	}
+
+	var paths []string
+	for _, p := range pairs {
+		paths = append(paths, differingMembers("$", texts{p.old.Value, p.otherValue}, 0)...)
+	}
+	if len(paths) == 0 {
+		return ""
+	}
+	return ", in " + listed(paths)
 }
 
 func (r *Result) notePartitioners() {
@@ -111,5 +127,5 @@ func listed(names []string) string {
 	if len(names) > most {
 		text += fmt.Sprintf(" and %d more", len(names)-most)
 	}
-	return text
+	return quote.Terminal(text)
 }

@@ -63,7 +63,7 @@ func newSample(pairs []*pair, isPattern bool) *sample {
 
 func (o origin) complexity() (n int) {
 	if o.isMember {
-		n += 2
+		n += 2 + 2*strings.Count(o.reference, "[") // an array may be empty in later rows
 	}
 	if o.unfiltered != "" {
 		n++

@@ -124,14 +124,10 @@ func appendMembers(all []source, parent origin, document []byte, depth int) []so
 	if depth == maxDepth {
 		return all
 	}
-	jsonpath.Members(bytes.TrimSpace(document), func(quoted, value []byte) {
-		name := string(outboxread.Unquoted(quoted))
-		if !plainName.MatchString(name) {
-			name = string(quoted)
-		}
+	jsonpath.Outline(document, func(step string, value []byte) {
 		if len(all) < maxSources {
 			member := parent
-			member.reference += "." + name
+			member.reference += step
 			all = append(all, source{member, outboxread.Unquoted(value)})
 			all = appendMembers(all, member, value, depth+1)
 		}

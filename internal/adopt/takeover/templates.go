@@ -33,7 +33,10 @@ func (s *sample) templates(part string) []template {
 	if found := s.references(part, sent); len(found) > 0 {
 		return found
 	}
-	return s.envelope(sent)
+	if draft, unfit := s.envelope(); draft.text != "" && len(unfit) == 0 {
+		return []template{draft}
+	}
+	return nil
 }
 
 // best returns the first of templates, or one without text.

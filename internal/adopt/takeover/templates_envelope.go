@@ -5,56 +5,67 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/mysql/jsonpath"
 	"outbox-relay/internal/readback/outboxread"
 )
 
-// envelope returns the template of a JSON object that the old sender builds from a row, or none.
-func (s *sample) envelope(sent texts) []template {
+// envelope returns the template of the JSON that the old sender builds from a row, or one without text. It leaves out
+// the members that no template yields for every record, and returns their paths.
+func (s *sample) envelope() (_ template, unfit []string) {
 	e := &envelope{sample: s}
-	text, ok := e.object(sent, 0)
+	text, ok := e.container("$", s.sent(valuePart), 0)
 	if !ok || len(e.used) == 0 {
-		return nil
+		return template{}, nil
 	}
 
 	// A payload that is rebuilt from its members would lose those that only later events have.
 	for _, t := range e.used {
 		isWhole := func(other template) bool { return other.isColumn() && other.column.Name == t.column.Name }
 		if t.isMember && !slices.ContainsFunc(e.used, isWhole) {
-			return nil
+			return template{}, nil
 		}
 	}
-	return []template{{text: text, hasOffset: slices.ContainsFunc(e.used, func(t template) bool { return t.hasOffset })}}
+	hasOffset := slices.ContainsFunc(e.used, func(t template) bool { return t.hasOffset })
+	return template{text: text, hasOffset: hasOffset}, e.unfit
 }
 
 type envelope struct {
 	sample *sample
 	used   []template // the references in it
+	unfit  []string
 }
 
-// object needs the same members in every record.
-func (e *envelope) object(sent texts, depth int) (string, bool) {
-	names, values := membersOf(sent)
-	if len(names) == 0 || len(names) > maxSources || depth == maxDepth {
+// container returns the template of an object or array, if any of its members fits.
+func (e *envelope) container(path string, sent texts, depth int) (string, bool) {
+	members := membersOf(sent)
+	if len(members) > maxSources || depth == maxDepth {
 		return "", false
 	}
 
-	var members []string
-	for _, name := range names {
-		if values[name].hasNull() {
-			return "", false
+	var fitting, unfit []string
+	for _, m := range members {
+		if text, ok := e.member(path+m.step, m.label, m.texts, depth); ok {
+			fitting = append(fitting, literal(m.label)+text)
+		} else {
+			unfit = append(unfit, path+m.step)
 		}
-		text, ok := e.member(name, values[name], depth)
-		if !ok {
-			return "", false
-		}
-		members = append(members, literal(name)+":"+text)
 	}
-	return "{{" + strings.Join(members, ",") + "}}", true
+	if len(fitting) == 0 {
+		return "", false
+	}
+
+	e.unfit = append(e.unfit, unfit...)
+	if members[0].label == "" {
+		return "[" + strings.Join(fitting, ",") + "]", true
+	}
+	return "{{" + strings.Join(fitting, ",") + "}}", true
 }
 
 // member returns the template of a member's JSON. A string passes the filter json, so that no row can break out of it.
-func (e *envelope) member(name string, sent texts, depth int) (string, bool) {
+func (e *envelope) member(path, name string, sent texts, depth int) (string, bool) {
+	if sent.hasNull() {
+		return "", false
+	}
+
 	plain, isString := make(texts, len(sent)), false
 	for i, text := range sent {
 		if string(text) != "null" {
@@ -79,23 +90,5 @@ func (e *envelope) member(name string, sent texts, depth int) (string, bool) {
 		e.used = append(e.used, t)
 		return "{" + t.reference + "}", true
 	}
-	return e.object(sent, depth+1)
-}
-
-// membersOf returns the quoted names of some objects' members, and their JSON. That is nil where an object lacks one.
-func membersOf(objects texts) (names []string, values map[string]texts) {
-	values = map[string]texts{}
-	for i, object := range objects {
-		jsonpath.Members(bytes.TrimSpace(object), func(quoted, value []byte) {
-			name := string(quoted)
-			if values[name] == nil && len(names) <= maxSources {
-				names = append(names, name)
-				values[name] = make(texts, len(objects))
-			}
-			if values[name] != nil {
-				values[name][i] = value
-			}
-		})
-	}
-	return names, values
+	return e.container(path, sent, depth+1)
 }
