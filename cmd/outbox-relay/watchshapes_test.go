@@ -392,13 +392,14 @@ func TestWatchAndInitUnderstandATableOfSentRows(t *testing.T) {
 	for _, c := range []struct {
 		column       string
 		sent, unsent any
+		hidesPending bool
 	}{
-		{"status VARCHAR(20)", "SENT", "PENDING"},
-		{"status TINYINT NOT NULL DEFAULT 0", 1, 0},
-		{"processed BOOL", 1, 0},
-		{"published CHAR(1) NOT NULL", "Y", "N"},
-		{"is_pending BOOL DEFAULT 1", 0, 1},
-		{"completed_at BIGINT", 1700000000, nil},
+		{"status VARCHAR(20)", "SENT", "PENDING", true},
+		{"status TINYINT NOT NULL DEFAULT 0", 1, 0, false},
+		{"processed BOOL", 1, 0, false},
+		{"published CHAR(1) NOT NULL", "Y", "N", true},
+		{"is_pending BOOL DEFAULT 1", 0, 1, false},
+		{"completed_at BIGINT", 1700000000, nil, false},
 	} {
 		t.Run(c.column, func(t *testing.T) {
 			s, events := sharedWatchSite(t, pollerColumns+"JSON, "+c.column), orderEvents(12)
@@ -409,7 +410,11 @@ func TestWatchAndInitUnderstandATableOfSentRows(t *testing.T) {
 			s.insertEach(events[:10], marked(c.sent))
 			s.sendEach(events[:9], record)
 			s.want(1, s.replica, findings{watch.Missing: {"10"}})
-			holds(t, s.exits(0, s.initCommand()...), []string{"add --topics"})
+			if c.hidesPending {
+				holds(t, s.exits(1, s.initCommand()...), []string{"start: snapshot", "after_publish.values.pending"})
+			} else {
+				holds(t, s.exits(0, s.initCommand()...), []string{"start: snapshot", "add --topics"})
+			}
 
 			s.insertEach(events[10:11], marked(c.unsent))
 			s.insertEach(events[11:], marked(c.sent))

@@ -42,6 +42,29 @@ type Proof struct {
 	Notes, Warnings, Steps []string
 }
 
+// Recorded has the usual status of the rows that the old sender has a record of, by column.
+type Recorded struct {
+	Inserted map[string]string // in the binlog
+	Now      map[string]string // in the table
+}
+
+// ProveStatus notes what the records show of a table. The tables of one rule and definition share it, as they share
+// their samples. Call it before TakeOver.
+func (p *Proposal) ProveStatus(name router.TableName, r Recorded) {
+	for _, tables := range p.ruled {
+		own := slices.IndexFunc(tables, func(t *table) bool { return t.name().Covers(name, p.foldCase) })
+		if own < 0 {
+			continue
+		}
+
+		for _, t := range tables {
+			if len(t.recorded.Now) == 0 && t.sameDefinition(tables[own]) {
+				t.recorded = r
+			}
+		}
+	}
+}
+
 // Guess returns the rule with an index, with templates in place of the preset outbox.
 func (p *Proposal) Guess(index int) config.Table {
 	rule, t := p.Config.Tables[index], p.ruled[index][0]

@@ -148,14 +148,8 @@ func TestExistingRowsAreTakenOverOrNamed(t *testing.T) {
 		rows              rowCount
 		start, step, note string
 	}{
-		"unsent":   {"id serial, status char NEW", 1, config.StartSnapshot, "", "would now publish 1 row."},
-		"all sent": {"id serial, status char NEW", 0, position, "", "look pending"},
-		"the sender's marks": {
-			"id serial, state char NEW, sent_at time?", 0, position, "",
-			`columns: {status: "state", published_at: "sent_at"}, values: {pending: "NEW"`,
-		},
-		"a date":            {"id serial, sent_at time?", 0, position, "", `mark, columns: {published_at: "sent_at"}}`},
-		"an inverted flag":  {"id serial, is_pending int 1", 0, position, "", `{pending: "1", published: "0"`},
+		"unsent":            {"id serial, status char NEW", 1, config.StartSnapshot, "", "would now publish 1 row."},
+		"empty":             {"id serial, status char NEW", 0, position, "", "look pending"},
 		"without a key":     {"id int, status char NEW", 2, position, "2 rows unsent", "needs a primary key"},
 		"an unclear status": {"id serial, status char Y", 2, position, "does not show which were sent", "Guessed"},
 	} {

@@ -1,6 +1,7 @@
 package scaffold
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -24,15 +25,18 @@ type sending struct {
 	sent   string
 	unsent string
 	failed string // the sender has given up
+	// unfinished also has the rows in any status that the table does not show yet. It needs the status of a sent row.
+	unfinished string
 	// mayClaim and mayFail are the usual statuses that no sampled row has, but that the sender may set before it stops.
 	mayClaim, mayFail string
 	// open is set if unsent selects every row that is not finished, because no status of a new row is known.
 	open bool
 	// unclear is set if the table has a status, but the rows of unsent, or without it all rows, may have been sent.
 	unclear bool
-	// assumed has the two codes of the column status, if only its default suggests what they mean.
-	assumed config.StatusValues
-	status  string
+
+	status  string              // the column, if one status decides
+	values  config.StatusValues // the pending and the published one; empty where it has none or several
+	assumed bool                // only the status of a new row suggests what the other code means
 }
 
 // meaning is what one value of a status says of its row.
@@ -113,7 +117,12 @@ func (t *table) readDate(c *event.Column) sending {
 
 // readStatus needs no unsent row, which a healthy table does not have.
 func (t *table) readStatus(c *event.Column) (s sending) {
-	initial := t.facts(c).Default
+	initial, recorded := t.facts(c).Default, ""
+	if !naming.IsFlag(c) {
+		initial, recorded = cmp.Or(t.recorded.Inserted[c.Name], initial), t.recorded.Now[c.Name]
+	}
+	proved := recorded != "" && recorded != initial
+
 	values := slices.Concat(t.samples[c], c.Members)
 	if initial != "" {
 		values = append(values, initial)
@@ -124,13 +133,21 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 	byMeaning := map[meaning][]string{}
 	for _, value := range slices.Compact(slices.Sorted(slices.Values(values))) {
 		m := meaningOf(c, value)
+		switch {
+		case m != meansUnknown || !proved:
+		case value == recorded:
+			m = meansSent
+		case value == initial:
+			m = meansPending
+		}
 		byMeaning[m] = append(byMeaning[m], value)
 	}
-	if codes := byMeaning[meansUnknown]; isNumber(c) && !naming.IsFlag(c) && len(codes) == 2 && initial != "" {
+	unprovedCodes := isNumber(c) && !naming.IsFlag(c) && recorded == ""
+	if codes := byMeaning[meansUnknown]; unprovedCodes && len(codes) == 2 && slices.Contains(codes, initial) {
 		other := codes[1-slices.Index(codes, initial)]
 		if other != null && !strings.HasPrefix(other, "-") {
 			byMeaning = map[meaning][]string{meansPending: {initial}, meansSent: {other}}
-			s.assumed, s.status = config.StatusValues{Pending: initial, Published: other}, c.Name
+			s.assumed = true
 		}
 	}
 	if slices.Contains(byMeaning[meansSent], initial) {
@@ -154,7 +171,35 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 	default:
 		return sending{unclear: true}
 	}
+
+	s.status = c.Name
+	s.values = config.StatusValues{Pending: sole(pending), Published: sole(byMeaning[meansSent])}
+	if naming.IsFlag(c) && isNumber(c) {
+		s.values = flagValues(c)
+	} else if s.sent != "" {
+		s.unfinished = t.unfinished(c, byMeaning)
+	}
 	return s
+}
+
+// sole returns the only value, or "" if a rule could not name it.
+func sole(values []string) string {
+	if len(values) != 1 || values[0] == null {
+		return ""
+	}
+	return values[0]
+}
+
+// unfinished returns sending.unfinished. Failed rows count as finished only if there are some, which init asks about.
+func (t *table) unfinished(c *event.Column, byMeaning map[meaning][]string) string {
+	unseen := func(value string) bool { return !slices.Contains(t.samples[c], value) }
+	failed := slices.DeleteFunc(slices.Clone(byMeaning[meansFailed]), unseen)
+
+	where := "NOT (" + hasStatus(c, slices.Concat(byMeaning[meansSent], failed, byMeaning[meansFinal])) + ")"
+	if c.Nullable { // no index would serve IS NOT TRUE
+		where += " OR " + hasStatus(c, []string{null})
+	}
+	return where
 }
 
 // hasUsualStatus returns the condition for some words, in the case of the pending status. It is empty if the table

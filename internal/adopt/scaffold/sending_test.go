@@ -83,14 +83,9 @@ func TestWatermillsForwarderIsToldFromATopic(t *testing.T) {
 	}
 }
 
-func TestTheMarksOfANumericStatusAreSuggested(t *testing.T) {
-	b := newTable("a.outbox", "id serial, payload json, status int 0").with("status", "2").backlog()
-	wantLine(t, []string{b.marks}, `values: {pending: "0", published: "2"`)
-}
-
 func TestASnapshotTakesRowsThatTheWorkerClaimsOrFailsAfterInit(t *testing.T) {
 	const claimed = "status = 'NEW' OR status IN ('PROCESSING', 'SENDING', 'IN_PROGRESS', 'RETRY')"
-	b := newTable("a.outbox", "id serial, payload json, status char NEW").with("status", "SENT").backlog()
+	b := newTable("a.outbox", "id serial, payload json, status char NEW").backlog()
 	b.failed = b.mayFail
 
 	for noneFailed, want := range map[bool]string{false: claimed, true: claimed + " OR status IN ('FAILED', 'ERROR')"} {

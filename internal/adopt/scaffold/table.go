@@ -35,6 +35,7 @@ type table struct {
 	cleanupNotes []string // for a rule without a cleanup
 
 	hasRecords bool           // the old sender's will be read
+	recorded   Recorded       // what they show of its status
 	guesses    []guessed      // among notes and steps
 	proved     []config.Table // the rules that replace rule
 

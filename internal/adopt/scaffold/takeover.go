@@ -4,16 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
+	"reflect"
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/production"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/support/quote"
-	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -40,23 +37,34 @@ func (n rowCount) String() string {
 type backlog struct {
 	sending
 
-	known bool     // unsent selects no row that was sent
-	rows  rowCount // that meet unsent
-	marks string   // the after_publish that marks rows as the sender did, unless the default does
+	known  bool     // unsent selects no row that was sent
+	rows   rowCount // that meet unsent
+	marked bool     // some row meets sent
 
 	noneFailed bool // no row meets the condition failed
 }
 
-// TakeOver starts the relay with a snapshot of the unsent rows, if there are any. Where it cannot select them, it adds
-// a step for the user. Call it after StartAt, so that every row is either counted or after the position. m follows
-// the counting, and may be nil.
+// TakeOver writes the old sender's status into the rules, and starts the relay with a snapshot of the rows that are
+// unsent by then. Where it cannot select them, it tells the user. Call it after StartAt, so that every row is either
+// counted or after the position. m follows the counting, and may be nil.
 func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn, m *rowscan.Meter) error {
+	const failure = "table %s: counting unsent rows: %w; to go on without, add --set source.start=snapshot"
+	for _, t := range p.tables {
+		if b := t.backlog(); b.unfinished != "" { // the samples may lack the statuses of these rows
+			if err := t.learnStatuses(ctx, c, b.unfinished, m); err != nil {
+				return fmt.Errorf(failure, t.rule.Table, err)
+			}
+		}
+	}
+	for _, pattern := range p.patterns {
+		shareSamples(pattern.tables)
+	}
+
 	backlogs := make([]backlog, len(p.tables))
 	for i, t := range p.tables {
 		b, err := p.countBacklog(ctx, c, t, m)
 		if err != nil {
-			return fmt.Errorf("table %s: counting unsent rows: %w; to go on without, add --set source.start=snapshot",
-				t.rule.Table, err)
+			return fmt.Errorf(failure, t.rule.Table, err)
 		}
 		backlogs[i] = b
 	}
@@ -65,13 +73,22 @@ func (p *Proposal) TakeOver(ctx context.Context, c *mysqlconn.Conn, m *rowscan.M
 }
 
 // takeOver decides from the counted backlog of each table.
+//
+// A position repeats all that the old sender sends after init. A snapshot does not, but it misses the rows that the
+// application deletes at once. So it needs a sign that rows stay until they are sent, which an empty table lacks.
 func (p *Proposal) takeOver(backlogs []backlog) {
-	waiting, selectable := false, true
+	waiting, worked, allKnown, selectable := false, false, true, true
 	for i, b := range backlogs {
+		t := p.tables[i]
+		drainedQueue := t.isQueue && t.hasRecords
 		waiting = waiting || b.known && b.rows > 0
-		selectable = selectable && (b.known || b.rows == 0) && p.tables[i].hasKey()
+		worked = worked || b.marked || drainedQueue
+		allKnown = allKnown && (b.known || b.marked)
+		selectable = selectable && (b.known || b.rows == 0) && t.hasKey()
 	}
-	if waiting && selectable {
+
+	keepsUp := worked && allKnown
+	if selectable && (waiting || keepsUp) {
 		delete(p.notes, "source.start")
 		p.note("source.start", "The unsent rows are published first. Stop the old sender before you start the relay.")
 		p.Config.Source.Start = config.StartSnapshot
@@ -86,16 +103,12 @@ func (p *Proposal) countBacklog(
 	ctx context.Context, c *mysqlconn.Conn, t *table, m *rowscan.Meter,
 ) (b backlog, err error) {
 	b = t.backlog()
-	b.rows, err = t.count(ctx, c, b.unsent, m)
-	if err == nil && b.open && b.rows > 0 { // the samples may lack the statuses of these rows
-		if err := t.learnStatuses(ctx, c, b.unsent, m); err != nil {
-			return b, err
-		}
-		b = t.backlog()
-		b.rows, err = t.count(ctx, c, b.unsent, m)
+	if b.marked, err = t.hasMarks(ctx, c, b.sent); err != nil {
+		return b, err
 	}
+	b.rows, err = t.count(ctx, c, b.unsent, m)
 
-	if b.rows > 0 {
+	if b.rows > 0 && b.unfinished == "" {
 		b.failed = cmp.Or(b.failed, b.mayFail)
 	}
 	if err != nil || b.failed == "" {
@@ -105,7 +118,7 @@ func (p *Proposal) countBacklog(
 	b.noneFailed = failed == 0
 	if failed > 0 {
 		p.ask(t, "the old sender gave up on %s (%s), which the relay leaves out; to publish such rows, "+
-			"make them pending and run init again", failed, b.failed)
+			"make them pending before you start the relay", failed, b.failed)
 	}
 	return b, err
 }
@@ -121,7 +134,15 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 			snapshot.Where = b.toPublish()
 		}
 		t.snapshotRows = b.rows
+		if b.marked && (b.open || b.unclear) {
+			p.ask(t, "the status of a new row is not known; make sure that new rows meet snapshot.where (%s), "+
+				"and set after_publish.values.pending to their status", snapshot.Where)
+		}
 	case b.rows == 0:
+		if b.marked || t.hasRecords {
+			t.warn("the relay will repeat what the old sender sends from now on; if rows stay in the table until they "+
+				"are sent, set source.start to snapshot, and snapshot.where to %q", b.toPublish())
+		}
 	case b.known:
 		p.ask(t, "%s unsent (%s) would never be published; %s", b.rows, b.unsent, chooseRows)
 	case b.unclear && b.unsent != everyRow:
@@ -131,27 +152,29 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 	default:
 		t.omittedRows = b.rows
 	}
-	if b.status != "" {
+	if b.assumed {
 		t.note("Rows whose %s is %s are taken to be sent, because new ones have %s.",
-			b.status, b.assumed.Published, b.assumed.Pending)
+			b.status, b.values.Published, b.values.Pending)
 	}
-	t.cleanupNotes = b.cleanupNotes()
+
+	t.rule.AfterPublish = t.marks(b.sending)
+	t.cleanupNotes = b.cleanupNotes(t.rule.AfterPublish)
 	if !t.hasKey() {
 		t.cleanupNotes = []string{"Published rows stay. A cleanup or a snapshot first needs a primary key:", t.addKey()}
 	}
 }
 
-func (b *backlog) cleanupNotes() []string {
-	notes := []string{"Published rows stay. To delete them after a day, add", "after_publish: {" + b.delayedDelete() + "}"}
-	if b.status == "" { // a longer setting has a line of its own, so that it can be copied
-		notes = []string{strings.Join(notes, " ")}
+func (b *backlog) cleanupNotes(marks config.AfterPublish) []string {
+	advice := "after_publish: {action: delete, retention: %s}"
+	if marks != (config.AfterPublish{}) {
+		advice = `"action: delete" and "retention: %s" to after_publish.`
 	}
+	advice = fmt.Sprintf(advice, quote.Duration(production.Retention))
+
+	notes := []string{"Published rows stay. To delete them after a day, add " + advice}
 	if b.unsent != everyRow {
 		notes = append(notes,
 			"They look pending until then. If a worker may take over again, mark them instead: docs/run/cleanup.md")
-	}
-	if b.marks != "" {
-		notes = append(notes, "To mark them as the old sender did, add", b.marks)
 	}
 	return notes
 }
@@ -159,6 +182,10 @@ func (b *backlog) cleanupNotes() []string {
 // toPublish selects the rows that are unsent when the relay starts. The old sender still runs, so it may claim rows or
 // give them up until then. If it has given up some already, the operator is asked instead.
 func (b *backlog) toPublish() string {
+	if b.unfinished != "" {
+		return b.unfinished
+	}
+
 	where := b.unsent
 	if b.mayClaim != "" {
 		where += " OR " + b.mayClaim
@@ -167,16 +194,6 @@ func (b *backlog) toPublish() string {
 		where += " OR " + b.failed
 	}
 	return where
-}
-
-// delayedDelete returns its settings. They name a numeric status, because the relay recognizes only words.
-func (b *backlog) delayedDelete() string {
-	usual := "action: delete, retention: " + quote.Duration(production.Retention)
-	if b.status == "" {
-		return usual
-	}
-	return fmt.Sprintf("%s, columns: {status: %q}, values: {pending: %q, published: %q}",
-		usual, b.status, b.assumed.Pending, b.assumed.Published)
 }
 
 func (p *Proposal) ask(t *table, format string, args ...any) {
@@ -201,41 +218,37 @@ func (t *table) backlog() backlog {
 	b := backlog{sending: t.readSending()}
 	b.known = b.unsent != "" && !b.unclear
 	b.unsent = cmp.Or(b.unsent, everyRow)
-
-	trial := *t // keeps the settings and notes of polling out of the proposal
-	trial.steps = nil
-	trial.samples = maps.Clone(t.samples)
-	for column, values := range t.samples {
-		claimed := func(value string) bool { return meaningOf(column, value) == meansClaimed }
-		trial.samples[column] = slices.DeleteFunc(slices.Clone(values), claimed)
-	}
-	trial.chooseOutcomeColumns()
-	if a := &trial.rule.AfterPublish; b.status != "" {
-		a.Columns.Status, a.Values = b.status, b.assumed
-	} else if !b.known || !trial.chooseStatus() || len(trial.steps) > 0 {
-		return b
-	}
-	if layout, err := trial.markLayout(); err == nil {
-		b.marks = marksSetting(layout)
-	}
 	return b
 }
 
-// marksSetting returns backlog.marks.
-func marksSetting(l *outbox.Layout) string {
-	if l.Status == nil {
-		return fmt.Sprintf("after_publish: {action: mark, columns: {published_at: %q}}", l.PublishedAt.Name)
+// marks returns the columns and values of after_publish for a reading, without an action. It is empty if the defaults
+// say the same, or if a rule cannot express the reading.
+func (t *table) marks(s sending) (none config.AfterPublish) {
+	byDate := s.status == "" && s.sent != "" && !s.unclear
+	if s.status == "" && !byDate {
+		return none
 	}
-	if l.Status.Name == "status" && l.Values.Pending == "PENDING" && l.Values.Published == "PUBLISHED" {
-		return ""
+
+	trial := *t // keeps the steps of polling out of the proposal
+	trial.steps = nil
+	usual, usualErr := trial.markLayout()
+
+	trial.chooseOutcomeColumns()
+	a := &trial.rule.AfterPublish
+	a.Columns.Status, a.Values = s.status, s.values
+	own, err := trial.markLayout()
+	switch {
+	case err != nil, len(trial.steps) > 0, byDate && own.Status != nil:
+		return none
+	case usualErr == nil && reflect.DeepEqual(own, usual):
+		return none
 	}
-	publishedAt := unusedColumn
-	if l.PublishedAt != nil {
-		publishedAt = l.PublishedAt.Name
+
+	// The cleanup takes a failed row for one that the relay has reported. Those of the old sender must still be listed.
+	if own.Values.Failed != "" && own.Status != t.find("status") {
+		a.Values.Failed = unusedColumn
 	}
-	return fmt.Sprintf("after_publish: {action: mark, columns: {status: %q, published_at: %q}, "+
-		"values: {pending: %q, published: %q, failed: %q}}",
-		l.Status.Name, publishedAt, l.Values.Pending, l.Values.Published, cmp.Or(l.Values.Failed, "none"))
+	return *a
 }
 
 func (t *table) count(ctx context.Context, c *mysqlconn.Conn, where string, m *rowscan.Meter) (rowCount, error) {

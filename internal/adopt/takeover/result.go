@@ -15,6 +15,9 @@ type Result struct {
 	Differences []Difference
 	// Notes are what differs without harm to most consumers, and Gaps what the records could not show.
 	Notes, Gaps []string
+	// InsertedStatus and PresentStatus have, by column, the status that most rows with a record have in the binlog and
+	// in the table. Either is empty if the rows were not read there.
+	InsertedStatus, PresentStatus map[string]string
 
 	pairs        []*pair
 	partitioners PartitionerFit
@@ -67,6 +70,7 @@ func (c *comparison) summarize(pairs []*pair) *Result {
 		})
 	}
 	r.addNotes(pairs)
+	r.InsertedStatus, r.PresentStatus = c.pairedStatus(&c.fromBinlog), c.pairedStatus(&c.fromTable)
 	r.otherTopics = c.addGaps(r)
 	return r
 }

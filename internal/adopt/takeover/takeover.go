@@ -26,6 +26,7 @@ type Options struct {
 	Records     *watch.Recent
 	Partitioner string   // of the configuration
 	Changing    []string // the columns that the old sender updates
+	Statuses    []string // the columns that may hold its status
 	// IsDebezium reports whether the rule with an index has that preset, whose settings have other names.
 	IsDebezium func(rule int) bool
 }

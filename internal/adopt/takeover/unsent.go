@@ -170,7 +170,28 @@ func (c *comparison) addGaps(r *Result) (otherTopics bool) {
 }
 
 func (c *comparison) isStatus(column string) bool {
-	return strings.Contains(c.Table.Pending, sqlname.Quote(column))
+	return slices.Contains(c.Statuses, column) || strings.Contains(c.Table.Pending, sqlname.Quote(column))
+}
+
+// pairedStatus returns the status that most paired rows have, by column. The others may not be marked yet.
+func (c *comparison) pairedStatus(l *listing) map[string]string {
+	found := map[string]string{}
+	for _, column := range c.Statuses {
+		counts, paired := map[uint16]int{}, 0
+		for _, r := range l.rows {
+			if kind, has := r.values[column]; has && r.paired {
+				counts[kind]++
+				paired++
+			}
+		}
+
+		for kind, n := range counts {
+			if 2*n > paired && len(c.kinds[column]) < maxKinds {
+				found[column] = c.kinds[column][kind]
+			}
+		}
+	}
+	return found
 }
 
 // markedAlike returns the unsent rows that have the status of a sent one. The others wait or have failed, so they

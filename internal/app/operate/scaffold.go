@@ -47,8 +47,19 @@ func Propose(
 	if !forProduction {
 		p.ForTrial(chosen)
 	}
-	if s := p.Config.Source; !s.Polls() && s.Start == "" {
+	choosesStart := !p.Config.Source.Polls() && p.Config.Source.Start == ""
+	if choosesStart {
 		p.StartAt(presentPosition(ctx, &p.Config))
+	}
+
+	var compared *senderComparison
+	var compareErr error
+	hasSender := len(old.Topics) > 0
+	if hasSender {
+		compared, compareErr = old.compare(ctx, &p.Config)
+		compared.proveStatus(p)
+	}
+	if choosesStart {
 		progress.Begin("counting unsent rows")
 		if err := p.TakeOver(ctx, conn, &progress.Table); err != nil {
 			return Proposed{}, err
@@ -56,10 +67,9 @@ func Propose(
 	}
 
 	var comparison []preflight.Item
-	hasSender := len(old.Topics) > 0
 	allUnsent := forProduction && base.Source.Start == config.StartSnapshot
 	if hasSender {
-		comparison = old.adopt(ctx, p, chosen("kafka.partitioner"))
+		comparison = old.adopt(ctx, p, compared, compareErr, chosen("kafka.partitioner"))
 	} else if hasSender, err = p.FindSender(ctx, conn, allUnsent); err != nil {
 		return Proposed{}, err
 	} else if hasSender && len(p.Steps) == 0 { // the user runs init again after the steps
@@ -78,10 +88,11 @@ func Propose(
 	return proposed, err
 }
 
-// adopt compares a proposal with the old sender's records, gives it the settings that they prove, and notes the result
-// in it. The user's choice of a partitioner stands.
-func (s OldSender) adopt(ctx context.Context, p *scaffold.Proposal, ownPartitioner bool) []preflight.Item {
-	c, err := s.compare(ctx, &p.Config)
+// adopt takes the results of compare, gives a proposal the settings that they prove, and notes the result in it. The
+// user's choice of a partitioner stands.
+func (s OldSender) adopt(
+	ctx context.Context, p *scaffold.Proposal, c *senderComparison, err error, ownPartitioner bool,
+) []preflight.Item {
 	if err == nil {
 		guessed := p.Config
 		proofs, fits := c.prove(p)

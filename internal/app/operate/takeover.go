@@ -87,6 +87,7 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 		}
 		t.OrderBy, t.Policy = "", outbox.Policy{Zone: t.Policy.Zone} // neither the order nor the marks matter
 		o.Outbox, o.Table, o.Changing = &t, watchedTable(survey), survey.Changing
+		o.Statuses = survey.Statuses
 		compared := comparedTable{name: router.TableName(t.Name)}
 		compared.result, err = takeover.Compare(ctx, o)
 		if err != nil && !errors.As(err, &compared.unpaired) {
@@ -163,6 +164,18 @@ func (s OldSender) items(c *senderComparison, err error) (items []preflight.Item
 			fmt.Sprintf(" not compared, because the limit is %d with rows", maxCompared), "")
 	}
 	return items
+}
+
+// proveStatus passes what the records show of each table's status to a proposal. c may be nil.
+func (c *senderComparison) proveStatus(p *scaffold.Proposal) {
+	if c == nil {
+		return
+	}
+	for _, t := range c.tables {
+		if r := t.result; r != nil {
+			p.ProveStatus(t.name, scaffold.Recorded{Inserted: r.InsertedStatus, Now: r.PresentStatus})
+		}
+	}
 }
 
 // prove returns what the records show of each rule of a proposal, and of the partitioner.

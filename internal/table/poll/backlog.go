@@ -197,6 +197,7 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *me
 	}
 	if l.Policy.Delay > 0 {
 		delete(counted, pendingDesc)
+		delete(counted, unknownDesc)
 		b.addOverdue(l, m)
 	}
 	if l.index.name == "" {
@@ -210,6 +211,7 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *me
 		m.values[desc] = float64(n)
 	}
 	if l.Policy.Delay > 0 {
+		m.values[unknownDesc] = 0 // see uncountedFinding
 		return nil
 	}
 	age, known, err := b.o.oldestAge(ctx, b.conn, l)

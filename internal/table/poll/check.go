@@ -158,7 +158,7 @@ func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 		l.index = l.backlogIndex()
 		l.learnSentStatuses()
 		if l.index.name != "" {
-			reviews = append(reviews, l.unknownFinding, l.failedFinding)
+			reviews = append(reviews, l.uncountedFinding, l.failedFinding)
 		} else if l.Policy.Delay == 0 {
 			f := l.indexWarning()
 			f.What = "no index leads to its pending rows in order, so there are no backlog metrics"

@@ -88,15 +88,15 @@ func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]i
 	return counts, total, err
 }
 
-// unknownFinding describes the rows in an unknown state. It is nil without any.
-func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, error) {
+// describeUnknown names the states of the rows in an unknown one. It returns "" without any.
+func (l *layout) describeUnknown(ctx context.Context, c *conn, effect string) (string, error) {
 	column := l.stateColumn()
 	if column == nil {
-		return nil, nil
+		return "", nil
 	}
 	counts, total, err := l.countUnknown(ctx, c)
 	if err != nil || total == 0 {
-		return nil, err
+		return "", err
 	}
 	values := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
 		return cmp.Or(cmp.Compare(counts[b], counts[a]), strings.Compare(a, b))
@@ -107,14 +107,41 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, e
 	if len(values) > unknownValues || total == unknownLimit {
 		values = append(slices.Clip(values[:min(len(values), unknownValues)]), "perhaps more")
 	}
-	what := fmt.Sprintf("some rows are neither pending nor finished by column %q, so polling never publishes them: %s",
-		column.Name, strings.Join(values, ", "))
+	return fmt.Sprintf("some rows are neither pending nor finished by column %q, so %s: %s",
+		column.Name, effect, strings.Join(values, ", ")), nil
+}
+
+// uncountedFinding is unknownFinding for binlog mode, which publishes a row whatever its status. A delayed delete does
+// not count its backlog by the status either.
+func (l *layout) uncountedFinding(ctx context.Context, c *conn) (*checks.Result, error) {
+	if l.Policy.Delay > 0 {
+		return nil, nil
+	}
+	what, err := l.describeUnknown(ctx, c, "the backlog leaves them out")
+	if what == "" {
+		return nil, err
+	}
+
+	remedy := "have the application write NULL"
+	if l.Status != nil {
+		remedy = "name the application's statuses in after_publish.values"
+	}
+	return l.result(checks.Warning, topicStatuses, what, remedy), nil
+}
+
+// unknownFinding describes the rows in an unknown state. It is nil without any.
+func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, error) {
+	what, err := l.describeUnknown(ctx, c, "polling never publishes them")
+	if what == "" {
+		return nil, err
+	}
+
 	remedy := "set it to NULL in the rows that must be sent, and have the application write NULL"
 	if l.Status != nil {
 		remedy = fmt.Sprintf("name the application's statuses in after_publish.values and poll.processing, "+
 			"or set the rows that must be sent to %q; if a status means that a row must never be sent, "+
 			`add "when_not: {%s: [THAT_STATUS]}" and "otherwise: ignore" to each rule of the table`,
-			l.Values.Pending, column.Name)
+			l.Values.Pending, l.Status.Name)
 	}
 	return l.result(checks.Warning, topicStatuses, what, remedy), nil
 }

@@ -44,12 +44,21 @@ func newWorkerSite(t *testing.T, w worker) *workerSite {
 	sandbox.Require(t, err)
 	t.Cleanup(func() { s.session.Close() })
 
+	s.play(w.history)
+	return s
+}
+
+// play adds a row for each letter, and does the worker's part.
+func (s *workerSite) play(history string) {
+	s.t.Helper()
+	w := s.w
 	marks := map[rune]string{
 		sentEvent: w.send, lostEvent: w.send, pendingEvent: "",
 		claimedEvent: w.claim, retriedEvent: w.fail, abandonedEvent: w.fail,
 	}
 	var sent []*sarama.ProducerMessage
-	for n, letter := range w.history {
+	for _, letter := range history {
+		n := len(s.records)
 		s.addEvent("NOW(6) - INTERVAL 2 MINUTE")
 		s.mark(n, marks[letter])
 		if letter == sentEvent {
@@ -57,7 +66,6 @@ func newWorkerSite(t *testing.T, w worker) *workerSite {
 		}
 	}
 	s.produce(sent)
-	return s
 }
 
 func (s *workerSite) inSession(statement string) {

@@ -32,6 +32,7 @@ func takeOver(t *testing.T, w worker) {
 		}
 	}
 	cleanup := s.draft()
+	s.play(w.later)
 	s.cli([]int{0}, "check", "--topics", s.Name+".*")
 
 	s.addEvent("NOW(6)")
@@ -89,7 +90,6 @@ func (s *workerSite) withTable(command string, flags ...string) []string {
 var (
 	watchedColumn  = regexp.MustCompile(`(?m)^(?:event id|row name) +column (\S+)`)
 	watchedMissing = regexp.MustCompile(`(?m)^missing +(\S+) of `)
-	advisedCleanup = regexp.MustCompile(`after_publish: (\{action: delete.*)`)
 	printedDelete  = regexp.MustCompile(`SET SESSION [^;]*;\s+DELETE FROM [^;]*`)
 )
 
@@ -114,8 +114,8 @@ func (s *workerSite) watch() []string {
 	}
 }
 
-// draft takes the configuration from init, and leaves its rule as it is. It returns the delayed delete of its comment,
-// or else that of the manual.
+// draft takes the configuration from init, and leaves its rule as it is. It returns the after_publish with the
+// delayed delete: as its comment says, or after polling as the manual does.
 func (s *workerSite) draft() (cleanup map[string]any) {
 	s.t.Helper()
 	args, code := s.withTable("init"), 0
@@ -135,8 +135,8 @@ func (s *workerSite) draft() (cleanup map[string]any) {
 	s.config["checkpoint"] = map[string]any{"path": s.CheckpointPath()}
 
 	cleanup = map[string]any{"action": "delete"}
-	if advised := advisedCleanup.FindStringSubmatch(text); advised != nil {
-		sandbox.Require(s.t, yaml.Unmarshal([]byte(advised[1]), &cleanup))
+	if marks, has := s.rule()["after_publish"].(map[string]any); has && !s.w.polls {
+		maps.Copy(cleanup, marks)
 	}
 	cleanup["retention"] = "1s"
 	return cleanup

@@ -23,6 +23,8 @@ type worker struct {
 
 	// history has a letter for each row that precedes the takeover; see sentEvent.
 	history string
+	// later has those of the rows between init and the switch.
+	later string
 	// polls chooses "From your own polling worker" instead of "Start with init".
 	polls bool
 }

@@ -1,0 +1,78 @@
+package scaffold
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"outbox-relay/config"
+)
+
+func outboxWith(columns string) *table {
+	return newTable("a.outbox", "id serial, payload json, "+columns)
+}
+
+func TestADrainedTableGetsASnapshotOnlyIfItsRowsStay(t *testing.T) {
+	for name, c := range map[string]struct {
+		columns, sent       string
+		besideEmpty         bool // a second table has neither rows nor a status
+		where, step, notice string
+	}{
+		"a word":            {columns: "status char NEW", sent: "SENT", where: "NOT (`status` = 'SENT')"},
+		"a code":            {columns: "status int 0", sent: "2", where: "NOT (`status` = 2)"},
+		"a flag":            {columns: "sent int", sent: "1", where: "`sent` = 0"},
+		"no pending status": {columns: "status char", sent: "OK", where: "NOT (`status` = 'OK')", step: "is not known"},
+		"deleted rows":      {columns: "status char NEW", notice: "will repeat"},
+		"beside such rows":  {columns: "status char NEW", sent: "SENT", besideEmpty: true, notice: "will repeat"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			outbox := outboxWith(c.columns).with(strings.Fields(c.columns)[0], strings.Fields(c.sent)...)
+			tables, backlogs := []*table{outbox}, []backlog{outbox.backlog()}
+			if c.besideEmpty {
+				other := newTable("a.other", "id serial, payload json")
+				tables, backlogs = append(tables, other), append(backlogs, other.backlog())
+			}
+			p := propose(t, config.ModeBinlog, "", tables...)
+			outbox.hasRecords, backlogs[0].marked = true, c.sent != ""
+			p.takeOver(backlogs)
+
+			start, where := p.Config.Source.Start, p.Config.Tables[0].Snapshot.Where
+			if where != c.where || (start == config.StartSnapshot) != (c.where != "") {
+				t.Errorf("start %q, where %q", start, where)
+			}
+			wantLine(t, p.Steps, c.step)
+			wantLine(t, p.Notices, c.notice)
+		})
+	}
+}
+
+func TestTheStatusIsWrittenIntoTheRule(t *testing.T) {
+	for name, c := range map[string]struct{ columns, samples, inserted, now, want string }{
+		"the defaults":     {columns: "status char PENDING", samples: "PUBLISHED", want: "/: //"},
+		"other words":      {columns: "state char NEW, sent_at time?", samples: "OK", want: "state/sent_at: NEW/OK/none"},
+		"a date":           {columns: "sent_at time?", want: "/sent_at: //"},
+		"an inverted flag": {columns: "is_pending int 1", want: "is_pending/: 1/0/"},
+		"two codes":        {columns: "status int 0", samples: "2", want: "status/: 0/2/"},
+		"disproved codes":  {columns: "status int 0", samples: "0 2", now: "0", want: "/: //"},
+		"three codes":      {columns: "status int 0", samples: "1 2", want: "/: //"},
+		"a proved code":    {columns: "status int 0", samples: "1 2", now: "1", want: "status/: 0/1/"},
+		"proved words":     {columns: "status char OFFEN", samples: "RAUS", now: "RAUS", want: "status/: OFFEN/RAUS/"},
+		"no default":       {columns: "status char", samples: "SENT", inserted: "NEW", want: "status/: NEW/SENT/"},
+		"inserted as sent": {columns: "status char NEW", samples: "SENT", inserted: "SENT", want: "/: //"},
+	} {
+		column := strings.Fields(c.columns)[0]
+		outbox := outboxWith(c.columns).with(column, strings.Fields(c.samples)...)
+		p := propose(t, config.ModeBinlog, "", outbox)
+		p.ProveStatus(outbox.name(), Recorded{
+			Inserted: map[string]string{column: c.inserted}, Now: map[string]string{column: c.now},
+		})
+		p.takeOver([]backlog{outbox.backlog()})
+
+		a := p.Config.Tables[0].AfterPublish
+		got := fmt.Sprintf("%s/%s: %s/%s/%s",
+			a.Columns.Status, a.Columns.PublishedAt, a.Values.Pending, a.Values.Published, a.Values.Failed)
+		if got != c.want || a.Action != "" {
+			t.Errorf("%s: got %+v, want %s", name, a, c.want)
+		}
+	}
+}
