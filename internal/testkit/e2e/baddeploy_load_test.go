@@ -51,7 +51,7 @@ func newDeploySite(t *testing.T, exactlyOnce bool, binary string) deploySite {
 	}
 	s.exec(statements.String())
 	s.listed(problem.PoisonRow)
-	s.exec("UPDATE plain_1 SET h = NULL")
+	s.correctFirst(2 * *deployRows)
 	return s
 }
 
@@ -128,7 +128,8 @@ func TestABadDeploySurvivesKills(t *testing.T) {
 		for kill := range *deployKills {
 			standby := start(t, s.Site, s.options)
 			waitStatus(t, standby, "it stands by", func(st relay.Status) bool { return st.Role == relay.RoleStandby })
-			s.allowFirst((kill + 1) * 2 * *deployRows / *deployKills)
+			// So each kill meets a fix with work to do.
+			s.correctFirst((kill + 1) * 2 * *deployRows / *deployKills)
 
 			victims := s.killDuringFix(random, kill%3 != 1)
 			t.Logf("killed %s with %d records in Kafka", victims, len(s.values()))
@@ -149,9 +150,9 @@ func TestABadDeploySurvivesKills(t *testing.T) {
 	})
 }
 
-// allowFirst leaves only the first rows corrected, so that each kill meets a fix with work to do.
-func (s deploySite) allowFirst(rows int) {
-	s.exec(fmt.Sprintf("UPDATE plain_1 SET h = IF(v + 0 < %d, NULL, '[1]') WHERE v %% 2 = 0", rows))
+// correctFirst leaves only the bad ones among the first rows corrected.
+func (s deploySite) correctFirst(rows int) {
+	s.exec(fmt.Sprintf("UPDATE plain_1 SET h = IF(v + 0 < %d, JSON_OBJECT('a', 'b'), '[1]') WHERE v %% 2 = 0", rows))
 }
 
 // killDuringFix kills fix, or the relay and then fix, shortly after the relay has got its permit.
