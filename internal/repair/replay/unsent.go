@@ -31,16 +31,16 @@ func (u *Unsent) Command(q Request) string {
 	if u.byPosition {
 		return ""
 	}
-	command := "outbox-relay replay --from table"
+	words := []string{"outbox-relay replay --from table"}
 	for _, flag := range []struct{ name, value string }{
 		{"table", u.Table}, {"topic", q.Topic}, {"only-topic", q.OnlyTopic},
 		{"key", u.Key}, {"ids", loss.NewIDs(u.IDs...).String()},
 	} {
 		if flag.value != "" {
-			command += " --" + flag.name + " " + quote.Shell(flag.value)
+			words = append(words, "--"+flag.name, quote.Shell(flag.value))
 		}
 	}
-	return command
+	return strings.Join(words, " ")
 }
 
 // rowName is "IDS KEY" with the values of those two flags, or only a position. It is a text so that it can travel with

@@ -56,9 +56,9 @@ func parseISO(text string, zone *time.Location) (time.Time, bool) {
 		return time.Time{}, false
 	}
 
-	var digits string
+	var digits strings.Builder
 	for _, part := range parts[1:7] {
-		digits += cmp.Or(part, "00")
+		digits.WriteString(cmp.Or(part, "00"))
 	}
 	offset := strings.ToUpper(strings.ReplaceAll(parts[7], ":", ""))
 	layout := "20060102150405"
@@ -66,7 +66,7 @@ func parseISO(text string, zone *time.Location) (time.Time, bool) {
 		layout += "Z070000"[:max(len(offset), len("Z07"))]
 	}
 
-	t, err := time.ParseInLocation(layout, digits+offset, zone)
+	t, err := time.ParseInLocation(layout, digits.String()+offset, zone)
 	return t, err == nil
 }
 
