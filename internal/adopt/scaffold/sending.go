@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -36,6 +37,7 @@ type sending struct {
 
 	status  string              // the column, if one status decides
 	values  config.StatusValues // the pending and the published one; empty where it has none or several
+	proved  bool                // the records show the published one
 	assumed bool                // only the status of a new row suggests what the other code means
 }
 
@@ -172,7 +174,7 @@ func (t *table) readStatus(c *event.Column) (s sending) {
 		return sending{unclear: true}
 	}
 
-	s.status = c.Name
+	s.status, s.proved = c.Name, proved
 	s.values = config.StatusValues{Pending: sole(pending), Published: sole(byMeaning[meansSent])}
 	if naming.IsFlag(c) && isNumber(c) {
 		s.values = flagValues(c)
@@ -215,7 +217,11 @@ func hasUsualStatus(c *event.Column, seen []string, pending, words string) strin
 	return sqlname.Quote(c.Name) + " IN ('" + strings.ReplaceAll(words, " ", "', '") + "')"
 }
 
+// activity matches the first word of a status such as SEND_SUCCESS.
+var activity = regexp.MustCompile(`(?i)^(send|publish|delivery|dispatch)[_ -]`)
+
 func meaningOf(c *event.Column, value string) meaning {
+	value = activity.ReplaceAllString(value, "")
 	before, after := "0 b'0' n no f false", "1 b'1' y yes t true"
 	if naming.HasWord(c.Name, naming.UnsentWords) {
 		before, after = after, before
@@ -229,7 +235,7 @@ func meaningOf(c *event.Column, value string) meaning {
 		return meansPending
 	case naming.Among(value, claimedValues+" retry retrying"):
 		return meansClaimed
-	case naming.Among(value, failedValues):
+	case naming.Among(value, failedValues+" fail failure"):
 		return meansFailed
 	case naming.Among(value, finalValues):
 		return meansFinal

@@ -84,7 +84,7 @@ func (p *Proposal) takeOver(backlogs []backlog) {
 		waiting = waiting || b.known && b.rows > 0
 		worked = worked || b.marked || drainedQueue
 		allKnown = allKnown && (b.known || b.marked)
-		selectable = selectable && (b.known || b.rows == 0) && t.hasKey()
+		selectable = selectable && (b.known || b.rows == 0 || b.proved) && t.hasKey()
 	}
 
 	keepsUp := worked && allKnown
@@ -134,7 +134,10 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 			snapshot.Where = b.toPublish()
 		}
 		t.snapshotRows = b.rows
-		if b.marked && (b.open || b.unclear) {
+		if b.unclear && b.rows > 0 {
+			p.ask(t, "it has %s whose status is unclear (%s), which the relay publishes first; if any of them were sent "+
+				"or must not be, leave their status out in snapshot.where", b.rows, b.unsent)
+		} else if b.marked && (b.open || b.unclear) {
 			p.ask(t, "the status of a new row is not known; make sure that new rows meet snapshot.where (%s), "+
 				"and set after_publish.values.pending to their status", snapshot.Where)
 		}
@@ -151,6 +154,9 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 		p.ask(t, "it has %s, and their status does not show which were sent; if any are unsent, %s", b.rows, chooseRows)
 	default:
 		t.omittedRows = b.rows
+	}
+	if t.hasRecords && b.rows > 0 && b.unclear && p.Config.Source.Start != config.StartSnapshot {
+		t.warn("without such a snapshot, the relay will repeat all that the old sender sends from now on")
 	}
 	if b.assumed {
 		t.note("Rows whose %s is %s are taken to be sent, because new ones have %s.",

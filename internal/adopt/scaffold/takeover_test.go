@@ -46,6 +46,26 @@ func TestADrainedTableGetsASnapshotOnlyIfItsRowsStay(t *testing.T) {
 	}
 }
 
+func TestRowsWithAThirdCodeDoNotCostTheSnapshot(t *testing.T) {
+	for sent, want := range map[string]struct{ where, step, notice string }{
+		"2": {where: "NOT (`status` = 2)", step: "which the relay publishes first"},
+		"":  {step: "does not show which were sent", notice: "will repeat"},
+	} {
+		outbox := outboxWith("status int 1").with("status", "2", "3")
+		p := propose(t, config.ModeBinlog, "", outbox)
+		p.ProveStatus(outbox.name(), Recorded{Now: map[string]string{"status": sent}})
+		b := outbox.backlog()
+		outbox.hasRecords, b.marked, b.rows = true, sent != "", 2
+		p.takeOver([]backlog{b})
+
+		if where := p.Config.Tables[0].Snapshot.Where; where != want.where {
+			t.Errorf("with the proof %q, snapshot.where is %q", sent, where)
+		}
+		wantLine(t, p.Steps, want.step)
+		wantLine(t, p.Notices, want.notice)
+	}
+}
+
 func TestTheStatusIsWrittenIntoTheRule(t *testing.T) {
 	for name, c := range map[string]struct{ columns, samples, inserted, now, want string }{
 		"the defaults":     {columns: "status char PENDING", samples: "PUBLISHED", want: "/: //"},
@@ -57,6 +77,8 @@ func TestTheStatusIsWrittenIntoTheRule(t *testing.T) {
 		"three codes":      {columns: "status int 0", samples: "1 2", want: "/: //"},
 		"a proved code":    {columns: "status int 0", samples: "1 2", now: "1", want: "status/: 0/1/"},
 		"proved words":     {columns: "status char OFFEN", samples: "RAUS", now: "RAUS", want: "status/: OFFEN/RAUS/"},
+		"compound words":   {columns: "status char INIT", samples: "SEND_OK", want: "status/: INIT/SEND_OK/"},
+		"yes or no":        {columns: "send_yn char N", samples: "Y", want: "send_yn/: N/Y/none"},
 		"no default":       {columns: "status char", samples: "SENT", inserted: "NEW", want: "status/: NEW/SENT/"},
 		"inserted as sent": {columns: "status char NEW", samples: "SENT", inserted: "SENT", want: "/: //"},
 	} {

@@ -14,6 +14,7 @@ func TestAnEnvelopeKeepsTheMembersThatFit(t *testing.T) {
 		{`{"body":BODY RETRY}`, `{{"body":{payload}}}`, "$.retry"},
 		{`{"body":BODY,"\u001b":NOW}`, `{{"body":{payload}}}`, `$."\u001b"`},
 		{`{"data":[{"id":"ID","at":NOW}]}`, `{{"data":[{{"id":{id|json}}}]}}`, "$.data[0].at"},
+		{`{"data":[{"id":ID},{"id":NOW,"v":1}]}`, `{{"data":[{{"id":{id}}}]}}`, "$.data[1]"},
 		{`["v1",ID,BODY]`, `["v1",{id},{payload}]`, ""},
 	} {
 		t.Run(c.sent, func(t *testing.T) {

@@ -42,10 +42,16 @@ func (e *envelope) container(path string, sent texts, depth int) (string, bool) 
 	}
 
 	var fitting, unfit []string
-	for _, m := range members {
-		if text, ok := e.member(path+m.step, m.label, m.texts, depth); ok {
+	for n, m := range members {
+		before := *e
+		text, ok := e.member(path+m.step, m.label, m.texts, depth)
+
+		// A later element that fits only in part is another row of a batch.
+		otherRow := m.label == "" && n > 0 && len(e.unfit) > len(before.unfit)
+		if ok && !otherRow {
 			fitting = append(fitting, literal(m.label)+text)
 		} else {
+			*e = before
 			unfit = append(unfit, path+m.step)
 		}
 	}

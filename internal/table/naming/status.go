@@ -15,7 +15,7 @@ const (
 	SentValues = SentWords + " succeeded success successful complete ok"
 
 	// These stand beside status or one of SentWords in the name of a column that records publishing.
-	fillers = "is was has been flag name code outbox event message msg kafka to publish publishing publication " +
+	fillers = "is was has been flag yn name code outbox event message msg kafka to publish publishing publication " +
 		"delivery process processing send sending dispatch relay sync"
 )
 
@@ -23,9 +23,12 @@ func isTime(c *event.Column) bool {
 	return c.Type == event.ColumnDatetime || c.Type == event.ColumnTimestamp
 }
 
-// IsFlag reports whether a column is named like is_sent or pending.
+// IsFlag reports whether a column is named like is_sent, pending or send_yn.
 func IsFlag(c *event.Column) bool {
-	const telling = SentWords + " " + UnsentWords
+	telling := SentWords + " " + UnsentWords
+	if HasWord(c.Name, "yn") {
+		telling += " send publish process dispatch"
+	}
 	return !isTime(c) && HasWord(c.Name, telling) && ConsistsOf(c.Name, telling+" "+fillers)
 }
 
