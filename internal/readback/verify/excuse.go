@@ -25,8 +25,9 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	const orStrict = "; --strict counts it as missing"
 	t := j.topics.list[e.topic]
 	deleted := e.shape.has(earlierRules) && t.former && t.name != "" && t.Partitions == 0
+	asInserted := e.isDeleted() || j.window != nil // so the record of its correction differs
 	switch {
-	case e.history.has(skippedByHand) && (status != Different || e.isDeleted()):
+	case e.history.has(skippedByHand) && (status != Different || asInserted):
 		return Skipped, `an operator has dropped it with "outbox-relay skip" or "fix --give-up"; once it is corrected, ` +
 			"verify publishes it with --ids, --strict and --repair"
 	case e.shape.has(oversized) && status == Missing:
