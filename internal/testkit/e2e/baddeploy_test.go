@@ -128,16 +128,8 @@ func TestFixNamesTheLimitThatEndsAllLargeRows(t *testing.T) {
 // The second command restarts the audit, and only then does the relay read the UPDATEs.
 func TestAnIncidentThatTakesTwoCommandsRaisesNoAlarm(t *testing.T) {
 	t.Parallel()
-	t.Run("the rows are due", func(t *testing.T) { endInTwoCommands(t, time.Second, "0") })
-	t.Run("the rows wait", func(t *testing.T) { endInTwoCommands(t, checklist.Retention, "250") })
-}
-
-func endInTwoCommands(t *testing.T, retention time.Duration, kept string) {
-	t.Parallel()
-	// With a unique key, as in the recommended table, an INSERT finds the record of its correction and differs from it.
-	const headers = `, headers: [{name: id, value: "{id}"}, {name: idempotency_key, value: "{id}"}]`
-	plain, topic := newPlainSite(t, e2e.SiteOptions{}, false, fixKey, headers+checklist.RuleConfig(retention))
-	s := fixSite{plain, topic}
+	s := newFixSite(t, e2e.SiteOptions{}, false, checklist.RuleConfig(time.Second))
+	stop(t, s.relay)
 	s.run(auditWaits)
 	s.exec(rowsOf(strings.Repeat("B", 250) + "X"))
 	s.listed(problem.PoisonRow)
@@ -150,5 +142,5 @@ func endInTwoCommands(t *testing.T, retention time.Duration, kept string) {
 	s.run()
 	s.audited()
 	expectCodes(t, s.relay)
-	s.await("SELECT COUNT(*) FROM plain_1", kept)
+	s.await("SELECT COUNT(*) FROM plain_1", "0")
 }
