@@ -163,7 +163,7 @@ func (c *comparison) addGaps(r *Result) (otherTopics bool) {
 		gap += fmt.Sprintf("; %s no row, so the old sender may change their values; the newest is in %s",
 			quote.Counted(strangers, "record fits", "records fit"), c.newestStranger())
 	case len(suspects) == 0:
-		gap = fmt.Sprintf("the old sender has neither sent nor marked %s among these, such as row %s; "+
+		gap = fmt.Sprintf("by their status, the old sender has not sent %s among these, such as row %s; "+
 			"source.start and snapshot.where decide whether the relay publishes such rows",
 			quote.Count(len(unsent), "row"), unsent[0].name)
 	default:

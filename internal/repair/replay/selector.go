@@ -98,7 +98,7 @@ func (s *selector) finish() error {
 	if absent := s.Named.Count() - s.found; absent > 0 {
 		text := fmt.Sprintf("%d of the ids match no row of the %s", absent, s.result.From)
 		if s.deletes {
-			text += "; " + s.wayToDeleted()
+			text += "; " + s.wayToDeleted() + ", unless their inserted values cannot be published"
 		}
 		s.result.leaveOut(text)
 	}
