@@ -159,8 +159,8 @@ func TestACorrectedRowOfAStalledTopicIsCountedOnce(t *testing.T) {
 	s.exec("INSERT INTO plain_1 (k, v) VALUES ('typo', 'b')")
 	s.listed(problem.TopicStalled)
 	s.exec("UPDATE plain_1 SET k = '' WHERE v = 'b'")
-	waitStatus(t, s.relay, "two problems have the row", func(st relay.Status) bool {
-		return !st.Ready && len(st.Problems) == 2 && st.Problems[0].Rows.Count == 1 && st.Problems[1].Rows.Count == 1
-	})
-	commandSays(t, s.relay, 1, "at least 1 row is not in Kafka", "status")
+	awaitChangedRows(t, s.relay)
+
+	onlyProblem(t, s.relay, problem.TopicStalled, "1 row waits")
+	commandSays(t, s.relay, 1, "1 problem: at least 1 row is not in Kafka", "status")
 }
