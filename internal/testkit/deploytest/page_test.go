@@ -73,7 +73,7 @@ kafka: {brokers: [%q]}
 	expectHalt := func() {
 		b.WaitFor(".poison_row pre")
 		text := b.Text("body")
-		if strings.Count(text, id) != 1 || strings.Count(text, " skip ") != 1 || strings.Contains(text, `"private"`) {
+		if strings.Count(text, id) != 1 || strings.Count(text, " --give-up ") != 1 || strings.Contains(text, `"private"`) {
 			t.Errorf("want the row's id and the command once, and no payload:\n%s", text)
 		}
 		b.Shows("em, button, form", "")
@@ -94,15 +94,15 @@ kafka: {brokers: [%q]}
 	b.Screenshot("sources")
 
 	// The command stays selected through an update, and works when it is pasted.
-	const skip = `[...document.querySelectorAll("pre")].find(p => p.textContent.includes(" skip "))`
-	b.Eval(`getSelection().selectAllChildren(%s); document.title = "stale"`, skip)
+	const giveUp = `[...document.querySelectorAll("pre")].find(p => p.textContent.includes(" --give-up "))`
+	b.Eval(`getSelection().selectAllChildren(%s); document.title = "stale"`, giveUp)
 	b.WaitText("title", "orders")
 	paste := func(command string) {
 		sh := exec.Command("/bin/sh", "-c", command)
 		sh.Env = append([]string{"PATH=" + filepath.Dir(relay.Path)}, relay.Env...)
 		output(t, sh)
 	}
-	paste(b.Eval("getSelection().toString()"))
+	paste(b.Eval("getSelection().toString().trim()") + " --yes")
 	b.WaitText("header .state, .poison_row", "^Possible loss$")
 	b.Emulate(390, 1400, "light")
 	if b.Eval("document.documentElement.scrollWidth > innerWidth") == "true" {
@@ -111,9 +111,7 @@ kafka: {brokers: [%q]}
 	b.Screenshot("loss")
 	b.Emulate(1400, 1000, "light")
 	paste(b.Text(".possible_loss pre") + " --nothing-deleted --yes")
-	b.WaitText("header .state, .possible_loss", "^Needs attention$")
-	paste(b.Text(".rows_skipped pre.minor"))
-	b.WaitText("header .state, .rows_skipped", "^Ready$")
+	b.WaitText("header .state, .possible_loss, .rows_skipped", "^Ready$")
 
 	b.WaitText("#topics td:nth-child(3)", "^3,601$") // the skip began a new session
 
