@@ -5,7 +5,6 @@ package outbox
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"database/sql"
 	"database/sql/driver"
 	"encoding/json"
@@ -13,6 +12,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"time"
 
 	"outbox-relay/kit/internal/sqlutil"
 )
@@ -42,7 +42,8 @@ type Event struct {
 	Type string
 	// Payload is encoded with encoding/json. Pass JSON text as a json.RawMessage.
 	Payload any
-	// IdempotencyKey identifies the event and must never be reused. Up to 128 bytes; empty means a random one.
+	// IdempotencyKey identifies the event and must never be reused. Up to 128 bytes. Empty means a generated one: 26
+	// characters that show the time in milliseconds, grow with it, and hold 80 random bits.
 	IdempotencyKey string
 	// Headers become Kafka headers. They take precedence over those from WithTrace.
 	Headers map[string]string
@@ -108,7 +109,7 @@ func (w Writer) InsertWith(ctx context.Context, tx Execer, events ...Event) erro
 // values validates e and returns its column values.
 func (w Writer) values(ctx context.Context, e Event) ([]any, error) {
 	if e.IdempotencyKey == "" {
-		e.IdempotencyKey = rand.Text()
+		e.IdempotencyKey = newKey(time.Now())
 	}
 	err := errors.Join(
 		sqlutil.CheckAggregateType("AggregateType", e.AggregateType),
