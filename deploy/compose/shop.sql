@@ -33,5 +33,5 @@ GRANT ALL ON `shop%`.* TO shop;
 -- Stands in for an application. "make dev" leaves it out. To stop it: DROP EVENT shop.place_orders;
 CREATE EVENT place_orders ON SCHEDULE EVERY 1 SECOND DO
   INSERT INTO outbox_events (aggregate_type, aggregate_id, event_type, payload, idempotency_key, headers) VALUES
-    ('order', UUID(), 'OrderPlaced', '{"total": 99}', UUID(), '{"source": "shop"}'),
-    ('payment', UUID(), 'PaymentReceived', '{"method": "card"}', UUID(), '{"source": "shop"}');
+    ('order', UUID(), 'OrderPlaced', '{"total": 99}', CONCAT(UNIX_TIMESTAMP(), '-', UUID()), '{"source": "shop"}'),
+    ('payment', UUID(), 'PaymentReceived', '{"method": "card"}', CONCAT(UNIX_TIMESTAMP(), '-', UUID()), '{"source": "shop"}');

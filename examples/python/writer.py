@@ -2,10 +2,10 @@
 
 import re
 import sys
-from uuid import uuid4
 
 from sqlalchemy import Engine
 from sqlalchemy.orm import Session
+from uuid6 import uuid7  # in the standard uuid module from Python 3.14
 
 from database import Order, OutboxEvent, engine
 
@@ -18,7 +18,8 @@ class DeclinedError(Exception):
 
 def place_order(db: Engine, total: int) -> str:
     """Commit an order and its event, or neither, and return the order's id."""
-    order_id = str(uuid4())
+    # A UUIDv7 grows with time, which keeps inserts into the indexes cheap.
+    order_id = str(uuid7())
     event = OutboxEvent(
         aggregate_type="order",
         aggregate_id=order_id,

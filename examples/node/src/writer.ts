@@ -1,6 +1,6 @@
 // Places one order for each total on the command line.
 
-import { randomUUID } from "node:crypto";
+import { v7 as uuidv7 } from "uuid";
 import { db, orders, outboxEvents, pool } from "./database.ts";
 
 const creditLimit = 1000;
@@ -9,7 +9,8 @@ class DeclinedError extends Error {}
 
 /** Commits an order and its event, or neither, and returns the order's id. */
 async function placeOrder(total: number): Promise<string> {
-  const id = randomUUID();
+  // A UUIDv7 grows with time, which keeps inserts into the indexes cheap.
+  const id = uuidv7();
   await db.transaction(async (tx) => {
     await tx.insert(orders).values({ id, total });
     await tx.insert(outboxEvents).values({

@@ -1,20 +1,24 @@
 package shop;
 
+import com.fasterxml.uuid.Generators;
+import com.fasterxml.uuid.NoArgGenerator;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import java.util.Arrays;
 import java.util.Map;
-import java.util.UUID;
 
 /** Commits each order together with its event. */
 public final class Writer {
   private static final int CREDIT_LIMIT = 1000;
 
+  // A UUIDv7 grows with time, which keeps inserts into the indexes cheap.
+  private static final NoArgGenerator UUID_V7 = Generators.timeBasedEpochRandomGenerator();
+
   private Writer() {}
 
   /** Inserts an order and its event in the caller's transaction, and returns the order's id. */
   static String placeOrder(EntityManager em, int total) {
-    String id = UUID.randomUUID().toString();
+    String id = UUID_V7.generate().toString();
     String eventId = "order-" + id + "-placed";
     em.persist(new Order(id, total));
     em.persist(new OutboxEvent("order", id, "OrderPlaced", eventId, Map.of("total", total)));
