@@ -94,20 +94,32 @@ func (f *follower) awaitRelease(ctx context.Context, tx *binlog.Transaction) err
 		m.held = nil
 	}()
 
-	step := watchInterval
-	if m.delay > 0 {
-		step = delayStep
-	}
 	if m.delay > 0 && time.Until(h.due(m.delay)) > longestOpenWait {
 		return f.awaitClosed(ctx, h.due(m.delay))
 	}
-	for reason := f.waitsFor(h); reason != ""; reason = f.waitsFor(h) {
+	for attempt := 1; ; attempt++ {
+		reason := f.waitsFor(h)
+		if reason == "" {
+			return nil
+		}
+		if reason != m.following.wait.get() {
+			attempt = 1
+		}
+
 		m.following.wait.set(reason)
-		if err := backoff.Sleep(ctx, step); err != nil {
+		if err := backoff.Sleep(ctx, lookAgainAfter(reason, attempt)); err != nil {
 			return err
 		}
 	}
-	return nil
+}
+
+// lookAgainAfter returns how long rows wait for the next decision, after so many with one reason. Only young rows gain
+// by a long step. The others are due, and the table grows while they wait.
+func lookAgainAfter(reason cleanup.Reason, attempt int) time.Duration {
+	if reason == cleanup.Young {
+		return delayStep
+	}
+	return backoff.Delay(attempt, surveyPoll, watchInterval)
 }
 
 // awaitClosed waits without a connection, and then has another follower start from the same position.

@@ -69,7 +69,7 @@ func (w *writer) permit(ctx context.Context, t *Table, b *batch, rows []*row) ([
 			rows, err = w.withTopics(ctx, t, b, rows)
 		case queued || d.Reason() == cleanup.Unsurveyed:
 			w.wait.set(d.Reason())
-			pause := backoff.Delay(attempt, surveyPoll, watchInterval)
+			pause := lookAgainAfter(d.Reason(), attempt)
 			w.waited += pause
 			err = backoff.Sleep(ctx, pause)
 		default:

@@ -3,6 +3,8 @@ package mark
 import (
 	"testing"
 	"time"
+
+	"outbox-relay/internal/cleanup"
 )
 
 func TestOnlyRowsThatAreOnTimeAreDeletedInPortions(t *testing.T) {
@@ -23,6 +25,25 @@ func TestOnlyRowsThatAreOnTimeAreDeletedInPortions(t *testing.T) {
 	} {
 		if got := portionTime(c.rows, c.span, c.overdue); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// A whole delayStep after each pass of the audit would let the table grow.
+func TestDueRowsDoNotWaitForTheStepOfYoungOnes(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		reason      cleanup.Reason
+		attempt     int
+		least, most time.Duration
+	}{
+		{cleanup.Young, 1, delayStep, delayStep},
+		{cleanup.Unsurveyed, 1, surveyPoll / 2, surveyPoll},
+		{cleanup.Unaudited, 20, watchInterval / 2, watchInterval},
+		{cleanup.LossOpen, 1_000_000, watchInterval / 2, watchInterval},
+	} {
+		if got := lookAgainAfter(c.reason, c.attempt); got < c.least || got > c.most {
+			t.Errorf("%s, attempt %d: %v, want %v to %v", c.reason, c.attempt, got, c.least, c.most)
 		}
 	}
 }
