@@ -29,7 +29,7 @@ func (a *cli) checkCommand() *cobra.Command {
 		Long: `Check MySQL, Kafka and the local files, and report each requirement of a run with its remedy.
 On a terminal, the checks that passed are only counted; --all shows them.
 
-Once nothing fails, it ends with the lines that the file lacks of the recommended setup. They are no warnings.
+Once nothing fails, it ends with the lines that the file lacks of the recommended setup. They are not warnings.
 
 Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
 paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference
