@@ -26,7 +26,7 @@ export TEST_SERVERS := 1
 # The tests start hundreds of servers. Data in memory and huge pages save a fifth of the processor time of each.
 WITH_SERVERS := test test-long test-slow test-full test-deploy test-watermill compat race matrix scenarios examples
 ROOMY_MEMORY  = $(shell df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 12 * 2^20 { print $$6 }')
-$(WITH_SERVERS): export OUTBOX_RELAY_SANDBOX_DATA ?= $(ROOMY_MEMORY)
+$(WITH_SERVERS) bench: export OUTBOX_RELAY_SANDBOX_DATA ?= $(ROOMY_MEMORY)
 $(WITH_SERVERS): export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1
 
 # Otherwise the tests of each package would link a relay of their own.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -68,10 +69,11 @@ func (c *child) seconds() (float64, error) {
 }
 
 // startChild starts a program and measures it until it ends. pids are the servers it works with, whose time is not that of others.
-// The process is killed when ctx ends, and after runTimeout, so that one that hangs is an error and not a long wait.
+// The process is killed when ctx ends, or after runTimeout if ctx has no deadline.
 func startChild(ctx context.Context, name string, pids []int, env []string, stdout io.Writer, program string, args ...string) (*child, error) {
 	c := &child{name: name, pids: pids, output: &tailBuffer{}, done: make(chan struct{})}
-	ctx, cancel := context.WithTimeout(ctx, runTimeout)
+	deadline, _ := ctx.Deadline()
+	ctx, cancel := context.WithDeadline(ctx, cmp.Or(deadline, time.Now().Add(runTimeout)))
 	c.cmd = exec.CommandContext(ctx, program, args...)
 	c.cmd.Env, c.cmd.WaitDelay = append(os.Environ(), env...), 5*time.Second
 	if c.cmd.Stdout, c.cmd.Stderr = stdout, c.output; stdout == nil {

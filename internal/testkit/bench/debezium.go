@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +17,21 @@ import (
 
 // tuned is what makes Debezium faster on this load than its defaults do.
 var tuned = []string{"max.batch.size=16384", "max.queue.size=65536", "poll.interval.ms=10", "producer.override.linger.ms=5", "producer.override.batch.size=262144"}
+
+// debeziumTLS names the tuned Debezium with TLS to MySQL and Kafka, as the recommended setup has it.
+const debeziumTLS = "debezium-tls"
+
+// debeziumTLSSettings encrypt the connections that carry rows.
+func (s *servers) debeziumTLSSettings() []string {
+	return []string{
+		"database.ssl.mode=required",
+		"producer.override.bootstrap.servers=" + s.TLSBroker,
+		"producer.override.security.protocol=SSL",
+		"producer.override.ssl.truststore.type=PEM",
+		"producer.override.ssl.truststore.location=" + s.BrokerPEM,
+		"producer.override.ssl.endpoint.identification.algorithm=", // the certificate names no host
+	}
+}
 
 // theDebezium runs a standalone Kafka Connect from the stored offset before the backlog. It never ends by itself.
 func theDebezium(name string, settings ...string) contestant {
@@ -43,10 +59,12 @@ func (s *servers) startConnect(ctx context.Context, name, dir, topic string, set
 	if err != nil {
 		return nil, err
 	}
+	s.connect = fmt.Sprintf("http://127.0.0.1:%d", port)
 	brokers := strings.Join(s.Brokers, ",")
 	worker := []string{
 		"bootstrap.servers=" + brokers, "key.converter=org.apache.kafka.connect.storage.StringConverter", "value.converter=org.apache.kafka.connect.storage.StringConverter",
-		"offset.storage.file.filename=" + filepath.Join(dir, "offsets"), "offset.flush.interval.ms=10000", fmt.Sprintf("listeners=http://127.0.0.1:%d", port),
+		"offset.storage.file.filename=" + filepath.Join(dir, "offsets"), "offset.flush.interval.ms=10000",
+		"listeners=" + s.connect,
 	}
 	host, mysqlPort, _ := strings.Cut(s.MySQL, ":")
 	connector := slices.Concat([]string{
@@ -60,6 +78,9 @@ func (s *servers) startConnect(ctx context.Context, name, dir, topic string, set
 		// The relay's headers, but for the position. Debezium adds four of its own.
 		"transforms.outbox.table.fields.additional.placement=event_type:header:event_type,aggregate_type:header:aggregate_type,idempotency_key:header:idempotency_key",
 	}, settings)
+	if name == debeziumTLS {
+		connector = append(connector, s.debeziumTLSSettings()...)
+	}
 	paths := [2]string{filepath.Join(dir, "worker.properties"), filepath.Join(dir, "connector.properties")}
 	for i, lines := range [2][]string{worker, connector} {
 		if err := os.WriteFile(paths[i], []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
@@ -71,6 +92,28 @@ func (s *servers) startConnect(ctx context.Context, name, dir, topic string, set
 		return nil, err
 	}
 	return startChild(ctx, name, s.Pids, nil, nil, cmd.Path, cmd.Args[1:]...)
+}
+
+// tellDebezium makes it pause or resume. It does nothing if none was started.
+func (s *servers) tellDebezium(ctx context.Context, action string) error {
+	if s.connect == "" {
+		return nil
+	}
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodPut, s.connect+"/connectors/outbox/"+action, http.NoBody)
+	if err != nil {
+		return err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+
+	if response.StatusCode != http.StatusAccepted {
+		return fmt.Errorf("asking Debezium to %s: %s", action, response.Status)
+	}
+	return nil
 }
 
 // storeDebeziumStart lets Debezium publish a few rows of the tables as they are, so that its history of their columns and its offset are stored. What is

@@ -8,7 +8,11 @@
 //	cleanup       publishes a backlog and empties its table: with the production relay, also beside 40 running threads,
 //	              and with a DELETE job beside a plain relay
 //	sustained     finds the highest rate at which the lag, the audit and the table stay level: for the production
-//	              relay, and for Debezium with a DELETE job; the upper limit is that job alone
+//	              relay, and for Debezium with a DELETE job. Both use TLS, and they take turns. One round also has
+//	              Debezium without TLS. -only adds job, which deletes alone and is the upper limit
+//	sustained-disk
+//	              counts MySQL's pages and CPU at one rate, with synced logs and a table of ten times the buffer pool:
+//	              for the kit's idempotency keys, and for random ones
 //	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
 //	              publishes right after its commit
 //	idle          measures the cost of following an idle server

@@ -23,7 +23,8 @@ const (
 	wantSteady = 1.0 / 2 // CPU with a linger, against Debezium's defaults
 	wantLinger = 20.0    // ms, p99 with that linger
 
-	wantProductionP99 = 2.0 // against the plain relay
+	wantProductionP99 = 1.0 / 3 // against Debezium tuned
+	wantTLSLinger     = 1.5     // p50 with a linger, against the same without TLS
 )
 
 // idleAfter is how long nothing is written before that is measured.
@@ -83,9 +84,10 @@ func latencyCommand(ctx context.Context, o global, args []string) ([]*table, err
 	f := latencyFlags{global: o}
 	flags := flag.NewFlagSet("latency", flag.ContinueOnError)
 	flags.IntVar(&f.rate, "rate", 500, "transactions per second")
-	flags.DurationVar(&f.warm, "warm", o.choose(2*shortDelay, 3*time.Second), "load before anything counts")
+	flags.DurationVar(&f.warm, "warm", o.choose(2*shortDelay, 3*time.Second),
+		"load that does not count; repeated while Java compiles")
 	flags.DurationVar(&f.length, "length", o.choose(15*time.Second, 8*time.Second), "load that counts")
-	flags.IntVar(&f.rounds, "rounds", o.rounds(3), "measurements of each contestant, after a first one that only warms the servers up")
+	flags.IntVar(&f.rounds, "rounds", o.rounds(3), "measurements of each contestant")
 	flags.StringVar(&f.only, "only", "", "contestants, with commas between them (default: all)")
 	flags.StringVar(&f.program, "relay", "", "the relay's program (default: built from the working tree)")
 	flags.Var(&f.sets, "set", "configuration of the relay, as in -set kafka.linger=5ms; may be repeated")
@@ -129,6 +131,7 @@ func followers(self, program string, sets []string) []follower {
 		{name: "audited", start: partsFollow(program, audit)},
 		{name: "production", start: partsFollow(program, audit, setupParts...)},
 		{name: "relay-linger", start: relayFollows(program, append([]string{"kafka.linger=" + linger}, sets...)...)},
+		{name: "tls-linger", start: partsFollow(program, append([]string{"kafka.linger=" + linger}, sets...), "tls")},
 		{name: "baseline", start: func(ctx context.Context, s *servers, topic string) (*child, error) {
 			start, err := s.now(ctx)
 			if err != nil {
@@ -138,6 +141,7 @@ func followers(self, program string, sets []string) []follower {
 		}},
 		{name: "debezium", start: debeziumFollows("debezium")},
 		{name: "debezium-tuned", start: debeziumFollows("debezium-tuned", tuned...)},
+		{name: debeziumTLS, start: debeziumFollows(debeziumTLS, tuned...)},
 		{name: "direct"},
 	}
 }
@@ -190,10 +194,6 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 	t := &table{Name: fmt.Sprintf("latency-%d", f.rate)}
 	t.About = fmt.Sprintf("%d single-row transactions per second for %v, from the end of COMMIT to a consumer; every row was received once", f.rate, f.length)
 	runs := map[string][]latencyRun{}
-	say("warming up")
-	if _, err := all[0].follow(ctx, s, f.phases); err != nil { // the first load meets servers that have compiled little of their code yet
-		return nil, fmt.Errorf("warming up with %s: %w", all[0].name, err)
-	}
 	for round := 1; round <= f.rounds; round++ {
 		for _, w := range all {
 			r, err := w.follow(ctx, s, f.phases)
@@ -211,7 +211,10 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 	t.judge(figureP50, t.ratio(figureP50, "debezium-tuned", wantP50, true))
 	t.judge(figureP99, t.ratio(figureP99, "debezium-tuned", wantP99, true))
 	t.judge(figureP50, t.ratio(figureP50, "direct", wantDirect, true))
-	t.judge(figureP99+", production", t.ratioOf("production", figureP99, "relay", wantProductionP99, true))
+	for _, other := range []string{debeziumTLS, "debezium-tuned"} {
+		t.judge(figureP99+", production", t.ratioOf("production", figureP99, other, wantProductionP99, true))
+	}
+	t.judge(figureP50+", tls-linger", t.ratioOf("tls-linger", figureP50, "relay-linger", wantTLSLinger, true))
 	if f.rate == 500 && slices.Contains(t.Contestants, "relay-linger") {
 		l := &table{Contestants: []string{"relay-linger"}, Figures: t.Figures}
 		l.judge("with a linger of "+linger+", "+figureMessage, l.ratio(figureMessage, "debezium", wantSteady, true))
@@ -289,7 +292,8 @@ func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRu
 			c.kill()
 			_, _ = c.wait() // it was killed
 		}()
-		output = c.output.String
+		c.noPeak.Store(true)
+		l.follower, output = c, c.output.String
 		measure = func() { // first the one, then the other
 			r.CPU, r.Wakeups, r.Calls = c.used()-r.CPU, c.wakeups()-r.Wakeups, c.calls()-r.Calls
 		}

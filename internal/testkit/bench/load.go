@@ -21,7 +21,8 @@ type steadyLoad struct {
 	s      *servers
 	prefix string
 	// direct publishes each row right after its commit, in the place of a relay. May be nil.
-	direct sarama.AsyncProducer
+	direct   sarama.AsyncProducer
+	follower *child // nil with direct
 
 	mu        sync.Mutex
 	committed map[uint64]time.Time
@@ -62,7 +63,7 @@ type phases struct {
 // run inserts until a relay is there, then at the rate, and waits until all that counts was received. measure is called at the beginning and at the
 // end of what counts.
 func (l *steadyLoad) run(ctx context.Context, p phases, measure func()) error {
-	ctx, cancel := context.WithTimeout(ctx, p.warm+p.length+3*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, p.warm+p.length+5*time.Minute)
 	defer cancel()
 	in, err := l.inserter(ctx)
 	if err != nil {
@@ -81,7 +82,7 @@ func (l *steadyLoad) run(ctx context.Context, p phases, measure func()) error {
 			return fmt.Errorf("no record came: %w", ctx.Err())
 		}
 	}
-	if err := in.pace(ctx, p.rate, p.warm, false); err != nil {
+	if err := l.s.untilCompiled(l.follower, func() error { return in.pace(ctx, p.rate, p.warm, false) }); err != nil {
 		return err
 	}
 	measure()
@@ -149,7 +150,7 @@ func (l *steadyLoad) inserter(ctx context.Context) (*inserter, error) {
 		return nil, errors.Join(err, db.Close())
 	}
 	exec := func(ctx context.Context, n int, payload string) (uint64, error) {
-		r, err := statement.ExecContext(ctx, n%aggregates, payload, fmt.Sprintf("%s%d", l.prefix, n))
+		r, err := statement.ExecContext(ctx, n%aggregates, payload, kitKey())
 		if err != nil {
 			return 0, err
 		}

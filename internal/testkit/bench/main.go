@@ -60,6 +60,7 @@ func benches() []bench {
 		{name: "decode", run: decodeCommand}, {name: "exactly-once", run: exactlyOnceCommand}, {name: "scale", run: scaleCommand, slow: true},
 		{name: "json-path", run: jsonPathCommand, slow: true}, {name: "cleanup", run: cleanupCommand, slow: true},
 		{name: "sustained", run: sustainedCommand, slow: true},
+		{name: "sustained-disk", run: sustainedDiskCommand, slow: true},
 	}
 }
 
@@ -99,5 +100,5 @@ func dispatch(ctx context.Context, args []string, out io.Writer) error {
 		}
 	}
 	return errors.New("usage: bench [-quick] [-out FILE] all|drain|latency|idle|memory|skip|decode|exactly-once [flags], one workload as in drain-mixed or latency-500, " +
-		"json-path, cleanup, sustained, serve or docs; -h after a command lists its flags")
+		"json-path, cleanup, sustained, sustained-disk, serve or docs; -h after a command lists its flags")
 }

@@ -31,6 +31,7 @@ type servers struct {
 
 	records string // topic with all records of the backlog, for the limit of publishing
 	history string // topic with the columns that Debezium knows
+	connect string // URL of the Kafka Connect that was started last
 }
 
 // State names running servers and the backlog on them.
@@ -39,6 +40,7 @@ type State struct {
 	RootDSN   string
 	Brokers   []string
 	TLSBroker string // host:port of the same broker with TLS
+	BrokerPEM string // file of its certificate
 	Pids      []int  // of MySQL and Kafka
 	DataDir   string
 	Start     string // GTID set before the backlog
@@ -64,7 +66,10 @@ type broker struct {
 	dir   string // of its certificate
 }
 
-const tlsListener = "TLS"
+const (
+	tlsListener = "TLS"
+	brokerPEM   = "broker.pem"
+)
 
 // start starts it the first time.
 func (b *broker) start(ctx context.Context) (err error) {
@@ -74,7 +79,7 @@ func (b *broker) start(ctx context.Context) (err error) {
 	if b.dir, err = os.MkdirTemp("", "outbox-relay-bench-*"); err != nil {
 		return err
 	}
-	certificate := &sandbox.Certificate{Bundle: filepath.Join(b.dir, "broker.pem")}
+	certificate := &sandbox.Certificate{Bundle: filepath.Join(b.dir, brokerPEM)}
 	if err := writeCertificate(certificate.Bundle); err != nil {
 		return err
 	}
@@ -95,13 +100,18 @@ func (b *broker) Close() (err error) {
 
 // startServers starts MySQL for measurements, which the caller closes; Kafka is b's, none if that is nil.
 func startServers(ctx context.Context, b *broker, mysqlArgs ...string) (*servers, error) {
+	return startServersWith(ctx, b, sandbox.MySQLOptions{Args: slices.Concat(recordedArgs, bulkArgs, mysqlArgs)})
+}
+
+// startServersWith is startServers without the settings that make MySQL write fast.
+func startServersWith(ctx context.Context, b *broker, o sandbox.MySQLOptions) (*servers, error) {
 	s := &servers{}
 	var err error
 	if s.dir, err = os.MkdirTemp("", "outbox-relay-bench-*"); err != nil {
 		return nil, err
 	}
-	args := slices.Concat(recordedArgs, bulkArgs, mysqlArgs)
-	if s.mysql, err = sandbox.StartMySQL(ctx, sandbox.MySQLOptions{Args: args, Progress: say}); err != nil {
+	o.Progress = say
+	if s.mysql, err = sandbox.StartMySQL(ctx, o); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	for _, privileges := range []string{"UPDATE, DELETE ON " + database + ".*", "SESSION_VARIABLES_ADMIN ON *.*"} {
@@ -117,7 +127,7 @@ func startServers(ctx context.Context, b *broker, mysqlArgs ...string) (*servers
 		return nil, errors.Join(err, s.Close())
 	}
 	s.Brokers, s.Pids = b.kafka.Addrs(), append(s.Pids, b.kafka.Broker(1).Pid())
-	s.TLSBroker = b.kafka.ListenerAddrs(tlsListener)[0]
+	s.TLSBroker, s.BrokerPEM = b.kafka.ListenerAddrs(tlsListener)[0], filepath.Join(b.dir, brokerPEM)
 	return s, nil
 }
 
@@ -161,6 +171,30 @@ func (s *servers) compiled() (sum time.Duration) {
 		}
 	}
 	return sum
+}
+
+// untilCompiled repeats a load until Kafka, and c if it is Java, have compiled most of their code, or for two minutes.
+// Their compilers would otherwise take half of the machine from whoever is measured first. c may be nil.
+func (s *servers) untilCompiled(c *child, load func() error) error {
+	const most, little = 2 * time.Minute, 0.1 // cores
+	java := &servers{State: State{Pids: s.Pids}}
+	if c != nil {
+		java.Pids = append([]int{c.process.Pid()}, s.Pids...)
+	}
+
+	for first := time.Now(); time.Since(first) < most; {
+		began, before := time.Now(), java.compiled()
+		if err := load(); err != nil {
+			return err
+		}
+
+		cores := (java.compiled() - before).Seconds() / time.Since(began).Seconds()
+		say(fmt.Sprintf("warming up: Java's compilers kept %.2f cores busy", cores))
+		if cores < little {
+			break
+		}
+	}
+	return nil
 }
 
 // rest blocks until the servers have next to nothing to do, for half a minute at most: deleted topics, purged rows and methods that are being compiled are

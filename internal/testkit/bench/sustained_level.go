@@ -11,11 +11,9 @@ import (
 // This file decides whether a rate was kept, and which one to try next.
 
 const (
-	// settling is how long it takes until rows are deleted as they come.
-	settling = 3 * shortDelay
 	// levelWindow spans two passes of the audit, which releases its rows all at once.
 	levelWindow     = 2 * shortDelay
-	shortestAttempt = settling + 2*levelWindow + shortDelay
+	shortestAttempt = 3*levelWindow + 2*shortDelay
 	// mostGrowth is the part of the new rows by which a level backlog may seem to grow.
 	mostGrowth = 0.03
 
@@ -43,12 +41,24 @@ type reading struct {
 	rows [len(backlogs)]int64 // by stage; one that a contestant lacks has the rows of the stage before
 	lag  time.Duration        // since the commit of the oldest row that Kafka lacks
 	cpu  spent
+
+	pagesRead, pagesWritten int64 // by InnoDB
 }
 
 // attempt is a time of writing at one rate.
 type attempt struct {
-	rate     int
-	readings []reading
+	rate      int
+	retention time.Duration
+	before    reading // the counters at its start
+	readings  []reading
+}
+
+// settling is how long it takes until rows are deleted as they come.
+func (a *attempt) settling() time.Duration { return a.retention + levelWindow }
+
+// settled returns the reading at that time, or the first if the attempt has not got so far.
+func (a *attempt) settled() reading {
+	return a.readings[max(slices.IndexFunc(a.readings, func(r reading) bool { return r.at >= a.settling() }), 0)]
 }
 
 // behind returns how many seconds of rows are due, and have not reached a stage.
@@ -60,7 +70,8 @@ func (a *attempt) last() reading { return a.readings[len(a.readings)-1] }
 
 // overrun names a backlog that is so long that the attempt can end, or returns "".
 func (a *attempt) overrun() string {
-	for s, most := range [len(backlogs)]time.Duration{shortDelay / 2, shortDelay, 4 * shortDelay, 4 * shortDelay} {
+	limits := [len(backlogs)]time.Duration{a.retention / 2, a.retention, 4 * a.retention, 4 * a.retention}
+	for s, most := range limits {
 		if a.behind(a.last(), stage(s)) > most.Seconds() {
 			return backlogs[s]
 		}
@@ -74,7 +85,7 @@ func (a *attempt) growing() string {
 		return name
 	}
 
-	late := a.last().at - levelWindow
+	settling, late := a.settling(), a.last().at-levelWindow
 	for s, name := range backlogs {
 		growth := a.meanBehind(stage(s), late) - a.meanBehind(stage(s), settling)
 		if growth > mostGrowth*(late-settling).Seconds() {
@@ -95,25 +106,28 @@ func (a *attempt) meanBehind(s stage, from time.Duration) float64 {
 	return sum / n
 }
 
-// rowCost is in microseconds of CPU time.
-type rowCost struct{ program, mysql, servers float64 }
+// rowCost is what each written row has cost.
+type rowCost struct {
+	program, mysql, servers float64 // µs of CPU time
+	pagesRead, pagesWritten float64
+}
 
-// cpuPerRow counts from the end of the settling, if the attempt has got so far.
-func (a *attempt) cpuPerRow() rowCost {
-	settled := slices.IndexFunc(a.readings, func(r reading) bool { return r.at >= settling })
-	from, to := a.readings[max(settled, 0)], a.last()
-	perRow := func(d time.Duration) float64 {
-		return float64(d.Microseconds()) / float64(to.rows[written]-from.rows[written])
-	}
+// costPerRow counts from the end of the settling.
+func (a *attempt) costPerRow() rowCost {
+	from, to := a.settled(), a.last()
+	perRow := func(n int64) float64 { return float64(n) / float64(to.rows[written]-from.rows[written]) }
 	return rowCost{
-		program: perRow(to.cpu.program - from.cpu.program), mysql: perRow(to.cpu.mysql - from.cpu.mysql),
-		servers: perRow(to.cpu.servers - from.cpu.servers),
+		program:      perRow((to.cpu.program - from.cpu.program).Microseconds()),
+		mysql:        perRow((to.cpu.mysql - from.cpu.mysql).Microseconds()),
+		servers:      perRow((to.cpu.servers - from.cpu.servers).Microseconds()),
+		pagesRead:    perRow(to.pagesRead - from.pagesRead),
+		pagesWritten: perRow(to.pagesWritten - from.pagesWritten),
 	}
 }
 
 func (a *attempt) String() string {
 	return fmt.Sprintf("at %d rows/s %s grows; µs of CPU per row: %+v",
-		a.rate, cmp.Or(a.growing(), "nothing"), a.cpuPerRow())
+		a.rate, cmp.Or(a.growing(), "nothing"), a.costPerRow())
 }
 
 func (c rowCost) String() string {
@@ -122,13 +136,14 @@ func (c rowCost) String() string {
 
 // series has the greatest values of each second of an attempt.
 type series struct {
+	Rate      int     `json:"rate"`
 	Rows      []int64 `json:"rows"` // in the table
 	LagMillis []int64 `json:"lagMillis"`
 }
 
 func (a *attempt) series() series {
 	seconds := int(a.last().at.Seconds())
-	s := series{Rows: make([]int64, seconds), LagMillis: make([]int64, seconds)}
+	s := series{Rate: a.rate, Rows: make([]int64, seconds), LagMillis: make([]int64, seconds)}
 	for _, r := range a.readings {
 		if i := int(r.at.Seconds()); i < seconds {
 			s.Rows[i] = max(s.Rows[i], r.rows[written]-r.rows[deleted])
@@ -140,11 +155,13 @@ func (a *attempt) series() series {
 
 // rateSearch closes in on the highest rate that is kept.
 type rateSearch struct {
+	first  *attempt // at the rate that all contestants begin with
 	best   *attempt // nil until a rate was kept
 	failed int      // the lowest rate that was not; 0 until there is one
 }
 
 func (s *rateSearch) note(a *attempt) {
+	s.first = cmp.Or(s.first, a)
 	if a.growing() == "" {
 		s.best = a
 	} else {
@@ -163,4 +180,42 @@ func (s *rateSearch) next() int {
 		return 0
 	}
 	return int(math.Sqrt(float64(s.best.rate * s.failed)))
+}
+
+// kept returns the highest rate so far, or 0.
+func (s *rateSearch) kept() int {
+	if s.best == nil {
+		return 0
+	}
+	return s.best.rate
+}
+
+// searchInTurns finds the rates of some contestants. Each makes one attempt at a time, so that a change of the
+// machine's speed meets all alike. If fixed is set, each tries only the first rate.
+func searchInTurns(
+	contestants, first int, fixed bool, try func(contestant, rate int) (*attempt, error),
+) ([]*rateSearch, error) {
+	searches := make([]*rateSearch, contestants)
+	for i := range searches {
+		searches[i] = &rateSearch{}
+	}
+
+	rates := slices.Repeat([]int{first}, contestants)
+	for slices.Max(rates) > 0 {
+		for i, rate := range rates {
+			if rate == 0 {
+				continue
+			}
+			a, err := try(i, rate)
+			if err != nil {
+				return nil, err
+			}
+			searches[i].note(a)
+			rates[i] = searches[i].next()
+		}
+		if fixed {
+			break
+		}
+	}
+	return searches, nil
 }

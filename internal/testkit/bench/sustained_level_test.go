@@ -2,12 +2,15 @@ package main
 
 import (
 	"math"
+	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // attemptWith returns an attempt in which a stage, and those after it, reach only a part of the rate.
 func attemptWith(rate int, slow stage, part float64) *attempt {
-	a := &attempt{rate: rate}
+	a := &attempt{rate: rate, retention: shortDelay}
 	for at := readingInterval; at <= shortestAttempt; at += readingInterval {
 		const pass = 5.3 // seconds
 		passed := max(math.Floor(at.Seconds()/pass)-1, 0) * pass
@@ -53,4 +56,37 @@ func TestTheSearchEndsNearTheHighestRate(t *testing.T) {
 			t.Errorf("found %v, want about %v", found, highest)
 		}
 	}
+}
+
+func TestContestantsTakeTurnsFromTheSameRate(t *testing.T) {
+	t.Parallel()
+	highest := []float64{4100, 6000}
+	var order []int
+	searches, err := searchInTurns(2, 4000, false, func(i, rate int) (*attempt, error) {
+		order = append(order, i)
+		return attemptWith(rate, deleted, min(highest[i]/float64(rate), 1)), nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if want := []int{0, 1, 0, 1, 0, 1, 0, 1, 1}; !slices.Equal(order, want) {
+		t.Errorf("the order was %v, want %v", order, want)
+	}
+	for i, s := range searches {
+		if off := math.Abs(float64(s.kept())/highest[i] - 1); s.first.rate != 4000 || off > ratePrecision-1 {
+			t.Errorf("began at %d and found %d, want 4000 and about %v", s.first.rate, s.kept(), highest[i])
+		}
+	}
+}
+
+func TestTheLoadHasTheKitsKeys(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		first := kitKey()
+		time.Sleep(time.Millisecond)
+		if second := kitKey(); len(first) != 26 || second <= first {
+			t.Errorf("%q is followed by %q", first, second)
+		}
+	})
 }

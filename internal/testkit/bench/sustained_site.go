@@ -41,7 +41,7 @@ func (x *sustainedSite) open(ctx context.Context) (err error) {
 	if x.s.Workload, err = workloadNamed("mixed"); err != nil {
 		return err
 	}
-	x.s.Workload.Rows = math.MaxInt
+	x.s.Workload.Rows, x.s.Workload.newKey = math.MaxInt, x.newKey
 	if x.db, err = x.s.open(); err != nil {
 		return err
 	}
@@ -85,43 +85,54 @@ func (x *sustainedSite) close() error {
 	if x.db != nil {
 		all = append(all, x.db.Close())
 	}
+	if x.s != nil {
+		all = append(all, x.s.Close())
+	}
 	return errors.Join(all...)
 }
 
-// warmUp writes until Kafka and Debezium have compiled most of their code, for two minutes at most.
+// warmUp writes until Kafka and Debezium have compiled most of their code.
 func (x *sustainedSite) warmUp(ctx context.Context, rate int) error {
 	if x.process == nil {
 		return nil
 	}
 
-	const most, length, little = 4, 30 * time.Second, 0.1 // attempts, of each, cores
-	java := &servers{State: State{Pids: append([]int{x.process.process.Pid()}, x.s.Pids...)}}
-	for range most {
-		before := java.compiled()
-		if _, err := x.attempt(ctx, rate, length); err != nil {
-			return err
-		}
-
-		cores := (java.compiled() - before).Seconds() / length.Seconds()
-		say(fmt.Sprintf("warming up: Java's compilers kept %.2f cores busy", cores))
-		if cores < little {
-			break
-		}
-	}
-	return nil
+	return x.s.untilCompiled(x.process, func() error {
+		_, err := x.attempt(ctx, rate, 30*time.Second)
+		return err
+	})
 }
 
 // attempt writes at a rate, and then waits until each row has been through each stage exactly once.
 func (x *sustainedSite) attempt(ctx context.Context, rate int, length time.Duration) (*attempt, error) {
 	ctx, cancel := context.WithTimeout(ctx, length+emptyTimeout)
 	defer cancel()
+
+	if err := x.s.tellDebezium(ctx, "resume"); err != nil {
+		return nil, err
+	}
+	a, err := x.load(ctx, rate, length)
+	if err != nil {
+		return nil, err
+	}
+	if err := x.awaitEmpty(ctx, a.before); err != nil {
+		return nil, err
+	}
+
+	// An idle Debezium polls, and InnoDB purges the rows later. Neither must slow the next contestant.
+	mysql := &servers{State: State{Pids: []int{x.s.mysql.Pid()}}}
+	return a, errors.Join(x.s.tellDebezium(ctx, "pause"), mysql.rest(ctx))
+}
+
+// load writes at a rate. It ends early if a backlog has become too long.
+func (x *sustainedSite) load(ctx context.Context, rate int, length time.Duration) (*attempt, error) {
 	x.commits = nil
 	before, err := x.read(ctx, reading{})
 	if err != nil {
 		return nil, err
 	}
 
-	a, began := &attempt{rate: rate}, time.Now()
+	a, began := &attempt{rate: rate, retention: x.retention, before: before}, time.Now()
 	group, work := errgroup.WithContext(ctx)
 	ended := make(chan struct{})
 	group.Go(func() error {
@@ -144,11 +155,7 @@ func (x *sustainedSite) attempt(ctx context.Context, rate int, length time.Durat
 	if x.relay == nil {
 		group.Go(func() error { return x.deleteExpired(work, ended) })
 	}
-	if err := group.Wait(); err != nil {
-		return nil, err
-	}
-
-	return a, x.awaitEmpty(ctx, before)
+	return a, group.Wait()
 }
 
 // write commits each transaction at its time, or as soon after it as it can. The writers share turn.
@@ -181,7 +188,7 @@ func (x *sustainedSite) deleteExpired(ctx context.Context, ended <-chan struct{}
 	}
 
 	for done := 0; !isClosed(ended); {
-		if x.ageOf(int64(done+jobRows)) < shortDelay {
+		if x.ageOf(int64(done+jobRows)) < x.retention {
 			time.Sleep(readingInterval)
 			continue
 		}
@@ -234,8 +241,9 @@ func (x *sustainedSite) read(ctx context.Context, before reading) (r reading, er
 		r.rows[audited] = audit.Checked - before.rows[audited]
 	}
 
-	const deletions = "SELECT `COUNT` FROM information_schema.INNODB_METRICS WHERE NAME = 'dml_deletes'"
-	if err := x.db.QueryRowContext(ctx, deletions).Scan(&r.rows[deleted]); err != nil {
+	const counters = "SELECT SUM(`COUNT` * (NAME = 'dml_deletes')), SUM(`COUNT` * (NAME = 'buffer_pages_read')), " +
+		"SUM(`COUNT` * (NAME = 'buffer_pages_written')) FROM information_schema.INNODB_METRICS"
+	if err := x.db.QueryRowContext(ctx, counters).Scan(&r.rows[deleted], &r.pagesRead, &r.pagesWritten); err != nil {
 		return r, err
 	}
 	r.rows[deleted] -= before.rows[deleted]

@@ -34,6 +34,8 @@ type spread struct {
 	Min    float64 `json:"min"`
 	Max    float64 `json:"max"`
 	Runs   int     `json:"runs"`
+
+	Each []float64 `json:"each,omitempty"` // in the order of the runs
 }
 
 func spreadOf(values []float64) spread {
@@ -47,7 +49,8 @@ func spreadOf(values []float64) spread {
 		scale := math.Pow(10, 3-math.Floor(math.Log10(math.Abs(v))))
 		return math.Round(v*scale) / scale
 	}
-	return spread{round(median(values)), round(slices.Min(values)), round(slices.Max(values)), len(values)}
+	each := figures(values, round)
+	return spread{round(median(values)), slices.Min(each), slices.Max(each), len(values), each}
 }
 
 // check is a target. It is met if one of the bounds is.

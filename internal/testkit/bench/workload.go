@@ -3,17 +3,15 @@ package main
 import (
 	"context"
 	"database/sql"
-	_ "embed"
 	"fmt"
 	"strconv"
 	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
-)
 
-//go:embed testdata/outbox-table.sql
-var outboxTable string
+	"outbox-relay/internal/app/setup"
+)
 
 const foreignTable = `CREATE TABLE orders (
   id          BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY,
@@ -46,6 +44,8 @@ type workload struct {
 	Rollbacks  int  // percent of the transactions that are rolled back once before they commit
 	Compressed bool // transactions are compressed in the binlog
 	Long       bool // so many rows that the JVM of Debezium has compiled what it needs long before the end: the relay beside it, at its fastest
+
+	newKey func() string // returns an idempotency key; if it is nil, they are numbered
 }
 
 var workloads = []workload{
@@ -134,8 +134,13 @@ func (w workload) tables() string {
 	return outboxName(0)
 }
 
-// createTables makes the database anew. The outbox table is the one that the project's users have.
+// createTables makes the database again, with the recommended outbox table.
 func createTables(ctx context.Context, db *sql.DB) error {
+	outboxTable, err := setup.OutboxDDL(outboxName(0), true)
+	if err != nil {
+		return err
+	}
+
 	for _, s := range []string{"DROP DATABASE IF EXISTS " + database, "CREATE DATABASE " + database} {
 		if _, err := db.ExecContext(ctx, s); err != nil {
 			return fmt.Errorf("running %q: %w", s, err)
@@ -209,7 +214,7 @@ func (w workload) transaction(n int) string {
 		}
 		fmt.Fprintf(&b, "('%s',%d,'OrderCreated','", types[i%len(types)], i*7919%keys)
 		writeJSON(&b, i, w.JSON)
-		fmt.Fprintf(&b, "','order-created-%08d'", i)
+		b.WriteString("','" + w.keyOf(i) + "'")
 		if w.UUIDs {
 			b.WriteString(",'" + uuidOf(i) + "'")
 		}
@@ -217,6 +222,14 @@ func (w workload) transaction(n int) string {
 	}
 	b.WriteString(";COMMIT")
 	return b.String()
+}
+
+// keyOf returns the idempotency key of row n.
+func (w workload) keyOf(n int) string {
+	if w.newKey != nil {
+		return w.newKey()
+	}
+	return fmt.Sprintf("order-created-%08d", n)
 }
 
 // foreignInsert gives the foreign rows of transaction n as one statement.

@@ -60,6 +60,8 @@ type MySQLOptions struct {
 	ClientCA    string
 	// FoldNames makes the names of databases and tables lower case (lower_case_table_names=1), which a data folder keeps for life.
 	FoldNames bool
+	// OnDisk keeps the data in the temporary folder, even if OUTBOX_RELAY_SANDBOX_DATA names one in memory.
+	OnDisk bool
 	// Progress gets a line about each slow step (fetching, initializing). May be nil.
 	Progress func(string)
 
@@ -112,7 +114,11 @@ func StartMySQL(ctx context.Context, o MySQLOptions) (*MySQL, error) {
 	if m.port, err = choosePort(o.Port); err != nil {
 		return nil, err
 	}
-	if m.dir, err = newFolder("mysql"); err != nil {
+	kind := "mysql"
+	if o.OnDisk {
+		kind = "mysql-on-disk"
+	}
+	if m.dir, err = newFolder(kind); err != nil {
 		m.port.release()
 		return nil, err
 	}
