@@ -94,7 +94,7 @@ func (x *sustainedSite) runOnDisk(ctx context.Context, b *broker, rate int) (run
 	if run.attempt, err = x.load(ctx, rate, x.retention-shortDelay+shortestAttempt); err != nil {
 		return run, err
 	}
-	if run.last().at < run.settling()+levelWindow {
+	if run.overrun() != "" {
 		return run, fmt.Errorf("%s grew before the table was level; try a lower -rate", run.overrun())
 	}
 

@@ -87,7 +87,7 @@ func (a *attempt) growing() string {
 
 	settling, late := a.settling(), a.last().at-levelWindow
 	for s, name := range backlogs {
-		growth := a.meanBehind(stage(s), late) - a.meanBehind(stage(s), settling)
+		growth := a.leastBehind(stage(s), late) - a.leastBehind(stage(s), settling)
 		if growth > mostGrowth*(late-settling).Seconds() {
 			return name
 		}
@@ -95,15 +95,16 @@ func (a *attempt) growing() string {
 	return ""
 }
 
-func (a *attempt) meanBehind(s stage, from time.Duration) float64 {
-	var sum, n float64
+// leastBehind returns the lowest backlog in a window. The audit's backlog and the table rise and fall with each pass,
+// so their mean would depend on where the window cuts the passes: by up to 0.4 seconds, if those take six.
+func (a *attempt) leastBehind(s stage, from time.Duration) float64 {
+	least := math.Inf(1)
 	for _, r := range a.readings {
 		if r.at > from && r.at <= from+levelWindow {
-			sum += a.behind(r, s)
-			n++
+			least = min(least, a.behind(r, s))
 		}
 	}
-	return sum / n
+	return least
 }
 
 // rowCost is what each written row has cost.

@@ -10,10 +10,14 @@ import (
 
 // attemptWith returns an attempt in which a stage, and those after it, reach only a part of the rate.
 func attemptWith(rate int, slow stage, part float64) *attempt {
+	return attemptInPasses(rate, slow, part, 5.3, 0)
+}
+
+// attemptInPasses has passes of the audit that take so many seconds. The first has begun early seconds before it.
+func attemptInPasses(rate int, slow stage, part, pass, early float64) *attempt {
 	a := &attempt{rate: rate, retention: shortDelay}
 	for at := readingInterval; at <= shortestAttempt; at += readingInterval {
-		const pass = 5.3 // seconds
-		passed := max(math.Floor(at.Seconds()/pass)-1, 0) * pass
+		passed := max((math.Floor((at.Seconds()+early)/pass)-1)*pass-early, 0)
 		r := reading{at: at}
 		for s, seconds := range []float64{at.Seconds(), at.Seconds(), passed, passed} {
 			if stage(s) >= slow {
@@ -35,6 +39,19 @@ func TestARateIsKeptOnlyIfNothingGrows(t *testing.T) {
 		for _, part := range []float64{0.95, 0} {
 			if got := attemptWith(1000, stage(s), part).growing(); got != want {
 				t.Errorf("at %v of the rate, %q grows, want %q", part, got, want)
+			}
+		}
+	}
+}
+
+func TestThePhaseOfTheAuditDoesNotDecideWhetherARateIsKept(t *testing.T) {
+	t.Parallel()
+	for _, pass := range []float64{5, 5.6, 6, 6.5} {
+		for early := 0.0; early < pass; early += 0.5 {
+			for part, want := range map[float64]string{1: "", 0.9: backlogs[audited]} {
+				if got := attemptInPasses(1000, audited, part, pass, early).growing(); got != want {
+					t.Errorf("passes of %v s, %v s early, at %v of the rate: %q grows, want %q", pass, early, part, got, want)
+				}
 			}
 		}
 	}
