@@ -20,7 +20,7 @@ type spreader struct {
 	rows    int
 }
 
-// newSpreader uses the first half of a pass's delay, which leaves the other half for what remains. A pass that is behind
+// newSpreader uses the first half of a pass's delay, and leaves the other half for what remains. A pass that is behind
 // has no delay left, and so never rests.
 func newSpreader(began time.Time, delay time.Duration) spreader {
 	return spreader{until: began.Add(delay / 2)}

@@ -83,7 +83,8 @@ func (x *sustainedSite) runOnDisk(ctx context.Context, b *broker, rate int) (run
 	}
 
 	const defaultRedo = "--innodb-redo-log-capacity=100M"
-	o := sandbox.MySQLOptions{OnDisk: true, Args: []string{fmt.Sprint("--innodb-buffer-pool-size=", diskPool), defaultRedo}}
+	pool := fmt.Sprint("--innodb-buffer-pool-size=", diskPool)
+	o := sandbox.MySQLOptions{OnDisk: true, Args: []string{pool, defaultRedo}}
 	if x.s, err = startServersWith(ctx, b, o); err != nil {
 		return run, err
 	}
