@@ -1,7 +1,6 @@
 package main
 
 import (
-	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -16,14 +15,6 @@ const garbageRoom = 5 << 20
 func keepRoomForGarbage(limit int64) {
 	debug.SetMemoryLimit(max(limit, neededMemory()+garbageRoom))
 	runtime.AddCleanup(new([32]byte), keepRoomForGarbage, limit) // a smaller object could share its block with a live one
-}
-
-// collectRarely lets a small heap grow towards the memory limit, unless the environment sets GOGC. By Go's default,
-// a pass of the audit would cause several collections, and each of those delays the rows that are being published.
-func collectRarely() {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(400)
-	}
 }
 
 // neededMemory returns the part of the runtime's memory that the last collection could not free.

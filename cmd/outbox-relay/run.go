@@ -235,7 +235,6 @@ func limitMemory(cfg *config.Config) {
 	case os.Getenv("GOMEMLIMIT") != "":
 	case cfg.Audit.Enabled, slices.ContainsFunc(cfg.Each(), cleansUp):
 		keepRoomForGarbage(limit)
-		collectRarely()
 	default:
 		debug.SetMemoryLimit(limit)
 	}

@@ -48,7 +48,6 @@ type pass struct {
 	walks   []*walk
 	covered []relay.AuditTable
 	sample  *sample // nil if all rows are read whole
-	spread  spreader
 
 	appeared map[string]bool             // tables that are read from their beginning
 	leftOut  map[binlog.TableName]bool   // tables that cannot be read
@@ -160,7 +159,6 @@ func (a *Auditor) pass(tailCtx context.Context) (err error) {
 	p.noteRests()
 	p.sample = p.newSample(v.TempDir)
 	defer p.sample.close()
-	p.spread = newSpreader(p.began, a.o.Delay)
 	for _, step := range []func(context.Context) error{p.yieldToBacklog, p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
@@ -313,7 +311,6 @@ func (p *pass) chooseWalk(ctx context.Context, t outboxread.Table) (w *walk, err
 
 // add passes a row on to the comparison.
 func (p *pass) add(row *outboxread.Row) error {
-	p.spread.afterRow()
 	if p.wasAudited(row) || p.isReturned(row) && row.State == outboxread.Failed {
 		return nil
 	}
