@@ -6,82 +6,65 @@ import (
 	"testing"
 )
 
-func smallReport() *report {
-	t := &table{Name: "drain-mixed-long", Contestants: []string{"relay", "production", "debezium-tuned"}}
-	rates := map[string][]float64{"relay": {150_000, 160_000, 155_000}, "debezium-tuned": {20_000}}
-	rates["production"] = []float64{120_000}
-	costs := map[string][]float64{"relay": {4}, "production": {20}, "debezium-tuned": {60}}
-	t.add(figureRate, 0, func(c string) []float64 { return rates[c] })
-	t.add(figureTotal, 2, func(c string) []float64 { return costs[c] })
-	servers := map[string][]float64{"relay": {1}, "production": {11}, "debezium-tuned": {4}}
-	t.add(figureServers, 2, func(c string) []float64 { return servers[c] })
-	sustained := func(ours, theirs float64) *table {
-		run := &table{Name: "sustained", Contestants: t.Contestants}
-		kept := map[string][]float64{"production": {ours}, "debezium-tuned": {theirs}}
-		run.add(figureRate, 0, func(c string) []float64 { return kept[c] })
-		return run
+// reportOf has the same values for every figure of the comparison.
+func reportOf(ours, theirs []float64) *report {
+	r := &report{}
+	for _, line := range comparisons {
+		values := map[string][]float64{"production": ours, line.other: theirs}
+		t := &table{Name: line.benchmark, Contestants: []string{"production", line.other}}
+		t.add(line.figure, 0, func(c string) []float64 { return values[c] })
+		r.Tables = append(r.Tables, t)
 	}
-	latency := &table{Name: "latency-500", Contestants: t.Contestants}
-	medians := map[string][]float64{"relay": {0.5}, "production": {0.8}, "debezium-tuned": {12}}
-	latency.add(figureP50, 2, func(c string) []float64 { return medians[c] })
-	luckier := &table{Name: latency.Name, Contestants: t.Contestants}
-	medians["production"] = []float64{0.6}
-	luckier.add(figureP50, 2, func(c string) []float64 { return medians[c] })
-	return &report{Tables: []*table{t, sustained(4000, 2000), sustained(4500, 3000), luckier, latency}}
+	return r
 }
 
 func TestBlocksOfAPageAreFilled(t *testing.T) {
 	t.Parallel()
-	page := "# Title\n" + blockBegin + "summary -->\nold\n" + blockEnd + "text\n"
-	got, err := smallReport().fill(page)
+	r := reportOf([]float64{40, 20, 30}, []float64{20, 10, 9})
+	page := "# Title\n" + blockBegin + "headline -->\nold\n" + blockEnd + "text\n"
+	got, err := r.fill(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "# Title\n" + blockBegin + "summary -->\n" +
-		"| Figure | Recommended setup | Debezium | Difference | Plain relay |\n" +
-		"|---|--:|--:|---|--:|\n" +
-		"| From commit to consumer, median in ms | 0.80 | 12.00 | 15× sooner | 0.50 |\n" +
-		"| Sustained with deleting, rows per second | 4500 | 3000 | 1.5× faster | |\n" +
-		"| Catching up, rows per second | 120000 | 20000 | 6.0× faster | 155000 |\n" +
-		"| CPU per row with MySQL and Kafka, µs | 20.0 | 60.0 | 3.0× less CPU | 4.0 |\n" +
-		"| Of that, MySQL and Kafka, µs | 11.0 | 4.0 | 2.8× more CPU | 1.0 |\n" +
+
+	const cells = " | 20 to 40 | 9.0 to 20 | 2.0 to 3.4× "
+	want := "# Title\n" + blockBegin + "headline -->\n" +
+		"| Figure | Recommended setup | Debezium | Difference |\n" +
+		"|---|--:|--:|---|\n" +
+		"| From commit to consumer, median in ms" + cells + "later |\n" +
+		"| From commit to consumer, p99 in ms" + cells + "later |\n" +
+		"| Sustained rows per second (5 s retention, logs not synced)" + cells + "faster |\n" +
+		"| Catching up, rows per second" + cells + "faster |\n" +
+		"| Peak memory, MiB" + cells + "more |\n" +
 		blockEnd + "text\n"
-	if _, err := new(report).fill(page); err == nil {
-		t.Error("a run without the headline workload filled the summary")
-	}
 	if got != want {
 		t.Errorf("the page is\n%s\nwant\n%s", got, want)
 	}
-	if again, err := smallReport().fill(got); err != nil || again != got {
+	if again, err := r.fill(got); err != nil || again != got {
 		t.Errorf("filled again it is\n%s, %v", again, err)
 	}
+
+	if _, err := reportOf([]float64{4, 2}, []float64{2, 1}).fill(page); err == nil {
+		t.Error("two runs filled the headline")
+	}
 	for _, bad := range []string{blockBegin + "nothing -->\n" + blockEnd, blockBegin + "summary -->\n"} {
-		if _, err := smallReport().fill(bad); err == nil {
+		if _, err := r.fill(bad); err == nil {
 			t.Errorf("%q was filled", bad)
 		}
 	}
 }
 
-func TestASmallDifferenceIsNotClaimed(t *testing.T) {
+func TestARangeContainsEveryRun(t *testing.T) {
 	t.Parallel()
-	line := summaryLine{more: "more", less: "less"}
-	for ratio, want := range map[float64]string{
-		0.5: "2.0× less", 0.9: "about equal", 1.05: "about equal", 1.3: "1.3× more",
+	for want, ratios := range map[string][]float64{
+		"1.1 to 1.4× more":        {1.19, 1.31, 1.2},
+		"1.1× more":               {1.1, 1.1},
+		"3.3 to 13× less":         {0.3, 0.08},
+		"0.95 to 1.3× Debezium's": {0.959, 1.21},
+		"4,700 to 180,000× more":  {4751, 172_100},
 	} {
-		if got := line.difference(ratio); got != want {
-			t.Errorf("a ratio of %v reads %q, want %q", ratio, got, want)
-		}
-	}
-}
-
-func TestRatiosUseDebeziumsBetterConfiguration(t *testing.T) {
-	t.Parallel()
-	values := map[string][]float64{"production": {100}, "debezium": {20}, "debezium-tuned": {10}}
-	for figure, want := range map[string]float64{figureRate: 20, figureCPU: 10} {
-		drain := &table{Contestants: []string{"production", "debezium", "debezium-tuned"}}
-		drain.add(figure, 0, func(c string) []float64 { return values[c] })
-		if _, got, _ := drain.againstDebezium(figure); got != want {
-			t.Errorf("%s: compared with %v, want %v", figure, got, want)
+		if got := difference(ratios, "more", "less"); got != want {
+			t.Errorf("%v reads %q, want %q", ratios, got, want)
 		}
 	}
 }

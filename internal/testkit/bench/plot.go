@@ -17,8 +17,8 @@ const (
 // plotted are the contestants of the benchmark sustained.
 var plotted = []struct{ contestant, label, color string }{
 	{"production", "Recommended setup", "#0072b2"},
-	{"debezium-tuned", "Debezium and a job", "#d55e00"},
-	{"job", "The job alone", "#777777"},
+	{debeziumTLS, "Debezium and a job", "#d55e00"},
+	{"debezium-tuned", "The same without TLS", "#777777"},
 }
 
 // plot returns the series of a table as SVG.
@@ -28,9 +28,9 @@ func (t *table) plot() string {
 		`font-family="sans-serif" font-size="12">`+"\n", plotWidth, plotHeight)
 	b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
 	for i, p := range plotted {
-		if rate, ok := t.median(figureRate, p.contestant); ok {
-			fmt.Fprintf(&b, `<text x="%d" y="22" fill="%s">%s, %.0f rows/s</text>`+"\n",
-				panelLeft+i*panelWidth/len(plotted), p.color, p.label, rate)
+		if s, ok := t.Series[p.contestant]; ok {
+			fmt.Fprintf(&b, `<text x="%d" y="22" fill="%s">%s, %d rows/s</text>`+"\n",
+				panelLeft+i*panelWidth/len(plotted), p.color, p.label, s.Rate)
 		}
 	}
 
@@ -62,7 +62,7 @@ func (t *table) panel(b *strings.Builder, top int, title string, values func(ser
 
 	for _, p := range plotted {
 		line := values(t.Series[p.contestant])
-		if len(line) == 0 || slices.Max(line) == 0 { // the job publishes nothing
+		if len(line) == 0 {
 			continue
 		}
 		var points []string
