@@ -107,9 +107,9 @@ func TestAnUncleanElectionAfterTheAuditTakesOneFix(t *testing.T) {
 	}
 	operateBroker(t, k.Broker(2).Start)
 
+	// Parallel subtests would queue behind all other tests, while these relays and brokers keep running.
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			s := c.site
 			s.t = t
 			c.then(s)
