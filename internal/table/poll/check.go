@@ -122,10 +122,17 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []ch
 	if err != nil {
 		return nil, err
 	}
-	if detail, remedy := r.describe(); r.splits() {
+	shared, err := l.isShared(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	switch detail, remedy := r.describe(); {
+	case r.splits():
 		add(checks.Failed, "pollers", detail, remedy)
-	} else if detail != "" {
+	case detail != "":
 		add(checks.Warning, "pollers", detail, remedy)
+	case shared:
+		add(checks.Warning, "pollers", "two relays with different names poll its rows "+sharingRisk, sharingRemedy)
 	}
 	if f := l.defaultFinding(); f != nil {
 		findings = append(findings, *f)

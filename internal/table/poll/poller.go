@@ -299,6 +299,11 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 		if err != nil {
 			return err
 		}
+		if r.shares() || t.rival.shares() {
+			if err := t.layout.announceSharing(ctx, p.conn, r.shares()); err != nil {
+				return err
+			}
+		}
 		if detail, remedy := r.describe(); r.splits() {
 			return errors.New(detail + "; " + remedy)
 		}
@@ -306,7 +311,7 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 			r.warn(p.o, t.name)
 		}
 		t.rival, t.surveyed = r, time.Now()
-		if alone {
+		if alone && !r.shares() {
 			t.announced = p.conn
 		}
 	}

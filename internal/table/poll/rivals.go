@@ -19,6 +19,12 @@ const (
 	someRows = "some" // held besides the scope of the conditions themselves
 )
 
+// The risk and the remedy for relays that share a table's rows.
+const (
+	sharingRisk   = "for the same destination, which can repeat or reorder them"
+	sharingRemedy = "give both the same name, so that one is a standby"
+)
+
 // rival is another session that polls the table.
 type rival struct {
 	connection                string // its ID on the server; empty if there is no rival
@@ -29,6 +35,9 @@ type rival struct {
 // splits reports whether polling beside the rival would leave each destination with a part of the rows. A rival of the
 // same name is a former leader, or the one that a standby waits for.
 func (r rival) splits() bool { return r.overlaps && !r.sameName && !r.sameDestination }
+
+// shares reports whether the rival is another relay that takes some of the same rows to the same destination.
+func (r rival) shares() bool { return r.overlaps && !r.sameName && r.sameDestination }
 
 // describe returns what the operator should know of the rival, or two empty strings.
 func (r rival) describe() (detail, remedy string) {
@@ -42,9 +51,8 @@ func (r rival) describe() (detail, remedy string) {
 	case r.sameName:
 		return who + " of the same name polls it for a different destination, and they would take turns",
 			"unless this configuration replaces that one, give it a table of its own or use binlog mode"
-	case r.overlaps:
-		return who + " of another name polls these rows for the same destination, which can repeat or reorder them",
-			"give both the same name, so that one is a standby"
+	case r.shares():
+		return who + " of another name polls these rows " + sharingRisk, sharingRemedy
 	}
 	return who + " polls it with other conditions", "make sure that no row matches both, since only one would get it"
 }
@@ -92,10 +100,23 @@ func (l *layout) locks(o *Options, scope string) []string {
 	topics := l.settings.describeRules(func(r router.Rule) any { return []any{r.Preset, r.Topic, r.Debezium} })
 	var names []string
 	for _, with := range []string{"name " + o.Name, "to " + o.Cluster + topics, ""} {
-		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", l.Name, scope, with))
-		names = append(names, fmt.Sprintf("'outbox-poll/%x'", sum[:20]))
+		names = append(names, l.lockName(scope, with))
 	}
 	return names
+}
+
+// sharingLock is held by a poller that has found a rival which shares its rows. The other locks cannot show that to a
+// check, because the checked relay holds some of them itself.
+func (l *layout) sharingLock() string { return l.lockName(allRows, "shared") }
+
+func (l *layout) lockName(scope, with string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", l.Name, scope, with))
+	return fmt.Sprintf("'outbox-poll/%x'", sum[:20])
+}
+
+// takeLock returns the SQL that takes a lock if it is free. It takes none twice, so one release frees it.
+func takeLock(name string) string {
+	return fmt.Sprintf("IF(IS_USED_LOCK(%s) = CONNECTION_ID(), 1, GET_LOCK(%[1]s, 0))", name)
 }
 
 // announce takes the table's locks that are free, for as long as c lives. It reports whether it has them all.
@@ -105,10 +126,26 @@ func (l *layout) announce(ctx context.Context, o *Options, c *conn) (bool, error
 		locks = append(locks, l.locks(o, someRows)...)
 	}
 	for i, lock := range locks {
-		locks[i] = fmt.Sprintf("IF(IS_USED_LOCK(%s) = CONNECTION_ID(), 1, GET_LOCK(%[1]s, 0))", lock)
+		locks[i] = takeLock(lock)
 	}
 	rows, err := c.Rows(ctx, statementTimeout, "SELECT "+strings.Join(locks, ", "))
 	return err == nil && !slices.Contains(rows[0], "0"), err
+}
+
+// announceSharing takes or releases the sharing lock.
+func (l *layout) announceSharing(ctx context.Context, c *conn, shares bool) error {
+	change := "RELEASE_LOCK(" + l.sharingLock() + ")"
+	if shares {
+		change = takeLock(l.sharingLock())
+	}
+	_, err := c.Rows(ctx, statementTimeout, "SELECT "+change)
+	return err
+}
+
+// isShared reports whether a poller holds the sharing lock.
+func (l *layout) isShared(ctx context.Context, c *conn) (bool, error) {
+	holder, err := c.Query(ctx, statementTimeout, "SELECT IS_USED_LOCK("+l.sharingLock()+")")
+	return holder != "", err
 }
 
 // findRival returns the other poller of the table that matters most. It takes no lock.
