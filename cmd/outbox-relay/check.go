@@ -15,7 +15,6 @@ import (
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/problem"
 	"outbox-relay/relay/preflight"
 )
 
@@ -128,20 +127,6 @@ func (a *cli) checkOldSender(ctx context.Context, cfg *config.Config, topics []s
 	h := &historyCommand{cli: a}
 	defer h.showProgress()()
 	return operate.OldSender{Topics: topics, Payloads: payloads, Progress: &h.progress}.Check(ctx, cfg)
-}
-
-// checkRunning names a halt of the running relay. It is a warning, because this configuration may mend the halt.
-func checkRunning(cfg *config.Config, name string, f setup.RunOptions) []preflight.Item {
-	v, _, err := fetchStatus(cfg)
-	if err != nil || only(v, name) != nil || v.Sources[0].Halt == nil {
-		return nil
-	}
-	items := []preflight.Item{{
-		Area: "running relay", Name: "halted", State: preflight.Warning, Detail: v.Sources[0].Halt.Message,
-		Steps: problem.Steps{problem.Run(problem.Fix, "for the ways to continue, run", "outbox-relay status")},
-	}}
-	f.CompleteItems(items)
-	return items
 }
 
 // checkReport is the JSON of the report of one source.
