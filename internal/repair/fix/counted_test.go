@@ -105,6 +105,10 @@ func TestManyBadRows(t *testing.T) {
 		"giving up all spares a row that Kafka refuses": {
 			rows: "glg", request: all, want: outcome{"permit [gone], gave up", false, "Dropped 1 row"},
 		},
+		"a retry of such a row names its duplicates": {
+			rows: "l", change: func(w *world) { w.rows = nil }, request: Request{DryRun: true},
+			want: outcome{says: "is running; later rows that other partitions have taken are repeated"},
+		},
 		"giving up all at such a row": {rows: "ll", request: all, want: outcome{says: "allow 77"}},
 		"giving up all without a count": {
 			rows: "gg", request: all, change: func(w *world) { w.countErr = errors.New("denied") },

@@ -299,7 +299,11 @@ func requestOf(halt *relay.HaltStatus) verify.Request {
 
 // retryRow returns nil once the relay has published the row of its halt.
 func (c *corrections) retryRow(ctx context.Context, halt *relay.HaltStatus) error {
-	if err := c.agree(ctx, "try the row again, with the rules that the relay is running"); err != nil {
+	plan := "try the row again, with the rules that the relay is running"
+	if problem.TopicCanHelp(halt.PoisonReason) {
+		plan += "; " + repeatsOthers
+	}
+	if err := c.agree(ctx, "%s", plan); err != nil {
 		return err
 	}
 	if passed, err := c.retry(ctx, halt); err != nil || passed {
