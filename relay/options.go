@@ -159,8 +159,8 @@ type Options struct {
 	Wiring wiring.Relay
 }
 
-// DeadLetterBacklog knows the dead letters that are neither redriven nor discarded. Its methods are safe for concurrent
-// use and do not block.
+// DeadLetterBacklog knows the dead letters that are not yet redriven, repaired or given up. Its methods are safe for
+// concurrent use and do not block.
 type DeadLetterBacklog interface {
 	// Added reports that a dead letter is about to be published to a topic.
 	Added(topic string)

@@ -29,7 +29,7 @@ func (a *cli) skipCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "skip POSITION | --topic NAME",
 		Short: "Skip what a halt names, or the waiting rows of a stalled topic",
-		Long: `End a halt by skipping what it names. The halt prints the exact command, in the log and in outbox-relay status.
+		Long: `End a halt by skipping what it names. The exact command is in the log and in outbox-relay status --json.
 Any other POSITION is refused.
 
 A row position (GTID#N, snapshot:TABLE:KEY#0 or poll:TABLE:KEY#0) drops that row alone, not its transaction. With

@@ -29,7 +29,7 @@ const maxReasons = 50
 
 var (
 	waitingDesc = prometheus.NewDesc("outbox_relay_waiting_dead_letters",
-		"Dead letters that are neither redriven nor discarded.", []string{"topic"}, nil)
+		"Dead letters that are not yet redriven, repaired or given up.", []string{"topic"}, nil)
 	oldestDesc = prometheus.NewDesc("outbox_relay_oldest_dead_letter_seconds",
 		"Age of the oldest waiting dead letter by its record timestamp; 0 without one.", []string{"topic"}, nil)
 )
