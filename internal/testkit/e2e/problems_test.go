@@ -106,10 +106,15 @@ func TestAMissingTopicIsOneProblem(t *testing.T) {
 		if !p.Blocks || p.Topic != s.Name+".late" || !strings.HasPrefix(p.Steps[0].Command, "kafka-topics.sh ") {
 			t.Errorf("got %+v", p)
 		}
+		commandSays(t, s.relay, 0, "running relay", "check")
 		if err := s.CreateTopic(testContext(t), p.Topic); err != nil {
 			t.Fatal(err)
 		}
 		noProblem(t, s.relay)
+		out, err := s.relay.Command(testContext(t), "check")
+		if err != nil || out.Code != 0 || strings.Contains(out.Stdout, "running relay") {
+			t.Errorf("check after the stall: %+v, %v", out, err)
+		}
 	}
 }
 
