@@ -166,8 +166,8 @@ func (w *worker) work(r *Running) {
 }
 
 // retryable errors: a shutdown, a lock wait, a deadlock, a read-only server, a group changing its primary, and a Galera
-// node that is leaving or joining.
-var retryable = []uint16{1053, 1205, 1213, 1290, 3100, 3101, 4094, 1047}
+// node that is leaving or joining. Such a node refuses a new statement with 1047, and one under way with 1180.
+var retryable = []uint16{1053, 1205, 1213, 1290, 3100, 3101, 4094, 1047, 1180}
 
 // recover waits a little for the server to come back, and ends the worker when the server refuses its statement.
 func (w *worker) recover(r *Running, err error) bool {
