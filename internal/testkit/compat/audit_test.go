@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/testkit/sandbox"
@@ -38,7 +39,7 @@ func testUpgradeAndRollbackWithTheAudit(t *testing.T, released *build) {
 				s.awaitAudited(address, i)
 				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
 				s.awaitMarked()
-				if status := s.awaitAudited(address, i+1); len(status.PossibleLosses) > 0 {
+				if status := s.awaitAuditedToNow(address, i+1); len(status.PossibleLosses) > 0 {
 					t.Errorf("%s reports %+v", b.name, status.PossibleLosses)
 				}
 				stop()
@@ -101,6 +102,17 @@ func (s *site) awaitAudited(address string, rows int) relay.Status {
 	return s.awaitStatus(address, fmt.Sprint("the audit of ", rows, " rows"), func(status relay.Status) bool {
 		return status.Audit != nil && !status.Audit.Through.IsZero() && status.Audit.Checked >= int64(rows)
 	})
+}
+
+// awaitAuditedToNow is awaitAudited, and also waits until the audit is past every row that is committed. The count does
+// not show that, because a row that commits while a pass begins can be checked by the next pass too.
+func (s *site) awaitAuditedToNow(address string, rows int) relay.Status {
+	s.t.Helper()
+	now := time.Now()
+	s.awaitStatus(address, "a pass that began after the last row", func(status relay.Status) bool {
+		return status.Audit != nil && status.Audit.Through.After(now)
+	})
+	return s.awaitAudited(address, rows)
 }
 
 // awaitLoss returns the id of the first possible loss.

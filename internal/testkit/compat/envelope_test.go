@@ -115,7 +115,7 @@ func (s *site) fillEnvelope(b *build, sets ...string) relay.Status {
 	s.awaitAudited(address, 0)
 	s.insert(`('a', 'Placed', '1')`)
 	s.awaitMarked()
-	s.awaitAudited(address, 1)
+	s.awaitAuditedToNow(address, 1)
 	stop()
 
 	address, stop = s.start(b, sets...)
@@ -123,7 +123,7 @@ func (s *site) fillEnvelope(b *build, sets ...string) relay.Status {
 	s.awaitAudited(address, 1)
 	s.insert(`('a', 'Placed', '2')`)
 	s.awaitMarked()
-	s.awaitAudited(address, 2)
+	s.awaitAuditedToNow(address, 2)
 	s.sql("UPDATE outbox SET status = 'PENDING' WHERE id = 2")
 	s.insertUnlogged()
 	return s.awaitStatus(address, "the updated row and the loss", func(status relay.Status) bool {

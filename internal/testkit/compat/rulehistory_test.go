@@ -29,7 +29,7 @@ func TestARuleChangeDuringARollbackRepeatsNoRow(t *testing.T) {
 				s.awaitAudited(address, i)
 				s.insert(fmt.Sprintf(`('a', 'Placed', '%d')`, i+1))
 				s.awaitMarked()
-				if status := s.awaitAudited(address, i+1); len(status.PossibleLosses) > 0 || status.Audit.Unknown > 0 {
+				if status := s.awaitAuditedToNow(address, i+1); len(status.PossibleLosses) > 0 || status.Audit.Unknown > 0 {
 					t.Errorf("in step %d, %s reports %q", i+1, step.name, status.Warnings)
 				}
 				stop()
