@@ -28,6 +28,11 @@ const renameAttempts = 10
 // NewNames maps the names that tables have in a checkpoint to those that their rules have now.
 type NewNames map[router.TableName]router.TableName
 
+// leadTo reports whether table is one of the new names.
+func (names NewNames) leadTo(table router.TableName) bool {
+	return slices.Contains(slices.Collect(maps.Values(names)), table)
+}
+
 // RenamePlan says which changed rules are for the same table as before.
 type RenamePlan struct {
 	Passed  NewNames // the checkpoint is after the rename
@@ -46,8 +51,8 @@ func (p RenamePlan) Awaited() NewNames {
 	return all
 }
 
-// PlanRenames compares the rules with a checkpoint. It asks the source only if one table has lost its rules and another
-// has got some. awaited is from an earlier plan, and may be nil.
+// PlanRenames compares the rules with a checkpoint. It asks the source only if a table is new to the checkpoint, and
+// may have been renamed. awaited is from an earlier plan, and may be nil.
 func PlanRenames(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint, awaited NewNames) RenamePlan {
 	p := RenamePlan{Passed: NewNames{}, unread: NewNames{}, pending: NewNames{}}
 	if c.Snapshot.Reading() {
@@ -73,15 +78,17 @@ func PlanRenames(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 		pair(p.Passed, func(from, to router.TableName) bool { return wasRenamed(ctx, cfg, c, from, to) })
 	} else {
 		p.addStrays(cfg, c, known)
+		added = slices.DeleteFunc(added, p.Passed.leadTo)
 	}
 	// Before the binlog, so that a rename in between is not missed by both.
 	if len(removed) == 1 && len(added) == 1 && IsUnreadable(ctx, cfg, added[0]) && !IsUnreadable(ctx, cfg, removed[0]) {
 		p.Next = new(added[0])
 	}
 	waits := p.Next != nil && isAbsent(ctx, cfg, *p.Next)
-	if len(removed) > 0 && len(added) > 0 && !cfg.Source.Polls() {
+	if !cfg.Source.Polls() && needsSearch(cfg, c.Tables, added) {
 		unread := unreadRenames(ctx, cfg, c.GTIDSet, c.Tables, awaited)
 		pair(p.unread, func(from, to router.TableName) bool { return unread.Waiting(from, to) >= 0 && mayAwait(from, to) })
+		p.addUnreadStrays(cfg, c.Tables, added, unread)
 	}
 	pair(p.pending, func(from, to router.TableName) bool { return waits && mayAwait(from, to) })
 	return p
@@ -101,6 +108,36 @@ func (p RenamePlan) addStrays(cfg *config.Config, c *checkpoint.Checkpoint, know
 		}
 		if slices.ContainsFunc(setup.RulesCovering(cfg, t.To, t.FoldCase), continues) {
 			p.Passed[t.From] = t.To
+		}
+	}
+}
+
+// needsSearch reports whether an unread rename would matter to the added tables. Either the rows before it may have
+// lost their rule, or a table would be refused as new. watched are the checkpoint's tables and patterns.
+func needsSearch(cfg *config.Config, watched []string, added []router.TableName) bool {
+	names := setup.NamesOf(cfg)
+	lostRule := func(name string) bool { return !router.Watches(names, name) }
+	hasFrom := func(rule config.Table) bool { return rule.From != "" }
+	refused := func(t router.TableName) bool {
+		return !slices.ContainsFunc(setup.RulesCovering(cfg, t, false), hasFrom)
+	}
+
+	return len(added) > 0 && (slices.ContainsFunc(watched, lostRule) || slices.ContainsFunc(added, refused))
+}
+
+// addUnreadStrays adds the tables that addStrays will find once the checkpoint has passed their renames. It leaves out
+// one that a new pattern covers too, since that table never waits for a rule.
+func (p RenamePlan) addUnreadStrays(
+	cfg *config.Config, watched []string, added []router.TableName, unread rulehistory.Renames,
+) {
+	for _, t := range unread.Strays(watched) {
+		if !slices.Contains(added, t.To) || !router.Watches(watched, t.From.String()) || !mayAwait(t.From, t.To) {
+			continue
+		}
+
+		other := func(rule config.Table) bool { return setup.NameOf(rule.Table) != t.To.String() }
+		if !slices.ContainsFunc(setup.RulesCovering(cfg, t.To, t.FoldCase), other) {
+			p.unread[t.From] = t.To
 		}
 	}
 }
@@ -214,7 +251,8 @@ func (names NewNames) Follow(
 	return nil
 }
 
-// WithOldNames returns cfg with the old names in its rules.
+// WithOldNames returns cfg with the old names in its rules. If an old name still has rules, those of the new name are
+// left out instead, so that the rows before the rename keep their routes.
 func (names NewNames) WithOldNames(cfg *config.Config) *config.Config {
 	if len(names) == 0 {
 		return cfg
@@ -222,8 +260,13 @@ func (names NewNames) WithOldNames(cfg *config.Config) *config.Config {
 	old := *cfg
 	old.Tables = slices.Clone(cfg.Tables)
 	for from, to := range names {
-		for i, t := range cfg.Tables {
-			if setup.NameOf(t.Table) == to.String() {
+		hasNewName := func(t config.Table) bool { return setup.NameOf(t.Table) == to.String() }
+		if router.Watches(setup.NamesOf(cfg), from.String()) {
+			old.Tables = slices.DeleteFunc(old.Tables, hasNewName)
+			continue
+		}
+		for i, t := range old.Tables {
+			if hasNewName(t) {
 				old.Tables[i].Table = config.TableName{Schema: from.Schema, Table: from.Name}
 			}
 		}

@@ -19,6 +19,9 @@ const keptVacated = 16
 // one of today's rules was retired, and is left out.
 func (o *Options) vacated(ctx context.Context, c *checkpoint.Checkpoint, known Renames) []router.TableName {
 	rules := o.Rules.tables()
+	for _, to := range o.Awaited { // their rules run with the old names
+		rules = append(rules, to.String())
+	}
 	hasRule := func(pattern router.TableName) bool { return router.Watches(rules, pattern.String()) }
 	patterns := slices.DeleteFunc(slices.Clone(known.Vacated), hasRule)
 	for _, text := range c.Tables {

@@ -37,6 +37,7 @@ func TestWithMarks(t *testing.T) {
 		TestACatchUpOutlastsMigrationsAndACrash,
 		TestTheAuditKeepsItsPlaceInARenamedTable,
 		TestATableThatIsRenamedAwayIsListedUntilItHasARule,
+		TestARuleFollowsATableOutOfAPatternBeforeTheRenameIsRead,
 		TestCheckPrintsGrantsThatWorkBeforeARename,
 		TestCheckPassesWhileAColumnIsRenamedInOneTenantAfterAnother,
 		TestATableThatAReplacedPatternLeavesBehindIsListedAndCatchesUp,
