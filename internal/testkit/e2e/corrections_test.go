@@ -82,6 +82,7 @@ func TestThousandsOfCorrectedRowsAreListedOnce(t *testing.T) {
 			t.Parallel()
 			s := newMarkSite(t, e2e.SiteOptions{})
 			s.add("order", "delivered")
+			s.drain(0, "action: mark") // so that the ids place the other rows after the first start, whatever their times
 			for range 5 {
 				s.fill(3, "'oder'")
 			}
