@@ -15,8 +15,43 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// tuned is what makes Debezium faster on this load than its defaults do.
-var tuned = []string{"max.batch.size=16384", "max.queue.size=65536", "poll.interval.ms=10", "producer.override.linger.ms=5", "producer.override.batch.size=262144"}
+// tuning is what differs from the defaults of Debezium and Kafka Connect. No one tuning is best for every figure.
+type tuning struct {
+	settings []string // of the connector
+	java     []string // flags of the JVM
+}
+
+var (
+	// forRate has large batches, and waits up to 15 ms to fill them.
+	forRate = tuning{settings: []string{
+		"max.batch.size=16384", "max.queue.size=65536", "poll.interval.ms=10",
+		"producer.override.linger.ms=5", "producer.override.batch.size=262144",
+	}}
+
+	// forLatency waits as little as Debezium allows.
+	forLatency = tuning{settings: []string{"poll.interval.ms=1", "producer.override.linger.ms=0"}}
+
+	// forMemory has short queues, and the collector and the compiler that take least. A heap of 96 MB runs out.
+	forMemory = tuning{
+		settings: []string{
+			"max.batch.size=512", "max.queue.size=1024", "poll.interval.ms=1",
+			"producer.override.batch.size=262144", "producer.override.buffer.memory=4194304",
+		},
+		java: []string{
+			"-Xms32m", "-Xmx128m", "-XX:-UseG1GC", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
+			"-XX:+ExitOnOutOfMemoryError",
+		},
+	}
+)
+
+// with returns the tuning with more settings of the connector.
+func (t tuning) with(settings ...string) tuning {
+	t.settings = slices.Concat(t.settings, settings)
+	return t
+}
+
+// debeziumSmall names the Debezium that is tuned for memory.
+const debeziumSmall = "debezium-small"
 
 // debeziumTLS names the tuned Debezium with TLS to MySQL and Kafka, as the recommended setup has it.
 const debeziumTLS = "debezium-tls"
@@ -34,7 +69,7 @@ func (s *servers) debeziumTLSSettings() []string {
 }
 
 // theDebezium runs a standalone Kafka Connect from the stored offset before the backlog. It never ends by itself.
-func theDebezium(name string, settings ...string) contestant {
+func theDebezium(name string, t tuning) contestant {
 	return contestant{name: name, debezium: true, start: func(ctx context.Context, s *servers, topic string) (*child, error) {
 		dir := filepath.Join(s.dir, "connect-"+topic)
 		if err := os.Mkdir(dir, 0o755); err != nil {
@@ -47,14 +82,14 @@ func theDebezium(name string, settings ...string) contestant {
 		if err := os.WriteFile(filepath.Join(dir, "offsets"), offsets, 0o644); err != nil {
 			return nil, err
 		}
-		return s.startConnect(ctx, name, dir, topic, settings)
+		return s.startConnect(ctx, name, dir, topic, t)
 	}}
 }
 
 // offsets is the file of Debezium's position before the backlog.
 func (s *servers) offsets() string { return filepath.Join(s.dir, "debezium-offsets") }
 
-func (s *servers) startConnect(ctx context.Context, name, dir, topic string, settings []string) (*child, error) {
+func (s *servers) startConnect(ctx context.Context, name, dir, topic string, t tuning) (*child, error) {
 	port, err := freePort()
 	if err != nil {
 		return nil, err
@@ -77,7 +112,7 @@ func (s *servers) startConnect(ctx context.Context, name, dir, topic string, set
 		"transforms.outbox.route.topic.replacement=" + topic + "${routedByValue}",
 		// The relay's headers, but for the position. Debezium adds four of its own.
 		"transforms.outbox.table.fields.additional.placement=event_type:header:event_type,aggregate_type:header:aggregate_type,idempotency_key:header:idempotency_key",
-	}, settings)
+	}, t.settings)
 	if name == debeziumTLS {
 		connector = append(connector, s.debeziumTLSSettings()...)
 	}
@@ -87,7 +122,7 @@ func (s *servers) startConnect(ctx context.Context, name, dir, topic string, set
 			return nil, err
 		}
 	}
-	cmd, err := sandbox.ConnectCommand(ctx, say, paths[0], paths[1])
+	cmd, err := sandbox.ConnectCommand(ctx, say, paths[0], paths[1], t.java...)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +166,7 @@ func (s *servers) storeDebeziumStart(ctx context.Context) error {
 		return err
 	}
 	say("letting Debezium store its start")
-	c, err := s.startConnect(ctx, "debezium", dir, prefix, nil)
+	c, err := s.startConnect(ctx, "debezium", dir, prefix, tuning{})
 	if err != nil {
 		return err
 	}

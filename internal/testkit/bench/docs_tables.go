@@ -21,7 +21,7 @@ var comparisons = []struct {
 	{"Catching up, rows per second", "drain-" + headline, figureRate, "debezium-tuned", "faster", "slower", true},
 	{"CPU per row with MySQL and Kafka, µs", "drain-" + headline, figureTotal, "debezium-tuned", "more", "less", false},
 	{"Of that, MySQL and Kafka, µs", "drain-" + headline, figureServers, "debezium-tuned", "more", "less", false},
-	{"Peak memory, MiB", "drain-" + headline, figurePeak, "debezium-tuned", "more", "less", true},
+	{"Peak memory, MiB", "drain-" + headline, figurePeak, debeziumSmall, "more", "less", true},
 	{"Start to first record, s", "drain-" + headline, figureFirst, "debezium-tuned", "later", "sooner", false},
 }
 

@@ -161,7 +161,7 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 		return nil, err
 	}
 	if f.workload == headline && f.only == "" {
-		f.only = "relay,audited,production,debezium-tuned"
+		f.only = "relay,audited,production,debezium-tuned," + debeziumSmall
 	}
 	if slices.Contains(auditWorkloads, f.workload) && f.only == "" {
 		f.only = "relay,audited"
@@ -254,7 +254,7 @@ func (f *drainFlags) storeStarts(ctx context.Context, s *servers) error {
 	if err != nil {
 		return err
 	}
-	if f.wants("debezium") || f.wants("debezium-tuned") {
+	if slices.ContainsFunc(contestants, func(c contestant) bool { return c.debezium }) {
 		if err := s.storeDebeziumStart(ctx); err != nil {
 			return err
 		}
@@ -276,7 +276,7 @@ func (f *drainFlags) prefix(c contestant, run int) string {
 }
 
 // onRequest are the contestants that take part only if -only names them.
-var onRequest = append([]string{"audited", "production", "two-processors"}, setupParts...)
+var onRequest = append([]string{"audited", "production", "two-processors", debeziumSmall}, setupParts...)
 
 // wants tells whether a contestant takes part.
 func (f *drainFlags) wants(name string) bool {
@@ -324,7 +324,8 @@ func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant,
 	all := []contestant{
 		theRelay(f.program, f.cpuprofile, sets), theRelay(f.program, "", sets, "GOMAXPROCS=2").named("two-processors"),
 		audited.contestant("audited"), production.contestant("production"), theBaseline(self, theirs),
-		theDebezium("debezium", debezium...), theDebezium("debezium-tuned", slices.Concat(tuned, debezium)...),
+		theDebezium("debezium", tuning{settings: debezium}), theDebezium("debezium-tuned", forRate.with(debezium...)),
+		theDebezium(debeziumSmall, forMemory.with(debezium...)),
 		thePackets(self), theProducer(self, ours),
 	}
 	for _, part := range setupParts {

@@ -139,9 +139,9 @@ func followers(self, program string, sets []string) []follower {
 			}
 			return startChild(ctx, "baseline", s.Pids, nil, nil, self, "baseline", "-mysql", s.MySQL, "-start", start, "-brokers", strings.Join(s.Brokers, ","), "-topic", topic, "-rows", fmt.Sprint(math.MaxInt32))
 		}},
-		{name: "debezium", start: debeziumFollows("debezium")},
-		{name: "debezium-tuned", start: debeziumFollows("debezium-tuned", tuned...)},
-		{name: debeziumTLS, start: debeziumFollows(debeziumTLS, tuned...)},
+		{name: "debezium", start: debeziumFollows("debezium", tuning{})},
+		{name: "debezium-tuned", start: debeziumFollows("debezium-tuned", forLatency)},
+		{name: debeziumTLS, start: debeziumFollows(debeziumTLS, forLatency)},
 		{name: "direct"},
 	}
 }
@@ -164,14 +164,14 @@ func relayFollows(program string, sets ...string) func(context.Context, *servers
 	}
 }
 
-func debeziumFollows(name string, settings ...string) func(context.Context, *servers, string) (*child, error) {
+func debeziumFollows(name string, t tuning) func(context.Context, *servers, string) (*child, error) {
 	return func(ctx context.Context, s *servers, topic string) (*child, error) {
 		dir := filepath.Join(s.dir, "connect-"+topic)
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return nil, err
 		}
 		s.history = "dbz.history-" + topic + "columns"
-		return s.startConnect(ctx, name, dir, topic, settings)
+		return s.startConnect(ctx, name, dir, topic, t)
 	}
 }
 

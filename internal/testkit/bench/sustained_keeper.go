@@ -46,7 +46,7 @@ func (f *sustainedFlags) keeper(name string, retention time.Duration) (keeper, e
 	case "job":
 		return k, nil
 	case debeziumTLS, "debezium-tuned":
-		k.start = debeziumFollows(kind, slices.Concat(tuned, []string{"skipped.operations=d,t"})...)
+		k.start = debeziumFollows(kind, forRate.with("skipped.operations=d,t"))
 		return k, nil
 	case "production":
 		return f.withRelay(k, f.program), nil

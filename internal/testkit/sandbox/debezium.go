@@ -19,13 +19,17 @@ var connectFlags = []string{
 
 // ConnectCommand returns a standalone Kafka Connect with Debezium's MySQL connector, which is fetched with Maven on first use. worker and connector
 // are paths of its two properties files. The command is not started; whoever starts it ends it. ctx bounds only this call; say gets a line about
-// each slow step.
-func ConnectCommand(ctx context.Context, say func(string), worker, connector string) (*exec.Cmd, error) {
-	return ConnectCommandOf(ctx, say, DebeziumVersion, worker, connector)
+// each slow step. javaFlags override those of Kafka's script.
+func ConnectCommand(
+	ctx context.Context, say func(string), worker, connector string, javaFlags ...string,
+) (*exec.Cmd, error) {
+	return ConnectCommandOf(ctx, say, DebeziumVersion, worker, connector, javaFlags...)
 }
 
 // ConnectCommandOf is ConnectCommand for any version of Debezium.
-func ConnectCommandOf(ctx context.Context, say func(string), version, worker, connector string) (*exec.Cmd, error) {
+func ConnectCommandOf(
+	ctx context.Context, say func(string), version, worker, connector string, javaFlags ...string,
+) (*exec.Cmd, error) {
 	if serversOff() {
 		return nil, ErrServersOff
 	}
@@ -52,6 +56,7 @@ func ConnectCommandOf(ctx context.Context, say func(string), version, worker, co
 		return nil, fmt.Errorf("preparing Debezium: %w", err)
 	}
 	args := append([]string{"-Dlog4j2.configurationFile=" + filepath.Join(root, "log4j2.properties")}, connectFlags...)
+	args = append(args, javaFlags...)
 	args = append(args, "-cp", filepath.Join(root, "lib", "*"), "org.apache.kafka.connect.cli.ConnectStandalone", worker, connector)
 	return exec.Command(java, args...), nil
 }
