@@ -33,9 +33,11 @@ var (
 	// fifth has no delayed delete, and stores no early deletions or highest ids.
 	fifth = &build{name: "7a3a734"}
 	// sixth stores no topics on brokers without topic ids.
-	sixth   = &build{name: "ebf2b73"}
+	sixth = &build{name: "ebf2b73"}
+	// seventh stores no offsets, permits or repaired dead letters.
 	seventh = &build{name: "2c72013"}
-	history = []*build{first, second, third, fourth, fifth, sixth, seventh}
+	eighth  = &build{name: "c2c863f"}
+	history = []*build{first, second, third, fourth, fifth, sixth, seventh, eighth}
 	latest  = history[len(history)-1]
 	current = &build{name: "current", dir: "../../.."}
 
