@@ -34,6 +34,8 @@ test test-long: test-relays
 test test-long: export E2E_RELAY ?= $(CURDIR)/bin/test/outbox-relay
 test test-long: export E2E_RELAY_FAILPOINTS ?= $(CURDIR)/bin/test/outbox-relay-failpoints
 
+test test-long: export OUTBOX_RELAY_SANDBOX_MYSQL_VERSION ?= $(MYSQL)
+
 # "make lint" runs go vet. Most tests wait for servers, so more run at once than there are processors.
 AT_ONCE   = 4
 GOTEST    = $(GO) test -p 2 -parallel $(AT_ONCE) -vet=off -timeout 75m $(TESTFLAGS)
@@ -66,15 +68,19 @@ help:
 	  /^[a-z-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' Makefile
 	@printf '\nCONTRIBUTING.md says where a setting, a check or a column type goes.\n'
 
+# Homebrew does not put Java on PATH.
+ON_MACOS = echo 'On macOS: brew install mysql openjdk maven && export PATH="$$(brew --prefix openjdk)/bin:$$PATH"'
+
 # Without apt-get the servers cannot be fetched. Say so before anything is compiled.
 .PHONY: need-mysql need-servers
 need-mysql:
 	@command -v apt-get >/dev/null || command -v mysqld >/dev/null || \
 	  { echo "Install MySQL 8.0 or newer (mysqld on PATH), Java 17 or newer, and Maven."; \
-	    echo "On macOS: brew install mysql openjdk maven"; exit 1; } >&2
+	    $(ON_MACOS); exit 1; } >&2
 need-servers: need-mysql
 	@command -v apt-get >/dev/null || { java -version && command -v mvn; } >/dev/null 2>&1 || \
-	  { echo "Install Java 17 or newer and Maven, and put java and mvn on PATH: Kafka needs them."; exit 1; } >&2
+	  { echo "Install Java 17 or newer and Maven, and put java and mvn on PATH: Kafka needs them."; \
+	    $(ON_MACOS); exit 1; } >&2
 
 ##@ Every day
 
@@ -87,7 +93,7 @@ unit: ## Run every test that needs no server [TESTFLAGS=-v]
 	@$(GO) test -short -vet=off $(TESTFLAGS) ./...
 
 .PHONY: test
-test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v]
+test: need-servers ## Run the unit tests and the core scenarios on real servers [TESTFLAGS=-v MYSQL=8.0]
 	@$(GOTEST) -exec '$(SELECT) core' $(LONGEST) $(PACKAGES)
 
 .PHONY: lint
@@ -325,6 +331,7 @@ inventory: build
 
 .PHONY: dist
 dist: share inventory ## Build tarballs, deb, rpm, an SBOM and checksums in dist/; publish nothing [VERSION=v1.2.3]
+	@sed -E 's,^(Exec[A-Za-z]+=),\1/usr/bin/,' deploy/outbox-relay.service > bin/release/outbox-relay.service
 	@$(RELEASE); $(GORELEASER) release --snapshot --clean --timeout 2h
 	@cp bin/release/{outbox-relay.cdx.json,THIRD-PARTY-NOTICES.txt} dist/
 

@@ -465,7 +465,7 @@ func TestAnArchiveFromBeforeAResetIsNotPublished(t *testing.T) {
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	createApp(t, m)
 	history := func(dir string, keys ...string) {
-		onServer(t, m, "RESET BINARY LOGS AND GTIDS")
+		onServer(t, m, m.ResetSQL())
 		for _, key := range keys {
 			if insertKeys(t, m, key); key == "b" { // the server's oldest file is younger than all others
 				startNextSecond()
@@ -478,7 +478,7 @@ func TestAnArchiveFromBeforeAResetIsNotPublished(t *testing.T) {
 	history(stale, "old 1", "old 2", "old 3", "old 4")
 	upToTheServer, oneFile := t.TempDir(), t.TempDir()
 	history(upToTheServer, "old 1", "old 2")
-	onServer(t, m, "RESET BINARY LOGS AND GTIDS")
+	onServer(t, m, m.ResetSQL())
 	for _, key := range []string{"old 1", "old 2", "old 3"} {
 		insertKeys(t, m, key)
 	}
@@ -554,10 +554,7 @@ func TestAnOldArchiveThatFitsByGTIDIsNotTrusted(t *testing.T) {
 			t.Parallel()
 			m := sandbox.RunMySQL(t, flavor.Options())
 			createApp(t, m)
-			reset := "RESET BINARY LOGS AND GTIDS"
-			if m.MariaDB() {
-				reset = "RESET MASTER"
-			}
+			reset := m.ResetSQL()
 			archive := func(dir string, keys ...string) []string {
 				insertKeys(t, m, keys...)
 				paths, err := m.Archive(t.Context(), dir)
@@ -723,14 +720,14 @@ func TestAnArchiveReachesBackIntoARestoredBackup(t *testing.T) {
 		return paths
 	}
 	own, both := t.TempDir(), t.TempDir()
-	onServer(t, m, "RESET BINARY LOGS AND GTIDS")
+	onServer(t, m, m.ResetSQL())
 	commit(1, "early")
 	between := startNextSecond()
 	commit(2, "a")
 	archive(both)
 	startNextSecond()
 	onServer(t, m, "SET GLOBAL server_id = 4711")
-	onServer(t, m, "RESET BINARY LOGS AND GTIDS TO 10", "SET GLOBAL gtid_purged = '"+source+":1-2'")
+	onServer(t, m, m.ResetSQL()+" TO 10", "SET GLOBAL gtid_purged = '"+source+":1-2'")
 	commit(3, "b")
 	for _, path := range archive(own) {
 		sandbox.Require(t, os.Link(path, filepath.Join(both, filepath.Base(path))))

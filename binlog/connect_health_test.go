@@ -222,11 +222,11 @@ func TestGTIDSetsThatChangeUnderADumpAreNoticed(t *testing.T) {
 		}
 	})
 	t.Run("reset", func(t *testing.T) {
-		onServer(t, m, "RESET BINARY LOGS AND GTIDS") // the next reset then keeps the file name
+		onServer(t, m, m.ResetSQL()) // the next reset then keeps the file name
 		f := newFollower(t, m).start(m)
 		insertKeys(t, m, "a", "b")
 		f.awaitKeys("a", "b")
-		onServer(t, m, "RESET BINARY LOGS AND GTIDS")
+		onServer(t, m, m.ResetSQL())
 		f.awaitHalt(binlog.ReasonDiverged, "lacks transactions")
 		insertKeys(t, m, "c", "d", "e") // the sets fit again, but the halt must stay
 		f.awaitHalt(binlog.ReasonDiverged, "reused their GTIDs")

@@ -75,8 +75,8 @@ func resetBinlog(t *testing.T, m *sandbox.MySQL) {
 	var err error
 	if !sandbox.Within(followerPatience, func() bool {
 		// MariaDB refuses until it has noticed the end of every dump.
-		err = m.Exec(t.Context(), "RESET MASTER")
-		return err == nil || m.Exec(t.Context(), "RESET BINARY LOGS AND GTIDS") == nil
+		err = m.Exec(t.Context(), m.ResetSQL())
+		return err == nil
 	}) {
 		t.Fatal(err)
 	}

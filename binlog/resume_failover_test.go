@@ -32,8 +32,9 @@ func replicate(t *testing.T, b *bench, replica *sandbox.MySQL) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	onServer(t, replica, "RESET BINARY LOGS AND GTIDS", fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", b.executed()),
-		"CREATE DATABASE "+b.name, "USE "+b.name, outboxTable, "RESET BINARY LOGS AND GTIDS", fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", b.executed()), "SET GLOBAL server_id = 4711",
+	onServer(t, replica, replica.ResetSQL(), fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", b.executed()),
+		"CREATE DATABASE "+b.name, "USE "+b.name, outboxTable, replica.ResetSQL(),
+		fmt.Sprintf("SET GLOBAL gtid_purged = '%s'", b.executed()), "SET GLOBAL server_id = 4711",
 		fmt.Sprintf("CHANGE REPLICATION SOURCE TO SOURCE_HOST='%s', SOURCE_PORT=%s, SOURCE_USER='relay', SOURCE_PASSWORD='relay', SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1, SOURCE_HEARTBEAT_PERIOD=1", host, port),
 		"START REPLICA")
 }

@@ -45,10 +45,7 @@ func TestGTIDsThatAreGivenTwiceHalt(t *testing.T) {
 			t.Fatalf("place %+v behind %s", place, position)
 		}
 		b.reader.Close()
-		reset := "RESET BINARY LOGS AND GTIDS"
-		if m.Version() < "8.2" {
-			reset = "RESET MASTER"
-		}
+		reset := m.ResetSQL()
 		b.exec(reset)
 		for i := range position.Count() + 1 {
 			b.exec(fmt.Sprintf("INSERT INTO o(aggregate_id) VALUES ('new%d')", i))

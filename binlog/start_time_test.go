@@ -54,7 +54,7 @@ func TestARewindDoesNotPassTheBackupOfAMariaDBReplica(t *testing.T) {
 	sandbox.Require(t, err)
 	defer c.Close()
 	for _, own := range [][]string{nil, {"CREATE USER monitor"}, {"SET gtid_domain_id = 5", insert}} {
-		onServer(t, m, append([]string{"RESET MASTER"}, own...)...)
+		onServer(t, m, append([]string{m.ResetSQL()}, own...)...)
 		installed := startNextSecond()
 		firstWrite := installed.Add(2 * time.Second)
 		onServer(t, m, fmt.Sprint("SET server_id = 7, gtid_seq_no = 100, timestamp = ", firstWrite.Unix()), insert)
@@ -73,7 +73,7 @@ func TestARewindDoesNotPassTheBackupOfAMariaDBReplica(t *testing.T) {
 	}
 
 	// By default MariaDB logs statements and keeps them for ever. No search may read all of those.
-	onServer(t, m, "RESET MASTER", "SET binlog_format = MIXED", "CREATE TABLE app.old (n INT)")
+	onServer(t, m, m.ResetSQL(), "SET binlog_format = MIXED", "CREATE TABLE app.old (n INT)")
 	for range 64 {
 		onServer(t, m, "SET binlog_format = MIXED", "INSERT INTO app.old VALUES (LENGTH('"+strings.Repeat("x", 1<<20)+"'))")
 	}

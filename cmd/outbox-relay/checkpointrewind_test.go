@@ -126,10 +126,7 @@ func TestAMoveBackInAnotherHistoryIsAPossibleLoss(t *testing.T) {
 		t.Run(string(flavor), func(t *testing.T) {
 			t.Parallel()
 			m := sandbox.RunMySQL(t, flavor.Options())
-			reset := "RESET BINARY LOGS AND GTIDS"
-			if m.MariaDB() {
-				reset = "RESET MASTER"
-			}
+			reset := m.ResetSQL()
 			byTime, typed := newRewindSite(t, m), newRewindSite(t, m)
 			for _, s := range []*rewindSite{byTime, typed} {
 				s.insert("a")
@@ -194,7 +191,7 @@ func TestAMoveBackThatCannotBeComparedIsNotSilent(t *testing.T) {
 		s.insert("a")
 		s.wantRows("a")
 		if nextSecond(); reset {
-			mysqlExec(t, m, "RESET BINARY LOGS AND GTIDS")
+			mysqlExec(t, m, m.ResetSQL())
 		}
 		for range 12 {
 			s.insert("b")
@@ -207,7 +204,7 @@ func TestAMoveBackThatCannotBeComparedIsNotSilent(t *testing.T) {
 			t.Errorf("reset %v: %d of 12 rows were published, and the checkpoint is:\n%s", reset, rows, shown)
 		}
 		if !reset { // so that the rows after the next reset reach beyond the position
-			mysqlExec(t, m, "RESET BINARY LOGS AND GTIDS")
+			mysqlExec(t, m, m.ResetSQL())
 			s = newRewindSite(t, m)
 		}
 	}

@@ -96,8 +96,11 @@ func TestRelayPublishesWhatDebeziumPublished(t *testing.T) {
 		}
 	}
 	start := query(t, m, "SELECT @@global.gtid_executed")
+	// The JSON parser of MySQL 8.0 and 8.4 stores the next lower double for this text, as SELECT shows. The SQL parser
+	// of every version returns the double that Debezium was given.
+	sameDouble := strings.NewReplacer(`'{"n": 123456789012345680000}'`, `JSON_OBJECT('n', 123456789012345680000e0)`)
 	for _, g := range golden {
-		statements = append(statements, g.SQL)
+		statements = append(statements, sameDouble.Replace(g.SQL))
 	}
 	mysqlExec(t, m, statements...)
 

@@ -104,9 +104,9 @@ func TestDrills(t *testing.T) {
 					statements = nil
 					sandbox.Require(t, m.PurgeAllBut(t.Context(), 2))
 				case verb == "RESET":
-					statements = append(statements, "RESET BINARY LOGS AND GTIDS")
+					statements = append(statements, m.ResetSQL())
 				case verb == "FORGET":
-					statements = append(statements, "RESET BINARY LOGS AND GTIDS", "SET GLOBAL gtid_purged = '"+lessOne(t, m)+"'")
+					statements = append(statements, m.ResetSQL(), "SET GLOBAL gtid_purged = '"+lessOne(t, m)+"'")
 				case verb == "CHECKPOINT":
 					s.write("relay.checkpoint.stdout", movedTo(t, s.read("relay.checkpoint.stdout"), rest))
 				}

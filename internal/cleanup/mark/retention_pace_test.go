@@ -20,7 +20,7 @@ func TestRetentionSeesTheLagOfANamedMariaDBConnection(t *testing.T) {
 	source := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())
 	replica := sandbox.RunMySQL(t, sandbox.MariaDB11.Options())
 	for _, m := range []*sandbox.MySQL{source, replica} {
-		sandbox.Require(t, m.Exec(ctx, "CREATE DATABASE late", "CREATE TABLE late.t (id INT PRIMARY KEY)", "RESET MASTER"))
+		sandbox.Require(t, m.Exec(ctx, "CREATE DATABASE late", "CREATE TABLE late.t (id INT PRIMARY KEY)", m.ResetSQL()))
 	}
 	sandbox.Require(t, source.Exec(ctx, "SET STATEMENT timestamp = 1000000000 FOR INSERT INTO late.t VALUES (1)"))
 

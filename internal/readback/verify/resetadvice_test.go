@@ -14,9 +14,7 @@ func TestAResetHaltsARunToTheEndAndItsAdviceFindsDeletedRows(t *testing.T) {
 	s := started(t, setup{mysql: sandbox.RunMySQL(t, sandbox.MySQLOptions{})})
 	s.insert(3, "a")
 	s.relay()
-	if s.mysql.Exec(t.Context(), "RESET BINARY LOGS AND GTIDS") != nil {
-		s.sql("RESET MASTER")
-	}
+	s.sql(s.mysql.ResetSQL())
 	s.insert(1, "a")
 	s.insert(2, "a")
 	s.sql("DELETE FROM outbox WHERE id = 1")

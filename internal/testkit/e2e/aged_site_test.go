@@ -67,10 +67,7 @@ func newAgedSite(t *testing.T, o agedOptions) *agedSite {
 	s.exec("GRANT SELECT, UPDATE, DELETE ON orders_outbox TO <user>")
 	s.exec(fmt.Sprintf(`CREATE TABLE numbers (n INT PRIMARY KEY); INSERT INTO numbers
 WITH RECURSIVE up(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM up WHERE n < %d) SELECT n FROM up`, agedBatch))
-	reset := "RESET BINARY LOGS AND GTIDS"
-	if strings.HasPrefix(server.Version(), "8.0") {
-		reset = "RESET MASTER"
-	}
+	reset := server.ResetSQL()
 	s.execAged(4*24*time.Hour, reset)
 
 	s.options.Config = fmt.Sprintf(`name: %s

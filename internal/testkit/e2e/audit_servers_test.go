@@ -202,7 +202,7 @@ func TestTheAuditFindsALostRowUnderAReusedGTID(t *testing.T) {
 	s := newFixSite(t, e2e.SiteOptions{MySQL: sandbox.RunMySQL(t, sandbox.MySQLOptions{})}, false, "")
 	stop(t, s.relay)
 	before := s.value("SELECT @@gtid_executed")
-	s.exec("RESET BINARY LOGS AND GTIDS")
+	s.exec(s.MySQL().ResetSQL())
 	waiting := s.options
 	waiting.Args = append(slices.Clip(waiting.Args), auditWaits)
 	s.relay = start(t, s.Site, waiting)

@@ -462,7 +462,7 @@ func TestAPurgeKeepsItsIDAsAPossibleLoss(t *testing.T) {
 	purge := func() { sandbox.Require(t, m.PurgeAllBut(t.Context(), 1)) }
 	withoutEnd := func() { // no file shows when the purged transactions ended
 		executed := s.value("SELECT @@gtid_executed")
-		s.exec("RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + executed + "'")
+		s.exec(s.MySQL().ResetSQL() + "; SET GLOBAL gtid_purged = '" + executed + "'")
 	}
 	for _, lose := range []func(){withoutEnd, purge} { // the second loss merges with the first
 		stop(t, s.relay)

@@ -180,9 +180,9 @@ func TestFixContinuesAfterARestoreAndNamesTheNextSafeID(t *testing.T) {
 			stop(t, s.relay)
 			if restores {
 				s.exec("DELETE FROM plain_1 WHERE id > 1; ALTER TABLE plain_1 AUTO_INCREMENT = 1;" +
-					"RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + backup + "'")
+					s.MySQL().ResetSQL() + "; SET GLOBAL gtid_purged = '" + backup + "'")
 			} else {
-				s.exec("RESET BINARY LOGS AND GTIDS")
+				s.exec(s.MySQL().ResetSQL())
 			}
 			s.exec(inWest + "SET sql_log_bin = 0;" + rowsOf("d")) // as a row of the backup that the relay had not read
 			s.relay = start(t, s.Site, s.options)

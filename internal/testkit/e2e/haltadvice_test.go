@@ -1,7 +1,6 @@
 package e2e_test
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -69,11 +68,7 @@ func TestFollowingAHaltsAdviceEndsItWithoutASilentLoss(t *testing.T) {
 
 func forgetBinlogs(t *testing.T, m *sandbox.MySQL) {
 	t.Helper()
-	if current := m.Exec(testContext(t), "RESET BINARY LOGS AND GTIDS"); current != nil {
-		if older := m.Exec(testContext(t), "RESET MASTER"); older != nil {
-			t.Fatal(errors.Join(current, older))
-		}
-	}
+	sandbox.Require(t, m.Exec(testContext(t), m.ResetSQL()))
 }
 
 func (c haltCase) run(t *testing.T, m *sandbox.MySQL) {

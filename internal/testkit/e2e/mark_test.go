@@ -393,7 +393,7 @@ func TestMarkOnPrimaryAcrossFailover(t *testing.T) {
 	s.drain(1, "action: mark")
 	s.exec("DELETE FROM orders_outbox")
 	s.grant()
-	s.exec("RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + backup + "'")
+	s.exec(s.MySQL().ResetSQL() + "; SET GLOBAL gtid_purged = '" + backup + "'")
 	r = s.start("action: mark")
 	waitActive(t, r)
 	s.add("order", "e")

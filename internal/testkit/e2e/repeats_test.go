@@ -85,7 +85,7 @@ func TestADumpThatTakesTheCheckpointBackIsNamed(t *testing.T) {
 	stop(t, s.relay)
 	lateEnough()
 	s.exec("REPLACE INTO outbox_relay.checkpoints SELECT * FROM dumped; DELETE FROM plain_1 WHERE id > 1; " +
-		"RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + executed + "'")
+		s.MySQL().ResetSQL() + "; SET GLOBAL gtid_purged = '" + executed + "'")
 	s.relay = start(t, s.Site, s.options)
 	expectWords(t, fixSite{auditSite: s}.listed(problem.ServerRestored), "2 events (id 2, 3)", "the next safe id is 4")
 }
@@ -198,7 +198,7 @@ func TestARestoreLeavesOutTheEventsOfAnotherService(t *testing.T) {
 	}
 	lateEnough()
 	sandbox.Require(t, os.WriteFile(s.CheckpointPath(), backup, 0o600))
-	s.exec("RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + executed + "'")
+	s.exec(s.MySQL().ResetSQL() + "; SET GLOBAL gtid_purged = '" + executed + "'")
 	s.relay = start(t, s.Site, s.options)
 	if p := (fixSite{auditSite: s}).listed(problem.ServerRestored); !strings.Contains(p.What, "lacks 1 event ") ||
 		strings.Contains(p.Line(), "500000000") {

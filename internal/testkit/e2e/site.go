@@ -155,6 +155,9 @@ func (s *Site) CreateTopic(ctx context.Context, topic string) error {
 	return s.o.Kafka.CreateTopic(ctx, topic, s.o.Partitions, 0, configs)
 }
 
+// MySQL returns the server that the site asks.
+func (s *Site) MySQL() *sandbox.MySQL { return s.o.MySQL }
+
 // Move makes another server, which has the site's database, the one that the site asks from now on. Nothing else of the site may run meanwhile.
 func (s *Site) Move(m *sandbox.MySQL) error {
 	db, err := m.Open(s.Database())

@@ -102,7 +102,7 @@ func TestARestoreOfSeveralTablesEndsWithItsSteps(t *testing.T) {
 	s.audited()
 	stop(t, s.relay)
 	s.exec("DELETE FROM plain_1 WHERE id > 1; ALTER TABLE plain_1 AUTO_INCREMENT = 1;" +
-		"RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '" + backup + "'")
+		s.MySQL().ResetSQL() + "; SET GLOBAL gtid_purged = '" + backup + "'")
 
 	// No pass of the audit ends before the restart.
 	slow := s.options

@@ -75,8 +75,9 @@ func olderThan(a, b string) bool {
 
 // findMySQL returns the first mysqld of that version ("" for any) that a source has, with
 // an initialized data folder to copy from. OUTBOX_RELAY_SANDBOX_MYSQL names the only
-// source to ask.
+// source to ask, and OUTBOX_RELAY_SANDBOX_MYSQL_VERSION the version to take in place of any.
 func findMySQL(ctx context.Context, version string, say func(string)) (*mysqlProgram, string, error) {
+	version = cmp.Or(version, os.Getenv("OUTBOX_RELAY_SANDBOX_MYSQL_VERSION"))
 	if series, ok := strings.CutPrefix(version, mariaDBPrefix); ok {
 		program, err := findMariaDB(ctx, series, say)
 		if err != nil {

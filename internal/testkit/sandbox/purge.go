@@ -32,6 +32,14 @@ func (m *MySQL) PurgeAllBut(ctx context.Context, n int) error {
 	}
 }
 
+// ResetSQL returns this server's statement that deletes all binlogs and GTIDs. " TO n" may follow it.
+func (m *MySQL) ResetSQL() string {
+	if m.MariaDB() || olderThan(m.Version(), "8.2") {
+		return "RESET MASTER"
+	}
+	return "RESET BINARY LOGS AND GTIDS"
+}
+
 func binlogFiles(ctx context.Context, db *sql.DB) (files []string, err error) {
 	rows, err := db.QueryContext(ctx, "SHOW BINARY LOGS")
 	if err != nil {

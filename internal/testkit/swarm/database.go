@@ -176,14 +176,11 @@ func resetBinlog(ctx context.Context, m *sandbox.MySQL) {
 		}
 		return len(open) == 0, nil
 	}))
-	switch {
-	case m.MariaDB():
-		retry(ctx, func() error { return m.Exec(ctx, "RESET MASTER", "SET GLOBAL gtid_slave_pos = ''") })
-	case strings.HasPrefix(m.Version(), "5."), strings.HasPrefix(m.Version(), "8.0."):
-		must(m.Exec(ctx, "RESET MASTER"))
-	default:
-		must(m.Exec(ctx, "RESET BINARY LOGS AND GTIDS"))
+	if m.MariaDB() {
+		retry(ctx, func() error { return m.Exec(ctx, m.ResetSQL(), "SET GLOBAL gtid_slave_pos = ''") })
+		return
 	}
+	must(m.Exec(ctx, m.ResetSQL()))
 }
 
 func query(ctx context.Context, m *sandbox.MySQL, statement string) [][]sql.NullString {
