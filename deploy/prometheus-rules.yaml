@@ -6,6 +6,9 @@
 #
 # Tickets that subtract ALERTS yield to the page of an outage, and start over when it ends. Muting them would not do:
 # Alertmanager can send one between the page's end and its own. alertmanager.yaml mutes the other tickets of a page.
+#
+# No group has more than 20 rules, which is the default limit of Mimir and Grafana Cloud. Groups are evaluated at
+# different times, so keep each alert in the group of the record that it selects, and after it.
 groups:
   - name: outbox-relay
     rules:
@@ -17,8 +20,6 @@ groups:
       # 1. those of the active instance, until it or a successor responds, for up to ten minutes
       # 2. those of stored problems, which only an active instance lists, for up to a day
       # 3. those that name an instance, and the three that any instance can cause
-      #
-      # Keep both records before the alerts, in the same group.
       - record: outbox_relay:unscraped
         expr: last_over_time(outbox_relay_ready[10m]) unless outbox_relay_ready
       - record: outbox_relay:held
@@ -37,39 +38,12 @@ groups:
             (last_over_time(outbox_relay_problems[10m]) > 0 and ignoring (code) outbox_relay:unscraped)
 
       # Down
-      - alert: OutboxRelayDown
-        expr: |
-          group by (namespace, source) (last_over_time(outbox_relay_ready[7d]))
-          unless group by (namespace, source) (outbox_relay_ready)
-        for: 2m
-        labels: {severity: page}
-        annotations:
-          summary: "no instance of the relay {{ $labels.source }} responds"
-          runbook: docs/runbook.md#outboxrelaydown
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydown
-      - alert: OutboxRelayNoMetrics
-        expr: absent_over_time(outbox_relay_ready[10m])
-        for: 5m # a new Prometheus evaluates this before its first scrape
-        labels: {severity: page}
-        annotations:
-          summary: "no relay was scraped for 10 minutes"
-          runbook: docs/runbook.md#outboxrelaynometrics
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynometrics
-      - alert: OutboxRelayRestarting
-        expr: |
-          group by (namespace, source, instance) (
-            last_over_time(outbox_relay_ready[15m]) and on (job, instance) changes(process_start_time_seconds[15m]) > 3
-          )
-        labels: {severity: page}
-        annotations:
-          summary: "the relay {{ $labels.source }} keeps restarting"
-          runbook: docs/runbook.md#outboxrelayrestarting
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrestarting
       - alert: OutboxRelayNobodyActive
-        # An active instance that does not respond gets two minutes in all, as it does without a standby.
+        # An active instance that does not respond gets about two minutes in all, as it does without a standby.
+        # With one scrape a minute, the range must be longer than that: Prometheus 3 leaves out its left end.
         expr: |
           sum by (namespace, source) (outbox_relay_role{role="active"}) == 0
-          unless on (namespace, source) last_over_time(outbox_relay_role{role="active"}[1m]) == 1
+          unless on (namespace, source) last_over_time(outbox_relay_role{role="active"}[90s]) == 1
           or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayNobodyActive"})
         for: 1m
         labels: {severity: page}
@@ -254,67 +228,6 @@ groups:
           summary: "the relay {{ $labels.source }} cannot keep up with marking or deleting published rows"
           runbook: docs/runbook.md#outboxrelaymarkingbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingbehind
-      - alert: OutboxRelayRowsPending
-        # Poll mode does not list pending rows, and neither does a relay that is behind.
-        expr: |
-          max by (namespace, source, table) (outbox_relay_row_problems{code="rows_pending"})
-          or max by (namespace, source, table) (outbox_relay_oldest_pending_seconds) > 3600
-          or max by (namespace, source, table) (outbox_relay:held{alertname="OutboxRelayRowsPending"})
-        for: 5m
-        labels: {severity: ticket}
-        annotations:
-          summary: "rows of {{ $labels.table }} stay pending"
-          runbook: docs/runbook.md#outboxrelayrowspending
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowspending
-      - alert: OutboxRelayUnknownRows
-        expr: |
-          max by (namespace, source, table) (outbox_relay_unknown_rows) > 0
-          or max by (namespace, source, table) (last_over_time(outbox_relay_unknown_rows[10m]))
-            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayUnknownRows"}
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: "{{ $value }} rows of {{ $labels.table }} are in a state that the relay does not know"
-          runbook: docs/runbook.md#outboxrelayunknownrows
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayunknownrows
-      - alert: OutboxRelayRetentionBehind
-        expr: |
-          max by (namespace, source, table) (outbox_relay_retention_lag_seconds) > 3600
-          or max by (namespace, source, table) (last_over_time(outbox_relay_retention_lag_seconds[10m]))
-            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayRetentionBehind"}
-        for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: "retention of {{ $labels.table }} is {{ $value | humanizeDuration }} behind"
-          runbook: docs/runbook.md#outboxrelayretentionbehind
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionbehind
-      - alert: OutboxRelayRetentionKeepsRows
-        expr: |
-          sum by (namespace, source, table) (outbox_relay_retention_kept_rows{reason!="unmatched"}) > 0
-          or sum by (namespace, source, table)
-            (last_over_time(outbox_relay_retention_kept_rows{reason!="unmatched"}[10m]))
-            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayRetentionKeepsRows"}
-        for: 1h
-        labels: {severity: ticket}
-        annotations:
-          summary: "retention cannot delete {{ $value }} rows of {{ $labels.table }}"
-          runbook: docs/runbook.md#outboxrelayretentionkeepsrows
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionkeepsrows
-
-      # Dropping rows
-      #
-      # These alerts follow the problems that status lists. A last "or on" serves older relays, which lack the first
-      # gauge.
-      - alert: OutboxRelayPossibleLoss
-        expr: |
-          max by (namespace, source, reason) (outbox_relay_row_problems{code="possible_loss"})
-          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayPossibleLoss"})
-          or on (namespace, source) max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
-        labels: {severity: page}
-        annotations:
-          summary: "rows of the relay {{ $labels.source }} may be missing from Kafka ({{ $labels.reason }})"
-          runbook: docs/runbook.md#outboxrelaypossibleloss
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypossibleloss
       - alert: OutboxRelayAuditBehind
         expr: |
           max by (namespace, source) (outbox_relay_audit_lag_seconds - 3 * outbox_relay_audit_delay_seconds) > 300
@@ -329,198 +242,6 @@ groups:
           summary: "the relay {{ $labels.source }} does not read its rows back from Kafka"
           runbook: docs/runbook.md#outboxrelayauditbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditbehind
-      - alert: OutboxRelayAuditUnknown
-        expr: |
-          max by (namespace, source) (outbox_relay_audit_unknown_rows) > 0
-          or max by (namespace, source) (last_over_time(outbox_relay_audit_unknown_rows[10m]))
-            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayAuditUnknown"}
-        labels: {severity: ticket}
-        annotations:
-          summary: "the audit of the relay {{ $labels.source }} could not check {{ $value }} rows"
-          runbook: docs/runbook.md#outboxrelayauditunknown
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditunknown
-      - alert: OutboxRelayPoisonRows
-        expr: |
-          max by (namespace, source, reason) (outbox_relay_row_problems{code="rows_skipped"})
-          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayPoisonRows"})
-          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="rows_skipped"}) > 0
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: "the relay {{ $labels.source }} dropped rows that it can never publish ({{ $labels.reason }})"
-          runbook: docs/runbook.md#outboxrelaypoisonrows
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypoisonrows
-      - alert: OutboxRelayDeadLetters
-        expr: |
-          max by (namespace, source, reason) (outbox_relay_row_problems{code="dead_letters"})
-          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayDeadLetters"})
-          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="dead_letters"}) > 0
-        for: 1m
-        labels: {severity: ticket}
-        annotations:
-          summary: "the relay {{ $labels.source }} wrote dead letters ({{ $labels.reason }})"
-          runbook: docs/runbook.md#outboxrelaydeadletters
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletters
-      - alert: OutboxRelayDeadLettersWaiting
-        expr: |
-          max by (namespace, source, topic) (outbox_relay_oldest_dead_letter_seconds) > 3600
-          or max by (namespace, source, topic) (outbox_relay:held{alertname="OutboxRelayDeadLettersWaiting"})
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: "dead letters of the relay {{ $labels.source }} in {{ $labels.topic }} are over an hour old"
-          runbook: docs/runbook.md#outboxrelaydeadletterswaiting
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletterswaiting
-      - alert: OutboxRelayRowsUpdated
-        expr: |
-          max by (namespace, source) (outbox_relay_updated_rows) > 0
-          or max by (namespace, source) (last_over_time(outbox_relay_updated_rows[10m]))
-            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayRowsUpdated"}
-        for: 5m
-        labels: {severity: ticket}
-        annotations:
-          summary: "{{ $value }} rows of the relay {{ $labels.source }} have an UPDATE that is not published"
-          runbook: docs/runbook.md#outboxrelayrowsupdated
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsupdated
-      - alert: OutboxRelayTableRenamed
-        expr: |
-          max by (namespace, source) (outbox_relay_problems{code="table_renamed"}) > 0
-          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayTableRenamed"})
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: "a renamed table of the relay {{ $labels.source }} has new rows and no rule"
-          runbook: docs/runbook.md#outboxrelaytablerenamed
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytablerenamed
-      - alert: OutboxRelayKeysParked
-        expr: |
-          max by (namespace, source) (outbox_relay_parked_keys) > 0
-          or max by (namespace, source) (last_over_time(outbox_relay_parked_keys[10m]))
-            and on (namespace, source) outbox_relay:held{alertname="OutboxRelayKeysParked"}
-        for: 15m
-        labels: {severity: ticket}
-        annotations:
-          summary: "the relay {{ $labels.source }} dead-letters every row of {{ $value }} keys"
-          runbook: docs/runbook.md#outboxrelaykeysparked
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaykeysparked
-      - alert: OutboxRelayRowsFailed
-        # A row that was given up keeps its mark.
-        expr: |
-          max by (namespace, source, table) (outbox_relay_failed_rows) > 0
-          and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters"} > 0
-          or max by (namespace, source, table) (last_over_time(outbox_relay_failed_rows[10m]))
-            and on (namespace, source, table) outbox_relay:held{alertname="OutboxRelayRowsFailed"}
-        for: 5m
-        labels: {severity: ticket}
-        annotations:
-          summary: "{{ $value }} rows of {{ $labels.table }} are marked as failed"
-          runbook: docs/runbook.md#outboxrelayrowsfailed
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsfailed
-      - alert: OutboxRelayHaltSkipped
-        expr: |
-          group by (namespace, source, reason) (
-            increase(outbox_relay_skips_total[10m]) > 0
-            or (outbox_relay_skips_total > 0 unless outbox_relay_skips_total offset 10m
-              unless (outbox_relay_skips_total
-                == last_over_time(outbox_relay_skips_total[1d] offset 10m)
-                unless on (job, instance) outbox_relay_ready offset 10m))
-            or ALERTS{alertname="OutboxRelayHaltSkipped"}
-          )
-          and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters|possible_loss"} > 0
-          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayHaltSkipped"})
-        for: 1m
-        labels: {severity: ticket}
-        annotations:
-          summary: "an operator skipped a halt of the relay {{ $labels.source }} ({{ $labels.reason }})"
-          runbook: docs/runbook.md#outboxrelayhaltskipped
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhaltskipped
-      - alert: OutboxRelayTransactionsDropped
-        # A listed problem has its own page. That leaves a failover in which MySQL lost what Kafka already has.
-        expr: |
-          group by (namespace, source) (
-            increase(outbox_relay_given_up_transactions_total[10m]) > 0
-            or (outbox_relay_given_up_transactions_total > 0 unless outbox_relay_given_up_transactions_total offset 10m
-              unless (outbox_relay_given_up_transactions_total
-                == last_over_time(outbox_relay_given_up_transactions_total[1d] offset 10m)
-                unless on (job, instance) outbox_relay_ready offset 10m))
-            or increase(outbox_relay_ignored_statement_writes_total[10m]) > 0
-            or (outbox_relay_ignored_statement_writes_total > 0
-              unless outbox_relay_ignored_statement_writes_total
-                <= last_over_time(outbox_relay_ignored_statement_writes_total[1d] offset 10m))
-            or increase(outbox_relay_skipped_xa_commits_total[10m]) > 0
-            or (outbox_relay_skipped_xa_commits_total > 0
-              unless outbox_relay_skipped_xa_commits_total
-                <= last_over_time(outbox_relay_skipped_xa_commits_total[1d] offset 10m))
-          )
-          unless on (namespace, source)
-            max_over_time(outbox_relay_possible_losses{reason=~"purged|skipped|binlog_reset|other_server"}[15m]) > 0
-          unless on (namespace, source) max_over_time(outbox_relay_problems{code="server_restored"}[15m]) > 0
-          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayTransactionsDropped"})
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: "the relay {{ $labels.source }} gave up transactions that may have had outbox rows"
-          runbook: docs/runbook.md#outboxrelaytransactionsdropped
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytransactionsdropped
-      - alert: OutboxRelayMarkingAbandoned
-        # Kafka has these rows. The counter alone decides only where status may not list them: after a refused delete,
-        # and if the relay neither measures its pending rows nor reads them back.
-        expr: |
-          group by (namespace, source, reason) (
-            outbox_relay_mark_abandoned_total > 0
-              and on (namespace, source) outbox_relay_problems{code="rows_pending"} > 0
-            or (
-              increase(outbox_relay_mark_abandoned_total[10m]) > 0
-              or (outbox_relay_mark_abandoned_total > 0 unless outbox_relay_mark_abandoned_total offset 10m
-                unless (outbox_relay_mark_abandoned_total
-                  == last_over_time(outbox_relay_mark_abandoned_total[1d] offset 10m)
-                  unless on (job, instance) outbox_relay_ready offset 10m))
-            ) unless (
-              last_over_time(outbox_relay_mark_abandoned_total{reason!="refused"}[10m]) and on (namespace, source) (
-                last_over_time(outbox_relay_oldest_pending_seconds[1h])
-                or last_over_time(outbox_relay_audit_delay_seconds[10m])
-              )
-            )
-          )
-          or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayMarkingAbandoned"})
-        for: 1m
-        labels: {severity: ticket}
-        annotations:
-          summary: "the relay {{ $labels.source }} left rows unmarked for good ({{ $labels.reason }})"
-          runbook: docs/runbook.md#outboxrelaymarkingabandoned
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingabandoned
-      - alert: OutboxRelaySourceWarning
-        expr: |
-          max by (namespace, source, check) (outbox_relay_source_warnings) > 0
-          or max by (namespace, source, check) (outbox_relay:held{alertname="OutboxRelaySourceWarning"})
-        for: 5m
-        labels: {severity: page}
-        annotations:
-          summary: "the relay {{ $labels.source }} may miss or reorder rows ({{ $labels.check }})"
-          runbook: docs/runbook.md#outboxrelaysourcewarning
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaysourcewarning
-      - alert: OutboxRelayRecordsNearExpiry
-        expr: |
-          max by (namespace, source) (outbox_relay_record_age_ratio) >= 0.5
-          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayRecordsNearExpiry"})
-        labels: {severity: page}
-        annotations:
-          summary: "records of the relay {{ $labels.source }} are near their topic's retention or timestamp limit"
-          runbook: docs/runbook.md#outboxrelayrecordsnearexpiry
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrecordsnearexpiry
-      - alert: OutboxRelayServerRestored
-        # The same restore may have paged as a halt or a possible loss.
-        expr: |
-          max by (namespace, source) (outbox_relay_problems{code="server_restored"}) > 0
-          unless on (namespace, source)
-            ALERTS{alertname=~"OutboxRelay(Halted|PossibleLoss)", reason=~"diverged|binlog_reset"}
-          or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayServerRestored"})
-        for: 1m
-        labels: {severity: page}
-        annotations:
-          summary: "the server of the relay {{ $labels.source }} has lost published events, or reuses their ids"
-          runbook: docs/runbook.md#outboxrelayserverrestored
-          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayserverrestored
 
       # Any other problem, also one that a newer relay lists. The first codes always have an alert above. The later ones
       # have one for some of their causes, and yield to it.
@@ -551,6 +272,305 @@ groups:
           summary: "the relay {{ $labels.source }} lists the problem {{ $labels.code }}"
           runbook: docs/runbook.md#outboxrelayproblem
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayproblem
+
+  - name: outbox-relay-rows
+    rules:
+      # The first two cases of the record above, at the time at which this group is evaluated.
+      - record: outbox_relay:rows_held
+        expr: |
+          (
+            ALERTS{alertstate="firing", instance=""}
+              and on (namespace, source) (last_over_time(outbox_relay_ready[10m]) unless outbox_relay_ready)
+            or ALERTS{alertstate="firing", alertname=~"OutboxRelay(PossibleLoss|PoisonRows|DeadLetters|ServerRestored)"}
+              and on (namespace, source) last_over_time(outbox_relay_ready[1d])
+          ) unless on (namespace, source) outbox_relay_role{role="active"} == 1
+
+      # Kept in their tables
+      - alert: OutboxRelayRowsPending
+        # Poll mode does not list pending rows, and neither does a relay that is behind.
+        expr: |
+          max by (namespace, source, table) (outbox_relay_row_problems{code="rows_pending"})
+          or max by (namespace, source, table) (outbox_relay_oldest_pending_seconds) > 3600
+          or max by (namespace, source, table) (outbox_relay:rows_held{alertname="OutboxRelayRowsPending"})
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "rows of {{ $labels.table }} stay pending"
+          runbook: docs/runbook.md#outboxrelayrowspending
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowspending
+      - alert: OutboxRelayUnknownRows
+        expr: |
+          max by (namespace, source, table) (outbox_relay_unknown_rows) > 0
+          or max by (namespace, source, table) (last_over_time(outbox_relay_unknown_rows[10m]))
+            and on (namespace, source, table) outbox_relay:rows_held{alertname="OutboxRelayUnknownRows"}
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} rows of {{ $labels.table }} are in a state that the relay does not know"
+          runbook: docs/runbook.md#outboxrelayunknownrows
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayunknownrows
+      - alert: OutboxRelayRetentionBehind
+        expr: |
+          max by (namespace, source, table) (outbox_relay_retention_lag_seconds) > 3600
+          or max by (namespace, source, table) (last_over_time(outbox_relay_retention_lag_seconds[10m]))
+            and on (namespace, source, table) outbox_relay:rows_held{alertname="OutboxRelayRetentionBehind"}
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "retention of {{ $labels.table }} is {{ $value | humanizeDuration }} behind"
+          runbook: docs/runbook.md#outboxrelayretentionbehind
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionbehind
+      - alert: OutboxRelayRetentionKeepsRows
+        expr: |
+          sum by (namespace, source, table) (outbox_relay_retention_kept_rows{reason!="unmatched"}) > 0
+          or sum by (namespace, source, table)
+            (last_over_time(outbox_relay_retention_kept_rows{reason!="unmatched"}[10m]))
+            and on (namespace, source, table) outbox_relay:rows_held{alertname="OutboxRelayRetentionKeepsRows"}
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "retention cannot delete {{ $value }} rows of {{ $labels.table }}"
+          runbook: docs/runbook.md#outboxrelayretentionkeepsrows
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionkeepsrows
+
+      # Dropping rows
+      #
+      # These alerts follow the problems that status lists. A last "or on" serves older relays, which lack the first
+      # gauge.
+      - alert: OutboxRelayPossibleLoss
+        expr: |
+          max by (namespace, source, reason) (outbox_relay_row_problems{code="possible_loss"})
+          or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayPossibleLoss"})
+          or on (namespace, source) max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "rows of the relay {{ $labels.source }} may be missing from Kafka ({{ $labels.reason }})"
+          runbook: docs/runbook.md#outboxrelaypossibleloss
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypossibleloss
+      - alert: OutboxRelayAuditUnknown
+        expr: |
+          max by (namespace, source) (outbox_relay_audit_unknown_rows) > 0
+          or max by (namespace, source) (last_over_time(outbox_relay_audit_unknown_rows[10m]))
+            and on (namespace, source) outbox_relay:rows_held{alertname="OutboxRelayAuditUnknown"}
+        labels: {severity: ticket}
+        annotations:
+          summary: "the audit of the relay {{ $labels.source }} could not check {{ $value }} rows"
+          runbook: docs/runbook.md#outboxrelayauditunknown
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditunknown
+      - alert: OutboxRelayPoisonRows
+        expr: |
+          max by (namespace, source, reason) (outbox_relay_row_problems{code="rows_skipped"})
+          or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayPoisonRows"})
+          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="rows_skipped"}) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "the relay {{ $labels.source }} dropped rows that it can never publish ({{ $labels.reason }})"
+          runbook: docs/runbook.md#outboxrelaypoisonrows
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypoisonrows
+      - alert: OutboxRelayDeadLetters
+        expr: |
+          max by (namespace, source, reason) (outbox_relay_row_problems{code="dead_letters"})
+          or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayDeadLetters"})
+          or on (namespace, source) max by (namespace, source) (outbox_relay_problems{code="dead_letters"}) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the relay {{ $labels.source }} wrote dead letters ({{ $labels.reason }})"
+          runbook: docs/runbook.md#outboxrelaydeadletters
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletters
+      - alert: OutboxRelayDeadLettersWaiting
+        expr: |
+          max by (namespace, source, topic) (outbox_relay_oldest_dead_letter_seconds) > 3600
+          or max by (namespace, source, topic) (outbox_relay:rows_held{alertname="OutboxRelayDeadLettersWaiting"})
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "dead letters of the relay {{ $labels.source }} in {{ $labels.topic }} are over an hour old"
+          runbook: docs/runbook.md#outboxrelaydeadletterswaiting
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletterswaiting
+      - alert: OutboxRelayRowsUpdated
+        expr: |
+          max by (namespace, source) (outbox_relay_updated_rows) > 0
+          or max by (namespace, source) (last_over_time(outbox_relay_updated_rows[10m]))
+            and on (namespace, source) outbox_relay:rows_held{alertname="OutboxRelayRowsUpdated"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} rows of the relay {{ $labels.source }} have an UPDATE that is not published"
+          runbook: docs/runbook.md#outboxrelayrowsupdated
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsupdated
+      - alert: OutboxRelayTableRenamed
+        expr: |
+          max by (namespace, source) (outbox_relay_problems{code="table_renamed"}) > 0
+          or max by (namespace, source) (outbox_relay:rows_held{alertname="OutboxRelayTableRenamed"})
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "a renamed table of the relay {{ $labels.source }} has new rows and no rule"
+          runbook: docs/runbook.md#outboxrelaytablerenamed
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytablerenamed
+      - alert: OutboxRelayKeysParked
+        expr: |
+          max by (namespace, source) (outbox_relay_parked_keys) > 0
+          or max by (namespace, source) (last_over_time(outbox_relay_parked_keys[10m]))
+            and on (namespace, source) outbox_relay:rows_held{alertname="OutboxRelayKeysParked"}
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the relay {{ $labels.source }} dead-letters every row of {{ $value }} keys"
+          runbook: docs/runbook.md#outboxrelaykeysparked
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaykeysparked
+      - alert: OutboxRelayRowsFailed
+        # A row that was given up keeps its mark.
+        expr: |
+          max by (namespace, source, table) (outbox_relay_failed_rows) > 0
+          and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters"} > 0
+          or max by (namespace, source, table) (last_over_time(outbox_relay_failed_rows[10m]))
+            and on (namespace, source, table) outbox_relay:rows_held{alertname="OutboxRelayRowsFailed"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} rows of {{ $labels.table }} are marked as failed"
+          runbook: docs/runbook.md#outboxrelayrowsfailed
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsfailed
+      - alert: OutboxRelayHaltSkipped
+        expr: |
+          group by (namespace, source, reason) (
+            increase(outbox_relay_skips_total[10m]) > 0
+            or (outbox_relay_skips_total > 0 unless outbox_relay_skips_total offset 10m
+              unless (outbox_relay_skips_total
+                == last_over_time(outbox_relay_skips_total[1d] offset 10m)
+                unless on (job, instance) outbox_relay_ready offset 10m))
+            or ALERTS{alertname="OutboxRelayHaltSkipped"}
+          )
+          and on (namespace, source) outbox_relay_problems{code=~"rows_skipped|dead_letters|possible_loss"} > 0
+          or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayHaltSkipped"})
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "an operator skipped a halt of the relay {{ $labels.source }} ({{ $labels.reason }})"
+          runbook: docs/runbook.md#outboxrelayhaltskipped
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhaltskipped
+      - alert: OutboxRelayTransactionsDropped
+        # A listed problem has its own page. That leaves a failover in which MySQL lost what Kafka already has.
+        expr: |
+          group by (namespace, source) (
+            increase(outbox_relay_given_up_transactions_total[10m]) > 0
+            or (outbox_relay_given_up_transactions_total > 0 unless outbox_relay_given_up_transactions_total offset 10m
+              unless (outbox_relay_given_up_transactions_total
+                == last_over_time(outbox_relay_given_up_transactions_total[1d] offset 10m)
+                unless on (job, instance) outbox_relay_ready offset 10m))
+            or increase(outbox_relay_ignored_statement_writes_total[10m]) > 0
+            or (outbox_relay_ignored_statement_writes_total > 0
+              unless outbox_relay_ignored_statement_writes_total
+                <= last_over_time(outbox_relay_ignored_statement_writes_total[1d] offset 10m))
+            or increase(outbox_relay_skipped_xa_commits_total[10m]) > 0
+            or (outbox_relay_skipped_xa_commits_total > 0
+              unless outbox_relay_skipped_xa_commits_total
+                <= last_over_time(outbox_relay_skipped_xa_commits_total[1d] offset 10m))
+          )
+          unless on (namespace, source)
+            max_over_time(outbox_relay_possible_losses{reason=~"purged|skipped|binlog_reset|other_server"}[15m]) > 0
+          unless on (namespace, source) max_over_time(outbox_relay_problems{code="server_restored"}[15m]) > 0
+          or max by (namespace, source) (outbox_relay:rows_held{alertname="OutboxRelayTransactionsDropped"})
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "the relay {{ $labels.source }} gave up transactions that may have had outbox rows"
+          runbook: docs/runbook.md#outboxrelaytransactionsdropped
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytransactionsdropped
+      - alert: OutboxRelayMarkingAbandoned
+        # Kafka has these rows. The counter alone decides only where status may not list them: after a refused delete,
+        # and if the relay neither measures its pending rows nor reads them back.
+        expr: |
+          group by (namespace, source, reason) (
+            outbox_relay_mark_abandoned_total > 0
+              and on (namespace, source) outbox_relay_problems{code="rows_pending"} > 0
+            or (
+              increase(outbox_relay_mark_abandoned_total[10m]) > 0
+              or (outbox_relay_mark_abandoned_total > 0 unless outbox_relay_mark_abandoned_total offset 10m
+                unless (outbox_relay_mark_abandoned_total
+                  == last_over_time(outbox_relay_mark_abandoned_total[1d] offset 10m)
+                  unless on (job, instance) outbox_relay_ready offset 10m))
+            ) unless (
+              last_over_time(outbox_relay_mark_abandoned_total{reason!="refused"}[10m]) and on (namespace, source) (
+                last_over_time(outbox_relay_oldest_pending_seconds[1h])
+                or last_over_time(outbox_relay_audit_delay_seconds[10m])
+              )
+            )
+          )
+          or max by (namespace, source, reason) (outbox_relay:rows_held{alertname="OutboxRelayMarkingAbandoned"})
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the relay {{ $labels.source }} left rows unmarked for good ({{ $labels.reason }})"
+          runbook: docs/runbook.md#outboxrelaymarkingabandoned
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingabandoned
+      - alert: OutboxRelaySourceWarning
+        expr: |
+          max by (namespace, source, check) (outbox_relay_source_warnings) > 0
+          or max by (namespace, source, check) (outbox_relay:rows_held{alertname="OutboxRelaySourceWarning"})
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "the relay {{ $labels.source }} may miss or reorder rows ({{ $labels.check }})"
+          runbook: docs/runbook.md#outboxrelaysourcewarning
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaysourcewarning
+      - alert: OutboxRelayRecordsNearExpiry
+        expr: |
+          max by (namespace, source) (outbox_relay_record_age_ratio) >= 0.5
+          or max by (namespace, source) (outbox_relay:rows_held{alertname="OutboxRelayRecordsNearExpiry"})
+        labels: {severity: page}
+        annotations:
+          summary: "records of the relay {{ $labels.source }} are near their topic's retention or timestamp limit"
+          runbook: docs/runbook.md#outboxrelayrecordsnearexpiry
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrecordsnearexpiry
+      - alert: OutboxRelayServerRestored
+        # The same restore may have paged as a halt or a possible loss.
+        expr: |
+          max by (namespace, source) (outbox_relay_problems{code="server_restored"}) > 0
+          unless on (namespace, source)
+            ALERTS{alertname=~"OutboxRelay(Halted|PossibleLoss)", reason=~"diverged|binlog_reset"}
+          or max by (namespace, source) (outbox_relay:rows_held{alertname="OutboxRelayServerRestored"})
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "the server of the relay {{ $labels.source }} has lost published events, or reuses their ids"
+          runbook: docs/runbook.md#outboxrelayserverrestored
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayserverrestored
+
+  # These alerts need no record.
+  - name: outbox-relay-processes
+    rules:
+      - alert: OutboxRelayDown
+        expr: |
+          group by (namespace, source) (last_over_time(outbox_relay_ready[7d]))
+          unless group by (namespace, source) (outbox_relay_ready)
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "no instance of the relay {{ $labels.source }} responds"
+          runbook: docs/runbook.md#outboxrelaydown
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydown
+      - alert: OutboxRelayNoMetrics
+        expr: absent_over_time(outbox_relay_ready[10m])
+        for: 5m # a new Prometheus evaluates this before its first scrape
+        labels: {severity: page}
+        annotations:
+          summary: "no relay was scraped for 10 minutes"
+          runbook: docs/runbook.md#outboxrelaynometrics
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynometrics
+      - alert: OutboxRelayRestarting
+        expr: |
+          group by (namespace, source, instance) (
+            last_over_time(outbox_relay_ready[15m]) and on (job, instance) changes(process_start_time_seconds[15m]) > 3
+          )
+        labels: {severity: page}
+        annotations:
+          summary: "the relay {{ $labels.source }} keeps restarting"
+          runbook: docs/runbook.md#outboxrelayrestarting
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrestarting
 
       # Another relay, which "outbox-relay watch --follow" checks. This alert needs none of the others.
       - alert: OutboxRelayWatch

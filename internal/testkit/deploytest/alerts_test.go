@@ -217,11 +217,15 @@ func together(tests []tree) tree {
 
 func testRules(t *testing.T, rules string, tests ...tree) {
 	t.Helper()
-	promtool := sandbox.Program(t, "promtool")
-	output(t, exec.Command(promtool, "check", "rules", rules))
-	text, err := yaml.Marshal(tree{"rule_files": []string{absolute(t, rules)}, "tests": tests})
-	must(t, err)
-	output(t, exec.Command(promtool, "test", "rules", write(t, t.TempDir()+"/tests.yaml", string(text))))
+	// Groups are evaluated in any order, so each version gets another.
+	order := []string{"outbox-relay", "outbox-relay-rows", "outbox-relay-processes"}
+	for _, promtool := range []string{sandbox.Program(t, "promtool"), sandbox.NewestPromtool(t)} {
+		output(t, exec.Command(promtool, "check", "rules", rules))
+		text, err := yaml.Marshal(tree{"rule_files": []string{absolute(t, rules)}, "group_eval_order": order, "tests": tests})
+		must(t, err)
+		output(t, exec.Command(promtool, "test", "rules", write(t, t.TempDir()+"/tests.yaml", string(text))))
+		slices.Reverse(order)
+	}
 }
 
 func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
@@ -237,22 +241,9 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 	tested = append(tested, "Watch") // it has no source, and a test of its own
 	testRules(t, deploy+"prometheus-rules.yaml", ruleTest(nil, "NoMetrics", ""), together(tests))
 
-	var file struct {
-		Groups []struct {
-			Rules []struct {
-				Alert       string
-				Labels      struct{ Severity string }
-				Annotations struct {
-					Runbook string
-					URL     string `yaml:"runbook_url"`
-				}
-			}
-		}
-	}
-	must(t, yaml.Unmarshal([]byte(read(t, deploy+"prometheus-rules.yaml")), &file))
 	runbook := read(t, repository+"/docs/runbook.md")
 	pages := strings.Fields("Down Halted Paused TopicStalled PossibleLoss PoisonRows SourceWarning ServerRestored")
-	for _, r := range file.Groups[0].Rules {
+	for _, r := range slices.Concat(shippedGroups(t)...) {
 		if r.Alert == "" { // a recording rule
 			continue
 		}

@@ -64,6 +64,23 @@ func prometheusProgram(ctx context.Context, name string) (string, error) {
 	return filepath.Join(dir, "usr/bin", name), err
 }
 
+// NewestPromtool is Program for the promtool of Debian sid, which has the ranges of Prometheus 3. On Ubuntu it is that
+// of the host's release.
+func NewestPromtool(tb TB) string {
+	tb.Helper()
+	NeedServers(tb)
+	ctx := context.Background()
+	root, err := cached(ctx, "promtool-newest-1", sayOnStderr, func(dir string) error {
+		sayOnStderr("fetching promtool with apt-get")
+		return unpackPackages(ctx, dir, mysqlRelease, []string{"promtool"}, []string{"prometheus"})
+	})
+	Require(tb, err)
+
+	argv, err := throughLoader(root, "usr/bin/promtool")
+	Require(tb, err)
+	return script(tb, "promtool", argv)
+}
+
 // ReserveAddr returns a free loopback address that no other sandbox takes until the test ends.
 func ReserveAddr(tb TB) string {
 	tb.Helper()

@@ -17,9 +17,10 @@ metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
     {{- with .Values.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
 spec:
   groups:
-    - name: outbox-relay
+    {{- range (fromYaml $text).groups }}
+    - name: {{ .name }}
       rules:
-        {{- range (first (fromYaml $text).groups).rules }}
+        {{- range .rules }}
         {{- if .record }}
         {{- $_ := set . "record" (regexFind `^[\w:]+` .record) }}
         {{- $_ := set . "labels" (dict "job" (include "outbox-relay.scrapeJob" $)) }}
@@ -29,4 +30,5 @@ spec:
         {{- list . | toYaml | nindent 8 }}
         {{- end }}
         {{- end }}
+    {{- end }}
 {{- end }}
