@@ -19,7 +19,7 @@ import (
 )
 
 func (a *cli) checkCommand() *cobra.Command {
-	var asJSON, all bool
+	var asJSON, all, acls bool
 	var source string
 	var topics []string
 	c := &cobra.Command{
@@ -29,6 +29,9 @@ func (a *cli) checkCommand() *cobra.Command {
 On a terminal, the checks that passed are only counted; --all shows them.
 
 Once nothing fails, it ends with the lines that the file lacks of the recommended setup. They are not warnings.
+
+With --acls it prints only the commands that add the missing Kafka ACLs, for a pipe into sh. They take no access from
+other users. It then exits 1 only if it cannot ask Kafka.
 
 Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
 paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference
@@ -44,13 +47,19 @@ Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
 			if err := parseTopics(c, topics); err != nil {
 				return usageError{err}
 			}
+			if acls {
+				return a.checkACLs(source)
+			}
 			return a.check(source, topics, asJSON, all)
 		},
 	}
 	c.Flags().StringSliceVar(&topics, "topics", nil, oldTopicsUsage)
 	c.Flags().BoolVar(&asJSON, "json", false, "print the report as JSON")
 	c.Flags().BoolVar(&all, "all", false, "show the checks that passed on a terminal too")
+	c.Flags().BoolVar(&acls, "acls", false, "print only the commands that add the missing Kafka ACLs")
 	sourceFlag(c, &source, "all if not given")
+	c.MarkFlagsMutuallyExclusive("acls", "json")
+	c.MarkFlagsMutuallyExclusive("acls", "topics")
 	return c
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -21,6 +22,9 @@ func (a *cli) grantsCommand() *cobra.Command {
 		Long: `Print the SQL that creates the MySQL account, and the commands that add the Kafka ACLs. They grant only
 what this configuration needs, and optional grants come last. With IAM it prints policies, and for Confluent Cloud the
 commands of its CLI. Fill in what is in <> yourself. The command connects to nothing.
+
+On some clusters, such as MSK, a new ACL can lock other users out. "outbox-relay check --acls" asks the cluster, and
+prints only ACLs that cannot. The optional ACL on all consumer groups is printed as a comment.
 
 Exit codes: 0 printed, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay config grants
@@ -43,6 +47,9 @@ Exit codes: 0 printed, 64 usage, 78 configuration.`,
 			}
 			if asJSON {
 				return writeJSON(a.out, r)
+			}
+			if !isTerminal(a.out) { // nobody may read the script's own copy
+				fmt.Fprint(a.err, r.lockoutWarning(cfg))
 			}
 			_, err = a.out.Write([]byte(r.text(cfg)))
 			return err
@@ -69,6 +76,8 @@ type kafkaGrant struct {
 	Command  string `json:"command"`
 	Why      string `json:"why"`
 	Optional bool   `json:"optional,omitempty"`
+
+	allGroups bool // it could lock every consumer out of the cluster
 }
 
 // account is one in MySQL. Where the checkpoint is on another server than the source there are two.
@@ -118,6 +127,7 @@ func (r *rights) addKafka(cfg *config.Config) {
 			r.Kafka = append(r.Kafka, a)
 		}
 		g := kafkaGrant{Command: commands.Allow(admin.ACL(a)), Why: a.Why, Optional: admin.ACL(a).Optional()}
+		g.allGroups = a.Resource == admin.Group && a.Name == admin.AnyName
 		if commands.IAM {
 			g.Why = "the policy of the relay " + cfg.Name
 		}

@@ -38,14 +38,32 @@ func (r *rights) text(cfg *config.Config) string {
 	for _, note := range kafkaNotes(cfg) {
 		fmt.Fprintf(&b, "# %s\n", note)
 	}
+	b.WriteString(r.lockoutWarning(cfg))
 	for _, optional := range []bool{false, true} {
 		for _, g := range r.KafkaCommands {
 			if g.Optional == optional {
-				fmt.Fprintf(&b, "# %s\n%s\n", quote.Terminal(g.Why), g.Command)
+				b.WriteString(g.text())
 			}
 		}
 	}
 	return b.String()
+}
+
+func (g kafkaGrant) text() string {
+	if g.allGroups {
+		return fmt.Sprintf("# %s. Under %s, it locks out other consumers:\n# %s\n",
+			g.Why, admin.OpenSetting, quote.Terminal(g.Command))
+	}
+	return fmt.Sprintf("# %s\n%s\n", quote.Terminal(g.Why), g.Command)
+}
+
+// lockoutWarning returns shell comments, or "" if the commands cannot take access from another user.
+func (r *rights) lockoutWarning(cfg *config.Config) string {
+	if c := setup.KafkaCommands(cfg); len(r.KafkaCommands) == 0 || c.IAM || c.ConfluentCloud() {
+		return ""
+	}
+	return "# warning: if the brokers have " + admin.OpenSetting + "=true, as on MSK, a topic's first ACL locks all\n" +
+		"# other users out of it. For only the missing ACLs, which lock nobody out, run: outbox-relay check --acls\n"
 }
 
 // kafkaNotes returns what an administrator must know to run the commands.

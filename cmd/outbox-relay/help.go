@@ -26,6 +26,7 @@ var guides = map[string]guide{
 	"check": {
 		`  outbox-relay check
   outbox-relay check --json | jq '.items[] | select(.state != "ok")'
+  outbox-relay check --acls | sh -e
   outbox-relay check --source shard1`,
 		"reads from MySQL, Kafka and the files, and changes nothing. Safe while a relay runs.",
 	},

@@ -32,7 +32,8 @@ them.
 
 With --production it prints the recommended setup: the checkpoint in MySQL, the audit, no creation of topics, and rows
 DELETED a day after they were published. That cleanup is left out in poll mode, and if the table seems to have another
-sender. For a relay that already runs, keep its file, and add the lines that "outbox-relay check" prints.
+sender. It chooses neither polling nor file positions, but names the server's setting to change, and exits 1.
+For a relay that already runs, keep its file, and add the lines that "outbox-relay check" prints.
 
 A pattern such as 'tenant_%.outbox' stays in the rule, and so covers later tables, if all its tables get the same rule.
 Otherwise, and for 'shop.%', init lists those that look like an outbox, and warns that later ones are not published.
@@ -50,8 +51,8 @@ the result refers to environment variables such as MYSQL_PASSWORD, which init re
 It reads the server's settings and a sample of each table, and changes nothing. Safe at any time. On a terminal it also
 shows the record that the newest row would become.
 
-Exit codes: 0 printed, 1 failed or a table needs a change or a choice (it is named, and the result is still printed),
-64 usage, 78 configuration.`,
+Exit codes: 0 printed, 1 failed or a table or the server needs a change or a choice (it is named, and the result is
+still printed), 64 usage, 78 configuration.`,
 		Example: `  outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
   outbox-relay init shop.outbox --production --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
   outbox-relay init 'tenant_%.outbox' --mysql mysql://relay@db1 --set source.mode=poll

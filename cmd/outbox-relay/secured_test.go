@@ -49,6 +49,21 @@ func TestGrantsFitTheLogin(t *testing.T) {
 	}
 }
 
+func TestPipedGrantsWarnAndLeaveConsumerGroupsAlone(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "source: {address: db, user: relay}\nkafka: {brokers: k}\ntables: [{table: app.o}]\n")
+	for flag, warnings := range map[string]int{"--kafka": 1, "--mysql": 0, "--json": 0} {
+		grants := s.start("config", "grants", flag)
+		grants.wait()
+		wantCount(t, grants.err.String(), "allow.everyone.if.no.acl.found", warnings)
+	}
+
+	commands := regexp.MustCompile(`(?m)^#.*\n`).ReplaceAllString(s.exits(0, "config", "grants", "--kafka"), "")
+	wantCount(t, commands, "--topic outbox.event. ", 2)
+	wantCount(t, commands, "--group", 0)
+	wantCount(t, s.exits(0, "config", "grants", "--json"), "--group", 1)
+}
+
 // advice runs check, and returns whether it passes and the first command of each item that grants something.
 func (s *site) advice(args ...string) (ok bool, commands []string) {
 	s.t.Helper()

@@ -39,7 +39,7 @@ func Probe(ctx context.Context, o Options, topics []string) error {
 	for _, t := range meta.Topics {
 		if slices.Contains(topics, t.Name) && inspectTopic(t.Name, t).Write == PermissionDenied {
 			return problem.Wrap(fmt.Errorf("topic %s is not writable by this user", t.Name),
-				problem.Run(problem.Fix, "allow it with", s.conn.Commands(s.Brokers).AllowTopic(t.Name, admin.Write)))
+				s.conn.Commands(s.Brokers).AllowSteps(t.Name, admin.Write)...)
 		}
 		for _, p := range t.Partitions {
 			if p.Leader >= 0 {

@@ -40,10 +40,13 @@ func TestProbeFindsWhatWouldStopPublishingAndOnlyReads(t *testing.T) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	// A standby shows this error. Its command is that of config grants, which may cover more than the topic.
+	// A standby shows this error. Its first command names only the topic. That of config grants follows a warning.
 	needed := admin.ACL{Resource: admin.Topic, Name: "den", Prefixed: true, Operations: []string{admin.Write, admin.Read}}
 	o.Relay.Needs = func() []admin.ACL { return []admin.ACL{needed} }
-	grant := admin.Commands{Brokers: strings.Join(o.Brokers, ","), User: "ANONYMOUS"}.Allow(needed)
+	commands := admin.Commands{Brokers: strings.Join(o.Brokers, ","), User: "ANONYMOUS"}
+	grant := commands.Allow(admin.ACL{Resource: admin.Topic, Name: "denied", Operations: needed.Operations}) +
+		"; or allow all topics of the rule, which can lock others out of them under allow.everyone.if.no.acl.found, " +
+		"as on MSK: " + commands.Allow(needed)
 	for topic, want := range map[string]string{
 		"near": "<nil>", "far": brokers[2], "denied": "not writable by this user; allow it with: " + grant,
 	} {

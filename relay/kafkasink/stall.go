@@ -62,14 +62,12 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 		}
 		create.Text = "or " + create.Text
 		if kafkaread.Denied(stall.Err) {
-			return because("cannot be created",
-				problem.Run(problem.Fix, "allow it with", commands.AllowTopic(stall.Topic, admin.Create)), create)
+			return because("cannot be created", append(commands.AllowSteps(stall.Topic, admin.Create), create)...)
 		}
 		return because("cannot be created",
 			problem.Do("correct kafka.create_topics (-1 uses the broker's default) and restart").Restarting(), create)
 	case kafka.StallNotAuthorized:
-		return stalled("is not writable by this user",
-			problem.Run(problem.Fix, "allow it with", commands.AllowTopic(stall.Topic, admin.Write)))
+		return stalled("is not writable by this user", commands.AllowSteps(stall.Topic, admin.Write)...)
 	case kafka.StallNoLeader:
 		return stalled("has no leader", problem.Do("start the brokers that hold its replicas"))
 	case kafka.StallReplicas:

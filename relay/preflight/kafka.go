@@ -72,7 +72,7 @@ func (p *plan) kafka(ctx context.Context) []Item {
 	if k.asker, k.askerErr = permission.Connect(ctx, client); k.askerErr == nil {
 		defer k.asker.Close()
 	} else {
-		k.add(Unknown, "ACLs", "cannot be checked: %v", k.askerErr)
+		k.add(Unknown, checks.ACLs, "cannot be checked: %v", k.askerErr)
 	}
 	k.askAbout(asked)
 	for i := range names {
@@ -135,25 +135,32 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 		if fault, ok := errors.AsType[*checkpoint.Error](in.Topic); ok {
 			item.advise(fault.Advice()...)
 		}
+		if len(k.denied[t.Name]) > 0 {
+			item.MissingACLs = []string{allow}
+		}
 	case lacked != "":
-		k.add(Failed, label, "the user lacks %s on it", lacked).do(k.grant(), allow)
+		k.add(Failed, label, "the user lacks %s on it", lacked).allow(k.grant(), allow)
 	case !in.Exists && k.denied[t.Name].Has(admin.DescribeConfigs):
 		k.add(Warning, label, "the relay creates it, but needs DescribeConfigs to see that it stays compacted").
-			do(k.grant(), allow)
+			allow(k.grant(), allow)
 	case !in.Exists:
 		k.add(OK, label, "it does not exist yet: the relay creates it, compacted and with one partition")
 	default:
 		k.durability(label, t)
 	}
 	if in.Policy != nil {
-		k.add(Warning, label, "cannot read cleanup.policy; unless it is compact, the checkpoint can expire: %v", in.Policy).
-			do("make sure that the topic is compacted, and grant DescribeConfigs if the cluster supports it",
-				k.alter(t.Name, "cleanup.policy", "compact"), allow)
+		item := k.add(Warning, label,
+			"cannot read cleanup.policy; unless it is compact, the checkpoint can expire: %v", in.Policy)
+		item.do("make sure that the topic is compacted, and grant DescribeConfigs if the cluster supports it",
+			k.alter(t.Name, "cleanup.policy", "compact"), allow)
+		if k.denied[t.Name].Has(admin.DescribeConfigs) {
+			item.MissingACLs = []string{allow}
+		}
 	}
 	label = "transactional.id " + k.plan.Name
 	if in.ID != nil {
 		k.add(Failed, label, "%v", in.ID).with(storeEffect(in.ID)).
-			do(k.grant(), k.commands.Allow(admin.Transactions(k.plan.Name)))
+			allow(k.grant(), k.commands.Allow(admin.Transactions(k.plan.Name)))
 		return
 	}
 	k.add(OK, label, "it has a coordinator, and the user is not denied it")
@@ -250,7 +257,7 @@ func (k *cluster) producerID(err error) {
 		k.add(Unknown, name, "denied, as it is to any user who may write to no topic")
 	case permission.ClusterDenied(err):
 		k.add(Failed, name, "cannot get a producer ID: %v", err).with(Outage).
-			do(k.grant(), k.commands.Allow(admin.ProducerID()))
+			allow(k.grant(), k.commands.Allow(admin.ProducerID()))
 	default:
 		k.add(Failed, name, "cannot get a producer ID: %v", err).with(Outage).
 			do("wait for the brokers to start; a cluster without idempotent producers is not supported")
@@ -284,7 +291,7 @@ func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
 	}
 	if t.ConfigErr != nil {
 		k.add(Unknown, label, "its configuration cannot be read: %v", t.ConfigErr).
-			do("grant DescribeConfigs if the cluster supports it, so that the relay knows the topic's limits",
+			do("if the topic has ACLs, grant DescribeConfigs, so that the relay knows its limits",
 				k.commands.AllowTopic(t.Name, admin.DescribeConfigs))
 		return
 	}

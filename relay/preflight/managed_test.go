@@ -2,6 +2,7 @@ package preflight_test
 
 import (
 	"context"
+	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -46,6 +47,16 @@ func TestManagedLimitsAreNoMistakes(t *testing.T) {
 			t.Errorf("1 MiB is called too small: %s", item.Detail)
 		}
 	}
+}
+
+func TestCheckDoesNotVouchForTheRetentionOnDigitalOcean(t *testing.T) {
+	t.Parallel()
+	m, o := sandbox.SharedMySQL(t), options(t)
+	o.Addresses = []string{"shop.db.ondigitalocean.com:25060"}
+	o.Login.Dial = func(ctx context.Context, network, _ string) (net.Conn, error) { // so the name is not looked up
+		return new(net.Dialer).DialContext(ctx, network, m.Addr())
+	}
+	expect(t, run(t, o), "source", "binlog retention", preflight.Warning, "DigitalOcean", "binlog_retention_period")
 }
 
 // Amazon MSK logs a denial for each operation that the user lacks, whenever it is asked for them.

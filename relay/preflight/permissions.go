@@ -7,6 +7,7 @@ import (
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/permission"
+	"outbox-relay/internal/problem/checks"
 )
 
 // need is an operation on a topic, and what follows without it.
@@ -36,12 +37,44 @@ var (
 // the words "the user lacks Read on", for a topic.
 func (k *cluster) lacks(label string, needs []need, topics []string, whose func(topic string) string) {
 	for _, n := range needs {
-		at := slices.IndexFunc(topics, func(topic string) bool { return k.denied[topic].Has(n.operation) })
-		if at >= 0 {
-			k.add(n.state, label, "the user lacks %s on %s, which %s needs", n.operation, whose(topics[at]), n.user).
-				with(Tolerated).do(k.grant(), k.commands.AllowTopic(topics[at], n.operation))
+		denied := slices.DeleteFunc(slices.Clone(topics), func(topic string) bool {
+			return !k.denied[topic].Has(n.operation)
+		})
+		if len(denied) > 0 {
+			k.add(n.state, label, "the user lacks %s on %s, which %s needs", n.operation, whose(denied[0]), n.user).
+				with(Tolerated).allow(k.grant(), k.allowTopics(n.operation, denied...)...)
 		}
 	}
+}
+
+// allow sets the remedy for something that the brokers have denied.
+func (i *Item) allow(remedy string, commands ...string) {
+	i.do(remedy, commands...)
+	i.MissingACLs = commands
+}
+
+// allowTopics returns the commands for an operation on topics that deny it. They name a rule's prefix only if that is
+// closed already. For example, if only outbox.event.order has ACLs, one on the prefix outbox.event. would lock
+// everyone else out of outbox.event.parcel; see admin.OpenSetting.
+func (k *cluster) allowTopics(operation string, topics ...string) (commands []string) {
+	for _, topic := range topics {
+		if k.denied[k.commands.Probe(topic, operation)].Has(operation) {
+			commands = appendNew(commands, k.commands.AllowRule(topic, operation))
+		} else {
+			commands = appendNew(commands, k.commands.AllowTopic(topic, operation))
+		}
+	}
+	return commands
+}
+
+// appendNew appends those of the commands that the list lacks.
+func appendNew(list []string, commands ...string) []string {
+	for _, command := range commands {
+		if !slices.Contains(list, command) {
+			list = append(list, command)
+		}
+	}
+	return list
 }
 
 func it(string) string { return "it" }
@@ -62,7 +95,12 @@ func (k *cluster) grant() string {
 // unwritable adds the item for a lack of Write.
 func (k *cluster) unwritable(state State, label, topic, detail string) {
 	k.saidUnwritable = k.saidUnwritable || state == Failed
-	k.add(state, label, "%s", detail).do(k.grant(), k.commands.AllowTopic(topic, admin.Write))
+	item := k.add(state, label, "%s", detail)
+	item.allow(k.grant(), k.allowTopics(admin.Write, topic)...)
+
+	if k.denied[topic].Has(admin.Read) { // it gets an item of its own only once the topic is writable
+		item.MissingACLs = appendNew(item.MissingACLs, k.allowTopics(admin.Read, topic)...)
+	}
 }
 
 // mayNotCreate adds an item, and returns true, if the configuration would create the topic and the user may not.
@@ -75,7 +113,7 @@ func (k *cluster) mayNotCreate(state State, label, topic, detail string) bool {
 		state = Warning
 	}
 	k.add(state, label, "%s (kafka.create_topics needs Create)", detail).
-		do(k.grant(), k.commands.AllowTopic(topic, admin.Create))
+		allow(k.grant(), k.allowTopics(admin.Create, topic)...)
 	return true
 }
 
@@ -86,7 +124,7 @@ func (k *cluster) askAbout(topics []string) {
 	}
 	denied, err := k.asker.Topics(topics)
 	if err != nil {
-		k.add(Unknown, "ACLs", "cannot be checked: %v", err)
+		k.add(Unknown, checks.ACLs, "cannot be checked: %v", err)
 	}
 	maps.Copy(k.denied, denied)
 }
@@ -96,7 +134,7 @@ func (k *cluster) groups() {
 	for _, a := range k.commands.Needed() {
 		if a.Resource == admin.Group && !a.Optional() && k.asker != nil && k.asker.GroupDenied(a.Name) {
 			k.add(Failed, "group "+a.Name, "the user lacks Read on it, which counting or redriving dead letters needs").
-				with(Tolerated).do(k.grant(), k.commands.Allow(a))
+				with(Tolerated).allow(k.grant(), k.commands.Allow(a))
 		}
 	}
 }

@@ -22,7 +22,12 @@ func (q *source) retention() servercheck.Retention {
 	r, err := servercheck.ReadRetention(q.query)
 	remedy, statement := r.Extend(servercheck.RecommendedRetention)
 	risk := r.Risk(q.report.Account)
+	service := servercheck.PurgingService(q.login.Address)
 	switch {
+	case service != "":
+		q.add(Warning, name, "%s may purge binlogs after minutes, whatever MySQL's settings say", service).
+			do("set the service's binlog_retention_period to at least twice after_publish.retention; " +
+				"if it has no such setting, use source.mode: poll")
 	case err != nil:
 		q.add(Unknown, name, "%v", err)
 	case risk.Severity != servercheck.Passed:

@@ -30,6 +30,8 @@ type Item struct {
 	Remedy string `json:"remedy,omitempty"`
 	// Commands are SQL statements or shell commands, ready to run except for placeholders in <>.
 	Commands []string `json:"commands,omitempty"`
+	// MissingACLs are the commands that allow what the brokers have denied. They take no access from other users.
+	MissingACLs []string `json:"missing_acls,omitempty"`
 	// Effect qualifies the state Failed.
 	Effect Effect `json:"-"`
 	// ID identifies the check. Area and Name are only for display.
@@ -86,5 +88,5 @@ func (i *Item) advise(steps ...problem.Step) {
 
 // do sets a remedy that is one instruction, and its SQL statements or Kafka commands.
 func (i *Item) do(remedy string, commands ...string) {
-	i.Remedy, i.Commands, i.Steps = remedy, commands, nil
+	i.Remedy, i.Commands, i.Steps, i.MissingACLs = remedy, commands, nil, nil
 }

@@ -1,20 +1,23 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/router"
+	"outbox-relay/router/debezium"
 )
 
-// topicColumn matches a template that is one column, and so matches the topics of other teams too.
-var topicColumn = regexp.MustCompile(`^\{(\w+)(?:\|or:@table)?(?:\|topic)?\}$`)
+// topicColumn matches a template with one column. Its groups are the text before it, the column and the text after it.
+var topicColumn = regexp.MustCompile(`^([\w.-]*)\{(\w+)(?:\|or:@table)?(?:\|topic)?\}([\w.-]*)$`)
 
 // unfiltered matches the values that those filters leave as they are.
 var unfiltered = regexp.MustCompile(`^[\w.-]{1,249}$`)
@@ -31,20 +34,23 @@ func (p *plan) unusedTopics(ctx context.Context, topics []string) []string {
 		}
 
 		mayUse := u.Matches
-		if recent := p.recentTopics(ctx, u); len(recent) > 0 {
-			mayUse = func(topic string) bool { return slices.Contains(recent, topic) }
+		if prefixOf(u) == "" { // so it matches the topics of other teams too
+			if recent := p.recentTopics(ctx, u); len(recent) > 0 {
+				mayUse = func(topic string) bool { return slices.Contains(recent, topic) }
+			}
 		}
 		unused = slices.DeleteFunc(unused, mayUse)
 	}
 	return unused
 }
 
-// recentTopics returns the values of a rule's topic column in the last rows of its table, or nil.
+// recentTopics returns the topics that the last rows of a rule's table name, or nil if they are unknown.
 func (p *plan) recentTopics(ctx context.Context, u router.TopicUse) []string {
-	column := topicColumn.FindStringSubmatch(u.Template)
-	if column == nil || u.Table.IsPattern() {
+	parts := topicColumn.FindStringSubmatch(p.columnTemplate(u))
+	if parts == nil || u.Table.IsPattern() {
 		return nil
 	}
+	before, column, after := parts[1], parts[2], parts[3]
 
 	var rows [][]string
 	read := func(c *mysqlconn.Conn) error {
@@ -61,7 +67,7 @@ func (p *plan) recentTopics(ctx context.Context, u router.TopicUse) []string {
 		}
 		rows, err = c.Rows(ctx, statementTimeout, fmt.Sprintf(
 			"SELECT DISTINCT topic FROM (SELECT IFNULL(LEFT(%s, 250), '') AS topic FROM %s%s LIMIT %d) recent",
-			sqlname.Quote(column[1]), sqlname.QuoteTable(u.Table), order, sampledRows))
+			sqlname.Quote(column), sqlname.QuoteTable(u.Table), order, sampledRows))
 		return err
 	}
 	// The checks of the source report its errors.
@@ -71,5 +77,21 @@ func (p *plan) recentTopics(ctx context.Context, u router.TopicUse) []string {
 	if slices.ContainsFunc(values, func(value string) bool { return !unfiltered.MatchString(value) }) {
 		return nil
 	}
+
+	for i, value := range values {
+		values[i] = before + value + after
+	}
 	return values
+}
+
+// columnTemplate returns a rule's topic, with the column in place of Debezium's variable if that has its whole value.
+func (p *plan) columnTemplate(u router.TopicUse) string {
+	var o debezium.Options
+	if own := p.Rules[u.Rule].Debezium; own != nil {
+		o = *own
+	}
+	if o.TopicRegex != "" && o.TopicRegex != "(?<routedByValue>.*)" {
+		return u.Template
+	}
+	return strings.Replace(u.Template, "${routedByValue}", "{"+cmp.Or(o.RouteBy, "aggregatetype")+"}", 1)
 }

@@ -33,6 +33,9 @@ func TestSettingsThatDoNotSuit(t *testing.T) {
 	expect(t, r, "source", "log_replica_updates", preflight.Warning, "OFF")
 	expect(t, r, "source", "binlog filter", preflight.Failed, "leaves database app out of its binlog")
 	expect(t, r, "source", "table app.o", preflight.OK)
+
+	o.Login.FilePositions = true
+	expect(t, run(t, o), "source", "gtid_mode", preflight.Warning, "a failover of MySQL halts", "gtid_mode=ON")
 }
 
 //tier:long
@@ -49,7 +52,7 @@ func TestCheckWarnsOfAResetThatOnlyTheFileNumbersShow(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	const flush = "FLUSH BINARY LOGS"
-	exec(t, m, "RESET BINARY LOGS AND GTIDS", flush, flush, "CREATE DATABASE app", flush)
+	exec(t, m, m.ResetSQL(), flush, flush, "CREATE DATABASE app", flush)
 	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 	var uuid string
 	sandbox.Require(t, m.DB(t, "").QueryRow("SELECT @@server_uuid").Scan(&uuid))
@@ -61,7 +64,7 @@ func TestCheckWarnsOfAResetThatOnlyTheFileNumbersShow(t *testing.T) {
 		Last: &checkpoint.Last{GTID: uuid + ":1", CommitMicros: time.Now().UnixMicro()},
 	}, nil)
 	absent(t, run(t, o), "source", "binlog reset")
-	exec(t, m, "RESET BINARY LOGS AND GTIDS", "SET GLOBAL gtid_purged = '"+uuid+":1'")
+	exec(t, m, m.ResetSQL(), "SET GLOBAL gtid_purged = '"+uuid+":1'")
 	expect(t, run(t, o), "source", "binlog reset", preflight.Warning, "will record a possible loss", "was reset")
 }
 
@@ -70,7 +73,7 @@ func TestCheckWarnsOfARestoreInTheBinlogOfAReplica(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{})
 	const primary = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
-	exec(t, m, "RESET BINARY LOGS AND GTIDS", "SET GLOBAL gtid_purged = '"+primary+":1-5'",
+	exec(t, m, m.ResetSQL(), "SET GLOBAL gtid_purged = '"+primary+":1-5'",
 		"CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1'") // never started
 	read, err := gtid.ParseSet(primary + ":1-5")
 	sandbox.Require(t, err)

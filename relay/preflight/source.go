@@ -26,6 +26,8 @@ type source struct {
 	query  servercheck.Query
 	server *binlog.Server
 	report *servercheck.Report
+
+	omittable string // a column that a rule reads and the binlog may lack, with its table
 }
 
 // address checks every server that an address resolves to.
@@ -78,6 +80,7 @@ func (q *source) check(ctx context.Context) {
 	q.position(ctx, q.retention())
 	q.lease(ctx)
 	q.tables(ctx)
+	q.rowImage()
 	q.snapshot(ctx)
 }
 
@@ -186,20 +189,16 @@ func (q *source) privilege(name string, err error, lacking State, effect string)
 
 // settings reports the variables that a running relay does not poll, because the binlog shows their effect.
 func (q *source) settings(ctx context.Context) {
-	const consistency, image, metadata = "enforce_gtid_consistency", "binlog_row_image", "binlog_row_metadata"
+	const consistency, metadata = "enforce_gtid_consistency", "binlog_row_metadata"
 	if v := q.one(ctx, "SELECT @@global."+consistency); v == "ON" || v == "1" {
 		q.add(OK, consistency, "ON")
 	} else if !q.mariaDB() && !q.login.FilePositions {
 		q.add(Failed, consistency, "%s: gtid_mode=ON needs it", v).with(Tolerated).
 			do(servercheck.SetVariable(consistency, "ON"), q.report.Persist("SET PERSIST enforce_gtid_consistency = ON;"))
 	}
-	if q.server.RowImage == "FULL" {
-		q.add(OK, image, "FULL")
-	} else {
-		q.add(Warning, image, "%s: a row lacks the columns that its INSERT leaves to a default, "+
-			"and the relay halts if a rule needs one", q.server.RowImage).
-			do("name every such column in the INSERT, or "+servercheck.SetVariable(image, "FULL"),
-				q.report.Persist("SET PERSIST binlog_row_image = 'FULL';"))
+	if q.login.FilePositions && !q.mariaDB() && q.server.GTIDMode != "ON" {
+		q.add(Warning, servercheck.GTIDMode, "%s: without GTIDs, a failover of MySQL halts the relay", q.server.GTIDMode).
+			do(servercheck.EnableGTIDs())
 	}
 	if q.server.RowMetadata == "FULL" {
 		q.add(OK, metadata, "FULL")

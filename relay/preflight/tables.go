@@ -130,6 +130,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 		}
 		q.add(state, "rules of "+name.String(), "%s", d).with(Tolerated)
 	}
+	q.findOmittable(ctx, described, binding)
 	q.zeroPadding(id, described)
 	q.delay(name, t)
 	if !engine.transactional {

@@ -68,6 +68,32 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 			tolerate(k.items[from:])
 		}
 	}
+
+	if err == nil && k.plan.stored == nil { // a relay that has run reports these topics as stalled
+		k.hiddenTopics(ctx, uses, slices.Concat(visible, done))
+	}
+}
+
+// hiddenTopics finds the topics that recent rows name, and that another user's ACLs have closed although their prefix
+// is open. Kafka does not list them, and the probe does not stand for them.
+func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, known []string) {
+	var named []string
+	for _, u := range uses {
+		if !k.denied[prefixOf(u)+admin.ProbeSuffix].Has(admin.Write) {
+			named = append(named, k.plan.recentTopics(ctx, u)...)
+		}
+	}
+	slices.Sort(named)
+	named = slices.DeleteFunc(slices.Compact(named), func(topic string) bool { return slices.Contains(known, topic) })
+
+	k.askAbout(named)
+	from := len(k.items)
+	for _, topic := range named {
+		if k.denied[topic].Has(admin.Write) {
+			k.unwritable(Failed, "topic "+topic, topic, "recent rows name it, and the user may not write to it")
+		}
+	}
+	tolerate(k.items[from:]) // the other topics would flow
 }
 
 // withoutUnused leaves out the topics that seem to be those of other teams, and says so.
@@ -190,14 +216,11 @@ func mergeRepeats(label string, items []Item) (merged []Item) {
 		if item.Name != group[0].Name {
 			continue
 		}
-		var names, commands []string
+		var names, commands, acls []string
 		for _, one := range group {
 			names = append(names, strings.TrimPrefix(one.Name, "topic "))
-			for _, command := range one.Commands {
-				if !slices.Contains(commands, command) {
-					commands = append(commands, command)
-				}
-			}
+			commands = appendNew(commands, one.Commands...)
+			acls = appendNew(acls, one.MissingACLs...)
 		}
 		list := strings.Join(names[:min(len(names), mostNamed)], ", ")
 		if len(names) > mostNamed {
@@ -205,7 +228,7 @@ func mergeRepeats(label string, items []Item) (merged []Item) {
 		}
 		item.Name = label
 		item.Detail = "each of " + list + ": " + item.Detail
-		item.Commands = commands
+		item.Commands, item.MissingACLs = commands, acls
 		merged = append(merged, item)
 	}
 	return merged

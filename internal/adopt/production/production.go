@@ -50,6 +50,10 @@ func Lacking(c *config.Config) []Setting {
 		lacking: len(c.Source.Addresses) > 1 && c.Source.ReadFrom != config.ReadFromPrimary && !c.Source.Polls(),
 		Apply:   func() { c.Source.ReadFrom = config.ReadFromPrimary },
 	}, {
+		Key: "source.position", Section: "source", Lines: []string{"position: gtid"},
+		Why:     "follows a failover of MySQL; first turn gtid_mode on",
+		lacking: c.Source.Position == config.PositionFile && !c.Source.Polls(),
+	}, {
 		Key: "source.tls.mode", Section: "source.tls", Lines: verifyingLines(c.Source.TLS),
 		Why:     "verifies MySQL's certificate",
 		lacking: usesNetwork && !verifies(c.Source.TLS),

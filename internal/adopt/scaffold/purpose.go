@@ -32,6 +32,8 @@ var notePath = strings.NewReplacer("[", ".", "]", "")
 // ForProduction adds the recommended settings, except those that the user has chosen. What it cannot know becomes a
 // comment. Call it last.
 func (p *Proposal) ForProduction(chosen func(key string) bool, hasSender bool) {
+	p.requireRowImage()
+
 	deletes := !p.Config.Source.Polls() && p.prepareCleanup(hasSender)
 	for _, s := range production.Lacking(&p.Config) {
 		switch {

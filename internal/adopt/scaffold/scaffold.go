@@ -13,7 +13,6 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
-	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/router"
 )
 
@@ -34,16 +33,27 @@ type Proposal struct {
 	Notices []string
 	// Differs is set if the rules would not send what the old sender has sent.
 	Differs bool
+	// AwaitsServer is set if a step changes how the server logs rows. Its present position is then no valid start.
+	AwaitsServer bool
 
 	notes map[string][]string // by key path, such as source or tables.0; "" is the file
 
 	routes   Routes
 	tables   []*table
 	patterns []*pattern
-	foldCase bool // the server ignores the case of table names
+	foldCase bool   // the server ignores the case of table names
+	rowImage string // its binlog_row_image
 
-	hasRecords bool       // see Propose
-	ruled      [][]*table // the tables of each rule
+	options Options
+	ruled   [][]*table // the tables of each rule
+}
+
+// Options say what will follow Propose.
+type Options struct {
+	// HasRecords says that Adopt will, so that a table needs no column that looks like a payload.
+	HasRecords bool
+	// Production says that ForProduction will, so that the server must suit the recommended setup.
+	Production bool
 }
 
 // Routes converts the tables of a configuration to rules, as the relay does.
@@ -69,11 +79,10 @@ func (p *Proposal) note(path, format string, args ...any) {
 
 // Propose completes base with a rule for each table and with the settings that the server needs. Of the tables that
 // match a pattern, it takes those that look like an outbox. If all get the same rule, that rule keeps the pattern.
-// hasRecords says that Adopt will follow, so that a table needs no column that looks like a payload.
 func Propose(
-	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []binlog.TableName, routes Routes, hasRecords bool,
+	ctx context.Context, c *mysqlconn.Conn, base config.Config, names []binlog.TableName, routes Routes, o Options,
 ) (*Proposal, error) {
-	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes, hasRecords: hasRecords}
+	p := &Proposal{Config: base, notes: map[string][]string{}, routes: routes, options: o}
 	err := p.readServer(ctx, c)
 	if err != nil {
 		return nil, err
@@ -94,29 +103,13 @@ func Propose(
 	return p, nil
 }
 
-// readServer adapts the source to the server's settings.
-func (p *Proposal) readServer(ctx context.Context, c *mysqlconn.Conn) error {
-	rows, err := c.Rows(ctx, statementTimeout, "SHOW GLOBAL VARIABLES WHERE Variable_name IN "+
-		"('version', 'log_bin', 'binlog_format', 'gtid_mode', 'lower_case_table_names')")
-	if err != nil {
-		return fmt.Errorf("reading the server's settings: %w", err)
-	}
-	server := map[string]string{}
-	for _, row := range rows {
-		server[row[0]] = row[1]
-	}
-	p.foldCase = server["lower_case_table_names"] != "0"
-	p.chooseSource(server)
-	return nil
-}
-
 // chooseRules decides the rules of the tables that were added. It does no I/O.
 func (p *Proposal) chooseRules() error {
 	for _, m := range p.patterns {
 		shareSamples(m.tables)
 	}
 	for _, t := range p.tables {
-		t.hasRecords = p.hasRecords
+		t.hasRecords = p.options.HasRecords
 		if err := t.choose(p.Config.Source.Polls()); err != nil {
 			return fmt.Errorf("table %s: %w", t.rule.Table, err)
 		}
@@ -124,23 +117,6 @@ func (p *Proposal) chooseRules() error {
 	}
 	p.writeRules()
 	return nil
-}
-
-func (p *Proposal) chooseSource(server map[string]string) {
-	switch s := &p.Config.Source; {
-	case s.Polls():
-	case s.Mode == "" && server["log_bin"] != "ON":
-		s.Mode = config.ModePoll
-		p.note("source.mode", "The server writes no binlog.")
-	case s.Mode == "" && server["binlog_format"] != "ROW":
-		s.Mode = config.ModePoll
-		p.note("source.mode", "Reading the binlog needs binlog_format=ROW; the server has %s.", server["binlog_format"])
-	default:
-		if s.Position == "" && server["gtid_mode"] != "ON" && !mysqlsession.IsMariaDB(server["version"]) {
-			s.Position = config.PositionFile
-			p.note("source.position", "The server has no GTIDs, so the relay cannot follow a failover.")
-		}
-	}
 }
 
 func (p *Proposal) addMatching(ctx context.Context, c *mysqlconn.Conn, name binlog.TableName) error {
@@ -189,6 +165,13 @@ func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.Table
 		return nil, errors.New("it does not exist, or this user has no SELECT privilege on it")
 	}
 	p.tables = append(p.tables, t)
+
+	if p.options.Production && !p.Config.Source.Polls() {
+		var err error
+		if t.omittable, err = catalog.Omittable(ctx, c, statementTimeout, t.described, p.rowImage); err != nil {
+			return nil, err
+		}
+	}
 	return t, t.sample(ctx, c)
 }
 

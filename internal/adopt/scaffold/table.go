@@ -23,6 +23,7 @@ type table struct {
 	starts    map[*event.Column]string   // the first characters of sampled values, if the table has rows
 
 	autoIncrement     string // the name of that column, if there is one
+	omittable         []int  // the columns that the binlog may lack
 	emptyPartitionKey bool   // a sampled row has an empty text in the column partition_key
 
 	rule     config.Table

@@ -2,6 +2,7 @@ package check
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,7 +16,7 @@ import (
 	"outbox-relay/router"
 )
 
-// checkHeadersColumn reports the tables with a headers column that no rule publishes. That is a warning only if recent
+// checkHeadersColumn reports the tables with a headers column that a rule leaves out. That is a warning only if recent
 // rows use the column.
 func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
 	// The checks of the source report its errors.
@@ -23,7 +24,11 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
 		for _, name := range names {
 			table, err := router.ParseTableName(name)
-			if err != nil || slices.ContainsFunc(setup.RulesCovering(cfg, table, true), choosesHeaders) {
+			if err != nil {
+				continue
+			}
+			rules := strings.Join(rulesWithoutHeaders(cfg, table), " and ")
+			if rules == "" {
 				continue
 			}
 			used, found := usesHeaders(ctx, (*mysqlconn.Conn)(c), table)
@@ -32,8 +37,8 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 			}
 			item := preflight.Item{
 				Area: "rules", Name: "headers of " + name, State: preflight.OK,
-				Detail: "no rule publishes its headers column",
-				Remedy: `to publish it, add to the rule: headers: [{name: "*", value: "{headers}"}]`,
+				Detail: "the records of " + rules + " lack its headers column",
+				Remedy: "to publish it, add to " + rules + `: headers: [{name: "*", value: "{headers}"}]`,
 			}
 			if used {
 				item.State = preflight.Warning
@@ -44,6 +49,22 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 		return nil
 	})
 	return items
+}
+
+// rulesWithoutHeaders returns the key paths of the rules that can publish a table's row without its headers column.
+func rulesWithoutHeaders(cfg *config.Config, table router.TableName) (paths []string) {
+	for i, rule := range cfg.Tables {
+		if !(router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}).Covers(table, true) {
+			continue
+		}
+		if !choosesHeaders(rule) {
+			paths = append(paths, cfg.Fault(fmt.Sprintf("tables[%d]", i), "", "").Path)
+		}
+		if len(rule.When)+len(rule.WhenNot) == 0 { // no row reaches a later rule
+			break
+		}
+	}
+	return paths
 }
 
 // usesHeaders reports whether the last rows of a table have values in its headers column, and whether it has one.

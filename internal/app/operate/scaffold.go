@@ -39,7 +39,8 @@ func Propose(
 		return Proposed{}, err
 	}
 	defer conn.Close()
-	p, err := scaffold.Propose(ctx, conn, *base, tables, setup.Rules, len(old.Topics) > 0)
+	options := scaffold.Options{HasRecords: len(old.Topics) > 0, Production: forProduction}
+	p, err := scaffold.Propose(ctx, conn, *base, tables, setup.Rules, options)
 	if err != nil {
 		return Proposed{}, err
 	}
@@ -47,7 +48,7 @@ func Propose(
 	if !forProduction {
 		p.ForTrial(chosen)
 	}
-	choosesStart := !p.Config.Source.Polls() && p.Config.Source.Start == ""
+	choosesStart := !p.Config.Source.Polls() && p.Config.Source.Start == "" && !p.AwaitsServer
 	if choosesStart {
 		p.StartAt(presentPosition(ctx, &p.Config))
 	}

@@ -39,13 +39,4 @@ func adminRelay(cfg *config.Config) admin.Relay {
 }
 
 // PermittedTopic returns a name under the first of the needed ACLs. The topic need not exist.
-func PermittedTopic(cfg *config.Config) string {
-	acls := KafkaACLs(cfg)
-	if acls[0].Name == admin.AnyName {
-		return admin.ProbeSuffix
-	}
-	if acls[0].Prefixed {
-		return acls[0].Name + admin.ProbeSuffix
-	}
-	return acls[0].Name
-}
+func PermittedTopic(cfg *config.Config) string { return admin.ACL(KafkaACLs(cfg)[0]).Probe() }

@@ -77,5 +77,22 @@ func ConsumerGroups() ACL {
 		Why: "optional: for trace to show the consumer groups"}
 }
 
-// ProbeSuffix completes a prefix to the name of a topic that is only asked about, and never created.
-const ProbeSuffix = "outbox-relay-probe"
+// OpenSetting is the broker's setting under which a resource without ACLs is open to all users. Its first ACL then
+// closes it to everyone else. A resource that denies something is closed already, so an ACL on it harms nobody.
+// It is on by default on MSK: https://docs.aws.amazon.com/msk/latest/developerguide/msk-acls.html
+const OpenSetting = "allow.everyone.if.no.acl.found"
+
+// ProbeSuffix completes a prefix to the name of a topic that is only asked about, and never created. It begins with a
+// digit so that an ACL on a longer prefix, such as "outbox", does not cover it.
+const ProbeSuffix = "0-outbox-relay-probe"
+
+// Probe returns a topic's name that stands for all which the ACL covers.
+func (a ACL) Probe() string {
+	switch {
+	case a.Name == AnyName:
+		return ProbeSuffix
+	case a.Prefixed:
+		return a.Name + ProbeSuffix
+	}
+	return a.Name
+}

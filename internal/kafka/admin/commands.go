@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -93,9 +94,42 @@ func (c Commands) Needed() []ACL {
 	return c.Needs()
 }
 
-// AllowTopic returns the command of "config grants" that gives the user an operation on a topic. In place of
-// every topic of the cluster, it names just that one.
+// AllowTopic returns the command that gives the user an operation on a topic that has denied it, and whatever else the
+// configuration needs there. It names only that topic, and so takes nothing from other users; see OpenSetting.
 func (c Commands) AllowTopic(topic, operation string) string {
+	a := c.neededFor(topic, operation)
+	if !c.IAM { // a policy affects no other user
+		a.Name, a.Prefixed = topic, false
+	}
+	return c.Allow(a)
+}
+
+// AllowRule is AllowTopic for all topics of the same rule. It is harmless only if the name that Probe returns is denied
+// too. It names every topic of the cluster only for that name itself.
+func (c Commands) AllowRule(topic, operation string) string {
+	a := c.neededFor(topic, operation)
+	if a.Name == AnyName && topic != a.Probe() {
+		return c.AllowTopic(topic, operation)
+	}
+	return c.Allow(a)
+}
+
+// Probe returns the name that shows whether the topics of AllowRule are closed already.
+func (c Commands) Probe(topic, operation string) string { return c.neededFor(topic, operation).Probe() }
+
+// AllowSteps returns the advice for a denied topic, for callers that cannot ask about the probe.
+func (c Commands) AllowSteps(topic, operation string) problem.Steps {
+	one, all := c.AllowTopic(topic, operation), c.AllowRule(topic, operation)
+	steps := problem.Steps{problem.Run(problem.Fix, "allow it with", one)}
+	if all == one {
+		return steps
+	}
+	return append(steps, problem.Run(problem.Fix,
+		"or allow all topics of the rule, which can lock others out of them under "+OpenSetting+", as on MSK", all))
+}
+
+// neededFor returns the narrowest ACL of the configuration that has an operation on a topic.
+func (c Commands) neededFor(topic, operation string) ACL {
 	var best ACL
 	for _, a := range c.Needed() {
 		closer := best.Resource == "" || best.Name == AnyName || len(a.Name) > len(best.Name)
@@ -109,10 +143,7 @@ func (c Commands) AllowTopic(topic, operation string) string {
 			best.Operations = []string{operation}
 		}
 	}
-	if best.Name == AnyName && !c.IAM && !strings.HasSuffix(topic, ProbeSuffix) {
-		best.Name = topic
-	}
-	return c.Allow(best)
+	return best
 }
 
 // Allow returns the command that adds an ACL. With IAM it is the same for each needed one: it sets the whole policy.

@@ -105,7 +105,7 @@ func (c *Cluster) Topics() ([]string, error) { return c.client.Topics() }
 type deniedError struct {
 	topic string
 	cause error
-	allow string // the command
+	allow problem.Steps
 }
 
 func (e *deniedError) Error() string {
@@ -115,9 +115,7 @@ func (e *deniedError) Error() string {
 func (e *deniedError) Unwrap() error { return e.cause }
 
 // Advice implements problem.Adviser.
-func (e *deniedError) Advice() problem.Steps {
-	return problem.Steps{problem.Run(problem.Fix, "allow it with", e.allow)}
-}
+func (e *deniedError) Advice() problem.Steps { return e.allow }
 
 // retry repeats a request about a topic, for example while its leader moves.
 func (c *Cluster) retry(ctx context.Context, topic string, request func() error) error {
@@ -131,7 +129,7 @@ func (c *Cluster) retry(ctx context.Context, topic string, request func() error)
 		case err == nil:
 			return nil
 		case errors.Is(err, sarama.ErrTopicAuthorizationFailed):
-			return &deniedError{topic: topic, cause: err, allow: c.o.Commands(c.brokers).AllowTopic(topic, admin.Read)}
+			return &deniedError{topic: topic, cause: err, allow: c.o.Commands(c.brokers).AllowSteps(topic, admin.Read)}
 		case errors.Is(err, sarama.ErrOffsetOutOfRange), errors.Is(err, sarama.ErrUnsupportedVersion),
 			time.Now().After(deadline):
 			return fmt.Errorf("topic %s: %w", topic, err)

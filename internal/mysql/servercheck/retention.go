@@ -40,6 +40,21 @@ func ReadRetention(query Query) (Retention, error) {
 	return retentionOf(vars, query)
 }
 
+// purgingServices purge binlogs by a schedule of their own. Only their domains show it.
+var purgingServices = map[string]string{
+	".db.ondigitalocean.com": "DigitalOcean", ".vultrdb.com": "Vultr", ".aivencloud.com": "Aiven",
+}
+
+// PurgingService returns the name of the service at an address if its Retention cannot be trusted, and otherwise "".
+func PurgingService(address string) string {
+	for domain, service := range purgingServices {
+		if strings.Contains(strings.ToLower(address), domain) {
+			return service
+		}
+	}
+	return ""
+}
+
 // RecommendedRetention outlasts a weekend.
 const RecommendedRetention = 3 * day
 

@@ -48,6 +48,7 @@ const (
 	LogBin            = "log_bin"
 	GTIDMode          = "gtid_mode"
 	Format            = "binlog_format"
+	RowImage          = "binlog_row_image"
 	ReplicaUpdates    = "log_replica_updates"
 	BinlogFilter      = "binlog filter"
 	ReplicationFilter = "replication filter"

@@ -129,3 +129,16 @@ func TestManagedServersDoNotKeepBinlogsForEver(t *testing.T) {
 		}
 	}
 }
+
+func TestServicesThatPurgeByThemselvesAreKnownByTheirDomain(t *testing.T) {
+	for address, want := range map[string]string{
+		"shop-do-user-1-0.b.db.ondigitalocean.com:25060": "DigitalOcean",
+		"shop.VultrDB.com:16751":                         "Vultr",
+		"shop.a.aivencloud.com:12691":                    "Aiven",
+		"db1:3306":                                       "",
+	} {
+		if got := PurgingService(address); got != want {
+			t.Errorf("%s: got %q, want %q", address, got, want)
+		}
+	}
+}

@@ -10,11 +10,18 @@ func SetVariable(name, value string) string {
 	return fmt.Sprintf("set %s=%s (on a managed server, in its parameter group)", name, value)
 }
 
+// EnableBinlog is the remedy for a server without a binlog.
+const EnableBinlog = "start it with --log-bin, or without --skip-log-bin; on RDS enable automated backups, " +
+	"on Cloud SQL point-in-time recovery, " +
+	"and on Aurora use the writer and set binlog_format=ROW in the cluster parameter group"
+
+// EnableGTIDs returns the remedy for a server without GTIDs. A relay can run during it.
+func EnableGTIDs() string {
+	return SetVariable(GTIDMode, on) + ", by the steps in docs/reference/checkpoints.md#switching-to-gtids"
+}
+
 func (r *Report) checkSettings() {
-	r.require(LogBin, on, "the server writes no binlog",
-		"start it with --log-bin, or without --skip-log-bin; on RDS enable automated backups, "+
-			"and on Aurora use the writer and set binlog_format=ROW in the cluster parameter group; "+
-			"rows that no server has logged need a snapshot")
+	r.require(LogBin, on, "the server writes no binlog", EnableBinlog+"; rows that no server has logged need a snapshot")
 	if !r.options.FilePositions && !r.vars.mariaDB() {
 		r.require(GTIDMode, on, "the relay needs GTIDs to record its position",
 			"set source.position to file, which cannot follow a failover; or set source.mode to poll; or "+

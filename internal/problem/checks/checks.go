@@ -30,6 +30,7 @@ const (
 	Tables  = "tables"  // a pattern matches tables
 	Brokers = "brokers" // the cluster responds
 	Topics  = "topics"  // the topics could be looked at
+	ACLs    = "ACLs"    // the brokers say what they deny
 	Schema  = "schema"  // a rule's subject is in the registry
 
 	Position   = "position"    // the checkpoint can be read

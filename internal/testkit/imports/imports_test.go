@@ -81,7 +81,7 @@ var rules = []rule{
 	}, pure: true},
 	{name: "internal/report", imports: []string{"relay"}},
 	{name: "relay/preflight", imports: []string{
-		"snapshot", "binlog", "binlog/*", "router", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
+		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
 	}},
@@ -188,7 +188,7 @@ var rules = []rule{
 		"internal/adopt/production",
 		"binlog", "binlog/*", "config", "router", "internal/table/outbox", "internal/mysql/mysqlsession",
 		"internal/table/rowscan",
-		"internal/mysql/mysqlconn", "internal/mysql/catalog",
+		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/mysql/servercheck",
 	}},
 	{name: "internal/kafka/schemaregistry", imports: []string{"router", "internal/mysql/jsonpath"}},
 	{name: "internal/kafka/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "relay/kafka"}},

@@ -1,0 +1,33 @@
+package check
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/relay/preflight"
+)
+
+// MissingACLs returns the commands for the ACLs that the items have found missing, each once. It returns an error if
+// the brokers could not be asked.
+func MissingACLs(items []preflight.Item) (commands []string, _ error) {
+	cause := ""
+	for _, item := range items {
+		if kafkaFailed(item) {
+			cause = item.Detail
+		}
+
+		asks := slices.Contains([]string{checks.Brokers, checks.Topics, checks.ACLs}, item.ID.Name)
+		if item.ID.Part == checks.Kafka && asks && item.State != preflight.OK {
+			return nil, fmt.Errorf("cannot ask Kafka which ACLs are missing: %s", cmp.Or(cause, item.Detail))
+		}
+
+		for _, command := range item.MissingACLs {
+			if !slices.Contains(commands, command) {
+				commands = append(commands, command)
+			}
+		}
+	}
+	return commands, nil
+}

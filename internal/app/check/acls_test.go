@@ -1,0 +1,32 @@
+package check
+
+import (
+	"slices"
+	"testing"
+
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/relay/preflight"
+)
+
+func TestNoACLIsMissingOnlyIfKafkaWasAsked(t *testing.T) {
+	t.Parallel()
+	found := []preflight.Item{{MissingACLs: []string{"a"}, Commands: []string{"x"}}, {MissingACLs: []string{"a", "b"}}}
+	for _, c := range []struct {
+		part  checks.Part
+		name  string
+		state preflight.State
+		asked bool
+	}{
+		{checks.Kafka, checks.Brokers, preflight.OK, true},
+		{checks.Source, checks.Login, preflight.Failed, true},
+		{checks.Kafka, checks.Brokers, preflight.Failed, false},
+		{checks.Kafka, checks.Topics, preflight.Unknown, false},
+		{checks.Kafka, checks.ACLs, preflight.Unknown, false},
+	} {
+		item := preflight.Item{ID: checks.ID{Part: c.part, Name: c.name}, State: c.state}
+		commands, err := MissingACLs(append(slices.Clone(found), item))
+		if (err == nil) != c.asked || slices.Equal(commands, []string{"a", "b"}) != c.asked {
+			t.Errorf("%+v: got %q, %v", c, commands, err)
+		}
+	}
+}
