@@ -91,11 +91,13 @@ tables:
     # The table's own names for the preset's columns.
     # columns: {aggregate_id: aggregateId}
     # Templates over columns, JSON paths and filters. They override the preset's. See docs/reference/templates.md.
-    topic: "outbox.event.{aggregate_type}"
+    topic: "outbox.event.{aggregate_type|topic}"
     key: "{aggregate_id}"
     value: "{payload}"
-    # Added after the preset's headers, in this order.
-    # headers:
+    # Added after the preset's headers, in this order. The name * makes a header of each member of a JSON object.
+    # Each rule needs its own list. Remove this one if the table has no column headers.
+    headers:
+      - {name: "*", value: "{headers}"}
     #   - {name: tenant, value: "{tenant_id}"}
     # A column for the record's timestamp, instead of kafka.timestamp. time_zone applies to a DATETIME.
     # timestamp: created_at

@@ -66,8 +66,30 @@ func TestWhatIsShippedIsWhatIsRecommended(t *testing.T) {
 			}
 		}
 		got, want := cfg.Tables[0], page.Tables[0]
-		if !slices.Equal(got.Headers, want.Headers) || got.AfterPublish != want.AfterPublish {
-			t.Errorf("%s has other headers or another cleanup than the checklist", name)
+		if got.Topic != want.Topic || !slices.Equal(got.Headers, want.Headers) || got.AfterPublish != want.AfterPublish {
+			t.Errorf("%s has another topic, other headers or another cleanup than the checklist", name)
+		}
+	}
+}
+
+func TestRulesToCopyKeepTheRecommendedHeadersAndFilter(t *testing.T) {
+	t.Parallel()
+	examples := []string{string(config.Example()), readPage(t, "deploy/compose/outbox-relay.yaml")}
+	page, _, _ := strings.Cut(readPage(t, "docs/build/rules.md"), "### From a list") // that section shows only from
+	for _, text := range append(examples, codeBlocks(page, "yaml")...) {
+		var file struct {
+			Tables []struct {
+				Table, Topic string
+				Headers      []config.Header
+			}
+		}
+		sandbox.Require(t, yaml.Unmarshal([]byte(text), &file))
+
+		for _, rule := range file.Tables {
+			unfiltered := rule.Topic == "" || strings.Contains(rule.Topic, "{aggregate_type}")
+			if unfiltered || !slices.Contains(rule.Headers, config.Header{Name: "*", Value: "{headers}"}) {
+				t.Errorf("%+v lacks the headers column or the filter |topic", rule)
+			}
 		}
 	}
 }
@@ -99,6 +121,9 @@ func TestRecommendedLinesFitTheFile(t *testing.T) {
 		"one address":   {source + table, "source.read_from", ""},
 		"two addresses": {"source: {address: [a, b]}\n" + table, "source.read_from", "[source] [read_from: primary] []"},
 		"of a source":   {shards, "source.read_from", "[sources[1]] [read_from: primary] []"},
+
+		"no GTIDs": {"source: {address: db, position: file}\n" + table, "source.position", "[source] [position: gtid] []"},
+		"GTIDs":    {source + table, "source.position", ""},
 
 		"a socket": {"source: {address: /mysql.sock}\n" + table, "source.tls.mode", ""},
 		"unverified TLS": {
@@ -171,8 +196,8 @@ func TestTheACLForOneTopicDoesNotOpenAll(t *testing.T) {
 	t.Parallel()
 	commands := setup.KafkaCommands(loadText(t, `tables: [{table: a.o, topic: "{topic}"}]`,
 		"source.address=db", "source.user=u", "kafka.brokers=k:1", "audit.enabled=true"))
-	holds(t, commands.AllowTopic("orders", admin.Read), []string{"--topic orders"})
-	holds(t, commands.AllowTopic(admin.ProbeSuffix, admin.Write), []string{"--topic '*'"})
+	holds(t, commands.AllowRule("orders", admin.Read), []string{"--topic orders"})
+	holds(t, commands.AllowRule(admin.ProbeSuffix, admin.Write), []string{"--topic '*'"})
 }
 
 func TestAPrintedCommandHasNoAccountOfAURL(t *testing.T) {

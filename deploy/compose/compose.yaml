@@ -1,4 +1,5 @@
 # A local playground with fixed passwords, on the loopback ports of "make dev". See docs/start/tutorial.md.
+# The option z labels a mounted file, so that a container can read it under SELinux.
 name: outbox-relay
 services:
   mysql:
@@ -7,8 +8,8 @@ services:
     environment: {MYSQL_ROOT_PASSWORD: playground, MYSQL_DATABASE: shop}
     ports: ["127.0.0.1:${DEV_MYSQL_PORT:-13306}:3306"]
     volumes:
-      - ./shop.sql:/docker-entrypoint-initdb.d/shop.sql:ro
-      - ../../examples/schema.sql:/docker-entrypoint-initdb.d/examples.sql:ro
+      - ./shop.sql:/docker-entrypoint-initdb.d/shop.sql:ro,z
+      - ../../examples/schema.sql:/docker-entrypoint-initdb.d/examples.sql:ro,z
       - mysql:/var/lib/mysql
     healthcheck:
       # Over TCP, which is off until shop.sql has run.
@@ -44,15 +45,15 @@ services:
       kafka: {condition: service_started}
     ports: ["127.0.0.1:${DEV_HTTP_PORT:-9733}:9733"]
     volumes:
-      - ./outbox-relay.yaml:/etc/outbox-relay/outbox-relay.yaml:ro
+      - ./outbox-relay.yaml:/etc/outbox-relay/outbox-relay.yaml:ro,z
       - relay:/var/lib/outbox-relay
 
   prometheus:
     image: prom/prometheus:v3.5.0
     ports: ["127.0.0.1:9090:9090"]
     volumes:
-      - ./prometheus.yaml:/etc/prometheus/prometheus.yml:ro
-      - ../prometheus-rules.yaml:/etc/prometheus/rules.yaml:ro
+      - ./prometheus.yaml:/etc/prometheus/prometheus.yml:ro,z
+      - ../prometheus-rules.yaml:/etc/prometheus/rules.yaml:ro,z
 
   grafana:
     image: grafana/grafana:12.1.0
@@ -61,9 +62,9 @@ services:
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/dashboards/outbox-relay.json
     ports: ["127.0.0.1:3000:3000"]
     volumes:
-      - ./grafana-datasource.yaml:/etc/grafana/provisioning/datasources/prometheus.yaml:ro
-      - ./grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/outbox-relay.yaml:ro
-      - ../grafana:/etc/dashboards:ro
+      - ./grafana-datasource.yaml:/etc/grafana/provisioning/datasources/prometheus.yaml:ro,z
+      - ./grafana-dashboards.yaml:/etc/grafana/provisioning/dashboards/outbox-relay.yaml:ro,z
+      - ../grafana:/etc/dashboards:ro,z
 
 volumes:
   mysql:

@@ -6,6 +6,7 @@ source:
   start: snapshot
 tables:
   - table: shop.outbox_events
+    topic: "outbox.event.{aggregate_type|topic}"
     headers: [{name: "*", value: "{headers}"}]
     after_publish: {action: mark, retention: 10m}
 kafka:

@@ -10,6 +10,7 @@ config:
     start: snapshot
   tables:
     - table: shop.outbox_events
+      topic: "outbox.event.{aggregate_type|topic}"
       headers: [{name: "*", value: "{headers}"}]
       after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:

@@ -12,6 +12,7 @@ config:
     - {name: shard2, address: "shard2.shop.svc:3306"}
   tables:
     - table: shop.outbox_events
+      topic: "outbox.event.{aggregate_type|topic}"
       headers: [{name: "*", value: "{headers}"}]
       after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:

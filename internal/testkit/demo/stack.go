@@ -19,6 +19,7 @@ name: shop
 source: {address: %q, user: outbox_relay, password: playground, start: snapshot}
 tables:
   - table: shop.outbox_events
+    topic: "outbox.event.{aggregate_type|topic}"
     headers: [{name: "*", value: "{headers}"}]
 kafka:
   brokers: [%q]

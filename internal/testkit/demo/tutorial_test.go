@@ -43,9 +43,9 @@ func TestTutorial(t *testing.T) {
 			r.expect(block[2])
 		}
 	}
-	r.expect("  relay: …invalid_topic")
+	r.expect("  relay: …invalid_headers")
 	for _, warning := range regexp.MustCompile("  relay: .*").FindAllString(r.output.String(), -1) {
-		if !strings.Contains(warning, "cause=paused") && !strings.Contains(warning, "invalid_topic") {
+		if !strings.Contains(warning, "cause=paused") && !strings.Contains(warning, "invalid_headers") {
 			t.Errorf("the tutorial does not explain this warning:%s", warning)
 		}
 	}
@@ -55,7 +55,7 @@ func TestTutorial(t *testing.T) {
 
 	// The commands that the stack prints work too.
 	printed := func(pattern string) string { return regexp.MustCompile(pattern).FindString(r.output.String()) }
-	r.enter(`sed -i.old 's/headers: .*/topic: edited/' outbox-relay.yaml`)
+	r.enter(`sed -i.old 's/topic: .outbox.event.*/topic: edited/' outbox-relay.yaml`)
 	r.enter(printed(`kill -HUP \d+`))
 	r.enter("until grep -q reloaded outbox-relay.log; do sleep 0.1; done; cd -")
 	r.enter(printed(`bin/dev/\d+/mysql -e "[^"]+"`))

@@ -17,8 +17,11 @@ func TestTheComposeFileIsValidAndStaysOnLoopback(t *testing.T) {
 	t.Parallel()
 	var project struct {
 		Services map[string]struct {
-			Volumes []struct{ Type, Source string }
-			Ports   []struct {
+			Volumes []struct {
+				Type, Source string
+				Bind         struct{ SELinux string }
+			}
+			Ports []struct {
 				HostIP    string `json:"host_ip"`
 				Published string
 			}
@@ -40,6 +43,9 @@ func TestTheComposeFileIsValidAndStaysOnLoopback(t *testing.T) {
 		for _, v := range service.Volumes {
 			if _, err := os.Stat(v.Source); v.Type == "bind" && err != nil {
 				t.Errorf("%s: %v", name, err)
+			}
+			if v.Type == "bind" && v.Bind.SELinux != "z" {
+				t.Errorf("under SELinux, %s cannot read %s", name, v.Source)
 			}
 		}
 		for _, p := range service.Ports {
