@@ -40,7 +40,7 @@ nfpms:
     rpm: {buildhost: localhost}
     contents:
       - {dst: /etc/outbox-relay, type: dir, file_info: {mode: 0o755, mtime: "{{ .Env.SOURCE_DATE }}"}}
-      - {src: deploy/outbox-relay.service, dst: /usr/lib/systemd/system/, file_info: *file}
+      - {src: bin/release/outbox-relay.service, dst: /usr/lib/systemd/system/, file_info: *file}
       - {src: bin/share/man/man1/*, dst: /usr/share/man/man1/, file_info: *file}
       - {src: bin/share/bash-completion/completions/*, dst: /usr/share/bash-completion/completions/, file_info: *file}
       - {src: bin/share/fish/vendor_completions.d/*, dst: /usr/share/fish/vendor_completions.d/, file_info: *file}

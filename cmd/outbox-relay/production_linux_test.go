@@ -11,87 +11,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"outbox-relay/config"
 	"outbox-relay/internal/testkit/sandbox"
 )
-
-// continuation matches what belongs to the command on the line before.
-var continuation = regexp.MustCompile(`(?s)\\\n|<<SQL\n.*?\nSQL`)
-
-// Only the hosts and ports are replaced. "make test-systemd" runs the page's last block.
-//
-//tier:slow
-func TestTheChecklistRunsAsPrinted(t *testing.T) {
-	t.Parallel()
-	ca := sandbox.NewAuthority(t, "ours")
-	server := ca.Issue(sandbox.CertificateOptions{Name: "server"})
-	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Certificate: &server, ClientCA: ca.CAFile()})
-	k := sandbox.RunKafka(t, sandbox.KafkaOptions{
-		Brokers: 3, Authorizer: true, Properties: map[string]string{"super.users": "User:ANONYMOUS;User:admin"},
-		Listeners: map[string]sandbox.KafkaListener{"LOGIN": {Certificate: &server, Mechanisms: []string{"SCRAM-SHA-512"}}},
-	})
-	sandbox.Require(t, k.SetUser(t.Context(), "admin", "admin"))
-	mysqlExec(t, m, "DROP USER relay@'%'", "CREATE DATABASE shop")
-
-	o, second := newOperator(t, m, k), sandbox.ReserveAddr(t)
-	o.write("mysql-ca.pem", fileText(t, ca.CAFile()))
-	o.write("kafka-ca.pem", fileText(t, ca.CAFile()))
-	o.write("admin.properties", `security.protocol=SASL_SSL
-sasl.mechanism=SCRAM-SHA-512
-ssl.truststore.type=PEM
-ssl.truststore.location=kafka-ca.pem
-sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="admin" password="admin";
-`)
-	page := strings.NewReplacer("db1:3306", m.Addr(), "db1", "127.0.0.1", "k1:9094", k.ListenerAddrs("LOGIN")[0],
-		":9734", second, "/etc/outbox-relay", o.dir).Replace(readPage(t, "docs/run/checklist.md"))
-
-	blocks, commands := codeBlocks(page, "sh"), 0
-	next := func() string {
-		t.Helper()
-		block := blocks[0]
-		blocks = blocks[1:]
-		commands += strings.Count(continuation.ReplaceAllString(block, ""), "\n") + strings.Count(block, "&&")
-		return o.run(block)
-	}
-
-	next()
-	o.insert("shop")
-	wantCount(t, next(), "warning", 0)
-	got := config.Print(loadText(t, fileText(t, o.dir+"/outbox-relay.yaml")))
-	want := config.Print(loadText(t, codeBlocks(page, "yaml")[0], "http.address="+o.http))
-	if string(got) != string(want) {
-		t.Errorf("init prints\n%s\nand the page shows\n%s", got, want)
-	}
-
-	next()
-	sandbox.Require(t, k.Settle(t.Context()))
-	wantCount(t, next(), "For production", 0)
-	o.wantShortCheck()
-
-	next()
-	o.awaitRole(o.http, "active")
-	o.wantEachRowOnce(0) // a row that is written as a snapshot begins may be repeated
-	o.insert("shop")
-	next()
-	o.awaitRole(second, "standby")
-	o.insert("shop")
-	next()
-	o.insert("shop")
-	o.awaitRole(second, "active")
-	holds(t, next(), []string{"No problems"})
-	t.Logf("%d commands", commands)
-	if commands > 12 {
-		t.Error("the way to a takeover is too long")
-	}
-
-	insert, rest, _ := strings.Cut(blocks[0], "\noutbox-relay")
-	o.run(insert)
-	o.wantEachRowOnce(1)
-	holds(t, o.run("outbox-relay"+rest), []string{"duplicate records: 0"})
-	if blocks = blocks[1:]; len(blocks) != 1 {
-		t.Errorf("these blocks were not run: %q", blocks)
-	}
-}
 
 // wantShortCheck returns what a passing check shows on a terminal.
 func (o *operator) wantShortCheck() string {

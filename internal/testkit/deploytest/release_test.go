@@ -191,7 +191,7 @@ func expectUnitRuns(t *testing.T, root string) {
 	const installed = "/etc/outbox-relay/outbox-relay.yaml"
 	config := o.config(t)
 	argv := strings.Fields(replace(t, unit["ExecStart"], installed, config))
-	cmd := exec.Command(root+"/usr/bin/"+argv[0], argv[1:]...)
+	cmd := exec.Command(root+argv[0], argv[1:]...)
 	cmd.Env = []string{"NOTIFY_SOCKET=" + socket.LocalAddr().String(), "WATCHDOG_USEC=" + unit["WatchdogSec"] + "000000"}
 	runtimeDir, err := os.MkdirTemp("", "run") //nolint:usetesting // t.TempDir is too long for a socket
 	must(t, err)
@@ -201,10 +201,8 @@ func expectUnitRuns(t *testing.T, root string) {
 	expect("READY=1")
 	expect("WATCHDOG=1\nSTATUS=active")
 	reload := func() *exec.Cmd {
-		sh := exec.Command("/bin/sh", "-c", unit["ExecReload"])
-		sh.Env = []string{
-			"PATH=" + root + "/usr/bin", "RUNTIME_DIRECTORY=" + runtimeDir, "MAINPID=" + strconv.Itoa(cmd.Process.Pid),
-		}
+		sh := exec.Command("/bin/sh", "-c", root+unit["ExecReload"])
+		sh.Env = []string{"RUNTIME_DIRECTORY=" + runtimeDir, "MAINPID=" + strconv.Itoa(cmd.Process.Pid)}
 		return sh
 	}
 	output(t, reload())

@@ -72,7 +72,7 @@ func TestTheDebUnderSystemd(t *testing.T) {
 	}
 	run := func(script string) string {
 		t.Helper()
-		return output(t, c.shell("trap 'journalctl -n 20 -u outbox-relay >&2' ERR\n"+script))
+		return output(t, c.shell("umask 027; trap 'journalctl -n 20 -u outbox-relay >&2' ERR\n"+script))
 	}
 	o := newOutbox(t)
 	firstBlock := func(page, heading string) string {
@@ -84,7 +84,10 @@ func TestTheDebUnderSystemd(t *testing.T) {
 	run("dpkg -i 1.2.3.deb; (umask 077; echo relay > " + secret + ")")
 	run(fmt.Sprintf("outbox-relay init %s --mysql mysql://relay@%s --brokers %s --set source.password_file=%s > %s",
 		o.table, o.servers[0].Addr(), brokers, secret, serviceConfig))
+	run("install /usr/bin/outbox-relay /usr/local/bin") // as "make install" does; the upgrade below must not run it
+	run("touch /etc/outbox-relay/admin.properties; chmod 750 /etc/outbox-relay")
 	run(firstBlock("checklist.md", "Run it as a service"))
+	run("test ! -e /etc/outbox-relay/admin.properties")
 	o.expectRelayed(t)
 	run(firstBlock("deploy.md", "## systemd"))
 	run("systemctl reload outbox-relay")
