@@ -68,7 +68,7 @@ func debeziumMessages(t *testing.T, group string) []debeziumMessage {
 func TestRelayPublishesWhatDebeziumPublished(t *testing.T) {
 	t.Parallel()
 	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
-	golden := debeziumMessages(t, "json")
+	golden := withTheSameValues(t, m, debeziumMessages(t, "json"))
 	var topics, want, tables []string
 	for _, g := range golden {
 		want = append(want, g.text())
@@ -96,11 +96,8 @@ func TestRelayPublishesWhatDebeziumPublished(t *testing.T) {
 		}
 	}
 	start := query(t, m, "SELECT @@global.gtid_executed")
-	// The JSON parser of MySQL 8.0 and 8.4 stores the next lower double for this text, as SELECT shows. The SQL parser
-	// of every version returns the double that Debezium was given.
-	sameDouble := strings.NewReplacer(`'{"n": 123456789012345680000}'`, `JSON_OBJECT('n', 123456789012345680000e0)`)
 	for _, g := range golden {
-		statements = append(statements, sameDouble.Replace(g.SQL))
+		statements = append(statements, g.SQL)
 	}
 	mysqlExec(t, m, statements...)
 
@@ -137,4 +134,24 @@ func TestRelayPublishesWhatDebeziumPublished(t *testing.T) {
 		}
 		t.Errorf("%d records, want %d", len(got), len(want))
 	}
+}
+
+// withTheSameValues returns messages whose statements store what Debezium was given, which was on MySQL 9. For four of
+// them, 8.0 and 8.4 store other values, as SELECT shows.
+func withTheSameValues(t *testing.T, m *sandbox.MySQL, golden []debeziumMessage) []debeziumMessage {
+	t.Helper()
+	// Their JSON parser returns a neighboring double for these. The SQL parser is exact.
+	for _, number := range []string{"123456789012345680000", "99999.99999999999"} {
+		for i, g := range golden {
+			golden[i].SQL = strings.Replace(g.SQL, `'{"n": `+number+`}'`, "JSON_OBJECT('n', "+number+"e0)", 1)
+		}
+	}
+
+	if strings.Contains(query(t, m, "SELECT JSON_ARRAY(TIME'100:00:01')"), "100:00:01") {
+		return golden
+	}
+	t.Log("two rows are left out, because this server changes the hours of a long TIME in JSON")
+	return slices.DeleteFunc(golden, func(g debeziumMessage) bool {
+		return strings.Contains(g.SQL, "'100:00:01' AS TIME") || strings.Contains(g.SQL, "'-838:59:58.5' AS TIME")
+	})
 }

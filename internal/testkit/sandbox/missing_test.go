@@ -30,6 +30,7 @@ func onlyPrograms(t *testing.T, names ...string) {
 	t.Setenv("TEST_SERVERS", "1") // without programs, nothing can be fetched or started
 	t.Setenv("PATH", dir)
 	t.Setenv("OUTBOX_RELAY_SANDBOX_MYSQL", "")
+	t.Setenv("OUTBOX_RELAY_SANDBOX_MYSQL_VERSION", "")
 	t.Setenv("OUTBOX_RELAY_CACHE", t.TempDir())
 }
 

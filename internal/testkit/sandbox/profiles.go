@@ -61,7 +61,9 @@ var (
 	}
 
 	CloudSQL = MySQLProfile{
-		options:    MySQLOptions{Version: "8.4", Args: []string{"--binlog-expire-logs-seconds=86400", "--partial-revokes=ON"}},
+		options: MySQLOptions{Version: "8.4", Args: []string{
+			"--binlog-expire-logs-seconds=86400", "--partial-revokes=ON",
+		}},
 		privileges: "APPLICATION_PASSWORD_ADMIN, CONNECTION_ADMIN, SET_ANY_DEFINER, SHOW_ROUTINE",
 	}
 )
