@@ -19,7 +19,7 @@ func (a *cli) checkACLs(source string) error {
 
 	var items []preflight.Item
 	for _, one := range asked {
-		report, _, err := check.Requirements(ctx, one, a.adviceFor(cfg, one))
+		report, err := check.Run(ctx, one, a.adviceFor(cfg, one))
 		if err != nil {
 			return err
 		}
@@ -31,7 +31,8 @@ func (a *cli) checkACLs(source string) error {
 		return err
 	}
 	if len(commands) == 0 {
-		fmt.Fprintln(a.err, "# No ACL is missing.")
+		fmt.Fprintln(a.err, "# No ACL is missing for the topics that Kafka lists or recent rows name.\n"+
+			"# Another sender's ACLs can hide its topics. To ask about those, name each in: outbox-relay check --topics")
 		return nil
 	}
 	_, err = fmt.Fprintln(a.out, strings.Join(commands, "\n"))

@@ -60,6 +60,18 @@ func TestTheACLForAnOldSendersTopicClosesNoOther(t *testing.T) {
 	others.wantUnharmed()
 	o.run("outbox-relay run --until-caught-up")
 	o.wantEachRowOnce(0)
+
+	// A relay that has run gets a warning, and the ACL.
+	sandbox.Require(t, o.k.Grant(
+		sandbox.ACL{User: "billing", Resource: "topic", Name: "next.order", Operation: sarama.AclOperationWrite}))
+	const next = " --set 'tables.0.topic=next.{aggregate_type}'"
+	holds(t, o.run("outbox-relay check"+next), []string{"recent rows name it"})
+	holds(t, o.run("outbox-relay check --acls"+next), []string{"--topic next.order\n"})
+
+	// No rule names the old sender's topics yet.
+	out, _ := o.try("outbox-relay check --topics 'next.order,invoices,other.*'")
+	holds(t, out, []string{"--operation Read --topic next.order\n"})
+	wantCount(t, out, "kafka-acls.sh", 1)
 }
 
 func TestOnePassAddsEveryMissingACL(t *testing.T) {

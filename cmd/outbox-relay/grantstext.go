@@ -63,7 +63,8 @@ func (r *rights) lockoutWarning(cfg *config.Config) string {
 		return ""
 	}
 	return "# warning: if the brokers have " + admin.OpenSetting + "=true, as on MSK, a topic's first ACL locks all\n" +
-		"# other users out of it. For only the missing ACLs, which lock nobody out, run: outbox-relay check --acls\n"
+		"# other users out of it. One on a prefix or on * does that to every topic that it covers.\n" +
+		"# For only the missing ACLs, which lock nobody out, run: outbox-relay check --acls\n"
 }
 
 // kafkaNotes returns what an administrator must know to run the commands.

@@ -69,7 +69,7 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 		}
 	}
 
-	if err == nil && k.plan.stored == nil { // a relay that has run reports these topics as stalled
+	if err == nil && k.plan.SampleTopics {
 		k.hiddenTopics(ctx, uses, slices.Concat(visible, done))
 	}
 }
@@ -86,11 +86,16 @@ func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, know
 	slices.Sort(named)
 	named = slices.DeleteFunc(slices.Compact(named), func(topic string) bool { return slices.Contains(known, topic) })
 
+	state := Failed
+	if k.plan.stored != nil { // the rows may be those of an earlier rule, or given up
+		state = Warning
+	}
+
 	k.askAbout(named)
 	from := len(k.items)
 	for _, topic := range named {
 		if k.denied[topic].Has(admin.Write) {
-			k.unwritable(Failed, "topic "+topic, topic, "recent rows name it, and the user may not write to it")
+			k.unwritable(state, "topic "+topic, topic, "recent rows name it, and the user may not write to it")
 		}
 	}
 	tolerate(k.items[from:]) // the other topics would flow

@@ -51,7 +51,7 @@ func Lacking(c *config.Config) []Setting {
 		Apply:   func() { c.Source.ReadFrom = config.ReadFromPrimary },
 	}, {
 		Key: "source.position", Section: "source", Lines: []string{"position: gtid"},
-		Why:     "follows a failover of MySQL; first turn gtid_mode on",
+		Why:     "follows a failover of MySQL; it needs gtid_mode=ON",
 		lacking: c.Source.Position == config.PositionFile && !c.Source.Polls(),
 	}, {
 		Key: "source.tls.mode", Section: "source.tls", Lines: verifyingLines(c.Source.TLS),

@@ -141,7 +141,8 @@ func (c *comparison) addGaps(r *Result) (otherTopics bool) {
 	unseen := slices.DeleteFunc(slices.Collect(maps.Keys(c.routes)), func(route string) bool { return c.routes[route] })
 	if len(unseen) > 0 {
 		r.Gaps = append(r.Gaps, fmt.Sprintf("rows whose %s is %s have no recent record, so they were not compared; "+
-			"if they go to another topic, add it to --topics; if they are not meant for Kafka, leave them out with when_not",
+			"if they go to another topic, add it to --topics, by its full name if ACLs may hide it; "+
+			"if they are not meant for Kafka, leave them out with when_not",
 			c.Table.RouteColumn, listed(unseen)))
 	}
 	unsent, sent := c.passedOver()

@@ -78,7 +78,7 @@ func (t *topics) discover(ctx context.Context) error {
 		}
 		if len(matching) == before {
 			return fmt.Errorf("no topic matches %.200q, or the Kafka user may not Describe it; "+
-				"correct --topics, or allow Describe and Read on it", pattern)
+				"correct --topics, or allow Describe and Read on it; * does not match a topic that ACLs hide", pattern)
 		}
 	}
 	partitionsOf := t.cluster.PartitionsOfAll(ctx, matching)

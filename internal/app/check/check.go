@@ -19,11 +19,19 @@ import (
 	"outbox-relay/router"
 )
 
+// frequency says how often checks run, and so how much they may read.
+type frequency uint8
+
+const (
+	once       frequency = iota // for a command
+	repeatedly                  // in a running relay
+)
+
 // Run looks at everything that the relay of a configuration needs.
 func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*preflight.Report, error) {
-	report, stored, err := requirements(ctx, cfg, f)
+	report, stored, err := requirements(ctx, cfg, f, once)
 	if err == nil {
-		cfg, report, err = checkRenamed(ctx, cfg, f, report, stored)
+		cfg, report, err = checkRenamed(ctx, cfg, f, once, report, stored)
 	}
 	if err != nil {
 		return nil, err
@@ -64,9 +72,9 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 func Requirements(
 	ctx context.Context, cfg *config.Config, f setup.RunOptions,
 ) (*preflight.Report, *checkpoint.Checkpoint, error) {
-	report, stored, err := requirements(ctx, cfg, f)
+	report, stored, err := requirements(ctx, cfg, f, repeatedly)
 	if err == nil {
-		_, report, err = checkRenamed(ctx, cfg, f, report, stored)
+		_, report, err = checkRenamed(ctx, cfg, f, repeatedly, report, stored)
 	}
 	if err == nil {
 		f.CompleteItems(report.Items)
@@ -77,7 +85,8 @@ func Requirements(
 // checkRenamed replaces a report of requirements if rules have followed their tables to other names. It also returns
 // the configuration that the report is about. stored may be nil.
 func checkRenamed(
-	ctx context.Context, cfg *config.Config, f setup.RunOptions, report *preflight.Report, stored *checkpoint.Checkpoint,
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, runs frequency,
+	report *preflight.Report, stored *checkpoint.Checkpoint,
 ) (*config.Config, *preflight.Report, error) {
 	if stored == nil || !slices.ContainsFunc(report.Items, ComparesTable) { // the search would wait for the source
 		return cfg, report, nil
@@ -86,7 +95,7 @@ func checkRenamed(
 	renamed := plan.AsChecked(cfg)
 	if renamed != cfg {
 		var err error
-		if report, _, err = requirements(ctx, renamed, f); err != nil {
+		if report, _, err = requirements(ctx, renamed, f, runs); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -98,7 +107,7 @@ func checkRenamed(
 
 // requirements is Requirements without CompleteItems.
 func requirements(
-	ctx context.Context, cfg *config.Config, f setup.RunOptions,
+	ctx context.Context, cfg *config.Config, f setup.RunOptions, runs frequency,
 ) (*preflight.Report, *checkpoint.Checkpoint, error) {
 	login := setup.Login(cfg)
 	login.Program += " check"
@@ -142,7 +151,7 @@ func requirements(
 		CheckpointTopic: setup.CheckpointTopic(cfg), ProbeCheckpoint: setup.ProbeCheckpoint(cfg),
 		PassGap:          cfg.Source.OnGap == config.PolicySkip || cfg.Source.OnGap == config.PolicySnapshot,
 		ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue, Origin: setup.OriginOf(cfg),
-		Audit:   cfg.Audit.Enabled,
+		Audit: cfg.Audit.Enabled, SampleTopics: runs == once,
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },
 		BindRenamed: history.BindRenamed,
 	})

@@ -107,7 +107,7 @@ func (s OldSender) adopt(
 		}
 	}
 
-	report := preflight.Report{Items: s.items(c, err)}
+	report := preflight.Report{Items: s.items(ctx, &p.Config, c, err)}
 	p.Differs = report.Count(preflight.Failed) > 0
 	return report.Items
 }

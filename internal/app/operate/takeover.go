@@ -12,6 +12,7 @@ import (
 	"outbox-relay/internal/adopt/takeover"
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
@@ -45,7 +46,7 @@ type senderComparison struct {
 // Check compares the records of the rules with those of the old sender.
 func (s OldSender) Check(ctx context.Context, cfg *config.Config) []preflight.Item {
 	c, err := s.compare(ctx, cfg)
-	return s.items(c, err)
+	return s.items(ctx, cfg, c, err)
 }
 
 func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComparison, error) {
@@ -120,12 +121,18 @@ func withReadableBinlog(ctx context.Context, cfg *config.Config) (*config.Config
 }
 
 // items reports a comparison, or the error that has ended it.
-func (s OldSender) items(c *senderComparison, err error) (items []preflight.Item) {
+func (s OldSender) items(
+	ctx context.Context, cfg *config.Config, c *senderComparison, err error,
+) (items []preflight.Item) {
 	add := func(state preflight.State, name, detail, remedy string) {
 		items = append(items, preflight.Item{Area: "old sender", Name: name, State: state, Detail: detail, Remedy: remedy})
 	}
 	if err != nil {
 		add(preflight.Failed, "records", "nothing was compared: "+err.Error(), "")
+		if acls := setup.ReadingACLs(ctx, cfg, s.Topics); len(acls) > 0 {
+			item := &items[0]
+			item.Remedy, item.Commands, item.MissingACLs = "let the user read these topics, and run this again", acls, acls
+		}
 		return items
 	}
 	anyPair := slices.ContainsFunc(c.tables, func(t comparedTable) bool { return t.result != nil })

@@ -3,6 +3,7 @@ package setup
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/kafka/admin"
@@ -14,6 +15,24 @@ import (
 func PublishingACLs(ctx context.Context, cfg *config.Config, topics []string) problem.Steps {
 	grants, _ := missingACLs(ctx, cfg, topics, "")
 	return grants
+}
+
+// ReadingACLs returns the commands that allow Read on those of the topics that are known to deny it. Kafka cannot be
+// asked about a pattern, so those are left out.
+func ReadingACLs(ctx context.Context, cfg *config.Config, topics []string) (commands []string) {
+	named := slices.DeleteFunc(slices.Clone(topics), func(topic string) bool { return strings.ContainsAny(topic, "*?[") })
+	if len(named) == 0 || KafkaCommands(cfg).IAM { // with IAM, each command would replace the policy of the last
+		return nil
+	}
+
+	_, denied := missingACLs(ctx, cfg, named, "")
+	for _, topic := range named {
+		if denied[topic].Has(admin.Read) {
+			reading := admin.ACL{Resource: admin.Topic, Name: topic, Operations: []string{admin.Read}}
+			commands = append(commands, KafkaCommands(cfg).Allow(reading))
+		}
+	}
+	return commands
 }
 
 // WithDeadLetterACLs returns err. If that is for the lack of an ACL, it adds the steps that grant all which the dead
