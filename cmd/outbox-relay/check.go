@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -31,7 +32,7 @@ On a terminal, the checks that passed are only counted; --all shows them.
 Once nothing fails, it ends with the lines that the file lacks of the recommended setup. They are not warnings.
 
 With --acls it prints only the commands that add the missing Kafka ACLs, for a pipe into sh. They take no access from
-other users. It then exits 1 only if it cannot ask Kafka.
+other users. It then exits 1 only if it cannot ask Kafka. It also covers the topics that --topics names in full.
 
 Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
 paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference
@@ -47,8 +48,11 @@ Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
 			if err := parseTopics(c, topics); err != nil {
 				return usageError{err}
 			}
+			if acls && asJSON {
+				return usageError{errors.New("--acls prints a script; with --json alone, each item has its missing_acls")}
+			}
 			if acls {
-				return a.checkACLs(source)
+				return a.checkACLs(source, topics)
 			}
 			return a.check(source, topics, asJSON, all)
 		},
@@ -58,8 +62,6 @@ Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
 	c.Flags().BoolVar(&all, "all", false, "show the checks that passed on a terminal too")
 	c.Flags().BoolVar(&acls, "acls", false, "print only the commands that add the missing Kafka ACLs")
 	sourceFlag(c, &source, "all if not given")
-	c.MarkFlagsMutuallyExclusive("acls", "json")
-	c.MarkFlagsMutuallyExclusive("acls", "topics")
 	return c
 }
 

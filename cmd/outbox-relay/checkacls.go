@@ -5,11 +5,14 @@ import (
 	"strings"
 
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/relay/preflight"
 )
 
 // checkACLs prints a script that adds the missing ACLs. Standard output has nothing else, so that a shell can read it.
-func (a *cli) checkACLs(source string) error {
+// topics are those of an old sender, which the relay is to take over.
+func (a *cli) checkACLs(source string, topics []string) error {
 	cfg, asked, err := a.loadSources(source)
 	if err != nil {
 		return err
@@ -25,14 +28,16 @@ func (a *cli) checkACLs(source string) error {
 		}
 		items = append(items, report.Items...)
 	}
+	takenOver := setup.TopicACLs(ctx, asked[0], topics, admin.Write, admin.DescribeConfigs, admin.Read)
+	items = append(items, preflight.Item{MissingACLs: takenOver})
 
 	commands, err := check.MissingACLs(items)
 	if err != nil {
 		return err
 	}
 	if len(commands) == 0 {
-		fmt.Fprintln(a.err, "# No ACL is missing for the topics that Kafka lists or recent rows name.\n"+
-			"# Another sender's ACLs can hide its topics. To ask about those, name each in: outbox-relay check --topics")
+		fmt.Fprintln(a.err, "# No ACL is missing for the topics that the relay can find.\n"+
+			"# Another sender's ACLs can hide its topics. To ask about those, add --topics with their full names.")
 		return nil
 	}
 	_, err = fmt.Fprintln(a.out, strings.Join(commands, "\n"))

@@ -72,6 +72,9 @@ func TestTheACLForAnOldSendersTopicClosesNoOther(t *testing.T) {
 	out, _ := o.try("outbox-relay check --topics 'next.order,invoices,other.*'")
 	holds(t, out, []string{"--operation Read --topic next.order\n"})
 	wantCount(t, out, "kafka-acls.sh", 1)
+	out = o.run("outbox-relay check --acls --topics 'next.order,invoices,other.*'")
+	holds(t, out, []string{"--operation Write --operation DescribeConfigs --operation Read --topic next.order\n"})
+	wantCount(t, out, "kafka-acls.sh", 1)
 }
 
 func TestOnePassAddsEveryMissingACL(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
@@ -129,7 +130,7 @@ func (s OldSender) items(
 	}
 	if err != nil {
 		add(preflight.Failed, "records", "nothing was compared: "+err.Error(), "")
-		if acls := setup.ReadingACLs(ctx, cfg, s.Topics); len(acls) > 0 {
+		if acls := setup.TopicACLs(ctx, cfg, s.Topics, admin.DescribeConfigs, admin.Read); len(acls) > 0 {
 			item := &items[0]
 			item.Remedy, item.Commands, item.MissingACLs = "let the user read these topics, and run this again", acls, acls
 		}
@@ -145,7 +146,8 @@ func (s OldSender) items(
 			continue
 		case r == nil:
 			add(preflight.Failed, name, "nothing was compared: "+t.unpaired.Reason,
-				"name the old sender's topics with --topics; if it changes the payload and sends no id, "+
+				"name the old sender's topics with --topics, in full if ACLs may hide them; "+
+					"if it changes the payload and sends no id, "+
 					`compare the records of "outbox-relay run --dry-run" yourself`)
 			continue
 		case r.Same < r.Rows:

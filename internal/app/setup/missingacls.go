@@ -17,9 +17,9 @@ func PublishingACLs(ctx context.Context, cfg *config.Config, topics []string) pr
 	return grants
 }
 
-// ReadingACLs returns the commands that allow Read on those of the topics that are known to deny it. Kafka cannot be
+// TopicACLs returns the commands that allow the operations on each topic that is known to deny one. Kafka cannot be
 // asked about a pattern, so those are left out.
-func ReadingACLs(ctx context.Context, cfg *config.Config, topics []string) (commands []string) {
+func TopicACLs(ctx context.Context, cfg *config.Config, topics []string, operations ...string) (commands []string) {
 	named := slices.DeleteFunc(slices.Clone(topics), func(topic string) bool { return strings.ContainsAny(topic, "*?[") })
 	if len(named) == 0 || KafkaCommands(cfg).IAM { // with IAM, each command would replace the policy of the last
 		return nil
@@ -27,9 +27,9 @@ func ReadingACLs(ctx context.Context, cfg *config.Config, topics []string) (comm
 
 	_, denied := missingACLs(ctx, cfg, named, "")
 	for _, topic := range named {
-		if denied[topic].Has(admin.Read) {
-			reading := admin.ACL{Resource: admin.Topic, Name: topic, Operations: []string{admin.Read}}
-			commands = append(commands, KafkaCommands(cfg).Allow(reading))
+		if slices.ContainsFunc(operations, denied[topic].Has) {
+			a := admin.ACL{Resource: admin.Topic, Name: topic, Operations: operations}
+			commands = append(commands, KafkaCommands(cfg).Allow(a))
 		}
 	}
 	return commands
