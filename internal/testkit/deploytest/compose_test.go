@@ -76,7 +76,7 @@ func TestPrometheusFillsTheDashboardAndNoticesADeadRelay(t *testing.T) {
 	shop := exec.Command(relayBinary(t), "run", "--config", write(t, dir+"/relay.yaml", config))
 	targets := fmt.Sprintf("%q, %q",
 		runRelay(t, shop), runRelay(t, exec.Command(relayBinary(t), "run", "--config", other.config(t))))
-	must(t, m.Exec(t.Context(), "INSERT INTO shop.outbox_events SET aggregate_type = 'not a topic', "+
+	must(t, m.Exec(t.Context(), "INSERT INTO shop.outbox_events SET aggregate_type = 'order', headers = '[1]', "+
 		"aggregate_id = 1, event_type = 'Placed', payload = '{}', idempotency_key = UUID()"))
 
 	addr := sandbox.ReserveAddr(t)
@@ -102,7 +102,7 @@ func TestPrometheusFillsTheDashboardAndNoticesADeadRelay(t *testing.T) {
 	}
 	t.Logf("%d queries returned data", len(queries))
 
-	expectData(`ALERTS{alertname="OutboxRelayDeadLetters", source="shop", reason="invalid_topic"}`)
+	expectData(`ALERTS{alertname="OutboxRelayDeadLetters", source="shop", reason="invalid_headers"}`)
 	must(t, shop.Process.Kill())
 	expectData(`ALERTS{alertname="OutboxRelayDown", source="shop"} and on () outbox_relay_ready == 1`)
 	for _, query := range queries {
