@@ -159,8 +159,11 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 	}
 	label = "transactional.id " + k.plan.Name
 	if in.ID != nil {
-		k.add(Failed, label, "%v", in.ID).with(storeEffect(in.ID)).
-			allow(k.grant(), k.commands.Allow(admin.Transactions(k.plan.Name)))
+		item := k.add(Failed, label, "%v", in.ID).with(storeEffect(in.ID))
+		item.do(k.grant(), k.commands.Allow(admin.Transactions(k.plan.Name)))
+		if permission.TransactionsDenied(in.ID) {
+			item.MissingACLs = item.Commands
+		}
 		return
 	}
 	k.add(OK, label, "it has a coordinator, and the user is not denied it")

@@ -130,3 +130,8 @@ func Lacked(err error) bool {
 
 // ClusterDenied reports whether err is for the lack of an ACL on the cluster.
 func ClusterDenied(err error) bool { return errors.Is(err, sarama.ErrClusterAuthorizationFailed) }
+
+// TransactionsDenied reports whether err is for the lack of an ACL on a transactional.id.
+func TransactionsDenied(err error) bool {
+	return errors.Is(err, sarama.ErrTransactionalIDAuthorizationFailed)
+}
