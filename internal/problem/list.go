@@ -72,9 +72,14 @@ func (p Problem) hasSameRemedy(other Problem) bool {
 	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" { // a stored one is closed by its id
 		return false
 	}
-	first := p.Steps[0]
-	_, own := verbOf(first.Command)
-	return first.Kind == Fix && first.Command != "" && !own && first.Command == other.Steps[0].Command
+	step := p.Steps.broadest()
+	_, own := verbOf(step.Command)
+	return step.Kind == Fix && step.Command != "" && !own && step.Command == other.Steps.broadest().Command
+}
+
+// broadest returns the step that is Broad, or else the first. There must be one step.
+func (s Steps) broadest() Step {
+	return s[max(0, slices.IndexFunc(s, func(step Step) bool { return step.Broad }))]
 }
 
 // errorNumber is what the MySQL drivers put before the server's own sentence. The log keeps it.

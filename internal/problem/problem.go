@@ -135,6 +135,8 @@ type Step struct {
 	Restarts bool `json:"restarts,omitempty"`
 	// ByHand is set if another step does the same with less work. [Steps.Shown] leaves such a step out.
 	ByHand bool `json:"by_hand,omitempty"`
+	// Broad is set if the step does for many subjects, such as topics, what the first step does for one.
+	Broad bool `json:"-"`
 }
 
 // Do returns a Fix step without a command.

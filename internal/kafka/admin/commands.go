@@ -124,8 +124,11 @@ func (c Commands) AllowSteps(topic, operation string) problem.Steps {
 	if all == one {
 		return steps
 	}
-	return append(steps, problem.Run(problem.Fix,
-		"or allow all topics of the rule, which can lock others out of them under "+OpenSetting+", as on MSK", all))
+
+	broad := problem.Run(problem.Fix,
+		"or allow all topics of the rule, which can lock others out of them under "+OpenSetting+", as on MSK", all)
+	broad.Broad = true
+	return append(steps, broad)
 }
 
 // neededFor returns the narrowest ACL of the configuration that has an operation on a topic.
