@@ -269,6 +269,8 @@ func (s *session) blockers(st *Status, in input, e evidence) []blocker {
 		return found
 	}
 	switch {
+	case awaitsBrokers(3*s.o.Heartbeat, st, e.sink):
+		return append(found, starting("starting: connecting to Kafka"))
 	case s.snapshot == nil && s.awaitsFirstRow(st, e.src):
 		return append(found, starting("starting: reading the first rows"))
 	case s.snapshot == nil, in == s.input:
@@ -278,6 +280,13 @@ func (s *session) blockers(st *Status, in input, e evidence) []blocker {
 		s.snapshot.wasReady.Store(true)
 	}
 	return found
+}
+
+// awaitsBrokers reports whether the relay has just started, and no broker has responded yet. A relay with a wrong
+// password must not look ready until that counts as an outage.
+func awaitsBrokers(patience time.Duration, st *Status, sink SinkStats) bool {
+	unconnected := sink.Connected != nil && len(sink.Connected) == 0
+	return unconnected && sink.LastAnswer.IsZero() && !overdue(st.StartedAt, patience)
 }
 
 // awaitsFirstRow reports whether the session has just connected, and has neither published a row nor found that there

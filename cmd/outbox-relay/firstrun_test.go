@@ -28,6 +28,18 @@ func TestStatusWaitsForTheRelayAndExplainsAHalt(t *testing.T) {
 	}
 }
 
+func TestAnIdleRelayIsNotReadyBeforeABrokerResponds(t *testing.T) {
+	t.Parallel()
+	m := sandbox.SharedMySQL(t)
+	table := m.NewDatabase(t) + ".o"
+	mysqlExec(t, m, "CREATE TABLE "+table+" "+outboxColumns)
+	s := newSite(t, rules(m.Addr(), nothingListens, table, ""))
+
+	r := s.start("run", "--set=source.heartbeat=30s")
+	s.awaitReadyz(r, 503, "starting: connecting to Kafka")
+	holds(t, s.exits(1, "status", "--wait=1s"), []string{"connecting to Kafka"})
+}
+
 func TestRunEndsAtItsTimeout(t *testing.T) {
 	t.Parallel()
 	s := newPrintSite(t, "file")
