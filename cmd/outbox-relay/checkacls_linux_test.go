@@ -77,6 +77,22 @@ func TestTheACLForAnOldSendersTopicClosesNoOther(t *testing.T) {
 	wantCount(t, out, "kafka-acls.sh", 1)
 }
 
+func TestAnACLForOneTopicDoesNotHideThatAnotherIsMissing(t *testing.T) {
+	t.Parallel()
+	o, others := besideAnotherTeam(t, false)
+	sandbox.Require(t, o.k.CreateTopic(t.Context(), "outbox.event.refund", 1, 0, nil))
+	sandbox.Require(t, o.k.Grant(
+		sandbox.ACL{User: "relay", Resource: "topic", Name: "outbox.event.refund", Operation: sarama.AclOperationAll}))
+
+	out, _ := o.try("outbox-relay check")
+	holds(t, out, []string{"topic outbox.event.order", "recent rows name it", " 1 failed"})
+
+	o.applyMissingACLs("")
+	others.wantUnharmed()
+	o.run("outbox-relay run --until-caught-up")
+	o.wantEachRowOnce(0)
+}
+
 func TestOnePassAddsEveryMissingACL(t *testing.T) {
 	t.Parallel()
 	o, others := besideAnotherTeam(t, false)

@@ -30,6 +30,7 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 		seen[name] = true
 	}
 	said := map[[2]string]bool{}
+	closed := map[string]bool{} // the templates that allow no topic, which one ACL mends
 	for _, u := range uses {
 		// A broker hides the topics that the user may not see, but says by name whether it would allow one.
 		probe := prefixOf(u) + admin.ProbeSuffix
@@ -46,6 +47,7 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 			return !u.Matches(name) || slices.Contains(done, name) && !slices.Contains(rows, name)
 		})
 		if !k.patternAllowed(label, probe, matching) {
+			closed[u.Template] = true
 			continue
 		}
 		var fresh []string
@@ -70,18 +72,17 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 	}
 
 	if err == nil && k.plan.SampleTopics {
+		uses = slices.DeleteFunc(uses, func(u router.TopicUse) bool { return closed[u.Template] })
 		k.hiddenTopics(ctx, uses, slices.Concat(visible, done))
 	}
 }
 
-// hiddenTopics finds the topics that recent rows name, and that another user's ACLs have closed although their prefix
-// is open. Kafka does not list them, and the probe does not stand for them.
+// hiddenTopics finds the topics that recent rows name, and that Kafka does not list. Either the user's ACLs name single
+// topics, or another user's ACLs have closed them although their prefix is open.
 func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, known []string) {
 	var named []string
 	for _, u := range uses {
-		if !k.denied[prefixOf(u)+admin.ProbeSuffix].Has(admin.Write) {
-			named = append(named, k.plan.recentTopics(ctx, u)...)
-		}
+		named = append(named, k.plan.recentTopics(ctx, u)...)
 	}
 	slices.Sort(named)
 	named = slices.DeleteFunc(slices.Compact(named), func(topic string) bool { return slices.Contains(known, topic) })
