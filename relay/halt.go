@@ -89,8 +89,11 @@ func (h *HaltError) Error() string {
 	}
 	if h.Poison != nil && h.relay != nil && s.Command != "" { // fix needs a running relay
 		o := &h.relay.o
-		id := problem.List(o.Name, []problem.Problem{h.cause()})[0].ID
-		text = problem.Join(text, problem.GiveUpRow(id, o.advice).Line())
+		listed := problem.List(o.Name, []problem.Problem{h.cause()})[0]
+		if step, ok := listed.FixRow(o.advice); ok {
+			text = problem.Join(text, step.Line())
+		}
+		text = problem.Join(text, problem.GiveUpRow(listed.ID, o.advice).Line())
 	}
 	if s.Command != "" {
 		text = problem.Join(text, h.skipStep().Line())

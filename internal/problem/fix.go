@@ -33,10 +33,11 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		}
 		if TopicCanHelp(p.Reason) {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })
-			p.Steps = p.Steps.beforeGivingUp(
-				Run(Fix, "after a change of the topic or of the row, try again with", complete(command)).Restarting())
-		} else if len(p.Rows.FirstIDs) > 0 {
-			p.Steps = p.Steps.withFixFromTable(complete(command))
+		} else if i := slices.IndexFunc(p.Steps, publishes); i >= 0 && len(p.Rows.FirstIDs) > 0 {
+			p.Steps[i].ByHand = true // fix takes its place
+		}
+		if step, ok := p.FixRow(complete); ok {
+			p.Steps = p.Steps.beforeGivingUp(step)
 		}
 	case p.Code == TopicStalled && skips && p.Countable:
 		if !p.Steps.Has(Publish) { // a polling relay has its own way
@@ -75,17 +76,22 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	return p
 }
 
-// withFixFromTable returns the steps of a halt with the command that publishes its row from the table. If another step
-// does that, only the binlog's copy is bad. There is then nothing to correct, and fix takes that step's place.
-func (s Steps) withFixFromTable(command string) Steps {
-	repair := slices.IndexFunc(s, func(step Step) bool { return step.Kind == Publish })
-	if repair < 0 {
-		return s.beforeGivingUp(Run(Fix, "or correct the row in its table, and run", command).Restarting())
-	}
+func publishes(s Step) bool { return s.Kind == Publish }
 
-	s = slices.Clone(s)
-	s[repair].ByHand = true
-	return s.beforeGivingUp(Run(Fix, "to publish such rows from their table, run", command).Restarting())
+// FixRow returns the step that ends a halt by publishing its poison row, if fix can do that. p must have its id.
+func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) {
+	var text string
+	switch {
+	case TopicCanHelp(p.Reason):
+		text = "after a change of the topic or of the row, try again with"
+	case len(p.Rows.FirstIDs) == 0:
+		return Step{}, false
+	case p.Steps.Has(Publish): // only the binlog's copy is bad, so there is nothing to correct
+		text = "to publish such rows from their table, run"
+	default:
+		text = "or correct the row in its table, and run"
+	}
+	return Run(Fix, text, complete("outbox-relay fix "+quote.Shell(p.ID))).Restarting(), true
 }
 
 // GiveUpRow returns the step that ends the halt with that id without its poison row, and leaves no other problem.
