@@ -148,7 +148,8 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 				for _, warning := range q.Warnings() {
 					fmt.Fprintln(d.err, "warning:", quote.Terminal(warning))
 				}
-				err = do(ctx, deadLetterQueue{q, one, cfg.Each(), relayClient{cfg, one}, topic, d.discardLine(one.Name, topic)})
+				running := relayClient{whole: cfg, source: one}
+				err = do(ctx, deadLetterQueue{q, one, cfg.Each(), running, topic, d.discardLine(one.Name, topic)})
 				q.Close()
 			}
 			errs = append(errs, setup.WithDeadLetterACLs(ctx, one, topic, err))

@@ -77,7 +77,8 @@ Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 
 	yesFlag(c, &f.yes, "accept the plans; this neither gives up rows nor answers a question")
 	c.Flags().BoolVar(&f.request.DryRun, "dry-run", false, "show the plans and change nothing")
 	c.Flags().BoolVar(&f.asJSON, "json", false, "print one JSON object per problem")
-	c.Flags().BoolVar(&f.request.GiveUp, "give-up", false, "close the problem even if rows are gone or cannot be checked")
+	c.Flags().BoolVar(&f.request.GiveUp, "give-up", false,
+		"abandon the rows that cannot be published, and close the problem")
 	c.Flags().BoolVar(&f.request.All, "all", false,
 		"with --give-up at a halt, also drop the later bad rows that you have not corrected")
 	c.Flags().BoolVar(&f.request.NothingDeleted, "nothing-deleted", false,
@@ -129,7 +130,8 @@ func (f *fixing) jobOf(whole, cfg *config.Config) *fix.Job {
 	source := &operate.FixSource{Config: cfg, Sources: whole.Each(), Progress: &f.progress}
 	source.MarkRedriven = func(ctx context.Context, q *redrive.Queue) int64 { return f.markRedriven(ctx, cfg, q) }
 	return &fix.Job{
-		Request: f.request, Config: cfg, Relay: relayClient{whole, cfg}, Source: source, Operator: f,
+		Request: f.request, Config: cfg, Source: source, Operator: f,
+		Relay:    relayClient{whole: whole, source: cfg, byFix: true},
 		Complete: f.adviceFor(whole, cfg).CompleteAdvice,
 	}
 }

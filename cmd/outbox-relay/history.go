@@ -208,7 +208,7 @@ func (h *historyCommand) printProgress(line string) {
 // relayOf returns the relay of a source that each has opened.
 func (h *historyCommand) relayOf(source *history.History) relayClient {
 	i := slices.IndexFunc(h.sources, func(cfg *config.Config) bool { return cfg.Name == source.Name() })
-	return relayClient{h.whole, h.sources[i]}
+	return relayClient{whole: h.whole, source: h.sources[i]}
 }
 
 // approve returns nil if the operator agrees to publish.

@@ -17,6 +17,7 @@ import (
 type relayClient struct {
 	whole  *config.Config
 	source *config.Config
+	byFix  bool // so that the relay's log tells a repair from an operator's skip
 }
 
 func (c relayClient) Status() (*relay.Status, error) {
@@ -50,7 +51,8 @@ func (c relayClient) postPermit(verb, key, value string, p *badrows.Permit) erro
 	if err != nil {
 		return err
 	}
-	query := url.Values{key: {value}, "source": {c.source.Name}, "permit": {"true"}}
+	query := c.query(key, value)
+	query.Set("permit", "true")
 	_, err = post(c.whole.HTTP, verb, query, bytes.NewReader(body), skipTimeout)
 	return err
 }
@@ -67,6 +69,14 @@ func (c relayClient) Dismiss(ctx context.Context, id string) error {
 }
 
 func (c relayClient) post(verb, key, value string) error {
-	_, err := post(c.whole.HTTP, verb, url.Values{key: {value}, "source": {c.source.Name}}, nil, skipTimeout)
+	_, err := post(c.whole.HTTP, verb, c.query(key, value), nil, skipTimeout)
 	return err
+}
+
+func (c relayClient) query(key, value string) url.Values {
+	query := url.Values{key: {value}, "source": {c.source.Name}}
+	if c.byFix {
+		query.Set("by", "fix")
+	}
+	return query
 }

@@ -96,6 +96,9 @@ func TestThreeIncidentsOnOneTable(t *testing.T) {
 		}
 		s.deploy("'x', '', NULL")
 		s.end(problem.TopicStalled, "drop for good")
+		if !strings.Contains(s.relay.Log(), `request="/skip?by=fix&`) {
+			t.Error("the log does not say that fix has skipped the rows")
+		}
 		s.deploy("'', '', '[1]'")
 		s.end(problem.PoisonRow, "drop all")
 
