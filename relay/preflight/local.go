@@ -211,9 +211,9 @@ func span(d time.Duration) string {
 	case d < time.Minute:
 		return d.Round(100 * time.Millisecond).String()
 	case d < time.Hour:
-		return fmt.Sprintf("%.0f minutes", d.Minutes())
+		return quote.Count(int(d.Round(time.Minute).Minutes()), "minute")
 	case d < 2*day:
-		return fmt.Sprintf("%.0f hours", d.Hours())
+		return quote.Count(int(d.Round(time.Hour).Hours()), "hour")
 	}
 	return fmt.Sprintf("%.0f days", d.Hours()/24)
 }
