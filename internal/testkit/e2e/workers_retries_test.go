@@ -27,10 +27,10 @@ func (w worker) withSerialKey() worker {
 // ambiguousWorkers have tables whose names mislead, or do not say which rows were sent.
 func ambiguousWorkers() map[string]worker {
 	const date, stamp = ", processed_at DATETIME(6)", "processed_at = @at"
-	amid := manySent + threeWaiting + "sssss"
+	sentAroundWaiting := manySent + threeWaiting + "sssss"
 
 	flag := entityWorker(date+", IsSuccessfullyProcessed BOOL NOT NULL DEFAULT 0",
-		stamp+", IsSuccessfullyProcessed = 1", stamp, amid, "IsSuccessfullyProcessed")
+		stamp+", IsSuccessfullyProcessed = 1", stamp, sentAroundWaiting, "IsSuccessfullyProcessed")
 	polledFlag := flag.withSerialKey()
 	polledFlag.polls = true
 	withError := func(history, answer string) worker {
@@ -47,10 +47,10 @@ func ambiguousWorkers() map[string]worker {
 
 	return map[string]worker{
 		"deletes":                 entityWorker("", deleteRow, "", manySent, "start=snapshot"),
-		"deletes, with a backlog": entityWorker("", deleteRow, "", amid, "start=snapshot").withSerialKey(),
+		"deletes, with a backlog": entityWorker("", deleteRow, "", sentAroundWaiting, "start=snapshot").withSerialKey(),
 		"a flag of success":       flag,
 		"such a flag, polled":     polledFlag,
-		"an error":                withError(amid, "error").withSerialKey(),
+		"an error":                withError(sentAroundWaiting, "error").withSerialKey(),
 		"no error until init":     withError(manySent, ""),
 		"an outcome of any name": entityWorker(date+", verdict VARCHAR(9)", stamp+", verdict = 'fine'",
 			stamp+", verdict = 'again'", manySent+threeWaiting, "verdict"),
