@@ -85,7 +85,8 @@ func TestAnACLForOneTopicDoesNotHideThatAnotherIsMissing(t *testing.T) {
 		sandbox.ACL{User: "relay", Resource: "topic", Name: "outbox.event.refund", Operation: sarama.AclOperationAll}))
 
 	out, _ := o.try("outbox-relay check")
-	holds(t, out, []string{"topic outbox.event.order", "recent rows name it", " 1 failed"})
+	holds(t, out, []string{"recent rows name it", "--topic outbox.event.order\n", " 1 failed"})
+	wantCount(t, out, "prefixed", 0)
 
 	o.applyMissingACLs("")
 	others.wantUnharmed()

@@ -43,6 +43,7 @@ type cluster struct {
 	askerErr       error
 	denied         map[string]permission.Denied // by topic
 	saidUnwritable bool                         // an item has failed for the lack of Write
+	singleTopics   []string                     // the probes of the rules for which the user has ACLs on single topics
 }
 
 func (p *plan) kafka(ctx context.Context) []Item {

@@ -55,10 +55,12 @@ func (i *Item) allow(remedy string, commands ...string) {
 
 // allowTopics returns the commands for an operation on topics that deny it. They name a rule's prefix only if that is
 // closed already. For example, if only outbox.event.order has ACLs, one on the prefix outbox.event. would lock
-// everyone else out of outbox.event.parcel; see admin.OpenSetting.
+// everyone else out of outbox.event.parcel; see admin.OpenSetting. A user whose ACLs name single topics gets more of
+// those.
 func (k *cluster) allowTopics(operation string, topics ...string) (commands []string) {
 	for _, topic := range topics {
-		if k.denied[k.commands.Probe(topic, operation)].Has(operation) {
+		probe := k.commands.Probe(topic, operation)
+		if k.denied[probe].Has(operation) && !slices.Contains(k.singleTopics, probe) {
 			commands = appendNew(commands, k.commands.AllowRule(topic, operation))
 		} else {
 			commands = appendNew(commands, k.commands.AllowTopic(topic, operation))

@@ -38,3 +38,16 @@ func TestAnACLIsWidenedOnlyToWhatIsClosed(t *testing.T) {
 		}
 	}
 }
+
+func TestAUserWithACLsForSingleTopicsIsNotGivenThePrefix(t *testing.T) {
+	t.Parallel()
+	const probe = "e." + admin.ProbeSuffix
+	needed := admin.Publishing("e.")
+	needed.Prefixed = true
+	k := &cluster{denied: map[string]permission.Denied{probe: {admin.Write}}, singleTopics: []string{probe}}
+	k.commands.Needs = func() []admin.ACL { return []admin.ACL{needed} }
+
+	if got := k.allowTopics(admin.Write, "e.a"); len(got) != 1 || !strings.HasSuffix(got[0], " --topic e.a") {
+		t.Errorf("got %q", got)
+	}
+}

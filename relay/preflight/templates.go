@@ -120,6 +120,9 @@ func (k *cluster) patternAllowed(label, probe string, matching []string) bool {
 	})
 	switch {
 	case len(writable) > 0:
+		if k.denied[probe].Has(admin.Write) {
+			k.singleTopics = append(k.singleTopics, probe)
+		}
 		k.lacks(label, k.rowNeeds(), writable, func(topic string) string { return "topic " + topic })
 	case k.denied[probe].Has(admin.Write):
 		k.unwritable(Failed, label, probe,
