@@ -81,19 +81,19 @@ func (h *HaltError) Error() string {
 		text = "halted in the snapshot: "
 	}
 	text += s.Message
-	if s.Remedy != "" {
-		text += "; " + s.Remedy
+
+	remedy, byFix := h.remedySteps(), h.fixSteps()
+	if len(byFix) > 0 { // fix tries the row again, and would find no problem after a reload
+		remedy = slices.DeleteFunc(slices.Clone(remedy), func(step problem.Step) bool { return step == problem.Reload })
+	}
+	if len(remedy) > 0 {
+		text += "; " + remedy.Line()
 	}
 	if s.Retrying {
 		text = problem.Join(text, "the relay keeps retrying")
 	}
-	if h.Poison != nil && h.relay != nil && s.Command != "" { // fix needs a running relay
-		o := &h.relay.o
-		listed := problem.List(o.Name, []problem.Problem{h.cause()})[0]
-		if step, ok := listed.FixRow(o.advice); ok {
-			text = problem.Join(text, step.Line())
-		}
-		text = problem.Join(text, problem.GiveUpRow(listed.ID, o.advice).Line())
+	for _, step := range byFix {
+		text = problem.Join(text, step.Line())
 	}
 	if s.Command != "" {
 		text = problem.Join(text, h.skipStep().Line())
@@ -183,6 +183,28 @@ func (h *HaltError) advised() problem.Problem {
 	return p
 }
 
+// remedySteps returns the advice for a single line, in which nothing else warns of a restart.
+func (h *HaltError) remedySteps() problem.Steps {
+	steps := h.advised().Steps
+	if h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
+		return slices.Concat(problem.Hint(errOnlyCopy.Error()), steps.After("only then "))
+	}
+	return steps
+}
+
+// fixSteps returns the ways in which fix ends a halt at a poison row. It needs a running relay.
+func (h *HaltError) fixSteps() (steps problem.Steps) {
+	if h.Poison == nil || h.relay == nil || h.command == "" {
+		return nil
+	}
+	o := &h.relay.o
+	listed := problem.List(o.Name, []problem.Problem{h.cause()})[0]
+	if step, ok := listed.FixRow(o.advice); ok {
+		steps = append(steps, step)
+	}
+	return append(steps, problem.GiveUpRow(listed.ID, o.advice))
+}
+
 // skipStep returns the step with the command that ends the halt.
 func (h *HaltError) skipStep() problem.Step {
 	plan := planSkip(h)
@@ -216,12 +238,9 @@ func (h *HaltError) problem(since time.Time) problem.Problem {
 
 // status returns all fields but Since.
 func (h *HaltError) status() HaltStatus {
-	plan, found := planSkip(h), h.advised()
-	if h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
-		found.Steps = slices.Concat(problem.Hint(errOnlyCopy.Error()), found.Steps.After("only then "))
-	}
+	plan := planSkip(h)
 	s := HaltStatus{
-		Reason: h.Reason(), Message: found.What, Remedy: found.Steps.Line(), Retrying: h.retrying,
+		Reason: h.Reason(), Message: h.cause().What, Remedy: h.remedySteps().Line(), Retrying: h.retrying,
 		Position: plan.position, Command: h.command, Effect: plan.effect,
 	}
 	if plan.unread != nil && plan.position != "" {

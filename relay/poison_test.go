@@ -3,6 +3,8 @@ package relay
 import (
 	"strings"
 	"testing"
+
+	"outbox-relay/internal/problem"
 )
 
 func TestAHaltSpellsABinaryIDAsTheCommandsDo(t *testing.T) {
@@ -22,6 +24,17 @@ func TestTheLogOfAHaltOffersToPublishTheRowBeforeDroppingIt(t *testing.T) {
 		h := &HaltError{Poison: &Poison{Reason: reason, Table: "app.o", ID: "7"}, relay: &Relay{}, command: "skip"}
 		if before, _, drops := strings.Cut(h.Error(), "--give-up"); !drops || !strings.Contains(before, want) {
 			t.Errorf("%s: %v", reason, h)
+		}
+	}
+}
+
+func TestTheLogOfAHaltAsksForAReloadOnlyWithoutFix(t *testing.T) {
+	bad := &Poison{Reason: "too_large", Table: "app.o", ID: "7"}
+	bad.Advise(problem.Do("raise the limit"), problem.Reload)
+	for running, want := range map[*Relay]bool{nil: true, {}: false} {
+		text := (&HaltError{Poison: bad, relay: running, command: "skip"}).Error()
+		if strings.Contains(text, "then reload") != want || !strings.Contains(text, "raise the limit") {
+			t.Errorf("with a running relay %t: %s", running != nil, text)
 		}
 	}
 }
