@@ -129,9 +129,13 @@ func (f *fixing) run() error {
 func (f *fixing) jobOf(whole, cfg *config.Config) *fix.Job {
 	source := &operate.FixSource{Config: cfg, Sources: whole.Each(), Progress: &f.progress}
 	source.MarkRedriven = func(ctx context.Context, q *redrive.Queue) int64 { return f.markRedriven(ctx, cfg, q) }
+	by := "fix"
+	if f.request.GiveUp {
+		by = "fix-give-up"
+	}
 	return &fix.Job{
 		Request: f.request, Config: cfg, Source: source, Operator: f,
-		Relay:    relayClient{whole: whole, source: cfg, byFix: true},
+		Relay:    relayClient{whole: whole, source: cfg, by: by},
 		Complete: f.adviceFor(whole, cfg).CompleteAdvice,
 	}
 }

@@ -17,7 +17,8 @@ import (
 type relayClient struct {
 	whole  *config.Config
 	source *config.Config
-	byFix  bool // so that the relay's log tells a repair from an operator's skip
+	// by tells the relay's log which command has asked, since a repair skips rows too. It may be empty.
+	by string
 }
 
 func (c relayClient) Status() (*relay.Status, error) {
@@ -75,8 +76,8 @@ func (c relayClient) post(verb, key, value string) error {
 
 func (c relayClient) query(key, value string) url.Values {
 	query := url.Values{key: {value}, "source": {c.source.Name}}
-	if c.byFix {
-		query.Set("by", "fix")
+	if c.by != "" {
+		query.Set("by", c.by)
 	}
 	return query
 }

@@ -96,8 +96,8 @@ func TestThreeIncidentsOnOneTable(t *testing.T) {
 		}
 		s.deploy("'x', '', NULL")
 		s.end(problem.TopicStalled, "drop for good")
-		if !strings.Contains(s.relay.Log(), `request="/skip?by=fix&`) {
-			t.Error("the log does not say that fix has skipped the rows")
+		if !strings.Contains(s.relay.Log(), `request="/skip?by=fix-give-up&`) {
+			t.Error("the log does not say that fix has given up rows")
 		}
 		s.deploy("'', '', '[1]'")
 		s.end(problem.PoisonRow, "drop all")

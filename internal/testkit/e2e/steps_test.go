@@ -54,6 +54,9 @@ func TestARowWithAMisspelledTopicIsCorrected(t *testing.T) {
 		return len(slices.DeleteFunc(st.Problems, func(p problem.Problem) bool { return p.Rows.Count == 0 })) == 1
 	})
 	s.fix(0, "Published 1 row", s.listed(problem.RowsSkipped).ID, "--yes")
+	if log := s.relay.Log(); !strings.Contains(log, `"/dismiss?by=fix&`) || strings.Contains(log, "/skip?by=") {
+		t.Error("the log does not tell the operator's skip from the repair")
+	}
 
 	waitStatus(t, s.relay, "it responds", func(st relay.Status) bool {
 		if slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Rows.Count > 0 }) {
