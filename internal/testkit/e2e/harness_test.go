@@ -43,6 +43,8 @@ func site(t *testing.T, o e2e.SiteOptions) *e2e.Site {
 	if o.Label == "" {
 		o.Label = "t"
 	}
+	// The first call registers the removal of all the test's directories, which must follow the end of its relays.
+	t.TempDir()
 	s, err := e2e.NewSite(testContext(t), o)
 	if err != nil {
 		t.Fatal(err)
