@@ -90,14 +90,20 @@ func TestTheACLOfAStallCoversTheAudit(t *testing.T) {
 	sandbox.Require(t, k.Revoke(
 		sandbox.ACL{User: "relay", Resource: "topic", Name: s.topic, Operation: sarama.AclOperationRead}))
 	s.insert("unread")
+	var denied problem.Problem
 	sandbox.Eventually(t, "the denied audit advises the same command", func() bool {
 		_, body := s.get("/status")
 		var status struct{ Problems []problem.Problem }
 		_ = json.Unmarshal([]byte(body), &status) // a failed request has no problems
 		return slices.ContainsFunc(status.Problems, func(p problem.Problem) bool {
-			return p.Code == problem.AuditFailing && len(p.Steps) == 3 && p.Steps[0].Command == command
+			denied = p
+			return p.Code == problem.AuditFailing && len(p.Steps) > 0 && p.Steps[0].Command == command
 		})
 	})
+	// The rule has one topic, so no step is for all of its topics.
+	if len(denied.Steps) != 2 || !strings.HasPrefix(denied.Steps[1].Command, "outbox-relay check --acls") {
+		t.Errorf("want the ACL and the search for others, got %+v", denied.Steps)
+	}
 }
 
 // Like Amazon MSK, Apache Kafka refuses to renew a login under another principal.
