@@ -12,6 +12,7 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
@@ -74,7 +75,17 @@ func TestAuditSeesAnUncleanElection(t *testing.T) {
 		leader, err := k.Leader(testContext(t), topic, 0)
 		return err == nil && leader == 3
 	})
-	s.expectRepair("2")
+
+	// The election may also have taken rows that were audited before it, and only fix looks at those.
+	if a := s.awaitRepair("2"); a.Verified {
+		t.Errorf("beside a truncated partition the audit says %+v", a)
+	}
+	truncated := onlyLoss(t, s.relay, loss.KafkaTruncated)
+	fixSite{auditSite: s}.fix(0, "is closed", truncated.ID, "--yes")
+	s.awaitAudit("has verified the rows", func(a *relay.AuditStatus) bool { return a.Verified })
+	if n, _ := deliveriesOf(t, s.Site, "lost"); n != 1 {
+		t.Errorf("Kafka has the row %d times", n)
+	}
 }
 
 func TestAuditOnOtherServers(t *testing.T) {

@@ -106,6 +106,14 @@ func (s *auditSite) skipPast(statements string) {
 // expectRepair demands that the audit names the row "lost" by its id, publishes it, and ends its possible loss.
 func (s *auditSite) expectRepair(id string) {
 	s.t.Helper()
+	if a := s.awaitRepair(id); !a.Verified {
+		s.t.Errorf("after the repair the audit says %+v", a)
+	}
+}
+
+// awaitRepair is expectRepair for a cause that the relay reports too, so that the audit's repair does not end it.
+func (s *auditSite) awaitRepair(id string) *relay.AuditStatus {
+	s.t.Helper()
 	began, named := time.Now(), "the audit found "+s.Database()+".orders_outbox id "+id+" "
 	if !s.relay.Running() {
 		s.run(auditRepairs)
@@ -113,9 +121,10 @@ func (s *auditSite) expectRepair(id string) {
 	s.awaitAudit("names the row", func(*relay.AuditStatus) bool { return strings.Contains(s.relay.Log(), named) })
 	s.t.Logf("named after %.1f s with a delay of %v", time.Since(began).Seconds(), *auditDelay)
 	st := s.awaitAudit("has repaired it", func(a *relay.AuditStatus) bool { return a.Repaired > 0 })
-	if n, _ := deliveriesOf(s.t, s.Site, "lost"); n != 1 || st.Audit.Repaired != 1 || !st.Audit.Verified {
+	if n, _ := deliveriesOf(s.t, s.Site, "lost"); n != 1 || st.Audit.Repaired != 1 {
 		s.t.Errorf("Kafka has the row %d times; the audit says %+v", n, st.Audit)
 	}
+	return st.Audit
 }
 
 func TestAuditNamesAndRepairsLostRows(t *testing.T) {
