@@ -3,6 +3,7 @@ package saga_test
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -19,14 +20,25 @@ import (
 func deliverAll(ctx context.Context, db *sql.DB, handlers map[string]inbox.Handler) error {
 	for {
 		var to string
+		var headers []byte
 		m := &inbox.Message{ConsumerMessage: new(sarama.ConsumerMessage)}
-		err := db.QueryRowContext(ctx, `SELECT aggregate_type, aggregate_id, event_type, idempotency_key, payload
-			FROM outbox_events ORDER BY id LIMIT 1`).Scan(&to, &m.Key, &m.Type, &m.ID, &m.Value)
+		err := db.QueryRowContext(ctx, `SELECT aggregate_type, aggregate_id, event_type, idempotency_key, payload,
+			COALESCE(headers, '{}') FROM outbox_events ORDER BY id LIMIT 1`).
+			Scan(&to, &m.Key, &m.Type, &m.ID, &m.Value, &headers)
 		if errors.Is(err, sql.ErrNoRows) {
 			return nil
 		}
 		if err != nil {
 			return err
+		}
+
+		// Without the headers, a participant can mistake a pruned barrier for an action that never ran.
+		var values map[string]string
+		if err := json.Unmarshal(headers, &values); err != nil {
+			return err
+		}
+		for name, value := range values {
+			m.Headers = append(m.Headers, &sarama.RecordHeader{Key: []byte(name), Value: []byte(value)})
 		}
 
 		err = outbox.Runner{}.Run(ctx, db, func(tx *sql.Tx) error {
