@@ -17,12 +17,13 @@ import (
 // action holds a digest, result the reply, reason its correlation id, and updated_at the time from which it is due.
 const storedReplies = "saga_barriers WHERE saga = ? AND correlation_id = ''"
 
-// storeReply keeps a reply to another kind of saga, if that saga is in tx's database and waits for it.
+// storeReply keeps a reply to another kind of saga, if that saga is in tx's database and the reply would change it.
+// A reply to a resolved step can change a saga that has ended.
 func (o *Orchestrator) storeReply(ctx context.Context, tx *sql.Tx, r reply) error {
-	var unfinished bool // a locking read of a missing saga would lock a gap
-	err := tx.QueryRowContext(ctx, `SELECT COUNT(deadline) FROM saga_instances WHERE saga = ? AND correlation_id = ?`,
-		r.Saga, r.CorrelationID).Scan(&unfinished)
-	if err != nil || !unfinished {
+	var exists bool // a locking read of a missing saga would lock a gap
+	err := tx.QueryRowContext(ctx, `SELECT COUNT(*) FROM saga_instances WHERE saga = ? AND correlation_id = ?`,
+		r.Saga, r.CorrelationID).Scan(&exists)
+	if err != nil || !exists {
 		return err
 	}
 	owner := Orchestrator{config: Config{Name: r.Saga}}

@@ -22,7 +22,7 @@ const (
 	CompensationFailed State = "COMPENSATION_FAILED" // a compensation was rejected or timed out, and is being retried
 )
 
-// Ended reports whether a saga in this state will never change again.
+// Ended reports whether a saga in this state will never change its state again.
 func (s State) Ended() bool { return s == Completed || s == Failed || s == Compensated }
 
 // Step is one action and the compensation that undoes it.
@@ -54,7 +54,8 @@ type Progress struct {
 	Sent   int
 	Result json.RawMessage
 	// LastError is the latest rejection or error of the action or its compensation, or else says that it timed out.
-	// After Resolve it is "(resolved by hand)".
+	// After Resolve it is "(resolved by hand)". That changes to "(resolved by hand, but the participant also succeeded)"
+	// if the participant then reports the success of the resolved command, even after the saga has ended.
 	LastError string
 }
 
@@ -120,7 +121,18 @@ func (s *Instance) actionSucceeded() bool {
 	return next < len(s.Steps) && s.Steps[next].State != Pending
 }
 
+// reportsOwnSuccess reports whether the participant itself did the work of a resolved step. A late reply to the action
+// says nothing about a resolved compensation, and a command that Resolve has blocked replies with the reason resolved.
+func (r reply) reportsOwnSuccess(step Progress) bool {
+	sameCommand := r.Action == step.Action && r.Undo == (step.State == Compensated)
+	return step.LastError == resolved && sameCommand && r.OK && r.Reason != resolved
+}
+
 func (s *Instance) onReply(r reply) effect {
+	if i := slices.IndexFunc(s.Steps, r.reportsOwnSuccess); i >= 0 {
+		s.Steps[i].LastError = alsoSucceeded
+		return saveError
+	}
 	if s.State.Ended() {
 		return ignore
 	}
@@ -219,7 +231,9 @@ func (s *Instance) onCancel(reason string) (effect, error) {
 }
 
 func (s *Instance) isResolved(action string) bool {
-	return slices.ContainsFunc(s.Steps, func(p Progress) bool { return p.Action == action && p.LastError == resolved })
+	return slices.ContainsFunc(s.Steps, func(p Progress) bool {
+		return p.Action == action && (p.LastError == resolved || p.LastError == alsoSucceeded)
+	})
 }
 
 // onResolve stands for the successful reply to the command at which the saga is stuck.

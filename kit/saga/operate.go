@@ -20,8 +20,16 @@ var ErrWrongState = errors.New("saga: the saga's state does not allow this")
 // resolved marks the work of Resolve: as a step's last error, a barrier's or a reply's reason, and a notice's action.
 const resolved = "(resolved by hand)"
 
+// alsoSucceeded replaces resolved as a step's last error when the participant reports that the command succeeded.
+const alsoSucceeded = "(resolved by hand, but the participant also succeeded)"
+
+var errAlreadySucceeded = fmt.Errorf("%w: the participant has already succeeded, so do not repeat the work by hand; "+
+	"the saga continues when the reply arrives", ErrWrongState)
+
 // Retry repeats a saga's outstanding command now, for example once the cause of a failed compensation is fixed. It uses
 // up none of the step's attempts, and does nothing if the saga has ended.
+//
+// Like Cancel, Retry commits its own transaction and must not be called from inside another one.
 func (o *Orchestrator) Retry(ctx context.Context, correlationID string) error {
 	return o.config.Runner.Run(ctx, o.config.DB, func(tx *sql.Tx) error {
 		return o.advance(ctx, tx, correlationID, locked, (*Instance).onRetry)
@@ -33,6 +41,10 @@ func (o *Orchestrator) Retry(ctx context.Context, correlationID string) error {
 //
 // It returns ErrWrongState if the saga has completed, is past its point of no return, or waits for a step without a
 // compensation. Such a step turns the saga back only if its participant returns Reject.
+//
+// Unlike Start, Cancel commits its own transaction. Do not call Cancel from an inbox handler, an Operation, OnChange or
+// any other open transaction. If the caller has locked the saga or a row that OnChange writes, Cancel blocks on that
+// lock. Rolling back the caller's transaction does not undo the cancellation either.
 func (o *Orchestrator) Cancel(ctx context.Context, correlationID, reason string) error {
 	reason = sqlutil.Excerpt(cmp.Or(reason, "cancelled"))
 	changed, err := o.intervene(ctx, correlationID, func(_ *sql.Tx, s *Instance) (effect, error) {
@@ -49,9 +61,13 @@ func (o *Orchestrator) Cancel(ctx context.Context, correlationID, reason string)
 // no return, counts as done, without a result. Action names the step, as Summary.Action does, so a repeated call
 // changes nothing. Resolve returns ErrWrongState if the saga is not stuck at that step.
 //
-// The participant gets a notice, after which it runs neither Do nor Undo for the step. If it has a database of
-// its own, a command that is ahead of the notice can still succeed. HandleReply logs that. So call Resolve first, let
-// the participant catch up, and then do by hand what is left.
+// The participant gets a notice, after which it runs neither Do nor Undo for the step. Until then a retry can still
+// succeed, so call Resolve before you do the work by hand. If a participant that shares the orchestrator's database has
+// already succeeded, Resolve returns ErrWrongState. If the participant has its own database, Resolve returns nil, and
+// Progress.LastError shows the success once the reply arrives. Wait for such a participant to handle the notice, as
+// docs/build/sagas.md#resolving-a-stuck-step describes.
+//
+// Like Cancel, Resolve commits its own transaction and must not be called from inside another one.
 func (o *Orchestrator) Resolve(ctx context.Context, correlationID, action string) error {
 	changed, err := o.intervene(ctx, correlationID, func(tx *sql.Tx, s *Instance) (effect, error) {
 		stuck := s.current
@@ -107,21 +123,34 @@ func (o *Orchestrator) sendResolution(ctx context.Context, tx *sql.Tx, s *Instan
 }
 
 // recordResolution closes the barrier of the step that a notice names, and settles its dead letters.
-func recordResolution(ctx context.Context, tx *sql.Tx, c Command) error {
+// If the step has already succeeded, the reply is sent again, because the first reply may have become a dead letter.
+func (p Participant) recordResolution(ctx context.Context, tx *sql.Tx, c Command) error {
 	err := json.Unmarshal(c.Results[resolved], &c.Action)
 	if err := cmp.Or(err, sqlutil.CheckText("its action", c.Action, maxActionBytes)); err != nil {
 		return inbox.Permanent(fmt.Errorf("saga: invalid notice of a resolved step: %w", err))
 	}
 	delivery.Ask(ctx, func(requests *delivery.Requests) { _, requests.Settles = subjects("command", c) })
-	return closeBarrier(ctx, tx, c)
+
+	if err := closeBarrier(ctx, tx, c); !errors.Is(err, errAlreadySucceeded) {
+		return err
+	}
+	success := reply{Saga: c.Saga, CorrelationID: c.CorrelationID, Action: c.Action, Undo: !c.MustSucceed, OK: true}
+	return p.send(ctx, tx, c, success)
 }
 
-// closeBarrier records a step as undone, or as done if it must succeed.
+// closeBarrier records a step as undone, or as done if it must succeed. If the participant has already done that work,
+// closeBarrier keeps the participant's record and returns errAlreadySucceeded.
 func closeBarrier(ctx context.Context, tx *sql.Tx, c Command) error {
 	b, err := lockBarrier(ctx, tx, c)
 	if err != nil {
 		return err
 	}
+
+	closed := b.compensated || c.MustSucceed && b.outcome == actionDone
+	if closed && b.reason != resolved {
+		return errAlreadySucceeded
+	}
+
 	b.compensated, b.reason = !c.MustSucceed, resolved
 	if c.MustSucceed {
 		b.outcome = actionDone

@@ -278,9 +278,12 @@ func (r *randomRun) cancelBeside(m *inbox.Message) {
 // resolve tries each step. It undoes the resolved one by hand if the books show it, and delivers the notice.
 func (r *randomRun) resolve() {
 	for _, step := range r.get(r.id).Steps {
+		undoneInSharedDB := kittest.Query(r.t, r.db, `SELECT compensated FROM saga_barriers
+			WHERE correlation_id = ? AND action = ?`, r.id, step.Action) == "1"
 		err := r.Resolve(r.t.Context(), r.id, step.Action)
-		if step.State != saga.CompensationFailed {
-			kittest.Equal(r.t, errors.Is(err, saga.ErrWrongState), step.LastError != "(resolved by hand)")
+		if step.State != saga.CompensationFailed || undoneInSharedDB {
+			repeated := step.LastError == resolvedByHand || step.LastError == alsoSucceeded
+			kittest.Equal(r.t, errors.Is(err, saga.ErrWrongState), !repeated)
 			continue
 		}
 		kittest.Must(r.t, err)

@@ -41,8 +41,8 @@ func New(config Config) (*Orchestrator, error) {
 func (o *Orchestrator) Name() string { return o.config.Name }
 
 // HandleReply is the inbox.Handler for the topic of Config.ReplyTo. It ignores other event types, and replies that are
-// late or repeated. A record without a type must be a reply. It understands both modes of CloudEvents, also with a type
-// such as com.example.SagaReply.v1.
+// late or repeated, except for the success of a resolved step (see Resolve). A record without a type must be a reply.
+// It understands both modes of CloudEvents, also with a type such as com.example.SagaReply.v1.
 //
 // Several orchestrators may share a topic, in one handler or in consumers of their own. A reply that no orchestrator of
 // the handler knows is stored if its saga is in tx's database, and the Run of that saga's orchestrator applies it.

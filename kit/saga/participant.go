@@ -60,7 +60,7 @@ func (p Participant) Handle(ctx context.Context, tx *sql.Tx, m *inbox.Message) e
 		return inbox.Permanent(fmt.Errorf("saga: invalid command of type %.100q: %w", eventType, err))
 	}
 	if c.Action == resolved {
-		return recordResolution(ctx, tx, c)
+		return p.recordResolution(ctx, tx, c)
 	}
 	delivery.Ask(ctx, func(requests *delivery.Requests) {
 		requests.Subject, requests.Settles = subjects("command", c)
@@ -160,7 +160,7 @@ func (op Operation) undo(
 		b.outcome, b.reason = actionBlocked, "the compensation arrived first"
 	}
 	if lost, err := op.lostBarrier(ctx, tx, m, c, b); lost || err != nil {
-		return c.Action + " may have run, but its barrier is gone; undo it by hand and call Resolve", err
+		return c.Action + " may have run, but its barrier is gone; " + resolveAdvice, err
 	}
 	needed, err := op.needsUndo(ctx, tx, c, b)
 	if err != nil {

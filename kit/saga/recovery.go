@@ -51,6 +51,8 @@ func (o *Orchestrator) Run(ctx context.Context) error {
 // compensate, or retries a failed compensation. It returns how many it handled. A saga that fails, panics or takes over
 // 10 s is postponed by Config.RetryInterval, so that it does not hold up the others; the error is that of the last one.
 // Before that, it applies in the same way the replies that instances without this orchestrator have stored.
+//
+// Like Cancel, Recover commits its own transactions and must not be called from inside another one.
 func (o *Orchestrator) Recover(ctx context.Context) (int, error) {
 	var last error
 	handled, err := o.recoverAll(ctx, func(id string, err error) { last = fmt.Errorf("saga: recovering %q: %w", id, err) })

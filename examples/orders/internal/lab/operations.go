@@ -27,7 +27,7 @@ var operations = []Scenario{
 		step("The shipment fails, and the provider refuses the refund for good. The stock stays reserved.",
 			inject(shop.Provider, shop.RefuseRefunds), place(badAddress), eventually(sagaIs(saga.CompensationFailed)),
 			alert(shop.Orders, "OrdersCompensationFailed", true), ordersWith(1, "ReserveStock ChargePayment")),
-		step("An operator refunds by hand and resolves the step, with the order's button or by this step.",
+		step("No retry can succeed, so an operator refunds by hand and resolves the step. Use the button or this step.",
 			onOrder((*Run).ResolveRefund), eventually(sagaIs(saga.Compensated))),
 		step("The stock is released, and the alert clears. Payment has recorded the step as undone, and refunds no more.",
 			endsAs(refunded), eventually(rows(1, "shop_payment.saga_barriers"+ofOrder+" WHERE compensated")),
@@ -66,6 +66,8 @@ func backdate(table string) action {
 func (s *System) Cancel(ctx context.Context, id string) error { return s.operate(ctx, id, "cancel") }
 
 // ResolveRefund plays an operator, who makes and books an order's stuck refund by hand, and then resolves its step.
+// The refund comes first because the lab expects it before the release of the stock. That order is safe only while the
+// provider refuses every retry. Otherwise call Resolve first, as docs/build/sagas.md#resolving-a-stuck-step describes.
 func (s *System) ResolveRefund(ctx context.Context, id string) error {
 	result, err := s.db.ExecContext(ctx, `UPDATE shop_provider.charges SET state = 'REFUNDED'
 		WHERE order_id = ? AND state = 'CHARGED' AND order_id IN
