@@ -23,7 +23,7 @@ import (
 //tier:slow
 func TestARollbackDuringAnIncidentLosesNoRow(t *testing.T) {
 	t.Parallel()
-	need(t, latest)
+	need(t, eighth)
 	const (
 		keyless   = `(NULL, 'Placed', '0')`                             // skipped
 		oversized = `('a', 'Strict', JSON_QUOTE(REPEAT('x', 1100000)))` // halts
@@ -53,9 +53,9 @@ func TestARollbackDuringAnIncidentLosesNoRow(t *testing.T) {
 
 	// The junk has kept the checkpoint before its transaction, so the release meets the corrected rows again. It cannot
 	// take the junk off a full list.
-	address, stop = s.start(latest)
-	s.fix(latest, address, exitOpen, s.awaitHaltAt(address, 121))
-	s.fix(latest, address, exitOpen, s.awaitHaltAt(address, junk), "--give-up")
+	address, stop = s.start(eighth)
+	s.fix(eighth, address, exitOpen, s.awaitHaltAt(address, 121))
+	s.fix(eighth, address, exitOpen, s.awaitHaltAt(address, junk), "--give-up")
 	s.insertCopies(30, keyless)
 	s.insertCopies(1, oversized)
 	s.awaitHaltAt(address, 154)

@@ -36,8 +36,10 @@ var (
 	sixth = &build{name: "ebf2b73"}
 	// seventh stores no offsets, permits or repaired dead letters.
 	seventh = &build{name: "2c72013"}
+	// eighth stores no size limits in permits, no trail of skipped ids, and no discarded events or resolved saga steps.
 	eighth  = &build{name: "c2c863f"}
-	history = []*build{first, second, third, fourth, fifth, sixth, seventh, eighth}
+	ninth   = &build{name: "dc60254"}
+	history = []*build{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth}
 	latest  = history[len(history)-1]
 	current = &build{name: "current", dir: "../../.."}
 

@@ -29,7 +29,7 @@ var stores = []string{config.StoreFile, config.StoreMySQL, config.StoreKafka}
 func TestCheckpointVersions(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob("testdata/checkpoint-v*.json")
-	if err != nil || len(files) < 21 {
+	if err != nil || len(files) < 22 {
 		t.Fatalf("found %d checkpoints: %v", len(files), err)
 	}
 	s := newSite(t)
