@@ -28,6 +28,7 @@ type Poison struct {
 	Hint     string // a remedy that loses nothing; if empty, one is derived from Reason and Err
 
 	kept problem.Kept
+	name badrows.Name // identifies a row that has no ID; unset if Kafka rejected the record after the pump had moved on
 }
 
 // Advise sets Hint from steps, whose commands then stay apart from their text.

@@ -9,11 +9,13 @@ import (
 
 // This file lists the rows that the poison policy or an operator has skipped, or whose dead letters have expired.
 
-// noteDropped records a skipped row.
+// noteDropped records a skipped row by its id, or by its primary key if the table has no id column.
 func (s *saver) noteDropped(bad *Poison) {
 	found := updated.Finding{Table: bad.Table, Reason: updated.Reason(bad.Reason), Rows: 1}
 	if bad.ID != "" {
 		found.ID = loss.ID(bad.idText())
+	} else if bad.name.Key != "" {
+		found.Key, found.ID = loss.Values(bad.name.Key), bad.name.ID
 	}
 	s.problems.NoteSkipped(found)
 }

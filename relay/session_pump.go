@@ -10,6 +10,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem"
 	"outbox-relay/router"
@@ -234,6 +235,10 @@ func (p *pump) countUnmatched() {
 // applyPolicy returns the record to publish instead of a poison record, nil to drop it, or a *HaltError.
 func (p *pump) applyPolicy(bad *Poison, rec *router.Record) (*router.Record, error) {
 	bad.GTID = string(p.from.name)
+	if bad.ID == "" {
+		bad.name = badrows.NameOf(&p.row)
+	}
+
 	instead, drop := p.poison.apply(bad, rec)
 	if instead == nil && !drop {
 		return nil, &HaltError{Poison: bad, commitMicros: p.from.commitMicros}

@@ -44,7 +44,7 @@ A copied or restored server and a lost checkpoint need the ID too.
 After a purge of the binlog, a gap in the ids may be a rollback or a deleted event. So fix asks whether anything deletes
 unpublished rows. A script answers with --nothing-deleted.
 
-Only --give-up abandons rows. At a halt or a stall, it still publishes the corrected ones.
+Only --give-up discards rows. For a halt, a stall or skipped rows, it still publishes the rows that you have corrected.
 With rows_pending and a cleanup that deletes, it DELETEs the listed rows, even if Kafka never received them.
 
 It changes no configuration, schema, ACL or topic, and prints such a step instead. Run it beside the active relay

@@ -3,6 +3,7 @@
 package badrows
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 
@@ -71,7 +72,12 @@ type Row struct {
 	State State  `json:"state"`
 	Sum   uint64 `json:"sum,omitempty"`  // see Version
 	Size  int    `json:"size,omitempty"` // of the table's version, in bytes
+	// ColumnID is the value of the row's id column, as a loss.ID. It differs from ID if the primary key is another.
+	ColumnID string `json:"-"`
 }
+
+// ListedID returns the id under which the relay lists the row if it is skipped.
+func (r *Row) ListedID() string { return cmp.Or(r.ColumnID, r.ID) }
 
 // Rows are in commit order.
 type Rows []Row

@@ -19,25 +19,41 @@ type Trail struct {
 	Sum uint64 `json:"sum,string"`
 }
 
-// extendTrail precedes the counting of an unlisted finding. A trail that lacks one row is no use, so it begins only
-// with the first.
-func (n *Notice) extendTrail(f Finding) {
-	t := &n.Trail
-	broken := n.Unlisted > 0 && t.Sum == 0
-	if broken || f.ID == "" || f.Key != nil {
-		*t = Trail{}
-		return
+// trail returns the trail of a finding's rows. Only the values of the id column have a span.
+func (f *Finding) trail() Trail {
+	if f.ID == "" {
+		return f.Trail
 	}
-	t.Sum += hashOf(f.ID)
 
 	number, _ := strconv.ParseUint(f.ID, 10, 64)
+	if f.Key != nil || strconv.FormatUint(number, 10) != f.ID {
+		number = 0
+	}
+	return Trail{Lowest: number, Highest: number, Sum: hashOf(f.ID)}
+}
+
+// plus returns the trail of two groups of rows. The result is unknown if the trail of either group is unknown.
+func (t Trail) plus(other Trail) Trail {
 	switch {
-	case number == 0, strconv.FormatUint(number, 10) != f.ID:
-		t.Lowest, t.Highest = 0, 0
-	case n.Unlisted == 0:
-		t.Lowest, t.Highest = number, number
-	case t.Highest > 0:
-		t.Lowest, t.Highest = min(t.Lowest, number), max(t.Highest, number)
+	case t.Sum == 0 || other.Sum == 0:
+		return Trail{}
+	case t.Highest == 0 || other.Highest == 0:
+		return Trail{Sum: t.Sum + other.Sum}
+	}
+	return Trail{Lowest: min(t.Lowest, other.Lowest), Highest: max(t.Highest, other.Highest), Sum: t.Sum + other.Sum}
+}
+
+// Merge adds the rows of another finding of the same table to f, and replaces their ids by a trail.
+func (f *Finding) Merge(other *Finding) {
+	f.Trail, f.ID, f.Rows = f.trail().plus(other.trail()), "", f.Rows+other.Rows
+}
+
+// extendTrail must be called before an unlisted finding is counted.
+func (n *Notice) extendTrail(f Finding) {
+	if n.Unlisted == 0 {
+		n.Trail = f.trail()
+	} else {
+		n.Trail = n.Trail.plus(f.trail())
 	}
 }
 
@@ -47,6 +63,11 @@ func (t Trail) Span() loss.IDs {
 		return loss.IDs{}
 	}
 	return loss.NewSpans([]loss.Span{{First: t.Lowest, Last: t.Highest}})
+}
+
+// MayBeUnlisted reports whether a row with that id could be one of the rows whose ids are not stored.
+func (n *Notice) MayBeUnlisted(id string) bool {
+	return n.IDs[id] == 0 && (n.Trail.Highest == 0 || n.Trail.Span().Has(id))
 }
 
 // IsOf reports whether some groups together have exactly the trail's ids, in any order.

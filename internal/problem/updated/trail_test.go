@@ -34,3 +34,26 @@ func TestATrailHasAllUnlistedRowsOrNone(t *testing.T) {
 		}
 	}
 }
+
+func TestMergedFindingsKeepTheirTrail(t *testing.T) {
+	for _, c := range []struct {
+		key       []string
+		ids, span string
+	}{
+		{nil, "9 4 7", "4..9"},
+		{nil, "4 a", ""},
+		{[]string{"seq"}, "4 7", ""},
+		{[]string{"n", "tenant"}, "4/1 7/1", ""},
+	} {
+		ids := strings.Fields(c.ids)
+		merged := Finding{Table: "t", Key: c.key, ID: ids[0], Rows: 1}
+		for _, id := range ids[1:] {
+			merged.Merge(&Finding{Table: "t", Key: c.key, ID: id, Rows: 1})
+		}
+
+		n := List{}.With([]Finding{merged}, time.Now())[0]
+		if n.Unlisted != int64(len(ids)) || !n.Trail.IsOf(ids) || n.Trail.Span().String() != c.span {
+			t.Errorf("%s: got %+v", c.ids, n)
+		}
+	}
+}

@@ -50,6 +50,7 @@ type Finding struct {
 	ID     string   // a result of loss.ID, or empty
 	Rows   int64
 	Topic  string // of the record before the update; empty if it is unknown
+	Trail  Trail  // describes the ids of several rows; see Merge
 }
 
 // Notice is the updated rows of one table. Findings are numbered, so that a dismissal leaves the later ones.

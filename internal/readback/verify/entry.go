@@ -45,6 +45,7 @@ type entry struct {
 	normalized     uint64 // of the value; see normalizer
 
 	// The rest is set only for rows.
+	keyID   string                // see Finding.KeyID
 	periods rulehistory.PeriodSet // whose rules yield this form
 	due     rulehistory.PeriodSet // as in rulehistory.Place
 	era     rulehistory.Era
@@ -85,11 +86,11 @@ func (e *entry) encode(b []byte) []byte {
 	if e.isRow() {
 		for _, n := range [...]int64{
 			int64(e.periods), int64(e.due), int64(e.era), int64(e.columns), e.inserted, e.committed, int64(e.recordOrigin),
-			int64(len(e.forms)),
+			int64(len(e.forms)), int64(len(e.keyID)),
 		} {
 			b = binary.AppendVarint(b, n)
 		}
-		b = append(b, e.forms...)
+		b = append(append(b, e.forms...), e.keyID...)
 	}
 	b = binary.AppendVarint(b, int64(e.normalized))
 	return append(append(b, e.id...), e.detail...)
@@ -112,13 +113,14 @@ func (e *entry) decode(b []byte) {
 	e.rowKey, e.commit, e.server = uint64(next()), next(), next()
 	e.at = location{int32(next()), int32(next()), next()}
 	size := next()
-	e.forms, e.match = nil, match{}
+	e.forms, e.keyID, e.match = nil, "", match{}
 	if e.isRow() {
 		e.periods, e.due = rulehistory.PeriodSet(next()), rulehistory.PeriodSet(next())
 		e.era, e.columns = rulehistory.Era(next()), int32(next())
 		e.inserted, e.committed, e.recordOrigin = next(), next(), uint64(next())
-		packed := next()
+		packed, keySize := next(), next()
 		e.forms, b = b[:packed], b[packed:]
+		e.keyID, b = string(b[:keySize]), b[keySize:]
 	}
 	e.normalized = uint64(next())
 	e.id, e.detail = b[:size], string(b[size:])

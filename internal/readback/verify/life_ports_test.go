@@ -228,6 +228,7 @@ func (s lifeSource) Compare(ctx context.Context, q verify.Request) (fix.Comparis
 	w := s.w
 	o := verify.Offline{
 		Topics: w.topics, MaxValue: w.limit, Losses: w.stored.Losses, SkippedByHand: map[string]bool{},
+		BeforeStart: map[string]bool{},
 	}
 	for n, row := range w.rows {
 		o.Binlog = append(o.Binlog, row.read(true))
@@ -237,7 +238,7 @@ func (s lifeSource) Compare(ctx context.Context, q verify.Request) (fix.Comparis
 		if !row.deleted {
 			o.Table = append(o.Table, row.read(false))
 		}
-		o.SkippedByHand[row.id] = row.skippedByHand
+		o.SkippedByHand[row.id], o.BeforeStart[row.id] = row.skippedByHand, row.inSnapshot
 	}
 
 	report, err := o.Compare(ctx, &verify.Verifier{

@@ -60,6 +60,8 @@ type life struct {
 	random *rand.Rand
 	// unsettled is set from a kill until the next whole fix. A published row may still be listed meanwhile.
 	unsettled bool
+	// These apply to the rows that are inserted while they are set.
+	snapshotting, reusingIDs bool
 }
 
 func draw[T any](l *life, choices ...T) T { return choices[l.random.IntN(len(choices))] }
@@ -78,6 +80,15 @@ func (l *life) expect(holds bool, format string, args ...any) {
 func (l *life) require(err error) { l.expect(err == nil || errors.Is(err, errKilled), "%v", err) }
 
 func (l *life) run() {
+	if l.policy == "skip" {
+		l.snapshotting, l.reusingIDs = draw(l, true, false, false), draw(l, !l.uuids, false, false)
+	}
+	if l.snapshotting || l.reusingIDs {
+		l.note("a filtered snapshot reads the next rows: %t; they reuse ids: %t", l.snapshotting, l.reusingIDs)
+		l.skipMany()
+		l.skipStall()
+		l.snapshotting, l.reusingIDs = false, false
+	}
 	if draw(l, true, false, false) { // an earlier incident
 		l.skipMany()
 		l.skipStall()
@@ -114,6 +125,10 @@ func (l *life) insertWith(c cause) {
 	row.written, row.transaction = time.Now(), lifeServer+":"+row.id
 	if l.uuids {
 		row.id = fmt.Sprintf("%08x-0000-4000-8000-%012s", l.random.Uint32(), row.id)
+	}
+	row.inSnapshot, row.reusesID = l.snapshotting, l.reusingIDs
+	if row.reusesID {
+		l.require(l.writeOlderRecord(row))
 	}
 	l.note("insert row %s, key %s: %s", row.id, row.key, c)
 	l.rows = append(l.rows, row)
@@ -188,9 +203,23 @@ func (l *life) checkSkipped() {
 		// The relay may yet publish a row after its checkpoint. Only a listed id shows that it has skipped one.
 		inDoubt := l.inFlight(n) && (row.now == row.inserted || row.unlisted)
 		left := l.listedAsSkipped(row) && lacks && !row.deleted && l.fits(row.now)
-		l.expect(!left || inDoubt, "fix has left the skipped row %s", row.id)
+		l.expect(!left || inDoubt || l.isUnidentifiable(row), "fix has left the skipped row %s", row.id)
 	}
 	l.expect(hasReason || len(l.stored.Skipped) == 0, "Kafka has all rows, but they stay listed as skipped")
+}
+
+// isUnidentifiable reports whether only the checksum of the unlisted ids could show that a row was skipped, and other
+// rows keep the checksum from matching. fix must then leave the problem open.
+func (l *life) isUnidentifiable(r *lifeRow) bool {
+	span := l.stored.Skipped.Of(lifeTable).Trail.Span()
+	spoilsSum := func(other *lifeRow) bool {
+		if l.listedAsSkipped(other) {
+			return other.unlisted && other.deleted
+		}
+		publishedByRelay := other.inserted == sound && l.inKafka(other)
+		return !publishedByRelay && (span.IsZero() || span.Has(other.id))
+	}
+	return r.unlisted && (r.inSnapshot || r.reusesID) && slices.ContainsFunc(l.rows, spoilsSum)
 }
 
 // skipMany is an incident with more rows than the list has ids. The table keeps the junk of earlier ones.
@@ -239,8 +268,7 @@ func (l *life) killedFix() {
 	l.fuse = -1
 }
 
-// giveUp agrees to do without the rows that a problem names. Unless it lists skipped rows, those are only the rows
-// that cannot be published.
+// giveUp agrees to discard those rows of a problem that cannot be published.
 func (l *life) giveUp() {
 	problems := l.problems()
 	if len(problems) == 0 {
@@ -250,6 +278,9 @@ func (l *life) giveUp() {
 	if p.Code == problem.TopicStalled && l.halt != nil { // fix says to end the halt first
 		p = problems[0]
 	}
+	if p.Code == problem.RowsSkipped && (l.halt != nil || l.stalls()) && draw(l, true, true, false) {
+		p = problems[0] // fix may say to resolve the halt or the stall first
+	}
 	l.note("give up %s", p.Code)
 
 	for _, row := range l.rows {
@@ -257,7 +288,7 @@ func (l *life) giveUp() {
 		named := map[problem.Code]bool{
 			problem.PoisonRow:    l.halt != nil && l.halt.ID == row.id && !l.publishable(row),
 			problem.TopicStalled: row.stalled && !l.publishable(row),
-			problem.RowsSkipped:  l.listedAsSkipped(row),
+			problem.RowsSkipped:  l.listedAsSkipped(row) && (row.deleted || !l.fits(row.now) || l.isUnidentifiable(row)),
 			problem.DeadLetters:  e != nil && e.State.Waits() && !l.publishable(row),
 			problem.PossibleLoss: row.first > 0 && row.deleted && row.inserted != sound,
 		}
@@ -394,7 +425,11 @@ func (l *life) checkReaders() {
 
 		excused := e != nil && e.State.ExcusesRow()
 		traced := l.statuses(row.id)
-		for command, status := range map[string]verify.Status{"verify": verified[row.id], "trace": traced[row.id]} {
+		results := map[string]verify.Status{"verify": verified[row.id], "trace": traced[row.id]}
+		if row.inSnapshot && row.reusesID { // trace takes the older record for an earlier publisher's; see isOfFormerRelay
+			delete(results, "trace")
+		}
+		for command, status := range results {
 			const says = "%s calls row %s %s"
 			l.expect(ahead || has == (status == verify.Delivered), says, command, row.id, status)
 			if untraceable := l.isAnonymous(row) && row.now != row.inserted; !has && !untraceable {

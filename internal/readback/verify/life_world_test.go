@@ -60,6 +60,8 @@ type lifeRow struct {
 	written       time.Time
 	deleted       bool
 
+	inSnapshot    bool // a snapshot with snapshot.where has read it
+	reusesID      bool // an older row had its id
 	stalled       bool // it waits for its topic
 	unlisted      bool // the list of skipped rows counts it, and lacks its id
 	skippedByHand bool
@@ -168,7 +170,8 @@ func (w *world) rowOf(value []byte) *lifeRow {
 }
 
 func (w *world) inKafka(r *lifeRow) bool {
-	return slices.ContainsFunc(w.topics["orders"], func(m *sarama.ConsumerMessage) bool { return w.rowOf(m.Value) == r })
+	isOwn := func(m *sarama.ConsumerMessage) bool { return strings.Contains(string(m.Value), r.tag()) }
+	return slices.ContainsFunc(w.topics["orders"], isOwn)
 }
 
 func (w *world) write(rec *router.Record) {
@@ -180,6 +183,19 @@ func (w *world) write(rec *router.Record) {
 		m.Headers = append(m.Headers, &sarama.RecordHeader{Key: []byte(h.Key), Value: h.Value})
 	}
 	w.topics[rec.Topic] = append(w.topics[rec.Topic], m)
+}
+
+// writeOlderRecord adds the record of a row that had the same id before the table was truncated.
+func (w *world) writeOlderRecord(r *lifeRow) error {
+	older := lifeRow{id: r.id, key: r.key, inserted: sound, written: r.written.Add(-time.Second)}
+	older.transaction = "00000000-0000-0000-0000-000000000001:" + r.id
+	row := older.read(true)
+	row.Cells[3].Raw = []byte(`"an older event"`)
+
+	var rec router.Record
+	_, err := w.reader.Route(row, row.Micros, &rec)
+	w.write(&rec)
+	return err
 }
 
 // produce reports whether the broker takes a row's record.

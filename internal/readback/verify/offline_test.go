@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rulehistory"
 )
 
 // Offline is all that a comparison would read from MySQL and Kafka. Each topic has one partition.
@@ -18,6 +19,7 @@ type Offline struct {
 	Table, Binlog []*outboxread.Row
 	InFlight      []*outboxread.Row // of Binlog
 	SkippedByHand map[string]bool
+	BeforeStart   map[string]bool // by id; the history cannot tell whether a filtered snapshot has read such a row
 	Topics        map[string][]*sarama.ConsumerMessage
 	MaxValue      int // bytes that a topic takes
 	Losses        loss.List
@@ -69,9 +71,12 @@ func (o *Offline) addRows(ctx context.Context, r *run) error {
 		},
 	}
 	r.onRow = func(row *outboxread.Row, d *description) error {
-		// These two come from the history of the rules.
+		// These come from the history of the rules.
 		d.shape |= when(oversized, r.SkipsPoison(0) && len(d.rec.Value) > o.MaxValue)
 		d.history |= when(skippedByHand, o.SkippedByHand[string(row.ID)])
+		if o.BeforeStart[string(row.ID)] {
+			d.era = rulehistory.BeforeStart
+		}
 		if row.FromBinlog {
 			r.rejects.noteRejected(row, &d.entry)
 		}

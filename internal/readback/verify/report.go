@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"outbox-relay/internal/problem/loss"
 )
 
 // Status is what has become of a row.
@@ -60,6 +62,10 @@ type Finding struct {
 	Record *Location `json:"record,omitempty"`
 	Copies int64     `json:"copies,omitempty"`
 
+	// Key and KeyID name a row as loss.Rows does. They are set for a row that was read from a table without an id column.
+	Key   []string `json:"-"`
+	KeyID string   `json:"-"`
+
 	// Relayed is set if the relay has published a delivered row itself, before any repair or replay. Origin is then
 	// OriginOf that record's position in the binlog.
 	Relayed bool   `json:"-"`
@@ -82,6 +88,9 @@ type Finding struct {
 	// Denied is set if a Window may not read the row's topic. Status then proves nothing.
 	Denied error `json:"-"`
 }
+
+// ListedID returns the id under which a problem lists the row.
+func (f *Finding) ListedID() string { return cmp.Or(f.KeyID, loss.ID(f.ID)) }
 
 // OriginOf returns the Finding.Origin of a record with that position header.
 func OriginOf(position string) uint64 { return hashOf([]byte(position)) }
@@ -160,6 +169,7 @@ func (r *run) finding(e *entry) Finding {
 		Serial: e.rowKey, Unlogged: e.isUnlogged(), Rekeyed: e.joined.has(rekeyed),
 		Outnumbered: e.joined.has(outnumbered), NoTopic: e.repairable() && r.topics.absentTopic(e) != "",
 	}
+	f.Key, f.KeyID = r.tables.list[e.table].key, e.keyID
 	f.Repairable, f.Compacts = e.repairable(), r.topics.list[e.topic].Compacted
 	if t := r.topics.list[e.topic]; !t.former {
 		f.Denied = t.denied

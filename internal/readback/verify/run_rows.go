@@ -8,6 +8,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rowid"
 )
 
 // readRows adds the selected rows to the ledger.
@@ -54,6 +55,10 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		e.seq = r.ledger.rows
 		e.table = number
 		e.rowKey = row.Serial
+		if row.KeyAsID {
+			named, _ := rowid.Of("", row.Table.Columns, row.Cells)
+			r.tables.list[number].key, e.keyID = named.Key, named.IDs.String()
+		}
 		if s := r.tables.list[number].serials; s != nil {
 			e.rowKey = s.add(row)
 		}

@@ -16,8 +16,9 @@ type tableSet struct {
 type table struct {
 	name       string
 	parsed     router.TableName
-	read       bool // with SELECT
-	inSnapshot bool // the relay has not finished reading it
+	key        []string // see Finding.Key
+	read       bool     // with SELECT
+	inSnapshot bool     // the relay has not finished reading it
 	// commitOrder is set if rows take their place and time from the binlog, where deleted rows have theirs.
 	commitOrder  bool
 	ruleSetsTime bool  // the timestamps of its records are not the relay's

@@ -30,9 +30,7 @@ func (in *incident) compareCounted(
 	for some := range slices.Chunk(rows, maxCompared) {
 		inserts := map[rowID]badrows.Insert{}
 		for _, r := range some {
-			if r.Key == "" || len(loss.Values(r.Key)) == 1 { // a finding spells a longer key otherwise
-				inserts[newRowID(r.Table, loss.Values(r.ID)[0])] = r.Insert
-			}
+			inserts[newRowID(r.Table, r.ID)] = r.Insert
 		}
 
 		q := countedRequest(some)
@@ -43,7 +41,7 @@ func (in *incident) compareCounted(
 		}
 
 		err = r.Each(ctx, func(f verify.Finding) error {
-			if insert, named := inserts[newRowID(f.Table, f.ID)]; named {
+			if insert, named := inserts[newRowID(f.Table, f.ListedID())]; named {
 				found[insert] = f
 			}
 			return nil

@@ -119,6 +119,13 @@ func TestGuardsOfACorrectedRow(t *testing.T) {
 	otherwise := func(w *trial) { w.halts[1].code = problem.Halted }
 	onlyCopy := afterFirst("Skip", warns(problem.OnlyCopy, ""))
 	thenLists := func(ids ...string) func(*trial) { return afterFirst("Skip", skippedIDs(ids...)) }
+	thenSums := func(id string) func(*trial) {
+		return afterFirst("Skip", func(w *trial) {
+			w.stored.Skipped = nil
+			unlisted(id)(w)
+			w.stored.Skipped[0].Trail.Highest = 0 // no span, as for UUIDs
+		})
+	}
 	const skipped, unlisted = "publish 7, skip g#7", "publish 7, skip g#7, dismiss"
 
 	checkGuards(t, map[string]guardCase{
@@ -136,7 +143,9 @@ func TestGuardsOfACorrectedRow(t *testing.T) {
 		"then the only copy": {
 			corrected(thenHalts, onlyCopy, hasRow("8", verify.Delivered)), byID, outcome{did: unlisted},
 		},
-		"counted alone":      {corrected(thenLists("")), byID, closes(unlisted)},
+		"counted alone":      {corrected(thenLists("")), byID, closes(skipped)},
+		"in the checksum":    {corrected(thenSums("7")), byID, closes(unlisted)},
+		"another checksum":   {corrected(thenSums("8")), byID, closes(skipped)},
 		"counted with more":  {corrected(thenLists("", "")), byID, closes(skipped)},
 		"counted before":     {corrected(skippedIDs(""), thenLists("")), byID, closes(skipped)},
 		"due rows":           {corrected(dueRows), byID, closes(unlisted + ", delete 2")},
@@ -149,6 +158,9 @@ func TestGuardsOfAPermit(t *testing.T) {
 	reused := func(w *trial) { w.rows[0] = relayed("1") }
 	sent := func(w *trial) { w.rows[0].Status = verify.Delivered }
 	keyed := func(key ...string) func(*trial) { return func(w *trial) { w.counted[0].Key = loss.ID(key...) } }
+	foundAs := func(keyID string) func(*trial) {
+		return func(w *trial) { w.counted[0].ID, w.rows[0].KeyID = "1/2", keyID }
+	}
 	otherReason := func(w *trial) { w.halts[0].PoisonReason = "other" }
 	ignored := func(w *trial) { w.ignoresPermits = true }
 	all := Request{ID: "first", GiveUp: true, All: true}
@@ -157,7 +169,8 @@ func TestGuardsOfAPermit(t *testing.T) {
 		"a reused id":         {given{counted("c"), reused}, byID, closes("permit [corrected]")},
 		"unmarked":            {given{counted("c"), unmarked}, byID, closes("permit [corrected], mark")},
 		"a key of one column": {given{counted("c"), sent, keyed("a")}, byID, closes("permit [sent]")},
-		"a key of two":        {given{counted("c"), sent, keyed("a", "b")}, byID, closes("permit [corrected]")},
+		"a key of two":        {given{counted("c"), sent, keyed("a", "b"), foundAs("")}, byID, closes("permit [corrected]")},
+		"and no id column":    {given{counted("c"), sent, keyed("a", "b"), foundAs("1/2")}, byID, closes("permit [sent]")},
 		"another reason":      {given{counted("b"), otherReason}, all, outcome{says: "nothing was given up"}},
 		"an older relay":      {given{counted("b"), ignored}, all, outcome{did: "permit []", says: "has not passed"}},
 	}, "Checkpoint", "Compare", "Each")
@@ -178,7 +191,7 @@ func TestGuardsOfListedRows(t *testing.T) {
 		"polled":              {given{skipped, relayedRow, longBinlog, polling}, byID, asks},
 		"changed back":        {given{filled, relayedRow, longBinlog}, byID, closes("dismiss")},
 		"changed, in doubt":   {given{filled, relayedRow, longBinlog, doubtful}, vouching, outcome{}},
-		"no id":               {given{noIDs, missingRow}, byID, closes("publish 7, dismiss")},
+		"no id":               {given{noIDs, missingRow}, byID, outcome{did: "publish 7", says: "--nothing-deleted"}},
 		"no id, not asked":    {given{noIDs, deliveredRow}, bare, outcome{}},
 		"no id, and no row":   {given{noIDs}, byID, outcome{}},
 		"one of two deleted":  {given{skippedIDs("", ""), missingRow}, byID, outcome{did: "publish 7"}},

@@ -29,8 +29,8 @@ type listing struct {
 
 var (
 	skippedRows = listing{
-		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Skipped },
-		given: "the skipped rows are not published, even if they are corrected", needsID: leftOutOnPurpose, inserted: true,
+		of:      func(c *checkpoint.Checkpoint) updated.List { return c.Skipped },
+		needsID: leftOutOnPurpose, inserted: true,
 	}
 	filledRows = listing{
 		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Filled },
@@ -58,21 +58,29 @@ func (in *incident) notice(ctx context.Context, l listing) (*updated.Notice, err
 
 func (in *incident) fixSkipped(ctx context.Context) error {
 	defer in.settleCorrected(ctx)
-	return in.fixListed(ctx, skippedRows)
+
+	err := in.fixListed(ctx, skippedRows)
+	if err != nil && in.GiveUp && !isOpen(err) { // dismiss needs no access to the table or the topics
+		const discard = "to discard all of the skipped rows, even corrected ones, run"
+		dismiss := in.Complete("outbox-relay dismiss " + quote.Shell(in.problem.ID))
+		return problem.Wrap(err, problem.Run(problem.GiveUp, discard, dismiss))
+	}
+	return err
 }
 
 func (in *incident) fixFilled(ctx context.Context) error { return in.fixListed(ctx, filledRows) }
 
-// fixListed publishes the rows that Kafka lacks, as their tables have them now.
+// fixListed publishes the rows that are missing from Kafka, with their current values. With --give-up it still
+// publishes the skipped rows that were corrected, but no changed rows.
 func (in *incident) fixListed(ctx context.Context, l listing) error {
-	if in.GiveUp {
+	if in.GiveUp && !l.inserted {
 		return in.conclude(ctx, in.givenUp(l))
 	}
 	n, err := in.notice(ctx, l)
 	if n == nil {
 		return err
 	}
-	if !l.inserted && (in.publishedUnlisted(ctx, n) || in.publishedAndDeleted(ctx, n)) {
+	if !l.inserted && (in.publishedUnlisted(ctx, n, changedRow) || in.publishedAndDeleted(ctx, n)) {
 		return in.conclude(ctx, doubt{})
 	}
 	if !in.named() { // an earlier fix may have published them, and have been interrupted
@@ -106,7 +114,7 @@ func (in *incident) repairListed(ctx context.Context, l listing, n *updated.Noti
 	found, err := in.repair(ctx, q)
 	gone := found.totals.Rows < int64(len(n.IDs))
 	switch {
-	case err != nil, found.poison && !gone:
+	case err != nil, found.poison && !gone && len(found.relayed) == 0:
 		return found.doubt, err
 	case l.inserted && (gone || len(found.relayed) > 0) && !in.Config.Source.Polls():
 		relayed := found.relayed

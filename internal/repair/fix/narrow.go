@@ -37,7 +37,7 @@ func (j *Job) narrow(ctx context.Context, l loss.Loss, totals *verify.Report) {
 }
 
 // repairedRows returns those of a loss's rows that a command has published. One that the relay has published itself
-// may only have reused the id. A finding does not spell a key of several columns, so such rows end only together.
+// may only have reused the id. Rows whose findings do not have their whole key are resolved only together.
 func (j *Job) repairedRows(ctx context.Context, l loss.Loss) (repaired []loss.Rows) {
 	q := verify.RequestOf(l)
 	q.List = []verify.Status{verify.Delivered}
@@ -50,7 +50,7 @@ func (j *Job) repairedRows(ctx context.Context, l loss.Loss) (repaired []loss.Ro
 	published := map[string][]string{} // ids by table
 	err = r.Each(ctx, func(f verify.Finding) error {
 		if byCommand(&f) {
-			published[f.Table] = append(published[f.Table], loss.ID(f.ID))
+			published[f.Table] = append(published[f.Table], f.ListedID())
 		}
 		return nil
 	})

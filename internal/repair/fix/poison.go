@@ -268,9 +268,9 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	var rows []loss.Rows
 	for _, table := range slices.Sorted(maps.Keys(c.ids)) {
 		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(c.ids[table]...)})
-		// Beyond some number the list only counts rows. If it has counted just these, it ends as a whole.
+		// A long list stores only a checksum of its later ids, so those rows can only be closed together.
 		n := after.Skipped.Of(table)
-		if n != nil && n.Unlisted > 0 && before.Skipped.Of(table) == nil && n.Count() == int64(len(c.ids[table])) {
+		if n != nil && n.Unlisted > 0 && before.Skipped.Of(table) == nil && listsOnly(n, c.ids[table]) {
 			_ = c.dismiss(ctx, n.ID())
 		}
 	}

@@ -88,10 +88,10 @@ func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) err
 		case n == nil:
 		case n.IDs[id] > 0:
 			return in.dismissBy(ctx, n.RowID(id), deadline)
-		case n.Count() == 1 && n.Unlisted == 1 && !n.Since.Before(halt.Since): // it has no id
+		case n.Count() == 1 && (n.Unlisted == 1 || n.Key != nil) && !n.Since.Before(halt.Since): // it has no id
 			return in.dismissBy(ctx, n.ID(), deadline)
-		case n.LastUnlisted == n.Last && !lists(before, n.ID()):
-			return mayBeListed("that list has not stored its id")
+		case (n.LastUnlisted == n.Last || n.Key != nil) && !lists(before, n.ID()):
+			return mayBeListed("fix cannot tell it from the other rows on that list")
 		}
 
 		if !in.status.CaughtUp || in.status.Sink.InFlightRecords > 0 {

@@ -33,23 +33,26 @@ const (
 	keptRow                   // pending, or that of a dead letter
 	changedRow                // updated after its INSERT
 	skippedRow
+	// correctedRow may be listed as changed because of the UPDATE that corrected bad rows. If such a row is still
+	// skipped, either the operator has discarded it or the list of skipped rows reports it.
+	correctedRow
 	subjects
 )
 
-// proofs has a column for each subject: lost, kept, changed, skipped.
+// proofs has a column for each subject: lost, kept, changed, skipped, corrected.
 var proofs = map[verify.Status][subjects]proof{
-	verify.Delivered:     {settled, settled, settled, settled},
-	verify.Compacted:     {settled, settled, settled, settled},
-	verify.Missing:       {lacking, lacking, lacking, lacking},
-	verify.Different:     {lacking, lacking, lacking, lacking},
-	verify.Unknown:       {unproven, unproven, unproven, unproven},
-	verify.Expired:       {unproven, unproven, unproven, unproven},
-	verify.BeforeHistory: {unproven, unproven, unproven, unproven},
-	verify.Skipped:       {settled, unproven, unproven, unproven},
-	verify.BeforeStart:   {settled, unproven, unproven, unproven},
-	verify.DeadLettered:  {elsewhere, elsewhere, elsewhere, elsewhere},
-	verify.InFlight:      {elsewhere, elsewhere, unproven, unproven},
-	verify.Ignored:       {settled, settled, settled, unproven},
+	verify.Delivered:     {settled, settled, settled, settled, settled},
+	verify.Compacted:     {settled, settled, settled, settled, settled},
+	verify.Missing:       {lacking, lacking, lacking, lacking, lacking},
+	verify.Different:     {lacking, lacking, lacking, lacking, lacking},
+	verify.Unknown:       {unproven, unproven, unproven, unproven, unproven},
+	verify.Expired:       {unproven, unproven, unproven, unproven, unproven},
+	verify.BeforeHistory: {unproven, unproven, unproven, unproven, unproven},
+	verify.Skipped:       {settled, unproven, unproven, unproven, elsewhere},
+	verify.BeforeStart:   {settled, unproven, unproven, unproven, unproven},
+	verify.DeadLettered:  {elsewhere, elsewhere, elsewhere, elsewhere, elsewhere},
+	verify.InFlight:      {elsewhere, elsewhere, unproven, unproven, unproven},
+	verify.Ignored:       {settled, settled, settled, unproven, settled},
 }
 
 // proofOf returns what a status shows about a row of a problem with some code.

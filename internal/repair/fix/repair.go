@@ -43,7 +43,7 @@ func summarize(ctx context.Context, r Comparison) (found finding, err error) {
 	found.totals = *r.Totals()
 	err = r.Each(ctx, func(f verify.Finding) error {
 		if byCommand(&f) {
-			found.repaired = append(found.repaired, loss.ID(f.ID))
+			found.repaired = append(found.repaired, f.ListedID())
 		} else if f.Status == verify.Delivered {
 			found.relayed = append(found.relayed, f)
 		}

@@ -186,7 +186,7 @@ func (j *Job) publishedByCommand(ctx context.Context, n *updated.Notice, h verif
 	published := map[string]bool{} // by id, which several rows may share
 	var all int
 	err = r.Each(ctx, func(f verify.Finding) error {
-		id := loss.ID(f.ID)
+		id := f.ListedID()
 		earlier, seen := published[id]
 		published[id] = (earlier || !seen) && byCommand(&f)
 		if published[id] {
@@ -203,7 +203,7 @@ func (j *Job) publishedByCommand(ctx context.Context, n *updated.Notice, h verif
 		}
 	}
 
-	// A finding spells a key of several columns otherwise than the list, so such rows end only together.
+	// If the list names rows by another key than their id column, the findings match no id. Such rows close together.
 	t := r.Totals()
 	whole := len(t.Doubts) == 0 && int64(all) == t.Rows
 	ids = slices.Sorted(maps.Keys(n.IDs))

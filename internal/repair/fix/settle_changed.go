@@ -43,21 +43,22 @@ func (in *incident) awaitBacklogBriefly(ctx context.Context) error {
 func (in *incident) settleUnlisted(ctx context.Context, c *checkpoint.Checkpoint, resumes bool) {
 	for _, n := range c.Filled {
 		enough := resumes || in.result.Published >= n.Unlisted
-		if enough && in.publishedUnlisted(ctx, &n) {
+		if enough && in.publishedUnlisted(ctx, &n, correctedRow) {
 			_ = in.Relay.Dismiss(ctx, n.ID())
 		}
 	}
 }
 
-// publishedUnlisted reports whether n has changed rows without ids, and commands have published all its rows. No row of
-// the table may differ from Kafka. That says nothing of a deleted row, so commands must also have published enough.
-func (in *incident) publishedUnlisted(ctx context.Context, n *updated.Notice) bool {
+// publishedUnlisted reports whether n has changed rows whose ids are not stored, and commands have published all of n's
+// rows. Unless the checksum of the trail identifies them, every row that could be one of them needs a proof. Deleted
+// rows cannot be compared, so commands must also have published at least as many rows as n counts.
+func (in *incident) publishedUnlisted(ctx context.Context, n *updated.Notice, kind subject) bool {
 	table, err := router.ParseTableName(n.Table)
 	if err != nil || n.Unlisted == 0 {
 		return false
 	}
 	r, err := in.compare(ctx, verify.Request{
-		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, List: []verify.Status{verify.Delivered},
+		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, List: verify.Statuses(),
 	})
 	if err != nil {
 		return false
@@ -65,17 +66,26 @@ func (in *incident) publishedUnlisted(ctx context.Context, n *updated.Notice) bo
 	defer r.Close()
 
 	var byCommands int64
+	var unlisted search
+	listedProven := true
 	err = r.Each(ctx, func(f verify.Finding) error {
+		switch p := proofs[f.Status][kind]; {
+		case n.IDs[f.ListedID()] > 0:
+			listedProven = listedProven && p.closes()
+		case n.MayBeUnlisted(f.ListedID()):
+			unlisted.add(&f, p)
+		default:
+			return nil
+		}
 		if byCommand(&f) {
 			byCommands++
 		}
 		return nil
 	})
 
-	t := r.Totals()
-	absent := t.Counts[verify.Different] + t.Counts[verify.Missing] + t.Counts[verify.Unknown]
+	unlistedProven := len(unlisted.absent)+len(unlisted.unsure) == 0 || n.Trail.IsOf(unlisted.repaired)
 	enough := max(byCommands, in.result.Published) >= n.Count() // the cleanup may have deleted this run's rows
-	return err == nil && len(t.Doubts) == 0 && absent == 0 && enough
+	return err == nil && len(r.Totals().Doubts) == 0 && listedProven && unlistedProven && enough
 }
 
 // publishedAndDeleted reports whether commands have published all of n's changed rows, although the cleanup has deleted

@@ -57,7 +57,14 @@ func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkp
 	for _, n := range c.Skipped {
 		ofOther := func(r badrows.Row) bool { return !strings.EqualFold(r.Table, n.Table) }
 		own := slices.DeleteFunc(slices.Clone(rows), ofOther)
-		if before.Skipped.Of(n.Table) != nil || !listsOnly(&n, own) {
+		var ids []string
+		for _, r := range own {
+			ids = append(ids, r.ListedID())
+		}
+
+		// Rows without any key cannot be compared with the list, and get here only with --give-up.
+		discardsAll := slices.Contains(ids, "") && n.Count() == int64(len(ids))
+		if before.Skipped.Of(n.Table) != nil || !listsOnly(&n, ids) && !discardsAll {
 			continue
 		}
 		if err := in.Relay.Dismiss(ctx, n.ID()); err != nil {
@@ -71,24 +78,20 @@ func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkp
 	return nil
 }
 
-// listsOnly reports whether a new list has the first of its table's counted rows, and no others. It may have fewer,
-// since release 0.8.0 skips only those that it has read.
-func listsOnly(n *updated.Notice, rows badrows.Rows) bool {
-	counted := int64(len(rows))
-	if n.Count() > counted {
+// listsOnly reports whether a new list has only rows with the given ids, which are in the order of their skipping. The
+// list may end early, because release 0.8.0 skips only the rows that it has read.
+func listsOnly(n *updated.Notice, ids []string) bool {
+	if n.Count() > int64(len(ids)) {
 		return false
-	}
-	if lacksTrail := n.Unlisted > 0 && n.Trail.Sum == 0; lacksTrail || rows[0].Key != "" { // their ids cannot be compared
-		return n.Count() == counted
 	}
 
 	var unlisted []string
 	listed := maps.Clone(n.IDs)
-	for _, r := range rows[:n.Count()] {
-		if listed[r.ID] == 0 {
-			unlisted = append(unlisted, r.ID)
+	for _, id := range ids[:n.Count()] {
+		if listed[id] == 0 {
+			unlisted = append(unlisted, id)
 		}
-		delete(listed, r.ID)
+		delete(listed, id)
 	}
 	if int64(len(unlisted)) != n.Unlisted {
 		return false

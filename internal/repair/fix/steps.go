@@ -93,6 +93,9 @@ func (in *incident) needsOperator() error {
 
 // needsID leaves rows alone that a fix of all problems must not publish.
 func (in *incident) needsID(why string) error {
-	return staysOpen(why, in.step(problem.Publish, "to publish them, run", ""),
-		in.giveUpStep("to do without them, run"))
+	giveUp := "to do without them, run"
+	if in.problem.Code == problem.RowsSkipped {
+		giveUp = "to publish the corrected rows and discard the rest, run"
+	}
+	return staysOpen(why, in.step(problem.Publish, "to publish them, run", ""), in.giveUpStep(giveUp))
 }

@@ -28,18 +28,21 @@ const maxUnlisted = 100_000
 type search struct {
 	absent   []string // Kafka lacks them
 	repaired []string // a command has published them
-	// unsure ones may be an old sender's, or on their way. Only the trail's sum permits publishing them.
+	// unsure rows may be from before the relay's start, changed on purpose, or on their way. They are published only if
+	// the trail's sum identifies them, and otherwise keep the problem open.
 	unsure []string
 	open   openRows // the same
 
+	key       []string // the columns of those ids, as in loss.Rows
 	unchecked doubt
 	// whole is set if the table has every id of the span, so that no row was deleted.
 	whole bool
 }
 
-// repairUnlisted publishes the skipped rows whose ids are not stored.
+// repairUnlisted publishes the skipped or changed rows whose ids are not stored.
 func (in *incident) repairUnlisted(ctx context.Context, n *updated.Notice) (doubt, error) {
-	if in.problem.Code != problem.RowsSkipped || n.Table == "" {
+	skipped := in.problem.Code == problem.RowsSkipped
+	if !skipped && n.Trail.Sum == 0 || n.Table == "" {
 		return doubtOfUnlisted(n), nil
 	}
 
@@ -47,38 +50,69 @@ func (in *incident) repairUnlisted(ctx context.Context, n *updated.Notice) (doub
 		return doubt{}, err
 	}
 	done := in.Operator.ShowProgress("")
-	s, err := in.searchUnlisted(ctx, n, in.status.Stall != nil || in.status.Halt != nil)
+	s, err := in.identifyUnlisted(ctx, n)
 	done()
 	if err != nil || n.Trail.IsOf(s.repaired) {
 		return doubt{}, err
 	}
 
-	isExact := func(ids ...string) bool { return n.Trail.IsOf(ids) || n.Trail.IsOf(ids, s.repaired) }
-	if all := slices.Concat(s.absent, s.unsure); isExact(all...) {
-		s.absent, s.open = all, openRows{}
+	if !skipped && !s.completes(n, s.absent) {
+		return doubtOfUnlisted(n), nil
 	}
 
 	var found finding
 	if len(s.absent) > 0 {
-		if !isExact(s.absent...) {
+		if !s.completes(n, s.absent) {
 			in.say("Note: the list lacks %s, so these may include rows that you have given up earlier.",
 				quote.Count(n.Unlisted, "id"))
 		}
-		q := namedRequest(loss.Rows{Table: n.Table, IDs: loss.NewIDs(s.absent...)})
-		q.PastInserts = true
+		q := namedRequest(loss.Rows{Table: n.Table, Key: s.key, IDs: loss.NewIDs(s.absent...)})
+		q.PastInserts = skipped
 		if found, err = in.repair(ctx, q); err != nil {
 			return doubt{}, err
 		}
 	}
 
 	switch {
-	case isExact(found.repaired...):
+	case s.completes(n, found.repaired):
 		return doubt{}, nil
-	case isExact(s.absent...):
+	case s.completes(n, s.absent):
 		return found.doubt, nil
 	}
 	rest, err := in.doubtOfSearch(ctx, n, s)
 	return found.and(rest), err
+}
+
+// completes reports whether ids are exactly the unlisted rows of n, alone or together with the repaired rows.
+func (s *search) completes(n *updated.Notice, ids []string) bool {
+	return n.Trail.IsOf(ids) || n.Trail.IsOf(ids, s.repaired)
+}
+
+// identifyUnlisted searches for the unlisted rows, and counts unsure rows as absent if the trail's sum identifies them.
+// The rows that a filtered snapshot has read lie between rows that it has left out, so the filter is tried too.
+func (in *incident) identifyUnlisted(ctx context.Context, n *updated.Notice) (*search, error) {
+	heldBack := in.status.Stall != nil || in.status.Halt != nil
+	s, err := in.searchUnlisted(ctx, n, heldBack, "")
+	if err != nil || len(s.unsure) == 0 {
+		return s, err
+	}
+
+	candidates := slices.Concat(s.absent, s.unsure)
+	table, _ := router.ParseTableName(n.Table)
+	for _, rule := range in.Config.Tables {
+		covers := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}.Covers(table, true)
+		if covers && rule.Snapshot.Where != "" && !s.completes(n, candidates) {
+			selected, err := in.searchUnlisted(ctx, n, heldBack, rule.Snapshot.Where)
+			if err != nil {
+				return nil, err
+			}
+			candidates = slices.Concat(s.absent, selected.unsure)
+		}
+	}
+	if s.completes(n, candidates) {
+		s.absent, s.open = candidates, openRows{}
+	}
+	return s, nil
 }
 
 // doubtOfSearch says why the skipped rows may be others than those that a search has found absent or repaired.
@@ -88,9 +122,7 @@ func (in *incident) doubtOfSearch(ctx context.Context, n *updated.Notice, s *sea
 		d = d.and(doubtOfUnlisted(n))
 	}
 
-	// Rows without ids leave no trail, and neither does release 0.8.0. Their number is all that is known.
-	asMany := n.Trail == updated.Trail{} && int64(len(s.absent)) == n.Unlisted
-	if s.whole || asMany {
+	if s.whole {
 		return d, nil
 	}
 
@@ -110,14 +142,15 @@ func doubtOfUnlisted(n *updated.Notice) doubt {
 
 // searchUnlisted compares the span of a list of skipped rows, or else their table. It is not strict, which would take
 // erased rows and those from before the start for missing. heldBack says that the checkpoint may be before the rows.
-func (j *Job) searchUnlisted(ctx context.Context, n *updated.Notice, heldBack bool) (*search, error) {
+// where is an optional SQL condition.
+func (j *Job) searchUnlisted(ctx context.Context, n *updated.Notice, heldBack bool, where string) (*search, error) {
 	table, err := router.ParseTableName(n.Table)
 	if err != nil {
 		return nil, err
 	}
 	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable, List: verify.Statuses()}
 	span := n.Trail.Span()
-	if !span.IsZero() {
+	if q.Where = where; where == "" && !span.IsZero() {
 		q.Named = outboxread.NewNamed(loss.Rows{Table: n.Table, IDs: span, Wide: true})
 	}
 
@@ -134,7 +167,7 @@ func (j *Job) searchUnlisted(ctx context.Context, n *updated.Notice, heldBack bo
 			s.whole = false
 		}
 		isNew := f.Status == verify.InFlight && span.IsZero() && !heldBack
-		if !isNew && n.IDs[loss.ID(f.ID)] == 0 {
+		if !isNew && n.MayBeUnlisted(f.ListedID()) {
 			s.add(&f, j.proofOf(problem.RowsSkipped, f.Status))
 		}
 		return nil
@@ -145,7 +178,7 @@ func (j *Job) searchUnlisted(ctx context.Context, n *updated.Notice, heldBack bo
 func (s *search) add(f *verify.Finding, p proof) {
 	keep := func(ids *[]string) {
 		if len(*ids) < maxUnlisted {
-			*ids = append(*ids, loss.ID(f.ID))
+			*ids, s.key = append(*ids, f.ListedID()), f.Key
 		}
 	}
 
@@ -154,8 +187,6 @@ func (s *search) add(f *verify.Finding, p proof) {
 	case byCommand(f):
 		keep(&s.repaired)
 	case p.closes():
-	case f.Status == verify.Different, f.Status == verify.BeforeStart:
-		s.whole = false // the relay has published that id, or has never read the row; either may hide a reused id
 	case absent && len(s.absent) < maxUnlisted:
 		keep(&s.absent)
 	default:
@@ -169,6 +200,6 @@ func (j *Job) repairedUnlisted(ctx context.Context, n *updated.Notice) bool {
 	if n.Trail.Span().IsZero() {
 		return false
 	}
-	s, err := j.searchUnlisted(ctx, n, true)
+	s, err := j.searchUnlisted(ctx, n, true, "")
 	return err == nil && n.Trail.IsOf(s.repaired)
 }

@@ -1,6 +1,7 @@
 package fix
 
 import (
+	"context"
 	"testing"
 
 	"outbox-relay/internal/problem/updated"
@@ -45,6 +46,7 @@ func TestSkippedRowsBeyondTheList(t *testing.T) {
 	eight := func(status verify.Status) func(*trial) { return hasRow("8", status) }
 	ninth, junk := hasRow("9", verify.Delivered), hasRow("junk", verify.Skipped)
 	sent, stays := closes("publish 7, dismiss"), outcome{did: "publish 7", says: "Kafka may lack 1 row"}
+	both := closes("publish 7, publish 8, dismiss")
 	asks := outcome{did: "publish 7", says: "--nothing-deleted"}
 
 	checkGuards(t, map[string]guardCase{
@@ -60,7 +62,10 @@ func TestSkippedRowsBeyondTheList(t *testing.T) {
 		"one is deleted":      {given{unlisted("7", "8", "9"), missingRow, ninth}, byID, asks},
 		"read twice":          {given{unlisted("7", "7"), missingRow}, byID, sent},
 		"a reused span":       {given{unlisted("7", "7"), relayedRow}, byID, outcome{says: "--nothing-deleted"}},
-		"an older record":     {given{unlisted("7", "8"), missingRow, eight(verify.Different)}, byID, asks},
+		"an older record":     {given{unlisted("7", "8"), missingRow, eight(verify.Different)}, byID, both},
+		"before the start":    {given{unlisted("7", "9"), missingRow, eight(verify.BeforeStart)}, vouching, stays},
+		"it may be erased":    {given{unlisted("7", "9"), missingRow, eight(verify.Different)}, vouching, stays},
+		"only an equal count": {given{unlisted("9"), rolledBack, missingRow}, byID, asks},
 		"after a rollback":    {given{unlisted("7", "9"), rolledBack, missingRow, ninth}, byID, asks},
 		"and the answer":      {given{unlisted("7", "9"), rolledBack, missingRow, ninth}, vouching, sent},
 		"an erased row":       {given{unlisted("7", "9"), missingRow, eight(verify.Different), ninth}, byID, sent},
@@ -69,5 +74,67 @@ func TestSkippedRowsBeyondTheList(t *testing.T) {
 			given{unlisted("7", "8", "8"), missingRow, eight(verify.InFlight)}, vouching,
 			outcome{did: "publish 7", says: "cannot be checked yet"},
 		},
+	})
+}
+
+// changedBeyondTheList returns a list of changed rows that has only the trail of their ids.
+func changedBeyondTheList(ids ...string) func(*trial) {
+	return func(w *trial) {
+		unlisted(ids...)(w)
+		w.stored.Filled, w.stored.Skipped = w.stored.Skipped, nil
+	}
+}
+
+func TestEveryRowThatMayBeAChangedRowNeedsAProof(t *testing.T) {
+	for _, status := range verify.Statuses() {
+		c := guardCase{given: given{filledIDs(""), deliveredRow}, request: bare}
+		_, closed, err := c.run(t, hasRow("8", status))
+		if err != nil || closed != proofs[status][changedRow].closes() {
+			t.Errorf("beside a row that is %s: closed: %t, error: %v", status, closed, err)
+		}
+	}
+}
+
+func TestChangedRowsBeyondTheList(t *testing.T) {
+	changed, ninth, old := changedBeyondTheList, hasRow("9", verify.Delivered), hasRow("8", verify.BeforeStart)
+	listed := func(w *trial) { w.stored.Filled[0].IDs = map[string]int64{"8": 1} }
+	listsNinth := func(w *trial) { w.stored.Filled[0].IDs["9"] = 2; ninth(w); ninth(w) }
+
+	checkGuards(t, map[string]guardCase{
+		"an old row outside the span":   {given{changed("7"), deliveredRow, old}, bare, closes("dismiss")},
+		"an old row inside the span":    {given{changed("7", "9"), deliveredRow, old, ninth}, bare, closes("dismiss")},
+		"the old row is changed":        {given{changed("7", "8"), deliveredRow, old, ninth}, bare, outcome{}},
+		"the old row is listed":         {given{changed("7"), listed, listsNinth, deliveredRow, old}, bare, outcome{}},
+		"deleted, and another repaired": {given{changed("7"), ninth}, bare, outcome{}},
+	})
+	checkGuards(t, map[string]guardCase{
+		"the checksum matches": {given{changed("7"), hasRow("7", verify.Different)}, byID, closes("publish 7, dismiss")},
+		"the checksum differs": {given{changed("6", "8"), missingRow}, byID, outcome{says: "are not stored"}},
+	}, "Compare", "Each")
+}
+
+func TestDiscardedRowsDoNotKeepCorrectionsListed(t *testing.T) {
+	for status, want := range map[verify.Status]bool{verify.Skipped: true, verify.BeforeStart: false} {
+		g := given{filledIDs(""), deliveredRow, hasRow("8", status)}
+		g.onIncident(t, func(ctx context.Context, in *incident, w *trial) {
+			in.result.Published = 1
+			if in.settleUnlisted(ctx, &w.stored, false); w.hasEnded() != want {
+				t.Errorf("beside a row that is %s, it did %q", status, w.did)
+			}
+		})
+	}
+}
+
+func TestGivingUpSkippedRowsPublishesTheCorrectedOnes(t *testing.T) {
+	junk, some := hasRow("8", verify.Skipped), closes("publish 7, dismiss, gave up")
+
+	checkGuards(t, map[string]guardCase{
+		"some are corrected": {given{skippedIDs("7", "8"), missingRow, junk}, givingUp, some},
+		"beyond the list":    {given{unlisted("7", "8"), missingRow, junk}, givingUp, some},
+		"one is deleted":     {given{skippedIDs("7", "8"), missingRow}, givingUp, some},
+		"polled":             {given{skippedIDs("7", "8"), polling, missingRow, junk}, givingUp, some},
+		"all are corrected":  {given{skippedIDs("7"), missingRow}, givingUp, closes("publish 7, dismiss")},
+		"none is corrected":  {given{skippedIDs("8"), junk}, givingUp, closes("dismiss, gave up")},
+		"changed rows":       {given{filledIDs("7"), missingRow}, givingUp, closes("dismiss, gave up")},
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
 )
@@ -135,7 +136,11 @@ func (c *counter) add(row *outboxread.Row, reason router.Reason) {
 	case name.ID == "":
 		c.count.Rows = append(c.count.Rows, badrows.Row{Insert: insert, State: badrows.StillBad})
 	default:
-		c.count.Rows = append(c.count.Rows, badrows.Row{Insert: insert, State: badrows.Gone})
+		counted := badrows.Row{Insert: insert, State: badrows.Gone}
+		if name.Key != "" && len(row.ID) > 0 {
+			counted.ColumnID = loss.ID(string(row.ID))
+		}
+		c.count.Rows = append(c.count.Rows, counted)
 		c.newest[name] = insert
 	}
 }

@@ -148,7 +148,7 @@ func (w *watch) finding(t *table, reason updated.Reason, cells []event.Cell) *up
 	return &updated.Finding{Table: t.name, Reason: reason, Key: row.Key, ID: row.IDs.String(), Rows: 1}
 }
 
-// note keeps a finding, unless it is nil. Those that no list could hold are only counted.
+// note keeps a finding, unless it is nil. Findings that no list could hold are merged, to bound the memory.
 func (w *watch) note(f *updated.Finding) {
 	if f == nil {
 		return
@@ -162,10 +162,9 @@ func (w *watch) note(f *updated.Finding) {
 			return c.Table == f.Table && c.Reason == f.Reason && c.Topic == f.Topic
 		})
 		if i >= 0 {
-			counts[i].Rows++
+			counts[i].Merge(f)
 			return
 		}
-		f.ID = ""
 	}
 	w.found = append(w.found, *f)
 }
