@@ -32,7 +32,8 @@ On a terminal, the checks that passed are only counted; --all shows them.
 Once nothing fails, it ends with the lines that the file lacks of the recommended setup. They are not warnings.
 
 With --acls it prints only the commands that add the missing Kafka ACLs, for a pipe into sh. They take no access from
-other users. It then exits 1 only if it cannot ask Kafka. It also covers the topics that --topics names in full.
+other users. It exits 1 if it cannot ask Kafka, or cannot read the recent rows from which a rule takes its topics.
+To include topics that have no rows yet, give their full names with --topics.
 
 Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
 paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference

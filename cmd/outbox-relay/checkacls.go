@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // checkACLs prints a script that adds the missing ACLs. Standard output has nothing else, so that a shell can read it.
-// topics are those of an old sender, which the relay is to take over.
+// topics are checked by name, in addition to the topics that the rules and recent rows name.
 func (a *cli) checkACLs(source string, topics []string) error {
 	cfg, asked, err := a.loadSources(source)
 	if err != nil {
@@ -34,15 +35,12 @@ func (a *cli) checkACLs(source string, topics []string) error {
 	}
 	items = append(items, preflight.Item{MissingACLs: takenOver})
 
-	commands, err := check.MissingACLs(items)
-	if err != nil {
-		return err
-	}
-	if len(commands) == 0 {
+	commands, incomplete := check.MissingACLs(items)
+	if len(commands) > 0 {
+		_, err = fmt.Fprintln(a.out, strings.Join(commands, "\n"))
+	} else if incomplete == nil {
 		fmt.Fprintln(a.err, "# No ACL is missing for the topics that the relay can find.\n"+
-			"# Another sender's ACLs can hide its topics. To ask about those, add --topics with their full names.")
-		return nil
+			"# Another team's ACL can hide a topic that has no rows yet. To check such topics, name them with --topics.")
 	}
-	_, err = fmt.Fprintln(a.out, strings.Join(commands, "\n"))
-	return err
+	return cmp.Or(err, incomplete)
 }

@@ -88,6 +88,23 @@ func TestAnACLForOneTopicDoesNotHideThatAnotherIsMissing(t *testing.T) {
 	holds(t, out, []string{"recent rows name it", "--topic outbox.event.order\n", " 1 failed"})
 	wantCount(t, out, "prefixed", 0)
 
+	// A filter changes the name of the topic.
+	const upper = " --set 'tables.0.topic=outbox.event.{aggregate_type|upper}'"
+	holds(t, o.run("outbox-relay check --acls"+upper), []string{"--topic outbox.event.ORDER\n"})
+
+	// The rows cannot be read.
+	out, code := o.try("outbox-relay check --acls --set source.password=wrong")
+	if wantCount(t, out, "No ACL is missing", 0); code != 1 {
+		t.Errorf("without a login to MySQL it exits %d: %s", code, out)
+	}
+
+	// The user may see the topic, but may not write to it.
+	sandbox.Require(t, o.k.Grant(
+		sandbox.ACL{User: "relay", Resource: "topic", Name: "outbox.event.order", Operation: sarama.AclOperationDescribe}))
+	out, _ = o.try("outbox-relay check")
+	holds(t, out, []string{"recent rows name it", " 1 failed"})
+	wantCount(t, out, "--operation Write --topic outbox.event.order\n", 1)
+
 	o.applyMissingACLs("")
 	others.wantUnharmed()
 	o.run("outbox-relay run --until-caught-up")

@@ -92,7 +92,7 @@ func TestReleasedLinksResolve(t *testing.T) {
 		run/deploy.md run/monitor.md run/moving.md run/polling.md run/security.md run/sources.md runbook.md
 		run/audit.md run/audit.md#what-the-audit-covers adopt/debezium.md#avro-and-protobuf reference/servers.md
 		reference/servers.md#what-is-tested run/kerberos.md run/managed.md run/sources.md#adding-a-large-table
-		start/tutorial.md adopt/frameworks.md run/checklist.md`
+		start/tutorial.md adopt/frameworks.md run/checklist.md reference/checkpoints.md#switching-to-gtids`
 	for link := range strings.FieldsSeq(released) {
 		page, anchor, _ := strings.Cut(link, "#")
 		if !resolves(t, path.Join("docs", page), anchor) {

@@ -61,7 +61,6 @@ func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
 	if !cfg.Source.Polls() {
 		o.PendingRows = pendingRows{backlog, sweeper, setup.MarkRules(cfg), setup.MarkingDelay + 2*cfg.Audit.Delay}
 	}
-	warnOfMarkedRows(o, cfg)
 }
 
 // deadLetterHeartbeats is the interval at which dead letters are counted, in units of source.heartbeat.

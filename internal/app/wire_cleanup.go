@@ -7,7 +7,6 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/history"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/mark"
@@ -71,14 +70,4 @@ func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *swee
 	})
 	o.AfterPublish.Sweep = sweeper.Run
 	return sweeper
-}
-
-// warnOfMarkedRows logs at each start what check.MarkedRows finds.
-func warnOfMarkedRows(o *relay.Options, cfg *config.Config) {
-	log := o.Logger
-	addMonitor(o, func(ctx context.Context) {
-		for _, r := range check.MarkedRows(ctx, cfg) {
-			log.Warn("rows that are marked as published are not deleted", "table", r.Subject, "fix", r.Steps.Line())
-		}
-	})
 }

@@ -3,6 +3,7 @@ package preflight
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/table/rowtopics"
@@ -19,8 +20,9 @@ func (p *plan) unusedTopics(ctx context.Context, topics []string) []string {
 		}
 
 		mayUse := u.Matches
-		if prefixOf(u) == "" { // so it matches the topics of other teams too
-			if recent := p.recentTopics(ctx, u); len(recent) > 0 {
+		cheap := !u.Table.IsPattern() && !strings.Contains(u.Template, "->") // a standby repeats this check
+		if prefixOf(u) == "" && cheap {                                      // so it matches the topics of other teams too
+			if recent, err := p.recentTopics(ctx, u); err == nil && len(recent) > 0 {
 				mayUse = func(topic string) bool { return slices.Contains(recent, topic) }
 			}
 		}
@@ -29,7 +31,7 @@ func (p *plan) unusedTopics(ctx context.Context, topics []string) []string {
 	return unused
 }
 
-// recentTopics returns the topics that the last rows of a rule's table name, or nil if they are unknown.
-func (p *plan) recentTopics(ctx context.Context, u router.TopicUse) []string {
+// recentTopics returns the topics of the newest rows in a rule's tables.
+func (p *plan) recentTopics(ctx context.Context, u router.TopicUse) ([]string, error) {
 	return rowtopics.Recent(ctx, mysqlconn.NewRotation(p.Login, p.Addresses), p.Rules, u)
 }

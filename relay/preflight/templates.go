@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -73,16 +74,22 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 
 	if err == nil && k.plan.SampleTopics {
 		uses = slices.DeleteFunc(uses, func(u router.TopicUse) bool { return closed[u.Template] })
-		k.hiddenTopics(ctx, uses, slices.Concat(visible, done))
+		k.hiddenTopics(ctx, uses, done)
 	}
 }
 
-// hiddenTopics finds the topics that recent rows name, and that Kafka does not list. Either the user's ACLs name single
-// topics, or another user's ACLs have closed them although their prefix is open.
+// hiddenTopics reports the topics of recent rows that the user may not write to. Kafka usually does not list those
+// topics: either the user's ACLs name single topics, or another user's ACL has closed a topic whose prefix is open.
+// known are the topics that were checked by name.
 func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, known []string) {
 	var named []string
 	for _, u := range uses {
-		named = append(named, k.plan.recentTopics(ctx, u)...)
+		recent, err := k.plan.recentTopics(ctx, u)
+		if err != nil {
+			k.add(Unknown, checks.RowTopics, "an ACL may be missing for %s, because the rows that name those topics "+
+				"cannot be read: %v", u.Template, err)
+		}
+		named = append(named, recent...)
 	}
 	slices.Sort(named)
 	named = slices.DeleteFunc(slices.Compact(named), func(topic string) bool { return slices.Contains(known, topic) })
@@ -93,13 +100,13 @@ func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, know
 	}
 
 	k.askAbout(named)
-	from := len(k.items)
 	for _, topic := range named {
 		if k.denied[topic].Has(admin.Write) {
+			k.items = slices.DeleteFunc(k.items, func(earlier Item) bool { return earlier.Name == "topic "+topic })
 			k.unwritable(state, "topic "+topic, topic, "recent rows name it, and the user may not write to it")
+			tolerate(k.items[len(k.items)-1:]) // the other topics would flow
 		}
 	}
-	tolerate(k.items[from:]) // the other topics would flow
 }
 
 // withoutUnused leaves out the topics that seem to be those of other teams, and says so.

@@ -2,6 +2,7 @@ package check
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -10,8 +11,9 @@ import (
 )
 
 // MissingACLs returns the commands for the ACLs that the items have found missing, each once. It returns an error if
-// the brokers could not be asked.
-func MissingACLs(items []preflight.Item) (commands []string, _ error) {
+// the brokers could not be asked. If only the rows that name the topics could not be read, it returns the commands that
+// are known together with the error.
+func MissingACLs(items []preflight.Item) (commands []string, incomplete error) {
 	cause := ""
 	for _, item := range items {
 		if kafkaFailed(item) {
@@ -23,11 +25,15 @@ func MissingACLs(items []preflight.Item) (commands []string, _ error) {
 			return nil, fmt.Errorf("cannot ask Kafka which ACLs are missing: %s", cmp.Or(cause, item.Detail))
 		}
 
+		if item.ID.Is(checks.Kafka, checks.RowTopics) {
+			incomplete = errors.New(item.Detail)
+		}
+
 		for _, command := range item.MissingACLs {
 			if !slices.Contains(commands, command) {
 				commands = append(commands, command)
 			}
 		}
 	}
-	return commands, nil
+	return commands, incomplete
 }

@@ -72,10 +72,7 @@ const binlogMargin = 2
 // checkDeleting returns the findings of check about action: delete, and about a move away from it. stored may be nil.
 func checkDeleting(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []preflight.Item {
 	o := setup.CommandMarking(cfg)
-	results := slices.DeleteFunc(MarkedRows(ctx, cfg), func(r checks.Result) bool {
-		table, _ := router.ParseTableName(r.Subject)
-		return ComingSnapshot(cfg, table, stored) != "" // it may select failed attempts, which look marked
-	})
+	results := markedRows(ctx, cfg, stored)
 	if delay := o.Rules.Delay(); delay > 0 {
 		results = append(results, checkBinlogOutlasts(ctx, cfg, delay)...)
 	}

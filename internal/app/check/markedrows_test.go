@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
 	"outbox-relay/router"
 )
 
@@ -22,6 +24,34 @@ func TestThePrintedWatchLeavesOutTheTopicsOfOtherTeams(t *testing.T) {
 		got := topicsToWatch(uses, table, func(router.TopicUse) []string { return strings.Fields(c.recent) })
 		if strings.Join(got, ",") != c.want {
 			t.Errorf("%+v: watches %q", c, got)
+		}
+	}
+}
+
+func TestWhichRowsThePrintedDeleteSparesForASnapshot(t *testing.T) {
+	ended := &checkpoint.Checkpoint{Tables: []string{"a.o"}}
+	other := &checkpoint.Checkpoint{Tables: []string{"a.other"}}
+	reading := &checkpoint.Checkpoint{
+		Tables: ended.Tables, Snapshot: &checkpoint.Snapshot{Tables: []checkpoint.SnapshotTable{{Table: "a.o"}}},
+	}
+
+	for name, c := range map[string]struct {
+		start, from, where string
+		stored             *checkpoint.Checkpoint
+		want               string
+	}{
+		"no snapshot":               {},
+		"before the first start":    {start: "snapshot", want: "TRUE"},
+		"an unreadable checkpoint":  {from: "snapshot", want: "TRUE"},
+		"an added table":            {from: "snapshot", stored: other, want: "TRUE"},
+		"during the snapshot":       {where: "ok = 0", stored: reading, want: "TRUE"},
+		"after a filtered snapshot": {start: "snapshot", where: "ok\n= 0", stored: ended, want: "ok = 0"},
+		"after a whole snapshot":    {start: "snapshot", from: "snapshot", stored: ended},
+	} {
+		cfg := &config.Config{Tables: []config.Table{{Table: config.TableName{Schema: "a", Table: "o"}, From: c.from}}}
+		cfg.Source.Start, cfg.Tables[0].Snapshot.Where = c.start, c.where
+		if got := neededBySnapshot(cfg, router.TableName{Schema: "a", Name: "o"}, c.stored); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }

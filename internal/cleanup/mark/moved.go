@@ -15,8 +15,9 @@ import (
 // This file finds the rows that a change of after_publish leaves in their tables.
 
 // FindMarked warns of the tables with action: delete whose first rows are marked as published, as after action: mark or
-// an earlier worker. Nothing deletes those. It changes nothing.
-func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err error) {
+// an earlier worker. Nothing deletes those. It changes nothing. unpublished returns an SQL condition for the rows that
+// the relay may still have to publish, or "" for none. The printed DELETE never matches those rows.
+func FindMarked(ctx context.Context, o *Options, unpublished func(*Table) string) (found []checks.Result, err error) {
 	if !slices.ContainsFunc(o.Rules, func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }) {
 		return nil, nil
 	}
@@ -31,7 +32,7 @@ func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err err
 			continue
 		}
 		_, err := w.withTable(ctx, name, func(t *Table) error {
-			warnings, err := w.findMarked(ctx, t)
+			warnings, err := w.findMarked(ctx, t, unpublished(t))
 			found = append(found, warnings...)
 			return err
 		})
@@ -43,11 +44,16 @@ func FindMarked(ctx context.Context, o *Options) (found []checks.Result, err err
 }
 
 // findMarked returns at most one warning: for the marks that after_publish names, or else for an outbox.SentMark.
-func (w *writer) findMarked(ctx context.Context, t *Table) ([]checks.Result, error) {
+func (w *writer) findMarked(ctx context.Context, t *Table, unpublished string) ([]checks.Result, error) {
+	var spare string
+	if unpublished != "" {
+		spare = " AND (" + unpublished + ") IS NOT TRUE"
+	}
+
 	first := func(value, condition string) ([][]string, error) {
 		return w.query(ctx, fmt.Sprintf(
 			"SELECT v FROM (SELECT %s AS v, %s AS marked FROM %s ORDER BY %s LIMIT %d) head WHERE marked LIMIT 1",
-			value, condition, t.ByKey(), outbox.List(t.Key, outbox.Quoted), quickScanRows))
+			value, condition+spare, t.ByKey(), outbox.List(t.Key, outbox.Quoted), quickScanRows))
 	}
 
 	sent := outbox.FindSentMark(t.Policy, t.Described)
@@ -61,7 +67,7 @@ func (w *writer) findMarked(ctx context.Context, t *Table) ([]checks.Result, err
 		case err != nil:
 			return nil, err
 		case len(marked) > 0:
-			return []checks.Result{t.markedWarning("", t.readablePublished()+notFailed)}, nil
+			return []checks.Result{t.markedWarning("", t.readablePublished()+notFailed+spare)}, nil
 		}
 	}
 
@@ -73,7 +79,7 @@ func (w *writer) findMarked(ctx context.Context, t *Table) ([]checks.Result, err
 		return nil, err
 	}
 	proviso := "make sure that only a sender sets " + outbox.Quoted(sent.Column) + "; "
-	return []checks.Result{t.markedWarning(proviso, sent.ConditionLike(marked[0][0]))}, nil
+	return []checks.Result{t.markedWarning(proviso, sent.ConditionLike(marked[0][0])+spare)}, nil
 }
 
 func (t *Table) markedWarning(proviso, condition string) checks.Result {

@@ -33,6 +33,7 @@ const (
 	ACLs    = "ACLs"    // the brokers say what they deny
 	Schema  = "schema"  // a rule's subject is in the registry
 
+	RowTopics  = "row topics"  // the topics of recent rows could be read from MySQL
 	Position   = "position"    // the checkpoint can be read
 	Coverage   = "coverage"    // the audit can read the rows
 	CoverageOf = "coverage of" // which rows of one table it reads

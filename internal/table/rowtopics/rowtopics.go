@@ -1,81 +1,126 @@
-// Package rowtopics finds out which topics a rule uses if it takes their names from a column.
+// Package rowtopics finds out which topics a rule uses if it takes their names from the rows.
 package rowtopics
 
 import (
 	"cmp"
 	"context"
 	"fmt"
-	"regexp"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"outbox-relay/binlog/event"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
 	"outbox-relay/router/debezium"
 )
 
-// topicColumn matches a template with one column. Its groups are the text before it, the column and the text after it.
-var topicColumn = regexp.MustCompile(`^([\w.-]*)\{(\w+)(?:\|or:@table)?(?:\|topic)?\}([\w.-]*)$`)
-
-// unfiltered matches the values that those filters leave as they are.
-var unfiltered = regexp.MustCompile(`^[\w.-]{1,249}$`)
-
 const (
-	sampledRows      = 10_000
+	sampledRows      = 10_000 // for one rule; the tables of a pattern share them
 	statementTimeout = 10 * time.Second
+	utf8mb4          = 255 // the id of a collation
 )
 
-// Recent returns the topics that the last rows of a rule's table name, or nil if they are unknown.
-func Recent(ctx context.Context, servers *mysqlconn.Rotation, rules []router.Rule, u router.TopicUse) []string {
-	parts := topicColumn.FindStringSubmatch(columnTemplate(&rules[u.Rule], u))
-	if parts == nil || u.Table.IsPattern() {
-		return nil
-	}
-	before, column, after := parts[1], parts[2], parts[3]
-
-	var rows [][]string
-	read := func(c *mysqlconn.Conn) error {
-		table, err := catalog.Find(ctx, c, statementTimeout, catalog.TableName(u.Table))
-		if table == nil {
-			return err
+// Recent returns the topics of the newest rows in a rule's tables, sorted. It ignores the rule's conditions, and rows
+// that have no valid topic. A table that does not exist yet has no rows, but a table that cannot be read is an error.
+func Recent(ctx context.Context, from *mysqlconn.Rotation, rules []router.Rule, u router.TopicUse) ([]string, error) {
+	topics := map[string]bool{}
+	err := from.First(ctx, func(c *mysqlconn.Conn) (err error) {
+		tables := []catalog.TableName{catalog.TableName(u.Table)}
+		if u.Table.IsPattern() {
+			tables, err = catalog.MatchingTables(ctx, c, statementTimeout, tables[0], true)
+		}
+		if len(tables) == 0 {
+			return cmp.Or(err, fmt.Errorf("no table that the user may read matches %s", u.Table))
 		}
 
-		order := ""
-		for _, one := range table.Columns {
-			if one.PrimaryKey && table.BeginsIndex(one.Name) {
-				order = " ORDER BY " + sqlname.Quote(one.Name) + " DESC"
+		for _, name := range tables {
+			err := sample(ctx, c, name, topicRule(&rules[u.Rule], u), max(sampledRows/len(tables), 1), topics)
+			if err != nil && !mysqlconn.TableMissing(err) {
+				return fmt.Errorf("table %s: %w", name, err)
 			}
 		}
-		rows, err = c.Rows(ctx, statementTimeout, fmt.Sprintf(
-			"SELECT DISTINCT topic FROM (SELECT IFNULL(LEFT(%s, 250), '') AS topic FROM %s%s LIMIT %d) recent",
-			sqlname.Quote(column), sqlname.QuoteTable(u.Table), order, sampledRows))
-		return err
-	}
-	// The checks of the source report its errors.
-	_ = servers.First(ctx, read)
-
-	values := slices.Concat(rows...)
-	if slices.ContainsFunc(values, func(value string) bool { return !unfiltered.MatchString(value) }) {
 		return nil
-	}
-
-	for i, value := range values {
-		values[i] = before + value + after
-	}
-	return values
+	})
+	delete(topics, "")
+	return slices.Sorted(maps.Keys(topics)), err
 }
 
-// columnTemplate returns a rule's topic, with the column in place of Debezium's variable if that has its whole value.
-func columnTemplate(rule *router.Rule, u router.TopicUse) string {
-	var o debezium.Options
-	if own := rule.Debezium; own != nil {
-		o = *own
+// topicRule returns a rule that chooses the same topics as the given rule, and reads no other columns.
+func topicRule(rule *router.Rule, u router.TopicUse) router.Rule {
+	if rule.Preset != "debezium" {
+		return router.Rule{Table: rule.Table, Preset: "none", Topic: u.Template, Key: "k", Value: "v"}
 	}
-	if o.TopicRegex != "" && o.TopicRegex != "(?<routedByValue>.*)" {
-		return u.Template
+
+	o := cmp.Or(rule.Debezium, new(debezium.Options))
+	column := cmp.Or(o.RouteBy, "aggregatetype")
+	return router.Rule{Table: rule.Table, Preset: rule.Preset, Debezium: &debezium.Options{
+		ID: column, Key: column, Payload: column, RouteBy: column,
+		TopicRegex: o.TopicRegex, TopicReplacement: o.TopicReplacement, NoContextHeaders: true,
+	}}
+}
+
+// sample routes the newest rows of a table, and adds their topics to a set.
+func sample(
+	ctx context.Context, c *mysqlconn.Conn, name catalog.TableName, rule router.Rule, limit int, topics map[string]bool,
+) error {
+	table, err := catalog.Describe(ctx, c, statementTimeout, name)
+	if err != nil {
+		return err
 	}
-	return strings.Replace(u.Template, "${routedByValue}", "{"+cmp.Or(o.RouteBy, "aggregatetype")+"}", 1)
+	routes, err := router.New(router.Options{Rules: []router.Rule{rule}})
+	if err != nil {
+		return err
+	}
+	binding, err := routes.Bind(asText(name, table))
+	if err != nil {
+		return err
+	}
+
+	selected, order := slices.Repeat([]string{"NULL"}, len(table.Columns)), ""
+	for i, column := range table.Columns {
+		if binding.Reads(i) {
+			selected[i] = sqlname.Quote(column.Name)
+		}
+		if column.PrimaryKey && table.BeginsIndex(column.Name) {
+			order = " ORDER BY " + sqlname.Quote(column.Name) + " DESC"
+		}
+	}
+	rows, err := c.Select(ctx, statementTimeout, statementTimeout,
+		fmt.Sprintf("SELECT %s FROM %s%s LIMIT %d", strings.Join(selected, ", "), sqlname.QuoteTable(name), order, limit))
+	if err != nil {
+		return err
+	}
+
+	var rec router.Record
+	values, cells := make([][]byte, len(selected)), make([]event.Cell, len(selected))
+	for {
+		if ok, err := rows.Next(values); !ok {
+			return err
+		}
+		for i, value := range values {
+			cells[i] = event.Cell{State: event.CellValue, Raw: value}
+			if value == nil {
+				cells[i].State = event.CellNull
+			}
+		}
+		_, _ = routes.Route(binding, cells, router.Meta{}, 0, &rec) // an invalid topic stays empty
+		topics[rec.Topic] = true
+	}
+}
+
+// asText describes a table's rows as SELECT returns them, with every value as text or bytes.
+func asText(name catalog.TableName, table *catalog.Table) *event.Table {
+	layout := &event.Table{Schema: name.Schema, Name: name.Name, HasNames: true, FoldCase: true}
+	for _, column := range table.EventColumns() {
+		if !rowid.IsBinary(&column) {
+			column = event.Column{Name: column.Name, Type: event.ColumnBlob, Meta: 4, Collation: utf8mb4}
+		}
+		layout.Columns = append(layout.Columns, column)
+	}
+	return layout
 }

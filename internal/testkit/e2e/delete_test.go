@@ -240,8 +240,8 @@ func TestAMoveBetweenMarkAndDeleteNamesTheRowsThatStay(t *testing.T) {
 
 	s.add("order", "waiting")
 	r := s.start(deleteLate)
-	sandbox.Eventually(t, "the log names the statement", func() bool { return strings.Contains(r.Log(), statement) })
 	waitRelayed(t, s.Site, r)
+	expectCommand(t, r, 0, statement, "check")
 	stop(t, r)
 	withoutAction, err := s.Command(t.Context(), "check")
 	if err != nil || !strings.Contains(withoutAction.Stdout, "published rows wait for a delayed delete") {
