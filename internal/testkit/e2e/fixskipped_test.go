@@ -65,6 +65,9 @@ func TestFixPublishesEveryCorrectedRowThatWasSkipped(t *testing.T) {
 			s.addNumbered(skipped*c.step, "NULL")
 			s.run()
 			args := []string{s.awaitCount(problem.RowsSkipped, skipped), "--yes"}
+			if c.polls { // the relay would read a row again if it were corrected before it is marked
+				s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'FAILED'", strconv.Itoa(skipped))
+			}
 
 			s.exec(fmt.Sprintf("UPDATE plain_1 SET k = 'k' WHERE NOT (%t AND v %% 20 = 10)", c.junk))
 			if c.junk {
