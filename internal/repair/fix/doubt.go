@@ -89,6 +89,10 @@ func (in *incident) resolve(ctx context.Context, d doubt, action string) (gaveUp
 	switch q := d.ifDeleted; {
 	case d.none() && in.consented:
 		return false, nil
+	case d.none() && in.previewsAllSteps() && in.GiveUp:
+		return false, in.agree(ctx, "discard any row that Kafka rejects, and %s", action)
+	case d.none() && in.previewsAllSteps() && len(in.result.Plan) > 0:
+		return false, errDryRun
 	case d.none():
 		return false, in.agree(ctx, "%s, since Kafka has its rows", action)
 	case d.premature != "":
@@ -117,7 +121,8 @@ func (in *incident) resolve(ctx context.Context, d doubt, action string) (gaveUp
 func (in *incident) doubtOf(ctx context.Context, r Comparison, q verify.Request) (doubt, error) {
 	var open openRows
 	err := r.Each(ctx, func(f verify.Finding) error {
-		if !in.proofOf(in.problem.Code, f.Status).closes() {
+		planned := in.previewsAllSteps() && f.Repairable && !f.NoTopic
+		if !planned && !in.proofOf(in.problem.Code, f.Status).closes() {
 			open.add(&f)
 		}
 		return nil

@@ -1,6 +1,7 @@
 package fix
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,6 +95,12 @@ func (in *incident) onlyCleans() bool {
 	return in.problem.Code == problem.RowsPending && (!in.named() || in.GiveUp)
 }
 
+// previewsAllSteps reports whether a dry run continues as if each repair had succeeded. Skipped rows are repaired in
+// several steps, and only the last step shows which rows would be discarded.
+func (in *incident) previewsAllSteps() bool {
+	return in.DryRun && in.problem.Code == problem.RowsSkipped
+}
+
 // publishAll returns the comparison after the last repair. It repairs again only if other rows are missing now, since
 // a record that Kafka deletes at once would stay missing.
 func (in *incident) publishAll(ctx context.Context, q verify.Request) (last Comparison, rejected, err error) {
@@ -111,6 +118,9 @@ func (in *incident) publishAll(ctx context.Context, q verify.Request) (last Comp
 			}
 			sent = first[0]
 			rejected, err = in.publish(ctx, r, first)
+			if errors.Is(err, errDryRun) && in.previewsAllSteps() {
+				return r, nil, nil
+			}
 		}
 		r.Close()
 		if err != nil {
@@ -151,7 +161,14 @@ func (in *incident) publish(ctx context.Context, r Comparison, first []verify.Fi
 }
 
 func (in *incident) agreeToRepair(ctx context.Context, r Comparison, first []verify.Finding) error {
+	rows := r.Totals().Repairable
 	keys, err := r.RepairKeys(ctx)
+	err = cmp.Or(err, r.Each(ctx, func(f verify.Finding) error {
+		if f.NoTopic {
+			rows--
+		}
+		return nil
+	}))
 	if err != nil {
 		return err
 	}
@@ -169,7 +186,7 @@ func (in *incident) agreeToRepair(ctx context.Context, r Comparison, first []ver
 		in.say("and %s", quote.Count(more, "more row"))
 	}
 	return in.agree(ctx, "publish %s; %s may get a row out of order",
-		quote.Count(r.Totals().Repairable, "row"), quote.Count(keys, "key"))
+		quote.Count(rows, "row"), quote.Count(min(int64(keys), rows), "key"))
 }
 
 // send is Comparison.Repair, for a plan that the operator has agreed to.
@@ -192,7 +209,7 @@ func (in *incident) notePublished(n int64, noun string) {
 
 // mark applies action: mark to the delivered rows that are still pending or failed.
 func (in *incident) mark(ctx context.Context, r Comparison) error {
-	if r.Markable() == 0 {
+	if r.Markable() == 0 || in.previewsAllSteps() {
 		return nil
 	}
 	if !in.consented {

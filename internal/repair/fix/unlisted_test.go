@@ -2,6 +2,8 @@ package fix
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"testing"
 
 	"outbox-relay/internal/problem/updated"
@@ -137,4 +139,40 @@ func TestGivingUpSkippedRowsPublishesTheCorrectedOnes(t *testing.T) {
 		"none is corrected":  {given{skippedIDs("8"), junk}, givingUp, closes("dismiss, gave up")},
 		"changed rows":       {given{filledIDs("7"), missingRow}, givingUp, closes("dismiss, gave up")},
 	})
+}
+
+func TestADryRunShowsEveryStepForSkippedRows(t *testing.T) {
+	corrected := func(id string, noTopic bool) func(*trial) {
+		return func(w *trial) {
+			f := row(id, verify.Missing)
+			f.Repairable, f.NoTopic = true, noTopic
+			w.rows, w.selects = append(w.rows, f), true
+		}
+	}
+	const (
+		publish = "publish 1 row; 1 key may get a row out of order"
+		discard = "give up and close the problem (Kafka may lack 1 row, such as app.o id 8"
+	)
+	seven, junk := corrected("7", false), hasRow("8", verify.Skipped)
+
+	for name, c := range map[string]struct {
+		given  given
+		giveUp bool
+		plans  []string
+	}{
+		"junk":     {given{skippedRowsOf("7", "8"), seven, junk, unmarked}, true, []string{publish, discard}},
+		"no topic": {given{skippedRowsOf("7", "8"), seven, corrected("8", true)}, true, []string{publish, discard}},
+		"beyond the list": {
+			given{skippedRowsOf("7", "8", "9"), seven, junk, corrected("9", false)}, true, []string{publish, publish, discard},
+		},
+		"all are corrected": {given{skippedRowsOf("7"), seven}, true, []string{publish, "discard any row that Kafka"}},
+		"without giving up": {given{skippedRowsOf("7"), seven}, false, []string{publish}},
+	} {
+		dry := guardCase{given: c.given, request: Request{ID: "first", DryRun: true, GiveUp: c.giveUp}}
+		w, closed, err := dry.run(t, func(*trial) {})
+		plans := strings.Split(w.said.String(), "Plan: ")[1:]
+		if err != nil || closed || len(w.did) > 0 || !slices.EqualFunc(plans, c.plans, strings.HasPrefix) {
+			t.Errorf("%s: it did %q (closed: %t, error: %v), and said:\n%s", name, w.did, closed, err, &w.said)
+		}
+	}
 }

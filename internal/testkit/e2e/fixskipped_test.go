@@ -72,6 +72,7 @@ func TestFixPublishesEveryCorrectedRowThatWasSkipped(t *testing.T) {
 			s.exec(fmt.Sprintf("UPDATE plain_1 SET k = 'k' WHERE NOT (%t AND v %% 20 = 10)", c.junk))
 			if c.junk {
 				args = append(args, "--give-up")
+				s.fix(exitOpen, "Plan: give up", args[0], "--give-up", "--dry-run")
 			}
 			s.fix(0, "is closed", args...)
 
