@@ -102,8 +102,8 @@ func TestAnACLForOneTopicDoesNotHideThatAnotherIsMissing(t *testing.T) {
 	sandbox.Require(t, o.k.Grant(
 		sandbox.ACL{User: "relay", Resource: "topic", Name: "outbox.event.order", Operation: sarama.AclOperationDescribe}))
 	out, _ = o.try("outbox-relay check")
-	holds(t, out, []string{"recent rows name it", " 1 failed"})
-	wantCount(t, out, "--operation Write --topic outbox.event.order\n", 1)
+	holds(t, out, []string{"recent rows name it", "--topic outbox.event.order\n", " 1 failed"})
+	wantCount(t, out, "the user may not write to it", 1)
 
 	o.applyMissingACLs("")
 	others.wantUnharmed()

@@ -54,12 +54,13 @@ func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Chec
 
 // neededBySnapshot returns an SQL condition for the rows that a snapshot may not have published yet, or "" for none.
 // A snapshot can select failed attempts that look as if they were sent. Until it ends, any row may be needed. After it
-// ends, the selected rows are still spared, because some may have been skipped. stored may be nil.
+// ends, the selected rows are still spared, because some may be dead letters. stored may be nil.
 func neededBySnapshot(cfg *config.Config, table router.TableName, stored *checkpoint.Checkpoint) string {
 	for _, rule := range setup.RulesCovering(cfg, table, true) {
 		switch {
 		case stored == nil && (cfg.Source.Start == config.StartSnapshot || rule.From == config.StartSnapshot),
-			stored != nil && (stored.Snapshot.Reading() || awaitsSnapshot(rule, stored)):
+			stored != nil && (stored.Snapshot.Reading() || awaitsSnapshot(rule, stored)),
+			stored != nil && stored.Skipped.Of(table.String()) != nil: // snapshot.where may have been removed since
 			return "TRUE"
 		case rule.Snapshot.Where != "":
 			return strings.ReplaceAll(rule.Snapshot.Where, "\n", " ") // the statement is printed on one line

@@ -6,6 +6,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
+	"outbox-relay/internal/problem/updated"
 	"outbox-relay/router"
 )
 
@@ -31,6 +32,7 @@ func TestThePrintedWatchLeavesOutTheTopicsOfOtherTeams(t *testing.T) {
 func TestWhichRowsThePrintedDeleteSparesForASnapshot(t *testing.T) {
 	ended := &checkpoint.Checkpoint{Tables: []string{"a.o"}}
 	other := &checkpoint.Checkpoint{Tables: []string{"a.other"}}
+	skipped := &checkpoint.Checkpoint{Tables: ended.Tables, Skipped: updated.List{{Table: "a.o"}}}
 	reading := &checkpoint.Checkpoint{
 		Tables: ended.Tables, Snapshot: &checkpoint.Snapshot{Tables: []checkpoint.SnapshotTable{{Table: "a.o"}}},
 	}
@@ -43,6 +45,7 @@ func TestWhichRowsThePrintedDeleteSparesForASnapshot(t *testing.T) {
 		"no snapshot":               {},
 		"before the first start":    {start: "snapshot", want: "TRUE"},
 		"an unreadable checkpoint":  {from: "snapshot", want: "TRUE"},
+		"skipped rows":              {stored: skipped, want: "TRUE"},
 		"an added table":            {from: "snapshot", stored: other, want: "TRUE"},
 		"during the snapshot":       {where: "ok = 0", stored: reading, want: "TRUE"},
 		"after a filtered snapshot": {start: "snapshot", where: "ok\n= 0", stored: ended, want: "ok = 0"},

@@ -25,8 +25,8 @@ const (
 	utf8mb4          = 255 // the id of a collation
 )
 
-// Recent returns the topics of the newest rows in a rule's tables, sorted. It ignores the rule's conditions, and rows
-// that have no valid topic. A table that does not exist yet has no rows, but a table that cannot be read is an error.
+// Recent returns the topics of the newest rows in a rule's tables, sorted. It ignores rows that have no valid topic.
+// A table that does not exist yet has no rows, but a table that cannot be read is an error.
 func Recent(ctx context.Context, from *mysqlconn.Rotation, rules []router.Rule, u router.TopicUse) ([]string, error) {
 	topics := map[string]bool{}
 	err := from.First(ctx, func(c *mysqlconn.Conn) (err error) {
@@ -50,18 +50,27 @@ func Recent(ctx context.Context, from *mysqlconn.Rotation, rules []router.Rule, 
 	return slices.Sorted(maps.Keys(topics)), err
 }
 
-// topicRule returns a rule that chooses the same topics as the given rule, and reads no other columns.
+// topicRule returns a rule that chooses the same topics as the given rule, and reads no other columns. Conditions on
+// other columns are left out, because a column such as the status may have changed since the row was inserted.
 func topicRule(rule *router.Rule, u router.TopicUse) router.Rule {
-	if rule.Preset != "debezium" {
-		return router.Rule{Table: rule.Table, Preset: "none", Topic: u.Template, Key: "k", Value: "v"}
+	out, template := router.Rule{Preset: "none", Topic: u.Template, Key: "k", Value: "v"}, u.Template
+	if rule.Preset == "debezium" {
+		o := cmp.Or(rule.Debezium, new(debezium.Options))
+		column := cmp.Or(o.RouteBy, "aggregatetype")
+		template = "{" + column + "}"
+		out = router.Rule{Preset: rule.Preset, Debezium: &debezium.Options{
+			ID: column, Key: column, Payload: column, RouteBy: column,
+			TopicRegex: o.TopicRegex, TopicReplacement: o.TopicReplacement, NoContextHeaders: true,
+		}}
 	}
 
-	o := cmp.Or(rule.Debezium, new(debezium.Options))
-	column := cmp.Or(o.RouteBy, "aggregatetype")
-	return router.Rule{Table: rule.Table, Preset: rule.Preset, Debezium: &debezium.Options{
-		ID: column, Key: column, Payload: column, RouteBy: column,
-		TopicRegex: o.TopicRegex, TopicReplacement: o.TopicReplacement, NoContextHeaders: true,
-	}}
+	isOther := func(column string, _ []string) bool {
+		return !strings.Contains(template, "{"+column+"}") && !strings.Contains(template, "{"+column+"|")
+	}
+	out.Table, out.When, out.WhenNot, out.Otherwise = rule.Table, maps.Clone(rule.When), maps.Clone(rule.WhenNot), "ignore"
+	maps.DeleteFunc(out.When, isOther)
+	maps.DeleteFunc(out.WhenNot, isOther)
+	return out
 }
 
 // sample routes the newest rows of a table, and adds their topics to a set.
@@ -108,7 +117,7 @@ func sample(
 				cells[i].State = event.CellNull
 			}
 		}
-		_, _ = routes.Route(binding, cells, router.Meta{}, 0, &rec) // an invalid topic stays empty
+		_, _ = routes.Route(binding, cells, router.Meta{}, 0, &rec) // the topic stays empty if there is none
 		topics[rec.Topic] = true
 	}
 }

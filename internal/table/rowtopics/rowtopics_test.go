@@ -33,6 +33,8 @@ func TestRecentRowsGetTheTopicsThatTheRelayWouldChoose(t *testing.T) {
 		{rule: router.Rule{Topic: "t.{kind}"}, want: "t.Order"},
 		{rule: router.Rule{Topic: "t.{kind|topic}"}, want: "t.App.Pay t.Order"},
 		{rule: router.Rule{Topic: "{kind|or:@table|topic|lower}"}, want: "a app.pay order"},
+		{rule: router.Rule{Topic: "{kind|topic}", WhenNot: map[string][]string{"kind": {"Order"}}}, want: "App.Pay"},
+		{rule: router.Rule{Topic: "{id}", When: map[string][]string{"id": {"2"}, "kind": {"changed"}}}, want: "2"},
 		{rule: router.Rule{Topic: "{region}.{kind}.{id}"}, want: "eu.Order.1"},
 		{rule: router.Rule{Topic: "t.{doc->>$.to}"}, want: "t.x"},
 		{rule: router.Rule{Topic: "t.{raw|hex}"}, want: "t.6100"},

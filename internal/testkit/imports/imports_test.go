@@ -147,7 +147,7 @@ var rules = []rule{
 		"binlog", "binlog/*", "router", "internal/table/outbox",
 	}, pure: true},
 	{name: "internal/table/rowtopics", imports: []string{
-		"router", "router/debezium", "internal/mysql/mysqlconn", "internal/mysql/catalog",
+		"binlog/event", "router", "router/debezium", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/table/poll", imports: []string{
 		"binlog", "binlog/*", "router", "internal/cleanup/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
