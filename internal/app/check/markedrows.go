@@ -12,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
@@ -31,12 +32,15 @@ func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Chec
 		return nil
 	}
 
-	found, _ := mark.FindMarked(ctx, setup.CommandMarking(cfg), func(t *mark.Table) string {
-		if cfg.Source.Polls() {
-			return t.Pending()
-		}
-		return neededBySnapshot(cfg, router.TableName(t.Name), stored)
+	found, _ := mark.FindMarked(ctx, setup.CommandMarking(cfg), cfg.Source.Polls())
+	found = slices.DeleteFunc(found, func(r checks.Result) bool {
+		table, _ := router.ParseTableName(r.Subject)
+		return mayNeedMarkedRows(cfg, table, stored)
 	})
+	if len(found) == 0 || deadLettersMayWait(ctx, cfg) {
+		return nil
+	}
+
 	for i, r := range found {
 		table, _ := router.ParseTableName(r.Subject)
 		topics := topicsToWatch(rules.Topics(), table, func(use router.TopicUse) []string {
@@ -52,21 +56,34 @@ func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Chec
 	return found
 }
 
-// neededBySnapshot returns an SQL condition for the rows that a snapshot may not have published yet, or "" for none.
-// A snapshot can select failed attempts that look as if they were sent. Until it ends, any row may be needed. After it
-// ends, the selected rows are still spared, because some may be dead letters. stored may be nil.
-func neededBySnapshot(cfg *config.Config, table router.TableName, stored *checkpoint.Checkpoint) string {
-	for _, rule := range setup.RulesCovering(cfg, table, true) {
-		switch {
-		case stored == nil && (cfg.Source.Start == config.StartSnapshot || rule.From == config.StartSnapshot),
-			stored != nil && (stored.Snapshot.Reading() || awaitsSnapshot(rule, stored)),
-			stored != nil && stored.Skipped.Of(table.String()) != nil: // snapshot.where may have been removed since
-			return "TRUE"
-		case rule.Snapshot.Where != "":
-			return strings.ReplaceAll(rule.Snapshot.Where, "\n", " ") // the statement is printed on one line
+// mayNeedMarkedRows reports whether rows that look as if they were sent may be unpublished. A snapshot can select such
+// rows, for example an earlier publisher's failed attempts, and can then skip some of them. stored may be nil.
+func mayNeedMarkedRows(cfg *config.Config, table router.TableName, stored *checkpoint.Checkpoint) bool {
+	return slices.ContainsFunc(setup.RulesCovering(cfg, table, true), func(rule config.Table) bool {
+		if stored == nil {
+			return !cfg.Source.Polls() && (cfg.Source.Start == config.StartSnapshot || rule.From == config.StartSnapshot)
 		}
-	}
-	return ""
+		return stored.Snapshot.Reading() || awaitsSnapshot(rule, stored) || stored.Skipped.Of(table.String()) != nil
+	})
+}
+
+// deadLettersMayWait is false only if no dead letter is waiting. An incomplete dead letter can be repaired only from
+// its row.
+func deadLettersMayWait(ctx context.Context, cfg *config.Config) bool {
+	topics, err := setup.UsedPoisonTopics(ctx, cfg)
+	return err != nil || slices.ContainsFunc(topics, func(topic string) (waits bool) {
+		q, err := setup.OpenDeadLetters(ctx, cfg, topic)
+		if err != nil {
+			return true
+		}
+		defer q.Close()
+
+		err = q.List(ctx, func(e *deadletter.Entry) error {
+			waits = waits || e.State.Waits()
+			return nil
+		})
+		return waits || err != nil
+	})
 }
 
 // topicsToWatch returns the names or patterns of a table's topics. A bare * would match those of other teams, and ask

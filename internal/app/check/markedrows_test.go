@@ -29,7 +29,7 @@ func TestThePrintedWatchLeavesOutTheTopicsOfOtherTeams(t *testing.T) {
 	}
 }
 
-func TestWhichRowsThePrintedDeleteSparesForASnapshot(t *testing.T) {
+func TestWhenMarkedRowsMayStillBeNeeded(t *testing.T) {
 	ended := &checkpoint.Checkpoint{Tables: []string{"a.o"}}
 	other := &checkpoint.Checkpoint{Tables: []string{"a.other"}}
 	skipped := &checkpoint.Checkpoint{Tables: ended.Tables, Skipped: updated.List{{Table: "a.o"}}}
@@ -38,23 +38,22 @@ func TestWhichRowsThePrintedDeleteSparesForASnapshot(t *testing.T) {
 	}
 
 	for name, c := range map[string]struct {
-		start, from, where string
-		stored             *checkpoint.Checkpoint
-		want               string
+		start, from string
+		stored      *checkpoint.Checkpoint
+		want        bool
 	}{
-		"no snapshot":               {},
-		"before the first start":    {start: "snapshot", want: "TRUE"},
-		"an unreadable checkpoint":  {from: "snapshot", want: "TRUE"},
-		"skipped rows":              {stored: skipped, want: "TRUE"},
-		"an added table":            {from: "snapshot", stored: other, want: "TRUE"},
-		"during the snapshot":       {where: "ok = 0", stored: reading, want: "TRUE"},
-		"after a filtered snapshot": {start: "snapshot", where: "ok\n= 0", stored: ended, want: "ok = 0"},
-		"after a whole snapshot":    {start: "snapshot", from: "snapshot", stored: ended},
+		"no snapshot":              {},
+		"before the first start":   {start: "snapshot", want: true},
+		"an unreadable checkpoint": {from: "snapshot", want: true},
+		"skipped rows":             {stored: skipped, want: true},
+		"an added table":           {from: "snapshot", stored: other, want: true},
+		"during the snapshot":      {stored: reading, want: true},
+		"after the snapshot":       {start: "snapshot", from: "snapshot", stored: ended},
 	} {
 		cfg := &config.Config{Tables: []config.Table{{Table: config.TableName{Schema: "a", Table: "o"}, From: c.from}}}
-		cfg.Source.Start, cfg.Tables[0].Snapshot.Where = c.start, c.where
-		if got := neededBySnapshot(cfg, router.TableName{Schema: "a", Name: "o"}, c.stored); got != c.want {
-			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		cfg.Source.Start = c.start
+		if got := mayNeedMarkedRows(cfg, router.TableName{Schema: "a", Name: "o"}, c.stored); got != c.want {
+			t.Errorf("%s: got %t", name, got)
 		}
 	}
 }

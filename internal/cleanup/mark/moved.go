@@ -15,9 +15,9 @@ import (
 // This file finds the rows that a change of after_publish leaves in their tables.
 
 // FindMarked warns of the tables with action: delete whose first rows are marked as published, as after action: mark or
-// an earlier worker. Nothing deletes those. It changes nothing. unpublished returns an SQL condition for the rows that
-// the relay may still have to publish, or "" for none. The printed DELETE never matches those rows.
-func FindMarked(ctx context.Context, o *Options, unpublished func(*Table) string) (found []checks.Result, err error) {
+// an earlier worker. Nothing deletes those. It changes nothing. If the relay polls, the printed DELETE leaves out the
+// rows that the poller has yet to publish, even if another column calls them sent.
+func FindMarked(ctx context.Context, o *Options, polls bool) (found []checks.Result, err error) {
 	if !slices.ContainsFunc(o.Rules, func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }) {
 		return nil, nil
 	}
@@ -32,7 +32,7 @@ func FindMarked(ctx context.Context, o *Options, unpublished func(*Table) string
 			continue
 		}
 		_, err := w.withTable(ctx, name, func(t *Table) error {
-			warnings, err := w.findMarked(ctx, t, unpublished(t))
+			warnings, err := w.findMarked(ctx, t, polls)
 			found = append(found, warnings...)
 			return err
 		})
@@ -44,10 +44,10 @@ func FindMarked(ctx context.Context, o *Options, unpublished func(*Table) string
 }
 
 // findMarked returns at most one warning: for the marks that after_publish names, or else for an outbox.SentMark.
-func (w *writer) findMarked(ctx context.Context, t *Table, unpublished string) ([]checks.Result, error) {
+func (w *writer) findMarked(ctx context.Context, t *Table, polls bool) ([]checks.Result, error) {
 	var spare string
-	if unpublished != "" {
-		spare = " AND (" + unpublished + ") IS NOT TRUE"
+	if polls {
+		spare = " AND (" + t.Pending() + ") IS NOT TRUE"
 	}
 
 	first := func(value, condition string) ([][]string, error) {

@@ -116,6 +116,7 @@ func TestFixPublishesMoreChangedRowsThanTheListHolds(t *testing.T) {
 
 func TestNoDeleteIsPrintedForMarkedRowsThatAreUnpublished(t *testing.T) {
 	t.Parallel()
+	deadLetters := ", poison: {policy: dead_letter, topic: " + sandbox.SharedKafka(t).NewTopic(t, 1, nil) + "}"
 	for name, c := range map[string]struct {
 		settings string
 		polls    bool
@@ -123,6 +124,7 @@ func TestNoDeleteIsPrintedForMarkedRowsThatAreUnpublished(t *testing.T) {
 	}{
 		"waiting in a snapshot": {settings: evenRows, code: problem.PoisonRow},
 		"skipped by a snapshot": {settings: evenRows + skipsPoison, code: problem.RowsSkipped},
+		"a dead letter":         {settings: evenRows + deadLetters, code: problem.DeadLetters},
 		"waiting to be polled":  {polls: true, code: problem.PoisonRow},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -132,6 +134,9 @@ func TestNoDeleteIsPrintedForMarkedRowsThatAreUnpublished(t *testing.T) {
 				"INSERT INTO plain_1 (k, v, processed_at) VALUES (NULL, 2, NOW())")
 			s.relay = start(t, s.Site, s.options)
 			s.listed(c.code)
+			if c.code != problem.PoisonRow {
+				sandbox.Eventually(t, "the snapshot has ended", func() bool { return !checkpointOf(t, s.relay).Snapshot.Reading() })
+			}
 
 			out, err := s.relay.Command(t.Context(), "check")
 			said := out.Stdout + s.relay.Log()

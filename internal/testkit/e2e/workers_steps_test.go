@@ -215,6 +215,9 @@ func (s *workerSite) closeProblems() {
 // deleteSentRows runs the comparison and the DELETE that check prints.
 func (s *workerSite) deleteSentRows() {
 	s.t.Helper()
+	sandbox.Eventually(s.t, "the snapshot has ended", func() bool {
+		return !checkpointOf(s.t, s.relay).Snapshot.Reading()
+	})
 	out, err := s.relay.Command(testContext(s.t), "check")
 	sandbox.Require(s.t, err)
 
