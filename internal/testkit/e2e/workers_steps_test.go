@@ -215,9 +215,7 @@ func (s *workerSite) closeProblems() {
 // deleteSentRows runs the comparison and the DELETE that check prints.
 func (s *workerSite) deleteSentRows() {
 	s.t.Helper()
-	sandbox.Eventually(s.t, "the snapshot has ended", func() bool {
-		return !checkpointOf(s.t, s.relay).Snapshot.Reading()
-	})
+	waitStatus(s.t, s.relay, "the snapshot has ended", func(st relay.Status) bool { return st.Snapshot == nil })
 	out, err := s.relay.Command(testContext(s.t), "check")
 	sandbox.Require(s.t, err)
 
