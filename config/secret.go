@@ -28,7 +28,7 @@ var blankLines = regexp.MustCompile(`^\s*\n|[\r\n]\s*$`)
 // Secret is a password or where to get it. At most one field is set; with none
 // the secret is empty. It renders masked wherever it is printed.
 type Secret struct {
-	// Value is the secret itself.
+	// Value is the secret itself; blank lines around it are dropped.
 	Value string `yaml:"password"`
 	// File holds the secret; blank lines around it are dropped.
 	File string `yaml:"password_file"`
@@ -50,7 +50,7 @@ func (s Secret) Read(ctx context.Context) (string, error) {
 	case len(s.Command) > 0:
 		out, err = runSecretCommand(ctx, s.Command)
 	default:
-		return s.Value, nil
+		return blankLines.ReplaceAllString(s.Value, ""), nil
 	}
 	if err != nil {
 		return "", err

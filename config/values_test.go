@@ -153,7 +153,9 @@ func TestSecretRead(t *testing.T) {
 		fault  string
 	}{
 		{"none", config.Secret{}, "", ""},
-		{"value", config.Secret{Value: " a b\n"}, " a b\n", ""},
+		{"value", config.Secret{Value: " a b "}, " a b ", ""},
+		{"value with a line end", config.Secret{Value: " a b\n"}, " a b", ""},
+		{"value from Windows", config.Secret{Value: "a\r\n"}, "a", ""},
 		{"file", keep(" a b \n"), " a b ", ""},
 		{"file with a line of spaces", keep("\na \r\n  \n"), "a ", ""},
 		{"file with a blank line", keep("a\n\n"), "a", ""},
