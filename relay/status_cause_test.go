@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem"
 )
 
 func TestAMySQLShutdownIsNotBlamedOnTheCheckpoint(t *testing.T) {
@@ -20,6 +22,33 @@ func TestAMySQLShutdownIsNotBlamedOnTheCheckpoint(t *testing.T) {
 		cause, reason := firstReason(o, st, activeBlockers(o, st, e))
 		if cause != CauseSource || !strings.Contains(reason, shutdown) {
 			t.Errorf("connected %t: the cause is %q: %s", connected, cause, reason)
+		}
+	}
+}
+
+func TestAReadOnlyPrimaryIsOneProblem(t *testing.T) {
+	o := &Options{SaveInterval: time.Second, Heartbeat: time.Minute}
+	for name, c := range map[string]struct {
+		idle, transient bool
+		want            int
+	}{
+		"the primary is read-only":        {idle: true, transient: true, want: 1},
+		"a replica is stale":              {transient: true, want: 2},
+		"the store lacks a privilege too": {idle: true, want: 2},
+	} {
+		st := &Status{LastAckedAt: time.Now()}
+		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-time.Minute), Error: "cannot save"}
+		e := evidence{
+			src:   binlog.Status{Connected: true, Address: "db1:3306", Stale: "no new rows", Idle: c.idle},
+			store: &checkpoint.Error{Err: errors.New("cannot save"), Passing: c.transient},
+		}
+
+		var found []problem.Problem
+		for _, b := range activeBlockers(o, st, e) {
+			found = append(found, b.Problem)
+		}
+		if list := problem.List("r", found); len(list) != c.want {
+			t.Errorf("%s: the problems are %+v", name, list)
 		}
 	}
 }

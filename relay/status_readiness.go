@@ -127,7 +127,7 @@ func activeBlockers(o *Options, st *Status, e evidence) (found []blocker) {
 		found = append(found, blocking(CauseSource, problem.From(problem.MySQLUnavailable, e.lease).
 			Following([]problem.Code{problem.MySQLUnavailable}, "the checkpoint is not saved")))
 	case unsaved && (reading || e.store != nil):
-		found = append(found, blocking(CauseCheckpoint, unsavedProblem(e.store)))
+		found = append(found, blocking(CauseCheckpoint, unsavedProblem(e.store, e.src.Idle)))
 	case reading && st.LastAckedAt.IsZero() && !slices.ContainsFunc(found, func(b blocker) bool { return !b.Latent }):
 		found = append(found, probeBlockers(e.probe)...) // it has not published since it failed its probe as a standby
 	}
@@ -233,12 +233,15 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 }
 
 // unsavedProblem describes a checkpoint that is too old. An outage explains it, unless the store's error is permanent.
-func unsavedProblem(err error) problem.Problem {
+// So does a primary that has become read-only, which makes the source idle.
+func unsavedProblem(err error, sourceIdle bool) problem.Problem {
 	p := failure(problem.CheckpointFailing, err, "the checkpoint was not saved for three intervals")
 	stored, isStores := errors.AsType[*checkpoint.Error](err)
 	switch {
 	case err == nil:
 		return p.Following(problem.Stops, "the checkpoint is not saved")
+	case isStores && stored.Passing && sourceIdle:
+		return p.Following(append([]problem.Code{problem.SourceStale}, problem.Outages...), "the checkpoint is not saved")
 	case !isStores || stored.Passing:
 		return p.Following(problem.Outages, "the checkpoint is not saved")
 	}
