@@ -85,6 +85,7 @@ func TestWaysIntoARealServer(t *testing.T) {
 	good := s.ca.Issue(sandbox.CertificateOptions{Name: "mysql"})
 	elsewhere := s.ca.Issue(sandbox.CertificateOptions{Name: "mysql", Hosts: []string{"db.example"}})
 	foreign := s.other.Issue(sandbox.CertificateOptions{Name: "relay"})
+	expired := s.ca.Issue(sandbox.CertificateOptions{Name: "relay", Expired: true})
 	at := "MySQL at " + s.Addr() + " "
 	untrusted := at + "refuses the client's certificate (ALERT); check that the authority which signed " +
 		"source.tls.cert is among those that the server trusts, and that it is for clients and has not expired"
@@ -127,6 +128,9 @@ func TestWaysIntoARealServer(t *testing.T) {
 			want: at + `refuses user "x509": Access denied for user 'x509'@'localhost' (using password: YES); ` +
 				"check source.user and source.password, " +
 				"and whether the account requires a certificate (REQUIRE X509): see source.tls.cert and source.tls.key"},
+		{name: "an expired certificate of the client", user: "x509", tls: trusting(s.ca, &expired), lasting: true,
+			want: at + "refuses the client's certificate, which has expired at TIME; " +
+				"renew the certificate in source.tls.cert or source.tls.keystore, or correct the clock of this host"},
 		{name: "a certificate that the server does not trust", user: "x509", tls: trusting(s.ca, &foreign), lasting: true,
 			want: untrusted},
 		{name: "the server hangs up before the login is sent", user: "x509", tls: trusting(s.ca, &foreign),

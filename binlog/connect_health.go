@@ -94,6 +94,10 @@ func warningAt(s *Server, f servercheck.Finding) problem.Problem {
 		p.Subject = f.Detail
 		p = p.Following([]problem.Code{problem.TableRenamed}, f.Detail)
 	case findingLogin, findingUnchecked:
+		if errors.As(f.Err, new(*ConnectError)) { // it names the server, and has the remedy
+			p = problem.From(problem.SourceWarning, f.Err)
+			p.Reason = f.Name
+		}
 		p = p.Following([]problem.Code{problem.MySQLUnavailable}, "the server cannot be checked")
 	}
 	return p

@@ -111,7 +111,7 @@ func (m *monitor) run() {
 		} else if failures++; failures == failedChecksToWarn {
 			m.health.publish(m.server, m.report, append(slices.Clone(m.tables), servercheck.Finding{
 				Name: findingUnchecked, Severity: servercheck.Warning, Detail: "the periodic checks fail: " + err.Error(),
-				Remedy: "make sure that the user can open another connection to this server",
+				Remedy: "make sure that the user can open another connection to this server", Err: err,
 			})...)
 		}
 	}
@@ -223,11 +223,8 @@ func (m *monitor) addressFindings() []servercheck.Finding {
 			Commands: []string{"outbox-relay check"},
 		}}
 	}
-	if warning := m.address.Warning(); warning != "" {
-		return []servercheck.Finding{{
-			Name: findingLogin, Severity: servercheck.Warning, Detail: warning,
-			Remedy: "test it with", Commands: []string{"outbox-relay check"},
-		}}
+	if err := mysqlconn.LoginFailure(m.address); err != nil {
+		return []servercheck.Finding{{Name: findingLogin, Severity: servercheck.Warning, Err: err}}
 	}
 	return nil
 }

@@ -448,6 +448,9 @@ func (r *Reader) disconnect(err error) {
 	if r.dump.conn == nil {
 		return
 	}
+	if err != nil {
+		mysqlconn.SessionBroke(r.o.Login)
+	}
 	r.dump.conn.logOut()
 	r.closeArchived()
 	if r.dump.monitor != nil {

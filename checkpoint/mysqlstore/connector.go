@@ -5,14 +5,16 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
+	"net"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-sql-driver/mysql"
 
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
-	"outbox-relay/internal/support/redact"
 )
 
 // conn is one session. Unlike a pool it never reconnects, which could reach another server.
@@ -33,15 +35,19 @@ func dial(ctx context.Context, l mysqlconn.Login, timeout time.Duration) (*conn,
 	if err != nil {
 		return nil, err
 	}
-	c, err := open(ctx, cfg)
-	// The driver's own fallback would send a cleartext password without TLS.
-	if l.TLSOptional && errors.Is(err, mysql.ErrNoTLS) {
-		cfg.TLS = nil
+
+	var c *conn
+	l.Timeout = cfg.Timeout
+	credentials := mysqlconn.Credentials{Password: cfg.Passwd, TLS: cfg.TLS}
+	// Attempt falls back to plain text if TLS is optional. The driver's own fallback would send a cleartext password.
+	if failure := mysqlconn.Attempt(ctx, l, credentials, func(used mysqlconn.Credentials, deadline time.Time) (err error) {
+		cfg.TLS, cfg.Timeout = used.TLS, max(time.Until(deadline), time.Millisecond)
 		c, err = open(ctx, cfg)
+		return err
+	}); failure != nil {
+		return nil, failure.Unwrap() // a ConnectError would name the settings of the source
 	}
-	if err != nil {
-		return nil, redact.Error(err, cfg.Passwd, cfg.User)
-	}
+
 	for _, statement := range []string{mysqlsession.Settings, "COMMIT"} {
 		if _, err := c.ExecContext(ctx, statement); err != nil {
 			c.close()
@@ -60,7 +66,6 @@ func driverConfig(ctx context.Context, l mysqlconn.Login, timeout time.Duration)
 	cfg.ClientFoundRows = true                             // an UPDATE that changes nothing has still matched
 	cfg.InterpolateParams = true
 	cfg.ConnectionAttributes = "program_name:" + strings.NewReplacer(",", " ", ":", " ").Replace(l.Program)
-	cfg.Logger = &mysql.NopLogger{} // errors are returned
 	if l.TLS != nil {
 		if cfg.TLS, err = l.TLS(mysqlsession.TLSHost(l.Address)); err != nil {
 			return nil, &settingError{"a TLS file", "tls", err}
@@ -78,6 +83,8 @@ func driverConfig(ctx context.Context, l mysqlconn.Login, timeout time.Duration)
 
 func open(ctx context.Context, cfg *mysql.Config) (*conn, error) {
 	cfg.AllowCleartextPasswords = cfg.TLS != nil || cfg.Net == "unix"
+	log := &alertLog{}
+	cfg.Logger = log
 	connector, err := mysql.NewConnector(cfg)
 	if err != nil {
 		return nil, err
@@ -86,9 +93,31 @@ func open(ctx context.Context, cfg *mysql.Config) (*conn, error) {
 	session, err := db.Conn(ctx)
 	if err != nil {
 		db.Close()
+		if refusal, ok := errors.AsType[*mysql.MySQLError](err); ok {
+			return nil, mysqlconn.ServerError(err, refusal.Number, refusal.Message)
+		}
+		if errors.Is(err, mysql.ErrCleartextPassword) {
+			return nil, fmt.Errorf("%w: %w", mysqlconn.ErrClearText, err)
+		}
+		if alert := log.alert.Load(); alert != nil {
+			return nil, alert
+		}
 		return nil, err
 	}
 	return &conn{session, db}, nil
+}
+
+// alertLog is the driver's logger. It keeps the TLS alert with which a server refuses the client's certificate, because
+// the driver only logs that alert and returns "invalid connection". All other errors are returned, and need no log.
+type alertLog struct{ alert atomic.Pointer[net.OpError] }
+
+// Print implements mysql.Logger.
+func (l *alertLog) Print(values ...any) {
+	for _, value := range values {
+		if err, ok := value.(*net.OpError); ok && err.Op == "remote error" {
+			l.alert.Store(err)
+		}
+	}
 }
 
 // each streams the rows of a statement to visit. The cells are valid during the call.

@@ -1,7 +1,9 @@
 package mysqlstore
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -45,7 +47,7 @@ func code(err error) uint16 {
 	if errors.As(err, &my) {
 		return my.Number
 	}
-	return 0
+	return mysqlconn.Code(err) // a refused login may have been that of another connection
 }
 
 func isMissing(err error) bool { return code(err) == codeNoTable || code(err) == codeNoSchema }
@@ -112,7 +114,22 @@ func (s *Store) classify(err error) (hint string, transient bool) {
 	case codeNoColumn:
 		return "the table belongs to another program: set checkpoint.table to another name", false
 	}
-	return "", true // such as a lock wait, a shutdown, a killed query or a full disk
+	return s.loginHint(err), true // empty for a lock wait, a shutdown, a killed query or a full disk
+}
+
+// loginHint returns the cause and the remedy of a failed login for which the store has no message of its own, such as
+// a locked account or a blocked host. It returns "" for other errors.
+func (s *Store) loginHint(err error) string {
+	login, ok := errors.AsType[*problem.FailedLogin](err)
+	if !ok {
+		return ""
+	}
+
+	remedy := login.Steps.Line()
+	if !s.o.OnSource {
+		remedy = strings.ReplaceAll(remedy, "source.", "checkpoint.")
+	}
+	return login.What + "; " + remedy
 }
 
 // grantSteps returns the steps for an account that lacks a privilege on the store's table.
@@ -139,10 +156,9 @@ func (s *Store) connectHint(err error) string {
 	case errors.Is(err, mysql.ErrNoTLS):
 		return "enable TLS on the server, or set tls.mode to preferred or disabled"
 	}
-	own := false
+	var own *tls.Config
 	if s.o.TLS != nil {
-		c, err := s.o.TLS("")
-		own = err == nil && c != nil && len(c.Certificates) > 0
+		own, _ = s.o.TLS("") // an unreadable file is reported at the next login
 	}
 	if f, ok := tlsfault.Find(err, "tls", "the address", own); ok {
 		if f.Client() {
@@ -150,7 +166,7 @@ func (s *Store) connectHint(err error) string {
 		}
 		return "the certificate " + f.What + ": " + f.Do
 	}
-	return "check that the server is running and can be reached"
+	return cmp.Or(s.loginHint(err), "check that the server is running and can be reached")
 }
 
 // settingError reports a password or TLS file that cannot be read.

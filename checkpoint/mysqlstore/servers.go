@@ -184,6 +184,9 @@ func (s *Store) onWritable(ctx context.Context, do func() error) error {
 			return err
 		}
 	}
+	if s.server != nil {
+		mysqlconn.SessionBroke(s.server.login)
+	}
 	found, err := s.connect(ctx)
 	if err != nil {
 		return err

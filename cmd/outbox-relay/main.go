@@ -4,9 +4,13 @@ package main
 import (
 	"fmt"
 	"os"
+
+	"outbox-relay/internal/mysql/mysqlconn"
 )
 
 func main() {
+	mysqlconn.EnableBackoff()
+
 	code, err := execute(os.Args[1:], os.Stdout, os.Stderr)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "outbox-relay: "+message(err))

@@ -80,9 +80,9 @@ func TestSentencesWithoutAServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { taken.Close() })
-	atOnce := []string{"--until-caught-up"} // a plain run first waits for missing files
+	atOnce := []string{"--until-caught-up"} // a plain run waits for missing files and host names
 	for _, f := range []fault{
-		{name: "unknown host", sets: []string{"source.address=no-such-host.invalid:3306"}, code: 1,
+		{name: "unknown host", sets: []string{"source.address=no-such-host.invalid:3306"}, args: atOnce, code: 1,
 			want: []string{`MySQL host "no-such-host.invalid" cannot be found`, "; check source.address"}},
 		{name: "no start position", sets: []string{"source.start="}, code: 78,
 			want: []string{"there is no checkpoint at ", "relay.checkpoint and source.start is not set; " +

@@ -20,6 +20,7 @@ import (
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
@@ -108,6 +109,8 @@ func (r *Reloader) sources() (all []*config.Config) {
 // Reload applies the configuration that load returns, or changes nothing. It logs, counts and returns the result.
 // Calls wait for each other.
 func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, error)) error {
+	mysqlconn.RetryLogins() // even if the configuration turns out to be invalid
+
 	r.reloading.Lock()
 	defer r.reloading.Unlock()
 	cfg, err := load()

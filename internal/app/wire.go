@@ -48,6 +48,9 @@ func RelayOptions(
 	if f.Member != nil {
 		lock.Join(f.Member)
 	}
+	if !f.UntilCaughtUp { // Kubernetes removes the name of a pod that is down
+		lock.WaitForNames()
+	}
 	host, _ := os.Hostname()
 	o := relay.Options{
 		Name:          cfg.Name,

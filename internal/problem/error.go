@@ -8,6 +8,22 @@ import (
 // ErrLocked is in the chain of every error for a wait on a lock in MySQL. [List] shows all such problems as one.
 var ErrLocked = errors.New("another session holds a lock")
 
+// FailedLogin is in the chain of every error that a failed login to MySQL causes. [List] shows all such problems of one
+// user as one problem.
+type FailedLogin struct {
+	Err  error
+	User string
+	// What and Steps describe the login itself, and not the work that needed it.
+	What  string
+	Steps Steps
+	// BacksOff is set if the relay waits before it tries the same login again.
+	BacksOff bool
+}
+
+func (e *FailedLogin) Error() string { return e.Err.Error() }
+
+func (e *FailedLogin) Unwrap() error { return e.Err }
+
 // Adviser is an error that has steps. Its message either ends with their Line after a semicolon, or leaves them out.
 type Adviser interface {
 	error
@@ -33,6 +49,7 @@ func (e *Error) Advice() Steps { return e.Steps }
 // From returns err as a problem. The steps are those of the outermost Adviser that has any.
 func From(code Code, err error) Problem {
 	p := Problem{Code: code, What: err.Error(), Locked: errors.Is(err, ErrLocked)}
+	p.Login, _ = errors.AsType[*FailedLogin](err)
 	for len(p.Steps) == 0 {
 		adviser, ok := errors.AsType[Adviser](err)
 		if !ok {

@@ -20,9 +20,15 @@ func List(relay string, found []Problem) []Problem {
 		at, explained := causeOf(p, first)
 		lock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
 		remedy := slices.IndexFunc(list, p.hasSameRemedy)
+		login := slices.IndexFunc(list, p.hasSameLogin)
 		switch same, listed := tables[p.Subject]; {
 		case explained:
 			list[at].absorb(p)
+		case login >= 0:
+			at = login
+			list[at].absorb(p)
+		case p.Login != nil:
+			at, list = len(list), append(list, p.asFailedLogin())
 		case listed && p.Code == TableFailing:
 			at = same
 			list[at].Blocks = list[at].Blocks || p.Blocks
@@ -65,6 +71,27 @@ func (p *Problem) advise(onlyCopy bool) {
 		advice = endStall
 	}
 	p.Steps = Steps{advice}
+}
+
+func (p Problem) hasSameLogin(other Problem) bool {
+	return p.Login != nil && other.Login != nil && p.Login.User == other.Login.User
+}
+
+// asFailedLogin returns the problem to list for the login that has caused p. While publishing continues on the open
+// connections, that is a warning about the login, and p is one of its effects.
+func (p Problem) asFailedLogin() Problem {
+	if !p.Blocks && p.Code != MySQLUnavailable {
+		effect := p
+		p = Problem{Code: SourceWarning, Reason: "login", What: p.Login.What, Steps: p.Login.Steps, Login: p.Login}
+		p.Latent = effect.Latent
+		p.absorb(effect)
+	}
+
+	if p.Login.BacksOff {
+		p.Effects = append(slices.Clip(p.Effects),
+			"the relay waits up to 4 minutes between logins, but retries at once after a reload or when its files change")
+	}
+	return p
 }
 
 // hasSameRemedy reports whether one command on a server ends both problems.

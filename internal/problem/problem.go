@@ -39,6 +39,8 @@ type Problem struct {
 	Latent bool `json:"-"`
 	// Locked is set if the cause is [ErrLocked].
 	Locked bool `json:"-"`
+	// Login is the cause, if that is a failed login.
+	Login *FailedLogin `json:"-"`
 	// Restored is set for a halt at a server whose history was restored or reset.
 	Restored bool `json:"-"`
 	// Countable is set for a halt or a stall whose rows fix can count, and so end together.

@@ -12,6 +12,9 @@ stress.freeze = $(CAMPAIGN) freeze -rounds $(or $(ROUNDS),50) -seed $(SEED) -out
 ## Check that outages, a pause and a halt never trip the watchdog [OUTAGE=600]
 stress.watchdog = $(E2E) -run '^TestWaitingNeverTripsTheWatchdog$$' -watchdog-outage $(or $(OUTAGE),600)s
 
+## Count the failed logins during ten minutes with a wrong CA, and with a password that is 90 seconds late
+stress.logins = $(E2E) -run '^Test(AWrongCA|ALatePasswordFile)' -parallel 4 -wrong-ca 10m -password-late 90s
+
 ## Commit 30 times under exactly-once while a partition has no leader
 stress.leader-outages = $(E2E) -run '^TestRowsCommittedDuringALeaderOutageAreNotLost$$' -leader-outages 30
 

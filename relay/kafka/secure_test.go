@@ -282,7 +282,8 @@ func renewedCertificate(t *testing.T, g *guarded) {
 	h.publish(g.topic, 1, 10)
 	h.p.Flush()
 	h.awaitStats("the refusal", time.Minute, func(s kafka.Stats) bool {
-		return s.LastError != nil && strings.Contains(s.LastError.Error(), "refuses the client's certificate")
+		const expired = "refuses the client's certificate, which has expired at 2"
+		return s.LastError != nil && strings.Contains(s.LastError.Error(), expired)
 	})
 	own.Store(&g.client)
 	h.awaitAcked(10, time.Minute)

@@ -7,6 +7,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/conn"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
 )
 
@@ -65,7 +66,7 @@ func brokerEffect(err error) Effect {
 
 // sourceEffect classifies an error of the source. A halt is tolerated if the configuration's policy passes it.
 func (p *plan) sourceEffect(err error) Effect {
-	if refused, ok := errors.AsType[*binlog.ConnectError](err); ok && refused.Lasting() {
+	if mysqlconn.LoginRefused(err) {
 		return Blocks
 	}
 	halt, ok := errors.AsType[*binlog.SourceError](err)

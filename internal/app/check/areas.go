@@ -1,9 +1,7 @@
 package check
 
 import (
-	"errors"
-
-	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay/preflight"
 )
@@ -59,7 +57,7 @@ func ComparesTable(i preflight.Item) bool {
 
 // loginEffect classifies a failure to reach the primary.
 func loginEffect(err error) preflight.Effect {
-	if refused, ok := errors.AsType[*binlog.ConnectError](err); ok && refused.Lasting() {
+	if mysqlconn.LoginRefused(err) {
 		return preflight.Blocks
 	}
 	return preflight.Outage

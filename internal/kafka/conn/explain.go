@@ -3,6 +3,7 @@ package conn
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -159,15 +160,18 @@ func explainTLS(l *Link, at string, err error) *Error {
 		return explained(f.Kind, "the certificate of "+at+" "+f.What, f.Do)
 	}
 	var handshake *handshakeError
+	expired, isExpired := tlsfault.Expired("kafka.tls", own)
 	switch {
 	case l.Dead() && errors.Is(err, ErrCut), errors.Is(err, context.DeadlineExceeded):
 		return nil // too slow, whatever came of it then
+	case isClosed(err) && l.wantedCertificate() && isExpired:
+		return explained(expired.Kind, at+" "+expired.What, expired.Do)
 	case errors.As(err, &handshake) && (isClosed(err) || isRecord(err)):
 		return explained("no_tls", at+" has no TLS on this port but kafka.tls.mode requires it",
 			"use its TLS port, or set kafka.tls.mode to disabled")
 	case errors.As(err, &handshake):
 		return explained("tls", fmt.Sprintf("%s: %s", at, handshake), "check kafka.tls and the broker's ssl settings")
-	case isClosed(err) && l.wantedCertificate() && !own:
+	case isClosed(err) && l.wantedCertificate() && own == nil:
 		f := tlsfault.Missing("kafka.tls")
 		return explained(f.Kind, at+" "+f.What, f.Do)
 	}
@@ -246,11 +250,14 @@ func isClosed(err error) bool {
 		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// ownCertificate reports whether the client has a certificate to show.
-func (l *Link) ownCertificate() bool {
+// ownCertificate returns the TLS configuration if the client has a certificate to show, and otherwise nil.
+func (l *Link) ownCertificate() *tls.Config {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.socket != nil && l.socket.own
+	if l.socket == nil {
+		return nil
+	}
+	return l.socket.own
 }
 
 func (l *Link) wantedCertificate() bool {

@@ -55,7 +55,7 @@ type socket struct {
 	net.Conn
 	begun bool
 	tls   bool
-	own   bool // a certificate of the client is configured
+	own   *tls.Config // has the client's certificate; nil if none is configured
 	// below is the connection under TLS; unused without it.
 	below tlsfault.LoginConn
 	// wanted is set when the broker asks for a certificate of the client.
@@ -196,7 +196,10 @@ func (o *Options) secure(ctx context.Context, conn net.Conn, addr string) (*sock
 		cfg.ServerName = host
 	}
 	own := cfg.Certificates
-	c.tls, c.own = true, len(own) > 0
+	c.tls = true
+	if len(own) > 0 {
+		c.own = cfg
+	}
 	cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		c.wanted.Store(true)
 		if len(own) > 0 {

@@ -3,9 +3,7 @@ package lease
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"net"
 	"sync"
 	"time"
 
@@ -111,19 +109,12 @@ func (m *Member) record(s State) {
 		if s.Held || s.Other {
 			m.reach = Reached
 		}
-	case loginDenied(s.Err):
+	case mysqlconn.LoginRefused(s.Err):
 		m.reach = Denied
 	case m.reach == Untried, m.reach == Reached:
 		m.reach = Unreachable
 		m.downAt = time.Time{}
 	}
-}
-
-// loginDenied reports whether a server responded and refused. An unknown host name is no refusal, because Kubernetes
-// removes the name of a pod that is down.
-func loginDenied(err error) bool {
-	failed, ok := errors.AsType[*mysqlconn.ConnectError](err)
-	return ok && failed.Lasting() && !errors.As(failed.Err, new(*net.DNSError))
 }
 
 // recordAnnouncement notes whether another server showed the lease as held.

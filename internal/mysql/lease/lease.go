@@ -49,6 +49,7 @@ type Lock struct {
 	member   *Member
 	// followsAddress is false for the standby lock, which follows the lease.
 	followsAddress bool
+	waitsForNames  bool
 
 	offered      atomic.Bool            // the standby lock was held at the last renewal
 	announcement atomic.Pointer[string] // the query that shows the holder's tables; may be nil
@@ -91,6 +92,9 @@ func newLock(o Options, prefix string) *Lock {
 		member: new(Group).Add(o.Name), changed: make(chan struct{}), followsAddress: prefix == leaderLock,
 	}
 }
+
+// WaitForNames makes Run retry while a host name does not resolve, instead of returning the error. Call it before Run.
+func (l *Lock) WaitForNames() { l.waitsForNames = true }
 
 // Offer holds the standby lock, or queues for it, until ctx ends. The lock follows the lease from server to server.
 func (l *Lock) Offer(ctx context.Context) {
@@ -209,8 +213,7 @@ func (l *Lock) Run(ctx context.Context) error {
 		}
 
 		l.set(func() { l.state.Held, l.state.Err = false, err })
-		var c *mysqlconn.ConnectError
-		permanent := l.rotation.Failed(err, errors.As(err, &c) && c.Lasting())
+		permanent := l.rotation.Failed(err, l.isPermanent(err))
 		if permanent != nil && l.lastInstance() == "" {
 			return permanent
 		}
@@ -228,6 +231,15 @@ func (l *Lock) Run(ctx context.Context) error {
 	}
 }
 
+func (l *Lock) isPermanent(err error) bool {
+	if l.waitsForNames {
+		return mysqlconn.LoginRefused(err)
+	}
+
+	failure, ok := errors.AsType[*mysqlconn.ConnectError](err)
+	return ok && failure.Lasting()
+}
+
 // hold connects, waits for the lock and keeps it. It always returns an error, and whether it held the lock meanwhile.
 func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err error) {
 	c, err := mysqlconn.Dial(ctx, login)
@@ -235,6 +247,12 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 		return false, err
 	}
 	defer c.Close()
+	defer func() {
+		if ctx.Err() == nil {
+			mysqlconn.SessionBroke(login)
+		}
+	}()
+
 	expire := fmt.Sprintf("SET SESSION wait_timeout = %d", int(leaseTTL.Seconds()))
 	if _, err := c.Query(ctx, leaseTTL, expire); err != nil {
 		return false, fmt.Errorf("setting up the leader lease on %s: %w", login.At(), err)

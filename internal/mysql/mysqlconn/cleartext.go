@@ -9,8 +9,8 @@ import (
 // clearSwitch starts the AuthSwitchRequest packet that asks for the password in clear text.
 var clearSwitch = []byte("\xfemysql_clear_password\x00")
 
-// errClearText refuses to send a password that anyone on the network could read. go-mysql would send it.
-var errClearText = errors.New("the server asks for the password in clear text")
+// ErrClearText refuses to send a password that anyone on the network could read. go-mysql would send it.
+var ErrClearText = errors.New("the server asks for the password in clear text")
 
 // clearTextGuard watches a login without TLS for clearSwitch.
 type clearTextGuard struct {
@@ -27,7 +27,7 @@ func (g *clearTextGuard) Read(b []byte) (int, error) {
 	}
 	g.received = append(g.received, b[:n]...)
 	if bytes.Contains(g.received, clearSwitch) {
-		return 0, errClearText
+		return 0, ErrClearText
 	}
 	if len(g.received) > 1<<16 { // a login is short
 		g.received = g.received[len(g.received)-len(clearSwitch):]

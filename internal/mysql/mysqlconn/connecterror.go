@@ -2,6 +2,7 @@ package mysqlconn
 
 import (
 	"cmp"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,13 +25,25 @@ type ConnectError struct {
 	User    string
 	Err     error
 
-	password               string // that was sent
-	passwordKey            string // Login.PasswordKey
-	encrypted, certificate bool   // TLS was requested; a client certificate was configured
-	mysql57                bool   // by its greeting; old builds end a handshake without an alert
+	password    string        // that was sent
+	passwordKey string        // Login.PasswordKey
+	tls         *tls.Config   // nil if TLS was not requested
+	earlier     *ConnectError // the refusal that led MySQL to block the host or the account, if it is known
 }
 
-func (e *ConnectError) Unwrap() error { return e.Err }
+// Unwrap returns Err. If the fault is in the login and not in the network, Err is wrapped in a problem.FailedLogin, so
+// that the status can list everything that fails because of this login as one problem.
+func (e *ConnectError) Unwrap() error {
+	if !e.needsBackoff() && !Refused(e.Err) && !errors.As(e.Err, new(*settingError)) {
+		return e.Err
+	}
+
+	what, _ := e.explain()
+	return &problem.FailedLogin{Err: e.Err, User: e.User, What: what, Steps: e.Advice(), BacksOff: e.needsBackoff()}
+}
+
+// errMySQL57 marks the error of a server that greeted as MySQL 5.7. Old builds end a handshake without an alert.
+var errMySQL57 = errors.New("MySQL 5.7")
 
 // settingError is a part of the login that cannot be read: a password or a certificate file.
 type settingError struct {
@@ -50,6 +63,7 @@ const (
 	codePasswordExpired = 1862 // ER_MUST_CHANGE_PASSWORD_LOGIN
 	codeAccountLocked   = 3118 // ER_ACCOUNT_HAS_BEEN_LOCKED
 	codeTLSRequired     = 3159 // ER_SECURE_TRANSPORT_REQUIRED
+	codeAccountBlocked  = 3955 // ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK
 )
 
 func (e *ConnectError) Error() string {
@@ -74,8 +88,8 @@ func (e *ConnectError) explain() (what, remedy string) {
 	const address, tlsMode = "source.address", "source.tls.mode"
 	server := "MySQL at " + e.Address
 	plugin, named := pluginOf(e.Err)
-	found, isTLS := tlsfault.Find(e.Err, "source.tls", address, e.certificate)
-	inHandshake := e.encrypted && strings.Contains(e.Err.Error(), "writeAuthHandshake") // go-mysql starts TLS there
+	found, isTLS := tlsfault.Find(e.Err, "source.tls", address, e.tls)
+	inHandshake := e.inHandshake()
 	switch {
 	case isTLS && found.Client():
 		return server + " " + found.What, found.Do
@@ -85,6 +99,11 @@ func (e *ConnectError) explain() (what, remedy string) {
 		return fmt.Sprintf("connecting to %s: %s", server, setting), "check " + setting.key
 	case errors.As(e.Err, &my):
 		what, remedy = e.refusal(my)
+		if e.earlier != nil {
+			cause, correction := e.earlier.explain()
+			what += "; the earlier logins failed because " + cause
+			remedy = "unless you have already done so, " + correction + "; then " + remedy
+		}
 		return server + " " + what, remedy
 	case errors.Is(e.Err, errVTGate):
 		return server + " is Vitess's vtgate, through which neither mode works",
@@ -111,7 +130,7 @@ func (e *ConnectError) explain() (what, remedy string) {
 			"enable TLS on the server or set " + tlsMode + " to preferred or disabled"
 	case isTimeout(e.Err):
 		return server + " does not answer in time", "check the server, any firewall, and " + address
-	case inHandshake && (e.mysql57 || strings.Contains(e.Err.Error(), "protocol version")):
+	case inHandshake && (errors.Is(e.Err, errMySQL57) || strings.Contains(e.Err.Error(), "protocol version")):
 		return fmt.Sprintf("%s fails the TLS handshake: %v", server, e.Err),
 			"if it lacks TLS 1.2, as old builds of MySQL 5.7 do, upgrade it or set " + tlsMode + " to disabled"
 	case inHandshake && strings.Contains(e.Err.Error(), "tls: "):
@@ -127,7 +146,7 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 	message, refuses := redact.Text(my.Message, e.password, e.User), fmt.Sprintf("refuses user %q: ", e.User)
 	switch my.Code {
 	case mysql.ER_ACCESS_DENIED_ERROR:
-		if strings.Contains(e.password, "X-Amz-Signature=") { // an IAM token
+		if isIAMToken(e.password) {
 			return refuses + message, "check that the IAM policy allows rds-db:connect for this user and region, " +
 				"and that the account is IDENTIFIED WITH AWSAuthenticationPlugin"
 		}
@@ -137,6 +156,9 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		return refuses + message, "check source.user, and move the account to the default plugin with"
 	case codeAccountLocked:
 		return refuses + "the account is locked", "unlock it with ALTER USER ... ACCOUNT UNLOCK"
+	case codeAccountBlocked:
+		return refuses + "the account is locked after too many wrong passwords (FAILED_LOGIN_ATTEMPTS)",
+			"unlock it with ALTER USER ... ACCOUNT UNLOCK"
 	case codePasswordExpired:
 		return refuses + "the password has expired", "set a new one with ALTER USER ... IDENTIFIED BY"
 	case codeTLSRequired:
@@ -144,7 +166,7 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 	case codeHostNotAllowed:
 		return "has no account for this host: " + message, "create one with CREATE USER"
 	case codeHostBlocked:
-		return "blocks this host after many failed connections",
+		return "blocks this host after many failed connections, which an expired or untrusted certificate can cause",
 			"unblock it with TRUNCATE TABLE performance_schema.host_cache"
 	case codeOfflineMode:
 		return "is in offline mode", "turn off offline_mode when maintenance is over"
@@ -159,9 +181,9 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 // requirements names what an account can require besides the password. The server does not say which check failed.
 func (e *ConnectError) requirements() string {
 	switch {
-	case !e.encrypted:
+	case e.tls == nil:
 		return "whether the account requires TLS (REQUIRE SSL): see source.tls.mode"
-	case !e.certificate:
+	case len(e.tls.Certificates) == 0:
 		return "whether the account requires a certificate (REQUIRE X509): see source.tls.cert and source.tls.key"
 	}
 	return "that the account accepts the certificate in source.tls.cert"
@@ -177,7 +199,7 @@ func (e *ConnectError) Lasting() bool {
 	case errors.As(e.Err, &my):
 		switch my.Code {
 		case mysql.ER_ACCESS_DENIED_ERROR, codeAccountLocked, codePasswordExpired, codeTLSRequired, codeHostNotAllowed,
-			codePluginNotLoaded:
+			codePluginNotLoaded, codeAccountBlocked:
 			return true
 		}
 		return false
@@ -186,13 +208,41 @@ func (e *ConnectError) Lasting() bool {
 	case errors.Is(e.Err, errVTGate):
 		return true
 	}
-	_, secured := tlsfault.Find(e.Err, "", "", false)
+	_, secured := tlsfault.Find(e.Err, "", "", nil)
 	_, named := pluginOf(e.Err)
 	return secured || named || isNoTLS(e.Err) || isClearText(e.Err) || errors.Is(e.Err, errLoginResponse)
 }
 
+// LoginRefused reports whether err is a permanent failure to log in to a server that responded. A host name that does
+// not resolve is not such a failure, because Kubernetes removes the name of a pod that is down.
+func LoginRefused(err error) bool {
+	e, ok := errors.AsType[*ConnectError](err)
+	return ok && e.Lasting() && !errors.As(e.Err, new(*net.DNSError))
+}
+
+// needsBackoff reports whether the same login would fail again until someone changes a setting or a file.
+func (e *ConnectError) needsBackoff() bool {
+	return LoginRefused(e) || e.lockedOut() || e.inHandshake() && strings.Contains(e.Err.Error(), "tls: ")
+}
+
+// lockedOut reports whether MySQL refuses this host or this account, whatever the credentials are.
+func (e *ConnectError) lockedOut() bool {
+	return HasCode(e.Err, codeHostBlocked, codeAccountBlocked, codeAccountLocked)
+}
+
+// inHandshake reports whether the login failed in the function in which go-mysql starts TLS.
+func (e *ConnectError) inHandshake() bool {
+	return e.tls != nil && strings.Contains(e.Err.Error(), "writeAuthHandshake")
+}
+
+// ServerError converts another driver's error for a login into the error that go-mysql would have returned. The result
+// keeps the message of err, and still matches it.
+func ServerError(err error, code uint16, message string) error {
+	return explained{reason: err, cause: mysql.NewError(code, message)}
+}
+
 // isClearText matches the error's text, because go-mysql does not wrap read errors.
-func isClearText(err error) bool { return strings.Contains(err.Error(), errClearText.Error()) }
+func isClearText(err error) bool { return strings.Contains(err.Error(), ErrClearText.Error()) }
 
 func isTimeout(err error) bool {
 	var timeout net.Error

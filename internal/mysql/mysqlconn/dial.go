@@ -63,16 +63,59 @@ const DefaultTimeout = 10 * time.Second
 // Dial connects, authenticates and pins the session settings. It blocks for at most l.Timeout (10 s by default), also
 // on a frozen server, and returns early when ctx ends. The connection is closed when ctx ends.
 func Dial(ctx context.Context, l Login) (*Conn, error) {
-	connErr := &ConnectError{Address: l.At(), User: l.User, passwordKey: l.PasswordKey}
-	c, err := l.dial(ctx, true, connErr)
-	if err != nil && l.TLSOptional && isNoTLS(err) {
-		c, err = l.dial(ctx, false, connErr)
-	}
+	credentials, err := l.readCredentials(ctx)
 	if err != nil {
-		connErr.Err = redact.Error(err, connErr.password, l.User)
-		return nil, connErr
+		return nil, l.connectError(credentials, err)
+	}
+
+	var c *Conn
+	if failure := Attempt(ctx, l, credentials, func(credentials Credentials, deadline time.Time) (err error) {
+		c, err = l.dial(ctx, credentials, deadline)
+		return err
+	}); failure != nil {
+		return nil, failure
 	}
 	return c, nil
+}
+
+// Attempt calls connect, which must log in with the credentials before the deadline, and returns why that failed. Every
+// login goes through Attempt, whichever driver makes it. While a backoff lasts, Attempt returns the last refusal
+// instead of calling connect.
+func Attempt(ctx context.Context, l Login, c Credentials, connect func(Credentials, time.Time) error) *ConnectError {
+	timeout := cmp.Or(l.Timeout, DefaultTimeout)
+	deadline := time.Now().Add(timeout)
+	login := func() *ConnectError {
+		used := c
+		err := connect(used, deadline)
+		if err != nil && l.TLSOptional && isNoTLS(err) {
+			used.TLS = nil
+			err = connect(used, deadline)
+		}
+		if err != nil {
+			return l.connectError(used, err)
+		}
+		return nil
+	}
+
+	backoff := backoffs.Load()
+	if backoff == nil {
+		return login()
+	}
+
+	patience, cancel := context.WithTimeout(ctx, timeout/3)
+	defer cancel()
+	failure := backoff.try(patience, accountKey{l.resolvedAddress(patience), l.User}, c, login)
+	if failure != nil { // the refusal may come from another connection, with other settings
+		failure.Address, failure.passwordKey = l.At(), l.PasswordKey
+	}
+	return failure
+}
+
+func (l Login) connectError(c Credentials, err error) *ConnectError {
+	return &ConnectError{
+		Address: l.At(), User: l.User, Err: redact.Error(err, c.Password, l.User),
+		password: c.Password, passwordKey: l.PasswordKey, tls: c.TLS,
+	}
 }
 
 // With calls use with a new connection, and logs out afterwards. It returns the error of Dial or of use.
@@ -87,36 +130,34 @@ func With(ctx context.Context, l Login, use func(*Conn) error) error {
 
 func isNoTLS(err error) bool { return strings.Contains(err.Error(), "does not support TLS") }
 
-// dial makes one attempt, and records in connErr the password and TLS settings that it used.
-func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*Conn, error) {
-	timeout := cmp.Or(l.Timeout, DefaultTimeout)
-	var cfg *tls.Config
-	if secure && l.TLS != nil {
-		var err error
-		if cfg, err = l.TLS(mysqlsession.TLSHost(l.Address)); err != nil {
-			return nil, &settingError{what: "a TLS file", key: "source.tls", err: err}
+// readCredentials reads the TLS files and the password, which may have changed since the last login.
+func (l Login) readCredentials(ctx context.Context) (c Credentials, err error) {
+	if l.TLS != nil {
+		if c.TLS, err = l.TLS(mysqlsession.TLSHost(l.Address)); err != nil {
+			return Credentials{}, &settingError{what: "a TLS file", key: "source.tls", err: err}
 		}
 	}
-	password := ""
+
 	if l.Password != nil {
-		var err error
-		to := mysqlsession.Target{Address: l.Address, TLSRequired: cfg != nil && !l.TLSOptional}
-		if password, err = l.Password(mysqlsession.WithTarget(ctx, to)); err != nil {
+		to := mysqlsession.Target{Address: l.Address, TLSRequired: c.TLS != nil && !l.TLSOptional}
+		if c.Password, err = l.Password(mysqlsession.WithTarget(ctx, to)); err != nil {
 			if ctx.Err() != nil {
-				return nil, ctx.Err()
+				return Credentials{}, ctx.Err()
 			}
 			key := mysqlsession.PasswordSetting(err, "source.password_file and source.password_command")
-			return nil, &settingError{what: "the password", key: key, err: err}
+			return Credentials{}, &settingError{what: "the password", key: key, err: err}
 		}
 	}
-	connErr.password = password
-	connErr.encrypted = cfg != nil
-	connErr.certificate = cfg != nil && len(cfg.Certificates) > 0
+	return c, nil
+}
+
+// dial makes one attempt.
+func (l Login) dial(ctx context.Context, credentials Credentials, deadline time.Time) (*Conn, error) {
+	cfg, password := credentials.TLS, credentials.Password
 	c := &Conn{login: l, stop: func() bool { return true }, queryLimit: mysqlsession.QueryLimit}
-	deadline := time.Now().Add(timeout)
 	dial := l.Dial
 	if dial == nil {
-		dial = (&net.Dialer{Timeout: timeout, KeepAlive: 15 * time.Second}).DialContext
+		dial = (&net.Dialer{Deadline: deadline, KeepAlive: 15 * time.Second}).DialContext
 	}
 	loggedIn := func() {}
 	connect := func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -156,7 +197,9 @@ func (l Login) dial(ctx context.Context, secure bool, connErr *ConnectError) (*C
 		err = c.setUpSession()
 	}
 	if err != nil {
-		connErr.mysql57 = c.Conn != nil && mysqlsession.IsMySQL57(c.GetServerVersion())
+		if c.Conn != nil && c.MySQL57() {
+			err = explained{reason: err, cause: errMySQL57}
+		}
 		c.stop()
 		if c.net != nil {
 			c.net.Close()

@@ -1,6 +1,7 @@
 package mysqlconn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -148,10 +149,6 @@ const resolveTimeout = 2 * time.Second
 // Servers returns one login for each server of a round, without advancing the rotation. A name that does not resolve
 // is returned as it is, so that connecting reports the error.
 func (r *Rotation) Servers(ctx context.Context) []Login {
-	lookup := r.login.Lookup
-	if lookup == nil && r.login.Dial == nil {
-		lookup = net.DefaultResolver.LookupHost
-	}
 	if r.login.dialTo != "" { // pinned to the server of another connection
 		return []Login{r.login}
 	}
@@ -159,22 +156,44 @@ func (r *Rotation) Servers(ctx context.Context) []Login {
 	for _, address := range r.addresses {
 		l := r.login
 		l.Address = address
-		logins = append(logins, l)
-		host, port, err := net.SplitHostPort(address)
-		if err != nil || network(address) == "unix" || lookup == nil || net.ParseIP(host) != nil {
+		resolved := l.resolve(ctx)
+		if len(resolved) < 2 {
+			logins = append(logins, l)
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, resolveTimeout)
-		ips, err := lookup(limited, host)
-		cancel()
-		if err != nil || len(ips) < 2 {
-			continue
-		}
-		logins = logins[:len(logins)-1]
-		for _, ip := range ips {
-			l.dialTo = net.JoinHostPort(ip, port)
+
+		for _, l.dialTo = range resolved {
 			logins = append(logins, l)
 		}
 	}
 	return logins
+}
+
+// resolve returns each IP address of the host name in l.Address, with the port. It returns nil if the address has no
+// host name, or if the name does not resolve.
+func (l Login) resolve(ctx context.Context) (addresses []string) {
+	lookup := l.Lookup
+	if lookup == nil && l.Dial == nil {
+		lookup = net.DefaultResolver.LookupHost
+	}
+	host, port, err := net.SplitHostPort(l.Address)
+	if err != nil || network(l.Address) == "unix" || lookup == nil || net.ParseIP(host) != nil {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	defer cancel()
+	ips, _ := lookup(ctx, host) // connecting reports the error
+	for _, ip := range ips {
+		addresses = append(addresses, net.JoinHostPort(ip, port))
+	}
+	return addresses
+}
+
+// resolvedAddress returns where a connection would go now. The result changes when the host name moves.
+func (l Login) resolvedAddress(ctx context.Context) string {
+	if l.dialTo != "" {
+		return l.dialTo
+	}
+	return cmp.Or(strings.Join(slices.Sorted(slices.Values(l.resolve(ctx))), " "), l.Address)
 }

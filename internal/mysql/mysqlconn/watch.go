@@ -2,6 +2,7 @@ package mysqlconn
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -70,14 +71,22 @@ func (w *AddressWatch) Moved() bool { return w.moved.Load() }
 
 // Warning says that logins keep failing, which would hide a move. It is empty otherwise.
 func (w *AddressWatch) Warning() string {
+	if err := LoginFailure(w); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// LoginFailure returns an error that wraps a *ConnectError if the logins of w keep failing, and otherwise nil.
+func LoginFailure(w *AddressWatch) error {
 	failure := w.failure.Load()
 	if failure == nil {
-		return ""
+		return nil
 	}
 
 	own := *failure
 	own.passwordKey = w.passwordKey // the login may have been a peer's
-	return "new connections fail, so the address may lead to another server than the relay's: " + own.Error()
+	return fmt.Errorf("new connections fail: %w", &own)
 }
 
 func (w *AddressWatch) ended() bool { return w.endsAtMove && w.Moved() }

@@ -41,6 +41,7 @@ type Finding struct {
 	Remedy   string
 	Commands []string // SQL that applies the remedy
 	Rules    *Rules   // only for BinlogFilter and ReplicationFilter
+	Err      error    // why the server cannot be checked, if that is the finding
 }
 
 // Names of the checks that can find a server Unusable.
@@ -137,7 +138,7 @@ func (r *Report) add(severity Severity, name, detail, remedy string, commands ..
 	for i := range commands {
 		commands[i] = r.Persist(commands[i])
 	}
-	r.Findings = append(r.Findings, Finding{name, severity, detail, remedy, commands, nil})
+	r.Findings = append(r.Findings, Finding{name, severity, detail, remedy, commands, nil, nil})
 }
 
 // Replica reports whether the server has a replication channel or belongs to a group.

@@ -26,8 +26,8 @@ type Fault struct {
 func (f Fault) Client() bool { return f.Kind == "client_certificate" || f.Kind == "protocol" }
 
 // Find looks for a cause in an error of a handshake or of the first read after it. key is the section of the configuration, such as
-// kafka.tls; hosts is the setting that names the server; own tells whether a certificate of the client is configured.
-func Find(err error, key, hosts string, own bool) (Fault, bool) {
+// kafka.tls; hosts is the setting that names the server; own is the client's configuration, and may be nil.
+func Find(err error, key, hosts string, own *tls.Config) (Fault, bool) {
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
 	var invalid x509.CertificateInvalidError
@@ -57,18 +57,36 @@ func Find(err error, key, hosts string, own bool) (Fault, bool) {
 }
 
 // alert reads the word of the other side (RFC 8446, section 6). The library has no type for it.
-func alert(text, key string, own bool) Fault {
+func alert(text, key string, own *tls.Config) Fault {
 	text = strings.TrimPrefix(text, "tls: ")
+	expired, isExpired := Expired(key, own)
 	switch {
 	case strings.Contains(text, "protocol version"):
 		return Fault{"protocol", "supports neither TLS 1.2 nor 1.3", "enable TLS 1.2 or 1.3 on the server"}
+	case isExpired:
+		return expired
 	case strings.Contains(text, "handshake failure"):
 		return NoSuite(key)
-	case !own:
+	case own == nil || len(own.Certificates) == 0:
 		return Missing(key)
 	}
 	return Fault{"client_certificate", "refuses the client's certificate (" + text + ")",
 		fmt.Sprintf("check that the authority which signed %s.cert is among those that the server trusts, and that it is for clients and has not expired", key)}
+}
+
+// Expired returns the fault that the client's own certificate has expired or is not valid yet, if that is so. A
+// server's alert has no date, and Kafka's does not even give the reason. own may be nil.
+func Expired(key string, own *tls.Config) (Fault, bool) {
+	if own == nil || len(own.Certificates) == 0 {
+		return Fault{}, false
+	}
+
+	leaf, now := own.Certificates[0].Leaf, time.Now()
+	if leaf == nil || now.After(leaf.NotBefore) && now.Before(leaf.NotAfter) {
+		return Fault{}, false
+	}
+	return Fault{"client_certificate", "refuses the client's certificate, which " + validity(leaf),
+		fmt.Sprintf("renew the certificate in %s.cert or %s.keystore, or correct the clock of this host", key, key)}, true
 }
 
 // NoSuite is the fault that the server accepts none of the client's cipher suites. Under TLS 1.2, a server that demands

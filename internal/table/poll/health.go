@@ -3,6 +3,7 @@ package poll
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -69,7 +70,7 @@ func (h *health) readFailed(err error) {
 }
 
 // polled records a successful poll and the state of the tables. A server warning may be empty.
-func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarnings ...string) {
+func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarning string, loginErr error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, held := &h.reader, 0
@@ -93,10 +94,12 @@ func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarni
 		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, "no table matches the rules",
 			problem.Do("check their patterns and the user's privileges")))
 	}
-	for _, warning := range serverWarnings {
-		if warning != "" {
-			s.Problems = append(s.Problems, problem.New(problem.SourceWarning, warning))
-		}
+	if serverWarning != "" {
+		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, serverWarning))
+	}
+	if loginErr != nil {
+		failing := problem.From(problem.SourceWarning, loginErr)
+		s.Problems = append(s.Problems, failing.Following([]problem.Code{problem.MySQLUnavailable}, problem.Implied))
 	}
 	s.Warnings = problem.Lines(s.Problems)
 	h.held.Set(float64(held))
@@ -117,7 +120,9 @@ func (h *health) status() binlog.Status {
 	s := h.reader
 	s.LastError = cmp.Or(s.LastError, h.writeErr)
 	if h.writeErr != nil && time.Since(h.writeSince) > writePatience {
-		s.Stale = fmt.Sprintf("rows cannot be marked since %s: %v", h.writeSince.UTC().Format(time.RFC3339), h.writeErr)
+		unmarked := problem.From(problem.SourceStale, h.writeErr).
+			After(fmt.Sprintf("rows cannot be marked since %s: ", h.writeSince.UTC().Format(time.RFC3339)))
+		s.Stale, s.Problems = unmarked.Line(), append(slices.Clip(s.Problems), unmarked)
 	}
 	return s
 }

@@ -76,7 +76,7 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 		rows, err := p.next(ctx)
 		if err == nil {
 			p.failures = 0
-			p.health.polled(p.tables, p.troubles(), p.conn.Warning(), p.address.Warning())
+			p.health.polled(p.tables, p.troubles(), p.conn.Warning(), mysqlconn.LoginFailure(p.address))
 			p.conn.pause(ctx)
 			return rows, nil
 		}

@@ -101,7 +101,7 @@ var rules = []rule{
 		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/report",
 		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
-		"internal/deadletter", "internal/badrows",
+		"internal/deadletter", "internal/badrows", "internal/mysql/mysqlconn",
 	}},
 	{name: "internal/app/authtoken", imports: []string{
 		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
