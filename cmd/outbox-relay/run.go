@@ -164,6 +164,7 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	if err = runWithin(ctx, timeout, members); errors.Is(err, relay.ErrFrozen) {
 		exitAfter(time.Second, log) // what follows may be frozen too
 	}
+	systemd.PauseBeforeExit(ctx, err, log)
 	log.Info("outbox-relay ends")
 	if err == nil && f.UntilCaughtUp && ctx.Err() != nil {
 		return errors.New("stopped by a signal, so some rows may not be published yet; run the command again")

@@ -3,6 +3,7 @@ package systemd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -49,13 +51,29 @@ func Notify[R Relay](ctx context.Context, relays []R, log *slog.Logger) {
 	send(daemon.SdNotifyStopping + "\nSTATUS=stopping")
 }
 
+// refusedLoginPause is the least time between two starts whose login MySQL refuses.
+const refusedLoginPause = 30 * time.Second
+
+// PauseBeforeExit waits if the relay runs under systemd and is about to exit because MySQL refused its login. Before
+// version 254, systemd cannot increase the restart delay, and a start every two seconds would soon make MySQL lock the
+// account or block the host. The pause ends early when ctx ends.
+func PauseBeforeExit(ctx context.Context, err error, log *slog.Logger) {
+	login, failed := errors.AsType[*problem.FailedLogin](err)
+	if !failed || !login.BacksOff || os.Getenv("NOTIFY_SOCKET") == "" {
+		return
+	}
+
+	log.Error("MySQL refused the login; waiting before the exit", "err", err, "wait", refusedLoginPause)
+	_ = backoff.Sleep(ctx, refusedLoginPause)
+}
+
 // summary returns the line that "systemctl status" shows.
 func summary[R Relay](relays []R) string {
-	active, lag, problem, warning := 0, 0.0, "", ""
+	active, lag, unready, warning := 0, 0.0, "", ""
 	for _, r := range relays {
 		s := r.Status()
-		if !s.Ready && problem == "" {
-			problem = s.Name + " is not ready: " + s.Reason
+		if !s.Ready && unready == "" {
+			unready = s.Name + " is not ready: " + s.Reason
 		}
 		if len(s.PossibleLosses) > 0 {
 			warning = s.Name + " may have lost rows; see outbox-relay status"
@@ -67,8 +85,8 @@ func summary[R Relay](relays []R) string {
 		}
 	}
 	switch {
-	case problem != "":
-		return problem
+	case unready != "":
+		return unready
 	case warning != "":
 		return warning
 	case active == 0:
