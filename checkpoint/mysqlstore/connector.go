@@ -15,6 +15,7 @@ import (
 
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/support/tlsfault"
 )
 
 // conn is one session. Unlike a pool it never reconnects, which could reach another server.
@@ -83,8 +84,14 @@ func driverConfig(ctx context.Context, l mysqlconn.Login, timeout time.Duration)
 
 func open(ctx context.Context, cfg *mysql.Config) (*conn, error) {
 	cfg.AllowCleartextPasswords = cfg.TLS != nil || cfg.Net == "unix"
-	log := &alertLog{}
+	log, socket := &alertLog{}, &tlsfault.LoginConn{}
+	defer socket.Accepted()
 	cfg.Logger = log
+	cfg.DialFunc = func(ctx context.Context, network, address string) (_ net.Conn, err error) {
+		socket.Conn, err = new(net.Dialer).DialContext(ctx, network, address)
+		return socket, err
+	}
+
 	connector, err := mysql.NewConnector(cfg)
 	if err != nil {
 		return nil, err
@@ -114,8 +121,9 @@ type alertLog struct{ alert atomic.Pointer[net.OpError] }
 // Print implements mysql.Logger.
 func (l *alertLog) Print(values ...any) {
 	for _, value := range values {
-		if err, ok := value.(*net.OpError); ok && err.Op == "remote error" {
-			l.alert.Store(err)
+		err, _ := value.(error)
+		if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
+			l.alert.Store(alert)
 		}
 	}
 }

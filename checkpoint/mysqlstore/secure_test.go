@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -60,9 +59,7 @@ func TestCertificatesAndLogins(t *testing.T) {
 	wantHint(t, save(trusting(other, &own)), m.Addr(), "signed by an authority that is not trusted (CN=ours)", "set tls.ca to the PEM file")
 	wantHint(t, save(trusting(ca, &foreign)), m.Addr())
 	expired := trusting(ca, new(ca.Issue(sandbox.CertificateOptions{Name: "relay", Expired: true})))
-	sandbox.Eventually(t, "the driver reads the alert before its write fails", func() bool {
-		return strings.Contains(save(expired).Error(), "refuses the client's certificate, which has expired at")
-	})
+	wantHint(t, save(expired), m.Addr(), "refuses the client's certificate, which has expired at")
 	wantHint(t, save(func(string) (*tls.Config, error) { return nil, errors.New("open /no/such/file") }), "a TLS file cannot be read: open /no/such/file", "check tls")
 
 	// A password that is changed is read again.

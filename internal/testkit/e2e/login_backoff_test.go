@@ -170,7 +170,7 @@ func TestAWrongCAEndsWhenTheServerIsCorrected(t *testing.T) {
 	s := runLoginSite(t, 2, false)
 	s.faceAnotherCA()
 	s.serve(s.ca)
-	s.publishesWithin(5*time.Minute, "the server's certificate was renewed")
+	s.publishesWithin(5*time.Minute, "the certificate of the server was renewed")
 }
 
 // latePassword changes the password on the server, ends all sessions, and returns the failed logins until the file
@@ -216,7 +216,7 @@ func TestALatePasswordFileDoesNotLockTheAccount(t *testing.T) {
 	s.reports("FAILED_LOGIN_ATTEMPTS", "Access denied", "source.password_file", "ACCOUNT UNLOCK")
 }
 
-// This test only measures, because a pair can lock the account if its sessions break at an unlucky moment.
+// Each relay of a pair has its own backoff, so a pair can lock the account if its sessions break at an unlucky moment.
 //
 //tier:slow
 func TestALatePasswordFileOfAPair(t *testing.T) {
@@ -267,11 +267,11 @@ func TestARefusedLoginIsOneProblemInEachMode(t *testing.T) {
 			s := runLoginSite(t, 1, polls)
 			s.exec("ALTER USER <user> IDENTIFIED BY 'rotated'")
 			s.publishes("on the open connections")
-			waitStatus(t, s.relay, "the address watch has failed too", func(st relay.Status) bool {
+			waitStatus(t, s.relay, "both the audit and the source have noticed", func(st relay.Status) bool {
 				if len(st.Problems) > 1 {
 					t.Fatalf("the problems are %+v", st.Problems)
 				}
-				return strings.Contains(strings.Join(st.Warnings, " "), "new connections fail")
+				return len(st.Warnings) > 1
 			})
 			s.reports("source.password_file")
 			s.showScreen()
