@@ -102,7 +102,7 @@ func backlog(client sarama.Client, group, topic string, partitions ...int32) (_ 
 }
 
 // fetchOffsets waits up to Admin.Timeout for a coordinator that is loading its offsets, as one does after a restart
-// and for a cluster's first group. sarama does not retry that error.
+// and for a cluster's first group. sarama retries that error only Admin.Retry.Max times.
 func fetchOffsets(client sarama.Client, group string, topics map[string][]int32) (*sarama.OffsetFetchResponse, error) {
 	admin, err := sarama.NewClusterAdminFromClient(client) // closing it would close the client
 	if err != nil {

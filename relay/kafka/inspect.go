@@ -104,12 +104,7 @@ func Inspect(ctx context.Context, o Options, topics []string) (*Inspection, erro
 }
 
 func (in *Inspection) inspect(ctx context.Context, s *settings, l *conn.Link, addr string, topics []string) error {
-	req := sarama.NewMetadataRequest(s.version, topics)
-	if len(topics) == 0 {
-		req.Topics = []string{} // this returns all topics, which are ignored
-	}
-	req.IncludeTopicAuthorizedOperations = true
-	meta, err := l.Broker.GetMetadata(req)
+	meta, err := l.Broker.GetMetadata(s.inspectionRequest(topics))
 	if err != nil {
 		return s.conn.Explain(l, addr, err)
 	}
@@ -132,6 +127,16 @@ func (in *Inspection) inspect(ctx context.Context, s *settings, l *conn.Link, ad
 	}
 	in.configs(l)
 	return ctx.Err()
+}
+
+// inspectionRequest asks for the brokers, and for the metadata and permissions of exactly these topics.
+func (s *settings) inspectionRequest(topics []string) *sarama.MetadataRequest {
+	req := sarama.NewMetadataRequest(s.version, topics)
+	if len(topics) == 0 {
+		req.Topics = []string{} // NewMetadataRequest has set nil, which asks for all topics
+	}
+	req.IncludeTopicAuthorizedOperations = true
+	return req
 }
 
 // inspectProducer asks for a producer id, repeatedly while the broker is starting.

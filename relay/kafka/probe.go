@@ -6,15 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/IBM/sarama"
-
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
 )
-
-// probeTopic keeps a metadata request small: one that names no topic returns all of them. It need not exist.
-const probeTopic = "outbox-relay.probe"
 
 var errNoBrokers = errors.New("the broker lists no brokers; it is probably still starting")
 
@@ -26,12 +21,7 @@ func Probe(ctx context.Context, o Options, topics []string) error {
 	if err != nil {
 		return err
 	}
-	req := sarama.NewMetadataRequest(s.version, topics)
-	if len(topics) == 0 {
-		req.Topics = []string{probeTopic}
-	}
-	req.IncludeTopicAuthorizedOperations = true
-	meta, err := s.metadata(ctx, req)
+	meta, err := s.metadata(ctx, s.inspectionRequest(topics))
 	if err != nil {
 		return err
 	}

@@ -55,3 +55,23 @@ func TestProbeFindsWhatWouldStopPublishingAndOnlyReads(t *testing.T) {
 		}
 	}
 }
+
+// A broker answers a null list with the metadata of all topics, which is slow on a large cluster.
+func TestProbeAndInspectWithoutTopicsAskForNoTopics(t *testing.T) {
+	t.Parallel()
+	cluster, brokers := fake(t, kfake.SeedTopics(1, "unrelated"))
+	cluster.ControlKey(kmsg.Metadata.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		if topics := r.(*kmsg.MetadataRequest).Topics; topics == nil || len(topics) > 0 {
+			t.Errorf("a metadata request asks for all topics (%t), or for %d topics", topics == nil, len(topics))
+		}
+		return nil, nil, false
+	})
+
+	o := kafka.Options{Brokers: brokers}
+	if err := kafka.Probe(t.Context(), o, nil); err != nil {
+		t.Error(err)
+	}
+	if in, err := kafka.Inspect(t.Context(), o, nil); err != nil || len(in.Brokers) != len(brokers) {
+		t.Errorf("got %+v, %v", in, err)
+	}
+}

@@ -3,11 +3,8 @@ package conn
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"slices"
 	"sync"
 	"time"
@@ -133,65 +130,4 @@ func Replaced(ctx context.Context, o *Options, bootstrap, known []string, read t
 		return nil
 	}
 	return found
-}
-
-const (
-	metadataCall    = 3
-	metadataVersion = 4 // Kafka 0.11 to 4.x
-	maxMetadata     = 16 << 20
-)
-
-var errBadMetadata = errors.New("malformed metadata response")
-
-// clusterID asks a broker for its cluster's id, which is empty if it has none. It writes the request itself, because
-// sarama cannot ask for the metadata of no topic.
-func clusterID(c net.Conn, clientID string, timeout time.Duration) (string, error) {
-	be := binary.BigEndian
-	req := be.AppendUint16(make([]byte, 4), metadataCall)
-	req = be.AppendUint16(req, metadataVersion)
-	req = be.AppendUint32(req, 0) // correlation id
-	req = append(be.AppendUint16(req, uint16(len(clientID))), clientID...)
-	req = append(be.AppendUint32(req, 0), 0) // no topics, no auto-creation
-	be.PutUint32(req, uint32(len(req)-4))
-	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
-		return "", err
-	}
-	if _, err := c.Write(req); err != nil {
-		return "", err
-	}
-	var size uint32
-	if err := binary.Read(c, be, &size); err != nil {
-		return "", err
-	}
-	if size > maxMetadata {
-		return "", errBadMetadata
-	}
-	resp := make([]byte, size)
-	if _, err := io.ReadFull(c, resp); err != nil {
-		return "", err
-	}
-	id, err := parseClusterID(resp)
-	return id, errors.Join(err, c.SetDeadline(time.Time{}))
-}
-
-func parseClusterID(resp []byte) (id string, err error) {
-	take := func(n int) []byte {
-		if n > len(resp) {
-			err = errBadMetadata
-			return make([]byte, n)
-		}
-		b := resp[:n]
-		resp = resp[n:]
-		return b
-	}
-	text := func() []byte { return take(max(int(int16(binary.BigEndian.Uint16(take(2)))), 0)) }
-	take(8) // correlation id, throttle time
-	for brokers := int32(binary.BigEndian.Uint32(take(4))); brokers > 0 && err == nil; brokers-- {
-		take(4) // id
-		text()  // host
-		take(4) // port
-		text()  // rack
-	}
-	id = string(text())
-	return id, err
 }

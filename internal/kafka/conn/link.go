@@ -114,7 +114,7 @@ func dialOnce(ctx context.Context, o *Options, addr string, read time.Duration, 
 	limit.Stop()
 	l.answered, l.socket.onWrite = true, nil
 	l.until = l.sessionEnd(time.Now())
-	if err := l.identify(o, limits.scale(read)); err != nil {
+	if err := l.identify(o); err != nil {
 		if isTimeout(err) {
 			limits.grow()
 		}
@@ -129,15 +129,17 @@ func dialOnce(ctx context.Context, o *Options, addr string, read time.Duration, 
 }
 
 // identify checks that the broker belongs to o.Cluster.
-func (l *Link) identify(o *Options, timeout time.Duration) error {
+func (l *Link) identify(o *Options) error {
 	if o.Cluster == nil {
 		return nil
 	}
-	id, err := clusterID(l.socket, o.ClientID, timeout)
-	if err != nil {
+
+	// Kafka 0.11 to 4.x support version 4. An empty list asks for no topics, whereas nil would ask for all of them.
+	meta, err := l.Broker.GetMetadata(&sarama.MetadataRequest{Version: 4, Topics: []string{}})
+	if err != nil || meta.ClusterID == nil {
 		return err
 	}
-	return o.Cluster.admit(id)
+	return o.Cluster.admit(*meta.ClusterID)
 }
 
 // DialWithin is Dial for a link that outlives the call: ctx bounds connecting, and the link is cut when life ends.
@@ -195,7 +197,7 @@ func (l *Link) Dead() bool {
 	return l.dead
 }
 
-// Close cuts the connection and frees what sarama holds. It can block for the time of a throttled call, so it runs
+// Close cuts the connection and frees what sarama holds. It waits for the calls in progress to fail, so it runs
 // apart from senders.
 func (l *Link) Close() {
 	l.undo()

@@ -35,7 +35,7 @@ func (o *Options) Sarama(ctx context.Context, read time.Duration) (*sarama.Confi
 
 // NewClient is sarama.NewClient, but keeps conf.Version. For an address of Azure Event Hubs sarama lowers that to 1.0,
 // and then refuses requests that the service offers. Each connection goes down to what its broker knows anyway.
-// See NewClient in https://github.com/IBM/sarama/blob/v1.61.1/client.go.
+// See NewClient in https://github.com/IBM/sarama/blob/v1.62.0/client.go.
 func NewClient(brokers []string, conf *sarama.Config) (sarama.Client, error) {
 	version := conf.Version
 	client, err := sarama.NewClient(brokers, conf)

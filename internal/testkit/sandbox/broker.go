@@ -279,10 +279,9 @@ func brokerMetadata(addr string, topics []string) (*sarama.MetadataResponse, err
 		return nil, err
 	}
 	defer broker.Close()
-	if topics == nil {
-		topics = []string{}
-	}
-	return broker.GetMetadata(sarama.NewMetadataRequest(config.Version, topics))
+	req := sarama.NewMetadataRequest(config.Version, topics)
+	req.Topics = append([]string{}, topics...) // nil would ask for all topics
+	return broker.GetMetadata(req)
 }
 
 // givesProducerID asks one broker for the id of an idempotent producer.
