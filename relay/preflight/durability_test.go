@@ -30,3 +30,20 @@ func TestATopicWithTooFewReplicasInSyncFails(t *testing.T) {
 		}
 	}
 }
+
+// Since Kafka 3.7, a broker limits min.insync.replicas to the number of replicas.
+func TestAMinimumAboveTheNumberOfReplicasIsOnlyAWarning(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		replicas, minimum, inSync int
+		want                      State
+	}{{1, 2, 1, Warning}, {2, 3, 2, Warning}, {3, 4, 3, Warning}, {3, 4, 2, Failed}} {
+		k := &cluster{plan: &plan{}}
+		k.topic(&kafka.TopicInspection{
+			Name: "t", Exists: true, Partitions: 2, ReplicationFactor: c.replicas, MinInSync: c.minimum, InSync: c.inSync,
+		}, nil)
+		if len(k.items) != 1 || k.items[0].State != c.want || c.want == Failed && k.items[0].Effect != Outage {
+			t.Errorf("%+v: got %+v", c, k.items)
+		}
+	}
+}

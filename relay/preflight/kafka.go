@@ -328,12 +328,12 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 	switch {
 	case rf == 0: // as on Azure Event Hubs
 		k.add(Unknown, label, "%s; the brokers list no replicas, so its durability is the service's", partitions)
-	case isr > rf:
-		k.add(Failed, label, "%s: no record can ever be acknowledged", found).
-			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
-	case t.InSync > 0 && t.InSync < isr:
+	case t.InSync > 0 && t.InSync < min(isr, rf): // since Kafka 3.7, a broker limits the minimum to the replicas
 		k.add(Failed, label, "%s: a partition has only %s, so it takes no records", found,
 			quote.Count(t.InSync, "in-sync replica")).with(Outage).do("start the missing brokers")
+	case isr > rf:
+		k.add(Warning, label, "%s: every replica must be in sync, and brokers before Kafka 3.7 reject all records", found).
+			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
 	case rf == 1:
 		k.add(Warning, label, "%s: one disk failure loses records, and one broker outage stalls publishing", found).
 			do(addReplicas + "; this matters only on brokers with local disks")

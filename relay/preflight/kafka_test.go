@@ -21,6 +21,25 @@ import (
 	"outbox-relay/router"
 )
 
+func TestATopicWithFewerReplicasThanItsMinimumDoesNotKeepAStandbyUnready(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	topic := k.NewTopic(t, 1, map[string]string{"min.insync.replicas": "2"})
+
+	for _, ruleTopic := range []string{topic, topic[:len(topic)-1] + "{event_type}"} {
+		o := options(t, router.Rule{Table: "app.a", Topic: ruleTopic})
+		o.Kafka = kafka.Options{Brokers: k.Addrs()}
+		r := run(t, o)
+
+		expect(t, r, "kafka", "topic "+topic, preflight.Warning, "min.insync.replicas=1")
+		for _, item := range r.Items {
+			if item.Area == "kafka" && item.State == preflight.Failed {
+				t.Errorf("with the topic %s: %+v", ruleTopic, item)
+			}
+		}
+	}
+}
+
 func TestTopicsOfTheRules(t *testing.T) {
 	t.Parallel()
 	k := sandbox.SharedKafka(t)
@@ -28,11 +47,11 @@ func TestTopicsOfTheRules(t *testing.T) {
 	ordinary := k.NewTopic(t, 3, nil)
 	small := k.NewTopic(t, 1, map[string]string{"max.message.bytes": "2000"})
 	compacted := k.NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
-	impossible := k.NewTopic(t, 1, map[string]string{"min.insync.replicas": "2"})
+	tooFewReplicas := k.NewTopic(t, 1, map[string]string{"min.insync.replicas": "2"})
 	pattern := k.NewTopic(t, 1, nil)
 	o := options(t,
 		router.Rule{Table: "app.a", Topic: ordinary}, router.Rule{Table: "app.b", Topic: small}, router.Rule{Table: "app.c", Topic: compacted},
-		router.Rule{Table: "app.d", Topic: impossible}, router.Rule{Table: "app.e", Topic: "missing-topic"},
+		router.Rule{Table: "app.d", Topic: tooFewReplicas}, router.Rule{Table: "app.e", Topic: "missing-topic"},
 		router.Rule{Table: "app.f", Topic: pattern[:len(pattern)-4] + "{event_type}"}, router.Rule{Table: "app.g", Topic: "none-of-{event_type}"})
 	o.Kafka = kafka.Options{Brokers: []string{at, nothingListens}}
 	o.DeadLetterTopics = []string{"missing-letters"}
@@ -46,7 +65,7 @@ func TestTopicsOfTheRules(t *testing.T) {
 		"up to 2.0 KiB (max.message.bytes), but limits.row allows rows up to 16.0 MiB",
 		"kafka-configs.sh", "max.message.bytes=1048588")
 	expect(t, r, "kafka", "topic "+compacted, preflight.Warning, "it is compacted", "cleanup.policy=delete")
-	expect(t, r, "kafka", "topic "+impossible, preflight.Failed, "no record can ever be acknowledged", "min.insync.replicas=1")
+	expect(t, r, "kafka", "topic "+tooFewReplicas, preflight.Warning, "before Kafka 3.7", "min.insync.replicas=1")
 	expect(t, r, "kafka", "topic missing-topic", preflight.Failed, "does not exist", "kafka-topics.sh --bootstrap-server "+at+","+nothingListens+" --create --topic missing-topic --partitions 6 --replication-factor 1")
 	expect(t, r, "kafka", "topics "+pattern[:len(pattern)-4]+"{event_type}", preflight.OK,
 		"1 topic of the cluster matches")
