@@ -123,8 +123,13 @@ func (s *Store) produce(ctx context.Context, value []byte) error {
 	req.AddBatch(s.o.Topic, 0, batch)
 	var resp *sarama.ProduceResponse
 	err := s.cluster.at(ctx, s.leader.addr, func(b *sarama.Broker) (err error) {
-		resp, err = b.Produce(req)
-		return err
+		if resp, err = b.Produce(req); err != nil {
+			return err
+		}
+		if block := resp.GetBlock(s.o.Topic, 0); block != nil && block.Err == sarama.ErrNotLeaderForPartition {
+			return block.Err // an error closes the connection, which may lead to the wrong broker
+		}
+		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("sending the record (compression %s): %w", s.o.codec, err)

@@ -182,6 +182,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 		if !recreated && pm.LeaderEpoch >= 0 && pm.LeaderEpoch < part.leaderEpoch && part.trustsLeader(now) {
 			continue // stale metadata
 		}
+		leaderChanged := part.leader != pm.Leader
 		part.leaderEpoch = pm.LeaderEpoch
 		part.leader = pm.Leader
 		if pm.Leader < 0 || p.nodes[pm.Leader] == nil {
@@ -190,7 +191,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 			if part.overdue(now) {
 				p.stallPart(part, StallNoLeader, now)
 			}
-		} else if part.stall == StallNoLeader {
+		} else if part.stall == StallNoLeader && leaderChanged { // otherwise only an acknowledgement ends the stall
 			part.stall = ""
 		}
 		p.assignSender(part)

@@ -62,6 +62,9 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 		}
 		p.kick(part)
 	}
+	if resp != nil && len(acked) == 0 {
+		p.reconnectIfMisdirected(r)
+	}
 	if len(s.ready) > 0 {
 		s.notify()
 	}
@@ -89,6 +92,22 @@ func (p *Publisher) lost(s *sender, l *conn.Link, err error) {
 		p.o.Logger.Warn("connection to broker lost", "broker", s.node.addr, "err", err)
 	}
 	s.notify()
+}
+
+// reconnectIfMisdirected closes a connection whose broker keeps denying that it leads a partition, although metadata
+// says that it does. Stale DNS, a reused address or a load balancer may have led to another broker of the cluster.
+//
+// It must be called only if the response to r acknowledged nothing. It interrupts no other request, and leaves a new
+// connection alone, so that a slow election does not cause a login at every retry.
+func (p *Publisher) reconnectIfMisdirected(r *request) {
+	s := r.sender
+	deniesLeading := func(part *partition) bool { return part.stall == StallNoLeader && part.sender == s }
+	if len(s.requests) > 0 || time.Since(s.openingAt) < stallAfter || !slices.ContainsFunc(r.parts, deniesLeading) {
+		return
+	}
+
+	p.o.Logger.Debug("reconnecting to a broker that denies being the leader", "broker", s.node.addr)
+	r.link.Cut()
 }
 
 // retryUnknown schedules an unchanged resend of a head whose outcome is unknown.

@@ -206,7 +206,8 @@ func (c *Cluster) Describe(ctx context.Context, name string) (t Topic, err error
 // Offset returns the first offset whose timestamp is at least millis, or -1. It also takes sarama.OffsetOldest and
 // sarama.OffsetNewest.
 func (c *Cluster) Offset(ctx context.Context, topic string, partition int32, millis int64) (offset int64, err error) {
-	err = c.retry(ctx, topic, func() (err error) {
+	// After an error, onLeader closes the connection, which may lead to the wrong broker. GetOffset would keep it.
+	err = c.onLeader(ctx, topic, partition, func(*sarama.Broker) (err error) {
 		offset, err = c.client.GetOffset(topic, partition, millis)
 		return err
 	})
