@@ -9,19 +9,34 @@ import (
 )
 
 // Lag returns the number of offsets that the group has yet to commit, over its topics and retry topics. Transaction
-// markers count too, until their partition has been idle for 2 s. Each call connects to Kafka, and
-// is bounded by the timeouts of Config.Kafka.
-func (c *Consumer) Lag() (int64, error) {
-	client, spans, err := c.openBacklog(c.config.Name, c.config.subscriptions()...)
+// markers count too, until their partition has been idle for 2 s. It uses the connections of Run if this Consumer is
+// running, and otherwise connects to Kafka. It is bounded by the timeouts of Config.Kafka.
+func (c *Consumer) Lag() (lag int64, err error) {
+	err = c.withClient(func(client sarama.Client) error {
+		spans, err := backlogs(client, c.config.Name, c.config.subscriptions()...)
+		lag = 0
+		for _, s := range spans {
+			lag += s.end - s.next
+		}
+		return err
+	})
+	return lag, err
+}
+
+// withClient calls read with the client of Run, so that a periodic gauge does not log in to Kafka each time. If there
+// is no such client, or read fails with it, read is called with a new client. The client of Run can be closed at any
+// time, and its metadata or connections can be stale.
+func (c *Consumer) withClient(read func(sarama.Client) error) error {
+	if running := c.running.Load(); running != nil && read(*running) == nil {
+		return nil
+	}
+
+	client, err := sarama.NewClient(c.config.Brokers, c.config.Kafka)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer client.Close()
-	var lag int64
-	for _, s := range spans {
-		lag += s.end - s.next
-	}
-	return lag, nil
+	return read(client)
 }
 
 // span holds the offsets [next, end) of a partition that a group has not committed.
@@ -54,16 +69,25 @@ func (c *Consumer) openBacklog(group string, topics ...string) (sarama.Client, [
 	if err != nil {
 		return nil, nil, err
 	}
+	spans, err := backlogs(client, group, topics...)
+	if err != nil {
+		client.Close()
+		return nil, nil, err
+	}
+	return client, spans, nil
+}
+
+// backlogs returns the group's spans in all partitions of the topics.
+func backlogs(client sarama.Client, group string, topics ...string) ([]*span, error) {
 	var all []*span
 	for _, topic := range topics {
 		spans, err := backlog(client, group, topic)
 		if err != nil {
-			client.Close()
-			return nil, nil, fmt.Errorf("inbox: reading the offsets of group %s in topic %s: %w", group, topic, err)
+			return nil, fmt.Errorf("inbox: reading the offsets of group %s in topic %s: %w", group, topic, err)
 		}
 		all = append(all, spans...)
 	}
-	return client, all, nil
+	return all, nil
 }
 
 // backlog returns a span for each of the partitions, by default for all.

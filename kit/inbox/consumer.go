@@ -27,6 +27,8 @@ type Consumer struct {
 	config   Config
 	log      *slog.Logger
 	outcomes *[len(outcomes)]atomic.Int64
+	// running is the Kafka client of Run, or nil while Run has none. Run owns the client.
+	running atomic.Pointer[sarama.Client]
 }
 
 // New validates the configuration. It connects to nothing.

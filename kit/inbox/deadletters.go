@@ -10,6 +10,8 @@ import (
 	"iter"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"outbox-relay/kit/internal/txn"
 )
 
@@ -50,17 +52,20 @@ func (c *Consumer) Redrive(ctx context.Context) (RedriveResult, error) {
 	return result, err
 }
 
-// DeadLetters returns how many dead letters await Redrive, and the age of the oldest. With a dead-letter topic it reads
-// all of them.
+// DeadLetters returns how many dead letters await Redrive, and the age of the oldest. It must read those of a
+// dead-letter topic, so it counts at most 1,000 of them. Above that limit, the count and the age are lower bounds. It
+// connects to Kafka as Lag does.
 func (c *Consumer) DeadLetters(ctx context.Context) (count int64, oldest time.Duration, err error) {
 	err = txn.Query(ctx, c.config.DB, func(row *sql.Rows) error { return row.Scan(&count, &oldest) }, `
 		SELECT COUNT(*), COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(failed_at), UTC_TIMESTAMP(6)), 0) * 1000
 		FROM inbox_dead_letters WHERE consumer = ?`, c.config.Name)
-	if err == nil {
-		err = c.readTopic(ctx, func(letter DeadLetter) error {
-			count++
-			oldest = max(oldest, time.Since(letter.FailedAt))
-			return nil
+	if err == nil && c.config.DeadLetterTopic != "" {
+		err = c.withClient(func(client sarama.Client) error {
+			inTopic, age, err := c.countTopic(ctx, client)
+			if err == nil {
+				count, oldest = count+inTopic, max(oldest, age)
+			}
+			return err
 		})
 	}
 	if err != nil {

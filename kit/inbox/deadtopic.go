@@ -15,7 +15,13 @@ import (
 	"outbox-relay/kit/internal/txn"
 )
 
-const lockPoll = 100 * time.Millisecond
+const (
+	lockPoll = 100 * time.Millisecond
+	// maxCounted limits how many dead letters of a topic are counted, so that a flood does not make a gauge time out.
+	maxCounted = 1000
+)
+
+var errCountLimit = errors.New("the limit of counted dead letters is reached")
 
 // redriveGroup is the group whose offsets say how much of the dead-letter topic has been redriven.
 func (c *Consumer) redriveGroup() string { return c.config.Name + ".redrive" }
@@ -36,6 +42,30 @@ func (c *Consumer) readTopic(ctx context.Context, visit func(DeadLetter) error) 
 		}
 	}
 	return nil
+}
+
+// countTopic counts the pending dead letters of the topic up to maxCounted, and returns the age of the oldest that it
+// has read. After the limit it still reads the first dead letter of each partition, which is usually the oldest there.
+func (c *Consumer) countTopic(ctx context.Context, client sarama.Client) (count int64, oldest time.Duration, _ error) {
+	spans, err := backlogs(client, c.redriveGroup(), c.config.DeadLetterTopic)
+	if err != nil {
+		return 0, 0, err
+	}
+
+	visit := func(letter DeadLetter) error {
+		oldest = max(oldest, time.Since(letter.FailedAt))
+		if count == maxCounted {
+			return errCountLimit
+		}
+		count++
+		return nil
+	}
+	for _, s := range spans {
+		if err := c.readLetters(ctx, client, s, visit); err != nil && !errors.Is(err, errCountLimit) {
+			return 0, 0, err
+		}
+	}
+	return count, oldest, nil
 }
 
 func (c *Consumer) readLetters(ctx context.Context, client sarama.Client, s *span, visit func(DeadLetter) error) error {

@@ -41,6 +41,10 @@ func (c *Consumer) consume(ctx context.Context) error {
 			return fmt.Errorf("topic %s: %w", topic, err)
 		}
 	}
+
+	c.running.Store(&client)
+	defer c.running.CompareAndSwap(&client, nil)
+
 	producer, err := sarama.NewSyncProducerFromClient(client)
 	if err != nil {
 		return err
