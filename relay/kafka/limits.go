@@ -18,17 +18,12 @@ const (
 	unlimited = time.Duration(math.MaxInt64)
 	// describeVersion is the version of DescribeConfigs since Kafka 2.0.
 	describeVersion = 2
-
-	timestampBefore = "message.timestamp.before.max.ms"
-	timestampAfter  = "message.timestamp.after.max.ms"
-	// timestampDifference is the only bound before Kafka 3.6, a fallback for the other two until 3.9, and gone in 4.0.
-	timestampDifference = "message.timestamp.difference.max.ms"
 )
 
 // limitNames are the topic settings that decide whether a record is accepted and how long it is kept.
 var limitNames = []string{
-	"max.message.bytes", "message.timestamp.type", timestampBefore, timestampAfter, timestampDifference,
-	"cleanup.policy", "retention.ms",
+	"max.message.bytes", "message.timestamp.type", "cleanup.policy", "retention.ms",
+	admin.TimestampBefore, admin.TimestampAfter, admin.TimestampDifference,
 }
 
 // limits are what a topic's configuration demands of records.
@@ -125,18 +120,10 @@ func limitsOf(entries []*sarama.ConfigEntry, codec sarama.CompressionCodec) limi
 	if strings.Contains(config["cleanup.policy"], "delete") {
 		l.retention = millisOf(config["retention.ms"])
 	}
-	l.before, l.beforeSetting = timestampBound(config, timestampBefore)
-	l.after, l.afterSetting = timestampBound(config, timestampAfter)
+	l.beforeSetting = admin.TimestampSetting(config, admin.TimestampBefore)
+	l.afterSetting = admin.TimestampSetting(config, admin.TimestampAfter)
+	l.before, l.after = millisOf(config[l.beforeSetting]), millisOf(config[l.afterSetting])
 	return l
-}
-
-// timestampBound returns a bound and the setting it comes from. As in the broker, timestampDifference applies only
-// while the newer setting is absent or has its default, the largest int64.
-func timestampBound(config map[string]string, name string) (bound time.Duration, setting string) {
-	if value := config[name]; value == "" || value == strconv.FormatInt(math.MaxInt64, 10) {
-		name = timestampDifference
-	}
-	return millisOf(config[name]), name
 }
 
 // millisOf parses a limit in milliseconds. One that is absent, negative or too large for a Duration is unlimited.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/router"
 )
 
@@ -372,8 +373,8 @@ func TestLimitsFollowTheCodecAndTheOlderTimestampSetting(t *testing.T) {
 		sarama.CompressionNone: 100, sarama.CompressionLZ4: math.MaxInt,
 	} {
 		got := limitsOf([]*sarama.ConfigEntry{
-			{Name: "max.message.bytes", Value: "100"}, {Name: timestampDifference, Value: "1000"},
-			{Name: timestampBefore, Value: "9223372036854775807"},
+			{Name: "max.message.bytes", Value: "100"}, {Name: admin.TimestampDifference, Value: "1000"},
+			{Name: admin.TimestampBefore, Value: "9223372036854775807"},
 		}, codec)
 		if got.maxRecord != want || got.before != time.Second || got.after != time.Second {
 			t.Errorf("%v: the limits are %+v", codec, got)

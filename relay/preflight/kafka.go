@@ -44,6 +44,7 @@ type cluster struct {
 	denied         map[string]permission.Denied // by topic
 	saidUnwritable bool                         // an item has failed for the lack of Write
 	singleTopics   []string                     // the probes of the rules for which the user has ACLs on single topics
+	rowTopics      []string                     // the checked topics that take rows and whose settings can be read
 }
 
 func (p *plan) kafka(ctx context.Context) []Item {
@@ -79,6 +80,7 @@ func (p *plan) kafka(ctx context.Context) []Item {
 	for i := range names {
 		if i < ofRows {
 			k.topic(&in.Topics[i], k.rowNeeds())
+			k.addRowTopic(&in.Topics[i])
 			continue
 		}
 		from := len(k.items)
@@ -89,6 +91,7 @@ func (p *plan) kafka(ctx context.Context) []Item {
 		k.checkpointTopic(ctx, &in.Topics[slices.Index(asked, p.CheckpointTopic.Topic)])
 	}
 	k.patterns(ctx, uses, asked, names[:ofRows])
+	k.timestampLimits(uses)
 	k.groups()
 	k.producerID(in.ProducerID)
 	return k.items

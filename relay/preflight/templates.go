@@ -195,6 +195,7 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 			one.unwritable(Warning, "topic "+t.Name, t.Name, "the user may not write to it, so a row for it would stall")
 		} else {
 			one.topic(t, nil)
+			k.addRowTopic(t)
 			anyUsable = anyUsable || usable(one.items)
 			if unprefixed {
 				withholdCommands(one.items)

@@ -81,6 +81,29 @@ func (a *Asker) Visible() ([]string, error) {
 	return names, nil
 }
 
+// TopicSettings returns the named settings of each topic. The map of a topic is empty if the broker refuses to describe
+// that topic.
+func (a *Asker) TopicSettings(topics []string, names ...string) (map[string]map[string]string, error) {
+	req := &sarama.DescribeConfigsRequest{Version: 2}
+	for _, topic := range topics {
+		resource := &sarama.ConfigResource{Type: sarama.TopicResource, Name: topic, ConfigNames: names}
+		req.Resources = append(req.Resources, resource)
+	}
+	resp, err := a.link.Broker.DescribeConfigs(req)
+	if err != nil {
+		return nil, a.link.Redact(err)
+	}
+
+	settings := map[string]map[string]string{}
+	for _, resource := range resp.Resources {
+		settings[resource.Name] = map[string]string{}
+		for _, entry := range resource.Configs {
+			settings[resource.Name][entry.Name] = entry.Value
+		}
+	}
+	return settings, nil
+}
+
 // Topics returns what is denied on each topic. They need not exist: a broker checks the ACLs first. names must not be
 // empty.
 func (a *Asker) Topics(names []string) (map[string]Denied, error) {

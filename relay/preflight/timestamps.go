@@ -1,0 +1,79 @@
+package preflight
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay/kafka"
+	"outbox-relay/router"
+)
+
+// longestBacklog is how long MySQL keeps its binlog by default. A topic that accepts records of that age needs no
+// warning.
+const longestBacklog = 30 * 24 * time.Hour
+
+const timestampType = "message.timestamp.type"
+
+// addRowTopic includes a topic in timestampLimits, unless the topic is missing or its settings cannot be read.
+func (k *cluster) addRowTopic(t *kafka.TopicInspection) {
+	if t.Exists && t.ConfigErr == nil {
+		k.rowTopics = append(k.rowTopics, t.Name)
+	}
+}
+
+// timestampLimits warns of the topics that would reject a backlog because its records are too old. Dead-letter topics
+// need no warning, because the relay sends a rejected dead letter again with the current time.
+func (k *cluster) timestampLimits(uses []router.TopicUse) {
+	if create := k.plan.Kafka.CreateTopics; create.Enabled {
+		k.timestampLimit("kafka.create_topics.configs", create.Configs, uses)
+	}
+	if k.asker == nil || len(k.rowTopics) == 0 {
+		return
+	}
+
+	const label = "record timestamps"
+	settings, err := k.asker.TopicSettings(k.rowTopics, timestampType, admin.TimestampBefore, admin.TimestampDifference)
+	if err != nil {
+		k.add(Unknown, label, "the topics' limits cannot be read: %v", err)
+		return
+	}
+
+	from := len(k.items)
+	for _, topic := range k.rowTopics {
+		writers := slices.DeleteFunc(slices.Clone(uses), func(u router.TopicUse) bool {
+			return u.Topic != topic && (u.Topic != "" || !u.Matches(topic))
+		})
+		k.timestampLimit("topic "+topic, settings[topic], writers)
+	}
+	k.items = append(k.items[:from], mergeRepeats(label, k.items[from:])...)
+}
+
+// timestampLimit warns if a topic with these settings would reject old records from one of the rules that write to it.
+func (k *cluster) timestampLimit(label string, settings map[string]string, writers []router.TopicUse) {
+	setting := admin.TimestampSetting(settings, admin.TimestampBefore)
+	millis, err := strconv.ParseInt(settings[setting], 10, 64)
+	if err != nil || millis >= longestBacklog.Milliseconds() || settings[timestampType] == "LogAppendTime" {
+		return
+	}
+	limit := quote.Duration(time.Duration(millis) * time.Millisecond)
+
+	const rejects = "Kafka rejects records that are more than %s old (%s), so "
+	publishTime := k.plan.Kafka.PublishTime
+	usesColumn := func(u router.TopicUse) bool {
+		rule := k.plan.Rules[u.Rule]
+		return rule.Timestamp != "" || rule.Debezium != nil && rule.Debezium.Timestamp != ""
+	}
+	usesCommitTime := func(u router.TopicUse) bool { return publishTime == nil || !publishTime(int32(u.Rule)) }
+	switch {
+	case slices.ContainsFunc(writers, usesColumn):
+		k.add(Warning, label, rejects+"a row with an older time in its rule's timestamp column falls under poison.policy",
+			limit, setting).
+			do("raise " + setting + ", or remove the rule's timestamp column and use kafka.timestamp: publish")
+	case slices.ContainsFunc(writers, usesCommitTime):
+		k.add(Warning, label, rejects+"after a longer outage the waiting rows fall under poison.policy", limit, setting).
+			do("set kafka.timestamp to publish, so that a record carries the time at which it is sent")
+	}
+}
