@@ -35,21 +35,21 @@ jobs:
         ~/.cache/golangci-lint
         ~/.cache/outbox-relay
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # "make compat" builds the earlier releases
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
-          node-version: 20
+          node-version: 24
       # The cache starts empty each week, because Go's build cache only grows.
       - id: date
         run: echo "week=$(date -u +%G-%V)" >>"$GITHUB_OUTPUT"
       - id: cache
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v6
         with:
           path: ${{ env.CACHED_PATHS }}
           key: checks-${{ steps.date.outputs.week }}-${{ hashFiles('go.sum') }}
@@ -58,7 +58,7 @@ jobs:
       - run: ${{ matrix.command }}
       # A key is saved only once, so only the job that fills the cache on main saves it.
       - if: matrix.command == '.ci/run' && github.ref == 'refs/heads/main' && steps.cache.outputs.cache-hit != 'true'
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v6
         with:
           path: ${{ env.CACHED_PATHS }}
           key: ${{ steps.cache.outputs.cache-primary-key }}
