@@ -52,9 +52,9 @@ func (c *Consumer) Redrive(ctx context.Context) (RedriveResult, error) {
 	return result, err
 }
 
-// DeadLetters returns how many dead letters await Redrive, and the age of the oldest. It must read those of a
-// dead-letter topic, so it counts at most 1,000 of them. Above that limit, the count and the age are lower bounds. It
-// connects to Kafka as Lag does.
+// DeadLetters returns how many dead letters await Redrive, and the age of the oldest. It reads those of a
+// dead-letter topic, and connects to Kafka as Lag does. If the topic has over 1,000 dead letters and reading them takes
+// more than half of the time until the deadline of ctx, the count and the age are lower bounds.
 func (c *Consumer) DeadLetters(ctx context.Context) (count int64, oldest time.Duration, err error) {
 	err = txn.Query(ctx, c.config.DB, func(row *sql.Rows) error { return row.Scan(&count, &oldest) }, `
 		SELECT COUNT(*), COALESCE(TIMESTAMPDIFF(MICROSECOND, MIN(failed_at), UTC_TIMESTAMP(6)), 0) * 1000

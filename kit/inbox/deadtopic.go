@@ -17,11 +17,11 @@ import (
 
 const (
 	lockPoll = 100 * time.Millisecond
-	// maxCounted limits how many dead letters of a topic are counted, so that a flood does not make a gauge time out.
-	maxCounted = 1000
+	// minCounted is how many dead letters of a topic must be counted before the count may stop at a deadline.
+	minCounted = 1000
 )
 
-var errCountLimit = errors.New("the limit of counted dead letters is reached")
+var errCountLimit = errors.New("the time for counting dead letters is over")
 
 // redriveGroup is the group whose offsets say how much of the dead-letter topic has been redriven.
 func (c *Consumer) redriveGroup() string { return c.config.Name + ".redrive" }
@@ -44,28 +44,27 @@ func (c *Consumer) readTopic(ctx context.Context, visit func(DeadLetter) error) 
 	return nil
 }
 
-// countTopic counts the pending dead letters of the topic up to maxCounted, and returns the age of the oldest that it
-// has read. After the limit it still reads the first dead letter of each partition, which is usually the oldest there.
+// countTopic counts the pending dead letters of the topic, and returns the age of the oldest. It stops counting a flood
+// after half of the time until the deadline of ctx, because a large count is more useful to an alert than a timeout.
 func (c *Consumer) countTopic(ctx context.Context, client sarama.Client) (count int64, oldest time.Duration, _ error) {
-	spans, err := backlogs(client, c.redriveGroup(), c.config.DeadLetterTopic)
-	if err != nil {
-		return 0, 0, err
-	}
-
+	deadline, hasDeadline := ctx.Deadline()
+	stopAt := time.Now().Add(time.Until(deadline) / 2)
 	visit := func(letter DeadLetter) error {
-		oldest = max(oldest, time.Since(letter.FailedAt))
-		if count == maxCounted {
+		if hasDeadline && count >= minCounted && time.Now().After(stopAt) {
 			return errCountLimit
 		}
-		count++
+		count, oldest = count+1, max(oldest, time.Since(letter.FailedAt))
 		return nil
 	}
-	for _, s := range spans {
-		if err := c.readLetters(ctx, client, s, visit); err != nil && !errors.Is(err, errCountLimit) {
-			return 0, 0, err
-		}
+
+	spans, err := backlogs(client, c.redriveGroup(), c.config.DeadLetterTopic)
+	for i := 0; err == nil && i < len(spans); i++ {
+		err = c.readLetters(ctx, client, spans[i], visit)
 	}
-	return count, oldest, nil
+	if errors.Is(err, errCountLimit) {
+		err = nil
+	}
+	return count, oldest, err
 }
 
 func (c *Consumer) readLetters(ctx context.Context, client sarama.Client, s *span, visit func(DeadLetter) error) error {

@@ -1,11 +1,13 @@
 package inbox_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/IBM/sarama"
 
@@ -77,8 +79,15 @@ func TestCountingAFloodOfDeadLettersStopsAtALimit(t *testing.T) {
 	}
 	kittest.Produce(t, f.DeadLetterTopic, copies...)
 
-	count, oldest, err := f.consumer().DeadLetters(t.Context())
-	kittest.Must(t, err)
-	kittest.Equal(t, count, 1000)
-	kittest.Equal(t, oldest > 0, true)
+	for ctx, want := range map[context.Context]int64{t.Context(): 1201, nearDeadline{t.Context()}: 1000} {
+		count, oldest, err := f.consumer().DeadLetters(ctx)
+		kittest.Must(t, err)
+		kittest.Equal(t, count, want)
+		kittest.Equal(t, oldest > 0, true)
+	}
 }
+
+// nearDeadline is a context whose deadline is always a moment away, but which does not end.
+type nearDeadline struct{ context.Context }
+
+func (nearDeadline) Deadline() (time.Time, bool) { return time.Now(), true }

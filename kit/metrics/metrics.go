@@ -11,7 +11,7 @@
 //	kit_unknown_gauges                     Gauges above that are NaN
 //
 // A gauge is NaN before its first read, and while its read fails or takes over 10 s. Every instance of a service
-// reports the same gauges, so combine them with max. At most 1,000 dead letters of a dead-letter topic are counted.
+// reports the same gauges, so combine them with max. A flood in a dead-letter topic is counted for only 5 s.
 package metrics
 
 import (
