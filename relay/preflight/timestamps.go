@@ -69,11 +69,11 @@ func (k *cluster) timestampLimit(label string, settings map[string]string, write
 	usesCommitTime := func(u router.TopicUse) bool { return publishTime == nil || !publishTime(int32(u.Rule)) }
 	switch {
 	case slices.ContainsFunc(writers, usesColumn):
-		k.add(Warning, label, rejects+"a row with an older time in its rule's timestamp column falls under poison.policy",
+		k.add(Warning, label, rejects+"a row with an older time in its rule's timestamp column becomes a poison row",
 			limit, setting).
 			do("raise " + setting + ", or remove the rule's timestamp column and use kafka.timestamp: publish")
 	case slices.ContainsFunc(writers, usesCommitTime):
-		k.add(Warning, label, rejects+"after a longer outage the waiting rows fall under poison.policy", limit, setting).
+		k.add(Warning, label, rejects+"after a longer outage the waiting rows become poison rows", limit, setting).
 			do("set kafka.timestamp to publish, so that a record carries the time at which it is sent")
 	}
 }
