@@ -83,7 +83,6 @@ func (p Problem) asFailedLogin() Problem {
 	if !p.Blocks && p.Code != MySQLUnavailable {
 		effect := p
 		p = Problem{Code: SourceWarning, Reason: "login", What: p.Login.What, Steps: p.Login.Steps, Login: p.Login}
-		p.Latent = effect.Latent
 		p.absorb(effect)
 	}
 

@@ -89,6 +89,13 @@ func TestWhenARefusedLoginReachesTheServerAgain(t *testing.T) {
 		"a new CA":                    {errUntrusted, 20, events{5: newCA}, []int{0, 5}},
 		"a new certificate":           {alert, 20, events{5: newCertificate}, []int{0, 5}},
 		"a password that is not sent": {errUntrusted, 20, events{5: password("new")}, []int{0}},
+		"another TLS mode": {
+			errUntrusted, 20, events{5: func(r *loginRig) { r.credentials.TLS = &tls.Config{InsecureSkipVerify: true} }},
+			[]int{0, 5},
+		},
+		"another name to verify": {
+			errUntrusted, 20, events{5: func(r *loginRig) { r.credentials.TLS = &tls.Config{ServerName: "db"} }}, []int{0, 5},
+		},
 		"a new IAM token": {
 			errDenied, 20, events{0: password("X-Amz-Signature=1"), 5: password("X-Amz-Signature=2")}, []int{0},
 		},
@@ -179,6 +186,46 @@ func TestSessionsThatReconnectTogetherRiskOneRefusal(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestALoginThatHangsDelaysNoLaterLogin(t *testing.T) {
+	for name, refusedBefore := range map[string]bool{"without a refusal": false, "during a backoff": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newLoginRig(t, errDenied)
+				if refusedBefore {
+					r.attempt()
+					RetryLogins()
+				}
+
+				var hanging sync.WaitGroup
+				defer hanging.Wait()
+				hanging.Go(func() {
+					_ = Attempt(t.Context(), r.login, r.credentials, func(_ Credentials, deadline time.Time) error {
+						time.Sleep(time.Until(deadline))
+						return context.DeadlineExceeded
+					})
+				})
+				time.Sleep(DefaultTimeout / 2)
+
+				began := time.Now()
+				if reached, _ := r.attempt(); reached == refusedBefore || time.Since(began) != 0 {
+					t.Errorf("the second login reached the server: %t, after %v", reached, time.Since(began))
+				}
+			})
+		})
+	}
+}
+
+func TestTheRememberedRefusalsAreLimited(t *testing.T) {
+	t.Parallel()
+	var a account
+	for i := range 3 * maxRefusals {
+		a.refuse(Credentials{Password: strings.Repeat("x", i)}, &ConnectError{Err: errDenied}, time.Now())
+	}
+	if len(a.refusals) != maxRefusals {
+		t.Errorf("%d refusals are remembered", len(a.refusals))
 	}
 }
 
