@@ -203,6 +203,7 @@ var rules = []rule{
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
 	{name: "internal/readback/sieve", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
+	{name: "internal/support/certexpiry"},
 	{name: "internal/support/textfile"},
 	{name: "internal/support/timearg", pure: true},
 	{name: "internal/support/timetext", pure: true},
