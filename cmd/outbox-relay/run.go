@@ -154,6 +154,7 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	go systemd.Notify(ctx, members, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each))
 	defer async.Start(ctx, reloader.WatchOverlaps)()
+	defer async.Start(ctx, reloader.WatchCertificates)()
 	defer onSignal(ctx, hangups, func(ctx context.Context) { _ = reloader.Reload(ctx, load) })() // it logs a failure
 	defer async.Start(ctx, func(ctx context.Context) {
 		reload := func(ctx context.Context) error { return reloader.Reload(ctx, load) }
@@ -213,7 +214,7 @@ func member(
 		Exit: !several || cfg.OnHalt == config.OnHaltExit || f.DryRun || f.UntilCaughtUp,
 		Open: func(reg prometheus.Registerer) (fleet.Runner, error) { return runner, runner.Open(reg) },
 	})
-	named.MustRegister(&report.Gauge{Status: m.Status})
+	named.MustRegister(&report.Gauge{Status: m.Status}, app.CertificateGauges{Runner: runner.Runner})
 	return m, err
 }
 

@@ -35,6 +35,8 @@ type Runner struct {
 	tables      atomic.Int64                      // how many the rules match
 	takenOver   func() []string                   // see wiring.Relay
 
+	certificates atomic.Value // the setup.SectionCertificates that WatchCertificates found last
+
 	mu       sync.Mutex
 	cfg      *config.Config
 	fallback *config.Config   // the one before the last reload, or nil

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -62,6 +63,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 	}
 	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
 		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg, report.Items))
+	report.Items = append(report.Items, checkCertificates(setup.Certificates(cfg, nil), time.Now())...)
 	failOnce(report.Items, cfg)
 	f.CompleteItems(report.Items)
 	return report, nil

@@ -42,7 +42,7 @@ func KafkaOptions(cfg *config.Config) kafka.Options {
 		},
 	}
 	if k.TLS.Mode != config.TLSDisabled && k.TLS.Mode != config.TLSPreferred { // a Kafka listener cannot negotiate TLS
-		o.TLS = k.TLS.Config
+		o.TLS = observedTLS(k.TLS, k.Brokers...)
 	}
 	if k.Timestamp == config.TimestampPublish {
 		o.PublishTime = func(rule int32) bool {

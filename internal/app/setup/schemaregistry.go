@@ -30,7 +30,7 @@ func RegistryClient(cfg *config.Config) *schemaregistry.Client {
 	r := cfg.SchemaRegistry
 	r.TLS.Mode = cmp.Or(r.TLS.Mode, config.TLSVerifyIdentity)
 	c := &schemaregistry.Client{
-		URL: r.URL, User: r.User, Password: r.Password.Read, Bearer: r.Auth == "bearer", TLS: r.TLS.Config,
+		URL: r.URL, User: r.User, Password: r.Password.Read, Bearer: r.Auth == "bearer", TLS: observedTLS(r.TLS, r.URL),
 	}
 	if r.OAuth.TokenURL != "" {
 		s := config.SASL{User: r.User, Password: r.Password, OAuth: r.OAuth}

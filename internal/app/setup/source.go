@@ -28,7 +28,8 @@ import (
 // Login returns the credentials for the source, without an address.
 func Login(cfg *config.Config) binlog.Login {
 	return binlog.Login{
-		User: cfg.Source.User, Password: sourcePassword(&cfg.Source), TLS: cfg.Source.TLS.Config,
+		User: cfg.Source.User, Password: sourcePassword(&cfg.Source),
+		TLS:         observedTLS(cfg.Source.TLS, cfg.Source.Addresses...),
 		TLSOptional: cfg.Source.TLS.Mode == config.TLSPreferred, Program: "outbox-relay " + cfg.Name,
 		FilePositions: cfg.Source.Position == config.PositionFile, PasswordKey: passwordKey("source", cfg.Source.Password),
 		BinlogDir: cfg.Source.BinlogDir,

@@ -79,12 +79,12 @@ func MySQLOptions(cfg *config.Config) mysqlstore.Options {
 		Name: cfg.Name, Schema: cfg.Checkpoint.Table.Schema, Table: cfg.Checkpoint.Table.Table,
 		Program:   "outbox-relay " + cfg.Name + " checkpoint",
 		Addresses: cfg.Source.Addresses, User: cfg.Source.User, Password: sourcePassword(&cfg.Source),
-		TLS: cfg.Source.TLS.Config, TLSOptional: cfg.Source.TLS.Mode == config.TLSPreferred,
+		TLS: observedTLS(cfg.Source.TLS, cfg.Source.Addresses...), TLSOptional: cfg.Source.TLS.Mode == config.TLSPreferred,
 		OnSource: len(cfg.Checkpoint.Addresses) == 0,
 	}
 	if k := cfg.Checkpoint; len(k.Addresses) > 0 {
 		o.Addresses, o.User, o.Password = k.Addresses, k.User, mysqlPassword(k.User, k.Password, k.Auth, k.AWS)
-		o.TLS, o.TLSOptional = k.TLS.Config, k.TLS.Mode == config.TLSPreferred
+		o.TLS, o.TLSOptional = observedTLS(k.TLS, k.Addresses...), k.TLS.Mode == config.TLSPreferred
 	}
 	return o
 }

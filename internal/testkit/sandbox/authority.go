@@ -47,6 +47,8 @@ type CertificateOptions struct {
 	Hosts []string // instead of 127.0.0.1 and localhost
 	// Expired makes it end an hour ago.
 	Expired bool
+	// Expiring makes it a year old, and makes it end in 12 hours.
+	Expiring bool
 }
 
 // NewAuthority makes an authority whose certificate is in CAFile.
@@ -89,6 +91,9 @@ func (a *Authority) Issue(o CertificateOptions) Certificate {
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
 	if o.Expired {
 		template.NotAfter = time.Now().Add(-time.Hour)
+	}
+	if o.Expiring {
+		template.NotBefore, template.NotAfter = time.Now().AddDate(-1, 0, 0), time.Now().Add(12*time.Hour)
 	}
 	hosts := o.Hosts
 	if hosts == nil {
