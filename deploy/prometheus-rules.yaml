@@ -133,6 +133,18 @@ groups:
           summary: "an instance of the relay {{ $labels.source }} could not reload its configuration"
           runbook: docs/runbook.md#outboxrelayreloadfailed
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayreloadfailed
+      - alert: OutboxRelayCertificateExpiring
+        # Each instance has its own files, so the alert names the instance.
+        expr: |
+          max by (namespace, source, instance, section, role) (outbox_relay_certificate_expiring) == 1
+          or max by (namespace, source, instance, section, role)
+            (outbox_relay:held{alertname="OutboxRelayCertificateExpiring"})
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the relay {{ $labels.source }} depends on an expiring certificate in {{ $labels.section }}.tls"
+          runbook: docs/runbook.md#outboxrelaycertificateexpiring
+          runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaycertificateexpiring
 
       # Behind
       - alert: OutboxRelayBehind

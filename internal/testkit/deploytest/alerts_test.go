@@ -75,6 +75,8 @@ func incidents() []incident {
 		},
 		change("AuditUnknown", "audit_unknown_rows", one, zero),
 		change("ReloadFailed", reloaded, zero, "0x60 1x9"),
+		change("CertificateExpiring", `certificate_expiring section="kafka",role="own"`, one, "1x68 0x1"),
+		change("CertificateExpiring", `certificate_expiring section="source",role="ca"`, "0x60 1x9", "0x66 1x3"),
 		change("Behind", "lag_seconds", "61x70", "60x66 900x3"),
 		change("TopicStalled", "stalled_topics", one, "0x66 1x3"),
 		change("TopicStalled", "schema_registry_stalled", one, zero),
