@@ -63,7 +63,7 @@ func PauseBeforeExit(ctx context.Context, err error, log *slog.Logger) {
 		return
 	}
 
-	log.Error("MySQL refused the login; waiting before the exit", "err", err, "wait", refusedLoginPause)
+	log.Error("waiting before the exit, because MySQL refused the login", "err", err, "wait", refusedLoginPause)
 	_ = backoff.Sleep(ctx, refusedLoginPause)
 }
 
