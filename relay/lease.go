@@ -78,6 +78,10 @@ func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) e
 
 // describeStandby adds to the probe's result what else would keep a standby from publishing.
 func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
+	if peeked := r.o.Wiring.Peeked; peeked != nil {
+		st.Checkpoint.LastSavedBy, st.Checkpoint.LastSavedAt = peeked()
+	}
+
 	found := r.health.ability.obstacle()
 	if cause, reason := r.takeoverReason(); reason != "" && lease.Other && found.Cause != CauseName {
 		if !found.Misconfigured { // otherwise the check has the better steps, as when it has found that checkpoint

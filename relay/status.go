@@ -119,6 +119,9 @@ type CheckpointStatus struct {
 	Error      string    `json:"error,omitempty"`
 	// Location is the absolute path, the table or the topic. The program that runs the relay sets it.
 	Location string `json:"location,omitempty"`
+	// LastSavedBy and LastSavedAt are what a standby has read from the MySQL checkpoint store at its last heartbeat.
+	LastSavedBy string    `json:"last_saved_by,omitempty"`
+	LastSavedAt time.Time `json:"last_saved_at,omitzero"`
 }
 
 // Status returns the current state. Safe for concurrent use; it takes only short locks.

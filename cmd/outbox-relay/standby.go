@@ -76,12 +76,18 @@ func standsBy(s *relay.Status) bool {
 }
 
 // checkpointOf reads the checkpoint that a running relay uses, if it is a file or one of the configurations has it.
+// It never logs in to MySQL, and uses what the standby has read instead. Otherwise a few runs of status with an
+// outdated password would lock the account.
 func checkpointOf(ctx context.Context, each []*config.Config, s *relay.Status) (*checkpoint.Checkpoint, error) {
 	if filepath.IsAbs(s.Checkpoint.Location) {
 		return filestore.Read(s.Checkpoint.Location, s.Name)
 	}
+	if s.Checkpoint.LastSavedBy != "" {
+		return &checkpoint.Checkpoint{Instance: s.Checkpoint.LastSavedBy, Time: s.Checkpoint.LastSavedAt}, nil
+	}
 	for _, one := range each {
-		if one.Name == s.Name && setup.AbsoluteLocation(one) == s.Checkpoint.Location {
+		inMySQL := one.Checkpoint.Store == config.StoreMySQL
+		if one.Name == s.Name && !inMySQL && setup.AbsoluteLocation(one) == s.Checkpoint.Location {
 			return setup.ReadCheckpoint(ctx, one)
 		}
 	}

@@ -25,7 +25,7 @@ func TestCommandsAtAStandby(t *testing.T) {
 	for _, command := range []string{"fix", "fix 9f2c41d7", "dismiss 9f2c41d7", "skip x#1", "skip --topic=t", "pause"} {
 		s.prints(1, command+there, named, "!stands by here")
 	}
-	s.prints(0, "status --set=source.password=wrong"+there, "!last saved")
+	s.prints(0, "status --set=source.password=wrong"+there, named) // status does not log in
 	s.prints(1, "skip x#1 "+s.store, "!last saved")
 
 	s.prints(0, "status"+there, "1 problem", "runbook.md#paused", "outbox-relay resume")

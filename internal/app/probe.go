@@ -71,6 +71,7 @@ func (p *prober) probe(ctx context.Context) (err error) {
 	if err == nil {
 		err = p.probeStore(ctx)
 	}
+	p.store.current.Store(err == nil)
 	switch {
 	case err != nil:
 		p.loggedIn = time.Time{}

@@ -38,6 +38,9 @@ func wireStandby(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 		return obstacleOf(report)
 	}
 	o.CheckInterval = standbyInterval
+	if cfg.Checkpoint.Store == config.StoreMySQL {
+		o.Wiring.Peeked = store.lastSave
+	}
 	if cfg.Source.Polls() {
 		return
 	}

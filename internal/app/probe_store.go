@@ -18,6 +18,8 @@ import (
 type storeWatch struct {
 	cfg  *config.Config
 	last atomic.Pointer[checkpoint.Checkpoint] // nil if none was found
+	// current is set while the probes succeed, and so keep last up to date.
+	current atomic.Bool
 
 	mu     sync.Mutex
 	store  *mysqlstore.Store
@@ -34,6 +36,14 @@ func (w *storeWatch) read(ctx context.Context) (c *checkpoint.Checkpoint, err er
 		w.last.Store(c)
 	}
 	return c, err
+}
+
+// lastSave implements wiring.Relay.Peeked.
+func (w *storeWatch) lastSave() (instance string, at time.Time) {
+	if c := w.last.Load(); c != nil && w.current.Load() {
+		return c.Instance, c.Time
+	}
+	return "", time.Time{}
 }
 
 func (w *storeWatch) peek(ctx context.Context) (*checkpoint.Checkpoint, error) {

@@ -4,6 +4,7 @@ package wiring
 
 import (
 	"context"
+	"time"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/badrows"
@@ -29,6 +30,8 @@ type Relay struct {
 	// PeekStore stands in for Options.PeekCheckpoint if source.start repeats the binlog. A standby then only warns of
 	// an empty store, and still takes over.
 	PeekStore func(context.Context) error
+	// Peeked returns who saved the checkpoint that a standby has just read, and when, or zero values. It does not block.
+	Peeked func() (instance string, at time.Time)
 	// DeadLetterACLs returns the steps that grant what a rule's dead letters are known to lack. unwritable is set if
 	// they cannot even be published. It blocks for the network.
 	DeadLetterACLs func(ctx context.Context, rule int) (grants problem.Steps, unwritable bool)
