@@ -136,7 +136,8 @@ func TestWaysIntoARealServer(t *testing.T) {
 		{name: "the server hangs up before the login is sent", user: "x509", tls: trusting(s.ca, &foreign),
 			dial: sandbox.DialSlowWriter, lasting: true, want: untrusted},
 		{name: "unknown authority", user: "tls", tls: trusting(s.other, nil), lasting: true,
-			want: "the certificate of " + at + "is signed by an authority that is not trusted (CN=ours); set source.tls.ca to the PEM file of the authority that signed it"},
+			want: "the certificate of " + at + "is signed by an authority that is not trusted (CN=ours); " +
+				"set source.tls.ca to the PEM file of the authority that signed it, or add that authority to the present file"},
 		{name: "wrong host name", user: "tls", tls: mine, shown: &elsewhere, lasting: true,
 			want: "the certificate of " + at + "is not for the host 127.0.0.1 but for db.example; use a name of the certificate in source.address, have the certificate issued for this host, or set source.tls.mode to verify-ca, which does not look at names"},
 		{name: "wrong password", user: "anyhow", tls: mine, password: func(context.Context) (string, error) { return "wrong", nil }, lasting: true,

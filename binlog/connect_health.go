@@ -98,7 +98,7 @@ func warningAt(s *Server, f servercheck.Finding) problem.Problem {
 			p = problem.From(problem.SourceWarning, f.Err)
 			p.Reason = f.Name
 		}
-		p = p.Following([]problem.Code{problem.MySQLUnavailable}, "the server cannot be checked")
+		p = p.Following([]problem.Code{problem.MySQLUnavailable}, "the server's settings and role are not checked")
 	}
 	return p
 }

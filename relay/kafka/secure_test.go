@@ -114,7 +114,8 @@ func waysIn(t *testing.T, g *guarded) {
 		"OAUTHBEARER over TLS":    {listener: "BOTH", tls: mine, sasl: login("oauthbearer", "", token)},
 
 		"unknown authority": {listener: "TLS", tls: theirs,
-			want: "the certificate of the Kafka broker at ADDR is signed by an authority that is not trusted (CN=ours); set kafka.tls.ca to the PEM file of the authority that signed it"},
+			want: "the certificate of the Kafka broker at ADDR is signed by an authority that is not trusted (CN=ours); " +
+				"set kafka.tls.ca to the PEM file of the authority that signed it, or add that authority to the present file"},
 		"wrong host name": {listener: "ELSEWHERE", tls: mine,
 			want: "the certificate of the Kafka broker at ADDR is not for the host 127.0.0.1 but for kafka.example; use a name of the certificate in kafka.brokers and the brokers' advertised.listeners, have the certificate issued for this host, or set kafka.tls.mode to verify-ca, which does not look at names"},
 		"expired certificate": {listener: "EXPIRED", tls: mine,

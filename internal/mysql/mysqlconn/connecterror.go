@@ -158,7 +158,7 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		return refuses + "the account is locked", "unlock it with ALTER USER ... ACCOUNT UNLOCK"
 	case codeAccountBlocked:
 		return refuses + "the account is locked after too many wrong passwords (FAILED_LOGIN_ATTEMPTS)",
-			"unlock it with ALTER USER ... ACCOUNT UNLOCK"
+			"make sure that every relay has the current password, and unlock the account with ALTER USER ... ACCOUNT UNLOCK"
 	case codePasswordExpired:
 		return refuses + "the password has expired", "set a new one with ALTER USER ... IDENTIFIED BY"
 	case codeTLSRequired:
@@ -167,7 +167,7 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		return "has no account for this host: " + message, "create one with CREATE USER"
 	case codeHostBlocked:
 		return "blocks this host after many failed connections, which an expired or untrusted certificate can cause",
-			"unblock it with TRUNCATE TABLE performance_schema.host_cache"
+			"unblock the host with TRUNCATE TABLE performance_schema.host_cache"
 	case codeOfflineMode:
 		return "is in offline mode", "turn off offline_mode when maintenance is over"
 	case mysql.ER_USER_LIMIT_REACHED, mysql.ER_TOO_MANY_USER_CONNECTIONS:

@@ -144,7 +144,7 @@ func (l Login) readCredentials(ctx context.Context) (c Credentials, err error) {
 			if ctx.Err() != nil {
 				return Credentials{}, ctx.Err()
 			}
-			key := mysqlsession.PasswordSetting(err, "source.password_file and source.password_command")
+			key := mysqlsession.PasswordSetting(err, cmp.Or(l.PasswordKey, "source.password_file and source.password_command"))
 			return Credentials{}, &settingError{what: "the password", key: key, err: err}
 		}
 	}

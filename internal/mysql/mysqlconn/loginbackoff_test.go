@@ -273,3 +273,26 @@ func TestAMissingNameIsPermanentButNoRefusal(t *testing.T) {
 		t.Error("a missing name or a locked account is classified wrongly")
 	}
 }
+
+func TestAWarningAboutARefusedLoginEndsSoonAfterItsCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		newLoginRig(t, nil)
+		var corrected atomic.Bool
+		w := &AddressWatch{route: route{interval: MoveInterval}}
+		newWatchSet().start(t.Context(), w, func(context.Context) (bool, *ConnectError) {
+			if corrected.Load() {
+				return false, nil
+			}
+			return false, &ConnectError{Err: errDenied}
+		})
+		defer w.Stop()
+
+		time.Sleep(2*MoveInterval + time.Second)
+		before := w.Warning()
+		corrected.Store(true)
+		time.Sleep(refusalRecheck)
+		if before == "" || w.Warning() != "" {
+			t.Errorf("the warning was %q, and is now %q", before, w.Warning())
+		}
+	})
+}

@@ -17,6 +17,10 @@ const MoveInterval = 30 * time.Second
 // that happens all the time behind a balancer.
 const promptLook = time.Second
 
+// refusalRecheck is how often a watch that warns of a refused login tries again, so that the warning ends soon after
+// the cause. The backoff keeps most of these logins from reaching the server.
+const refusalRecheck = 5 * time.Second
+
 // AddressWatch notices that an address no longer leads to the server of a lasting connection. A connection that was
 // open when a name or a proxy was switched keeps working, and its server may pass every check. It is safe for
 // concurrent use.
@@ -198,6 +202,9 @@ func (s *watchSet) record(peers []*AddressWatch, moved bool, failure *ConnectErr
 		}
 		w.failedBefore = failure != nil
 
+		if w.failure.Load() != nil && failure.needsBackoff() && backoffs.Load() != nil {
+			w.due = time.Now().Add(min(w.route.interval, refusalRecheck))
+		}
 		if moved { // a call of hurry during these logins has its result
 			w.due = time.Now().Add(w.route.interval)
 			async.Notify(w.wake)

@@ -36,7 +36,8 @@ func Find(err error, key, hosts string, own *tls.Config) (Fault, bool) {
 	switch {
 	case errors.As(err, &unknown):
 		return Fault{"unknown_authority", "is signed by an authority that is not trusted" + signer(unknown.Cert),
-			fmt.Sprintf("set %s.ca to the PEM file of the authority that signed it", key)}, true
+			fmt.Sprintf("set %s.ca to the PEM file of the authority that signed it, "+
+				"or add that authority to the present file", key)}, true
 	case errors.As(err, &name):
 		return Fault{"host_name", fmt.Sprintf("is not for the host %s%s", name.Host, names(name.Certificate)),
 			fmt.Sprintf("use a name of the certificate in %s, have the certificate issued for this host, or set %s.mode to verify-ca, which does not look at names", hosts, key)}, true
