@@ -52,6 +52,10 @@ func (p *mysqlProgram) flavorArgs(o MySQLOptions) []string {
 	if p.mariaDB {
 		args = []string{"--secure-file-priv=/dev/null", mariaDBRedo, "--binlog-format=ROW"}
 	}
+	if !p.mariaDB && olderThan(p.version, "8") {
+		// MySQL 5.7 can hang in its shutdown if a new connection is queued for a cached thread at that moment.
+		args = append(args, "--thread-cache-size=0")
+	}
 	if o.NoBinlog {
 		return append(args, "--skip-log-bin")
 	}
