@@ -100,7 +100,9 @@ func (e *ConnectError) explain() (what, remedy string) {
 	case errors.As(e.Err, &my):
 		what, remedy = e.refusal(my)
 		if e.earlier != nil {
-			cause, correction := e.earlier.explain()
+			earlier := *e.earlier
+			earlier.passwordKey = e.passwordKey // that login may have been the checkpoint store's, which knows no key
+			cause, correction := earlier.explain()
 			what += "; the earlier logins failed because " + cause
 			remedy = "unless you have already done so, " + correction + "; then " + remedy
 		}

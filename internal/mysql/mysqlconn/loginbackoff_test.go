@@ -235,12 +235,12 @@ func TestALockoutKeepsItsOriginalCause(t *testing.T) {
 		wantWhat, wantSteps []string
 	}{
 		"host":    {errUntrusted, errBlocked, []string{"blocks this host", "not trusted"}, []string{"tls.ca", "host_cache"}},
-		"account": {errDenied, errLockedOut, []string{"is locked", "Access denied"}, []string{"password", "UNLOCK"}},
+		"account": {errDenied, errLockedOut, []string{"is locked", "Access denied"}, []string{"_file", "UNLOCK"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newLoginRig(t, c.cause)
 			r.attempt()
-			r.result = c.lockout
+			r.result, r.login.PasswordKey = c.lockout, "source.password_file" // another connection meets the lockout
 
 			for range 2 * maxRefusals {
 				RetryLogins()

@@ -198,6 +198,7 @@ func TestALatePasswordFileDoesNotLockTheAccount(t *testing.T) {
 	s.publishesWithin(promptRecovery, "the password file was corrected")
 
 	// The file changes first. A reload spares the wait for the next login.
+	noProblem(t, s.relay)
 	s.writePassword("early")
 	s.proxy.Cut()
 	s.reports("source.password_file")
@@ -206,6 +207,7 @@ func TestALatePasswordFileDoesNotLockTheAccount(t *testing.T) {
 	s.publishesWithin(promptRecovery, "SIGHUP")
 
 	// Other clients use up the attempts that are left.
+	noProblem(t, s.relay)
 	s.exec("ALTER USER <user> IDENTIFIED BY 'last' FAILED_LOGIN_ATTEMPTS 3")
 	s.proxy.Cut()
 	s.reports("source.password_file")
