@@ -94,7 +94,7 @@ func warningAt(s *Server, f servercheck.Finding) problem.Problem {
 		p.Subject = f.Detail
 		p = p.Following([]problem.Code{problem.TableRenamed}, f.Detail)
 	case findingLogin, findingUnchecked:
-		if errors.As(f.Err, new(*ConnectError)) { // it names the server, and has the remedy
+		if errors.As(f.Err, new(*ConnectError)) { // that error already has the address and the remedy
 			p = problem.From(problem.SourceWarning, f.Err)
 			p.Reason = f.Name
 		}

@@ -47,7 +47,7 @@ func code(err error) uint16 {
 	if errors.As(err, &my) {
 		return my.Number
 	}
-	return mysqlconn.Code(err) // a refused login may have been that of another connection
+	return mysqlconn.Code(err) // during a backoff, the refusal may come from a go-mysql connection
 }
 
 func isMissing(err error) bool { return code(err) == codeNoTable || code(err) == codeNoSchema }

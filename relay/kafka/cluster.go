@@ -191,7 +191,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 			if part.overdue(now) {
 				p.stallPart(part, StallNoLeader, now)
 			}
-		} else if part.stall == StallNoLeader && leaderChanged { // otherwise only an acknowledgement ends the stall
+		} else if part.stall == StallNoLeader && leaderChanged { // with the same leader, wait for an acknowledgement
 			part.stall = ""
 		}
 		p.assignSender(part)

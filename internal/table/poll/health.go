@@ -69,7 +69,7 @@ func (h *health) readFailed(err error) {
 	h.reader.FailingSince = cmp.Or(h.reader.FailingSince, time.Now())
 }
 
-// polled records a successful poll and the state of the tables. A server warning may be empty.
+// polled records a successful poll and the state of the tables. serverWarning may be empty, and loginErr nil.
 func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarning string, loginErr error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
