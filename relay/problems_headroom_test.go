@@ -89,7 +89,7 @@ func TestAPurgeThatIsNearIsTold(t *testing.T) {
 		if s := g.relay.Status(); s.PurgeNear != "" {
 			t.Error(s.PurgeNear)
 		}
-		if !strings.Contains(log.String(), "no purge is near any more") {
+		if !strings.Contains(log.String(), "are no longer about to be purged") {
 			t.Error("the end is not told")
 		}
 		g.mustStop()

@@ -175,12 +175,12 @@ func briefly(f func()) {
 // watchInterval is how often watch reads the status.
 const watchInterval = 500 * time.Millisecond
 
-// watch feeds the watchdog and logs changes of readiness, until ctx ends. Starting is not logged, and a halt has its
-// own line.
+// watch feeds the watchdog and logs changes of readiness and of role, until ctx ends. Starting is not logged,
+// and a halt has its own line.
 func (r *Relay) watch(ctx context.Context) {
 	t := time.NewTicker(watchInterval)
 	defer t.Stop()
-	said, near := CauseStarting, false
+	loggedCause, loggedRole, near := CauseStarting, RoleStandby, false
 	for {
 		select {
 		case <-ctx.Done():
@@ -192,17 +192,25 @@ func (r *Relay) watch(ctx context.Context) {
 		case s.PurgeNear != "" && !near:
 			r.log.Warn("binlogs that a restart needs may soon be purged", "reason", s.PurgeNear)
 		case s.PurgeNear == "" && near && s.Role == RoleActive:
-			r.log.Info("no purge is near any more")
+			r.log.Info("the binlogs that a restart needs are no longer about to be purged")
 		}
 		near = s.PurgeNear != ""
 		switch {
-		case s.Cause == said, s.Cause == CauseStarting:
+		case s.Cause == loggedCause && s.Role == loggedRole, s.Cause == CauseStarting:
 			continue
 		case s.Ready:
 			r.log.Info("ready", "role", string(s.Role))
 		case s.Cause != CauseHalted:
-			r.log.Warn("not ready", "cause", string(s.Cause), "reason", s.Reason)
+			r.log.Warn("not ready", "cause", string(s.Cause), "reason", reasonWithoutSteps(&s), "role", string(s.Role))
 		}
-		said = s.Cause
+		loggedCause, loggedRole = s.Cause, s.Role
 	}
+}
+
+// reasonWithoutSteps says why a relay is not ready. The log leaves the steps to the status command.
+func reasonWithoutSteps(s *Status) string {
+	if len(s.Problems) > 0 && s.Problems[0].Blocks {
+		return s.Problems[0].What
+	}
+	return s.Reason
 }

@@ -397,7 +397,8 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		s.awaitReadyz(c, 503, "Kafka cannot be used: ") // with nothing to publish too
 		sentence := "nothing listens at the Kafka address " + nothingListens + " (connection refused); start the broker or correct kafka.brokers"
 		c.awaitLog(`msg="request to broker failed" broker=` + nothingListens + ` err="` + sentence + `"`)
-		c.awaitLog(`reason="Kafka cannot be used: ` + sentence + `"`)
+		what, _, _ := strings.Cut(sentence, ";") // the steps are left to status
+		c.awaitLog(`reason="Kafka cannot be used: ` + what + `"`)
 		mysqlExec(t, m, insert)
 		s.awaitReadyz(c, 503, "Kafka cannot be reached: ")
 		if code := c.stop(); code != 0 {
