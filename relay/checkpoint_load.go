@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,9 @@ type history struct {
 	last    atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
 
 	losses lossState
+	// corrected has the positions of the rows that fix is publishing from their table. The relay passes over their
+	// INSERTs as it does over skipped rows, but must not log them as dropped. It forgets each row that it has passed.
+	corrected sync.Map
 
 	stoodBy atomic.Bool // another instance was the leader and may have published
 	peeked  atomic.Bool // the store had a checkpoint while this instance stood by

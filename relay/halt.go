@@ -386,7 +386,10 @@ func (s *haltState) set(h *HaltError) {
 	if before != nil && before.Reason() == now.Reason && before.command == now.Command {
 		return
 	}
-	attrs := []any{"reason", now.Reason, "err", h}
+	attrs := []any{"reason", now.Reason, "err", now.Message}
+	if s.o.exitsOn(h) { // status will not be there to show the steps
+		attrs = []any{"reason", now.Reason, "err", h}
+	}
 	if p := h.Poison; p != nil {
 		attrs = append(attrs, "gtid", p.GTID, "table", p.Table, "id", p.idText())
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -154,6 +155,8 @@ type poisonHandler struct {
 	skipped func(position string)
 	// dropped lists a row that no topic gets.
 	dropped func(*Poison)
+	// corrected is history.corrected. It may be nil.
+	corrected *sync.Map
 }
 
 // policy returns the rule's policy, or what the operator chose for this row.
@@ -202,7 +205,9 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 		"table", bad.Table, "id", bad.idText(), "topic", bad.Topic, "err", bad.Err,
 	}
 	if !deadLettering {
-		h.o.Logger.Warn("poison record skipped", attrs...)
+		if !byOperator || !h.isCorrected(bad) {
+			h.o.Logger.Warn("poison record skipped", attrs...)
+		}
 		h.dropped(bad)
 		return nil, true
 	}
@@ -217,6 +222,14 @@ func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.
 		h.warnValueLost(bad)
 	}
 	return deadLetter(rec, bad, policy.Topic, h.o.Name, time.Now()), false
+}
+
+// isCorrected reports whether fix publishes the table's version of the row in place of this record.
+func (h *poisonHandler) isCorrected(bad *Poison) (found bool) {
+	if h.corrected != nil {
+		_, found = h.corrected.LoadAndDelete(bad.Position)
+	}
+	return found
 }
 
 // fail calls failed or failedEvidently.

@@ -157,8 +157,7 @@ func (r *Relay) widenUnread(h *HaltError) {
 }
 
 func (r *Relay) logLoss(l loss.Loss) {
-	warning := DescribeLoss(l, r.o.CompleteAdvice).Warning()
-	r.log.Warn("rows may be missing from Kafka", "reason", string(l.Reason), "id", l.ID, "detail", warning)
+	r.log.Warn("rows may be missing from Kafka", "reason", string(l.Reason), "id", l.ID, "detail", l.String())
 }
 
 // describeLosses adds the possible losses to st.
@@ -179,6 +178,7 @@ func (p PossibleLoss) problemWithEffects(open loss.List) problem.Problem {
 	for _, l := range open {
 		if p.Explains(l) {
 			found.Effects = append(found.Effects, quote.Terminal(l.Detail))
+			found.Includes = []problem.Code{problem.PossibleLoss}
 			found.Rows.Count += stored.OfLoss(l, stored.Commands{}).Rows.Count
 		}
 	}
@@ -195,7 +195,7 @@ type Dismisser interface {
 func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	losses := &r.history.losses
 	if !r.active() {
-		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the one that is")
+		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the active instance")
 	}
 	if r.hasStored(id) {
 		return r.dismissStored(ctx, id)
@@ -213,8 +213,8 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 		}
 	}
 	if !losses.dismiss(id) {
-		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; an id changes when its loss "+
-			"grows, so see outbox-relay status", id)
+		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; the id changes when the problem "+
+			"gains rows, so see outbox-relay status", id)
 	}
 	r.saveSoon()
 	for {

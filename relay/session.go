@@ -92,6 +92,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		saved:       &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
 		interrupted: make(chan error, 1),
 	}
+	s.poison.corrected = &r.history.corrected
 	s.poison.failed, s.poison.skipped = func(_, _, _ string) {}, func(string) {}
 	held := hold.NewLedger(tracker, r.o.fingerprint(), c.Stalled)
 	source := func() binlog.Status { return s.currentInput().Status() }

@@ -158,7 +158,7 @@ func (e *exceptions) applyPermit(ctx context.Context, c *currentRow, cause error
 	e.pulse.enter(phaseWaiting)
 	state, rec, err := e.permit.Take(ctx, insert)
 	if err != nil {
-		log.Warn("cannot pass a row that fix has counted", "err", err)
+		log.Warn("cannot read the corrected version of a poison row", "err", err)
 	}
 	if state == "" {
 		return notPermitted
@@ -171,7 +171,7 @@ func (e *exceptions) applyPermit(ctx context.Context, c *currentRow, cause error
 	e.poison.fail(bad)
 	e.poison.skipped(bad.Position)
 	if state.IsLost() {
-		log.Warn("poison record given up by the operator")
+		log.Warn("poison record discarded by the operator")
 	}
 	if rec == nil {
 		return leftOut

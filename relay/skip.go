@@ -38,8 +38,13 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 			return "", err
 		}
 	}
-	req, err := r.halts.requestSkip(position, deadLetter)
+	repair := badrows.IsRepair(ctx)
+	if h, _ := r.halts.get(); repair && h != nil && h.Poison != nil {
+		r.history.corrected.Store(position, true)
+	}
+	req, err := r.halts.requestSkip(position, deadLetter, repair)
 	if err != nil {
+		r.history.corrected.Delete(position)
 		return "", err
 	}
 	if !req.await(ctx) {
@@ -76,6 +81,8 @@ type skipPlan struct {
 	// retry is set if the halted row is only to be tried again, perhaps with a permit.
 	retry  bool
 	permit *badrows.Permit
+	// repair is set if fix publishes the rows from their table, so that the skip does not drop them.
+	repair bool
 }
 
 // kind says whether the skip may abandon rows.
@@ -251,7 +258,8 @@ func (r *skipRequest) record(log *slog.Logger, m *metrics) {
 		if lost > 0 {
 			m.skips.WithLabelValues(h.Reason).Inc()
 		}
-		log.Info("passing the rows that fix has counted", "position", h.Position, "rows", len(p.Rows), "given_up", lost)
+		log.Info("continuing after the halt with the rows that fix has checked",
+			"position", h.Position, "rows", len(p.Rows), "given_up", lost)
 		return
 	}
 	if r.plan.retry {
@@ -259,12 +267,17 @@ func (r *skipRequest) record(log *slog.Logger, m *metrics) {
 		return
 	}
 	m.skips.WithLabelValues(h.Reason).Inc()
+	if r.plan.repair {
+		log.Info("continuing after the halt; fix publishes its rows from their table",
+			"reason", h.Reason, "position", h.Position)
+		return
+	}
 	log.Warn("halt skipped by the operator",
 		"reason", h.Reason, "position", h.Position, "table", h.Table, "id", h.ID, "effect", r.plan.effect)
 }
 
 // requestSkip accepts a skip of the current halt, or joins the same pending one.
-func (s *haltState) requestSkip(position string, deadLetter bool) (*skipRequest, error) {
+func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skipRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h := s.current
@@ -277,6 +290,7 @@ func (s *haltState) requestSkip(position string, deadLetter bool) (*skipRequest,
 		return nil, errors.New("nothing was skipped: this instance is not halted; see outbox-relay status")
 	}
 	plan := planSkip(h)
+	plan.repair = repair
 	switch {
 	case plan.position == "":
 		return nil, fmt.Errorf("nothing was skipped: this halt names no row or transaction: %w", h)

@@ -94,8 +94,8 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 func TestOnlyTheSameRequestJoinsAPendingOne(t *testing.T) {
 	permit := new(badrows.Permit)
 	requests := map[string]func(*haltState) (*skipRequest, error){
-		"a skip":        func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, false) },
-		"a dead letter": func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, true) },
+		"a skip":        func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, false, false) },
+		"a dead letter": func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, true, false) },
 		"a retry":       func(h *haltState) (*skipRequest, error) { return h.requestRetry(trialRow, nil) },
 		"a permit":      func(h *haltState) (*skipRequest, error) { return h.requestRetry(trialRow, permit) },
 	}
@@ -109,7 +109,7 @@ func TestOnlyTheSameRequestJoinsAPendingOne(t *testing.T) {
 				t.Errorf("%s after %s: the error is %v", second, first, err)
 			}
 		}
-		if _, err := h.requestSkip("", false); err == nil {
+		if _, err := h.requestSkip("", false, false); err == nil {
 			t.Errorf("a skip of another position joins %s", first)
 		}
 	}
@@ -174,7 +174,7 @@ func TestASkipPassesTheEarlierRowsOfItsTransactionOnlyIfKafkaHasThem(t *testing.
 			s.acked([]uint64{seq})
 		}
 		s.halts.current, s.pump.unfinished = poisonHalt(), checkpoint.Begun{GTID: trialGTID.String(), Rows: 3}
-		request, _ := s.halts.requestSkip(trialRow, false)
+		request, _ := s.halts.requestSkip(trialRow, false, false)
 		s.rejected.Store(poisonHalt().Poison) // a late rejection must not replace the halt that is being skipped
 
 		err := s.halt(t.Context(), t.Context(), request.halt)

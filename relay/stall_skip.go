@@ -31,7 +31,7 @@ type TopicSkipper interface {
 func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
 	s := r.currentSession()
 	if s == nil {
-		return "", errors.New("nothing was skipped: this instance is not active; run the command on the one that is")
+		return "", errors.New("nothing was skipped: this instance is not active; run the command on the active instance")
 	}
 	if _, err := s.stalls.rowsToSkip(topic); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
@@ -115,7 +115,7 @@ func (s *stalls) skippable(t hold.TopicReport) error {
 type topicSkipRequest struct {
 	checkpoint.TopicSkip
 
-	counted    *badrows.Permit // ends with the last row that fix has counted; may be nil
+	counted    *badrows.Permit // the rows that fix has counted; may be nil
 	rows       atomic.Int64
 	unfinished string // the transaction that was being read, or ""
 
@@ -172,7 +172,8 @@ func (r *topicSkipRequest) outcome() string {
 	if r.DeadLetter {
 		return text + ": they go to the dead-letter topic; later rows wait again"
 	}
-	return text + ": they are dropped, and page as rows_skipped until fix has closed that; later rows wait again"
+	return text + ": they are dropped, and status lists them as rows_skipped until you resolve that with fix; " +
+		"later rows wait again"
 }
 
 // takeTopicSkip follows the end of a session. If SkipTopic has stopped it, it returns a restart that carries the skip,
@@ -264,7 +265,16 @@ func (l *loader) topicSkipStored(s *session) {
 		return
 	}
 	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
-	s.log.Warn("the operator skipped the waiting rows of a topic", "topic", r.Topic, "dead_letter", r.DeadLetter)
+	if r.counted != nil {
+		for _, row := range r.counted.Rows.In(badrows.Corrected, badrows.Sent) {
+			l.relay.history.corrected.Store(row.Position(), true)
+		}
+	}
+	if r.counted != nil && len(r.counted.Rows.Lost()) == 0 {
+		s.log.Info("no longer waiting for a topic; fix publishes the corrected rows from their table", "topic", r.Topic)
+	} else {
+		s.log.Warn("the operator skipped the waiting rows of a topic", "topic", r.Topic, "dead_letter", r.DeadLetter)
+	}
 	if r.Through == nil {
 		s.stalls.skips.polled = r
 	} else {

@@ -133,9 +133,10 @@ func (f *fixing) jobOf(whole, cfg *config.Config) *fix.Job {
 	if f.request.GiveUp {
 		by = "fix-give-up"
 	}
+	running := relayClient{whole: whole, source: cfg, by: by}
 	return &fix.Job{
 		Request: f.request, Config: cfg, Source: source, Operator: f,
-		Relay:    relayClient{whole: whole, source: cfg, by: by},
+		Relay: running, BeginRepair: running.beginRepair,
 		Complete: f.adviceFor(whole, cfg).CompleteAdvice,
 	}
 }

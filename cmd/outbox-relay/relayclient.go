@@ -5,11 +5,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net/url"
+	"time"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/report"
 	"outbox-relay/relay"
 )
 
@@ -67,6 +70,28 @@ func (c relayClient) Dismiss(ctx context.Context, id string) error {
 		return err
 	}
 	return c.post("dismiss", "id", id)
+}
+
+// beginRepair holds a request to /repair open until end sends the result. Only the relay's log depends on the request,
+// so a failure is ignored: the relay may have stopped, or be too old to have the route.
+func (c relayClient) beginRepair(id string) (end func(report.Repair)) {
+	const longestRepair = 24 * time.Hour
+
+	body, result := io.Pipe()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer body.Close()
+		_, _ = post(c.whole.HTTP, "repair", c.query("id", id), body, longestRepair)
+	}()
+
+	return func(r report.Repair) {
+		go func() { _ = result.CloseWithError(json.NewEncoder(result).Encode(r)) }()
+		select {
+		case <-done:
+		case <-time.After(statusTimeout):
+		}
+	}
 }
 
 func (c relayClient) post(verb, key, value string) error {

@@ -125,12 +125,15 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	defer stopTracing()
 	reloader := app.NewReloader(cfg, log, &a.level, reg)
 	var members []*fleet.Member
+	var journals []*report.Journal
 	for _, one := range each {
 		m, err := member(cfg, one, f, reloader, log, reg)
 		if err != nil {
 			return err
 		}
-		members, h.Relays = append(members, m), append(h.Relays, m)
+		journal := report.NewJournal(m.Status, sourceLog(cfg, one, log))
+		members, journals = append(members, m), append(journals, journal)
+		h.Relays = append(h.Relays, journaled{m, journal})
 	}
 	probe := app.NewPodProbe(reloader)
 	h.PodReady = probe.Ready
@@ -153,6 +156,9 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	}
 	go systemd.Notify(ctx, members, log)
 	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each))
+	for _, journal := range journals {
+		go journal.Run(ctx) // nothing waits for it, because the status of a frozen relay may never return
+	}
 	defer async.Start(ctx, reloader.WatchOverlaps)()
 	defer async.Start(ctx, reloader.WatchCertificates)()
 	defer onSignal(ctx, hangups, func(ctx context.Context) { _ = reloader.Reload(ctx, load) })() // it logs a failure
@@ -191,13 +197,30 @@ func (r advisingRunner) Run(ctx context.Context) error {
 	return completeHint(r.Runner.Run(ctx), r.flags)
 }
 
+// journaled lets the HTTP server report the repairs of a source to its journal.
+type journaled struct {
+	*fleet.Member
+
+	journal *report.Journal
+}
+
+func (j journaled) BeginRepair(id string) func(*report.Repair) { return j.journal.BeginRepair(id) }
+
+// sourceLog adds the name of a source to the log, if the configuration has several.
+func sourceLog(cfg, one *config.Config, log *slog.Logger) *slog.Logger {
+	if len(cfg.Sources) == 0 {
+		return log
+	}
+	return log.With("source", one.Name)
+}
+
 // member creates the relay of one source. With several sources, one that fails is restarted while the others continue.
 func member(
 	cfg, one *config.Config, f setup.RunOptions, reloader *app.Reloader, log *slog.Logger, reg prometheus.Registerer,
 ) (*fleet.Member, error) {
 	several := len(cfg.Sources) > 0
-	if several {
-		log, f.Source = log.With("source", one.Name), one.Name
+	if log = sourceLog(cfg, one, log); several {
+		f.Source = one.Name
 	}
 	switch err := f.CheckStart(one); {
 	case errors.As(err, new(setup.ConfigError)): // neither a file nor source.start

@@ -92,3 +92,13 @@ func PermitOf(ctx context.Context) *Permit {
 	p, _ := ctx.Value(permitKey{}).(*Permit)
 	return p
 }
+
+type repairKey struct{}
+
+// WithRepair returns a context for relay.Skipper, which says that fix publishes the skipped rows from their table.
+func WithRepair(ctx context.Context) context.Context {
+	return context.WithValue(ctx, repairKey{}, true)
+}
+
+// IsRepair reports whether ctx comes from WithRepair.
+func IsRepair(ctx context.Context) bool { return ctx.Value(repairKey{}) != nil }

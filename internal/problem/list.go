@@ -31,6 +31,7 @@ func List(relay string, found []Problem) []Problem {
 			at, list = len(list), append(list, p.asFailedLogin())
 		case listed && p.Code == TableFailing:
 			at = same
+			list[at].Includes = append(slices.Clip(list[at].Includes), p.Code)
 			list[at].Blocks = list[at].Blocks || p.Blocks
 			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
 		case lock >= 0: // a backup locks all tables, and stops several kinds of work on each
@@ -149,6 +150,7 @@ func (p *Problem) absorb(effect Problem) {
 		return
 	}
 	p.Latent = false
+	p.Includes = slices.Concat(p.Includes, effect.Includes, []Code{effect.Code})
 	p.Blocks = p.Blocks || effect.Blocks
 	p.Rows.Count += effect.Rows.Count
 	if text := cmp.Or(effect.AsEffect, effect.What); text != Implied && !slices.Contains(p.Effects, text) {

@@ -35,6 +35,8 @@ type Problem struct {
 	Follows []Code `json:"-"`
 	// AsEffect replaces What when the problem is listed under another. It does not repeat the cause.
 	AsEffect string `json:"-"`
+	// Includes has the codes of the problems that are listed under this one.
+	Includes []Code `json:"-"`
 	// Latent is set for a cause that may still be brief. [List] keeps it only if it explains another problem.
 	Latent bool `json:"-"`
 	// Locked is set if the cause is [ErrLocked].

@@ -66,6 +66,9 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		plain(w, http.StatusNotImplemented, "this relay cannot skip")
 		return
 	}
+	if r.URL.Query().Get("by") == "fix" { // without --give-up
+		r = r.WithContext(badrows.WithRepair(r.Context()))
+	}
 	serveStored(w, r, func(ctx context.Context) (string, error) { return skipper.Skip(ctx, position, deadLetter) })
 }
 

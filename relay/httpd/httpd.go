@@ -114,6 +114,7 @@ func handler(o Options, h *history) http.Handler {
 	mux.Handle("POST /skip", guarded(o, serveSkip))
 	mux.Handle("POST /retry", guarded(o, serveRetry))
 	mux.Handle("POST /dismiss", guarded(o, serveDismiss))
+	mux.Handle("POST /repair", guarded(o, serveRepair))
 	return mux
 }
 

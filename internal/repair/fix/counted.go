@@ -172,6 +172,7 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows b
 	c.noteStoodIn(published)
 	c.dropped = append(c.dropped, rows[:passed].Lost()...)
 	c.result.Published += int64(len(published))
+	c.noteDiscarded(int64(len(rows[:passed].Lost())))
 	c.delivered = slices.Concat(c.delivered, published, rows.In(badrows.Sent))
 	c.only = outboxread.NewNamed(c.delivered.ByTable()...)
 	if len(published) == len(rows.In(badrows.Corrected)) && isOpen(stopped) {

@@ -69,6 +69,8 @@ type Job struct {
 	Operator Operator
 	// Complete adds the flags of the run to a printed command.
 	Complete func(command string) string
+	// BeginRepair, if not nil, tells the relay's log that the work on a problem begins. end reports the result.
+	BeginRepair func(id string) (end func(report.Repair))
 
 	stoodIn map[rowID]bool // the rows that it has published in place of their dead letters or INSERTs
 }

@@ -51,6 +51,9 @@ func (in *incident) giveUpHalt(ctx context.Context, plan string) error {
 		return err
 	}
 	in.result.GaveUp = true
+	if in.problem.Code == problem.PoisonRow {
+		in.noteDiscarded(1)
+	}
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/report"
 	"outbox-relay/relay"
 )
 
@@ -23,6 +24,9 @@ type incident struct {
 
 	consented bool              // the operator has agreed to a plan
 	only      *outboxread.Named // the rows to clean up; nil for all
+
+	discarded int64               // the rows that it is known to have discarded
+	endRepair func(report.Repair) // tells the relay's log the result; nil until the operator has agreed
 }
 
 // sequel is a problem that has come to light through the work on another.
@@ -91,6 +95,12 @@ func (in *incident) fix(ctx context.Context) error {
 		Recount(ctx, in.Relay, problem.RowsPending) // rows that it has marked or deleted may have been listed under it
 	}
 	err = in.report(err)
+	if in.endRepair != nil {
+		in.endRepair(report.Repair{
+			Resolved: in.result.Closed, Published: in.result.Published,
+			Discarded: in.discarded, Uncounted: in.result.GaveUp && in.discarded == 0,
+		})
+	}
 	if in.next == nil {
 		return err
 	}
@@ -175,7 +185,15 @@ func (in *incident) agree(ctx context.Context, format string, args ...any) error
 		return errDeclined
 	}
 	in.consented = in.consented || err == nil
+	if in.consented && in.endRepair == nil && in.BeginRepair != nil {
+		in.endRepair = in.BeginRepair(in.problem.ID)
+	}
 	return err
+}
+
+func (in *incident) noteDiscarded(rows int64) {
+	in.discarded += rows
+	in.result.GaveUp = in.result.GaveUp || rows > 0
 }
 
 // fixNotice closes a problem that has no rows to publish, and whose steps fix cannot check.

@@ -240,7 +240,7 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 		return r.staysStuck()
 	}
 	if len(givenUp) > 0 {
-		r.result.GaveUp = true
+		r.noteDiscarded(int64(len(givenUp)))
 		r.say("Gave up %s: %s.", quote.Count(len(givenUp), "dead letter"), namesOf(givenUp))
 	}
 	if markErr != nil {

@@ -53,8 +53,8 @@ func (in *incident) fixStall(ctx context.Context) error {
 		return err
 	}
 
-	last := &badrows.Permit{Rows: count.Rows[len(count.Rows)-1:], Through: count.Through}
-	if err := in.Relay.SkipTopic(in.problem.Topic, last); err != nil {
+	counted := &badrows.Permit{Rows: count.Rows, Through: count.Through}
+	if err := in.Relay.SkipTopic(in.problem.Topic, counted); err != nil {
 		return err
 	}
 	if err := in.awaitListed(ctx, skippedCount(before)+int64(len(count.Rows))); err != nil {
@@ -105,7 +105,7 @@ func (in *incident) giveUpPolled(ctx context.Context) error {
 	for _, n := range c.Skipped {
 		if planned && before.Skipped.Of(n.Table) == nil && slices.Equal(n.Reasons, []updated.Reason{"topic_skipped"}) {
 			err = errors.Join(err, in.Relay.Dismiss(ctx, n.ID()))
-			in.result.GaveUp = true
+			in.noteDiscarded(n.Count())
 		}
 	}
 	return cmp.Or(err, in.noteRestOfStall(ctx, before, doubt{}))

@@ -73,7 +73,7 @@ func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkp
 		dropped = append(dropped, own[:n.Count()].Lost()...)
 	}
 
-	in.result.GaveUp = len(dropped) > 0
+	in.noteDiscarded(int64(len(dropped)))
 	in.sayPassed(nil, dropped)
 	return nil
 }

@@ -157,7 +157,7 @@ func (s deploySite) correctFirst(rows int) {
 
 // killDuringFix kills fix, or the relay and then fix, shortly after the relay has got its permit.
 func (s deploySite) killDuringFix(random *rand.Rand, killsRelay bool) (victims string) {
-	const permitted = "passing the rows that fix has counted"
+	const permitted = "continuing after the halt with the rows that fix has checked"
 	earlier := strings.Count(s.relay.Log(), permitted)
 	ctx, kill := context.WithCancel(testContext(s.t))
 	ended := make(chan struct{})

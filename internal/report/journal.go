@@ -1,0 +1,217 @@
+package report
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/relay"
+)
+
+const (
+	journalInterval = time.Second
+	// resolvedAfter is how long a problem must be absent to count as resolved. Some problems come from a periodic check,
+	// and are missing from the list for a moment after a reload or a reconnect.
+	resolvedAfter = 2 * time.Second
+
+	// seeStatus stands in the log for a problem's steps, which are too long for one line.
+	seeStatus = "run outbox-relay status for the steps"
+)
+
+// Journal logs when each problem of one relay opens and when it is resolved. Safe for concurrent use.
+//
+// It compares the relay's list of problems with the previous one. A problem that has left the list is not necessarily
+// resolved: it may have a new id, be listed under another problem, be hidden by an outage, or have passed to the other
+// instance of a pair. Logging any of those as resolved would tell an operator that rows are safe when they are not.
+type Journal struct {
+	status func() relay.Status
+	log    *slog.Logger
+
+	mu   sync.Mutex
+	open []*incident
+}
+
+// incident is a problem that has been logged as opened, and not yet as resolved.
+type incident struct {
+	problem.Problem // as it was last listed
+
+	opened      time.Time
+	absentSince time.Time // zero unless the problem seems to be resolved
+	ofActive    bool      // it was last listed by the active instance
+	repairing   bool      // fix is working on it
+}
+
+// Repair is the result of the work of fix on one problem.
+type Repair struct {
+	Resolved  bool  `json:"resolved"`
+	Published int64 `json:"published"`
+	Discarded int64 `json:"discarded"`
+	// Uncounted is set if fix has discarded rows without knowing how many.
+	Uncounted bool `json:"uncounted"`
+}
+
+// NewJournal returns a journal of the relay with that status.
+func NewJournal(status func() relay.Status, log *slog.Logger) *Journal {
+	return &Journal{status: status, log: log}
+}
+
+// Run follows the relay's status until ctx ends.
+func (j *Journal) Run(ctx context.Context) {
+	for backoff.Sleep(ctx, journalInterval) == nil {
+		j.mu.Lock()
+		j.update()
+		j.mu.Unlock()
+	}
+}
+
+// BeginRepair notes that fix has started to work on the problem with that id. The caller must call end, with nil if
+// fix was interrupted.
+//
+// To publish corrected rows, fix first has the relay list them as skipped or as a possible loss. The journal logs such
+// a problem only if the repair leaves it behind.
+func (j *Journal) BeginRepair(id string) (end func(*Repair)) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.update()
+
+	in := j.find(func(in *incident) bool { return in.ID == id })
+	if in == nil { // fix also looks for leftover rows that the relay does not list
+		in = &incident{Problem: problem.Problem{ID: id, Code: problem.RowsPending}, opened: time.Now()}
+	}
+	in.repairing = true
+	j.log.Info("repair started", in.attrs()...)
+
+	return func(result *Repair) {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		in.repairing = false
+
+		switch {
+		case result == nil:
+			j.log.Warn("repair interrupted", "problem", in.ID, "code", string(in.Code), "next", seeStatus)
+		case result.Resolved:
+			j.resolve(in, result.attrs()...)
+		default:
+			j.log.Warn("repair ended without resolving the problem",
+				slices.Concat([]any{"problem", in.ID, "code", string(in.Code)}, result.attrs(), []any{"next", seeStatus})...)
+		}
+	}
+}
+
+// update logs what has changed since the previous call. mu is held.
+func (j *Journal) update() {
+	st := j.status()
+	list := List(&st)
+
+	for _, p := range list {
+		if p.Code != problem.StdoutOnly { // the user has asked for that
+			j.noteListed(p, list, st.Role == relay.RoleActive)
+		}
+	}
+	for _, in := range slices.Clone(j.open) {
+		if !in.repairing && !in.isIn(list) {
+			j.noteUnlisted(in, &st, list)
+		}
+	}
+}
+
+// noteListed logs p if it is new, or if it continues an incident under another id or code.
+func (j *Journal) noteListed(p problem.Problem, list []problem.Problem, active bool) {
+	in := j.find(func(in *incident) bool { return in.ID == p.ID })
+	if in == nil {
+		in = j.find(func(in *incident) bool { return !in.isIn(list) && in.continuesAs(p) })
+	}
+
+	aboutMissingRows := problem.TraitsOf(p.Code).Lack != 0 && !p.Blocks
+	duringRepair := j.find(func(in *incident) bool { return in.repairing }) != nil
+	switch {
+	case in != nil && in.repairing, in == nil && duringRepair && aboutMissingRows:
+		return
+	case in == nil:
+		in = &incident{Problem: p, opened: time.Now()}
+		j.open = append(j.open, in)
+		j.log.Warn("problem opened", append(in.attrs(), "what", p.What, "next", seeStatus)...)
+	case in.ID != p.ID || in.Code != p.Code:
+		previous := in.ID
+		in.Problem = p
+		j.log.Warn("problem changed", append(in.attrs(), "previous", previous, "what", p.What, "next", seeStatus)...)
+	}
+	in.Problem, in.ofActive, in.absentSince = p, active, time.Time{}
+}
+
+// noteUnlisted ends an incident whose problem has left the list, once that proves something.
+func (j *Journal) noteUnlisted(in *incident, st *relay.Status, list []problem.Problem) {
+	underAnother := slices.ContainsFunc(list, func(p problem.Problem) bool { return slices.Contains(p.Includes, in.Code) })
+	// A relay that is not ready does not run all of its checks. If only topics are stalled, it is publishing the others.
+	listIsComplete := st.Problems != nil && (st.Ready || in.Blocks && st.Cause == relay.CauseTopic)
+
+	switch {
+	case underAnother || !listIsComplete:
+		in.absentSince = time.Time{}
+	case in.absentSince.IsZero():
+		in.absentSince = time.Now()
+	case time.Since(in.absentSince) < resolvedAfter:
+	case in.ofActive && st.Role != relay.RoleActive:
+		j.forget(in)
+		j.log.Info("no longer following a problem, because another instance is active now",
+			"problem", in.ID, "code", string(in.Code))
+	default:
+		j.resolve(in)
+	}
+}
+
+func (j *Journal) resolve(in *incident, counts ...any) {
+	j.forget(in)
+
+	ended := time.Now()
+	if !in.absentSince.IsZero() {
+		ended = in.absentSince
+	}
+	attrs := append([]any{"problem", in.ID, "code", string(in.Code)}, counts...)
+	j.log.Info("problem resolved", append(attrs, "after", quote.Span(ended.Sub(in.opened)))...)
+}
+
+func (j *Journal) forget(in *incident) {
+	j.open = slices.DeleteFunc(j.open, func(other *incident) bool { return other == in })
+}
+
+func (j *Journal) find(match func(*incident) bool) *incident {
+	if i := slices.IndexFunc(j.open, match); i >= 0 {
+		return j.open[i]
+	}
+	return nil
+}
+
+func (in *incident) isIn(list []problem.Problem) bool {
+	return slices.ContainsFunc(list, func(p problem.Problem) bool { return p.ID == in.ID })
+}
+
+// continuesAs reports whether p, which has appeared in place of the incident's problem, is the same incident. An id
+// changes when a problem gains rows. And skipping a halt or a stall leaves a problem about the rows that were skipped.
+func (in *incident) continuesAs(p problem.Problem) bool {
+	wasSkippable := in.Blocks && problem.TraitsOf(in.Code).Fixable
+	return p.Code == in.Code || wasSkippable && problem.TraitsOf(p.Code).Lack != 0
+}
+
+func (in *incident) attrs() []any {
+	attrs := []any{"problem", in.ID, "code", string(in.Code)}
+	if in.Topic != "" {
+		attrs = append(attrs, "topic", in.Topic)
+	}
+	if in.Rows.Count > 0 && !in.Blocks { // a halt or a stall has only begun to count its rows
+		attrs = append(attrs, "rows", in.Rows.Count)
+	}
+	return attrs
+}
+
+func (r *Repair) attrs() []any {
+	if r.Uncounted {
+		return []any{"published", r.Published, "discarded", "unknown"}
+	}
+	return []any{"published", r.Published, "discarded", r.Discarded}
+}

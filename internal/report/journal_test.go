@@ -1,0 +1,137 @@
+package report
+
+import (
+	"log/slog"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/relay"
+)
+
+// story drives a journal through the states of a relay.
+type story struct {
+	journal *Journal
+	status  relay.Status
+	log     strings.Builder
+}
+
+// holds keeps the relay in one state for some seconds.
+func (s *story) holds(seconds int, role relay.Role, cause relay.Cause, list ...problem.Problem) {
+	s.status = relay.Status{Role: role, Cause: cause, Ready: cause == "", Problems: append([]problem.Problem{}, list...)}
+	for range seconds {
+		time.Sleep(time.Second)
+		s.journal.update()
+	}
+}
+
+func (s *story) publishes(list ...problem.Problem) { s.holds(5, relay.RoleActive, "", list...) }
+
+func (s *story) stopped(cause relay.Cause, list ...problem.Problem) {
+	s.holds(5, relay.RoleActive, cause, list...)
+}
+
+var storyDetails = regexp.MustCompile(`time=\S+ level=\w+ msg=| what=\S+| next="[^"]*"| after="[^"]*"|"`)
+
+func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
+	t.Parallel()
+	listed := func(id string, code problem.Code) problem.Problem {
+		return problem.Problem{ID: id, Code: code, What: "what", Blocks: problem.TraitsOf(code).Stop != 0}
+	}
+	stall, skipped := listed("a", problem.TopicStalled), listed("b", problem.RowsSkipped)
+	outage, pending := listed("c", problem.KafkaUnavailable), listed("d", problem.RowsPending)
+	const stallOpened, skippedOpened = "problem opened problem=a code=topic_stalled\n",
+		"problem opened problem=b code=rows_skipped\n"
+	const stallRepair = stallOpened + "repair started problem=a code=topic_stalled\n"
+
+	for name, c := range map[string]struct {
+		tell func(*story)
+		want string
+	}{
+		"nothing happens": {func(s *story) { s.publishes(listed("e", problem.StdoutOnly)) }, ""},
+		"an outage ends": {
+			func(s *story) { s.stopped(relay.CauseKafka, outage); s.publishes() },
+			"problem opened problem=c code=kafka_unavailable\nproblem resolved problem=c code=kafka_unavailable\n",
+		},
+		"an outage ends while a topic stays stalled": {
+			func(s *story) { s.stopped(relay.CauseKafka, outage, stall); s.stopped(relay.CauseTopic, stall) },
+			"problem opened problem=c code=kafka_unavailable\n" + stallOpened +
+				"problem resolved problem=c code=kafka_unavailable\n",
+		},
+		"a problem gains rows": {
+			func(s *story) { s.publishes(skipped); s.publishes(listed("grown", problem.RowsSkipped)) },
+			skippedOpened + "problem changed problem=grown code=rows_skipped previous=b\n",
+		},
+		"one of two problems with the same code ends": {
+			func(s *story) { s.publishes(skipped, listed("e", problem.RowsSkipped)); s.publishes(skipped) },
+			skippedOpened + "problem opened problem=e code=rows_skipped\nproblem resolved problem=e code=rows_skipped\n",
+		},
+		"a problem is listed under another": {
+			func(s *story) {
+				s.publishes(pending)
+				s.publishes(problem.List("", []problem.Problem{skipped, pending.Following(problem.Keepers, "")})...)
+			},
+			"problem opened problem=d code=rows_pending\n" + skippedOpened,
+		},
+		"an outage hides a problem": {
+			func(s *story) { s.publishes(skipped); s.stopped(relay.CauseKafka); s.publishes(skipped) }, skippedOpened,
+		},
+		"a reload hides a problem for a moment": {
+			func(s *story) { s.publishes(skipped); s.holds(2, relay.RoleActive, ""); s.publishes(skipped) }, skippedOpened,
+		},
+		"the other instance takes over": {
+			func(s *story) { s.publishes(skipped); s.holds(5, relay.RoleStandby, "") },
+			skippedOpened + "no longer following a problem, because another instance is active now problem=b " +
+				"code=rows_skipped\n",
+		},
+		"the operator skips a stall": {
+			func(s *story) { s.stopped(relay.CauseTopic, stall); s.publishes(skipped) },
+			stallOpened + "problem changed problem=b code=rows_skipped previous=a\n",
+		},
+		"fix repairs a stall": {
+			func(s *story) {
+				s.stopped(relay.CauseTopic, stall)
+				end := s.journal.BeginRepair("a")
+				s.publishes(skipped)
+				s.publishes()
+				end(&Repair{Resolved: true, Published: 1000})
+				s.publishes()
+			},
+			stallRepair + "problem resolved problem=a code=topic_stalled published=1000 discarded=0\n",
+		},
+		"fix is killed": {
+			func(s *story) {
+				s.stopped(relay.CauseTopic, stall)
+				end := s.journal.BeginRepair("a")
+				s.publishes(skipped)
+				end(nil)
+				s.publishes(skipped)
+			},
+			stallRepair + "repair interrupted problem=a code=topic_stalled\n" +
+				"problem changed problem=b code=rows_skipped previous=a\n",
+		},
+		"fix leaves a problem open": {
+			func(s *story) {
+				s.stopped(relay.CauseTopic, stall)
+				s.journal.BeginRepair("a")(&Repair{Published: 2, Uncounted: true})
+				s.stopped(relay.CauseTopic, stall)
+			},
+			stallRepair + "repair ended without resolving the problem problem=a code=topic_stalled published=2 " +
+				"discarded=unknown\n",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &story{}
+				s.journal = NewJournal(func() relay.Status { return s.status }, slog.New(slog.NewTextHandler(&s.log, nil)))
+				c.tell(s)
+				if got := storyDetails.ReplaceAllString(s.log.String(), ""); got != c.want {
+					t.Errorf("the log has\n%swant\n%s", got, c.want)
+				}
+			})
+		})
+	}
+}
