@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/support/quote"
 )
 
 // A read of everything is announced from these sizes on.
@@ -31,7 +32,7 @@ func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
 		total += size
 	}
 	if total >= announcedBytes {
-		r.Progress.Announce("reading the whole binlog, %.0f MB; --since narrows that", total/1e6)
+		r.Progress.Announce("reading the whole binlog (%s); --since makes this faster", quote.Bytes(int64(total)))
 	}
 }
 
@@ -56,5 +57,5 @@ func (s *tableScan) announce() {
 	case s.reader.Binlog == nil, s.selection.Where != "":
 		narrower = "--ids, or --where on an indexed column,"
 	}
-	s.reader.Progress.Announce("searching table %s, about %d rows; %s narrows that", s.table.Name, rows, narrower)
+	s.reader.Progress.Announce("searching table %s, about %d rows; %s makes this faster", s.table.Name, rows, narrower)
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // ErrNoTimeColumn means that a table cannot be read by time.
-var ErrNoTimeColumn = errors.New("it has no time column created_at; name one with --time-column")
+var ErrNoTimeColumn = errors.New("the table has no time column created_at; specify one with --time-column")
 
 // Doubt says why a row of a table may or may not be in the selected time range.
 type Doubt uint8
@@ -96,7 +96,8 @@ func findTimeColumn(
 		return found, found.setRange(ctx, c, s)
 	}
 	if s.TimeColumn != "" {
-		return nil, fmt.Errorf("it has no DATETIME, TIMESTAMP, INT or BIGINT column %q; correct --time-column", s.TimeColumn)
+		return nil, fmt.Errorf("the table has no DATETIME, TIMESTAMP, INT or BIGINT column %q; correct --time-column",
+			s.TimeColumn)
 	}
 	return nil, nil
 }

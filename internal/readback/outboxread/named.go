@@ -118,7 +118,7 @@ func (t *namedRows) conditions(columns []event.Column) (all []string, err error)
 			return []string{"FALSE"}, nil
 		}
 		if field.column < 0 {
-			return nil, fmt.Errorf("it has no column %q; use --key or --table", cmp.Or(name, "id"))
+			return nil, fmt.Errorf("the table has no column %q; use --key or --table", cmp.Or(name, "id"))
 		}
 		if terms := t.terms(columns, field, n); len(terms) > 0 {
 			all = append(all, "("+strings.Join(terms, " OR ")+")")

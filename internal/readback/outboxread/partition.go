@@ -81,7 +81,7 @@ func (p *Partition) find(ctx context.Context, c *mysqlconn.Conn) error {
 	}
 	i := slices.IndexFunc(rows, func(row []string) bool { return strings.EqualFold(row[1], p.name) })
 	if i < 0 {
-		return fmt.Errorf("it has no partition %.64q; correct --partition or --table", p.name)
+		return fmt.Errorf("the table has no partition %.64q; correct --partition or --table", p.name)
 	}
 	m := partitionExpression.FindStringSubmatch(rows[i][3])
 	unusual := func(row []string) bool { return !partitionBound.MatchString(row[4]) }
@@ -119,16 +119,16 @@ func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open strin
 		return "", errPartitioning
 	}
 	if p.end == "MAXVALUE" {
-		return "it has no end, so new rows can always fall into it", nil
+		return "it has no upper bound, so new rows can always be added to it", nil
 	}
 	passed := fmt.Sprintf("SELECT 1 FROM DUAL WHERE %s(UTC_TIMESTAMP() + INTERVAL %d SECOND) >= %s",
 		p.function, (offset-closingDelay)/time.Second, p.end)
-	open = "new rows can fall into it until an hour after its end"
+	open = "new rows can be added to it until an hour after its upper bound"
 	switch {
 	case column.AutoIncrement:
 		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
 			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
-		open = "new rows can fall into it, because no later partition has a row yet"
+		open = "new rows can still be added to it, because no later partition has a row yet"
 	case unix:
 		end, _ := strconv.ParseInt(p.end, 10, 64)
 		passed = fmt.Sprintf("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() - %d > %d",
@@ -160,7 +160,8 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err e
 		now, err := c.Rows(ctx, askTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
 			"WHERE trx_query IS NOT NULL AND trx_tables_locked > 0")
 		if mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege) {
-			return "a running INSERT may still add a row, and the account cannot see those; grant it PROCESS", nil
+			return "a running INSERT may still add a row, and the MySQL account cannot see other accounts' statements; " +
+				"grant it PROCESS", nil
 		} else if err != nil {
 			return "", err
 		}
@@ -174,7 +175,7 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err e
 			return "", nil
 		}
 	}
-	return "connection " + running[0][0] + " runs a long statement that may still add a row", nil
+	return "connection " + running[0][0] + " is running a long statement that may still add a row", nil
 }
 
 // checkCommitted compares an uncommitted read of each window of the partition with a later committed one.

@@ -244,7 +244,7 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 		for i, name := range names {
 			field := findIDField(columns, name)
 			if field.column < 0 {
-				return nil, fmt.Errorf("it has no column %q; use --column or --table", cmp.Or(name, "id"))
+				return nil, fmt.Errorf("the table has no column %q; use --column or --table", cmp.Or(name, "id"))
 			}
 			out = append(out, field.condition(columns, values[i]))
 		}

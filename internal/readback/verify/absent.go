@@ -12,8 +12,9 @@ func (j *joiner) settleAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
 	e.status, e.detail = j.whyAbsent(e, t)
 	if j.mayBeAnonymous(e, t) && (e.status == Missing || e.status == Unknown) {
-		j.caveats.note(`topic %s has records of another sender without the rule's id headers, which cannot be compared `+
-			`here; "outbox-relay watch" finds the rows that they lack, and a repair of any other row repeats it`, t.name)
+		j.caveats.note(`topic %s contains records from another publisher, which cannot be compared here because they do `+
+			`not have the rule's id headers; use "outbox-relay watch" to find the rows that are really missing, `+
+			`because repairing any other row would duplicate it`, t.name)
 	}
 	if e.status == Expired {
 		j.checkExpired(e)
@@ -37,30 +38,32 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case e.state.has(waiting):
 		return InFlight, cmp.Or(e.detail, notMarked)
 	case j.tables.list[e.table].inSnapshot:
-		return InFlight, "the snapshot of its table has not ended"
+		return InFlight, "the snapshot of the row's table has not finished"
 	case e.state.has(dropped) && !e.shape.has(poison) && j.insists():
-		return Missing, "it is not in Kafka, and has the failed status"
+		return Missing, "the row is not in Kafka, and is marked as failed"
 	case e.state.has(dropped) && !e.shape.has(poison) && j.doubtsFailure(e):
 		e.joined |= explained
-		return Unknown, "it is not in Kafka, and has the failed status; unless the relay has skipped it, it may be " +
-			`lost, and "outbox-relay replay --where" publishes it`
+		return Unknown, `the row is not in Kafka, and is marked as failed; unless the relay skipped it, ` +
+			`the row may be lost; to publish it, use "outbox-relay replay --where"`
 	case e.state.has(dropped):
 		return Skipped, cmp.Or(e.detail, "the relay has marked it as failed")
 	case e.state.has(foreignStatus):
-		return Unknown, "it is not in Kafka, and with its status the relay will not poll it; see after_publish.values"
+		return Unknown, "the row is not in Kafka, and has a status that the relay does not poll for; " +
+			"see after_publish.values"
 	case e.loose.has(looseRoute):
-		return Unknown, "its rule, topic or key depends on a column that marking changes; try " + j.binlogFlags()
+		return Unknown, "the row's rule, topic or key depends on a column that changes when the row is marked; try " +
+			j.binlogFlags()
 	case t.former && t.denied != nil:
-		return Unknown, "its former topic cannot be read: " + t.denied.Error()
+		return Unknown, "the row's former topic cannot be read: " + t.denied.Error()
 	case t.hides(e), j.rejects.deadLettersHidden:
 		j.report.Premature = "an open Kafka transaction may hide records"
-		return Unknown, "an open Kafka transaction may hide its record"
+		return Unknown, "an open Kafka transaction may hide the row's record"
 	case e.timing.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):
-		return Unknown, "marking has changed its timestamp, so its record may be older than those that were read"
+		return Unknown, "marking the row changed its timestamp, so its record may be older than the records that were read"
 	case j.caveats.noProgress != "" && j.mayBeAnonymous(e, t):
-		return Unknown, "no record has its id, and " + j.caveats.noProgress
+		return Unknown, "no record has the row's id, and " + j.caveats.noProgress
 	case j.caveats.noProgress != "":
-		return Unknown, "it is not in Kafka, and " + j.caveats.noProgress
+		return Unknown, "the row is not in Kafka, and " + j.caveats.noProgress
 	}
 	concerns := j.tables.concerns(e)
 	// Without a start, a loss would have a repair repeat all that has ever expired.
@@ -71,16 +74,17 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	e.joined |= when(explained, status != Missing || cut)
 	switch {
 	case status != Missing && !t.Compacted && !e.shape.has(poison) && j.insists():
-		return Missing, "it is not in Kafka, which has deleted old records, so it may also have expired"
+		return Missing, "the row is not in Kafka; Kafka has deleted old records, so the row's record may have expired"
 	case status != Missing && !t.Compacted && !e.shape.has(poison) && slices.ContainsFunc(j.losses, bounded):
-		return Missing, "it is part of a possible loss; Kafka has deleted old records, so it may also have expired"
+		return Missing, "the row is part of a possible loss; Kafka has deleted old records, " +
+			"so the row's record may also have expired"
 	case status != Missing && j.tables.nearLoss(e):
-		return Unknown, detail + `; it is part of a possible loss, and "outbox-relay replay --where" publishes it`
+		return Unknown, detail + `; the row is part of a possible loss; to publish it, use "outbox-relay replay --where"`
 	case status == Expired && e.shape.has(poison) && j.request.Partition != "":
 		return Skipped, e.detail
 	case status == Expired && e.state.has(unmarked) && j.request.Partition != "":
-		return Unknown, detail + `, and no mark shows that it was published; "outbox-relay replay" publishes it, ` +
-			"or drop the partition yourself if you know that it was sent"
+		return Unknown, detail + `, and the row is not marked as published; publish it with "outbox-relay replay", ` +
+			`or drop the partition yourself if you know that it was sent`
 	case status != Missing:
 		return status, detail
 	case e.shape.has(poison):
@@ -90,11 +94,12 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	case j.request.Debezium:
 		return Missing, notFromDebezium
 	case j.mayBeAnonymous(e, t):
-		return Missing, "no record has its id, but another sender may have published it without one"
+		return Missing, "no record has the row's id, but another publisher may have sent the row without an id"
 	case !e.ids.has(hasID):
-		return Missing, "no record is equal to it; without an id header, an altered row also looks missing"
+		return Missing, "no record is identical to the row; without an id header, " +
+			"a row that was changed after publishing also looks missing"
 	}
-	return Missing, "it is neither in Kafka nor waiting for the relay"
+	return Missing, "the row is neither in Kafka nor waiting for the relay"
 }
 
 // doubtsFailure reports whether a row's failed status may be the application's. Binlog mode publishes such a row.
@@ -122,19 +127,22 @@ func (j *joiner) retentionLoss(e *entry, t *topic) (Status, string) {
 		switch {
 		case !old:
 		case e.timing.has(assumedZone) && slices.ContainsFunc(own, nearCut):
-			return Unknown, "it has expired if its DATETIME is in another time zone than the server's; set poll.time_zone"
+			return Unknown, "the row's record may have expired, if the row's DATETIME is not in the server's time zone; " +
+				"set poll.time_zone"
 		case !slices.ContainsFunc(own, hasOlder) && slices.ContainsFunc(t.partitions, cutAfter):
-			return Unknown, "its partition has lost no record, but it has expired if the topic had fewer partitions then"
+			return Unknown, "Kafka has deleted no records from the row's partition, but the record may have expired from " +
+				"another partition if the topic had fewer partitions at the time"
 		}
 		return Missing, ""
 	}
 	switch {
 	case old:
-		return Expired, "it is older than the topic's retention.ms"
+		return Expired, "the row is older than the topic's retention.ms"
 	case e.millis == 0:
-		return Unknown, "its partition has lost old records, and the row has no time; use --time-column or --since"
+		return Unknown, "Kafka has deleted old records from the row's partition, and the row's age is unknown; " +
+			"use --time-column or --since"
 	case t.SizeLimit:
-		return Expired, "it is older than the records that fit the topic's retention.bytes"
+		return Expired, "the row is older than the records that fit within the topic's retention.bytes"
 	}
-	return Unknown, "it is older than the first record that its partition retains, but within retention.ms"
+	return Unknown, "the row is older than the first record that its partition retains, but is within retention.ms"
 }

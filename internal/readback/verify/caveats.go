@@ -41,7 +41,7 @@ func (c *caveats) deletedUnproved(format string, args ...any) {
 // premature returns Report.Premature, as far as the relay is the cause.
 func (c *caveats) premature() string {
 	if c.halts {
-		return "the relay halts before it has passed all rows"
+		return "the relay halts before it reaches all of the rows"
 	}
 	return c.noProgress
 }
@@ -50,7 +50,8 @@ func (c *caveats) premature() string {
 func (c *caveats) checkHalt(d *description) {
 	if !c.halts && d.shape.has(poison) && !d.shape.has(earlierRules) && c.HaltsOnPoison(int(d.rec.Rule)) {
 		c.halts = true
-		c.unproved(`the relay halts at %s id %s, a %s; it and the rows after it wait for you, see "outbox-relay status"`,
+		c.unproved(`the relay halts at %s id %s, a %s; that row and all later rows wait until you resolve the halt; `+
+			`see "outbox-relay status"`,
 			d.rec.Table, d.id, d.detail)
 	}
 }
@@ -82,9 +83,9 @@ func (c *caveats) checkNamed(found int64) {
 
 // noteExcused says what became of the rows that the history does not cover.
 func (c *caveats) noteExcused(counts map[Status]int64) {
-	const remedy = "; --strict counts such rows as missing, so that --repair publishes them"
+	const remedy = "; to publish such rows, use --strict with --repair"
 	if n := counts[BeforeHistory]; n > 0 {
-		c.unproved("%s older than the stored rules, and may have been published in another form"+remedy, rowsAre(n))
+		c.unproved("%s older than the stored rules, and may have been published in a different form"+remedy, rowsAre(n))
 	}
 	switch n := counts[BeforeStart]; {
 	case n == 0, c.request.ID != "":

@@ -227,7 +227,7 @@ func (j *joiner) prepareRepair(e *entry) {
 	e.assume(&e.appendForms(nil)[1])
 	e.detail = compared.detail
 	if e.topic != compared.topic {
-		e.detail += "; its topic was then " + j.topics.list[compared.topic].name
+		e.detail += "; at the time, the row's topic was " + j.topics.list[compared.topic].name
 	}
 	switch {
 	case !j.topics.list[e.topic].Compacted:
@@ -235,6 +235,6 @@ func (j *joiner) prepareRepair(e *entry) {
 		e.shape |= compared.shape & noRepair
 	default:
 		e.shape |= noRepair
-		e.detail += "; a repair leaves it out, because its key may have a newer value under today's rules"
+		e.detail += "; --repair skips this row, because its key may have a newer value under the current rules"
 	}
 }

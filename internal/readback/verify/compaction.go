@@ -167,7 +167,7 @@ func (j *joiner) joinKeys() error {
 func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 	if newer := j.replacement(g, e); newer != nil && e.status == Missing {
 		e.foundAt(newer)
-		return j.settle(e, Compacted, "its key has a newer record")
+		return j.settle(e, Compacted, "the row's key has a newer record")
 	}
 	t := j.topics.list[e.topic]
 	age := 1
@@ -179,25 +179,26 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 	switch {
 	case e.status == Different && (age <= 0 || g.records > 0 && e.at != g.last.at):
 		e.shape |= noRepair
-		return j.settle(e, Different, e.detail+"; its key has another value now")
+		return j.settle(e, Different, e.detail+"; the row's key now has a different value")
 	case e.status == Different && t.hides(e):
 		e.shape |= noRepair
-		return j.settle(e, Different, e.detail+"; an open Kafka transaction may hide a newer value of its key")
+		return j.settle(e, Different, e.detail+"; an open Kafka transaction may hide a newer value for the row's key")
 	case age <= 0 && t.intact(e):
 		e.shape |= noRepair
-		return j.settle(e, Missing, e.detail+"; a repair leaves it out, because its key may have a newer value")
+		return j.settle(e, Missing, e.detail+"; --repair skips this row, because its key may have a newer value")
 	case age <= 0:
 		e.foundAt(&g.last)
-		return j.settle(e, Unknown, "the topic is compacted, and its key has a record that may be newer")
+		return j.settle(e, Unknown, "the topic is compacted, and the row's key has a record that may be newer")
 	case g.records == 0 && e.status == Missing && t.mayHaveLostKey(e, time.Now()):
 		if g.tombstone != nil && (g.tombstone.seq == e.seq || j.compareAge(g.tombstone, e) > 0) {
-			return j.settle(e, Compacted, "a tombstone has removed its key")
+			return j.settle(e, Compacted, "a tombstone has removed the row's key")
 		}
-		return j.settle(e, Unknown, "the topic is compacted, and a tombstone may have removed its key")
+		return j.settle(e, Unknown, "the topic is compacted, and a tombstone may have removed the row's key")
 	}
 	if e.status == Missing && g.records > 0 && j.dependsOnZone(e, &g.last) {
 		e.shape |= noRepair
-		e.detail += "; to repair it, set poll.time_zone, which shows whether its key's value is older"
+		e.detail += "; to repair this row, set poll.time_zone, so that verify can tell whether the key's value in Kafka " +
+			"is older"
 	}
 	older := new(*e)
 	older.id, older.forms = slices.Clone(e.id), slices.Clone(e.forms)
@@ -212,7 +213,7 @@ func (j *joiner) matchKey(g *keyGroup, e *entry) error {
 		g.newest.shape |= noRepair
 	}
 	older.shape |= noRepair
-	return j.settle(older, older.status, older.detail+"; a repair publishes only the newest row of its key")
+	return j.settle(older, older.status, older.detail+"; --repair publishes only the newest row for each key")
 }
 
 // dependsOnZone reports whether a row that seems newer than a record would be older in another time zone.

@@ -37,7 +37,8 @@ func (v *Verifier) addConsumers(ctx context.Context, trace *Trace) {
 		if !known {
 			var err error
 			if t, err = v.groupsOf(ctx, at.Topic); err != nil {
-				trace.Notes = append(trace.Notes, fmt.Sprintf("groups of topic %s may be left out: %v", at.Topic, err))
+				trace.Notes = append(trace.Notes, fmt.Sprintf("the list of consumer groups for topic %s may be incomplete: %v",
+					at.Topic, err))
 			}
 			if len(t.opaque) > 0 {
 				trace.Notes = append(trace.Notes, fmt.Sprintf("share and streams groups may read topic %s, "+
@@ -57,11 +58,11 @@ func (v *Verifier) addConsumers(ctx context.Context, trace *Trace) {
 		trace.Records[i].Consumers = consumersOf(trace.Records[i].Location)
 	}
 	if found {
-		trace.Notes = append(trace.Notes, "a committed offset is no proof that the event had its effect; "+
-			"groups that this user may not Describe are left out")
+		trace.Notes = append(trace.Notes, "a committed offset does not prove that the consumer processed the event; "+
+			"groups that this Kafka user is not allowed to Describe are not shown")
 	} else if len(topics) > 0 && len(trace.Notes) == notes {
-		trace.Notes = append(trace.Notes, "no consumer group that this user may Describe reads the topic; "+
-			"outbox-relay config grants prints that ACL as optional")
+		trace.Notes = append(trace.Notes, "no consumer group was found for the topic, but this Kafka user sees only the "+
+			"groups that it is allowed to Describe; outbox-relay config grants prints that optional ACL")
 	}
 }
 

@@ -26,10 +26,12 @@ import (
 // Under a permit, the relay publishes that version itself, with the position of the INSERT. No other row has that.
 
 const (
-	wasCorrected      = "a command has published it after a correction; only the values of its INSERT are known"
-	expiredCorrection = "a command has published it after a correction, and Kafka no longer has to retain that record"
-	lostCorrection    = "it could not be published, and is deleted; if it was published after a correction, that " +
-		"record may be lost, so insert the corrected row again with a new id"
+	wasCorrected = "the row was corrected and then published by a command; only the values of its original INSERT " +
+		"are known"
+	expiredCorrection = "the row was corrected and then published by a command, and that record may since have expired " +
+		"from Kafka"
+	lostCorrection = "the row could not be published, and has been deleted; if a corrected version was published, " +
+		"that record may be lost, so insert the corrected row again with a new id"
 )
 
 // badRow is a deleted row that a command may have published.
@@ -159,7 +161,7 @@ func (j *joiner) findCorrections(sought soughtRows) error {
 		j.rejects.corrections[row.seq] = nil
 	}
 
-	s := topicSearch{since: time.UnixMilli(since).Add(-lookBack), hint: "one may be a corrected row's"}
+	s := topicSearch{since: time.UnixMilli(since).Add(-lookBack), hint: "looking for the record of a corrected row"}
 	s.skips = func(name string) bool {
 		_, known := j.topics.index[name]
 		return slices.Contains(j.DeadLetterTopics, name) || !cmp.Or(known, everywhere)

@@ -54,10 +54,10 @@ func (src *rowSource) checkDeletes(t *outboxread.Table) {
 	case src.request.ID != "", src.request.From == FromTable:
 		src.caveats.note(text)
 	case src.Rows.Binlog == nil && src.request.Where == "":
-		src.caveats.deletedUnproved(text + "; read it with --set source.mode=binlog, select younger rows with --since, " +
-			"or accept that with --from table")
+		src.caveats.deletedUnproved(text + "; read the binlog with --set source.mode=binlog, " +
+			"select newer rows with --since, or check only the tables with --from table")
 	default:
-		src.caveats.deletedUnproved(text + "; select younger rows with --since, or accept that with --from table")
+		src.caveats.deletedUnproved(text + "; select newer rows with --since, or check only the tables with --from table")
 	}
 }
 
@@ -68,8 +68,8 @@ func (src *rowSource) checkReach(ctx context.Context) error {
 		return nil
 	}
 	if q.Where != "" && q.From == FromAuto && src.ledger.rows == 0 {
-		src.caveats.unproved("--where matches no row, and cannot select deleted ones; " +
-			"use --since, or accept that with --from table")
+		src.caveats.unproved("--where matches no row, and cannot select deleted rows; use --since, " +
+			"or check only the tables with --from table")
 	}
 	tablesOnly := q.Where != "" || q.From == FromTable
 	if src.lossesErr != nil && !tablesOnly {
@@ -77,7 +77,7 @@ func (src *rowSource) checkReach(ctx context.Context) error {
 	}
 	archivedUntil, _ := src.Rows.ArchivedUntil(ctx) // zero proves nothing
 	for _, l := range src.losses {
-		const ending = `; once that is settled, run "outbox-relay dismiss %[1]s"`
+		const ending = `; once you have dealt with its rows, run "outbox-relay dismiss %[1]s"`
 		archived := !src.binlogFrom.After(l.From) && !l.To.After(archivedUntil.Add(time.Second))
 		begin := src.binlogBegin
 		if l.Reason == loss.BinlogReset { // it has whole seconds, and the reset may have taken rows of its first one
@@ -90,8 +90,9 @@ func (src *rowSource) checkReach(ctx context.Context) error {
 		case src.named: // checkNamed notices those that were out of reach
 			src.caveats.note("possible loss %s (%s) is open"+ending, l.ID, l.Reason)
 		case len(tables) > 0:
-			src.caveats.unproved("possible loss %s (%s) is not checked, because no rule covers %s; unless that is meant, "+
-				"add the rule with from: snapshot and run this again"+ending, l.ID, l.Reason, strings.Join(tables, ", "))
+			src.caveats.unproved("possible loss %s (%s) is not checked, because no rule covers %s; "+
+				"unless that is intended, add the rule with from: snapshot and run this command again"+ending, l.ID, l.Reason,
+				strings.Join(tables, ", "))
 		case src.Rows.Binlog == nil && l.Reason == loss.Audit: // it has found the rows in their tables
 			src.caveats.note("possible loss %s (%s) is open; any of its rows that you have deleted are not checked"+ending,
 				l.ID, l.Reason)
@@ -99,8 +100,8 @@ func (src *rowSource) checkReach(ctx context.Context) error {
 			src.caveats.deletedUnproved("possible loss %s (%s) may include deleted rows, which poll mode cannot check"+ending,
 				l.ID, l.Reason)
 		case unread && !tablesOnly:
-			src.caveats.deletedUnproved("possible loss %s (%s) is not all in the binlog that was read, so its deleted rows "+
-				"are not checked"+ending, l.ID, l.Reason)
+			src.caveats.deletedUnproved("possible loss %s (%s) extends beyond the binlog that was read, "+
+				"so its deleted rows are not checked"+ending, l.ID, l.Reason)
 		default:
 			src.caveats.note("possible loss %s (%s) is open"+ending, l.ID, l.Reason)
 		}
@@ -137,7 +138,7 @@ func (src *rowSource) binlogTooShort() {
 
 func (src *rowSource) binlogUnreadable(cause string) {
 	src.unreadable = true
-	src.caveats.unproved("deleted rows are checked only in part: %s; try a later --since%s", cause, src.orTables())
+	src.caveats.unproved("only some of the deleted rows were checked: %s; try a later --since%s", cause, src.orTables())
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
@@ -155,7 +156,7 @@ func (src *rowSource) covered() (lines []string) {
 		}
 		line += ", " + src.selectedRows(t.Dating)
 		if t.narrowed {
-			line += ", from the first id of the hour before (--strict reads lower ids too)"
+			line += ", starting at the first id of the preceding hour (--strict also reads lower ids)"
 		}
 		lines = append(lines, line)
 	}
@@ -181,10 +182,10 @@ func (src *rowSource) selectedRows(d outboxread.Dating) string {
 	}
 	switch {
 	case src.named:
-		return "the named rows"
+		return "the rows with the given ids"
 	case !s.Timed():
 	case d.Column == "":
-		parts = append(parts, "of any age, since it has no time column")
+		parts = append(parts, "of any age, because the table has no time column")
 	default:
 		parts = append(parts, "with "+d.Column)
 		if !s.Since.IsZero() {

@@ -86,7 +86,7 @@ func TestARowThatTheApplicationDeletedIsNotOverlooked(t *testing.T) {
 	s.insert(2, "b") // the id comes again
 	s.relay()
 	s.verify(1, "2 delivered, 2:missing")
-	s.prints(6, "cannot select deleted ones", "verify", "--where", "aggregate_id = 'a' AND id = 2")
+	s.prints(6, "cannot select deleted rows", "verify", "--where", "aggregate_id = 'a' AND id = 2")
 	s.prints(0, "covered: no deleted rows", "verify", "--from", "table")
 	s.equal("repaired", s.verify(0, "2 delivered, 2:missing", "--since", "1h", "--repair", "--yes").Repaired, 1)
 	s.equal("records", s.contents(s.topic), "a=1 b=2 a=2")
@@ -204,7 +204,7 @@ func TestALostRowBetweenRetainedRecordsHasNotExpired(t *testing.T) {
 func TestABinlogThatIsYoungerThanItsTableProvesNothing(t *testing.T) {
 	t.Parallel()
 	s := started(t, setup{rule: idRule})
-	s.prints(0, "the binlog is younger than --since", "replay", "--since", "3000d", "--yes")
+	s.prints(0, "the binlog does not go back as far as --since", "replay", "--since", "3000d", "--yes")
 	restored := time.Now().AddDate(-5, 0, 0)
 	s.insertUnlogged(1, "a")
 	s.unlogged("UPDATE outbox SET created_at = '" + restored.Format(time.DateOnly) + "'")
@@ -236,7 +236,7 @@ func TestTheCommandOfAPossibleLossRepairsWhatTheTableHas(t *testing.T) {
 	s.insert(3, "a")
 	s.sql("DELETE FROM outbox WHERE id = 3")
 	s.purgeBinlogs()
-	s.prints(6, "the relay halts before it gets further (purged)", "verify")
+	s.prints(6, "the relay halts before it can read further (purged)", "verify")
 	s.run(0, "run", "--until-caught-up", "--set", "source.on_gap=skip")
 	var losses loss.List
 	s.editCheckpoint(func(c *checkpoint.Checkpoint) { losses = c.Losses })
@@ -254,7 +254,7 @@ func TestTheCommandOfAPossibleLossRepairsWhatTheTableHas(t *testing.T) {
 	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
 		s.must(c.GTIDSet.UnmarshalText([]byte(s.executed() + ",3e11fa47-71ca-11e1-9e33-c80aa9429562:1")))
 	})
-	s.prints(6, "lacks transactions that the relay has passed", "verify", "--from", "table")
+	s.prints(6, "is missing transactions that the relay has already read", "verify", "--from", "table")
 }
 
 func TestOneRecordDoesNotCountForEqualRowsOfTwoSources(t *testing.T) {

@@ -67,7 +67,8 @@ func (r *rejects) loadProgress(ctx context.Context, t *topic) {
 
 	progress, err := r.DeadLetterProgress(ctx, t.name)
 	if err != nil {
-		r.caveats.note("rows that were published from %s count as dead-lettered if their records are lost: %v", t.name, err)
+		r.caveats.note("rows that were redriven from %s are reported as dead-lettered if their records are lost: %v",
+			t.name, err)
 		return
 	}
 	t.progress = progress

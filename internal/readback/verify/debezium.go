@@ -14,8 +14,8 @@ import (
 
 // This file has what differs when the records are Debezium's. No relay has run, so no row is in flight.
 
-const notFromDebezium = "Debezium has published no record with its id there; compare the topic and header_converter, " +
-	"and if Debezium lags, use an earlier --until"
+const notFromDebezium = "Debezium has published no record with the row's id to this topic; " +
+	"compare the topic and header_converter, and if Debezium is lagging, use an earlier --until"
 
 // verifyDebezium compares the INSERTs in the binlog, which are what Debezium has read, with its records.
 func (v *Verifier) verifyDebezium(ctx context.Context, q Request) (*Report, error) {

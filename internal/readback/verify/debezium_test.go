@@ -39,7 +39,7 @@ func TestDebeziumsRecordsAreComparedWithoutACheckpoint(t *testing.T) {
 	configure(right)
 	s.verify(0, "8 delivered", compare[1:]...)
 	s.prints(1, "the partition differs", append(compare, "--set", "kafka.partitioner=crc32")...)
-	s.prints(64, "needs a time", "verify", "--debezium")
+	s.prints(64, "needs an end time", "verify", "--debezium")
 	s.prints(64, "leave out --repair", append(compare, "--repair", "--since", "1h")...)
 	for options, want := range map[string]string{
 		"key_converter: json, value_converter: string": `Debezium's is "key-1" and the relay's would be "\"key-1\""`,

@@ -61,9 +61,10 @@ func (j *joiner) checkOlderRecord(e *entry) {
 	}
 	for _, l := range j.losses {
 		if t := j.tables.list[e.table]; l.Reason == loss.Audit && namesTable(l, t.parsed) {
-			j.caveats.unproved("the rows of table %s have no time and their records no id, so the record of a deleted row can "+
-				`hide an equal one; if a row of possible loss %s was never listed as missing, publish it with `+
-				`"outbox-relay replay --where"`, t.name, l.ID)
+			j.caveats.unproved(`the rows of table %s have no time column and their records have no id, `+
+				`so the record of a deleted row can be mistaken for that of an identical row; `+
+				`if a row of possible loss %s was never listed as missing, publish it with "outbox-relay replay --where"`,
+				t.name, l.ID)
 		}
 	}
 }
@@ -73,8 +74,8 @@ func (j *joiner) checkExpired(e *entry) {
 	t := j.tables.list[e.table]
 	mayBeBackdated := t.backdated && !e.isLogged()
 	if e.timing.has(backdated) || mayBeBackdated {
-		j.caveats.unproved("rows of table %s whose timestamp is older than the records in Kafka are not checked, because no "+
-			"column says when they were written; if there is one, name it with --time-column", t.name)
+		j.caveats.unproved("rows of table %s whose timestamp is older than the records in Kafka are not checked, "+
+			"because it is not known when they were written; if a column holds that time, pass it with --time-column", t.name)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string) {
 	switch {
 	case j.request.OnlyUnmarked && e.mayBeInherited():
-		return BeforeStart, "the old sender may have published it"
+		return BeforeStart, "the previous publisher may have published the row"
 	case j.request.Strict, j.tables.mayBeLost(e, e.history.has(eraProved|skippedByHand) || e.isLogged()):
 		return status, detail
 	}
@@ -22,30 +22,33 @@ func (j *joiner) excuse(e *entry, status Status, detail string) (Status, string)
 	asInserted := e.isDeleted() || j.window != nil // so the record of its correction differs
 	switch {
 	case e.history.has(skippedByHand) && (status != Different || asInserted):
-		return Skipped, `an operator has dropped it with "outbox-relay skip" or "fix --give-up"; once it is corrected, ` +
-			"verify publishes it with --ids, --strict and --repair"
+		return Skipped, `an operator discarded the row with "outbox-relay skip" or "fix --give-up"; ` +
+			`to publish it after correcting it, run verify with --ids, --strict and --repair`
 	case e.shape.has(oversized) && status == Missing:
-		return Skipped, "it is too large for its topic, and the poison policy was skip"
+		return Skipped, "the row is too large for its topic, and the poison policy was skip"
 	case e.era == rulehistory.BeforeSnapshot && j.ranBefore(e):
 	case e.era == rulehistory.BeforeStart, e.era == rulehistory.BeforeSnapshot:
-		return BeforeStart, "it was written before the relay began to publish its table"
+		return BeforeStart, "the row was written before the relay began to publish its table"
 	case e.era == rulehistory.BeforeMove:
-		return BeforeStart, "it is from before the move to this Kafka cluster"
+		return BeforeStart, "the row was written before the move to this Kafka cluster"
 	case status == Unknown:
 	case e.era == rulehistory.AroundStart:
-		return Unknown, "it is " + status.String() + ", but may be from before the relay began to publish its table " +
-			"to this cluster" + orStrict
+		return Unknown, "the row is " + status.String() +
+			", but may have been written before the relay began to publish its table to this cluster" + orStrict
 	case e.rulesUnknown():
-		return BeforeHistory, "it is " + status.String() + " under the known rules, but its earlier ones are not stored"
+		return BeforeHistory, "the row is " + status.String() +
+			" under the known rules, but the rules that applied when it was written are not stored"
 	case e.history.has(unbuilt):
-		return Unknown, "its table has lost a column that its earlier rules need" + orStrict
+		return Unknown, "the table no longer has a column that the row's earlier rules need" + orStrict
 	case status == Different:
 	case e.history.has(maybeLeftOut) && j.window == nil:
-		return Unknown, "it is not in Kafka, and only the binlog shows whether the earlier rules left it out" + orStrict
+		return Unknown, "the row is not in Kafka, and only the binlog can show whether the earlier rules left it out" +
+			orStrict
 	case deleted && e.history.has(maybeElsewhere):
-		return Unknown, "it is not in Kafka, and may have gone to a topic that has been deleted" + orStrict
+		return Unknown, "the row is not in Kafka, and may have been published to a topic that has since been deleted" +
+			orStrict
 	case deleted:
-		return Expired, "its former topic has been deleted"
+		return Expired, "the row's former topic has been deleted"
 	}
 	return status, detail
 }

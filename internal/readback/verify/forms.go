@@ -106,7 +106,7 @@ func union(a, b []string) []string {
 func (b *formBuilder) checkRulesKept(now *rulehistory.History) {
 	present := func(h *rulehistory.History) rulehistory.Rules { return h.Periods[len(h.Periods)-1].Rules }
 	if then := b.past.history; then != nil && now != nil && !present(then).Equal(present(now)) {
-		b.caveats.noProgress = "the relay's rules have changed meanwhile; run this again"
+		b.caveats.noProgress = "the relay's rules have changed during this check; run the command again"
 	}
 }
 

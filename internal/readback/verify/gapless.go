@@ -107,7 +107,7 @@ func (ts *tableSet) noteWitness(e, record *entry) {
 // lacking describes the ids that no row has, from one up to the counter. It returns "" if there are none.
 func (s *serials) lacking(from uint64) string {
 	if s.overflow {
-		return "lacks too many ids to list"
+		return "is missing too many ids to list"
 	}
 	read := loss.NewSpans(s.spans)
 	earlier := read.Absent(loss.Span{First: from, Last: s.witness}).Count()
@@ -121,12 +121,13 @@ func (s *serials) lacking(from uint64) string {
 		parts = append(parts, fmt.Sprintf("the %s %s", quote.Plural(gaps.Count(), "id", "ids"), gaps))
 	}
 	if earlier > 0 {
-		parts = append(parts, quote.Count(earlier, "id")+" from just before the loss that a transaction may have held then")
+		parts = append(parts, quote.Count(earlier, "id")+
+			" from just before the loss, which an open transaction may have been using")
 	}
 	if len(parts) == 0 {
 		return ""
 	}
-	return "lacks " + strings.Join(parts, ", and ")
+	return "is missing " + strings.Join(parts, ", and ")
 }
 
 // Gaps returns the tables of Request.Loss that may have lost rows which the binlog lacks. Call it only if the report is
@@ -177,7 +178,7 @@ func gapOf(
 	s *serials, l loss.Loss, since time.Time, hasRow func(id uint64) (bool, error),
 ) (why string, complete bool, err error) {
 	if s == nil {
-		return "has no AUTO_INCREMENT key that shows deleted rows", false, nil
+		return "has no AUTO_INCREMENT key that would reveal deleted rows", false, nil
 	}
 	first := cmp.Or(s.first, s.Next)
 	from, continues := max(s.settled, first-1, 1), s.witness > 0

@@ -27,27 +27,30 @@ func TestWhichIDsShowThatNoRowWasDeleted(t *testing.T) {
 		why      string
 		complete bool
 	}{
-		"a witness":             {read: serials{spans: all, witness: 2}, complete: true},
-		"perhaps truncated":     {read: serials{spans: all}, why: unproved, complete: true},
-		"older in every zone":   {read: serials{spans: all, firstMicros: ago(27 * time.Hour)}, complete: true},
-		"older in some zones":   {read: serials{spans: all, firstMicros: ago(time.Hour)}, why: unproved, complete: true},
-		"a gap":                 {read: serials{spans: holed, witness: 2}, why: "lacks the id 4"},
-		"a gap long before":     {read: serials{spans: holed, witness: 6, settled: 5}, complete: true},
-		"a gap at the end":      {read: serials{spans: []loss.Span{{First: 1, Last: 8}}, witness: 2}, why: "lacks the id 9"},
-		"too many gaps":         {read: serials{spans: all, witness: 2, overflow: true}, why: "lacks too many ids to list"},
+		"a witness":           {read: serials{spans: all, witness: 2}, complete: true},
+		"perhaps truncated":   {read: serials{spans: all}, why: unproved, complete: true},
+		"older in every zone": {read: serials{spans: all, firstMicros: ago(27 * time.Hour)}, complete: true},
+		"older in some zones": {read: serials{spans: all, firstMicros: ago(time.Hour)}, why: unproved, complete: true},
+		"a gap":               {read: serials{spans: holed, witness: 2}, why: "is missing the id 4"},
+		"a gap long before":   {read: serials{spans: holed, witness: 6, settled: 5}, complete: true},
+		"a gap at the end": {read: serials{spans: []loss.Span{{First: 1, Last: 8}}, witness: 2},
+			why: "is missing the id 9"},
+		"too many gaps": {read: serials{spans: all, witness: 2, overflow: true},
+			why: "is missing too many ids to list"},
 		"an older row":          {read: serials{spans: late}, older: 4, complete: true},
 		"older rows were swept": {read: serials{spans: late}, why: unproved},
 		"an empty table":        {why: unproved},
 		"a gap just before": {
 			read: serials{spans: holed, witness: 6},
-			why:  "lacks 1 id from just before the loss that a transaction may have held then",
+			why:  "is missing 1 id from just before the loss, which an open transaction may have been using",
 		},
 		"Kafka has lost records": {
 			read: serials{spans: late}, loss: loss.Loss{Reason: loss.KafkaTruncated, From: since},
-			why: "lacks the id 4, and " + unproved,
+			why: "is missing the id 4, and " + unproved,
 		},
 		"Kafka has lost all": {
-			read: serials{spans: late}, loss: loss.Loss{Reason: loss.KafkaTruncated}, why: "lacks the ids 1..4, and " + unproved,
+			read: serials{spans: late}, loss: loss.Loss{Reason: loss.KafkaTruncated}, why: "is missing the ids 1..4, and " +
+				unproved,
 		},
 	} {
 		c.read.Next = 10

@@ -41,7 +41,7 @@ func TestTheAdviceOnARuleThatMarkingChangesWorksInPollMode(t *testing.T) {
 	s.insert(2, "b")
 	s.sql("UPDATE outbox SET status = 'PUBLISHED' WHERE id = 2")
 	stdout, _ := s.run(6, "verify")
-	_, advice, _ := strings.Cut(stdout, "marking changes; try ")
+	_, advice, _ := strings.Cut(stdout, "changes when the row is marked; try ")
 	advice, _, _ = strings.Cut(advice, "\n")
 	s.verify(1, "1 delivered, 2:missing", strings.Fields(advice)...)
 }

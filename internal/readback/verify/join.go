@@ -26,9 +26,10 @@ type joiner struct {
 }
 
 const (
-	comparedInPart  = "compared in part: the rule reads columns that marking changes, or the schema has changed"
+	comparedInPart = "compared in part, because the rule reads columns that change when a row is marked, " +
+		"or the schema has changed"
 	notMarked       = "the relay has not marked it as published"
-	afterCheckpoint = `the relay has not reached it; if that lasts, see "outbox-relay status"`
+	afterCheckpoint = `the relay has not reached this row yet; if that persists, see "outbox-relay status"`
 )
 
 // evidence is what a group holds before its rows.
@@ -153,9 +154,9 @@ func (j *joiner) joinContents() error {
 func (j *joiner) matchContent(g *group, e *entry) error {
 	switch {
 	case e.shape.has(ignored) && e.shape.has(earlierRules):
-		return j.settle(e, Ignored, "no rule matched it then, and otherwise was ignore")
+		return j.settle(e, Ignored, `no rule matched the row at the time, and "otherwise" was set to ignore`)
 	case e.shape.has(ignored):
-		return j.settle(e, Ignored, "no rule matches, and otherwise is ignore")
+		return j.settle(e, Ignored, `no rule matches the row, and "otherwise" is set to ignore`)
 	case g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half && e.ids.has(hasID) && !e.joined.has(logged):
 		g.unpaired = 0 // only its primary key has changed
 		return nil
@@ -187,7 +188,8 @@ func (j *joiner) matchContent(g *group, e *entry) error {
 		}
 	}
 	if j.window.mayBeOfOtherRow(e) || j.needsRecent(e) && !j.showsAge(e) {
-		return j.settle(e, Unknown, "an equal record may be that of another row; give the rule a header with {id}")
+		return j.settle(e, Unknown, "an identical record exists, but may belong to another row; "+
+			"give the rule a header with {id}")
 	}
 	j.tables.noteWitness(e, &g.first)
 	j.noteNewest(e, g.newest)

@@ -46,15 +46,15 @@ func (v idEvidence) decide() idResult {
 
 	switch {
 	case v.found && !v.ids.has(hasID) && publishable && cannotBeEqual:
-		return idResult{status: Unknown, detail: "its record has no id header and can only be " + comparedInPart +
-			`; if it may be lost, "outbox-relay replay --where" publishes it`}
+		return idResult{status: Unknown, detail: "the record has no id header and can only be " + comparedInPart +
+			`; if the row may be lost, publish it with "outbox-relay replay --where"`}
 	case !v.hasRecord():
 		return idResult{status: Missing}
 	}
 
 	r := v.compare()
 	if r.status == Different && v.formerRelay {
-		r.status, r.detail = Delivered, "it was published before this relay took over, and "+r.detail
+		r.status, r.detail = Delivered, "the row was published before this relay took over, and "+r.detail
 	}
 	return r
 }
@@ -70,20 +70,21 @@ func (v idEvidence) compare() idResult {
 	case v.debezium:
 		return idResult{status: Different, detail: v.difference}
 	case v.earlierForm && v.spare:
-		return idResult{status: Delivered, detail: "it was published in an earlier form", takes: true}
+		return idResult{status: Delivered, detail: "the row was published in an earlier form", takes: true}
 	case !v.sameKey && !v.loose.has(looseRoute):
 		return idResult{status: Different, detail: "the key differs"}
 	case v.loose.has(ambiguous) && !v.otherSchema && !v.sameValue:
-		const why = "a record with its id and key has another value, and may be of another table or source"
+		const why = "a record with the same id and key has a different value, and may come from another table or source"
 		return idResult{status: Unknown, detail: why}
 	case mayBeLost && v.state.has(unmarked) && !v.otherSchema:
-		const why = "it is not marked, and the record with its id has other content, so that may be another row's"
+		const why = "the row is not marked, and the record with its id has different content, " +
+			"so that record may belong to another row"
 		return idResult{status: Different, detail: why}
 	case mayBeLost && !v.spare:
-		const why = `more rows than records have its id; "outbox-relay replay --where" publishes them`
+		const why = `there are more rows than records with this id; to publish the rows, use "outbox-relay replay --where"`
 		return idResult{status: Unknown, detail: why}
 	case v.sharedID && !v.spare:
-		return idResult{status: Unknown, detail: "more rows than records have its id and key"}
+		return idResult{status: Unknown, detail: "there are more rows than records with this id and key"}
 	case v.otherSchema, v.loose.has(looseValue), onlyLooseHeaders:
 		return idResult{status: Delivered, detail: comparedInPart, partly: true, takes: needsOwn}
 	case !v.sameValue:

@@ -54,7 +54,7 @@ func (l *ledger) pairRows(ctx context.Context, tables *tableSet, past *past) err
 	if l.unpaired == nil {
 		return nil
 	}
-	l.Progress.Begin("pairing the rows of the tables and of the binlog")
+	l.Progress.Begin("matching the rows in the tables with those in the binlog")
 	defer l.unpaired.Close()
 	p := pairing{question: l.question, ledger: l, tables: tables, past: past, ctx: ctx}
 	return l.unpaired.each(ctx, p.visit, p.end)

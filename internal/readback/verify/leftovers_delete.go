@@ -51,7 +51,7 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 	}
 	if left := &r.leftovers.left; err == nil && tried > rows.Deleted() {
 		left.Rows += tried - rows.Deleted()
-		left.First = cmp.Or(left.First, "one that the server refuses to delete")
+		left.First = cmp.Or(left.First, "a row that MySQL refuses to delete")
 	}
 	return rows.Deleted(), cmp.Or(lossesErr(), err)
 }

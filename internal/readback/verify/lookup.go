@@ -95,9 +95,10 @@ func (fd *finder) readThroughout(ctx context.Context, topics []*topic, within re
 	switch {
 	case offsets < announcedOffsets:
 	case within == reachAll:
-		fd.Progress.Announce("reading about %d older records, since only they show that a record is absent", offsets)
+		fd.Progress.Announce("reading about %d older records, to confirm that a record is really missing", offsets)
 	default:
-		fd.Progress.Announce("reading about %d records since the oldest row; selecting younger rows narrows that", offsets)
+		fd.Progress.Announce("reading about %d records written since the oldest row; "+
+			"selecting newer rows makes this faster", offsets)
 	}
 
 	unread := func(p partition) kafkaread.Range { return p.read.firstGap(p.floor, p.end) }

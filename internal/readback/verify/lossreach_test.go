@@ -76,7 +76,7 @@ func TestTheRecordOfADeletedEqualRowDoesNotHideALostOne(t *testing.T) {
 	s.rule = strings.TrimSuffix(rule, ", timestamp: created_at")
 	s.verify(0, "2 delivered", "--since", "1m")
 	s.insertUnlogged(3, "a")
-	s.prints(6, "can hide an equal one", "verify", "--since", "1m", "--where", "TRUE")
+	s.prints(6, "can be mistaken for that of an identical row", "verify", "--since", "1m", "--where", "TRUE")
 }
 
 func TestAnIgnoredStatementWriteIsNotProved(t *testing.T) {
@@ -90,7 +90,7 @@ func TestAnIgnoredStatementWriteIsNotProved(t *testing.T) {
 	s.relay()
 	s.editCheckpoint(func(c *checkpoint.Checkpoint) { c.Losses = nil })
 	s.verify(0, "1 delivered", "--until", before)
-	s.prints(6, "deleted rows are checked only in part", "verify")
+	s.prints(6, "only some of the deleted rows were checked", "verify")
 }
 
 // A topic that is older than its retention has deleted records, and an outage may outlast that retention.
@@ -141,8 +141,8 @@ func TestALostRowAboutAnOldEventIsNotTakenForExpired(t *testing.T) {
 	})
 	s.verify(1, "0 delivered, 1:expired, 2:missing", "--from", "table")
 	s.unlogged("ALTER TABLE outbox DROP created_at")
-	s.prints(6, "no column says when they were written", "verify", "--from", "table", "--since", "1m")
-	s.prints(6, "no column says when they were written", "verify", "--from", "table")
+	s.prints(6, "it is not known when they were written", "verify", "--from", "table", "--since", "1m")
+	s.prints(6, "it is not known when they were written", "verify", "--from", "table")
 }
 
 //tier:slow
@@ -277,5 +277,5 @@ func TestABinlogDoesNotCoverTheSecondOfItsReset(t *testing.T) {
 	s.editCheckpoint(func(c *checkpoint.Checkpoint) {
 		c.Losses = c.Losses.Add(loss.Loss{Reason: loss.BinlogReset, From: report.Begin}, time.Now())
 	})
-	s.prints(6, "is not all in the binlog", "verify", "--since", report.Begin.Format(time.RFC3339))
+	s.prints(6, "extends beyond the binlog", "verify", "--since", report.Begin.Format(time.RFC3339))
 }

@@ -42,7 +42,8 @@ func FindLoss(
 		}
 	}
 	return loss.Loss{}, fmt.Errorf(
-		`no possible loss has the id %q; an id changes when its loss grows, so see "outbox-relay status"`, id)
+		`no possible loss has the id %q; the id changes when more rows are added to a loss, `+
+			`so see "outbox-relay status" for the current id`, id)
 }
 
 // RequestOf returns the request for the rows of a possible loss.

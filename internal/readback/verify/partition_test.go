@@ -112,7 +112,7 @@ func TestAPartitionIsNotSafeWhileAnInsertWaits(t *testing.T) {
 	}
 	_, err := db.Exec("INSERT INTO outbox (id, aggregate_id, payload) VALUES (10, 'b', '10')")
 	s.must(err)
-	s.prints(6, "runs a long statement", "verify", "--partition", "p10")
+	s.prints(6, "is running a long statement", "verify", "--partition", "p10")
 	s.sql("COMMIT")
 	s.must(<-inserted)
 	s.relay()
@@ -139,7 +139,7 @@ func TestPartitionsByTime(t *testing.T) {
 			s.verify(0, "1 delivered", "--partition", "old")
 			s.verify(6, "1 delivered", "--partition", "current") // although a later partition has a row
 			s.verify(6, "1 delivered", "--partition", "pmax")
-			s.prints(1, "it has no partition", "verify", "--partition", "p`1")
+			s.prints(1, "the table has no partition", "verify", "--partition", "p`1")
 			s.prints(64, "whole partition", "verify", "--partition", "old", "--since", "1h")
 		})
 	}

@@ -72,15 +72,15 @@ func (p proof) whyListed(t *topic) string {
 	case t.isAbsent():
 		return "topic " + t.name + " " + ErrNoTopic.Error()
 	case p.status == Compacted:
-		return "its key has a newer record, but it may never have been published"
+		return "the row's key has a newer record, but the row itself may never have been published"
 	case p.status != Delivered:
 		return p.status.Words()
 	case p.era == rulehistory.BeforeStart:
 		return BeforeStart.Words()
 	case p.record.id:
-		return "a record has its id, but their values cannot be compared"
+		return "a record has the row's id, but their values cannot be compared"
 	}
-	return "an equal record may be that of another row"
+	return "an identical record exists, but may belong to another row"
 }
 
 // proofOf returns the proof of a row with its final status.

@@ -131,7 +131,7 @@ func (q *question) orTables() string {
 	if q.request.Debezium {
 		return ""
 	}
-	return ", or accept that with --from table"
+	return ", or check only the tables with --from table"
 }
 
 // binlogFlags returns the flags that take the rows from the binlog alone.

@@ -30,7 +30,9 @@ var ErrNoTopic = errors.New("does not exist")
 // CheckRepair reports whether the repair is within its size limit.
 func (r *Report) CheckRepair() error {
 	if r.Repairable > maxRepair {
-		return fmt.Errorf(`%d rows need a repair and the limit is %d; select fewer, or use "outbox-relay replay"`,
+		return fmt.Errorf(`%d rows need to be repaired, but the limit for one repair is %d, `+
+			`so none of them were published; narrow the range, and run "outbox-relay verify --repair" on one part at a `+
+			`time (with --since and --until, or --ids), or use "outbox-relay replay"`,
 			r.Repairable, maxRepair)
 	}
 	return nil

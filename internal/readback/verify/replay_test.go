@@ -78,7 +78,7 @@ func TestUsageErrors(t *testing.T) {
 		"needs a range":    {"verify", "--repair", "--yes"},
 		"not a time":       {"verify", "--since", "soon"},
 		"in the future":    {"verify", "--since", "2999-01-01"},
-		"--from is":        {"verify", "--from", "kafka"},
+		"--from must be":   {"verify", "--from", "kafka"},
 		"needs --since":    {"replay", "--until", "1h"},
 		"later than":       {"replay", "--since", "1h", "--until", "2h"},
 		"--where is empty": {"replay", "--since", "1h", "--where", ""},

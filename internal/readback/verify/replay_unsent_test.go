@@ -142,9 +142,10 @@ func TestReplaySaysThatErasedValuesReturn(t *testing.T) {
 	s.insert(1, "a")
 	s.sql("UPDATE outbox SET payload = '0'")
 
-	s.prints(0, "erased values return; --from table", "replay", since, "--yes")
+	s.prints(0, "erased later will be published again; to send the current values, use --from table", "replay", since,
+		"--yes")
 	out, _ := s.run(0, "replay", since, "--from", "table", "--yes")
-	s.equal("said of the table", strings.Contains(out, "erased values"), false)
+	s.equal("said of the table", strings.Contains(out, "erased later"), false)
 	s.equal("records", s.contents(s.topic), "a=1 a=0")
 }
 
@@ -164,7 +165,7 @@ func TestReplayReachesBackBeforeANewColumn(t *testing.T) {
 	s.insert(2, "a")
 	s.relay()
 
-	s.prints(0, "the rules of their time", "replay", since, "--yes")
+	s.prints(0, "the rules of that time", "replay", since, "--yes")
 	s.equal("records", s.contents(s.topic), "a=1 t=2 a=1 t=2")
 
 	s.run(0, "replay", since, "--set=checkpoint.path=absent", "--yes")

@@ -137,7 +137,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	r.caveats.checkNamed(report.Rows)
 	r.caveats.noteExcused(report.Counts)
 	if report.Counts[InFlight] > 0 && r.request.ID == "" {
-		r.caveats.note(`rows in flight are not in Kafka yet; "outbox-relay status" says whether the relay is delivering`)
+		r.caveats.note(`rows in flight are not in Kafka yet; "outbox-relay status" shows whether the relay is publishing`)
 	}
 
 	report.Notes = slices.Clone(r.caveats.notes)

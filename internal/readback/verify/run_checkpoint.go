@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -47,7 +48,7 @@ func (r *run) loadLosses(ctx context.Context) error {
 	case c.Polling && r.Rows.Binlog != nil:
 		return r.assumePolling(ctx)
 	case !c.Polling && r.Rows.Binlog == nil: // an unmarked row may be one that the relay has passed
-		r.caveats.noProgress = "the relay's checkpoint is still that of binlog mode; add --set source.mode=binlog"
+		r.caveats.noProgress = "the relay's checkpoint was written in binlog mode; add --set source.mode=binlog"
 	}
 	if !r.Rows.Replica || r.Rows.Binlog == nil {
 		return nil
@@ -61,7 +62,7 @@ func (r *run) loadLosses(ctx context.Context) error {
 			return err
 		}
 	}
-	r.caveats.unproved("the replica at %s lacks transactions that the relay has passed; read from the primary",
+	r.caveats.unproved("the replica at %s is missing transactions that the relay has already read; read from the primary",
 		r.Rows.Login.At())
 	return nil
 }
@@ -94,17 +95,18 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	}
 	c, err := r.Checkpoint(ctx)
 	if err == nil && c.Polling {
-		err = errors.New("it is now that of poll mode; run this again")
+		err = errors.New("the relay has switched to poll mode; run the command again")
 	}
 	if errors.Is(err, checkpoint.ErrNotFound) {
 		r.caveats.noProgress = "the relay has no checkpoint yet"
-		r.caveats.note("the relay has not run yet, or its checkpoint is elsewhere, so rows in flight cannot be told from "+
-			"missing ones: %v", err)
+		r.caveats.note("the relay has not run yet, or its checkpoint is stored elsewhere, "+
+			"so rows in flight cannot be distinguished from missing rows: %v", err)
 		return nil
 	}
 	if err != nil {
 		r.caveats.noProgress = "the relay's checkpoint cannot be read"
-		r.caveats.note("cannot read the relay's checkpoint, which tells rows in flight from missing ones: %v", err)
+		r.caveats.note("cannot read the relay's checkpoint, so rows in flight cannot be distinguished from missing "+
+			"rows: %v", err)
 		return nil
 	}
 	r.builder.checkRulesKept(rulehistory.Decode(c.RuleHistory))
@@ -113,7 +115,7 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 		t.inSnapshot = c.Snapshot.Reading() && slices.ContainsFunc(c.Snapshot.Tables, same)
 	}
 	if !c.Paused.IsZero() {
-		r.caveats.note(`the relay is paused; rows stay in flight until "outbox-relay resume"`)
+		r.caveats.note(`the relay is paused; rows stay in flight until you run "outbox-relay resume"`)
 	}
 	return c
 }
@@ -130,7 +132,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	r.Rows.Unread = func(l loss.Loss) {
 		if !r.caveats.halts {
 			r.caveats.halts = true
-			r.caveats.unproved(`the relay has yet to reach rows that it cannot read: %s; see "outbox-relay status"`, l.Detail)
+			r.caveats.unproved(`the binlog after the checkpoint contains rows that the relay cannot read: %s; `+
+				`see "outbox-relay status"`, l.Detail)
 		}
 	}
 	defer func() { r.Rows.Unread = nil }()
@@ -164,13 +167,13 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		return r.ledger.add(ctx, &d.entry)
 	})
 	if lag := scanned.Sub(time.UnixMicro(oldest)); lag > time.Minute {
-		r.caveats.note(`the relay's checkpoint is at least %v behind; see "outbox-relay status"`, lag.Round(time.Second))
+		r.caveats.note(`the relay's checkpoint is at least %s behind; see "outbox-relay status"`, quote.Span(lag))
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
-		r.caveats.noProgress = "the relay halts before it gets further (" + string(halt.Reason) + ")"
+		r.caveats.noProgress = "the relay halts before it can read further (" + string(halt.Reason) + ")"
 		err = nil
 		r.caveats.unproved(`the relay cannot read the binlog after its checkpoint: %s; `+
-			`"outbox-relay status" shows the way out`, halt.Detail)
+			`"outbox-relay status" shows what to do`, halt.Detail)
 	}
 	return err
 }

@@ -84,7 +84,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		if e.state.has(waiting) && !e.shape.has(ignored) {
 			r.caveats.checkHalt(&d)
 			if row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
-				r.caveats.note(`rows have been pending for more than a minute; unless they are delayed, see "outbox-relay status"`)
+				r.caveats.note(`rows have been pending for more than a minute; unless they are delayed on purpose, ` +
+					`see "outbox-relay status"`)
 			}
 		}
 		if r.request.Visit != nil && !row.FromBinlog {

@@ -52,22 +52,23 @@ func (s *standing) withDoubt() (_ result, counted bool) {
 		return r, s.timing.has(undated)
 	}
 
-	itIs, orFix := "it is "+r.status.String(), ""
+	itIs, orFix := "the row is "+r.status.String(), ""
 	if s.nearLoss {
-		orFix = `; it may be part of a possible loss, so "outbox-relay fix" publishes it`
+		orFix = `; the row may be part of a possible loss, so "outbox-relay fix" publishes it`
 	}
 
 	switch {
 	case s.timing.has(otherZone) && s.timing.has(assumedZone):
-		return result{Unknown, itIs + ", and in the range if its DATETIME is in another time zone than the server's; " +
+		return result{Unknown, itIs + ", and falls within the range if its DATETIME is not in the server's time zone; " +
 			"set poll.time_zone" + orFix}, true
 	case s.timing.has(backdated | otherZone):
-		return result{Unknown, itIs + ", and may have been written in the range if its time is that of an event or in " +
-			"another time zone; select it with an earlier --since" + orFix}, true
+		return result{Unknown, itIs + ", and may have been written within the range if its time column holds an event " +
+			"time or uses another time zone; select it with an earlier --since" + orFix}, true
 	case s.nearLoss:
-		return result{r.status, r.detail + "; it has no time, so it may be older than the range"}, true
+		return result{r.status, r.detail + "; the row has no timestamp, so it may be older than the range"}, true
 	}
-	return result{Unknown, itIs + ", but has no time and may be outside the range; select it with --where instead"}, true
+	return result{Unknown, itIs + ", but has no timestamp and may be outside the range; select it with --where instead"},
+		true
 }
 
 func (s Status) needsRepair() bool { return s == Missing || s == Different }

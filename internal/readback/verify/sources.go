@@ -102,8 +102,8 @@ func (t *Tally) Shortfall(ctx context.Context) (string, error) {
 	if err != nil || short == 0 {
 		return "", err
 	}
-	return fmt.Sprintf("sources have equal rows, such as %s, and Kafka has %d too few records for them; "+
-		"which source's are missing is not known", example, short), nil
+	return fmt.Sprintf("several sources have identical rows, such as %s, and Kafka has %d too few records for them; "+
+		"verify cannot tell which source's rows are missing", example, short), nil
 }
 
 // Close releases the temporary file.

@@ -99,10 +99,10 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	defer report.Close()
 	trace.Notes = report.Notes
 	if slices.ContainsFunc(report.run.topics.list, (*topic).mayHideCopies) {
-		trace.Notes = append(trace.Notes, "further copies of a record were not counted; --json counts them")
+		trace.Notes = append(trace.Notes, "duplicates of the record were not counted; use --json to count them")
 	}
 	if since := report.BinlogSince; len(read) > 0 && s.IDColumn != "" && since.After(s.Since) {
-		trace.Notes = append(trace.Notes, "deleted rows are shown from "+formatTime(since)+", when the binlog begins")
+		trace.Notes = append(trace.Notes, "deleted rows are shown only since "+formatTime(since)+", when the binlog begins")
 	}
 	if len(read) == 0 {
 		trace.Records, err = v.recordsWithID(ctx, s)

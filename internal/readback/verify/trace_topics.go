@@ -24,7 +24,7 @@ func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (f
 		return string(h.Value) == s.ID && slices.Contains(headers, string(h.Key))
 	}
 
-	search := topicSearch{since: s.Since, hint: "--since narrows that"}
+	search := topicSearch{since: s.Since, hint: "--since makes this faster"}
 	err = v.readRuleTopics(ctx, search, func(m *sarama.ConsumerMessage) {
 		if len(found) < maxTraced && slices.ContainsFunc(m.Headers, hasID) {
 			found = append(found, TracedRecord{Location: Location{m.Topic, m.Partition, m.Offset}})

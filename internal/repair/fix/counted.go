@@ -45,7 +45,7 @@ func (c *corrections) countedAt(ctx context.Context, halt *relay.HaltStatus) int
 	}
 
 	if c.count == nil || !c.count.Through.Contains(id) {
-		defer c.Operator.ShowProgress("counting the bad rows after the halt")()
+		defer c.Operator.ShowProgress("counting the bad rows that follow the halt")()
 		if c.count, c.countErr = c.Source.CountBadRows(ctx); c.countErr != nil {
 			return -1
 		}
@@ -91,7 +91,7 @@ func (c *corrections) passCounted(ctx context.Context, halt *relay.HaltStatus) (
 	}
 	err := c.follow(ctx, halt, ahead)
 	if ctx.Err() != nil {
-		c.say("The relay goes on with that plan.")
+		c.say("The relay will continue with this plan even though fix was interrupted.")
 	}
 	return true, err
 }
@@ -150,7 +150,7 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows b
 
 	found, err := c.compareCounted(ctx, rows.In(badrows.Corrected, badrows.Sent), !c.rereadsAll(ctx))
 	if err != nil && ctx.Err() == nil {
-		c.say("Warning: cannot read back or mark the corrected rows: %v.", err)
+		c.say("Warning: could not verify the delivery of the corrected rows, or could not mark them: %v.", err)
 	}
 
 	if err := c.refresh(ctx); err != nil { // a halt is shown before the position is stored
@@ -242,14 +242,15 @@ func (c *corrections) giveUpCounted(ctx context.Context) error {
 	case permitted && c.unused == 0:
 		return c.awaitBacklog(ctx)
 	case permitted:
-		return staysOpen("the relay has not passed the first row, and its log says why", c.halt().Steps...)
+		return staysOpen("the relay has not moved past the first bad row; the reason is in the relay's log",
+			c.halt().Steps...)
 	}
 
-	why := "--all takes only rows of the binlog that a rule or a schema rejects, " +
-		"or that exceed a limit which fix can read"
+	why := "--all works only for rows read from the binlog that are rejected by a rule or a schema, " +
+		"or that exceed a size limit which fix can read"
 	if c.countErr != nil {
 		why = fmt.Sprintf("the bad rows cannot be counted: %v", c.countErr)
 	}
 	steps := slices.Concat(c.stepsForAll(&halt), withoutGiveUpAll(c.halt().Steps))
-	return staysOpen("nothing was given up: "+why, steps...)
+	return staysOpen("no rows were discarded: "+why, steps...)
 }

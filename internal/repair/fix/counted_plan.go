@@ -23,7 +23,7 @@ func (in *incident) sayCount(count *badrows.Count, first int, trouble string) {
 
 	total := quote.Count(len(rows), "row")
 	if count.More {
-		total = "Over " + total
+		total = "More than " + total
 	}
 	in.say("%s %s:", total, trouble)
 	in.sayRows("corrected", rows.In(badrows.Corrected, badrows.Sent))
@@ -64,16 +64,16 @@ func (in *incident) sayPassed(published, dropped badrows.Rows) {
 		in.say("Published %s.", quote.Count(len(published), "corrected row"))
 	}
 	if len(dropped) > 0 {
-		in.say("Dropped %s; the relay's log has the ids.", quote.Count(len(dropped), "row"))
+		in.say("Discarded %s. The relay's log lists the ids.", quote.Count(len(dropped), "row"))
 	}
 	if len(dropped.In(badrows.StillBad)) > 0 {
-		in.say("The rows that are still bad stay in their tables until you delete them.")
+		in.say("The discarded rows that you did not correct stay in their tables until you delete them.")
 	}
 }
 
 func whyTooLarge(r *badrows.Row) string {
 	if r.State == badrows.Gone {
-		return fmt.Sprintf("row %s of %s was too large for its topic, and is deleted", labelOf(r), r.Table)
+		return fmt.Sprintf("row %s of %s was too large for its topic, and has since been deleted", labelOf(r), r.Table)
 	}
 	return fmt.Sprintf("row %s of %s still cannot be published", labelOf(r), r.Table)
 }
@@ -92,13 +92,13 @@ func planOf(rows, others badrows.Rows) string {
 		parts = append(parts, "have the relay publish "+quote.Count(n, "corrected row")+" in place of the inserted values")
 	}
 	if n := len(rows.In(badrows.Sent)); n > 0 {
-		parts = append(parts, "continue after "+quote.Count(n, "corrected row")+" that Kafka has")
+		parts = append(parts, "skip "+quote.Count(n, "corrected row")+" already in Kafka")
 	}
 	if n := len(rows.Lost()); n > 0 {
-		parts = append(parts, "drop "+quote.Count(n, "row")+" for good")
+		parts = append(parts, "permanently discard "+quote.Count(n, "row"))
 	}
 	if len(others) > 0 {
-		parts = append(parts, fmt.Sprintf("the relay then halts at row %s of %s", labelOf(&others[0]), others[0].Table))
+		parts = append(parts, fmt.Sprintf("the relay will then halt at row %s of %s", labelOf(&others[0]), others[0].Table))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -140,19 +140,21 @@ func (c *corrections) adviseOnMany(ctx context.Context, halt *relay.HaltStatus) 
 	if c.countErr != nil {
 		c.say("Warning: the bad rows cannot be counted: %v.", c.countErr)
 	}
-	c.say("Each of these rows halts the relay by itself. If there are many, interrupt fix:")
+	c.say("Each of these rows causes a separate halt. If there are many, it is faster to interrupt fix and do this:")
 	c.Operator.ShowSteps(c.stepsForAll(halt))
 }
 
 // stepsForAll returns the changes that end a halt and all like it, where no permit can.
 func (c *corrections) stepsForAll(halt *relay.HaltStatus) (steps problem.Steps) {
 	if halt.GTID == "" {
-		steps = append(steps, problem.Do("to end all such halts at once, correct or delete their rows, and run fix"))
+		steps = append(steps, problem.Do("to resolve all of these halts at once, correct or delete the bad rows, "+
+			"and then run fix"))
 	} else if step, large := c.limitForAll(halt); large {
 		steps = append(steps, step)
 	}
-	return append(steps, problem.Do("to pass all such rows at once, set poison.policy to dead_letter and reload; "+
-		"fix then publishes the corrected ones or gives up the others, and poison.park_keys keeps their order"))
+	return append(steps, problem.Do("to get past all of these rows at once, set poison.policy to dead_letter and "+
+		"reload the configuration; you can then use fix to publish the corrected rows or discard the others; "+
+		"set poison.park_keys to keep each key's rows in order"))
 }
 
 // limitForAll returns the step with which the topic of a halt takes its largest waiting row, if size is the cause.
@@ -165,9 +167,9 @@ func (c *corrections) limitForAll(halt *relay.HaltStatus) (_ problem.Step, large
 	}
 
 	size := c.count.Largest[halt.Topic]
-	text := fmt.Sprintf("to publish all large rows as they were inserted, allow the largest (%d bytes)", size)
+	text := fmt.Sprintf("to publish all large rows as they were inserted, make room for the largest (%d bytes)", size)
 	if limit := int(c.Config.Kafka.MaxRequestSize); limit > 0 && size > limit {
-		text += " in kafka.max_request_size, restart, and allow it"
+		text += ": raise kafka.max_request_size, restart the relay, and raise the topic's limit"
 	}
 	return problem.Run(problem.Fix, text+" with", c.Source.AllowSize(halt.Topic, size)), true
 }

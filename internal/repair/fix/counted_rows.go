@@ -60,7 +60,8 @@ func (in *incident) compareCounted(
 // lacksTopic leaves a problem open because of a corrected row whose finding has NoTopic. then are further steps.
 func lacksTopic(row *badrows.Row, f *verify.Finding, then problem.Steps) error {
 	return &openError{
-		why:     fmt.Sprintf("the corrected row %s of %s is for topic %s, which does not exist", f.ID, f.Table, f.Topic),
+		why: fmt.Sprintf("the corrected row %s of %s would go to topic %s, which does not exist", f.ID, f.Table,
+			f.Topic),
 		steps:   append(problem.Hint("create that topic, or correct the row again"), then...),
 		refused: row.Position(),
 	}

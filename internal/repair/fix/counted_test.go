@@ -97,18 +97,18 @@ func TestManyBadRows(t *testing.T) {
 		"up to one that is not": {rows: "cbc", want: outcome{"permit [corrected]", false, "--give-up --all"}},
 		"none corrected":        {rows: "gg", want: outcome{"retry " + first, false, "--give-up --all"}},
 		"giving up all": {
-			rows: "gcb", request: all, want: outcome{"permit [gone corrected still_bad], gave up", true, "Dropped 2 rows"},
+			rows: "gcb", request: all, want: outcome{"permit [gone corrected still_bad], gave up", true, "Discarded 2 rows"},
 		},
 		"giving up one": {
 			rows: "gg", request: Request{ID: "first", GiveUp: true},
 			want: outcome{"skip " + first + ", dismiss, gave up", true, "--give-up --all"},
 		},
 		"giving up all spares a row that Kafka refuses": {
-			rows: "glg", request: all, want: outcome{"permit [gone], gave up", false, "Dropped 1 row"},
+			rows: "glg", request: all, want: outcome{"permit [gone], gave up", false, "Discarded 1 row"},
 		},
 		"a retry of such a row names its duplicates": {
 			rows: "l", change: func(w *world) { w.rows = nil }, request: Request{DryRun: true},
-			want: outcome{says: "is running; later rows that other partitions have taken are repeated"},
+			want: outcome{says: "using; later rows that already reached other partitions will be duplicated"},
 		},
 		"giving up all at such a row": {rows: "ll", request: all, want: outcome{says: "allow 77"}},
 		"giving up all without a count": {
@@ -184,7 +184,7 @@ func TestOversizedRowsTakeOneSession(t *testing.T) {
 		request Request
 		want    outcome
 	}{
-		"corrected":           {rows: "cc", want: outcome{"permit [corrected corrected]", true, "repeated once"}},
+		"corrected":           {rows: "cc", want: outcome{"permit [corrected corrected]", true, "duplicated once"}},
 		"up to junk":          {rows: "cbc", want: outcome{"permit [corrected]", false, "--give-up --all"}},
 		"junk is not retried": {rows: "bc", want: outcome{says: "allow 77"}},
 		"giving up all":       {rows: "bc", request: all, want: closes("permit [still_bad corrected], gave up")},
@@ -195,7 +195,7 @@ func TestOversizedRowsTakeOneSession(t *testing.T) {
 		"and giving up the halt": {rows: "bc", late: true, request: givingUp, want: outcome{says: "--give-up --all"}},
 		"and giving up all": {
 			rows: "bc", late: true, request: Request{ID: "first", GiveUp: true, All: true, DryRun: true},
-			want: outcome{says: "drop 1 row for good"},
+			want: outcome{says: "permanently discard 1 row"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -50,12 +50,14 @@ type question struct {
 
 var (
 	ofUnpublished = &question{
-		text: "Can anything have deleted outbox rows before they were published, by DELETE, TRUNCATE or DROP?",
-		no:   "nothing has deleted unpublished rows",
+		text: "Could anything have deleted outbox rows before they were published (with DELETE, " +
+			"TRUNCATE or DROP)? Answer no only if you are sure.",
+		no: "no unpublished rows were deleted",
 	}
 	ofPublished = &question{
-		text: "Can anything but the relay have deleted outbox rows of that period, published or not?",
-		no:   "nothing but the relay has deleted rows of that period",
+		text: "Could anything other than the relay have deleted outbox rows from that period, " +
+			"published or not? Answer no only if you are sure.",
+		no: "only the relay has deleted rows from that period",
 	}
 )
 
@@ -76,7 +78,7 @@ func (in *incident) mayAsk(ctx context.Context, why string, q *question, tables 
 
 // conclude closes the problem, if there is no doubt or the operator ends it.
 func (in *incident) conclude(ctx context.Context, d doubt) error {
-	gaveUp, err := in.resolve(ctx, d, "close the problem")
+	gaveUp, err := in.resolve(ctx, d, "resolve the problem")
 	if err == nil {
 		err = in.dismiss(ctx, in.problem.ID)
 	}
@@ -94,27 +96,28 @@ func (in *incident) resolve(ctx context.Context, d doubt, action string) (gaveUp
 	case d.none() && in.previewsAllSteps() && len(in.result.Plan) > 0:
 		return false, errDryRun
 	case d.none():
-		return false, in.agree(ctx, "%s, since Kafka has its rows", action)
+		return false, in.agree(ctx, "%s, because the rows are in Kafka", action)
 	case d.premature != "":
-		return false, staysOpen("its rows cannot be checked yet, because "+d.premature,
-			in.againAfter("end that first")...)
+		return false, staysOpen("the rows cannot be checked yet, because "+d.premature,
+			in.againAfter("resolve that cause first")...)
 	case q != nil && in.NothingDeleted:
 		in.say("Note: %s.", d.why)
-		err := in.agree(ctx, "%s, since %s", action, q.no)
+		err := in.agree(ctx, "%s, because you have confirmed that %s", action, q.no)
 		in.result.NothingDeleted = err == nil
 		return false, err
 	case in.GiveUp:
-		return true, in.agree(ctx, "give up and %s (%s)", action, d.why)
+		return true, in.agree(ctx, "discard whatever is missing from Kafka, and %s (%s)", action, d.why)
 	case q != nil && !in.DryRun && in.Operator.Denies(ctx, "Note: "+d.why+".", q.text):
 		in.result.NothingDeleted = true
 		return false, nil
 	case q != nil:
-		return false, staysOpen(d.why, in.step(problem.Finish, "if "+q.no+", close this with", " --nothing-deleted"),
-			in.giveUpStep("otherwise restore the deleted rows, or accept their loss with"))
+		return false, staysOpen(d.why,
+			in.step(problem.Finish, "if "+q.no+", resolve the problem with", " --nothing-deleted"),
+			in.giveUpStep("otherwise, restore the deleted rows, or accept that they are lost with"))
 	case d.poison:
 		return false, staysOpen(d.why, in.correctOrGiveUp(correctRow)...)
 	}
-	return false, staysOpen(d.why, in.giveUpStep("to accept that, run"))
+	return false, staysOpen(d.why, in.giveUpStep("to accept that these rows may be lost, run"))
 }
 
 // doubtOf says why a comparison does not prove that Kafka has all rows of its request.
@@ -165,10 +168,11 @@ func (o *openRows) add(f *verify.Finding) {
 
 func (o *openRows) doubt() (d doubt) {
 	if o.count > 0 {
-		d.why, d.poison = fmt.Sprintf("Kafka may lack %s, such as %s", quote.Count(o.count, "row"), o.first), o.poison
+		d.why = fmt.Sprintf("%s may be missing from Kafka, for example %s", quote.Count(o.count, "row"), o.first)
+		d.poison = o.poison
 	}
 	if o.early {
-		d.premature = "a stall, a halt or a backlog keeps the relay's checkpoint before some of them"
+		d.premature = "the relay's checkpoint has not reached some of them, due to a stall, a halt or a backlog"
 	}
 	return d
 }
@@ -178,7 +182,7 @@ func doubtOfUnchecked(t *verify.Report) doubt {
 	if len(t.Doubts) == 0 {
 		return doubt{}
 	}
-	return doubt{why: "not all rows can be checked: " + strings.Join(t.Doubts, "; ")}
+	return doubt{why: "some rows cannot be checked: " + strings.Join(t.Doubts, "; ")}
 }
 
 // shownTables is how many tables a doubt about deleted rows describes.
@@ -190,10 +194,11 @@ func (in *incident) doubtOfDeleted(ctx context.Context, r Comparison, l loss.Los
 	if err != nil || len(gaps) == 0 {
 		return doubt{}, err
 	}
-	parts := []string{"Kafka has the rows that the tables have, but deleted rows cannot be checked"}
+	parts := []string{"the rows that are still in the tables are in Kafka, but deleted rows cannot be checked"}
 	if since := r.Totals().BinlogSince; !since.IsZero() && l.OfPublishedRows() {
-		parts[0] = "Kafka has all rows since the binlog began at " + since.Format(time.RFC3339) +
-			", and the older ones that the tables have; rows that were deleted before then cannot be checked"
+		parts[0] = "all rows written since the binlog began at " + since.Format(time.RFC3339) +
+			" are in Kafka, and so are the older rows that are still in the tables; rows that were deleted before that " +
+			"time cannot be checked"
 	}
 	var tables []string
 	for i, gap := range gaps {
@@ -203,15 +208,16 @@ func (in *incident) doubtOfDeleted(ctx context.Context, r Comparison, l loss.Los
 		}
 	}
 	if more := len(gaps) - shownTables; more > 0 {
-		parts = append(parts, "there is no proof for "+quote.Count(more, "more table")+" either")
+		parts = append(parts, "deleted rows cannot be ruled out in "+quote.Count(more, "more table")+" either")
 	}
 	why := strings.Join(parts, "; ")
 	switch i := slices.IndexFunc(gaps, func(g verify.Gap) bool { return g.Deleted }); {
 	case i >= 0:
 		return doubt{why: why + "; after_publish deletes the published rows of " + gaps[i].Table}, nil
 	case l.OfPublishedRows():
-		return in.mayAsk(ctx, why+"; a rollback leaves a gap too", ofPublished, tables...)
+		return in.mayAsk(ctx, why+"; a rolled-back transaction also leaves a gap in the ids", ofPublished, tables...)
 	}
-	why += "; a rollback leaves a gap too, and the relay itself deletes only rows that it has published"
+	why += "; a rolled-back transaction also leaves a gap in the ids, and the relay itself deletes only rows that it " +
+		"has published"
 	return in.mayAsk(ctx, why, ofUnpublished, tables...)
 }

@@ -89,7 +89,7 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 		return o, err
 	}
 	if j.ID == "" && st.Role != relay.RoleActive && st.Halt == nil && st.Ready {
-		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active one", j.Config.Name)
+		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active instance", j.Config.Name)
 	}
 	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }
 	selected := slices.DeleteFunc(slices.Clone(report.List(st)), unwanted)
@@ -125,7 +125,8 @@ func (j *Job) countedStatus(ctx context.Context) (*relay.Status, error) {
 			return nil, err
 		}
 	}
-	return nil, fmt.Errorf("the relay %s has not counted its dead letters; run outbox-relay dead-letter list",
+	return nil, fmt.Errorf("the relay %s has not finished counting its dead letters; to see them, "+
+		"run outbox-relay dead-letter list",
 		j.Config.Name)
 }
 

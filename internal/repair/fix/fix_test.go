@@ -45,7 +45,7 @@ func TestWhatEndsAPossibleLoss(t *testing.T) {
 		"a missing row":          {row: verify.Missing, want: outcome{did: sentAndClosed, closed: true}},
 		"a dry run":              {row: verify.Missing, request: Request{DryRun: true}, want: outcome{says: "publish 1 row"}},
 		"an unknown row":         {row: verify.Unknown, request: vouching, want: outcome{says: "--give-up"}},
-		"a different row":        {row: verify.Different, want: outcome{says: "other values"}},
+		"a different row":        {row: verify.Different, want: outcome{says: "different values"}},
 		"a different row, by id": {row: verify.Different, request: byID, want: outcome{did: sentAndClosed, closed: true}},
 		"ids without a gap": {
 			row: verify.Missing, prepare: func(w *world) { w.totals.Incomplete = true },
@@ -107,7 +107,7 @@ func TestALossThatGainsRowsIsFollowedButNotGivenUp(t *testing.T) {
 	for request, want := range map[Request]outcome{
 		bare:     {did: "publish 7, publish 8, dismiss", closed: true},
 		byID:     {did: "publish 7, publish 8, dismiss", closed: true},
-		givingUp: {did: "publish 7, publish 8", says: "nothing was given up"},
+		givingUp: {did: "publish 7, publish 8", says: "no rows were discarded"},
 	} {
 		w := &world{rows: []verify.Finding{row("7", verify.Missing)}}
 		w.addLoss(loss.Audit)
@@ -181,7 +181,8 @@ func TestWhatEndsAHalt(t *testing.T) {
 			[]halt{poisonAt("1")}, []verify.Finding{row("1", verify.InFlight)}, bare,
 			outcome{did: "retry g#1", says: "still cannot be published"},
 		},
-		"a corrected row after rows that wait": {[]halt{waiting}, missing("1"), bare, outcome{says: "not yet taken"}},
+		"a corrected row after rows that wait": {[]halt{waiting}, missing("1"), bare,
+			outcome{says: "not yet acknowledged"}},
 		"corrected rows": {
 			[]halt{poisonAt("1"), poisonAt("2")}, missing("1", "2"), bare,
 			outcome{did: "publish 1, skip g#1, publish 2, skip g#2, dismiss", closed: true},
@@ -238,7 +239,7 @@ func TestAnIDAloneEndsNoListedRow(t *testing.T) {
 		"a change that was undone":   {filled: true, row: relayed("7"), binlogSince: old, request: byID, want: closed},
 		"a changed row that is gone": {
 			filled: true, row: relayed("7"), logged: []verify.Finding{relayed("7")}, binlogSince: old, request: vouching,
-			want: outcome{says: "was used again"},
+			want: outcome{says: "was reused"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

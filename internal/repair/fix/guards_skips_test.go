@@ -25,19 +25,19 @@ func TestGuardsOfAStall(t *testing.T) {
 		stall := w.stall
 		w.after["SkipTopic"] = func() { w.stall = stall }
 	}
-	stays := outcome{did: "skip oders", says: "were not counted"}
+	stays := outcome{did: "skip oders", says: "had not counted"}
 
 	checkGuards(t, map[string]guardCase{
-		"another table's list":  {given{stalled("b"), otherTable}, givingUp, stays},
-		"fewer, by a key":       {given{stalled("bb"), otherKey, thenLists("1")}, givingUp, stays},
-		"the same, by a key":    {given{stalled("b"), otherKey, thenLists("a")}, givingUp, givenUp},
-		"as many, by a key":     {given{stalled("b"), otherKey, thenLists("z")}, givingUp, stays},
-		"as many, without ids":  {given{stalled("b"), thenLists("")}, givingUp, stays},
-		"a table without a key": {given{stalled("b"), noKey, thenLists("")}, givingUp, givenUp},
-		"more, without a key":   {given{stalled("b"), noKey, thenLists("", "")}, givingUp, stays},
-		"fewer, without ids":    {given{stalled("bb"), thenLists("")}, givingUp, stays},
-		"another reason":        {given{stalled("b"), polling, thenLists("9")}, givingUp, stays},
-		"more rows wait":        {given{stalled("b"), again}, givingUp, outcome{did: "skip oders, dismiss, gave up"}},
+		"another table's list":      {given{stalled("b"), otherTable}, givingUp, stays},
+		"fewer, by a key":           {given{stalled("bb"), otherKey, thenLists("1")}, givingUp, stays},
+		"the same, by a key":        {given{stalled("b"), otherKey, thenLists("a")}, givingUp, givenUp},
+		"as many, by a key":         {given{stalled("b"), otherKey, thenLists("z")}, givingUp, stays},
+		"as many, without ids":      {given{stalled("b"), thenLists("")}, givingUp, stays},
+		"a table without a key":     {given{stalled("b"), noKey, thenLists("")}, givingUp, givenUp},
+		"more, without a key":       {given{stalled("b"), noKey, thenLists("", "")}, givingUp, stays},
+		"fewer, without ids":        {given{stalled("bb"), thenLists("")}, givingUp, stays},
+		"another reason":            {given{stalled("b"), polling, thenLists("9")}, givingUp, stays},
+		"more rows are now waiting": {given{stalled("b"), again}, givingUp, outcome{did: "skip oders, dismiss, gave up"}},
 		"deleted since the count": {
 			given{stalled("c"), afterFirst("SkipTopic", func(w *trial) { w.rows = nil })}, byID, outcome{did: "skip oders"},
 		},

@@ -129,14 +129,15 @@ func TestGuardsOfACorrectedRow(t *testing.T) {
 	const skipped, unlisted = "publish 7, skip g#7", "publish 7, skip g#7, dismiss"
 
 	checkGuards(t, map[string]guardCase{
-		"sent":           {corrected(), byID, closes(unlisted)},
-		"not sent":       {corrected(unsent(nil)), byID, outcome{says: "changed meanwhile"}},
-		"rejected":       {corrected(unsent(verify.ErrNoTopic)), byID, outcome{says: "Kafka rejects"}},
-		"a shared id":    {corrected(missingRow), byID, outcome{did: "retry g#7"}},
-		"from a table":   {corrected(fromTable), byID, outcome{did: "retry g#7"}},
-		"no id":          {corrected(noID), byID, outcome{did: "retry g#7"}},
-		"too large":      {corrected(large), byID, closes("retry g#7, " + unlisted)},
-		"a larger limit": {corrected(large, passes), byID, outcome{"retry g#7", true, "lacks your corrections"}},
+		"sent":         {corrected(), byID, closes(unlisted)},
+		"not sent":     {corrected(unsent(nil)), byID, outcome{says: "changed while fix was running"}},
+		"rejected":     {corrected(unsent(verify.ErrNoTopic)), byID, outcome{says: "Kafka also rejects"}},
+		"a shared id":  {corrected(missingRow), byID, outcome{did: "retry g#7"}},
+		"from a table": {corrected(fromTable), byID, outcome{did: "retry g#7"}},
+		"no id":        {corrected(noID), byID, outcome{did: "retry g#7"}},
+		"too large":    {corrected(large), byID, closes("retry g#7, " + unlisted)},
+		"a larger limit": {corrected(large, passes), byID, outcome{"retry g#7", true,
+			"corrections to such rows were not published"}},
 		"then another halt": {
 			corrected(thenHalts, otherwise, hasRow("8", verify.Delivered)), byID, outcome{did: unlisted},
 		},
@@ -171,8 +172,8 @@ func TestGuardsOfAPermit(t *testing.T) {
 		"a key of one column": {given{counted("c"), sent, keyed("a")}, byID, closes("permit [sent]")},
 		"a key of two":        {given{counted("c"), sent, keyed("a", "b"), foundAs("")}, byID, closes("permit [corrected]")},
 		"and no id column":    {given{counted("c"), sent, keyed("a", "b"), foundAs("1/2")}, byID, closes("permit [sent]")},
-		"another reason":      {given{counted("b"), otherReason}, all, outcome{says: "nothing was given up"}},
-		"an older relay":      {given{counted("b"), ignored}, all, outcome{did: "permit []", says: "has not passed"}},
+		"another reason":      {given{counted("b"), otherReason}, all, outcome{says: "no rows were discarded"}},
+		"an older relay":      {given{counted("b"), ignored}, all, outcome{did: "permit []", says: "has not moved past"}},
 	}, "Checkpoint", "Compare", "Each")
 }
 
@@ -209,12 +210,12 @@ func TestGuardsOfUpdatedRows(t *testing.T) {
 		"not asked":   {given{one}, bare, outcome{}},
 		"asked":       {given{one, deliveredRow}, byID, closes("publish updated, dismiss")},
 		"given up":    {given{one}, givingUp, closes("dismiss, gave up")},
-		"left out":    {given{one, unsent(nil)}, byID, outcome{says: "not all of its rows"}},
+		"left out":    {given{one, unsent(nil)}, byID, outcome{says: "some of the rows could not be published"}},
 		"no ids":      {given{updatedIDs("")}, byID, outcome{says: "not stored"}},
 		"some ids":    {given{updatedIDs("7", "")}, byID, outcome{did: "publish updated, dismiss"}},
 		"relayed":     {given{one, relayedRow, longBinlog}, byID, closes("publish updated, dismiss")},
 		"no binlog":   {given{one, relayedRow}, byID, outcome{did: "publish updated"}},
-		"a reused id": {given{one, relayedRow, reused}, byID, outcome{says: "used again"}},
+		"a reused id": {given{one, relayedRow, reused}, byID, outcome{says: "reused"}},
 		"one id reused": {
 			given{updatedIDs("7", "8"), relayedRow, reused, hasRow("8", verify.Different)}, byID,
 			outcome{did: "publish updated"},
@@ -285,7 +286,7 @@ func TestRowsThatArriveBeforeItsTurnAreNotGivenUpWithAProblem(t *testing.T) {
 
 	checkGuards(t, map[string]guardCase{
 		"it has grown": {
-			given{lossOf(loss.StartLatest), afterFirst("Status", grows)}, givingUp, outcome{says: "you have not seen"},
+			given{lossOf(loss.StartLatest), afterFirst("Status", grows)}, givingUp, outcome{says: "you have not reviewed"},
 		},
 		"it has ended": {given{deadLetter, afterFirst("Status", vanishes)}, givingUp, closes("")},
 	})

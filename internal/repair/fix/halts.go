@@ -21,7 +21,8 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	case !in.skippable():
 		return in.needsOperator()
 	case in.haltAwaitsStall() && in.deniedRows() > 0:
-		return staysOpen("Kafka has not yet taken the rows before the halt", in.againAfter("end the stall first")...)
+		return staysOpen("Kafka has not yet acknowledged the rows that precede the halt",
+			in.againAfter("resolve the stall first")...)
 	case in.problem.Code == problem.PoisonRow && in.GiveUp && !in.All:
 		return newCorrections(in).giveUpRow(ctx)
 	case in.problem.Code == problem.PoisonRow:
@@ -65,9 +66,10 @@ func (in *incident) fixPurge(ctx context.Context) error {
 	if !in.skippable() {
 		return in.needsOperator()
 	}
-	in.say("A backup of the binlogs is the better way, because it has deleted rows too: see source.binlog_dir.")
+	in.say("If you have a backup of the purged binlogs, use that instead (see source.binlog_dir): " +
+		"it also contains the rows that have since been deleted.")
 	return in.continueAndRepair(ctx,
-		"continue after the gap, and then publish those of its rows that are still in the tables")
+		"resume publishing after the gap in the binlog, and then publish the missed rows that are still in the tables")
 }
 
 // fixRestore continues on a server that lacks transactions which the relay has read. Only the operator knows that no
@@ -77,7 +79,7 @@ func (in *incident) fixRestore(ctx context.Context) error {
 		return in.needsOperator()
 	}
 	return in.continueAndRepair(ctx,
-		"continue on this server, and then publish the rows of its tables that Kafka lacks")
+		"resume publishing from this server, and then publish the rows in its tables that are missing from Kafka")
 }
 
 // continueAndRepair skips the halt, and works on the possible loss that this records.
@@ -106,8 +108,8 @@ func (in *incident) fixCopy(ctx context.Context) error {
 	if !in.named() {
 		return in.needsOperator()
 	}
-	in.say("This is for a server that replaces the original. A copy must not publish to the original's Kafka; "+
-		"kafka.brokers is %s.", strings.Join(in.Config.Kafka.Brokers, ","))
+	in.say("Continue only if this server replaces the original server. A copy must not publish to the same Kafka "+
+		"cluster as the original; kafka.brokers is %s.", strings.Join(in.Config.Kafka.Brokers, ","))
 	return in.fixPurge(ctx)
 }
 

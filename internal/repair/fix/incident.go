@@ -71,7 +71,7 @@ func isOpen(err error) bool { return errors.As(err, new(*openError)) }
 // These need no step, because the operator has chosen to stop.
 var (
 	errDryRun   = staysOpen("this is a dry run")
-	errDeclined = staysOpen("you have declined")
+	errDeclined = staysOpen("you declined the plan")
 )
 
 // staleID is an error about a problem's id. The problem may have grown, and so have got another.
@@ -133,13 +133,14 @@ func (in *incident) work(ctx context.Context) error {
 		case !listed || grown.ID == in.problem.ID:
 			return err
 		}
-		in.say("%s has gained rows, and is now %s.", in.problem.ID, grown.ID)
+		in.say("Problem %s now covers more rows, so its id has changed to %s.", in.problem.ID, grown.ID)
 		in.problem = grown
 		switch {
 		case in.GiveUp:
-			return staysOpen("nothing was given up, because you have not seen those rows", grown.Steps...)
+			return staysOpen("no rows were discarded, because the problem now includes rows that you have not reviewed",
+				grown.Steps...)
 		case round == maxRounds:
-			return staysOpen("it keeps gaining rows", in.againAfter("remove their cause")...)
+			return staysOpen("new rows keep being added to the problem", in.againAfter("remove the cause of the new rows")...)
 		}
 	}
 }
@@ -157,10 +158,10 @@ func (in *incident) report(err error) error {
 	r.Source, r.ID, r.Code, r.Closed, r.DryRun = in.Config.Name, in.problem.ID, in.problem.Code, err == nil, in.DryRun
 	if open, ok := errors.AsType[*openError](err); ok {
 		r.Why, r.Steps, err = open.why, in.nextSteps(open), nil
-		in.say("%s stays open: %s.", r.ID, r.Why)
+		in.say("Problem %s stays open: %s.", r.ID, r.Why)
 		in.Operator.ShowSteps(r.Steps)
 	} else if err == nil {
-		in.say("%s is closed.", r.ID)
+		in.say("Problem %s is resolved.", r.ID)
 	}
 	return errors.Join(err, in.Operator.Report(*r, err))
 }
@@ -177,6 +178,11 @@ func (in *incident) agree(ctx context.Context, format string, args ...any) error
 	plan := fmt.Sprintf(format, args...)
 	in.result.Plan = append(in.result.Plan, plan)
 	in.say("Plan: %s.", plan)
+	if len(in.result.Plan) == 1 && in.deletesRows() { // cleanUp relies on this consent, and does not ask again
+		in.say("As part of the normal cleanup (after_publish), fix may also delete rows that are due for deletion, " +
+			"after verifying that they are in Kafka.")
+	}
+
 	if in.DryRun {
 		return errDryRun
 	}
@@ -203,10 +209,10 @@ func (in *incident) fixNotice(ctx context.Context) error {
 	}
 	for _, step := range in.problem.Steps {
 		if step.Kind != problem.Finish {
-			in.say("First: %s", step.Line())
+			in.say("Do this first: %s", step.Line())
 		}
 	}
-	if err := in.agree(ctx, "close the problem, since you have seen to that"); err != nil {
+	if err := in.agree(ctx, "resolve the problem, assuming that you have completed the steps above"); err != nil {
 		return err
 	}
 	return in.dismiss(ctx, in.problem.ID)

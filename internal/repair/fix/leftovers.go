@@ -44,7 +44,8 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	done()
 	switch lossOpen := errors.Is(err, cleanup.ErrHeld); {
 	case lossOpen && giveUp:
-		return verify.Left{}, staysOpen("a possible loss is open", problem.Do("close that first"))
+		return verify.Left{}, staysOpen("no rows are deleted while a possible loss is open",
+			problem.Do("resolve the possible loss first"))
 	case lossOpen:
 		return verify.Left{}, nil
 	case err != nil:
@@ -57,8 +58,8 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	switch {
 	case giveUp:
 		noun = "row"
-		d := doubt{why: "Kafka may lack them, such as " + left.First, premature: r.Totals().Premature}
-		_, err = in.resolve(ctx, d, "delete "+quote.Count(left.Rows, noun)+" for good")
+		d := doubt{why: "these rows may be missing from Kafka, for example " + left.First, premature: r.Totals().Premature}
+		_, err = in.resolve(ctx, d, "permanently delete "+quote.Count(left.Rows, noun))
 	case r.Deletable() == 0:
 		return left, nil
 	case !in.consented || in.DryRun:
@@ -81,10 +82,12 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	}
 	switch {
 	case n == 0: // the relay has been faster
-	case in.result.GaveUp && !giveUp:
-		in.say("The usual cleanup has deleted %s that Kafka has, and none that was given up.", quote.Count(n, "other row"))
-	default:
+	case giveUp:
 		in.say("Deleted %s.", quote.Count(n, noun))
+	case in.result.GaveUp:
+		in.say("Deleted %s as part of the normal cleanup. No discarded row was deleted.", quote.Count(n, noun))
+	default:
+		in.say("Deleted %s as part of the normal cleanup.", quote.Count(n, noun))
 	}
 	return r.Left(), nil
 }

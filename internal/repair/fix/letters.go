@@ -50,7 +50,7 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 		case err != nil, waiting.count == 0:
 			return err
 		case before >= 0 && waiting.count >= before:
-			return staysOpen("new dead letters keep coming", in.againAfter("remove their cause")...)
+			return staysOpen("new dead letters keep arriving", in.againAfter("remove the cause of the new dead letters")...)
 		}
 		before = waiting.count
 
@@ -140,11 +140,12 @@ func (r *letterRound) publishLetters(ctx context.Context) error {
 
 	var parts []string
 	if n := r.last.Delivered; n > 0 {
-		parts = append(parts, "end "+quote.Count(n, "dead letter")+" whose rows Kafka has")
+		parts = append(parts, "resolve "+quote.Count(n, "dead letter")+" whose rows are already in Kafka")
 	}
 	if n := r.last.Published + r.last.StoodIn; n > 0 {
-		parts = append(parts, "publish "+quote.Count(n, "dead letter")+" in order, after any newer rows that were not parked",
-			"where a record is incomplete or refused, take the row from its table")
+		parts = append(parts, "publish "+quote.Count(n, "dead letter")+
+			" in order (newer rows that were not parked have been published ahead of them)",
+			"if a dead letter is incomplete or Kafka rejects it, publish the row from its table instead")
 	}
 	if agreed := r.last.Ended() == r.last.Delivered && r.consented; !agreed {
 		if err := r.agree(ctx, "%s", strings.Join(parts, "; ")); err != nil {
@@ -173,7 +174,7 @@ func (r *letterRound) endUnsure(ctx context.Context) error {
 
 	d, err := r.doubtOfReuse(ctx, rows)
 	if err == nil {
-		_, err = r.resolve(ctx, d, "end "+quote.Count(len(rows), "dead letter"))
+		_, err = r.resolve(ctx, d, "resolve "+quote.Count(len(rows), "dead letter"))
 	}
 	if err != nil {
 		return err
@@ -188,10 +189,10 @@ func (r *letterRound) giveUp(ctx context.Context) error {
 		return nil
 	}
 
-	plan := fmt.Sprintf("give up %s that cannot be published: %s",
+	plan := fmt.Sprintf("discard %s that cannot be published: %s",
 		quote.Count(len(letters), "dead letter"), namesOf(letters))
 	if r.last.Held > 0 {
-		plan += fmt.Sprintf("; then publish the %d after that, and give up only those that fail too", r.last.Held)
+		plan += fmt.Sprintf("; then publish the %d waiting behind, and discard only those that also fail", r.last.Held)
 	}
 	if err := r.agree(ctx, "%s", plan); err != nil {
 		return err
@@ -219,7 +220,7 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 	var markErr error
 	repaired := func(letters []*deadletter.Entry) { markErr = errors.Join(markErr, r.markStandIns(ctx, letters)) }
 
-	done := r.Operator.ShowProgress("going through the dead letters")
+	done := r.Operator.ShowProgress("processing the dead letters")
 	result, err := r.q.Publish(ctx, deadletter.Plan{
 		DryRun: dryRun, Remedy: r.plan.remedy, Report: report, Repaired: repaired,
 	})
@@ -241,10 +242,10 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 	}
 	if len(givenUp) > 0 {
 		r.noteDiscarded(int64(len(givenUp)))
-		r.say("Gave up %s: %s.", quote.Count(len(givenUp), "dead letter"), namesOf(givenUp))
+		r.say("Discarded %s: %s.", quote.Count(len(givenUp), "dead letter"), namesOf(givenUp))
 	}
 	if markErr != nil {
-		r.say(`Warning: cannot mark the published rows: %v; "outbox-relay verify --repair" marks them.`, markErr)
+		r.say(`Warning: cannot mark the published rows: %v. To mark them, use "outbox-relay verify --repair".`, markErr)
 	}
 	return err
 }
@@ -269,9 +270,10 @@ func (r *letterRound) warnOfSmallerRows(ctx context.Context) {
 		return nil
 	})
 	for _, rows := range rowsOf(letters) {
-		r.say("Warning: Kafka has taken the inserted values of rows of %s that were made smaller since.", rows.Table)
+		r.say("Warning: some rows of %s were published with their original values, although they have since been made "+
+			"smaller.", rows.Table)
 		r.Operator.ShowSteps(problem.Steps{
-			problem.Run(problem.Publish, "to publish them as they are now too, run", r.Complete(rows.RepairCommand())),
+			problem.Run(problem.Publish, "to also publish their current values, run", r.Complete(rows.RepairCommand())),
 		})
 	}
 }
@@ -302,15 +304,16 @@ func (r *letterRound) staysStuck() error {
 		quote.Count(r.last.Unpublishable+r.last.Refused, "dead letter"), namesOf(r.stuck))}
 
 	if errors.As(r.why, new(*deadletter.RefusedError)) {
-		parts = append(parts, fmt.Sprintf("%s is refused: %v", e.Location, r.why))
+		parts = append(parts, fmt.Sprintf("dead letter %s was rejected: %v", e.Location, r.why))
 	} else {
-		parts = append(parts, e.Location.String()+" has no complete record")
+		parts = append(parts, e.Location.String()+" does not contain the complete record")
 	}
 	if why := r.plan.whyNoRow(e); why != "" {
 		parts = append(parts, why)
 	}
 	if r.last.Held > 0 {
-		parts = append(parts, quote.Counted(r.last.Held, "later one waits", "later ones wait")+", to keep the order")
+		parts = append(parts, quote.Counted(r.last.Held, "later dead letter is waiting", "later dead letters are waiting")+
+			", so that the order is preserved")
 	}
 	return staysOpen(strings.Join(parts, "; "), r.stepsFor(e)...)
 }
@@ -319,18 +322,18 @@ func (r *letterRound) stepsFor(e *deadletter.Entry) problem.Steps {
 	correction := correctRow
 	switch use := r.plan.uses[e.Location]; {
 	case use == rowNeedsID:
-		return problem.Steps{r.step(problem.Publish, "to publish it as it is now, run", "")}
+		return problem.Steps{r.step(problem.Publish, "to publish the row with its current values, run", "")}
 	case !r.plan.mayGiveUp(e):
-		return r.againAfter("wait until that has ended")
+		return r.againAfter("wait until that condition has cleared")
 	case e.ID == "":
-		correction = "correct its topic, or insert its event again and give the old row up"
+		correction = "correct the row's topic, or insert the event again as a new row and discard the old one"
 	}
 
 	// The problem lists the steps that remove a cause before that of fix.
 	listed := r.problem.Steps
 	causes := max(slices.IndexFunc(listed, func(s problem.Step) bool { return s.Kind != problem.Fix })-1, 0)
 	return slices.Concat(listed[:causes], r.againAfter(correction),
-		problem.Steps{r.giveUpStep("to do without those that cannot be published, run")})
+		problem.Steps{r.giveUpStep("to discard the dead letters that cannot be published, run")})
 }
 
 // namesOf names the rows of the first few dead letters.
@@ -340,7 +343,7 @@ func namesOf(letters []*deadletter.Entry) string {
 		names = append(names, e.Row())
 	}
 	if len(letters) > shownRows {
-		names = append(names, `and more that "outbox-relay dead-letter list --all" shows`)
+		names = append(names, `and more (see "outbox-relay dead-letter list --all")`)
 	}
 	return strings.Join(names, ", ")
 }

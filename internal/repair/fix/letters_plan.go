@@ -158,15 +158,16 @@ func (p *letterPlan) whyNoRow(e *deadletter.Entry) string {
 	case use == rowRepaired:
 		return p.unrepaired
 	case use == rowUnread:
-		return "its row is new or has just changed"
+		return "the dead letter's row is new or has just changed"
 	case use == rowNeedsID:
-		return "Kafka has its id with other values, as after an UPDATE or a reused id"
+		return "Kafka has a record with the same id but different values, which happens after an UPDATE or when an id " +
+			"is reused"
 	case use == rowReused, use == rowUnsure:
-		return "a newer row has taken its id"
+		return "a newer row has reused the id of the dead letter's row"
 	case use == rowGone && e.ID == "":
-		return "it does not name its row, because its rule has no header with {id}"
+		return "the dead letter does not identify its row, because the rule has no header with {id}"
 	case use == rowGone:
-		return "its row was not found"
+		return "the dead letter's row was not found"
 	}
-	return "nor can its row be published: " + p.rows[rowOf(e)].finding.Detail
+	return "the row in the table cannot be published either: " + p.rows[rowOf(e)].finding.Detail
 }

@@ -34,11 +34,12 @@ var (
 	}
 	filledRows = listing{
 		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Filled },
-		given: "the changed rows are not published", needsID: "its rows may have been erased or backfilled on purpose",
+		given: "the changed rows will not be published", needsID: "the rows may have been erased or backfilled on purpose",
 	}
 	updatedRows = listing{
 		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Updated },
-		given: "the updates are not published", needsID: "consumers may have seen its rows with other values",
+		given: "the updates will not be published", needsID: "consumers may already have received these rows with " +
+			"different values",
 	}
 )
 
@@ -105,7 +106,7 @@ func (in *incident) fixListed(ctx context.Context, l listing) error {
 }
 
 func (in *incident) givenUp(l listing) doubt {
-	return doubt{why: l.given + "; it lists " + quote.Count(in.problem.Rows.Count, "row")}
+	return doubt{why: l.given + "; the problem lists " + quote.Count(in.problem.Rows.Count, "row")}
 }
 
 func (in *incident) repairListed(ctx context.Context, l listing, n *updated.Notice) (doubt, error) {
@@ -141,7 +142,7 @@ func (in *incident) doubtOfUpdated(ctx context.Context, n *updated.Notice, relay
 	case err != nil:
 		return doubt{}, err
 	case more > 0:
-		return doubt{why: fmt.Sprintf("%s of %s used again, so updated rows may be gone",
+		return doubt{why: fmt.Sprintf("%s of %s reused, so some of the updated rows may no longer exist",
 			quote.Counted(more, "id", "ids"), n.Table+quote.Plural(more, " was", " were"))}, nil
 	case found.readBinlogSince(n.Since):
 		return doubt{}, nil
@@ -158,10 +159,10 @@ func (in *incident) doubtOfReuse(ctx context.Context, rows []verify.Finding) (do
 	for _, f := range rows {
 		tables = append(tables, f.Table)
 	}
-	why := fmt.Sprintf("the relay has published a row with the id %s of %s; that is another row if the first was deleted "+
-		"and its id was used again", rows[0].ID, rows[0].Table)
+	why := fmt.Sprintf("the relay has published a row with the id %s of %s, but that could be a different row if the "+
+		"original was deleted and its id was reused", rows[0].ID, rows[0].Table)
 	if len(rows) > 1 {
-		why += ", and the same holds for " + quote.Count(len(rows)-1, "more id")
+		why += "; the same applies to " + quote.Count(len(rows)-1, "more id")
 	}
 	return in.mayAsk(ctx, why, ofUnpublished, slices.Compact(tables)...)
 }
@@ -187,7 +188,7 @@ func (in *incident) fixUpdated(ctx context.Context) error {
 	}
 	table, err := router.ParseTableName(n.Table)
 	if err != nil || len(n.IDs) == 0 {
-		return in.conclude(ctx, doubt{why: "the ids of its rows are not stored"})
+		return in.conclude(ctx, doubt{why: "the ids of the rows are not stored"})
 	}
 	var d doubt
 	found, err := in.look(ctx, namedRequest(n.Rows()))
@@ -211,14 +212,14 @@ func (in *incident) fixUpdated(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !whole:
-		d = d.and(doubt{why: "not all of its rows could be published from their table", poison: true})
+		d = d.and(doubt{why: "some of the rows could not be published from their table", poison: true})
 	case d.none() && n.Unlisted > 0:
 		if err := in.dismiss(ctx, n.ListedID()); err != nil {
 			return err
 		}
 		return staysOpen("the ids of "+quote.Count(n.Unlisted, "row")+" are not stored",
-			problem.Run(problem.Find, "to find them, run", in.Complete(n.VerifyCommand())),
-			in.giveUpStep("to do without them, run"))
+			problem.Run(problem.Find, "to find those rows, run", in.Complete(n.VerifyCommand())),
+			in.giveUpStep("to discard them, run"))
 	}
 	return in.conclude(ctx, d.and(doubtOfUnlisted(n)))
 }

@@ -12,13 +12,13 @@ import (
 // deliberate are the possible losses whose rows the operator may have meant to leave out.
 var deliberate = []loss.Reason{loss.StartLatest, loss.Skipped, loss.UnwatchedTable, loss.KafkaCluster}
 
-const leftOutOnPurpose = "its rows may have been left out on purpose"
+const leftOutOnPurpose = "the rows may have been left out on purpose"
 
 func (in *incident) fixLoss(ctx context.Context) error {
 	switch {
 	case !slices.Contains(deliberate, loss.Reason(in.problem.Reason)):
 	case in.GiveUp:
-		return in.conclude(ctx, doubt{why: "Kafka may lack its rows"})
+		return in.conclude(ctx, doubt{why: "the rows may be missing from Kafka"})
 	case !in.named():
 		return in.needsID(leftOutOnPurpose)
 	}

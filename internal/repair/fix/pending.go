@@ -25,16 +25,16 @@ func (j *Job) looksForPending(st *relay.Status, selected []problem.Problem) bool
 // unlistedPending returns the problems of pending rows that check warns of, and that the relay does not list: their
 // table has no index to find them by, or they are still young. Each has the id under which the relay would list it.
 func (j *Job) unlistedPending(ctx context.Context) ([]problem.Problem, error) {
-	defer j.Operator.ShowProgress("looking for rows that stay pending")()
+	defer j.Operator.ShowProgress("looking for leftover rows")()
 	tables, err := j.Source.PassedPending(ctx, j.settling())
 	if err != nil {
-		return nil, fmt.Errorf("cannot look for rows that stay pending: %w", err)
+		return nil, fmt.Errorf("cannot look for leftover rows: %w", err)
 	}
 	var found []problem.Problem
 	for _, table := range tables {
 		found = append(found, problem.Problem{
 			Code: problem.RowsPending, Subject: table, Rows: problem.Rows{Table: table},
-			What: "table " + table + " has rows that the relay has passed and that are still pending",
+			What: "table " + table + " has leftover rows, which are still pending although the relay has moved past them",
 		})
 	}
 	return problem.List(j.Config.Name, found), nil
@@ -68,11 +68,11 @@ func (in *incident) fixPending(ctx context.Context) error {
 	if stays, err := in.staysPending(ctx); err != nil || !stays {
 		return err
 	}
-	why := "rows that the rules have left out are still pending"
+	why := "rows that the rules left out are still pending"
 	if left.Rows > 0 {
-		why = "the table keeps " + quote.Count(left.Rows, "row") + ", such as " + left.First
+		why = "the table still contains " + quote.Count(left.Rows, "row") + ", for example " + left.First
 	}
-	const publish = "to publish those that the rules match now and Kafka lacks, run"
+	const publish = "to publish the rows that match the current rules and are missing from Kafka, run"
 	return staysOpen(why, in.pendingSteps(&found.totals, left, publish)...)
 }
 
@@ -86,8 +86,9 @@ func (in *incident) pendingSteps(found *verify.Report, left verify.Left, publish
 
 	if found.Inherited > 0 {
 		repair := "outbox-relay verify --table " + quote.Shell(in.problem.Rows.Table) + " --ids IDS --strict --repair"
-		steps = append(steps, problem.Run(problem.Fix, "fix publishes no row that may be older than the first start; "+
-			"the watch command finds those that an old sender has lost; put their ids in place of IDS, and run",
+		steps = append(steps, problem.Run(problem.Fix, "fix does not publish rows that may be older than the relay's "+
+			"first start; use the watch command to find any that your previous publisher lost, "+
+			"then replace IDS with their ids and run",
 			in.Complete(repair)))
 	}
 
@@ -111,7 +112,8 @@ func (in *incident) staysPending(ctx context.Context) (bool, error) {
 	// A possible loss takes pending rows off the list, and keeps them. Creating their topic again opens one.
 	isLoss := func(p problem.Problem) bool { return p.Code == problem.PossibleLoss }
 	if p, found := findProblem(in.status, isLoss); found && !listed {
-		in.next = &sequel{p, "it was found meanwhile, and rows stay in their tables until it is closed"}
+		in.next = &sequel{p, "this possible loss was found while fix was running, and rows stay in their tables until it " +
+			"is resolved"}
 	}
 	return listed, err
 }

@@ -61,7 +61,7 @@ func TestRowsThatStayHaveAnEndAtAnyNumber(t *testing.T) {
 			t.Errorf("%v: fix prints itself as a step:\n%s", status, &w.said)
 		}
 
-		w.expect(t, Request{ID: "first", GiveUp: true, DryRun: true}, outcome{says: "for good"})
+		w.expect(t, Request{ID: "first", GiveUp: true, DryRun: true}, outcome{says: "permanently delete"})
 		w.expect(t, givingUp, outcome{did: "delete 2000000, delete 30, gave up", closed: true})
 	}
 }
@@ -83,7 +83,7 @@ func TestFixOfPendingRowsNamesALossThatOpensMeanwhile(t *testing.T) {
 	w.warnings[0].Follows = []problem.Code{problem.PossibleLoss}
 	w.afterRepair = func() { w.addLoss(loss.KafkaTruncated) }
 
-	w.expect(t, byID, outcome{did: "publish 7", says: "rows stay in their tables until it is closed"})
+	w.expect(t, byID, outcome{did: "publish 7", says: "rows stay in their tables until it is resolved"})
 }
 
 func TestFixOffersToPublishOnlyRowsThatItWould(t *testing.T) {
@@ -95,6 +95,34 @@ func TestFixOffersToPublishOnlyRowsThatItWould(t *testing.T) {
 		steps := in.pendingSteps(found, verify.Left{Rows: 2}, "publish")
 		if steps.Has(problem.Publish) != offered || !strings.Contains(steps.Line(), "--ids IDS --strict --repair") {
 			t.Errorf("with %d of 2 rows inherited, the steps are %s", inherited, steps.Line())
+		}
+	}
+}
+
+func TestFixDeletesNoRowsThatItsPlanHasNotMentioned(t *testing.T) {
+	for name, c := range map[string]struct {
+		action   string
+		dryRun   bool
+		mentions bool
+	}{
+		"a cleanup that deletes": {action: config.ActionDelete, mentions: true},
+		"its dry run":            {action: config.ActionDelete, dryRun: true, mentions: true},
+		"a cleanup that marks":   {action: config.ActionMark},
+	} {
+		w := &world{rows: []verify.Finding{row("7", verify.Missing)}, rounds: []verify.Left{{}}}
+		w.config.Tables = make([]config.Table, 1)
+		w.config.Tables[0].AfterPublish.Action = c.action
+		w.addLoss(loss.Purged)
+
+		want := outcome{did: "publish 7, dismiss", closed: true}
+		if c.dryRun {
+			want = outcome{}
+		}
+		w.expect(t, Request{DryRun: c.dryRun}, want)
+
+		plan, _, _ := strings.Cut(w.said.String(), "Published 1 row")
+		if strings.Contains(plan, "may also delete rows") != c.mentions {
+			t.Errorf("%s: the plan is:\n%s", name, plan)
 		}
 	}
 }

@@ -24,7 +24,7 @@ import (
 const earlierRowsWait = 30 * time.Second
 
 // repeatsOthers is the price of a new session after Kafka has refused a row.
-const repeatsOthers = "later rows that other partitions have taken are repeated"
+const repeatsOthers = "later rows that already reached other partitions will be duplicated"
 
 // fixPoison ends the halt, and the following ones at rows that were corrected too.
 func (c *corrections) fixPoison(ctx context.Context) error {
@@ -128,7 +128,8 @@ func (in *incident) awaitEarlierRows(ctx context.Context) error {
 }
 
 func (in *incident) lacksEarlierRows() error {
-	return staysOpen("Kafka has not yet taken the rows before the halt", in.statusStep("to see what holds them up, run"))
+	return staysOpen("Kafka has not yet acknowledged the rows that precede the halt",
+		in.statusStep("to see what is delaying them, run"))
 }
 
 // corrections are the rows that one run has published in place of their INSERTs.
@@ -153,7 +154,8 @@ func (c *corrections) whyHalted(why string) string {
 	if c.unread == nil {
 		return why
 	}
-	return "the relay is halted at a row's inserted values, and the search for a correction failed: " + c.unread.Error()
+	return "the relay is halted at a row that cannot be published as it was inserted, and the search for a corrected " +
+		"version failed: " + c.unread.Error()
 }
 
 // findCorrection returns the comparison of a halt's row if that was corrected, and otherwise nil. The caller closes it.
@@ -196,10 +198,10 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 	}
 
 	if !c.agreed {
-		plan := "publish the corrected row from its table, continue after its inserted values, " +
-			"and do the same for each later row that was corrected"
+		plan := "publish the corrected row from its table, skip the version that was inserted, " +
+			"and do the same for each later row that you have corrected"
 		if problem.TopicCanHelp(halt.PoisonReason) {
-			plan = "if Kafka still refuses the row as it was inserted, " + plan + "; each time, " + repeatsOthers
+			plan = "if Kafka still rejects the row as it was inserted, " + plan + "; each time, " + repeatsOthers
 		}
 		if err := c.agree(ctx, "%s", plan); err != nil {
 			return false, err
@@ -209,9 +211,11 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 		if problem.TopicCanHelp(halt.PoisonReason) {
 			passed, err := c.retry(ctx, halt)
 			if err == nil && passed {
-				c.say("Warning: Kafka has taken the inserted values, and lacks your corrections of such rows.")
+				c.say("Warning: Kafka has now accepted the row as it was inserted, so your corrections to such rows were not " +
+					"published.")
 				find := c.Complete("outbox-relay verify --from table --table " + quote.Shell(halt.Table))
-				c.Operator.ShowSteps(problem.Steps{problem.Run(problem.Find, "to see them, and how to publish them, run", find)})
+				c.Operator.ShowSteps(problem.Steps{problem.Run(problem.Find,
+					"to list those rows and see how to publish them, run", find)})
 			}
 			if err != nil || passed {
 				return true, err
@@ -225,10 +229,10 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 		case err != nil:
 			return false, err
 		case rejected != nil:
-			why := "Kafka rejects the corrected row " + halt.ID + " too: " + rejected.Error()
+			why := "Kafka also rejects the corrected row " + halt.ID + ": " + rejected.Error()
 			return false, &openError{why: why, steps: c.halt().Steps, refused: halt.Position}
 		case n == 0:
-			return false, staysOpen("the row "+halt.ID+" has changed meanwhile", c.halt().Steps...)
+			return false, staysOpen("the row "+halt.ID+" changed while fix was running", c.halt().Steps...)
 		}
 		c.say("Published the corrected row %s of %s.", halt.ID, halt.Table)
 	}
@@ -281,7 +285,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	q.Halted, c.only = c.halted, q.Named
 	found, err := c.repair(ctx, q)
 	if err == nil && found.poison {
-		return staysOpen(found.why, c.statusStep("the halt has ended; to see what is left, run"))
+		return staysOpen(found.why, c.statusStep("the halt is resolved; to see what remains to be done, run"))
 	}
 	return err
 }

@@ -24,9 +24,10 @@ func (c *corrections) giveUpRow(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case err != nil: // a skip needs none of the privileges of a comparison
-		plan += fmt.Sprintf(", even if it was corrected, which cannot be checked (%v)", err)
+		plan += fmt.Sprintf(", even if it has been corrected (fix could not check that: %v)", err)
 	case corrected:
-		c.say("Row %s of %s was corrected.", halt.ID, halt.Table)
+		c.say("Row %s of %s has been corrected, so fix will try to publish it instead of discarding it.", halt.ID,
+			halt.Table)
 		err = c.fixPoison(ctx)
 		open, _ := errors.AsType[*openError](err)
 		if open == nil || open.refused != halt.Position {
@@ -40,7 +41,8 @@ func (c *corrections) giveUpRow(ctx context.Context) error {
 
 	before := c.status
 	if !c.skippable() || before.Halt.Position != halt.Position {
-		return staysOpen("nothing was given up, because the halt has changed", c.statusStep("to see the present one, run"))
+		return staysOpen("no rows were discarded, because the halt has changed",
+			c.statusStep("to see the current halt, run"))
 	}
 	if err := c.giveUpHalt(ctx, plan+c.repeatsInStall()); err != nil {
 		return err
@@ -73,8 +75,8 @@ func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) err
 	defer in.Operator.ShowProgress(waitingForRelay)()
 	halt, id := before.Halt, loss.ID(before.Halt.ID)
 	mayBeListed := func(why string) error {
-		return staysOpen("the halt has ended, but its row may be listed as skipped: "+why,
-			in.statusStep("for the step that closes that, run"))
+		return staysOpen("the halt is resolved, but the row may still be listed as skipped: "+why,
+			in.statusStep("to see how to resolve that, run"))
 	}
 
 	busy := time.Now() // when the relay last had work
@@ -91,7 +93,7 @@ func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) err
 		case n.Count() == 1 && (n.Unlisted == 1 || n.Key != nil) && !n.Since.Before(halt.Since): // it has no id
 			return in.dismissBy(ctx, n.ID(), deadline)
 		case (n.LastUnlisted == n.Last || n.Key != nil) && !lists(before, n.ID()):
-			return mayBeListed("fix cannot tell it from the other rows on that list")
+			return mayBeListed("fix cannot distinguish it from the other skipped rows")
 		}
 
 		if !in.status.CaughtUp || in.status.Sink.InFlightRecords > 0 {
@@ -106,7 +108,7 @@ func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) err
 			return err
 		}
 	}
-	return mayBeListed("the relay has not passed it yet")
+	return mayBeListed("the relay has not moved past the row yet")
 }
 
 // dismissBy tries until a deadline, because the next bad row may make the relay start a new session just now.

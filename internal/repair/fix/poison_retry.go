@@ -15,7 +15,7 @@ import (
 
 // retryRow returns nil once the relay has published the row of its halt.
 func (c *corrections) retryRow(ctx context.Context, halt *relay.HaltStatus) error {
-	plan := "try the row again, with the rules that the relay is running" + c.repeatsInStall()
+	plan := "retry the row with the rules that the relay is currently using" + c.repeatsInStall()
 	if problem.TopicCanHelp(halt.PoisonReason) {
 		plan += "; " + repeatsOthers
 	}
@@ -50,7 +50,7 @@ func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error 
 		}
 		if p, blocked := findProblem(in.status, func(p problem.Problem) bool { return p.Blocks }); blocked {
 			if time.Since(unblocked) > in.patienceWith(p) {
-				return staysOpen("the row is not known to be published: "+p.What, p.Steps...)
+				return staysOpen("fix cannot confirm that the row was published: "+p.What, p.Steps...)
 			}
 			continue
 		}

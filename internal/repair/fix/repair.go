@@ -143,8 +143,9 @@ func (in *incident) firstLacking(ctx context.Context, r Comparison) (first []ver
 // publish repairs the rows of a report. rejected is set if Kafka has refused some of them for good.
 func (in *incident) publish(ctx context.Context, r Comparison, first []verify.Finding) (rejected, err error) {
 	if n := r.Totals().Counts[verify.Different]; n > 0 && !in.named() {
-		return nil, staysOpen("Kafka has "+quote.Count(n, "row")+" with other values, as after an UPDATE or a reused id",
-			in.step(problem.Publish, "to publish them as they are now, run", ""))
+		return nil, staysOpen("Kafka has different values for "+quote.Count(n, "row")+
+			", which happens after an UPDATE or when an id is reused",
+			in.step(problem.Publish, "to publish the current values, run", ""))
 	}
 	if err := r.CheckRepair(); err != nil {
 		return nil, err
@@ -174,10 +175,10 @@ func (in *incident) agreeToRepair(ctx context.Context, r Comparison, first []ver
 	}
 
 	if in.problem.Reason == string(loss.KafkaTruncated) && !r.Totals().BinlogSince.IsZero() {
-		in.say("Note: deleted rows return as they were inserted, with any values that were erased since.")
+		in.say("Note: deleted rows will be published as they were inserted, including any values that were erased later.")
 	}
 	if in.problem.Reason == string(loss.KafkaTruncated) {
-		in.say("Note: rows that you have dismissed, or whose records you have deleted, look lost too.")
+		in.say("Note: rows that you discarded earlier, or whose records you deleted from Kafka, also count as missing.")
 	}
 	for _, f := range first {
 		in.say("%s id %s is %s", f.Table, f.ID, f.Status)
@@ -185,7 +186,7 @@ func (in *incident) agreeToRepair(ctx context.Context, r Comparison, first []ver
 	if more := r.Totals().Repairable - int64(len(first)); more > 0 {
 		in.say("and %s", quote.Count(more, "more row"))
 	}
-	return in.agree(ctx, "publish %s; %s may get a row out of order",
+	return in.agree(ctx, "publish %s; %s may receive a row out of order",
 		quote.Count(rows, "row"), quote.Count(min(int64(keys), rows), "key"))
 }
 

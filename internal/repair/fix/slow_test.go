@@ -48,9 +48,9 @@ func TestASlowBrokerCausesNoFalseOutcome(t *testing.T) {
 		delay             time.Duration
 		says              string
 	}{
-		"a row that is listed late":  {giveUp: true, delay: 20 * time.Second, says: "is closed"},
-		"a row that is never listed": {giveUp: true, publishes: true, delay: 20 * time.Second, says: "is closed"},
-		"a row that is not passed":   {giveUp: true, delay: time.Hour, says: "may be listed as skipped"},
+		"a row that is listed late":  {giveUp: true, delay: 20 * time.Second, says: "is resolved"},
+		"a row that is never listed": {giveUp: true, publishes: true, delay: 20 * time.Second, says: "is resolved"},
+		"a row that is not passed":   {giveUp: true, delay: time.Hour, says: "may still be listed as skipped"},
 		"a failed comparison":        {says: "the broker timed out"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -28,9 +28,10 @@ func (in *incident) fixStall(ctx context.Context) error {
 	case !in.topicSkippable(), in.status.Snapshot != nil:
 		return in.needsOperator()
 	case !in.named():
-		return staysOpen("only you know whether the topic or the rows are wrong", in.problem.Steps.Shown()...)
+		return staysOpen("fix cannot tell whether the topic or the rows need to be corrected", in.problem.Steps.Shown()...)
 	case in.status.Halt != nil && !in.haltAwaitsStall(), !in.status.PausedSince.IsZero():
-		return staysOpen("the relay cannot read the waiting rows again", in.againAfter("end its halt or pause first")...)
+		return staysOpen("the relay cannot reread the waiting rows while it is halted or paused",
+			in.againAfter("resolve the halt or resume the relay first")...)
 	case in.Config.Source.Polls() && in.GiveUp:
 		return in.giveUpPolled(ctx)
 	case in.Config.Source.Polls(): // a restart reads the corrections
@@ -81,7 +82,8 @@ func (in *incident) giveUpPolled(ctx context.Context) error {
 		return err
 	}
 	waiting := in.problem.Rows.Count
-	if err := in.agree(ctx, "drop %s for good, unless corrected", quote.Count(waiting, "waiting row")); err != nil {
+	if err := in.agree(ctx, "permanently discard %s, except any that you have corrected", quote.Count(waiting,
+		"waiting row")); err != nil {
 		return err
 	}
 	if err := in.refresh(ctx); err != nil {
@@ -133,12 +135,14 @@ func (in *incident) countStalled(ctx context.Context) (*badrows.Count, error) {
 	case len(count.Rows) == 0: // they are a snapshot's, or the file has other rules than the relay
 		return nil, in.needsOperator()
 	case len(count.Rows.In(badrows.Corrected)) == 0 && !in.GiveUp:
-		return nil, staysOpen("no waiting row has been given another topic", in.problem.Steps.Shown()...)
+		return nil, staysOpen("none of the waiting rows has been corrected to use another topic",
+			in.problem.Steps.Shown()...)
 	}
 
-	in.sayCount(count, 0, "for topic "+in.problem.Topic)
+	in.sayCount(count, 0, "waiting for topic "+in.problem.Topic)
 	if lost := len(count.Rows.Lost()); lost > 0 && !in.GiveUp {
-		why := "nothing was skipped, because " + quote.Counted(lost, "waiting row is", "waiting rows are") + " not corrected"
+		why := "nothing was changed, because " + quote.Counted(lost, "waiting row is", "waiting rows are") +
+			" not corrected"
 		return nil, staysOpen(why, in.problem.Steps.Shown()...)
 	}
 
@@ -171,19 +175,21 @@ func (in *incident) takeLateCorrections(ctx context.Context, rows badrows.Rows) 
 }
 
 func (in *incident) keepsGainingRows() error {
-	return staysOpen("more rows wait for the topic", in.againAfter("stop whatever writes them, and correct them")...)
+	return staysOpen("more rows are now waiting for the topic",
+		in.againAfter("stop the application from writing such rows, and correct the existing ones")...)
 }
 
 func planOfStall(count *badrows.Count) string {
 	parts := []string{"stop waiting for that topic"}
 	if n := len(count.Rows.In(badrows.Corrected)); n > 0 {
-		parts = append(parts, "publish "+quote.Count(n, "corrected row")+", after any newer rows of their keys")
+		parts = append(parts, "publish "+quote.Count(n, "corrected row")+
+			", which will arrive after any newer rows with the same keys")
 	}
 	if n := len(count.Rows.Lost()); n > 0 {
-		parts = append(parts, "drop "+quote.Count(n, "row")+" for good")
+		parts = append(parts, "permanently discard "+quote.Count(n, "row"))
 	}
 	if count.More {
-		parts = append(parts, "list the uncounted rows as skipped")
+		parts = append(parts, "list the remaining waiting rows, which fix has not counted, as skipped")
 	}
 	return strings.Join(parts, "; ")
 }
@@ -201,7 +207,7 @@ func (in *incident) repairStalled(ctx context.Context, rows badrows.Rows) (left 
 			continue
 		}
 		if len(found.relayed) > 0 {
-			left = left.and(doubt{why: "a newer row has taken the id " + found.relayed[0].ID})
+			left = left.and(doubt{why: "a newer row has reused the id " + found.relayed[0].ID})
 		}
 		left = left.and(found.doubt)
 	}

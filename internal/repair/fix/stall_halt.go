@@ -63,7 +63,7 @@ func (in *incident) repeatsInStall() string {
 	if in.rowsSetAside() == 0 || in.Config.Source.Polls() {
 		return ""
 	}
-	return "; some rows since the start of the stall are repeated"
+	return "; some rows written since the stall began will be duplicated"
 }
 
 // rereadsAll reports whether skipping a stalled topic would make the relay read the rows of its permit again. It would

@@ -24,7 +24,7 @@ func TestAHaltAndAStallDoNotWaitForEachOther(t *testing.T) {
 	outage := func(w *trial) { w.stall.Topics[0].SkipCommand = "" }
 	exactlyOnce := func(w *trial) { w.config.Kafka.Delivery = config.DeliveryExactlyOnce }
 	uncounted := func(w *trial) { w.counted = nil }
-	permits, waits := closes("permit [corrected]"), outcome{says: "not yet taken"}
+	permits, waits := closes("permit [corrected]"), outcome{says: "not yet acknowledged"}
 
 	checkGuards(t, map[string]guardCase{
 		"only stalled rows wait": {given{inFlight(2)}, byID, permits},
@@ -61,7 +61,8 @@ func TestThePlanForAHaltDuringAStallNamesItsDuplicates(t *testing.T) {
 		for _, giveUp := range []bool{false, true} {
 			w := deployed(rows)
 			w.stall = stallOfTwoRows()
-			w.expect(t, Request{ID: "first", GiveUp: giveUp, DryRun: true}, outcome{says: "the stall are repeated"})
+			w.expect(t, Request{ID: "first", GiveUp: giveUp, DryRun: true},
+				outcome{says: "the stall began will be duplicated"})
 		}
 	}
 }

@@ -115,9 +115,10 @@ func (in *incident) noteRestOfStall(ctx context.Context, before *checkpoint.Chec
 	})
 	switch {
 	case grown:
-		in.next = &sequel{p, cmp.Or(left.why, "it also lists rows that were not counted, so none of it was given up")}
+		in.next = &sequel{p, cmp.Or(left.why, "this problem also lists rows that fix had not counted, "+
+			"so none of its rows were discarded")}
 	case !left.none():
-		return staysOpen(left.why, in.statusStep("the relay will list those rows as skipped; to see that, run"))
+		return staysOpen(left.why, in.statusStep("the relay will list those rows as skipped; to see them, run"))
 	case in.status.Halt != nil:
 		in.next = &sequel{problem: in.halt()}
 	}

@@ -46,12 +46,12 @@ func TestWhatEndsAStall(t *testing.T) {
 	outage := func(w *trial) { w.stall.Topics[0].SkipCommand = "" }
 	misspelledAgain := func(w *trial) { w.rows[0].NoTopic = true }
 	givenUp := closes("skip oders, dismiss, gave up")
-	uncounted := outcome{did: "skip oders", says: "were not counted"}
+	uncounted := outcome{did: "skip oders", says: "had not counted"}
 
 	checkGuards(t, map[string]guardCase{
 		"corrected":        {given{stalled("ccc")}, byID, closes("skip oders, publish 1, publish 2, publish 3, dismiss")},
 		"not asked":        {given{stalled("c")}, bare, outcome{}},
-		"a right topic":    {given{stalled("bb")}, byID, outcome{says: "no waiting row has been given"}},
+		"a right topic":    {given{stalled("bb")}, byID, outcome{says: "none of the waiting rows has been corrected"}},
 		"some are junk":    {given{stalled("cbb")}, byID, outcome{says: "2 waiting rows are not corrected"}},
 		"one is deleted":   {given{stalled("cg")}, byID, outcome{says: "1 deleted"}},
 		"junk":             {given{stalled("bgc")}, givingUp, closes("skip oders, publish 3, dismiss, gave up")},
@@ -61,7 +61,7 @@ func TestWhatEndsAStall(t *testing.T) {
 		"polled junk":      {given{stalled("b"), polling}, givingUp, givenUp},
 		"more were polled": {given{stalled("b"), polling, waiting("1", "9")}, givingUp, uncounted},
 		"polled earlier":   {given{stalled("b"), polling, skippedRowsOf("8")}, givingUp, uncounted},
-		"a halt":           {given{stalled("c"), poisonHalt}, byID, outcome{says: "end its halt"}},
+		"a halt":           {given{stalled("c"), poisonHalt}, byID, outcome{says: "resolve the halt"}},
 		"nothing counted":  {given{stalled("")}, givingUp, outcome{}},
 		"misspelled again": {given{stalled("c"), misspelledAgain}, givingUp, outcome{says: "does not exist"}},
 		"a refused correction": {
@@ -91,6 +91,6 @@ func TestAStallThatChangesDuringItsFix(t *testing.T) {
 		"a reused id":       {given{stalled("c"), reuses}, byID, stays},
 		"a shared id":       {given{stalled("gb"), sharesID}, givingUp, stays},
 		"not yet listed":    {given{stalled("c"), unsent(verify.ErrNoTopic), listsLate}, byID, stays},
-		"a new polled row":  {given{stalled("cb"), polling, grows}, givingUp, outcome{says: "more rows wait"}},
+		"a new polled row":  {given{stalled("cb"), polling, grows}, givingUp, outcome{says: "more rows are now waiting"}},
 	})
 }

@@ -11,8 +11,8 @@ import (
 
 // This file has the steps of a problem that stays open.
 
-const correctRow = "correct the row, its rule or its topic; if the row is deleted, " +
-	"you can insert its event under a new id and give the old row up"
+const correctRow = "correct the row, its rule or its topic; if the row has been deleted, " +
+	"you can insert the event again with a new id and discard the old row"
 
 // nextSteps returns the steps to print, at least one. The command that has just run would only end in the same way, so
 // it is among them only after a step that changes something.
@@ -79,7 +79,7 @@ func (in *incident) againAfter(change string) problem.Steps {
 }
 
 func (in *incident) correctOrGiveUp(correction string) problem.Steps {
-	return append(in.againAfter(correction), in.giveUpStep("to do without the rows, run"))
+	return append(in.againAfter(correction), in.giveUpStep("to discard the rows instead, run"))
 }
 
 // needsOperator leaves the problem to its listed steps. If fix was given its id, no flag would help.
@@ -88,12 +88,12 @@ func (in *incident) needsOperator() error {
 		_, runsFix := in.flagsOf(step)
 		return runsFix
 	})
-	return staysOpen("it needs a step that fix does not take", steps...)
+	return staysOpen("fix cannot resolve this problem for you", steps...)
 }
 
 // needsID leaves rows alone that a fix of all problems must not publish.
 func (in *incident) needsID(why string) error {
-	giveUp := "to do without them, run"
+	giveUp := "to discard them, run"
 	if in.problem.Code == problem.RowsSkipped {
 		giveUp = "to publish the corrected rows and discard the rest, run"
 	}

@@ -63,7 +63,8 @@ func (in *incident) repairUnlisted(ctx context.Context, n *updated.Notice) (doub
 	var found finding
 	if len(s.absent) > 0 {
 		if !s.completes(n, s.absent) {
-			in.say("Note: the list lacks %s, so these may include rows that you have given up earlier.",
+			in.say("Note: the relay did not store %s of the skipped rows, so the following may include rows that you "+
+				"discarded earlier.",
 				quote.Count(n.Unlisted, "id"))
 		}
 		q := namedRequest(loss.Rows{Table: n.Table, Key: s.key, IDs: loss.NewIDs(s.absent...)})
@@ -136,8 +137,8 @@ func doubtOfUnlisted(n *updated.Notice) doubt {
 	if n.Unlisted == 0 {
 		return doubt{}
 	}
-	return doubt{why: fmt.Sprintf(`the ids of %s are not stored; "outbox-relay verify --all" finds them, `+
-		"and publishes them with --table, --ids, --strict and --repair", quote.Count(n.Unlisted, "row"))}
+	return doubt{why: fmt.Sprintf(`the ids of %s are not stored; find the rows with "outbox-relay verify --all", `+
+		`then publish them by running verify with --table, --ids, --strict and --repair`, quote.Count(n.Unlisted, "row"))}
 }
 
 // searchUnlisted compares the span of a list of skipped rows, or else their table. It is not strict, which would take

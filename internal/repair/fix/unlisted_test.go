@@ -47,7 +47,7 @@ func TestSkippedRowsBeyondTheList(t *testing.T) {
 	rolledBack := func(w *trial) { w.stored.Skipped[0].Trail = updated.Trail{} }
 	eight := func(status verify.Status) func(*trial) { return hasRow("8", status) }
 	ninth, junk := hasRow("9", verify.Delivered), hasRow("junk", verify.Skipped)
-	sent, stays := closes("publish 7, dismiss"), outcome{did: "publish 7", says: "Kafka may lack 1 row"}
+	sent, stays := closes("publish 7, dismiss"), outcome{did: "publish 7", says: "1 row may be missing from Kafka"}
 	both := closes("publish 7, publish 8, dismiss")
 	asks := outcome{did: "publish 7", says: "--nothing-deleted"}
 
@@ -58,7 +58,7 @@ func TestSkippedRowsBeyondTheList(t *testing.T) {
 		"outside the span":    {given{unlisted("7"), missingRow, eight(verify.Missing)}, byID, sent},
 		"old junk, and no span": {
 			given{unlisted("a"), hasRow("a", verify.Missing), junk}, byID,
-			outcome{"publish a, dismiss", true, "given up earlier"},
+			outcome{"publish a, dismiss", true, "discarded earlier"},
 		},
 		"a second run":        {given{unlisted("7", "9"), missingRow, ninth}, byID, sent},
 		"one is deleted":      {given{unlisted("7", "8", "9"), missingRow, ninth}, byID, asks},
@@ -150,8 +150,9 @@ func TestADryRunShowsEveryStepForSkippedRows(t *testing.T) {
 		}
 	}
 	const (
-		publish = "publish 1 row; 1 key may get a row out of order"
-		discard = "give up and close the problem (Kafka may lack 1 row, such as app.o id 8"
+		publish = "publish 1 row; 1 key may receive a row out of order"
+		discard = "discard whatever is missing from Kafka, and resolve the problem " +
+			"(1 row may be missing from Kafka, for example app.o id 8"
 	)
 	seven, junk := corrected("7", false), hasRow("8", verify.Skipped)
 

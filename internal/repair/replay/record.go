@@ -31,8 +31,8 @@ func (r *Replayer) record(ctx context.Context, s *selector, row *outboxread.Row,
 
 	if lacked, ok := errors.AsType[*router.ColumnError](err); ok {
 		if earlier := r.EarlierRules(ctx, row); earlier != nil {
-			s.result.warn(fmt.Sprintf("rows of %s from before column %q follow the rules of their time; "+
-				"--from table applies today's", lacked.Table, lacked.Column))
+			s.result.warn(fmt.Sprintf("rows of %s that were written before column %q existed use the rules of that time; "+
+				"--from table applies the current rules", lacked.Table, lacked.Column))
 			routed, err = earlier.Record(ctx, row, rec)
 			rec.Rule = router.NoRule // the publisher would take it for an index of today's rules
 		}
@@ -56,7 +56,8 @@ func (r *Replayer) recordOrStandIn(
 		}
 		if err == nil {
 			*rec = *version
-			s.result.warn("corrected rows are sent as their tables have them, since their INSERTs cannot be published")
+			s.result.warn("corrected rows are sent with their current values from the table, " +
+				"because their original INSERTs cannot be published")
 			return true, nil
 		}
 	}

@@ -130,7 +130,7 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 
 	topics := slices.Sorted(maps.Keys(plan.Topics))
 	if grants := r.MissingACLs(ctx, topics); len(grants) > 0 {
-		return plan, problem.Wrap(errors.New("the Kafka user lacks ACLs, so nothing was published"), grants...)
+		return plan, problem.Wrap(errors.New("the Kafka user is missing ACLs, so nothing was published"), grants...)
 	}
 	for _, name := range topics {
 		t, err := r.Cluster.Describe(ctx, name)
@@ -163,8 +163,8 @@ func (r *Replayer) reviewTopic(plan *Result, name string, t kafkaread.Topic, err
 	case t.Partitions == 0 && !r.createsTopics():
 		return errNoTopic(name)
 	case t.Compacted:
-		plan.warn("topic " + name + " is compacted: replayed rows replace newer values of their keys; " +
-			`"outbox-relay verify --repair" does not`)
+		plan.warn("topic " + name + ` is compacted, so replayed rows will replace newer values of their keys; ` +
+			`"outbox-relay verify --repair" avoids that`)
 	}
 	return nil
 }
@@ -247,7 +247,7 @@ func (r *Replayer) checkReach(ctx context.Context, q Request, plan *Result) erro
 	case older:
 		return fmt.Errorf("%w: %s, and the tables have older rows", outboxread.ErrPurged, text)
 	}
-	plan.warn("the binlog is younger than --since: " + text)
+	plan.warn("the binlog does not go back as far as --since: " + text)
 	return nil
 }
 
