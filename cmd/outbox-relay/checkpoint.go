@@ -23,9 +23,10 @@ import (
 
 func (a *cli) checkpointCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "checkpoint", Short: "Show, set, move or remove the stored position",
-		Long: `The checkpoint is the set of transactions (GTIDs) that need not be read again.
-checkpoint.store selects where it is kept: in a file, a MySQL table or a Kafka topic.`,
+		Use: "checkpoint", Short: "Show, set, move or remove the checkpoint",
+		Long: `The checkpoint is the binlog position up to which Kafka has acknowledged every record. After a restart, the
+relay resumes from there. The setting checkpoint.store selects where it is kept: in a file, a MySQL table or
+a Kafka topic.`,
 		Args: noArgs, RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	var asJSON bool
@@ -33,12 +34,14 @@ checkpoint.store selects where it is kept: in a file, a MySQL table or a Kafka t
 	var sink sinkChoice
 	show := &cobra.Command{
 		Use: "show", Short: "Show the stored position", Args: noArgs,
-		Long: "Show the stored position. It works whether or not a relay runs; a running one may be some seconds ahead.",
+		Long: `Show the position from which the relay would resume after a restart. This works whether or not the relay is
+running. A running relay may be a few seconds ahead of its checkpoint.`,
 		RunE: func(*cobra.Command, []string) error { return a.showCheckpoints(source, sink, asJSON) },
 	}
-	show.Flags().BoolVar(&asJSON, "json", false, "print it as JSON")
-	show.Flags().Var(&sink, "sink", "whose checkpoint: kafka or stdout (default kafka, or stdout if only that exists)")
-	sourceFlag(show, &source, "all if not given")
+	show.Flags().BoolVar(&asJSON, "json", false, "print the checkpoint as JSON")
+	show.Flags().Var(&sink, "sink", "show the checkpoint of this sink: kafka or stdout (default kafka, or stdout if\n"+
+		"only that checkpoint exists)")
+	sourceFlag(show, &source, "by default, all sources")
 	c.AddCommand(show, a.checkpointSetCommand(), a.checkpointMoveCommand(), a.checkpointResetCommand())
 	return c
 }
@@ -233,7 +236,8 @@ func printStored(w io.Writer, s *shownCheckpoint, now time.Time) error {
 	if !s.Paused.IsZero() {
 		line("paused", "since %s; continue with %s", s.Paused.Format(time.RFC3339), s.resumeCommand)
 	}
-	line("saved", "%s, %s ago, by %s (fencing token %d)", s.Time.Format(time.RFC3339), now.Sub(s.Time).Round(time.Second), s.Instance, s.FencingToken)
+	line("saved", "%s, %s ago, by %s (fencing token %d)", s.Time.Format(time.RFC3339), quote.Span(now.Sub(s.Time)),
+		s.Instance, s.FencingToken)
 	return t.Flush()
 }
 

@@ -51,21 +51,25 @@ type checkpointEdit struct {
 }
 
 const editHelp = `
-The command prints the previous position and how to undo the change. On a terminal it asks first.`
+
+The command prints the previous position and how to undo the change. On a terminal, it asks for
+confirmation.`
 
 func (a *cli) checkpointSetCommand() *cobra.Command {
 	e := &checkpointEdit{cli: a}
 	var since string
 	c := e.withFlags(&cobra.Command{
 		Use: "set POSITION | --time TIME", Short: "Set the stored position",
-		Long: `Replace the stored position, also a damaged one. The next run continues after POSITION.
-That is a GTID set, on MariaDB one such as 0-1-42, and with source.position: file one such as binlog.000003:1234.
-Transactions that you add are never published. Those that you remove are published again.
-It records a possible loss unless the previous checkpoint and the source prove that no unpublished row is skipped.
-Remembered column layouts are dropped. To get past a halt, use "outbox-relay skip" instead.
+		Long: `Change the position from which the relay resumes. To publish recent rows again, use --time. To get past a
+halt, use "outbox-relay fix" or "outbox-relay skip" instead.
 
-With --time it rewinds, so that the rows committed since then are published again, in order. It never moves forward.
-` + editHelp,
+The next run continues after POSITION, which is a GTID set (such as 0-1-42 on MariaDB), or with
+source.position: file, a file and offset such as binlog.000003:1234. Transactions that you add to the
+position are never published. Transactions that you remove from it are published again.
+
+The relay records a possible loss unless the previous checkpoint and the source prove that no unpublished
+row is skipped. The column layouts that the checkpoint remembers are dropped. A damaged checkpoint can be
+replaced too.` + editHelp,
 		Args: func(c *cobra.Command, args []string) error {
 			if timed := c.Flags().Changed("time"); timed && len(args) > 0 || !timed && len(args) != 1 {
 				return usageError{errors.New("checkpoint set takes one GTID set, in quotes, or --time")}
@@ -82,7 +86,9 @@ With --time it rewinds, so that the rows committed since then are published agai
 			return e.run()
 		},
 	})
-	c.Flags().StringVar(&since, "time", "", "rewind to this commit time: "+timearg.Forms)
+	c.Flags().StringVar(&since, "time", "", "rewind to this commit time, so that the rows committed since then are "+
+		"published\n"+
+		"again, in order. The checkpoint never moves forward. The time can be\n"+timearg.Forms)
 	return c
 }
 
@@ -90,8 +96,8 @@ func (a *cli) checkpointResetCommand() *cobra.Command {
 	e := &checkpointEdit{cli: a}
 	return e.withFlags(&cobra.Command{
 		Use: "reset", Short: "Remove the stored position", Args: noArgs,
-		Long: `Remove the stored position, also a damaged one. The next run starts at source.start.
-Unpublished rows from before that start never will be published.` + editHelp,
+		Long: `Remove the checkpoint, even if it is damaged. The next run starts at source.start, so any unpublished rows
+from before that point will never be published.` + editHelp,
 		RunE: func(*cobra.Command, []string) error { return e.run() },
 	})
 }
@@ -100,7 +106,7 @@ func (e *checkpointEdit) withFlags(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&e.offline, "offline", false, "do not check the position or the leader lease on the source")
 	c.Flags().BoolVar(&e.dryRun, "dry-run", false, "show the effect and change nothing; works while a relay runs")
 	yesFlag(c, &e.yes, "do not ask for confirmation on a terminal")
-	c.Flags().Var(&e.sink, "sink", "change only the checkpoint of kafka or of stdout runs (default both)")
+	c.Flags().Var(&e.sink, "sink", "change only the checkpoint of this sink: kafka or stdout (default both)")
 	sourceFlag(c, &e.source, "required if there are several")
 	return c
 }
@@ -283,7 +289,7 @@ func (e *checkpointEdit) effects() []string {
 	}
 	lines := []string{"previous position: " + previous}
 	if e.dropStdout {
-		lines = append(lines, "stdout runs lose their own checkpoint and follow this change")
+		lines = append(lines, "the separate checkpoint of --sink stdout is removed, so stdout runs also follow this change")
 	}
 	if e.successor != "" {
 		return lines
@@ -297,7 +303,7 @@ func (e *checkpointEdit) effects() []string {
 			lines = append(lines, "warning: the unfinished snapshot is dropped, and an undo does not restore it")
 		}
 		for _, p := range stored.Problems(e.old) {
-			lines = append(lines, "warning: the record of a problem is dropped: "+p.What)
+			lines = append(lines, "warning: this problem will no longer be reported: "+p.What)
 		}
 		return lines
 	}
@@ -313,13 +319,14 @@ func (e *checkpointEdit) effects() []string {
 	case e.old == nil && e.oldStdout == nil:
 		list("treated as already published", e.to)
 	case from.Kind() != e.to.Kind() && !from.IsEmpty() && !e.to.IsEmpty():
-		lines = append(lines, "warning: positions of different kinds cannot be compared, so rows may be skipped or repeated")
+		lines = append(lines, "warning: positions of different kinds cannot be compared, "+
+			"so rows may be skipped or duplicated")
 	default:
 		list("never to be published", gtid.Minus(e.to, from))
 		list("to be published (again)", gtid.Minus(from, e.to))
 	}
 	if inSnapshot {
-		lines = append(lines, "the unfinished snapshot continues first")
+		lines = append(lines, "the relay will first complete the unfinished snapshot")
 	}
 	if e.since.IsZero() {
 		lines = append(lines, likelyMistakes(e.to)...)
@@ -340,7 +347,7 @@ func (e *checkpointEdit) effects() []string {
 		gtid.Minus(e.to, server.Executed))
 	effect := ", so they cannot be read"
 	if e.cfg.Source.BinlogDir != "" {
-		effect = ", so source.binlog_dir must have them (run outbox-relay check)"
+		effect = ", so they must be in source.binlog_dir (run outbox-relay check)"
 	}
 	list("warning: purged on "+server.Address+effect, gtid.Minus(server.Purged, e.to))
 	return lines
@@ -354,7 +361,7 @@ func leftOutBy(start string) string {
 	case config.StartSnapshot:
 		return "that are deleted before the next run reads them"
 	case config.StartEarliest:
-		return "of purged binlogs"
+		return "in purged binlogs"
 	}
 	return "from before source.start"
 }

@@ -153,7 +153,7 @@ func TestResetWarnsOfWhatEachStartLeavesOut(t *testing.T) {
 	t.Parallel()
 	s := offlineSite(t)
 	for start, rows := range map[string]string{
-		"earliest": "of purged", "snapshot": "that are deleted", "1h": "from before",
+		"earliest": "in purged", "snapshot": "that are deleted", "1h": "from before",
 	} {
 		holds(t, s.exits(0, "checkpoint", "reset", "--offline", "--dry-run", "--set=source.start="+start),
 			[]string{"warning: unpublished rows " + rows, "will never be published"})

@@ -28,12 +28,14 @@ type checkpointMove struct {
 func (a *cli) checkpointMoveCommand() *cobra.Command {
 	m := &checkpointMove{cli: a}
 	c := &cobra.Command{
-		Use: "move", Short: "Continue in another store or Kafka cluster", Args: noArgs,
-		Long: `Take the checkpoint along after you have changed checkpoint.store or kafka.brokers. Stop the relay first.
-No row is repeated or left out, and no possible loss is recorded.
+		Use: "move", Short: "Move the checkpoint to another store or Kafka cluster", Args: noArgs,
+		Long: `Move the checkpoint after you have changed checkpoint.store or kafka.brokers. Stop the relay first, and pass
+the old settings with --from or --from-config. No row is duplicated or left out, and no possible loss is
+recorded.
 
-Earlier records stay in the old cluster, which must still respond. With the audit, the command first looks there for the
-rows that are not audited yet. For a mirror that lags, use "outbox-relay checkpoint set --time" instead.
+Records that were already published stay in the old Kafka cluster, which must still be reachable. If the
+audit is enabled, the command first checks the old cluster for the rows that have not been audited yet. To
+switch to a mirror that lags behind, use "outbox-relay checkpoint set --time" instead.
 
 It writes the checkpoint to the new store, and publishes nothing.
 
@@ -43,8 +45,8 @@ Exit codes: 0 moved, 1 failed or refused, 64 usage, 78 configuration.`,
   outbox-relay checkpoint move --from-config old.yaml`,
 		RunE: func(*cobra.Command, []string) error { return m.run() },
 	}
-	c.Flags().StringArrayVar(&m.fromSets, "from", nil, "a setting as it was before, as `KEY=VALUE`; repeatable")
-	c.Flags().StringVar(&m.fromFile, "from-config", "", "the configuration `FILE` as it was before")
+	c.Flags().StringArrayVar(&m.fromSets, "from", nil, "the old value of a setting, as `KEY=VALUE`; can be repeated")
+	c.Flags().StringVar(&m.fromFile, "from-config", "", "the old configuration `FILE`")
 	sourceFlag(c, &m.source, "required if there are several")
 	return c
 }
@@ -90,7 +92,8 @@ func (m *checkpointMove) run() error {
 
 	remove := start.RemoveCommand(move.From, move.To)
 	if remove != "" && move.From.Checkpoint.Store != move.To.Checkpoint.Store {
-		printEscaped(m.cli.out, "before you start the relay, remove the old copy, so that nothing goes back to it:",
+		printEscaped(m.cli.out, "before you start the relay, remove the old copy of the checkpoint, "+
+			"so that no instance can resume from it:",
 			"  "+m.cli.adviceFor(whole, move.To).CompleteAdvice(remove))
 	}
 	return nil

@@ -45,15 +45,17 @@ type deadLetterQueue struct {
 func (a *cli) deadLetterCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "dead-letter", Short: "List, publish or discard dead letters",
-		Long: `Dead letters are rows that the dead_letter policy or "skip --dead-letter" sent to poison.topic. Each is pending
-until it is published again, repaired from its table or discarded. The consumer group "outbox-relay.<name>.redrive"
-holds that state.`,
+		Long: `A dead letter is the record of a row that could not be published. The relay writes it to poison.topic if
+poison.policy is dead_letter, or if you run "skip --dead-letter".
+
+A dead letter is pending until it is redriven (published to its original topic), repaired from its table, or
+discarded. These states are stored in the consumer group "outbox-relay.<name>.redrive".`,
 		Args: noArgs, RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	d := &deadLetters{cli: a}
 	for _, sub := range []*cobra.Command{d.listCommand(), d.redriveCommand(), d.discardCommand()} {
-		sub.Flags().StringVar(&d.topic, "topic", "", "the dead-letter topic, if the configuration names several")
-		sourceFlag(sub, &d.source, "by default all, one after the other")
+		sub.Flags().StringVar(&d.topic, "topic", "", "the dead-letter topic, if the configuration has several")
+		sourceFlag(sub, &d.source, "by default, all sources in turn")
 		c.AddCommand(sub)
 	}
 	return c
@@ -72,13 +74,16 @@ func (d *deadLetters) listCommand() *cobra.Command {
 func (d *deadLetters) redriveCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "redrive", Short: "Publish pending dead letters to their original topics",
-		Long: `Publish pending dead letters to their original topics, with their keys, headers and order. Fix the cause first:
-a dead letter that Kafka rejects again holds back the later ones of its topic. One without a complete record is
-reported, and stays pending until "outbox-relay fix" publishes its row or you discard it. A parked key waits for it.
-An interrupted redrive resumes, and may repeat up to 500 records.
-With park_keys, redrive continues until it has caught up with the relay, which then releases the keys.
+		Long: `Publish pending dead letters to their original topics, with their original keys, headers and order. Fix the
+cause first: if Kafka rejects a dead letter again, the later dead letters for that topic stay pending too.
 
-With after_publish, it then marks or deletes the rows. If MySQL cannot be reached it only warns; the next run does it.`,
+A dead letter that does not contain the complete record is reported. It stays pending, and its key stays
+parked if you use park_keys, until "outbox-relay fix" publishes the row or you discard the dead letter. With
+park_keys, redrive continues until it has caught up with the relay, which then releases the keys.
+
+With after_publish, redrive then marks or deletes the rows. If MySQL is unreachable, redrive prints a
+warning and leaves that to its next run. An interrupted redrive resumes when you run it again, and may
+duplicate up to 500 records.`,
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error { return d.each(d.redrive) },
 	}
@@ -88,18 +93,20 @@ With after_publish, it then marks or deletes the rows. If MySQL cannot be reache
 
 func (d *deadLetters) discardCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "discard [PARTITION:OFFSET...]", Short: "Give up pending dead letters",
-		Long: `Give up pending dead letters, named by the first column of "dead-letter list". Redrive will not publish them.
-They stay in the dead-letter topic, and "dead-letter list --all" still shows them.
+		Use: "discard [PARTITION:OFFSET...]", Short: "Discard pending dead letters",
+		Long: `Discard pending dead letters, so that redrive will not publish them. Identify each by the PARTITION:OFFSET
+in the first column of "dead-letter list". Discarded dead letters stay in the dead-letter topic, and
+"dead-letter list --all" still shows them.
 
-It reads the dead-letter topic and writes to a consumer group. Safe while a relay runs, but not during a redrive.
+It reads the dead-letter topic and writes to a consumer group. It is safe to use while the relay is running,
+but not during a redrive.
 
 Exit codes: 0 discarded, 1 failed, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay dead-letter discard 0:17 2:4
   outbox-relay dead-letter discard --unpublishable --dry-run`,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if d.selection.Unpublishable == (len(args) > 0) {
-				return usageError{errors.New("name dead letters either as PARTITION:OFFSET or with --unpublishable")}
+				return usageError{errors.New("select dead letters either by PARTITION:OFFSET or with --unpublishable")}
 			}
 			for _, arg := range args {
 				location, err := deadletter.ParseLocation(arg)
@@ -111,7 +118,8 @@ Exit codes: 0 discarded, 1 failed, 64 usage, 78 configuration.`,
 			return d.each(d.discard)
 		},
 	}
-	c.Flags().BoolVar(&d.selection.Unpublishable, "unpublishable", false, "discard all that redrive can never publish")
+	c.Flags().BoolVar(&d.selection.Unpublishable, "unpublishable", false,
+		"discard all dead letters that redrive can never publish")
 	c.Flags().BoolVar(&d.dryRun, "dry-run", false, "print what would be discarded and change nothing")
 	return c
 }
@@ -279,7 +287,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 	failed := result.Unpublishable + result.Refused
 	fmt.Fprintf(d.out, "%s %s, %d cannot be published\n", quote.Count(result.Published, "dead letter"), verb, failed)
 	if result.Held > 0 {
-		fmt.Fprintf(d.out, "%s for an earlier one, to keep the order\n",
+		fmt.Fprintf(d.out, "%s for an earlier one, so that the order is preserved\n",
 			quote.Counted(result.Held, "dead letter waits", "dead letters wait"))
 	}
 	for _, warning := range q.SinkWarnings {
@@ -300,7 +308,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 	}
 	// Not --unpublishable, which would also give up those that arrive in the meantime.
 	return fmt.Errorf("%s pending: %v; correct the rows, their rule or their topic, and run: %s; "+
-		"or give up %s with: %s %s",
+		"or discard %s with: %s %s",
 		quote.Counted(failed, "dead letter stays", "dead letters stay"), first, d.commandLine("fix", q.cfg.Name),
 		quote.Count(len(reported), "row"), q.discard, strings.Join(reported, " "))
 }
@@ -312,20 +320,21 @@ func (a *cli) markRedriven(ctx context.Context, cfg *config.Config, q *redrive.Q
 		fmt.Fprintf(a.err, "warning: cannot mark the rows of published dead letters: %s; run redrive again to mark them\n",
 			quote.Terminal(err.Error()))
 	} else if marked.Unmatched > 0 {
-		fmt.Fprintf(a.err, "warning: %s no failed row; their rows were changed or deleted, "+
-			"their records hold the commit time or a column that marking changes, "+
-			"or the relay has yet to mark them as failed; in that case run redrive again later\n",
+		fmt.Fprintf(a.err, "warning: %s no failed row; if the relay has not marked the rows as failed yet, "+
+			"run redrive again later; otherwise the rows were changed or deleted, or their records contain the commit time "+
+			"or a column that marking changes\n",
 			quote.Counted(marked.Unmatched, "published dead letter matches", "published dead letters match"))
 	}
 	if marked.Ambiguous > 0 {
-		fmt.Fprintf(a.err, "warning: %s failed: an equal record was published, "+
-			"but it has no id header and may be that of another row\n",
+		fmt.Fprintf(a.err, "warning: %s failed: an identical record was published, but it has no id header, "+
+			"so it may belong to another row\n",
 			quote.Counted(marked.Ambiguous, "row stays", "rows stay"))
 	}
 	if marked.Unproven > 0 {
-		fmt.Fprintf(a.err, "warning: %s failed: their dead letters are before the offset of group %s, "+
-			"but an older release or another tool moved it, or Kafka has removed dead letters; look for each row's "+
-			"record in its topic, insert the missing rows again, then delete the failed rows\n",
+		fmt.Fprintf(a.err, "warning: %s failed: the offset of group %s is past their dead letters, "+
+			"but that does not prove that they were published, because an older release or another tool moved it, "+
+			"or Kafka has removed dead letters; look for each row's record in its topic, insert the missing rows again, "+
+			"then delete the failed rows\n",
 			quote.Counted(marked.Unproven, "row stays", "rows stay"), quote.Terminal(setup.RedriveGroup(cfg)))
 	}
 	return int64(marked.Rows)

@@ -24,13 +24,14 @@ import (
 func (a *cli) dismissCommand() *cobra.Command {
 	var source string
 	c := &cobra.Command{
-		Use: "dismiss ID", Short: "Remove the record of a possible loss", Example: "  outbox-relay dismiss 9f2c41d7",
-		Long: `Close a problem without publishing its rows, because consumers have them or can do without them.
-Take the ID from outbox-relay status. To publish the rows instead, run outbox-relay fix.
-Rows that were updated after status printed the ID stay listed.
+		Use: "dismiss ID", Short: "Clear a problem without publishing its rows", Example: "  outbox-relay dismiss 9f2c41d7",
+		Long: `Clear a problem without publishing its rows. Use this only if consumers already have the rows or do not need
+them. To publish the rows instead, run "outbox-relay fix".
 
-It changes the relay that runs on this machine (http.address). If no relay of this name is running anywhere, it changes
-the checkpoint itself.
+Take the ID from "outbox-relay status". Rows that were updated after status printed the ID stay listed.
+
+It changes the relay that is running on this machine (http.address). If no relay with this name is running
+anywhere, dismiss changes the checkpoint directly.
 
 Exit codes: 0 dismissed and stored, 1 refused or not stored yet, 64 usage, 78 configuration.`,
 		Args: oneArg("dismiss takes one argument: the ID that outbox-relay status shows"),
@@ -38,7 +39,7 @@ Exit codes: 0 dismissed and stored, 1 refused or not stored yet, 64 usage, 78 co
 			return a.pointToActive(a.dismiss(c.Context(), args[0], source), source)
 		},
 	}
-	sourceFlag(c, &source, "status prints it if there are several")
+	sourceFlag(c, &source, "if there are several, status prints the one to use")
 	return c
 }
 

@@ -17,7 +17,7 @@ import (
 )
 
 // errProblemsRemain ends a fix after which the operator has more to do.
-var errProblemsRemain = errors.New("not all problems are closed")
+var errProblemsRemain = errors.New("some problems are still open")
 
 // fixing holds the flags of fix, and implements fix.Operator.
 type fixing struct {
@@ -30,27 +30,22 @@ type fixing struct {
 func (a *cli) fixCommand() *cobra.Command {
 	f := &fixing{historyCommand: historyCommand{cli: a}}
 	c := &cobra.Command{
-		Use: "fix [ID]", Short: "End the problems that status lists",
-		Long: `End the problem with this ID, or all that "outbox-relay status" lists. For each it shows a plan and asks.
-It then publishes the rows that Kafka lacks, reads them back, marks or deletes them and closes the problem. They arrive
-after newer rows of their keys. It is safe to interrupt and to repeat. Only one fix runs at a time.
+		Use: "fix [ID]", Short: "Resolve the problems that status reports",
+		Long: `Resolve the problems that "outbox-relay status" reports. Pass an ID to resolve only that problem.
 
-If the relay has halted at bad rows, correct them in their table first. They are then published in their original order.
-If rows name a wrong topic, correct them likewise, and give the ID of the stall.
+For each problem, fix shows what it is going to do and asks for confirmation. It then publishes the rows
+that are missing from Kafka, verifies that they arrived, and clears the problem. These rows can arrive after
+newer rows with the same key. It is safe to interrupt fix and run it again. Only --give-up discards rows.
 
-Rows that were left out on purpose, and rows that Kafka has with other values, are published only if you give the ID.
-A copied or restored server and a lost checkpoint need the ID too.
+If bad rows have halted the relay, correct them in their table first, and fix will publish them in their
+original order. If rows have a wrong topic, correct them and pass the ID of the stall. When fix needs a
+decision from you, it leaves the problem open and prints the command to run.
 
-After a purge of the binlog, a gap in the ids may be a rollback or a deleted event. So fix asks whether anything deletes
-unpublished rows. A script answers with --nothing-deleted.
+It writes to Kafka, and marks or deletes delivered rows as after_publish specifies. It never changes your
+configuration, schemas, ACLs or topic settings. Run it on the machine of the active instance, which it
+contacts at http.address. Only one fix can run at a time.
 
-Only --give-up discards rows. For a halt, a stall or skipped rows, it still publishes the rows that you have corrected.
-With rows_pending and a cleanup that deletes, it DELETEs the listed rows, even if Kafka never received them.
-
-It changes no configuration, schema, ACL or topic, and prints such a step instead. Run it beside the active relay
-(http.address).
-
-Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 78 configuration.`,
+Exit codes: 0 resolved, 1 failed or refused, 7 a problem is still open, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay fix
   outbox-relay fix 9f2c41d7 --dry-run
   outbox-relay fix 9f2c41d7 --yes --nothing-deleted`,
@@ -66,7 +61,8 @@ Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 
 				return usageError{errors.New("--give-up needs the ID of one problem")}
 			}
 			if f.request.All && !f.request.GiveUp {
-				return usageError{errors.New("--all needs --give-up; fix without flags publishes all corrected rows")}
+				return usageError{errors.New("--all needs --give-up; to publish all corrected rows, " +
+					"run fix without either flag")}
 			}
 			if f.request.NothingDeleted && f.request.ID == "" {
 				return usageError{errors.New("--nothing-deleted needs the ID of one problem")}
@@ -74,16 +70,22 @@ Exit codes: 0 closed, 1 failed or refused, 7 a problem is still open, 64 usage, 
 			return a.pointToActive(f.run(), f.source)
 		},
 	}
-	yesFlag(c, &f.yes, "accept the plans; this neither gives up rows nor answers a question")
+	yesFlag(c, &f.yes, "accept every plan without asking; does not imply --give-up or --nothing-deleted")
 	c.Flags().BoolVar(&f.request.DryRun, "dry-run", false, "show the plans and change nothing")
 	c.Flags().BoolVar(&f.asJSON, "json", false, "print one JSON object per problem")
 	c.Flags().BoolVar(&f.request.GiveUp, "give-up", false,
-		"abandon the rows that cannot be published, and close the problem")
+		"discard the rows that cannot be published, and resolve the problem; needs an ID.\n"+
+			"For a halt, a stall or skipped rows, the rows that you have corrected are still\n"+
+			"published. For rows_pending with a cleanup that deletes, this DELETEs the listed\n"+
+			"rows, even if Kafka never received them")
 	c.Flags().BoolVar(&f.request.All, "all", false,
-		"with --give-up at a halt, also drop the later bad rows that you have not corrected")
+		"with --give-up at a halt, also discard all later bad rows that you have not\n"+
+			"corrected")
 	c.Flags().BoolVar(&f.request.NothingDeleted, "nothing-deleted", false,
-		"answer that no row in doubt was deleted, so that gaps in the ids are rollbacks")
-	sourceFlag(c, &f.source, "by default all, one after the other")
+		"confirm that none of the rows in question were deleted; needs an ID. After a\n"+
+			"binlog purge, a gap in the ids can be a rollback or a deleted event, so fix\n"+
+			"asks. This flag answers that question in a script")
+	sourceFlag(c, &f.source, "by default, all sources in turn")
 	return c
 }
 
@@ -112,14 +114,16 @@ func (f *fixing) run() error {
 	}
 	switch err := errors.Join(errs...); {
 	case err != nil && ctx.Err() != nil:
-		return errors.New("interrupted; repeat the command to finish, or if its id is gone, see outbox-relay status")
+		return errors.New("interrupted; run the same command again to finish; if the problem's id no longer exists, " +
+			"see outbox-relay status")
 	case err != nil:
 		return err
 	case remains:
 		return errProblemsRemain
 	case !found && f.request.ID != "":
-		return fmt.Errorf("no problem has the id %q: it is closed, has grown, or is another instance's; "+
-			"see outbox-relay status, and if this is a standby, run fix on the active one", f.request.ID)
+		return fmt.Errorf("no problem has the id %q: the problem may be resolved, may have a new id because it covers "+
+			"more rows, or may belong to another instance; see outbox-relay status, and if this is a standby, "+
+			"run fix on the active instance", f.request.ID)
 	case !found:
 		f.Say("No problems.")
 	}
@@ -159,7 +163,8 @@ func (f *fixing) ShowSteps(steps problem.Steps) {
 
 func (f *fixing) Agrees(ctx context.Context) (bool, error) {
 	if !f.yes && !stdinIsTerminal() {
-		return false, usageError{errors.New("nothing was changed, because there is no terminal to ask on; add --yes")}
+		return false, usageError{errors.New("nothing was changed, because there is no terminal on which to ask for " +
+			"confirmation; add --yes")}
 	}
 	return f.yes || confirm(ctx, f.err), nil
 }

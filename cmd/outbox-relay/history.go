@@ -46,20 +46,21 @@ type historyCommand struct {
 }
 
 func (h *historyCommand) commonFlags(c *cobra.Command) {
-	sourceFlag(c, &h.source, "by default all, one after the other")
-	c.Flags().StringVar(&h.table, "table", "", "only this schema.table, or the tables of a pattern")
+	sourceFlag(c, &h.source, "by default, all sources in turn")
+	c.Flags().StringVar(&h.table, "table", "", "only this schema.table, or the tables that match this pattern")
 	c.Flags().StringVar(&h.selection.TimeColumn, "time-column", "",
-		"the column that says when a row was written (default created_at)")
+		"the column that holds the time when a row was written (default created_at)")
 	c.Flags().BoolVar(&h.asJSON, "json", false, "print one JSON object per source")
 }
 
 func (h *historyCommand) rangeFlags(c *cobra.Command) {
-	c.Flags().StringVar(&h.since, "since", "", "only rows from this time on: "+timearg.Forms)
-	c.Flags().StringVar(&h.until, "until", "", "only rows before this time")
-	c.Flags().StringVar(&h.selection.Where, "where", "", "only rows of the table that meet this SQL condition")
+	c.Flags().StringVar(&h.since, "since", "", "only rows written since this time: "+timearg.Forms)
+	c.Flags().StringVar(&h.until, "until", "", "only rows written before this time")
+	c.Flags().StringVar(&h.selection.Where, "where", "", "only rows in the table that match this SQL condition")
 	c.Flags().StringVar(&h.ids, "ids", "", "only the rows with these ids, such as 4,7..9")
 	c.Flags().StringVar(&h.key, "key", "",
-		"the columns of --ids, such as region/seq for eu/17, or COLUMN:$.PATH (default id)")
+		"the columns that --ids refers to, such as region/seq for the id eu/17, or\n"+
+			"COLUMN:$.PATH (default id)")
 	yesFlag(c, &h.yes, "publish without asking")
 }
 
@@ -103,7 +104,7 @@ func (h *historyCommand) parseIDs() (*outboxread.Named, error) {
 	case h.ids == "":
 		return nil, errors.New("--key needs --ids")
 	case h.selection.Where+h.until != "":
-		return nil, errors.New("--ids names the rows; leave out --where and --until")
+		return nil, errors.New("--ids already selects the rows; leave out --where and --until")
 	}
 	ids, err := loss.ParseIDs(h.ids)
 	if err != nil {
@@ -153,7 +154,7 @@ func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *histor
 			if found := source.Covers(h.selection); found || h.table == "" && len(relays) > 1 {
 				covered, err = covered || found, do(ctx, source)
 			} else if len(relays) > 1 && !h.asJSON {
-				fmt.Fprintln(h.out, "none of its tables matches --table")
+				fmt.Fprintln(h.out, "none of this source's tables matches --table")
 			}
 			source.Close()
 		}
@@ -216,7 +217,8 @@ func (h *historyCommand) approve(ctx context.Context) error {
 	switch {
 	case h.yes:
 	case !stdinIsTerminal():
-		return usageError{errors.New("nothing was published, because there is no terminal to ask on; add --yes")}
+		return usageError{errors.New("nothing was published, because there is no terminal on which to ask for " +
+			"confirmation; add --yes")}
 	case !confirm(ctx, h.err):
 		return errors.New("nothing was published")
 	}

@@ -11,36 +11,40 @@ import (
 )
 
 func (a *cli) pauseCommand() *cobra.Command {
-	return a.controlCommand("pause", "Stop publishing until resume",
-		`Pause the relay that runs on this machine (http.address). It finishes the current transaction, saves the
-checkpoint and closes its binlog connection. Rows wait in the binlog, whose retention must outlast the pause, or in
-poll mode in their tables. The relay stays active but is not ready, and its lag grows.
+	return a.controlCommand("pause", "Stop publishing until you run resume",
+		`Pause the relay that is running on this machine (http.address), until you run "outbox-relay resume".
 
-The pause is stored in the checkpoint, so it survives a restart and a failover. A paused standby pauses if it takes
-over. checkpoint set keeps a pause; checkpoint reset ends it.`)
+The relay finishes the current transaction, saves its checkpoint and closes its binlog connection. New rows
+wait in the binlog, so make sure that MySQL keeps the binlog for longer than the pause. In poll mode, they
+wait in their tables. A paused relay remains the active instance, but it reports that it is not ready, and
+its lag grows.
+
+The pause is stored in the checkpoint, so it survives a restart and a failover. If you pause a standby, the
+pause takes effect when the standby takes over. "checkpoint set" keeps a pause, and "checkpoint reset"
+clears it.`)
 }
 
 func (a *cli) resumeCommand() *cobra.Command {
-	return a.controlCommand("resume", "Continue publishing after pause",
-		`End a pause of the relay that runs on this machine (http.address). It reconnects and publishes the rows
-committed meanwhile, in order. A halt is not a pause: for a halted relay, resume prints the halt and exits 1.`)
+	return a.controlCommand("resume", "Continue publishing after a pause",
+		`Resume the paused relay that is running on this machine (http.address). The relay reconnects and publishes,
+in order, the rows that were committed during the pause.
+
+resume does not resolve a halt. If the relay is halted, resume prints the halt and exits with code 1.`)
 }
 
 func (a *cli) controlCommand(verb, short, long string) *cobra.Command {
 	var source string
 	c := &cobra.Command{
 		Use: verb, Short: short, Example: "  outbox-relay " + verb + " --config outbox-relay.yaml",
-		Long: long + `
-
-Exit codes: 0 done and stored, 1 not done yet, a standby, or no relay is running, 64 usage, 78 configuration.
-Safe to repeat.`,
+		Long: long + "\n\nExit codes: 0 done and stored, 1 not done yet, a standby, or no relay is running, 64 usage, " +
+			"78 configuration.\nIt is safe to run the command again.",
 		Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			err := a.withRelay(source, func(cfg *config.Config) error { return a.pauseOrResume(cfg, verb, source) })
 			return a.pointToActive(err, source)
 		},
 	}
-	sourceFlag(c, &source, "all if not given")
+	sourceFlag(c, &source, "by default, all sources")
 	return c
 }
 
@@ -58,7 +62,7 @@ func (a *cli) pauseOrResume(cfg *config.Config, verb, source string) error {
 	}
 	for _, s := range running.Sources {
 		if s.Role != relay.RoleActive && !s.LeaseHeld {
-			return fmt.Errorf("this instance is not the active one of %s; run %s there too", s.Name, verb)
+			return fmt.Errorf("this is not the active instance of %s; run %s on the active instance too", s.Name, verb)
 		}
 	}
 	return nil

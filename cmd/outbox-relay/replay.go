@@ -33,19 +33,17 @@ func (a *cli) replayCommand() *cobra.Command {
 	r := &replaying{historyCommand: historyCommand{cli: a}}
 	c := &cobra.Command{
 		Use: "replay", Short: "Publish past outbox rows again", Args: noArgs,
-		Long: `Publish past rows again under today's rules, with their ids, keys and order, and the header ` +
+		Long: `Publish past outbox rows again, for example to rebuild a consumer's state. Select the rows with --since,
+--ids or --where. Consumers will receive duplicates, mixed with new records.
+
+The rows are published under the current rules, and keep their ids, keys and order. If a row cannot be sent,
+replay continues, and at the end lists all such rows with the command that publishes them.
+Each replayed record has the header ` +
 			replay.Header + `.
-A time range reads the binlog, so it covers deleted rows. With --where or --ids, and in poll mode, rows come from
-the table. If after_publish deletes rows, choose: --from binlog takes a --where of the form "column = 'value'", and
---from table accepts that deleted rows are left out.
 
-It counts the rows, asks, and then writes to Kafka. If it sends a dead-lettered or skipped row to its own topic, status
-stops listing that row, and your cleanup marks or deletes it.
-It is safe while a relay runs. Consumers get duplicates, mixed with new records.
-It goes on after a row that cannot be sent. At the end it names all such rows, with the command that publishes them.
-
---updated publishes the current values of the rows that status names as updated. It then applies after_publish to them,
-and removes the warning.
+It counts the rows, asks for confirmation, and then writes to Kafka. It is safe to use while the relay is
+running. If it publishes a dead-lettered or skipped row to the row's own topic, status stops reporting that
+row, and your cleanup marks or deletes it.
 
 Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay replay --since 2h --dry-run
@@ -60,11 +58,17 @@ Exit codes: 0 published, 1 failed or rows were left out, 64 usage, 78 configurat
 	r.commonFlags(c)
 	r.rangeFlags(c)
 	c.Flags().StringVar(&r.request.Topic, "topic", "", "publish to this topic instead of the rules' topics")
-	c.Flags().StringVar(&r.request.OnlyTopic, "only-topic", "", "only rows that their rule sends to this topic")
-	c.Flags().StringVar(&r.from, "from", "auto", "where to read rows: auto, table or binlog")
+	c.Flags().StringVar(&r.request.OnlyTopic, "only-topic", "", "only rows that the rules route to this topic")
+	c.Flags().StringVar(&r.from, "from", "auto", "where to read rows: auto, table or binlog. With auto, "+
+		"a time range is read from\n"+
+		"the binlog, which includes deleted rows; --where, --ids and poll mode read the\n"+
+		"table. If after_publish deletes rows, choose binlog, which accepts a --where of\n"+
+		"the form \"column = 'value'\", or table, which leaves out the deleted rows")
 	c.Flags().IntVar(&r.request.Rate, "rate", 0, "at most this many records per second; 0 for no limit")
 	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "count what would be published and change nothing")
-	c.Flags().BoolVar(&r.updated, "updated", false, "only the rows whose UPDATE was not published; see status")
+	c.Flags().BoolVar(&r.updated, "updated", false,
+		"publish the current values of the rows that status reports as updated, then\n"+
+			"apply after_publish to them and clear the warning")
 	return c
 }
 
@@ -82,9 +86,9 @@ func (r *replaying) checkFlags() error {
 	case r.since+r.selection.Where+r.ids == "" && !r.updated:
 		return errors.New("replay needs --since, --ids or --where")
 	case !known:
-		return fmt.Errorf("--from is auto, table or binlog, not %q", r.from)
+		return fmt.Errorf("--from must be auto, table or binlog, not %q", r.from)
 	case r.updated && from == replay.FromBinlog:
-		return errors.New("--updated publishes the values that the table has now; leave out --from")
+		return errors.New("--updated publishes the current values from the table; leave out --from")
 	case r.request.Rate < 0:
 		return errors.New("--rate must not be negative")
 	case r.request.Topic != "":
@@ -141,7 +145,8 @@ func (r *replaying) replay(ctx context.Context, source *history.History) error {
 		err = r.unsentError(shown.Result)
 	}
 	if err == nil && shown.Incomplete && !r.dryRun {
-		err = errors.New("rows that may be in the range were left out, as the warnings say; all other rows are published")
+		err = errors.New("some rows that may be in the range were left out (see the warnings); " +
+			"all other rows were published")
 	}
 	if r.updated && acknowledged {
 		err = r.settleUpdated(ctx, r.relayOf(source), updated, err)
@@ -159,9 +164,9 @@ func (r *replaying) replay(ctx context.Context, source *history.History) error {
 func (r *replaying) unsentError(result replay.Result) error {
 	switch {
 	case r.dryRun && result.Unroutable > 0:
-		return errors.New("the named rows would be left out")
+		return errors.New("the rows listed above would be left out")
 	case !r.dryRun && len(result.Unsent) > 0:
-		return errors.New("the named rows were left out; the rest of the replay is done")
+		return errors.New("the rows listed above were left out; the rest of the replay is done")
 	}
 	return nil
 }
@@ -181,7 +186,7 @@ func (r *replaying) printUnsent(w io.Writer, source *history.History, unsent []*
 			command = "outbox-relay replay --updated --table " + quote.Shell(u.Table)
 		}
 		if command != "" {
-			step = "once the table's rows fit their rule and topic, run: " + advice.CompleteAdvice(command)
+			step = "after you have corrected the rows, their rule or their topic, run: " + advice.CompleteAdvice(command)
 		}
 
 		ids := loss.NewIDs(u.IDs...).String()
@@ -190,12 +195,12 @@ func (r *replaying) printUnsent(w io.Writer, source *history.History, unsent []*
 		}
 		printEscaped(w,
 			fmt.Sprintf("cannot send %s of %s (%s): %s", quote.Count(len(u.IDs), "row"), u.Table, u.Reason, ids),
-			"  first: "+u.Error,
+			"  first error: "+u.Error,
 			"  "+step)
 	}
 	if len(unsent) > 0 {
-		printEscaped(w, "No replay can send such a row once it is deleted, unless its rule or topic changes.",
-			`If fix has published a correction, "outbox-relay trace ID" shows its record.`)
+		printEscaped(w, "If such a row is deleted, replay can send it only after a change to its rule or topic.",
+			`If fix has already published a corrected row, "outbox-relay trace ID" shows its record.`)
 	}
 }
 
@@ -208,8 +213,8 @@ func printReplayPlan(w io.Writer, plan shownReplay) {
 		fmt.Fprintf(w, "rows left out: %d ignored by the rules, %d poison\n", plan.Ignored, plan.Poison)
 	}
 	if plan.From == "binlog" {
-		fmt.Fprintln(w, "the binlog has rows as they were inserted, so erased values return; "+
-			"--from table sends the present ones")
+		fmt.Fprintln(w, "the binlog contains rows as they were inserted, so values that were erased later will be "+
+			"published again; to send the current values, use --from table")
 	}
 	for _, warning := range plan.Warnings {
 		printEscaped(w, "warning: "+warning)

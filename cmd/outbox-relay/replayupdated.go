@@ -13,7 +13,8 @@ import (
 func (r *replaying) settleUpdated(
 	ctx context.Context, running fix.Relay, rows *history.UpdatedRows, leftOut error,
 ) error {
-	const advice = `the warning stays; remove it with the dismiss command that "outbox-relay status" prints`
+	const advice = `status will keep showing the warning; clear it with the dismiss command that "outbox-relay ` +
+		`status" prints`
 	if err := rows.MarkOrDelete(ctx); err != nil {
 		return errors.Join(leftOut, fmt.Errorf("cannot mark or delete the published rows: %w; %s", err, advice))
 	}

@@ -28,20 +28,16 @@ func (a *cli) skipCommand() *cobra.Command {
 	var f skipFlags
 	c := &cobra.Command{
 		Use:   "skip POSITION | --topic NAME",
-		Short: "Skip what a halt names, or the waiting rows of a stalled topic",
-		Long: `End a halt by skipping what it names. The exact command is in the log and in outbox-relay status --json.
-Any other POSITION is refused.
+		Short: "Skip the cause of a halt, or a stalled topic's waiting rows",
+		Long: `Resolve a halt by skipping the row or the transactions that caused it. Skipped rows are not published. To
+publish a row after correcting it, use "outbox-relay fix" instead.
 
-A row position (GTID#N, snapshot:TABLE:KEY#0 or poll:TABLE:KEY#0) drops that row alone, not its transaction. With
---dead-letter the row goes to poison.topic instead. Where the rows cannot be known, the halt names a GTID or a GTID set.
-A skip that may drop unread rows says so, and is recorded as a possible loss: see outbox-relay status.
-A dead letter has no value if the row exceeds limits.row or the size limit of poison.topic.
+POSITION must be the position of the current halt; "outbox-relay status --json" prints the exact command.
+The position of a row (GTID#N, snapshot:TABLE:KEY#0 or poll:TABLE:KEY#0) skips only that row, not the rest
+of its transaction. If the relay cannot identify the rows, the position is a GTID or a GTID set. If such a
+skip may discard rows that the relay has not read, skip warns you, and status reports a possible loss.
 
-With --topic it gives up the rows that are waiting for a stalled topic, and prints how many. Later rows wait again.
-With --dead-letter they go to poison.topic, from where dead-letter redrive can publish them. The relay must be running.
-
-It changes the relay that runs on this machine (http.address) and its checkpoint. If the relay has exited at the halt,
-add --stopped, which on_halt: exit implies. skip then publishes up to the halt, stores the skip and stops.
+It changes the relay that is running on this machine (http.address) and that relay's checkpoint.
 
 Exit codes: 0 the skip is stored, 1 refused or not stored yet, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay skip 3e11fa47-71ca-11e1-9e33-c80aa9429562:23#1
@@ -51,9 +47,10 @@ Exit codes: 0 the skip is stored, 1 refused or not stored yet, 64 usage, 78 conf
 		Args: func(c *cobra.Command, args []string) error {
 			switch {
 			case !c.Flags().Changed("topic"):
-				return oneArg("skip takes one argument: the position that the halt names")(c, args)
+				return oneArg("skip takes one argument: the position of the halt")(c, args)
 			case f.topic == "", len(args) > 0, f.stopped:
-				return usageError{errors.New("skip --topic takes a topic's name, and neither a position nor --stopped")}
+				return usageError{errors.New("skip --topic takes a topic's name, and cannot be combined with a position or " +
+					"--stopped")}
 			}
 			return nil
 		},
@@ -64,17 +61,24 @@ Exit codes: 0 the skip is stored, 1 refused or not stored yet, 64 usage, 78 conf
 			return a.pointToActive(a.skip(args[0], f), f.source)
 		},
 	}
-	c.Flags().StringVar(&f.topic, "topic", "", "give up the waiting rows of this stalled topic")
-	c.Flags().BoolVar(&f.deadLetter, "dead-letter", false, "send the row to poison.topic instead of dropping it")
-	c.Flags().BoolVar(&f.stopped, "stopped", false, "if no relay is running, run it up to the halt")
-	c.Flags().StringVar(&f.sink, "sink", "kafka", "the --sink of the run that halted, if it has exited")
-	sourceFlag(c, &f.source, "the halt prints it if there are several")
+	c.Flags().StringVar(&f.topic, "topic", "", "discard the rows that are waiting for this stalled topic, "+
+		"and print how many.\n"+
+		"Later rows for the topic will wait again. The relay must be running")
+	c.Flags().BoolVar(&f.deadLetter, "dead-letter", false,
+		"send the rows to poison.topic instead of discarding them, so that you can\n"+
+			"redrive them later. The dead letter does not keep the value of a row that\n"+
+			"exceeds limits.row or the size limit of poison.topic")
+	c.Flags().BoolVar(&f.stopped, "stopped", false,
+		"if the relay has exited at the halt: publish up to the halt, store the skip, and\n"+
+			"stop. Implied by on_halt: exit")
+	c.Flags().StringVar(&f.sink, "sink", "kafka", "if the relay has exited, the --sink that it was running with")
+	sourceFlag(c, &f.source, "if there are several, status prints the one to use")
 	return c
 }
 
 func (a *cli) skip(position string, f skipFlags) error {
 	if sink := setup.Sink(f.sink); sink != setup.SinkKafka && sink != setup.SinkStdout {
-		return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", f.sink)}
+		return usageError{fmt.Errorf("--sink must be kafka or stdout, not %q", f.sink)}
 	}
 	cfg, candidates, err := a.loadSources(f.source)
 	if err != nil {

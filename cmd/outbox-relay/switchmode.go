@@ -23,22 +23,15 @@ func (a *cli) switchModeCommand() *cobra.Command {
 		Use:       "switch-mode poll|binlog",
 		Short:     "Move a stopped relay between binlog mode and poll mode",
 		ValidArgs: []string{config.ModePoll, config.ModeBinlog},
-		Long: `Prepare a stopped relay for the other source.mode. The application may keep writing; rows that it commits in
-the last moments are published twice.
+		Long: `Prepare a stopped relay for a change of source.mode. Your application can keep writing, but rows that it
+commits during the last moments of the switch are published twice. If the command fails, the mode is
+unchanged.
 
-It first publishes all that is outstanding in the old mode, so it needs the privileges of both. For binlog mode it then
-stores a position. For poll mode it stops if rows are still pending, because Kafka may never have had them: they can
-be from before the first start, skipped, or published without after_publish. Choose what happens to them:
+It first publishes all outstanding rows in the old mode, so it needs the MySQL privileges of both modes. For
+binlog mode, it then stores a binlog position. For poll mode, it stops if rows are still pending (see
+--pending), or if your application deletes rows right after inserting them (see --deletes-stopped).
 
-  --pending=publish  leave them, so that polling sends them, after newer rows of their keys
-  --pending=mark     mark them as published without sending them
-  --pending=delete   the same, but delete them from tables with after_publish.action: delete
-
-It also refuses poll mode if the recent binlog has rows that the application deleted at once, since polling never sees
-those. Remove that DELETE, and name the time of the change with --deletes-stopped.
-
-Exit codes: 0 switched, 1 refused, 64 usage, 78 configuration, otherwise those of run.
-After a failure the mode is unchanged.`,
+Exit codes: 0 switched, 1 refused, 64 usage, 78 configuration, otherwise those of run.`,
 		Example: "  outbox-relay switch-mode poll\n  outbox-relay switch-mode poll --pending=mark",
 		Args: func(c *cobra.Command, args []string) (err error) {
 			if len(args) != 1 || !slices.Contains(c.ValidArgs, args[0]) {
@@ -61,9 +54,17 @@ After a failure the mode is unchanged.`,
 		},
 		RunE: func(_ *cobra.Command, args []string) error { return a.switchMode(args[0], source, pending, stoppedAt) },
 	}
-	c.Flags().StringVar(&pending, "pending", "", "for rows that binlog mode left pending: publish, mark or delete")
-	c.Flags().StringVar(&stopped, "deletes-stopped", "", "disregard rows that were deleted before this time: "+
-		timearg.Forms)
+	c.Flags().StringVar(&pending, "pending", "", "what to do with rows that binlog mode left pending. They may be "+
+		"missing from\n"+
+		"Kafka: they can be older than the first start, skipped, or published without\n"+
+		"after_publish. \"publish\" lets polling send them, after newer rows with the same\n"+
+		"keys. \"mark\" marks them as published without sending them. \"delete\" is like\n"+
+		"mark, but deletes them from tables with after_publish.action: delete")
+	c.Flags().StringVar(&stopped, "deletes-stopped", "",
+		"polling never sees a row that the application deletes right after inserting it,\n"+
+			"so the switch is refused if the recent binlog has such rows. Remove that DELETE,\n"+
+			"then pass the time of the change. The time can be\n"+
+			timearg.Forms)
 	sourceFlag(c, &source, "required if there are several")
 	return c
 }

@@ -31,16 +31,18 @@ type tracing struct {
 func (a *cli) traceCommand() *cobra.Command {
 	t := &tracing{historyCommand: historyCommand{cli: a, removedTables: true}}
 	c := &cobra.Command{
-		Use: "trace ID", Short: "Show where one outbox row went",
-		Long: `Show a row, its rule, and the topic, partition and offset of its record, or why there is none. A row that is
-in no table is searched in the binlog, and then by its id header in Kafka. Write a binary id as a UUID or in hex.
+		Use: "trace ID", Short: "Show what happened to one outbox row",
+		Long: `Show what happened to the outbox row with this ID. Write a binary id as a UUID or in hex.
 
-ID is the row's id. For the events of an aggregate, name its column with --column. For each consumer group of the topic
-that the Kafka user may Describe, it shows whether the committed offset has passed the record, and the lag.
+trace prints the row, the rule that matched it, and the topic, partition and offset of its record. If there
+is no record, trace explains why. It also shows whether each consumer group has committed an offset past the
+record, for the groups that the Kafka user is allowed to Describe. If the row has been deleted, trace
+searches the binlog, and then the id headers of the records in Kafka.
 
-It only reads, and is safe while a relay runs. The output contains the row's values.
+It changes nothing, and is safe to use while the relay is running. The output contains the row's values.
 
-Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 78 configuration.`,
+Exit codes: 0 the row is in Kafka, 1 the row is not in Kafka or the command failed, 64 usage,
+78 configuration.`,
 		Example: `  outbox-relay trace 4711
   outbox-relay trace 42 --column aggregate_id --since 2d
   outbox-relay trace order-17-created --column idempotency_key
@@ -58,8 +60,10 @@ Exit codes: 0 the row is in Kafka, 1 it is not or the command failed, 64 usage, 
 	}
 	t.commonFlags(c)
 	c.Flags().StringVar(&t.selection.IDColumn, "column", "",
-		"the column to search, COLUMN:$.PATH, or several as in region/seq (default id, or the primary key)")
-	c.Flags().StringVar(&t.since, "since", "", "search for a deleted row only from this time on: "+timearg.Forms)
+		"look for ID in this column, for example aggregate_id to trace all events of an\n"+
+			"aggregate. Also accepts COLUMN:$.PATH, or several columns as in region/seq\n"+
+			"(default id, or the primary key)")
+	c.Flags().StringVar(&t.since, "since", "", "search for a deleted row only since this time: "+timearg.Forms)
 	return c
 }
 
@@ -83,22 +87,33 @@ func (t *tracing) trace(ctx context.Context, source *history.History) error {
 		}{t.shownRange(source), trace})
 	}
 	if len(trace.Rows) == 0 {
-		lines = append(lines, fmt.Sprintf("no row has %s %s: it was never committed, or was deleted and is not in the binlog",
-			cmp.Or(t.selection.IDColumn, "id"), t.selection.ID))
-	}
-	for _, at := range trace.Records {
-		lines = append(lines, "a record with this id in a header is in "+at.String())
-		lines = append(lines, consumerLines(at.Consumers)...)
-	}
-	if len(trace.Rows)+len(trace.Records) == 0 && t.selection.IDColumn == "" {
-		lines = append(lines, "note: no other column was searched; if this is an event's id, name its column with "+
-			"--column, or a path such as --column 'payload:$.eventId'")
+		lines = linesWithoutRow(t.selection, trace.Records)
 	}
 	for _, note := range trace.Notes {
 		lines = append(lines, "note: "+note)
 	}
 	printEscaped(t.out, append(lines, t.aggregateLines(source)...)...)
 	return nil
+}
+
+// linesWithoutRow describes a search that found no row. records are those that have the id in a header.
+func linesWithoutRow(s outboxread.Selection, records []verify.TracedRecord) (lines []string) {
+	for _, at := range records {
+		lines = append(lines, "a record with this id in a header is in "+at.String())
+		lines = append(lines, consumerLines(at.Consumers)...)
+	}
+	if len(records) > 0 {
+		return append(lines, "note: the row itself cannot be shown, because it was not found in a table or in the binlog")
+	}
+
+	lines = append(lines, fmt.Sprintf("no row has %s %s: either the row was never committed, "+
+		"or it was deleted and was not found in the binlog",
+		cmp.Or(s.IDColumn, "id"), s.ID))
+	if s.IDColumn == "" {
+		lines = append(lines, "note: no other column was searched; if this is an event's id, "+
+			"name its column with --column, or give a JSON path such as --column 'payload:$.eventId'")
+	}
+	return lines
 }
 
 // aggregateLines are for those who meant the id of an aggregate, and not that of a row.
@@ -117,7 +132,8 @@ func (t *tracing) aggregateLines(source *history.History) (lines []string) {
 	columns := source.KeyColumns(t.selection)
 	delete(columns, "id")
 	for _, column := range slices.Sorted(maps.Keys(columns)) {
-		lines = append(lines, fmt.Sprintf("note: %s was taken for a row's id. For the events whose %s is %[1]s:", id, column))
+		lines = append(lines, fmt.Sprintf("note: %s was treated as a row's id. To trace the events whose %s is %[1]s, run:",
+			id, column))
 		for _, table := range t.tablesToName(source, columns[column]) {
 			own := "--column " + quote.Shell(column) + table + flags
 			if strings.HasPrefix(id, "-") {
@@ -130,7 +146,8 @@ func (t *tracing) aggregateLines(source *history.History) (lines []string) {
 
 	deletes := func(table outboxread.Table) bool { return table.Policy.Deletes() }
 	if len(lines) > 0 && t.since == "" && slices.ContainsFunc(source.Rows().Tables, deletes) {
-		lines = append(lines, "note: that searches the whole binlog for deleted rows; --since 2d, for example, narrows it")
+		lines = append(lines, "note: that command searches the whole binlog for deleted rows; to make it faster, "+
+			"add for example --since 2d")
 	}
 	return lines
 }
@@ -159,7 +176,7 @@ func consumerLines(consumers []verify.Consumer) (lines []string) {
 			progress = fmt.Sprintf("has not passed it: committed offset %d, lag %d", *c.Committed, *c.Lag)
 		}
 		if c.Stopped {
-			progress += "; it has no members now"
+			progress += "; the group currently has no members"
 		}
 		lines = append(lines, "group   "+c.Group+" "+progress)
 	}

@@ -23,7 +23,7 @@ func TestTraceGoesOnToTheConsumers(t *testing.T) {
 		"kafka: {brokers: [%q]}\ntables: [{table: %s, topic: %s}]\n", m.Addr(), k.Addrs()[0], table, topic))
 	s.exits(0, "run", "--until-caught-up")
 	holds(t, s.exits(0, "trace", "2"), []string{
-		"id 2, from the table", "note: no consumer group", "note: 2 was taken for a row's id",
+		"id 2, from the table", "note: no consumer group", "note: 2 was treated as a row's id",
 		"\n  outbox-relay trace 2 --column aggregate_id\n",
 	})
 	holds(t, s.exits(0, "trace", "2", "--column", "aggregate_id"), []string{"id 1, from the table"})
@@ -47,7 +47,7 @@ func TestTraceGoesOnToTheConsumers(t *testing.T) {
 	sandbox.Require(t, consumer.CommitRecords(t.Context(), records[0]))
 	await("1", "has passed it: committed offset 1, lag 1")
 	consumer.LeaveGroup()
-	await("2", "has not passed it: committed offset 1, lag 1; it has no members now")
+	await("2", "has not passed it: committed offset 1, lag 1; the group currently has no members")
 
 	// This group uses the protocol of Kafka 4.
 	newer, err := kgo.NewClient(kgo.SeedBrokers(k.Addrs()...), kgo.ConsumerGroup(topic+"-newer"),
@@ -56,7 +56,7 @@ func TestTraceGoesOnToTheConsumers(t *testing.T) {
 	defer newer.Close()
 	sandbox.Require(t, newer.PollRecords(t.Context(), 1).Err())
 	holds(t, s.exits(0, "trace", "1"), []string{
-		"-newer has not passed it: no committed offset in this partition\n", "note: a committed offset is no proof",
+		"-newer has not passed it: no committed offset in this partition\n", "note: a committed offset does not prove",
 	})
 }
 

@@ -23,7 +23,8 @@ var errUnproved = errors.New("nothing was found missing or different, but some r
 type deletedUnchecked struct{}
 
 func (deletedUnchecked) Error() string {
-	return "Kafka now has the selected rows that the tables have; rows that were deleted earlier cannot be checked"
+	return "the selected rows that are still in the tables are now in Kafka; rows that were deleted earlier cannot be " +
+		"checked"
 }
 
 func (deletedUnchecked) Unwrap() error { return errUnproved }
@@ -45,26 +46,19 @@ type verification struct {
 func (a *cli) verifyCommand() *cobra.Command {
 	v := &verification{historyCommand: historyCommand{cli: a, removedTables: true}}
 	c := &cobra.Command{
-		Use: "verify", Short: "Compare outbox rows with Kafka", Args: noArgs,
-		Long: `Compare outbox rows with the records in Kafka, and list by id those that are missing, different or unknown.
-Duplicates are counted, as are rows that are in flight, ignored, dead-lettered, skipped, expired or compacted.
+		Use: "verify", Short: "Check that outbox rows have reached Kafka", Args: noArgs,
+		Long: `Check that outbox rows have reached Kafka. Use --since to choose how far back to check.
 
-A row is compared under the rules that applied when it was published. Some absent rows do not count as missing: those
-that you skipped, that an earlier rule ignored, or that predate the first start (before_start) or the stored rules
-(before_history). To publish them, add --strict to --repair.
+verify lists each row that is missing from Kafka, that has different content there, or that could not be
+checked (unknown). It then prints the number of rows with each status, the number of duplicates, and the
+range that was covered. Each row is compared using the rules that applied when it was published. To publish
+the missing and different rows, add --repair.
 
-It covers the tables and, for deleted rows, the binlog, and says how far back that goes. With --partition, exit code 0
-means that the partition is safe to drop: Kafka has its rows, and no more can arrive.
+It reads the tables, the checkpoint, the topics and, for deleted rows, the binlog. It changes nothing unless
+you pass --repair, and it is safe to use while the relay is running.
 
-It reads the tables, the checkpoint, the binlog and the topics, and is safe while a relay runs. Only --repair writes:
-it publishes the missing and different rows, out of order, and compares again. If after_publish marks, it marks every
-selected row that Kafka has. If after_publish deletes, it can delete failed rows that are due and in Kafka.
-
-With --debezium it needs no checkpoint. It compares what the relay would publish up to --until with what Debezium has
-published, including the partitions.
-
-Exit codes: 0 nothing is missing or different, 1 something is or the command failed, 6 some rows could not be checked,
-64 usage, 78 configuration.`,
+Exit codes: 0 nothing is missing or different, 1 rows are missing or different or the command failed, 6 some
+rows could not be checked, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay verify --since 2h
   outbox-relay verify --ids 4700..4800 --repair
   outbox-relay verify --table app.outbox_events --partition p1`,
@@ -82,13 +76,23 @@ Exit codes: 0 nothing is missing or different, 1 something is or the command fai
 	v.commonFlags(c)
 	v.rangeFlags(c)
 	c.Flags().StringVar(&v.from, "from", string(verify.FromAuto), "where to read rows: auto, table, binlog or both")
-	c.Flags().StringVar(&v.partition, "partition", "", "only this partition of the table; exit 0 if it is safe to drop")
-	c.Flags().StringVar(&v.loss, "loss", "", "only the rows of the possible losses with this id or reason")
-	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered")
-	c.Flags().BoolVar(&v.repair, "repair", false, "publish missing and different rows; needs a selection of rows")
+	c.Flags().StringVar(&v.partition, "partition", "",
+		"check only this partition of the MySQL table. Exit code 0 means that it is safe\n"+
+			"to drop: its rows are in Kafka, and no more rows can be added to it")
+	c.Flags().StringVar(&v.loss, "loss", "", "check only the rows of the possible losses with this id or reason")
+	c.Flags().BoolVar(&v.all, "all", false, "list every row that is not delivered, whatever its status")
+	c.Flags().BoolVar(&v.repair, "repair", false,
+		"publish the missing and different rows (out of order), then check again. Needs a\n"+
+			"selection such as --since or --ids, with at most 2,000,000 rows to publish. If\n"+
+			"after_publish marks rows, this marks every selected row that is in Kafka. If it\n"+
+			"deletes rows, this can delete failed rows that are due and are in Kafka")
 	c.Flags().BoolVar(&v.strict, "strict", false,
-		"count an absent row as missing even if you skipped it or it is from before the relay's history")
-	c.Flags().BoolVar(&v.debezium, "debezium", false, "compare with Debezium's records before a migration; needs --until")
+		"also count a row as missing if you skipped it, if an earlier rule ignored it, or\n"+
+			"if it is older than the first start (before_start) or the stored rules\n"+
+			"(before_history). Add --repair to publish such rows")
+	c.Flags().BoolVar(&v.debezium, "debezium", false,
+		"before a migration, compare what the relay would publish with what Debezium has\n"+
+			"published, including the partitions. Needs --until, but no checkpoint")
 	return c
 }
 
@@ -96,20 +100,21 @@ func (v *verification) checkFlags() error {
 	from := verify.From(v.from)
 	switch {
 	case from != verify.FromAuto && from != verify.FromTable && !from.NeedsBinlog():
-		return fmt.Errorf("--from is auto, table, binlog or both, not %q", from)
+		return fmt.Errorf("--from must be auto, table, binlog or both, not %q", from)
 	case v.debezium && (v.repair || from == verify.FromTable || from == verify.FromBoth ||
 		v.partition+v.selection.Where != ""):
 		return errors.New("--debezium only reads the binlog; leave out --repair, --from, --where and --partition")
 	case v.debezium && v.until == "":
-		return errors.New("--debezium needs a time that Debezium has passed; add, for example, --until 1m")
+		return errors.New("--debezium needs an end time that Debezium has already reached; add, for example, --until 1m")
 	case from.NeedsBinlog() && v.selection.Where != "":
-		return errors.New("--where cannot select rows of the binlog; leave out --from")
+		return errors.New("--where cannot select rows from the binlog; leave out --from")
 	case v.partition != "" && (from.NeedsBinlog() || v.since+v.until+v.selection.Where != ""):
 		return errors.New("--partition checks the whole partition; leave out --since, --until, --where and --from")
 	case v.partition != "" && v.ids != "":
 		return errors.New("--partition checks the whole partition; leave out --ids")
 	case v.loss != "" && v.since+v.until+v.selection.Where+v.ids+v.partition+v.table != "":
-		return errors.New("--loss names the rows; leave out --since, --until, --where, --ids, --table and --partition")
+		return errors.New("--loss already selects the rows; leave out --since, --until, --where, --ids, " +
+			"--table and --partition")
 	case v.repair && !v.selectsRows():
 		return errors.New("--repair needs a range: add --since, --ids or --where")
 	}
@@ -240,9 +245,11 @@ func (v *verification) repairRows(ctx context.Context, r *verify.Report) (*int64
 	if err := r.CheckRepair(); err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(v.err, "Rows to publish: %d. They arrive out of order, after newer rows of their keys.\n", r.Repairable)
+	fmt.Fprintf(v.err, "Rows to publish: %d. They will arrive out of order, after any newer rows with the same keys.\n",
+		r.Repairable)
 	if r.Counts[verify.Different] > 0 {
-		fmt.Fprintln(v.err, "A different row is published with its present values, under an id that consumers have seen.")
+		fmt.Fprintln(v.err, "Rows that are different will be published with their current values, "+
+			"under ids that consumers have already seen.")
 	}
 	if err := v.approve(ctx); err != nil {
 		return nil, err
@@ -252,7 +259,8 @@ func (v *verification) repairRows(ctx context.Context, r *verify.Report) (*int64
 		fmt.Fprintf(v.out, "published %d of %d\n", n, r.Repairable)
 	}
 	if r.MarkErr != nil {
-		printEscaped(v.err, "warning: cannot mark the repaired rows as published, so run this again: "+r.MarkErr.Error())
+		printEscaped(v.err, "warning: cannot mark the repaired rows as published; run this command again to mark them: "+
+			r.MarkErr.Error())
 	}
 	return &n, err
 }

@@ -44,19 +44,23 @@ type watching struct {
 func (a *cli) watchCommand() *cobra.Command {
 	w := &watching{historyCommand: historyCommand{cli: a}}
 	c := &cobra.Command{
-		Use: "watch DATABASE.TABLE", Short: "Check another relay, such as Debezium or your own worker",
-		Long: `Compare an outbox table with the topics to which another relay publishes it. Name the events that are
-missing, late, repeated or out of order, and show the delay. Rows and records are matched by the event's id, which is
-found by sampling both, or else by their content. The period is the last 24 hours, unless you pass --since.
+		Use: "watch DATABASE.TABLE", Short: "Check an existing publisher, such as Debezium or a worker",
+		Long: `Check the program that publishes an outbox table today, such as Debezium or your own worker.
 
-No configuration file is needed. The password is read from MYSQL_PASSWORD. Set TLS and SASL as for a relay, with --set,
-the environment or an explicit --config. Without --mysql and --brokers, it also finds a relay's file.
+watch compares the last 24 hours of the table with the topics. It reports events that are missing, late,
+duplicated or out of order, and shows the publishing delay. It samples the rows and the records to find an
+event id by which to match them. If there is none, it matches them by content.
 
-It only reads: it takes no lease and joins no group. It needs SELECT on the table, and Describe and Read on the topics.
-With REPLICATION SLAVE and REPLICATION CLIENT it also checks order and deleted rows.
+You do not need a configuration file: pass --mysql, --brokers and --topics, and put the password in
+MYSQL_PASSWORD. Configure TLS and SASL as you would for a relay, with --set, environment variables or
+--config. If you pass neither --mysql nor --brokers, watch looks for a relay's configuration file.
 
-Exit codes: 0 nothing is missing or out of order, 1 something is or the command failed, 6 some rows have yet to arrive
-or could not be checked, 64 usage, 78 configuration. With --follow, a signal ends it with 0.`,
+It changes nothing, takes no lease and joins no consumer group. It needs SELECT on the table, and Describe
+and Read on the topics. With REPLICATION SLAVE and REPLICATION CLIENT, it also checks the order and the
+deleted rows.
+
+Exit codes: 0 nothing is missing or out of order, 1 events are missing or out of order or the command
+failed, 6 some rows have not arrived yet or could not be checked, 64 usage, 78 configuration.`,
 		Example: `  outbox-relay watch shop.outbox --mysql mysql://reader@db1 --brokers k1:9092 --topics 'outbox.event.*'
   outbox-relay watch shop.outbox --mysql mysql://reader@db1 --topics orders --id 'value:$.eventId' --since 7d
   outbox-relay watch shop.outbox --config connections.yaml --topics orders,bills --follow --listen :9734`,
@@ -69,23 +73,26 @@ or could not be checked, 64 usage, 78 configuration. With --follow, a signal end
 		},
 	}
 	f, q := c.Flags(), &w.request
-	f.StringVar(&w.mysql, "mysql", "", "the server, as mysql://USER@HOST[:PORT] or a DSN")
-	f.StringVar(&w.brokers, "brokers", "", "the Kafka brokers, with commas (default localhost:9092)")
-	f.StringSliceVar(&q.Topics, "topics", nil, "all topics that get the table's rows, with commas; * matches anything")
-	f.StringVar(&w.since, "since", "24h", "only rows from this time on: "+timearg.Forms)
-	f.StringVar(&w.until, "until", "", "only rows before this time")
-	f.DurationVar(&q.Late, "late", time.Minute, "how long a row may take to reach Kafka")
-	f.StringVar(&w.id, "id", "", "where a record has the event's id: header:NAME, key, key:$.PATH or value:$.PATH")
-	f.StringVar(&w.idColumn, "id-column", "", "where a row has it: COLUMN or COLUMN:$.PATH")
-	f.StringVar(&w.selection.Where, "where", "", "the SQL condition of rows that the relay is meant to send (default all)")
-	f.StringVar(&w.watched.Pending, "pending", "", "the SQL condition of rows that the relay has yet to send")
-	f.StringVar(&w.watched.TimeColumn, "time-column", "", "the column that says when a row was written")
+	f.StringVar(&w.mysql, "mysql", "", "the MySQL server, as mysql://USER@HOST[:PORT] or a DSN")
+	f.StringVar(&w.brokers, "brokers", "", "the Kafka brokers, separated by commas (default localhost:9092)")
+	f.StringSliceVar(&q.Topics, "topics", nil, "all topics that receive the table's rows, separated by commas; "+
+		"* is a wildcard")
+	f.StringVar(&w.since, "since", "24h", "only rows written since this time: "+timearg.Forms)
+	f.StringVar(&w.until, "until", "", "only rows written before this time")
+	f.DurationVar(&q.Late, "late", time.Minute, "a row is late if it takes longer than this to reach Kafka")
+	f.StringVar(&w.id, "id", "", "where the event id is in a record: header:NAME, key, key:$.PATH or value:$.PATH")
+	f.StringVar(&w.idColumn, "id-column", "", "where the event id is in a row: COLUMN or COLUMN:$.PATH")
+	f.StringVar(&w.selection.Where, "where", "", "an SQL condition for the rows that the publisher should send "+
+		"(default all)")
+	f.StringVar(&w.watched.Pending, "pending", "", "an SQL condition for the rows that the publisher has not sent yet")
+	f.StringVar(&w.watched.TimeColumn, "time-column", "", "the column that holds the time when a row was written")
 	f.StringVar(&w.zone, "time-zone", "", "the zone of --time-column, if it is a DATETIME (default the server's)")
-	f.BoolVar(&q.Follow, "follow", false, "go on with new rows, and serve metrics")
+	f.BoolVar(&q.Follow, "follow", false, "keep checking new rows and serve metrics, "+
+		"until a signal ends it with exit code 0")
 	f.StringVar(&w.listen, "listen", "localhost:9734", "the address of /metrics with --follow")
-	f.BoolVar(&w.all, "all", false, fmt.Sprintf("name every event, and not only the first %d of each kind", namedOfAKind))
+	f.BoolVar(&w.all, "all", false, fmt.Sprintf("list every event, instead of the first %d of each kind", namedOfAKind))
 	f.BoolVar(&w.asJSON, "json", false, "print a JSON object with all findings; with --follow, one for each comparison")
-	sourceFlag(c, &w.source, "needed if --config has several")
+	sourceFlag(c, &w.source, "required if --config has several")
 	return c
 }
 
@@ -122,7 +129,7 @@ func (w *watching) parse(c *cobra.Command, table string) error {
 	case name.IsPattern():
 		return errors.New("watch takes one table, not a pattern; run it for each")
 	case len(q.Topics) == 0:
-		return errors.New("watch needs the relay's topics: pass, for example, --topics 'outbox.event.*'")
+		return errors.New("watch needs the publisher's topics: pass, for example, --topics 'outbox.event.*'")
 	case q.Late <= 0:
 		return errors.New("--late must be more than 0")
 	case q.Follow && w.until != "":

@@ -11,7 +11,7 @@ func TestWatchRefusesWrongFlagsBeforeItConnects(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                                        "takes one table",
 		"shop.% --topics a":                       "not a pattern",
-		"shop.o":                                  "needs the relay's topics",
+		"shop.o":                                  "needs the publisher's topics",
 		"shop.o --topics a":                       "watch needs the server",
 		"shop.o --topics a[":                      "--topics takes names",
 		"shop.o --topics a --id payload":          "is not header:NAME",

@@ -83,7 +83,8 @@ func (p *watchPrinter) print(ctx context.Context, r *watch.Report) error {
 		}
 		printEscaped(p.out, watchSummary(r)...)
 		if c.Missing > 0 {
-			printEscaped(p.out, "", "Once the relay has taken this table over, publish lost rows by their ids:",
+			printEscaped(p.out, "", "After you have migrated this table to outbox-relay, "+
+				"publish the missing rows by their ids:",
 				fmt.Sprintf("  outbox-relay verify --table %s --key %s --ids <ids> --strict --repair",
 					quote.Shell(p.watched.Name.String()), quote.Shell(p.namedBy())))
 		}
@@ -105,7 +106,7 @@ func (p *watchPrinter) printFindings(ctx context.Context, r *watch.Report) (foun
 	n := 0
 	endKind := func() {
 		if n > namedOfAKind && !p.all {
-			printEscaped(p.out, fmt.Sprintf("%-10s and %d more; --all names them", kind, n-namedOfAKind))
+			printEscaped(p.out, fmt.Sprintf("%-10s and %d more; --all lists them", kind, n-namedOfAKind))
 		}
 	}
 	err = r.Each(ctx, func(f *watch.Finding) error {

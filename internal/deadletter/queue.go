@@ -19,7 +19,7 @@ const (
 )
 
 // ErrFull means that Kafka has no room for the states of a partition. It has more once the oldest dead letters end.
-var ErrFull = errors.New("too many dead letters would end while an earlier one waits")
+var ErrFull = errors.New("too many dead letters would be resolved while an earlier one is still pending")
 
 // Log is a dead-letter topic with its consumer group. [kafka.Letters] implements it.
 type Log interface {
@@ -105,7 +105,7 @@ func (q *Queue) End(ctx context.Context, s Selection, as State, dryRun bool) (na
 			ended[e.Location.Offset] = as
 		}
 		if next[partition], err = q.placeWith(partition, ended, maxNote-roomToPublish); err != nil {
-			return nil, fmt.Errorf("%w, so nothing was discarded; name fewer, or the oldest first", err)
+			return nil, fmt.Errorf("%w, so nothing was discarded; discard fewer at a time, or start with the oldest", err)
 		}
 	}
 
