@@ -27,7 +27,7 @@ func (s *FixSource) WithLock(ctx context.Context, work func() error) error {
 		case held == "1":
 			result = work()
 		default:
-			result = fmt.Errorf("nothing was changed: another fix of %s is running; wait until it ends", cfg.Name)
+			result = fmt.Errorf("nothing was changed: another fix of %s is running; wait until it has finished", cfg.Name)
 		}
 		return nil
 	})
