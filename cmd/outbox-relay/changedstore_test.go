@@ -39,7 +39,7 @@ func TestAChangedStoreRepeatsNoRow(t *testing.T) {
 	sandbox.Require(t, os.Remove(s.checkpoint()))
 	sandbox.Require(t, os.Remove(s.checkpoint()+".backup"))
 	holds(t, s.exits(78, "run", noStart), []string{"checkpoint move --from checkpoint.store=mysql"})
-	s.pasteAfter(s.exits(0, "checkpoint", "move", inFile, "--from=checkpoint.store=mysql"), "goes back to it:\n")
+	s.pasteAfter(s.exits(0, "checkpoint", "move", inFile, "--from=checkpoint.store=mysql"), "can resume from it:\n")
 	s.exits(1, "checkpoint", "show", s.store)
 	s.exits(0, "run", "--until-caught-up", start)
 	s.wantPublished("before", "meanwhile")

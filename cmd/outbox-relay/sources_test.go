@@ -151,7 +151,7 @@ func TestEachSourceHasItsOwnTables(t *testing.T) {
 	s.catchUp("--sink=kafka")
 	s.exits(0, "verify", "--since=1h")
 	report = s.exits(0, "replay", "--table="+billing.table, "--ids=1", "--yes")
-	wantCount(t, report, "none of its tables matches --table", 1)
+	wantCount(t, report, "none of this source's tables matches --table", 1)
 	s.wantPublished("order")
 	billing.wantPublished("invoice", "new-refund", "new-invoice")
 }

@@ -216,9 +216,9 @@ func TestVerifyDoesNotDenyRecordsThatHaveNoID(t *testing.T) {
 	s.insertEach(events, plainRow)
 	s.sendEach(events, plainRecord)
 	s.useConfig(s.rule(s.plainRule(`, headers: [{name: id, value: "{id}"}]`), "fnv1a"))
-	const warning = "has records of another sender without the rule's id headers"
-	holds(t, s.exits(1, s.asRelay("trace", "5")...), []string{"no record has its id, and the relay has no", warning})
+	const warning = "contains records from another publisher"
+	holds(t, s.exits(1, s.asRelay("trace", "5")...), []string{"no record has the row's id, and the relay has no", warning})
 	s.exits(0, s.asRelay("run", "--until-caught-up", "--set", "source.start="+
 		query(t, s.m, "SELECT @@global.gtid_executed"))...)
-	holds(t, s.exits(1, s.asRelay("verify", "--ids", "5", "--strict")...), []string{"may have published it", warning})
+	holds(t, s.exits(1, s.asRelay("verify", "--ids", "5", "--strict")...), []string{"may have sent the row without an id", warning})
 }

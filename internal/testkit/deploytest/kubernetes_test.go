@@ -257,7 +257,7 @@ func (o outbox) expectFixInPod(t *testing.T, running *exec.Cmd, address string) 
 	await(`"possible_loss"`)
 	fix := exec.CommandContext(t.Context(), running.Path, "fix", "--yes")
 	fix.Dir, fix.Env = t.TempDir(), running.Env
-	contains(t, output(t, fix), "Published 1 row.", "is closed")
+	contains(t, output(t, fix), "Published 1 row.", "is resolved")
 }
 
 // runJob returns the output of a Job. It expects that the relay stops for it, and starts with the next upgrade.

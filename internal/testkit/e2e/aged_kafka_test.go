@@ -53,7 +53,7 @@ func TestOneRowCostsKafkaLittleAfterADay(t *testing.T) {
 		s.exec("DELETE FROM orders_outbox WHERE id = " + id)
 
 		_, out := s.run(0, "trace", id)
-		s.expectText(out.Stdout, "status delivered: a command has published it after a correction")
+		s.expectText(out.Stdout, "status delivered: the row was corrected and then published by a command")
 	})
 }
 
@@ -129,5 +129,5 @@ func TestAnOldDeadLetterCostsAStartNothing(t *testing.T) {
 	s.run(0, "verify", "--ids", "1", "--strict", "--from", "table", "--repair", "--yes")
 	s.expect("SELECT COUNT(*) FROM orders_outbox WHERE id = 1", "0")
 	_, out := s.run(0, "trace", "1")
-	s.expectText(out.Stdout, "status delivered: a command has published it after a correction")
+	s.expectText(out.Stdout, "status delivered: the row was corrected and then published by a command")
 }

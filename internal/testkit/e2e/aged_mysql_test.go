@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/testkit/e2e"
 	"outbox-relay/internal/testkit/sandbox"
 )
@@ -65,12 +66,12 @@ func TestCommandsAskMySQLOnlyForTheirRange(t *testing.T) {
 		if c.fetched < size.produced*9/10 || c.dumped < size.logged || c.examined < rows || c.logins == 0 {
 			s.t.Errorf("the site has counted only %+v of %+v", c, size)
 		}
-		s.expectText(out.Stderr, fmt.Sprintf("whole binlog, %.0f MB; --since", float64(size.logged)/1e6), "searching table")
+		s.expectText(out.Stderr, "whole binlog ("+quote.Bytes(int64(size.logged))+"); --since", "searching table")
 	})
 	s.step("verify of an hour", func() {
 		c, out := s.run(0, "verify", "--since", "1h")
 		s.atMost("rows examined", c.examined, 5*perHour)
-		s.expectText(out.Stdout, "from the first id")
+		s.expectText(out.Stdout, "starting at the first id")
 	})
 	s.step("watch of an hour", func() {
 		// Its survey samples a fixed number of rows, which are most of this table. So compare with a full scan.

@@ -199,7 +199,7 @@ func TestARecreatedTopicIsListedAndPagesOnce(t *testing.T) {
 	}
 	alerts.expectAlert(problem.PossibleLoss)
 
-	s.fix(0, "is closed", s.listed(problem.PossibleLoss).ID, "--yes")
+	s.fix(0, "is resolved", s.listed(problem.PossibleLoss).ID, "--yes")
 	s.expectValues("cab")
 	alerts.expectQuiet()
 }

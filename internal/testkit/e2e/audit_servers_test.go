@@ -81,7 +81,7 @@ func TestAuditSeesAnUncleanElection(t *testing.T) {
 		t.Errorf("beside a truncated partition the audit says %+v", a)
 	}
 	truncated := onlyLoss(t, s.relay, loss.KafkaTruncated)
-	fixSite{auditSite: s}.fix(0, "is closed", truncated.ID, "--yes")
+	fixSite{auditSite: s}.fix(0, "is resolved", truncated.ID, "--yes")
 	s.awaitAudit("has verified the rows", func(a *relay.AuditStatus) bool { return a.Verified })
 	if n, _ := deliveriesOf(t, s.Site, "lost"); n != 1 {
 		t.Errorf("Kafka has the row %d times", n)

@@ -68,12 +68,12 @@ func TestGivingUpAllDropsOnlyTheCountedRows(t *testing.T) {
 	s.expectValues("a")
 
 	s.command(s.relay, "pause")
-	s.fix(exitOpen, "drop 42 rows", id, "--give-up", "--all", "-y")
+	s.fix(exitOpen, "discard 42 rows", id, "--give-up", "--all", "-y")
 	s.write(rowsOf("G")) // after the count
 	s.command(s.relay, "resume")
 	s.listed(problem.PoisonRow)
 	s.exec(correct + " AND v = 'g'")
-	s.fix(0, "is closed", "--yes")
+	s.fix(0, "is resolved", "--yes")
 	s.expectValues("abcdefg")
 
 	s.await("SELECT status FROM plain_1 WHERE v = 'y'", "FAILED")
@@ -137,7 +137,7 @@ func TestAnIncidentThatTakesTwoCommandsRaisesNoAlarm(t *testing.T) {
 	s.fix(exitOpen, `"published":250`, "--yes", "--json")
 
 	s.exec("DELETE FROM plain_1 WHERE v = 'x'")
-	s.fix(0, "is closed", s.listed(problem.PoisonRow).ID, "--give-up", "--all", "--yes")
+	s.fix(0, "is resolved", s.listed(problem.PoisonRow).ID, "--give-up", "--all", "--yes")
 	stop(t, s.relay)
 	s.run()
 	s.audited()

@@ -56,7 +56,7 @@ func TestTheShownWayOfGivingUpLeavesNoProblem(t *testing.T) {
 	halt := onlyProblem(t, r, problem.PoisonRow)
 	waitHalted(t, r, "outbox-relay fix "+halt.ID+" --give-up")
 
-	expectCommand(t, r, 0, "is closed", shownCommand(t, halt, "drop only this row")...)
+	expectCommand(t, r, 0, "is resolved", shownCommand(t, halt, "drop only this row")...)
 	noProblem(t, r)
 }
 
@@ -95,7 +95,7 @@ func TestThousandsOfCorrectedRowsAreListedOnce(t *testing.T) {
 
 			expectCommand(t, r, 0, "skipped", append([]string{"skip", "--topic", stall.Topic}, flags...)...)
 			sandbox.Eventually(t, "all are listed", func() bool { return onlyProblem(t, r, code).Rows.Count == 5000 })
-			expectCommand(t, r, 0, "is closed", "fix", onlyProblem(t, r, code).ID, "--yes")
+			expectCommand(t, r, 0, "is resolved", "fix", onlyProblem(t, r, code).ID, "--yes")
 			expectCodes(t, r)
 		})
 	}

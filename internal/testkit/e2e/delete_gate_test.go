@@ -57,7 +57,7 @@ func TestTheChecklistsCleanupDeletesNoRowThatKafkaHasLost(t *testing.T) {
 			s.keeps("lost,later", 4*time.Second)
 
 			p := onlyProblem(t, s.relay, problem.PossibleLoss)
-			expectCommand(t, s.relay, 0, "is closed", "fix", p.ID, "--nothing-deleted", "--yes")
+			expectCommand(t, s.relay, 0, "is resolved", "fix", p.ID, "--nothing-deleted", "--yes")
 			s.await(keptKeys, "")
 			noProblem(t, s.relay)
 			if n, _ := deliveriesOf(t, s.Site, "lost"); n != 1 {

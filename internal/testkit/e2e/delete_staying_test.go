@@ -77,7 +77,7 @@ func TestAGivenUpRowDoesNotReturnAsPending(t *testing.T) {
 				s.add("no topic!", "given up")
 			}
 			r := s.start(deleteSoon + noStatus)
-			expectCommand(t, r, 0, "is closed", "fix", onlyProblem(t, r, code).ID, "--give-up", "--yes")
+			expectCommand(t, r, 0, "is resolved", "fix", onlyProblem(t, r, code).ID, "--give-up", "--yes")
 
 			s.exec("SET sql_log_bin = 0; " + e2e.InsertStatement(goodRow("unlogged")))
 			p := onlyProblem(t, r, problem.RowsPending)

@@ -104,7 +104,7 @@ func TestFixDeletesTheRowsThatItHasPublished(t *testing.T) {
 	s.run()
 	s.exec("SET sql_log_bin = 0; " + yesterday + e2e.InsertStatement(goodRow("unlogged")))
 	onlyProblem(t, s.relay, problem.PossibleLoss)
-	expectCommand(t, s.relay, 0, "is closed", "fix", "--yes")
+	expectCommand(t, s.relay, 0, "is resolved", "fix", "--yes")
 	s.await(keptKeys, "")
 	if n, _ := deliveriesOf(t, s.Site, "unlogged"); n != 1 {
 		t.Errorf("Kafka has the row %d times", n)

@@ -93,7 +93,7 @@ func TestVerifyChecksAPartitionByUnixTime(t *testing.T) {
 	s.command(s.relay, append(verify, "old")...)
 	s.command(s.relay, append(verify, "millis")...)
 	if out, _ := s.relay.Command(testContext(t), append(verify, "open")...); out.Code == 0 ||
-		!strings.Contains(out.Stdout+out.Stderr, "an hour after its end") {
+		!strings.Contains(out.Stdout+out.Stderr, "an hour after its upper bound") {
 		t.Errorf("an open partition: %+v", out)
 	}
 }

@@ -58,7 +58,7 @@ func TestGivingUpADeadLetterKeepsTheSoundRowsOfItsKey(t *testing.T) {
 	s.exec(largeRow("b") + rowsOf("c") + largeRow("d") + rowsOf("e"))
 	id := s.awaitLetters(4)
 	steps := s.listed(problem.DeadLetters).Steps.Shown()
-	s.fix(0, "is closed", id, "--yes", "--give-up")
+	s.fix(0, "is resolved", id, "--yes", "--give-up")
 	s.expectEnd("ace")
 	if last := steps[len(steps)-1].Command; !strings.Contains(last, "fix "+id+" --give-up") {
 		t.Errorf("the last step of status was %s", last)
@@ -77,7 +77,7 @@ func TestFixPublishesARefusedDeadLetterThatWasMadeSmaller(t *testing.T) {
 	s.exec(largeRow("b") + rowsOf("c") + largeRow("d"))
 	id := s.awaitLetters(3)
 	s.exec("UPDATE plain_1 SET v = LEFT(v, 1)")
-	s.fix(0, "is closed", id, "--yes")
+	s.fix(0, "is resolved", id, "--yes")
 	s.expectValues("abcd")
 	s.expectFates("repaired again repaired")
 }
@@ -88,7 +88,7 @@ func TestARepairedDeadLetterIsLostWithItsTopic(t *testing.T) {
 	s.exec(fmt.Sprintf(plainRow, 1, noise[:12000])) // its correction keeps the topic and key of its dead letter
 	id := s.awaitLetters(1)
 	s.exec("UPDATE plain_1 SET v = 'b' WHERE id = 3")
-	s.fix(0, "is closed", id, "--yes")
+	s.fix(0, "is resolved", id, "--yes")
 
 	s.recreateTopic()
 	s.exec(rowsOf("c"))
@@ -109,7 +109,7 @@ func TestEveryCommandCallsARepairedAndDeletedRowDelivered(t *testing.T) {
 	s.exec(addPoison)
 	id := s.awaitLetters(1)
 	s.exec(correct)
-	s.fix(0, "is closed", id, "--yes")
+	s.fix(0, "is resolved", id, "--yes")
 
 	s.exec("DELETE FROM plain_1")
 	s.expectFates("repaired")
@@ -125,7 +125,7 @@ func TestFixFindsTheRowOfACloudEvent(t *testing.T) {
 	s.exec(addPoison)
 	id := s.awaitLetters(1)
 	s.exec(correct)
-	s.fix(0, "is closed", id, "--yes")
+	s.fix(0, "is resolved", id, "--yes")
 	s.expectEnd("ab")
 }
 
@@ -163,7 +163,7 @@ func TestAParkedKeyKeepsItsOrderThroughManyDeadLetters(t *testing.T) {
 	id := s.awaitLetters(rows)
 
 	s.exec("UPDATE plain_1 SET h = '{}' WHERE h IS NOT NULL")
-	s.fix(0, "is closed", id, "--yes", "--give-up")
+	s.fix(0, "is resolved", id, "--yes", "--give-up")
 	if got := s.values(); !slices.Equal(got, want) {
 		t.Errorf("Kafka has %.5s", got)
 	}

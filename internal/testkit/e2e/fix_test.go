@@ -340,10 +340,10 @@ func endEveryIncident(t *testing.T, v variant) {
 				s.fix(0, `"gave_up":true`, p.ID, "--yes", "--give-up", "--json")
 			case c.bare && !v.truncates: // a row whose id Kafka has with other values needs the problem's id
 				s.fix(64, "add --yes")
-				s.fix(0, "is closed", "--yes")
+				s.fix(0, "is resolved", "--yes")
 			default:
 				s.fix(exitOpen, "dry run", p.ID, "--dry-run")
-				s.fix(0, "is closed", p.ID, "--yes")
+				s.fix(0, "is resolved", p.ID, "--yes")
 			}
 			s.expectEnd(c.want)
 			if v.alerts {
@@ -366,7 +366,7 @@ func TestFixLeavesAHaltOpenWhileSomethingElseBlocksItsRow(t *testing.T) {
 	s.exec(fmt.Sprintf(plainRow, 1, "b"))
 	id := s.listed(problem.PoisonRow).ID
 	s.deleteTopic()
-	s.fix(exitOpen, id+" stays open: the row is not known to be published", id, "--yes")
+	s.fix(exitOpen, id+" stays open: fix cannot confirm that the row was published", id, "--yes")
 }
 
 func TestUnknownRowsEndWithTheirRepair(t *testing.T) {
@@ -380,7 +380,7 @@ func TestUnknownRowsEndWithTheirRepair(t *testing.T) {
 	s.deleteRecords()
 	s.run()
 	s.awaitAudit("cannot check the row", func(a *relay.AuditStatus) bool { return a.Unknown > 0 })
-	s.fix(0, "is closed", onlyProblem(t, s.relay, problem.PossibleLoss).ID, "--yes")
+	s.fix(0, "is resolved", onlyProblem(t, s.relay, problem.PossibleLoss).ID, "--yes")
 	if st := s.audited(); len(st.Warnings)+len(st.Problems) > 0 || !slices.Contains(s.values(), "b") {
 		t.Errorf("Kafka has %q; warnings: %q", s.values(), st.Warnings)
 	}
@@ -408,7 +408,7 @@ func TestRowsOfExpiredDeadLettersStayListed(t *testing.T) {
 			}
 			s.fix(exitOpen, "correct the row", p.ID, "--yes")
 			s.exec(correct)
-			s.fix(0, "is closed", p.ID, "--yes")
+			s.fix(0, "is resolved", p.ID, "--yes")
 			s.expectEnd("ab")
 		})
 	}
@@ -428,10 +428,10 @@ func TestFixKeepsTheOrderOfAParkedKey(t *testing.T) {
 		return len(st.Problems) > 0 && strings.Contains(st.Problems[0].Steps[0].Command, "max.message.bytes=1048576")
 	})
 	id := s.listed(problem.DeadLetters).ID
-	s.fix(exitOpen, "2 later ones wait", id, "--yes")
+	s.fix(exitOpen, "2 later dead letters are waiting", id, "--yes")
 	s.fix(exitOpen, "max.message.bytes=1048576", id, "--yes")
 	setLimit(t, s.kafka, s.topic, 1<<20)
-	s.fix(0, "is closed", id, "--yes")
+	s.fix(0, "is resolved", id, "--yes")
 	if got := s.values(); !slices.Equal(got, []string{"a", large, "c", "d"}) {
 		t.Errorf("Kafka has %.1s", got)
 	}
@@ -450,7 +450,7 @@ func TestFixEndsWhatTheAuditHasFoundOfAPurge(t *testing.T) {
 	s.command(s.relay, "skip", haltedAt(t, s.relay))
 	waitStatus(t, s.relay, "the audit finds the row", func(st relay.Status) bool { return len(st.PossibleLosses) == 2 })
 	s.audited()
-	s.fix(0, "is closed", id, "--yes", "--nothing-deleted")
+	s.fix(0, "is resolved", id, "--yes", "--nothing-deleted")
 	s.expectEnd("ab")
 }
 
@@ -501,7 +501,7 @@ func TestFixClosesARecreatedTopicOnlyOnProof(t *testing.T) {
 			change: "DO SLEEP(1); DROP TABLE plain_2; CREATE TABLE plain_2 LIKE plain_1", want: "ab",
 		},
 		"ids without a gap": {polls: true, change: old, proved: true, want: "12ab"},
-		"ids with a gap":    {polls: true, change: old + deletion, want: "12b", says: "plain_1 lacks the id 2"},
+		"ids with a gap":    {polls: true, change: old + deletion, want: "12b", says: "plain_1 is missing the id 2"},
 		"ids that begin again": {
 			polls: true, change: old + "TRUNCATE plain_1;" + inWest + rowsOf("c"), want: "2bc", says: "plain_1 has no row",
 		},
@@ -533,7 +533,7 @@ func TestFixClosesARecreatedTopicOnlyOnProof(t *testing.T) {
 			s.exec(fmt.Sprintf(plainRow, 1, "b"))
 			s.audited()
 			if id := s.listed(problem.PossibleLoss).ID; c.proved {
-				s.fix(0, "is closed", id, "--yes")
+				s.fix(0, "is resolved", id, "--yes")
 			} else {
 				s.fix(exitOpen, cmp.Or(c.says, "cannot be checked"), id, "--yes")
 			}
@@ -561,7 +561,7 @@ func TestAPurgeWithANewTenantIsOneProblem(t *testing.T) {
 	if p := onlyProblem(t, s.relay, problem.PossibleLoss); p.Rows.Count != 0 {
 		t.Errorf("published rows are still counted: %+v", p)
 	}
-	s.fix(0, "is closed", id, "--yes", "--nothing-deleted")
+	s.fix(0, "is resolved", id, "--yes", "--nothing-deleted")
 	s.expectEnd("abc")
 }
 
@@ -577,7 +577,7 @@ func TestFixEndsMorePoisonRowsThanItHasIDsFor(t *testing.T) {
 			s.await("SELECT COUNT(*) FROM plain_1 WHERE status = 'FAILED'", fmt.Sprint(rows))
 			s.audited()
 			s.exec(correct)
-			s.fix(0, "is closed", s.listed(code).ID, "--yes")
+			s.fix(0, "is resolved", s.listed(code).ID, "--yes")
 			s.expectEnd("a" + strings.Repeat("b", rows))
 		})
 	}

@@ -34,18 +34,19 @@ func TestFixDoesNotTakeANewerRowForTheOneThatHadItsID(t *testing.T) {
 			polls: true, settings: letters, tooLarge: true, code: problem.DeadLetters, want: "acb",
 		},
 		"a dead letter without a record": {
-			settings: letters, cause: rowsOf("B"), code: problem.DeadLetters, says: "has taken its id", want: "ac",
+			settings: letters, cause: rowsOf("B"), code: problem.DeadLetters, says: "has reused the id", want: "ac",
 		},
 		"a skipped row that the binlog has": {settings: skips, tooLarge: true, code: problem.RowsSkipped, want: "acb"},
 		"a skipped poison row": {
-			settings: skips, cause: rowsOf("B"), code: problem.RowsSkipped, says: "Kafka may lack 1 row", want: "ac",
+			settings: skips, cause: rowsOf("B"), code: problem.RowsSkipped, says: "1 row may be missing from Kafka",
+			want: "ac",
 		},
 		"a skipped row in poll mode": {
-			polls: true, settings: skips, cause: rowsOf("B"), code: problem.RowsSkipped, says: "used again", want: "ac",
+			polls: true, settings: skips, cause: rowsOf("B"), code: problem.RowsSkipped, says: "reused", want: "ac",
 		},
 		"a filled placeholder": {
 			settings: marks, cause: rowsOf("-") + "UPDATE plain_1 SET v = 'b' WHERE v = '-'", code: problem.RowsFilled,
-			says: "used again", want: "a-c",
+			says: "reused", want: "a-c",
 		},
 		"a row that bypassed the binlog": {
 			settings: marks, cause: fmt.Sprintf(lostRow, 1, "b"), code: problem.PossibleLoss, says: "match no row", want: "ac",
@@ -71,7 +72,7 @@ func TestFixDoesNotTakeANewerRowForTheOneThatHadItsID(t *testing.T) {
 			s.run()
 			s.await("SELECT CONCAT(id, status) FROM plain_1", "4PUBLISHED")
 			if id := s.listed(c.code).ID; c.says == "" {
-				s.fix(0, "is closed", id, "--yes")
+				s.fix(0, "is resolved", id, "--yes")
 			} else {
 				s.fix(exitOpen, c.says, id, "--yes")
 			}
@@ -131,7 +132,7 @@ func TestFixKeepsTheOrderOfALargeRowAndALaterOneWithoutAKey(t *testing.T) {
 		return st.Halt != nil && st.Halt.PoisonReason == "too_large"
 	})
 	s.write("UPDATE plain_1 SET v = 'b' WHERE LENGTH(v) > 1;" + correct)
-	s.fix(0, "is closed", "--yes")
+	s.fix(0, "is resolved", "--yes")
 	s.expectEnd("abcde")
 }
 
@@ -141,12 +142,12 @@ func TestFixStopsAtTheFirstRowThatIsNotCorrected(t *testing.T) {
 	s.write(rowsOf("BcDe"))
 	id := s.listed(problem.PoisonRow).ID
 	s.write(correct + " AND v = 'b'")
-	if text := s.fix(exitOpen, "halted at another row", "--yes"); !strings.Contains(text, id+" is closed") {
+	if text := s.fix(exitOpen, "halted at another row", "--yes"); !strings.Contains(text, id+" is resolved") {
 		t.Errorf("it says: %s", text)
 	}
 	onlyProblem(t, s.relay, problem.PoisonRow) // the published row is not listed as skipped
 	s.write(correct)
-	s.fix(0, "is closed", "--yes")
+	s.fix(0, "is resolved", "--yes")
 	s.expectEnd("abcde")
 }
 

@@ -43,14 +43,14 @@ func TestFixEndsAPurge(t *testing.T) {
 		"ids without a gap":                {hidden: rowsOf("bc")},
 		"another zone than the stated one": {settings: marks + ", poll: {time_zone: UTC}", hidden: rowsOf("bc")},
 		"a rollback": {
-			hidden: rowsOf("b") + rollBack + rowsOf("c"), says: "plain_1 lacks the id 3;", flag: "--nothing-deleted",
+			hidden: rowsOf("b") + rollBack + rowsOf("c"), says: "plain_1 is missing the id 3;", flag: "--nothing-deleted",
 		},
 		"a rollback, under delete": {
 			settings: ", after_publish: {action: delete}", hidden: rowsOf("b") + rollBack + rowsOf("c"),
 			says: "the relay itself deletes only rows that it has published", flag: "--nothing-deleted",
 		},
-		"a deleted row":      {hidden: deleted + rowsOf("bc"), says: "plain_1 lacks the id 2;", flag: "--give-up"},
-		"a deleted last row": {hidden: rowsOf("bc") + deleted, says: "plain_1 lacks the id 4;", flag: "--give-up"},
+		"a deleted row":      {hidden: deleted + rowsOf("bc"), says: "plain_1 is missing the id 2;", flag: "--give-up"},
+		"a deleted last row": {hidden: rowsOf("bc") + deleted, says: "plain_1 is missing the id 4;", flag: "--give-up"},
 		"a table that is emptied": {
 			hidden: rowsOf("bc") + "TRUNCATE plain_2;", says: "plain_2 has no row", flag: "--give-up",
 		},
@@ -62,7 +62,7 @@ func TestFixEndsAPurge(t *testing.T) {
 			s, m := newPurgeSite(t, cmp.Or(c.settings, marks))
 			id := s.whileStopped(m, c.hidden).ID
 			if c.flag == "" {
-				s.fix(0, id+" is closed", id, "--yes")
+				s.fix(0, id+" is resolved", id, "--yes")
 			} else {
 				s.fix(exitOpen, c.says, id, "--yes")
 				s.fix(exitOpen, c.says, "--yes")
@@ -87,7 +87,7 @@ func TestAPoisonRowOfAPurgeIsNamedWithItsCause(t *testing.T) {
 	id := s.whileStopped(m, rowsOf("Bc")).ID
 	s.fix(exitOpen, "null_key", id, "--yes")
 	s.exec(correct)
-	s.fix(0, "is closed", id, "--yes")
+	s.fix(0, "is resolved", id, "--yes")
 	s.expectValues("a-cb")
 }
 
@@ -191,7 +191,7 @@ func TestFixContinuesAfterARestoreAndNamesTheNextSafeID(t *testing.T) {
 				t.Errorf("the halt has the steps %+v", p.Steps)
 			}
 			s.fix(exitOpen, "outbox-relay fix "+p.ID, "--yes")
-			text := s.fix(0, "is closed", p.ID, "--yes", "--nothing-deleted")
+			text := s.fix(0, "is resolved", p.ID, "--yes", "--nothing-deleted")
 			if strings.Contains(text, "the next safe id is 5") != restores {
 				t.Errorf("it says: %s", text)
 			}

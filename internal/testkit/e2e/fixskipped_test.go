@@ -72,9 +72,9 @@ func TestFixPublishesEveryCorrectedRowThatWasSkipped(t *testing.T) {
 			s.exec(fmt.Sprintf("UPDATE plain_1 SET k = 'k' WHERE NOT (%t AND v %% 20 = 10)", c.junk))
 			if c.junk {
 				args = append(args, "--give-up")
-				s.fix(exitOpen, "Plan: give up", args[0], "--give-up", "--dry-run")
+				s.fix(exitOpen, "Plan: discard whatever is missing", args[0], "--give-up", "--dry-run")
 			}
-			s.fix(0, "is closed", args...)
+			s.fix(0, "is resolved", args...)
 
 			var want []string
 			for n := c.step; n <= skipped*c.step; n += c.step {
@@ -95,7 +95,7 @@ func TestGivingUpAHaltLeavesNoSkippedRowIfTheKeyHasTwoColumns(t *testing.T) {
 	s := newNumberedSite(t, false, twoColumns, "")
 	s.run()
 	s.addNumbered(1, "NULL")
-	s.fix(0, "is closed", s.listed(problem.PoisonRow).ID, "--give-up", "--yes")
+	s.fix(0, "is resolved", s.listed(problem.PoisonRow).ID, "--give-up", "--yes")
 	noProblem(t, s.relay)
 }
 
@@ -108,7 +108,7 @@ func TestFixPublishesMoreChangedRowsThanTheListHolds(t *testing.T) {
 	sandbox.Eventually(t, "the snapshot is published", func() bool { return len(s.values()) == rows })
 
 	s.exec("UPDATE plain_1 SET v = CONCAT(v, '.5')")
-	s.fix(0, "is closed", s.awaitCount(problem.RowsFilled, rows), "--yes")
+	s.fix(0, "is resolved", s.awaitCount(problem.RowsFilled, rows), "--yes")
 	if got := len(s.values()); got != 2*rows {
 		t.Errorf("Kafka has %d records, want %d", got, 2*rows)
 	}

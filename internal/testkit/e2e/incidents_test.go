@@ -64,7 +64,7 @@ func (s *incidentSite) end(code problem.Code, givingUp string) {
 
 	began := time.Now()
 	s.fix(exitOpen, "still bad", id, "--yes")
-	s.fix(0, "is closed", shownCommand(s.t, onlyProblem(s.t, s.relay, code), givingUp)[1:]...)
+	s.fix(0, "is resolved", shownCommand(s.t, onlyProblem(s.t, s.relay, code), givingUp)[1:]...)
 	s.t.Logf("%s has ended in %v", code, time.Since(began))
 
 	if c := checkpointOf(s.t, s.relay); len(c.Skipped)+len(c.Filled)+len(c.Losses) > 0 {

@@ -180,7 +180,7 @@ func TestACloneIsNotCalledAPurge(t *testing.T) {
 	}
 	commandSays(t, s.relay, exitOpen, "checkpoint reset", "fix", "--yes")
 	expectPlainValues(t, topic, "a")
-	commandSays(t, s.relay, 0, "must not publish to the original's Kafka", "fix", p.ID, "--yes", "--give-up")
+	commandSays(t, s.relay, 0, "must not publish to the same Kafka cluster", "fix", p.ID, "--yes", "--give-up")
 	expectPlainValues(t, topic, "a", "b")
 	noProblem(t, s.relay)
 }
@@ -209,7 +209,7 @@ func TestARestoredServerIsNamedWithTheNextSafeID(t *testing.T) {
 		return false
 	})
 	expectWords(t, p, "2 events (id 2, 3)", topic, "the next safe id is 4")
-	commandSays(t, s.relay, 0, "First: consumers that deduplicate", "fix", p.ID, "--yes")
+	commandSays(t, s.relay, 0, "Do this first: consumers that deduplicate", "fix", p.ID, "--yes")
 }
 
 func TestResetAfterAMoveDoesNotWarnOfTheNextRun(t *testing.T) {

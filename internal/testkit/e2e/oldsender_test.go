@@ -36,7 +36,7 @@ func (s *auditSite) sendAsWorker(topic string, id int, value string, withID bool
 // The worker has sent row 1 and lost row 2.
 func TestFixDoesNotRepeatWhatTheOldSenderPublished(t *testing.T) {
 	t.Parallel()
-	const unproved = "the old sender may have published it"
+	const unproved = "the previous publisher may have published the row"
 	for name, c := range map[string]struct {
 		headers, value string
 		withID         bool

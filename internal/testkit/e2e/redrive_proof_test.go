@@ -155,7 +155,7 @@ func TestAdviceOfRedriveDiscardsOnlyWhatItReported(t *testing.T) {
 	s.await(redrivenStatuses, "FAILED FAILED")
 	out, err := s.relay.Command(testContext(t), "dead-letter", "redrive")
 	sandbox.Require(t, err)
-	_, advice, ok := strings.Cut(out.Stderr, "give up 2 rows with: outbox-relay ")
+	_, advice, ok := strings.Cut(out.Stderr, "discard 2 rows with: outbox-relay ")
 	if !ok {
 		t.Fatalf("no advice: %+v", out)
 	}

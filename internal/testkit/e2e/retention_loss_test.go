@@ -133,6 +133,6 @@ func TestALossWithRowsOfADeletedTopicCanBeGivenUp(t *testing.T) {
 	onlyProblem(t, s.relay, problem.PossibleLoss)
 	expectCommand(t, s.relay, 7, "Published 1 row.", "fix", "--yes")
 	p := onlyProblem(t, s.relay, problem.PossibleLoss)
-	expectCommand(t, s.relay, 0, "is closed", "fix", p.ID, "--give-up", "--yes")
+	expectCommand(t, s.relay, 0, "is resolved", "fix", p.ID, "--give-up", "--yes")
 	noProblem(t, s.relay)
 }

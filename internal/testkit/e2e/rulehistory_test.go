@@ -78,7 +78,7 @@ func TestVerifyKnowsARowThatAnOperatorSkipped(t *testing.T) {
 	commandSays(t, r, 0, "skipped", "skip", halt.Position)
 	waitRelayed(t, s, r)
 	for _, from := range []string{"table", "binlog"} {
-		commandSays(t, r, 0, "an operator has dropped it", "verify", "--all", "--since=5m", "--from", from)
+		commandSays(t, r, 0, "an operator discarded the row", "verify", "--all", "--since=5m", "--from", from)
 	}
 	commandSays(t, r, 1, "large id 1", "verify", "--from=table", "--strict")
 	commandSays(t, r, 0, "--ids, --strict and --repair", "verify", "--all", "--from=table")

@@ -118,7 +118,7 @@ func TestARestoreOfSeveralTablesEndsWithItsSteps(t *testing.T) {
 	})
 	s.command(s.relay, "skip", halt.Position)
 	s.awaitPassAfterRestore()
-	s.fix(0, "is closed", s.listed(problem.PossibleLoss).ID, "--yes", "--nothing-deleted")
+	s.fix(0, "is resolved", s.listed(problem.PossibleLoss).ID, "--yes", "--nothing-deleted")
 	stop(t, s.relay)
 	s.run()
 	if st := s.audited(); st.Audit.Unknown > 0 {
