@@ -1,0 +1,45 @@
+// Package display lays out problems and other long messages for a terminal. It does not import package relay, so the
+// tests of any package can render the problems that the package creates.
+package display
+
+import (
+	"strings"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
+)
+
+// mostProblems is how many problems a command prints. /status has all.
+const mostProblems = 20
+
+// Problems prints each problem with its id, its effects and its steps, and an empty line after it.
+func Problems(b *strings.Builder, list []problem.Problem) {
+	line := Labelled(b, 0, 12)
+	for _, p := range list[:min(len(list), mostProblems)] {
+		Message(line, p.ID, p.What)
+		label := "  effect"
+		for _, effect := range p.Effects {
+			Message(line, label, effect)
+			label = ""
+		}
+		for _, step := range p.Steps.Shown() {
+			Step(line, step)
+		}
+		line("  runbook", "%s", p.Code.Runbook())
+		b.WriteString("\n")
+	}
+	if more := len(list) - mostProblems; more > 0 {
+		line("", "and %s; --json lists all", quote.Count(more, "more problem"))
+		b.WriteString("\n")
+	}
+}
+
+// Step prints the command on a line of its own, so that it can be copied.
+func Step(line LineFunc, step problem.Step) {
+	label := "  " + string(step.Kind)
+	if step.Command == "" {
+		Message(line, label, step.Text)
+		return
+	}
+	Message(line, label, step.Text+":", step.Command)
+}
