@@ -58,13 +58,15 @@ type AuditStatus struct {
 // qualify makes a say that rows are not in Kafka, if the list has such rows.
 func (a *AuditStatus) qualify(list []problem.Problem) {
 	var updates, others int64
-	var doubted bool
+	var doubted, waiting bool
 	for _, p := range list {
-		switch problem.TraitsOf(p.Code).Lack {
-		case problem.LacksUpdates:
+		switch traits := problem.TraitsOf(p.Code); {
+		case traits.Lack == problem.LacksUpdates:
 			updates += p.Rows.Count
-		case problem.MayLackRows:
+		case traits.Lack == problem.MayLackRows:
 			doubted = doubted || p.Reason != string(loss.Audit) // the summary counts the audit's own findings
+		case traits.Stop != 0: // the problem itself says how many rows wait
+			waiting = waiting || p.Rows.Count > 0
 		default:
 			others += p.Rows.Count
 		}
@@ -77,6 +79,9 @@ func (a *AuditStatus) qualify(list []problem.Problem) {
 	var clauses []string
 	if updates > 0 {
 		clauses = append(clauses, fmt.Sprintf("%d updated and not published", updates))
+	}
+	if waiting {
+		clauses = append(clauses, "some rows are waiting to be published")
 	}
 	if others > 0 {
 		clauses = append(clauses, quote.Count(others, "row")+" not in Kafka")

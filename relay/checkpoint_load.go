@@ -290,7 +290,7 @@ func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, e
 	if r.o.OpenPoller != nil && r.o.NewAuditor != nil && r.history.followed.Load() { // in binlog mode, load halts
 		c.Losses = c.Losses.Add(loss.Loss{
 			Reason: loss.Unaudited,
-			Detail: "this instance took over without the previous one's checkpoint, which has the progress and the " +
+			Detail: "this instance took over without the previous one's checkpoint, which holds the progress and the " +
 				"findings of the audit (all instances need the same checkpoint.store, mysql or kafka)",
 		}, time.Now())
 	}

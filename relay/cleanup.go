@@ -48,7 +48,7 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 	s.amendStats = append(s.amendStats, func(stats *SinkStats) {
 		if err := cleaner.Err(); err != nil {
 			stats.warn(problem.From(problem.RetentionFailing, err).After("cannot apply after_publish.retention: ").
-				Following([]problem.Code{problem.MySQLUnavailable}, "retention deletes no rows"))
+				Following([]problem.Code{problem.MySQLUnavailable}, "the retention is not deleting rows"))
 		}
 		for _, p := range cleaner.Problems() {
 			stats.warn(p)
@@ -93,9 +93,9 @@ func (s *session) readsPresent() bool {
 }
 
 var retentionWaits = problem.New(problem.RetentionFailing,
-	"after_publish.retention waits: rows may be missing from Kafka",
+	"after_publish.retention is not deleting rows, because rows may be missing from Kafka",
 	problem.Do("repair the possible loss, then dismiss it"),
-).Following([]problem.Code{problem.PossibleLoss}, "retention deletes no rows until this is closed")
+).Following([]problem.Code{problem.PossibleLoss}, "the retention deletes no rows until this is resolved")
 
 // cleanupFacts implements mark.Options.Process.
 func (s *session) cleanupFacts() cleanup.Process {

@@ -166,8 +166,8 @@ func (h *HaltError) cause() problem.Problem {
 		}
 	case errors.As(h.Source, &columns):
 		found.Subject, found.Rows = columns.position, problem.Rows{Count: 1, Table: columns.table}
-		found.Steps = problem.Hint("correct the rules and reload; they must fit the columns of this row, " +
-			"even if the table was altered since, until all such rows are published")
+		found.Steps = problem.Hint("correct the rules and reload; until all such rows are published, " +
+			"the rules must fit the columns of this row, even if the table has been altered since")
 	case errors.As(h.Source, &lost):
 		found.Steps = lost.remedy()
 	}
@@ -328,7 +328,8 @@ func (e *lostCheckpoint) remedy() problem.Steps {
 	if e.last == nil {
 		return problem.From(problem.Halted, e.cause).Steps
 	}
-	return problem.Hint("bring back the original store; a restart without it applies source.start, which can skip rows")
+	return problem.Hint("restore the original checkpoint store; " +
+		"a restart without it applies source.start, which can skip rows")
 }
 
 // Sentence returns the text of err, followed by the checkpoint store's advice if there is any.

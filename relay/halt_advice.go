@@ -43,20 +43,22 @@ func ruleRemedy(p *router.Poison) string {
 	case p.Reason == router.ReasonNullKey:
 		return "set " + rule + ".null_key to allow (such rows are not ordered), or " + fallback + ", and reload"
 	case p.Reason == router.ReasonNullValue:
-		return fallback + ", or set " + rule + ".tombstone to true if NULL is to delete the key, and reload"
+		return fallback + ", or set " + rule + ".tombstone to true if NULL should delete the key, and reload"
 	case template && (p.Reason == router.ReasonNullTopic || p.Reason == router.ReasonNullInTemplate):
 		return fallback + " and reload"
 	case template && p.Reason == router.ReasonInvalidTopic:
 		return "make the name valid with the filter |topic or |replace in " + field + " and reload"
 	}
-	return "add a rule before " + rule + " that selects this row with when and has another " + p.Field + ", and reload"
+	return "add a rule before " + rule + " whose when condition selects this row and which has a different " + p.Field +
+		", and reload"
 }
 
 // tableRemedy returns the way to publish a row that only its table has whole.
 func tableRemedy(table string, row *binlog.Row) problem.Step {
 	rows, ok := rowid.Of(table, row.Table.Columns, row.Cells)
 	if !ok {
-		return problem.Do("the binlog has no key of this row, so to publish it, skip it and insert it again")
+		return problem.Do("the binlog does not contain this row's primary key, so to publish the row, " +
+			"skip it and insert it again")
 	}
 	return problem.Run(problem.Publish, "to publish this row from its table, skip it and then run", rows.RepairCommand())
 }
@@ -65,13 +67,15 @@ func tableRemedy(table string, row *binlog.Row) problem.Step {
 func topicRemedy(p *Poison) string {
 	switch router.Reason(p.Reason) {
 	case "too_large":
-		return "raise max.message.bytes of topic " + p.Topic + " and reload; if this message names another limit, " +
-			"raise that and restart"
+		return "raise max.message.bytes of topic " + p.Topic + " and reload; if the row exceeds a different limit, " +
+			"raise that limit and restart"
 	case router.ReasonNullKey:
 		return "give the rule's key a fallback such as |or:id and reload"
 	case router.ReasonInvalidTimestamp:
-		return "widen the timestamp bounds of topic " + p.Topic + " and reload, or remove the rule's timestamp, set " +
-			"kafka.timestamp to publish and restart"
+		return "let topic " + p.Topic + " accept this timestamp by raising its message.timestamp.before.max.ms or " +
+			"message.timestamp.after.max.ms (message.timestamp.difference.max.ms before Kafka 3.6), and reload; " +
+			"or, to stamp records with the time of publishing, remove timestamp from the rule, " +
+			"set kafka.timestamp: publish, and restart"
 	case router.ReasonInvalidPartition:
 		return "add partitions to topic " + p.Topic + ", or remove the rule's partition, and reload"
 	}
@@ -141,7 +145,7 @@ func (o *Options) checkDeadLetter(ctx context.Context, p *Poison) (warning strin
 	}
 
 	if len(grants) > 0 {
-		warning = "; the relay lacks ACLs for dead letters, and cannot list or redrive them; " + grants.Line()
+		warning = "; the relay is missing ACLs for dead letters, and cannot list or redrive them; " + grants.Line()
 	}
 	if topic := o.missingTopic(ctx, p); topic != "" {
 		return "", fmt.Errorf("nothing was skipped: the dead-letter topic %s (poison.topic) does not exist; "+

@@ -41,7 +41,7 @@ func (s *haltState) requestRetry(position string, permit *badrows.Permit) (*skip
 	case s.skip != nil && s.skip.plan.retry && s.skip.plan.permit == permit:
 		return s.skip, nil
 	case s.skip != nil:
-		return nil, errors.New("nothing was tried: a skip is being stored; see outbox-relay status")
+		return nil, errors.New("nothing was tried: a skip is still being saved; see outbox-relay status")
 	case h == nil || h.Poison == nil || h.Poison.Position != position || s.o.exitsOn(h):
 		return nil, fmt.Errorf("nothing was tried: this instance is not halted at row %q; see outbox-relay status", position)
 	}

@@ -106,27 +106,29 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
 	apart := ownFile || r.history.unshared.Load()
 	if st.Reason == "" && lease.Other && apart {
 		list.warn(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint store, "+
-			"so a takeover would repeat rows", sharingSteps...))
+			"so a failover would publish duplicates", sharingSteps...))
 	}
 
 	if !st.PausedSince.IsZero() {
 		list.add(problem.Problem{
 			Code: problem.Paused, Reason: "standby", Since: st.PausedSince,
-			What:  "this standby was paused at " + clock(st.PausedSince) + ", so it would publish nothing after a takeover",
-			Steps: problem.Steps{problem.Run(problem.Fix, "to end its pause, run here", "outbox-relay resume")},
+			What:  "this standby was paused at " + clock(st.PausedSince) + ", so it would publish nothing after a failover",
+			Steps: problem.Steps{problem.Run(problem.Fix, "to end its pause, run on this host", "outbox-relay resume")},
 		})
 	}
 }
 
 const (
-	lacksCheckpoint = "this standby does not have the active instance's checkpoint, so it would halt at a takeover"
-	shareCheckpoint = "give both the same checkpoint.path on one host, or the same checkpoint.store, mysql or kafka"
+	lacksCheckpoint = "this standby does not have the active instance's checkpoint, so it would halt after a failover"
+	shareCheckpoint = "give both instances the same checkpoint.path on one host, " +
+		"or the same checkpoint.store (mysql or kafka)"
 )
 
 // sharingSteps say how a standby gets the leader's checkpoint.
 var sharingSteps = problem.Steps{
 	problem.Do(shareCheckpoint),
-	problem.Run(problem.Fix, "if that replaces the active instance's file, stop both, and run on its host",
+	problem.Run(problem.Fix,
+		"if the new store replaces the active instance's file, stop both instances, and run on the active one's host",
 		"outbox-relay checkpoint move --from checkpoint.store=file"),
 }
 
@@ -190,8 +192,8 @@ func (r *Relay) standbyWarnings() []problem.Problem {
 	return []problem.Problem{{
 		Code: problem.StandbyUnfit, Reason: "tables",
 		What: "the active instance watches " + strings.Join(r.unwatched, ", ") + ", and this standby has no such rule, " +
-			"so a takeover would skip those rows",
-		Steps: problem.Hint("unless that is meant, add the rule and reload"),
+			"so a failover would skip those rows",
+		Steps: problem.Hint("unless that is intended, add the rule and reload"),
 	}}
 }
 

@@ -19,7 +19,7 @@ func TestAHaltSpellsABinaryIDAsTheCommandsDo(t *testing.T) {
 func TestTheLogOfAHaltOffersToPublishTheRowBeforeDroppingIt(t *testing.T) {
 	for reason, want := range map[string]string{
 		"invalid_headers": "or correct the row in its table, and run: outbox-relay fix ",
-		"too_large":       "after a change of the topic or of the row, try again with: outbox-relay fix ",
+		"too_large":       "after you have changed the topic or corrected the row, try again with: outbox-relay fix ",
 	} {
 		h := &HaltError{Poison: &Poison{Reason: reason, Table: "app.o", ID: "7"}, relay: &Relay{}, command: "skip"}
 		if before, _, drops := strings.Cut(h.Error(), "--give-up"); !drops || !strings.Contains(before, want) {

@@ -23,6 +23,8 @@ type findings struct {
 	// What a stall means for the other topics, and the steps that would give them room.
 	stallEffect string
 	stallSteps  problem.Steps
+	// acceptedBefore are the stalled topics that have acknowledged records earlier.
+	acceptedBefore []string
 }
 
 // safe drops the steps that would lose rows now.
@@ -70,7 +72,7 @@ func (f *findings) block(st *Status, blockers []blocker) {
 }
 
 var stdoutOnly = problem.New(problem.StdoutOnly,
-	"this run only prints records: nothing reaches Kafka, and a Kafka run cannot use its http.address")
+	"this run only prints records: nothing reaches Kafka, and no relay that publishes can use the same http.address")
 
 // finish sets st.Problems. It must be the last change of st.
 func (f *findings) finish(st *Status) {
@@ -125,12 +127,7 @@ func (f *findings) countWaiting(st *Status) {
 			continue
 		}
 		delete(topics, p.Topic) // it may also wait for its schema
-		p.Rows.Count = int64(t.Rows)
-		p.Effects = []string{fmt.Sprintf("%s %s, the oldest for %v",
-			quote.Count(t.Rows, "row"), quote.Plural(t.Rows, "waits", "wait"), wholeSeconds(t.OldestSeconds))}
-		if slices.ContainsFunc(p.Steps, func(s problem.Step) bool { return s.Broad }) { // which leaves no room for that step
-			p.Effects = append(p.Effects, "if other ACLs are missing too, check --acls prints them all")
-		}
+		p.Rows.Count, p.Waited = int64(t.Rows), wholeSeconds(t.OldestSeconds)
 		if t.SkipCommand == "" {
 			continue
 		}
@@ -140,13 +137,25 @@ func (f *findings) countWaiting(st *Status) {
 			const correct = "if the rows name a wrong topic, correct them in their table with one UPDATE, and restart"
 			p.Steps = append(p.Steps, problem.Step{Kind: problem.Publish, Text: correct, Restarts: true})
 		}
-		const drop = "to drop the waiting rows and list them as skipped (or, with --dead-letter, keep them), run"
+		const drop = "to skip the waiting rows and list them as skipped (or, with --dead-letter, keep them), run"
 		p.Steps = append(p.Steps, problem.Run(problem.GiveUp, drop, t.SkipCommand).Restarting())
 	}
 }
 
-// explainStall adds what holds for all stalled topics to the first problem that keeps rows waiting.
+// explainStall says in each problem how many rows wait because of it, in all of its topics. It adds what holds for all
+// stalled topics to the first problem that keeps rows waiting.
 func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
+	for i := range list {
+		p := &list[i]
+		if p.RowsWait() && p.Rows.Count > 0 {
+			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, fmt.Sprintf("at least %s waiting, the oldest for %s",
+				quote.Counted(p.Rows.Count, "row is", "rows are"), quote.Span(p.Waited)))
+		}
+		if p.Reason == "not_authorized" && slices.Contains(f.acceptedBefore, p.Topic) { // the rows are not at fault
+			p.Steps = p.Steps.OnlyFixesShown()
+		}
+	}
+
 	i := slices.IndexFunc(list, func(p problem.Problem) bool {
 		return p.Code == problem.TopicStalled || p.Code == problem.KafkaUnavailable
 	})
@@ -156,18 +165,22 @@ func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
 	p := &list[i]
 	if f.stallEffect != "" {
 		p.Effects = append(p.Effects, f.stallEffect)
+	} else if p.Code == problem.TopicStalled && x.OthersFlow && p.Reason != "poison" {
+		p.Effects = append(p.Effects, "other topics are not held back, but none has received a record recently")
 	}
 	if x.MarkingWaits && x.OthersFlow {
 		p.Effects = append(p.Effects,
-			"newer rows of all topics stay pending until the stall ends, even if they are published")
+			"until the stall ends, newer rows of all topics stay pending in their tables, even if they are published")
 	}
 	if x.RoomBytes != nil && x.OthersFlow {
-		p.Effects = append(p.Effects, fmt.Sprintf("%.1f MiB are left in the spool", float64(*x.RoomBytes)/(1<<20)))
+		p.Effects = append(p.Effects,
+			"the spool has room for another "+quote.Bytes(*x.RoomBytes)+" of waiting rows; after that, all topics wait")
 	}
 	if x.HeadroomSeconds != nil && f.onlyCopy == nil {
 		p.Effects = append(p.Effects,
-			fmt.Sprintf("the source keeps the waiting rows' binlog for another %v", wholeSeconds(*x.HeadroomSeconds)))
+			"MySQL keeps the binlog of the waiting rows for another "+quote.Span(wholeSeconds(*x.HeadroomSeconds)))
 	}
+
 	last := len(p.Steps)
 	for last > 0 && p.Steps[last-1].Kind == problem.GiveUp {
 		last--

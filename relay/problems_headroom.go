@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 )
 
 // distanceInterval is how often the distance to the oldest binlog is asked for.
@@ -145,11 +146,12 @@ func (k *keptState) purgeNear(lag time.Duration) (problem.Problem, bool) {
 	switch kept := k.kept; {
 	case !k.known:
 	case kept.Retention > 0 && lag > kept.Retention/purgeShare:
-		p.What = fmt.Sprintf("the source keeps binlogs for %v and the position is %v old: what it needs may be purged in %v",
-			kept.Retention, lag.Round(time.Second), max(0, kept.Retention-lag).Round(time.Second))
+		p.What = fmt.Sprintf("the source keeps binlogs for %s and the relay is %s behind, "+
+			"so binlogs that it needs may be purged in %s",
+			quote.Span(kept.Retention), quote.Span(lag), quote.Span(kept.Retention-lag))
 	case kept.Oldest && kept.Purged && lag > 3*k.o.Heartbeat: // one that follows may pass through the oldest one
-		p.What = fmt.Sprintf("the position is in the oldest binlog that the source keeps, %d bytes from its beginning: "+
-			"the next purge loses it", kept.Before)
+		p.What = fmt.Sprintf("the relay's position is in the oldest binlog that the source keeps, %s from its beginning, "+
+			"so the next purge would remove it", quote.Bytes(int64(kept.Before)))
 	}
 	return p.Following([]problem.Code{problem.OnlyCopy, problem.BinlogPurged}, "more binlogs may soon be purged"),
 		p.What != ""

@@ -172,14 +172,14 @@ func (w *repeatWatch) loaded(table string, tx *binlog.Transaction, highest uint6
 	if continues {
 		return
 	}
-	what := fmt.Sprintf("a dump was loaded into %s at %s; its rows are published like new ones, marked or not",
+	what := fmt.Sprintf("a dump was loaded into %s at %s; its rows are published like new ones, even if they are marked",
 		table, at.Format(time.RFC3339))
 	raise := problem.Do("if the dump is older than the last event, raise AUTO_INCREMENT above that event's id")
 	if highest > 0 && w.o.RaiseIDs != nil {
 		raise = w.o.RaiseIDs(table, highest+1)
 	}
 	w.list(stored.NewIncident(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
-		raise, problem.Do("tell the owners of the consumers that these rows are repeats")))
+		raise, problem.Do("tell the owners of the consumers that these rows are duplicates")))
 }
 
 func (w *repeatWatch) list(p *problem.Problem) {

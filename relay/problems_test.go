@@ -9,6 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/spool"
 )
@@ -57,6 +58,40 @@ func TestOnlyASkipThatMayAbandonRowsGivesUp(t *testing.T) {
 	} {
 		if got := h.skipStep().Kind; got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
+	t.Parallel()
+	for _, acceptedBefore := range []bool{true, false} {
+		st := &Status{Stall: &StallStatus{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
+		found := &findings{o: &Options{}}
+		for i, topic := range []string{"a", "b", "c"} {
+			st.Stall.Topics = append(st.Stall.Topics,
+				StalledTopic{Topic: topic, Rows: 50 + i, OldestSeconds: float64(30 + i), SkipCommand: "skip"})
+			p := problem.New(problem.TopicStalled, "denied", admin.Commands{}.AllowSteps(topic, admin.Write)...)
+			p.Reason, p.Topic = "not_authorized", topic
+			found.add(p)
+			if acceptedBefore {
+				found.acceptedBefore = append(found.acceptedBefore, topic)
+			}
+		}
+
+		if found.finish(st); len(st.Problems) != 1 {
+			t.Fatalf("got %+v", st.Problems)
+		}
+		p := st.Problems[0]
+		effects := strings.Join(p.Effects, "\n")
+		if p.Rows.Count != 153 || !strings.Contains(effects, "153 rows are waiting, the oldest for 32 s") ||
+			!strings.Contains(effects, "another 29 days") {
+			t.Errorf("it counts %d rows, and its effects are:\n%s", p.Rows.Count, effects)
+		}
+
+		// A topic that has never accepted a record may be misspelled, so its rows may need a correction.
+		shown := p.Steps.Shown()
+		if shown[0].Command != "outbox-relay check --acls" || (len(shown) == 1) != acceptedBefore {
+			t.Errorf("accepted before: %t; the steps are %s", acceptedBefore, shown.Line())
 		}
 	}
 }

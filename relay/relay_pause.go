@@ -177,7 +177,7 @@ func (r *Relay) pauseError(state, why string) error {
 	unsaved := r.pausing.unsaved
 	r.pausing.mu.Unlock()
 	if unsaved {
-		return fmt.Errorf("%s, but the checkpoint does not say so yet, so a restart would forget it: %s",
+		return fmt.Errorf("%s, but that is not saved in the checkpoint yet, so a restart would forget it: %s",
 			state, cmp.Or(s.Checkpoint.Error, why))
 	}
 	return fmt.Errorf("not %s yet: %s; it will be once that finishes", state, why)

@@ -80,7 +80,7 @@ func (l *loader) retireTables(c *checkpoint.Checkpoint) {
 func unwatchedLoss(from time.Time, tables ...string) loss.Loss {
 	return loss.Loss{
 		Reason: loss.UnwatchedTable, From: from, Open: true, Tables: tables,
-		Detail: "this instance took over without a rule for a table that the previous one watched, and passes " +
+		Detail: "this instance took over without a rule for a table that the previous one watched, and skips " +
 			"its rows until the table is added again with from: snapshot",
 	}
 }
@@ -155,7 +155,7 @@ func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
 			now := router.TableName(e.Table).String()
 			s.lost(loss.Loss{
 				Reason: loss.UnwatchedTable, From: time.UnixMicro(t.Micros), Tables: []string{now},
-				Detail: fmt.Sprintf("%s got rows while it had no rule, and was then renamed to %s", t.To, now),
+				Detail: fmt.Sprintf("%s received rows while it had no rule, and was then renamed to %s", t.To, now),
 			})
 		}
 	}

@@ -47,7 +47,7 @@ type schemaWait struct {
 // awaitSchema adds a topic that waits for its schema.
 func (s *SinkStats) awaitSchema(topic string, since time.Time, err error) {
 	p := problem.From(problem.TopicStalled, err).
-		After(fmt.Sprintf("since %s: topic %s is waiting for its schema: ", since.UTC().Format(time.RFC3339), topic))
+		After(fmt.Sprintf("stalled since %s: topic %s is waiting for its schema: ", clock(since), topic))
 	p.Reason, p.Topic, p.Since = "schema", topic, since.UTC()
 	s.stall(p)
 	s.LastError, s.LastErr = quote.Terminal(p.Line()), nil

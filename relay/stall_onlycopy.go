@@ -14,10 +14,10 @@ import (
 var (
 	errOnlyCopy = problem.Wrap(errors.New("the source has purged the binlog of rows that wait for stalled topics, "+
 		"so a restart, reload or skip would lose them"),
-		problem.Do("first let those topics take them, even if you delete a topic afterwards"))
+		problem.Do("first make those topics accept the rows, even if you delete a topic afterwards"))
 	errOnlyCopyHalted = problem.Wrap(errors.New("the source has purged the binlog of rows that wait for stalled topics, "+
-		"and one of them has halted the relay, so no skip can save the others"),
-		problem.Do("keep them in their tables, restart, and follow the advice for purged binlogs"))
+		"and one of those rows has halted the relay, so skipping it would lose the others"),
+		problem.Do("keep the rows in their tables, restart, and follow the advice for purged binlogs"))
 )
 
 // purgeTimeout bounds the question what the source has purged.

@@ -76,7 +76,7 @@ func (r *rereading) begin(tx *binlog.Transaction) *rereading {
 	case r.replay.Reused(tx.Last, tx.CommitMicros): // which a clock that went back has hidden so far
 		r.lost(loss.Loss{
 			Reason: loss.BinlogReset,
-			Detail: fmt.Sprintf("the source has reused GTIDs up to %s, whose rows were taken for published", tx.Last),
+			Detail: fmt.Sprintf("the source has reused GTIDs up to %s, whose rows the relay assumed to be published", tx.Last),
 		})
 		r.id = gtid.GTID{}
 		return r

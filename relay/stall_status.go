@@ -113,6 +113,9 @@ func (s *stalls) describe(st *Status, blocked bool, found *findings) {
 		if t.Denied && s.skippable(t) == nil && onlyCopy == nil {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
+		if t.Accepted {
+			found.acceptedBefore = append(found.acceptedBefore, name)
+		}
 		x.Topics = append(x.Topics, one)
 		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
@@ -147,7 +150,7 @@ func (s *stalls) describe(st *Status, blocked bool, found *findings) {
 func othersText(x *StallStatus, lastAck time.Time) string {
 	switch {
 	case x.OthersFlow && time.Since(lastAck).Seconds() < x.Topics[len(x.Topics)-1].OldestSeconds:
-		return "the other topics are flowing"
+		return "the other topics are still being published"
 	case x.OthersFlow:
 		return ""
 	}
@@ -181,27 +184,28 @@ func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem 
 	case !st.Source.Connected:
 		why.What = "the source is not connected"
 	case st.Snapshot != nil && s.marksFull != nil && s.marksFull():
-		why.What = "the snapshot waits for its rows to be marked, and marking waits for the stall to end"
+		why.What = "the snapshot is waiting for its rows to be marked, and marking is waiting for the stall to end"
 	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // whatever the cause
-		why.What = "nothing is being published, and reading has not reached the end"
+		why.What = "nothing is being published, although the relay has not read all rows yet"
 	}
 	return why
 }
 
 var endStallOrRaise = problem.Steps{
-	problem.Do("end the stall"), problem.Do("or raise limits.spool and restart").Restarting(),
+	problem.Do("resolve the stall"), problem.Do("or raise limits.spool and restart").Restarting(),
 }
 
 func spoolProblem(err error) problem.Problem {
 	switch {
 	case errors.Is(err, spool.ErrFull):
 		return problem.New(problem.PublishingStuck,
-			"the waiting rows fill half of limits.spool, or what open transactions leave of it", endStallOrRaise...)
+			"the waiting rows fill half of limits.spool, or all of it that open transactions are not using",
+			endStallOrRaise...)
 	case errors.Is(err, hold.ErrTopics):
 		return problem.From(problem.PublishingStuck, err)
 	}
 	return problem.New(problem.PublishingStuck, fmt.Sprintf("the spool cannot be written: %v", err),
-		problem.Do("end the stall"), problem.Do("or repair limits.spool_dir"))
+		problem.Do("resolve the stall"), problem.Do("or make limits.spool_dir writable, and free space in it"))
 }
 
 // stallCollector exports Status.Stall.

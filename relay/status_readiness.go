@@ -157,7 +157,7 @@ func sourceBlockers(patience time.Duration, e evidence, leaseLost bool) []blocke
 	case down.Locked && !src.FailingSince.IsZero(): // the server is up
 		down.Code, down.Since = problem.TableFailing, src.FailingSince.UTC()
 		down.Latent = !overdue(src.FailingSince, patience)
-		return []blocker{blocking(CauseSource, down.After("publishing waits: "))}
+		return []blocker{blocking(CauseSource, down.After("publishing is waiting: "))}
 	case src.LookingUpColumns:
 		return []blocker{starting("starting: looking up the outbox tables' columns, " +
 			"and reading ahead in the binlog for schema changes")}
@@ -186,7 +186,7 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 	}
 	for _, p := range problem.OfLines(sink.Stalled, sink.Problems, problem.TopicStalled) {
 		if p.Follows == nil {
-			p = p.Following([]problem.Code{problem.KafkaUnavailable}, "nothing is being published")
+			p = p.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied)
 		}
 		found = append(found, blocking(CauseTopic, p))
 	}
@@ -195,8 +195,8 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 		if stuck.What != "" {
 			stuck = stuck.After(": ")
 		}
-		stuck = stuck.After(fmt.Sprintf("%s in flight without progress for %.0f s",
-			quote.Count(sink.Records, "record"), sink.OldestAge.Seconds()))
+		stuck = stuck.After(fmt.Sprintf("%s in flight without progress for %s",
+			quote.Count(sink.Records, "record"), quote.Span(sink.OldestAge)))
 		found = append(found, blocking(CauseStuck, stuck.Following(problem.Stops, problem.Implied)))
 	}
 	return found
@@ -235,7 +235,7 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 // unsavedProblem describes a checkpoint that is too old. An outage explains it, unless the store's error is permanent.
 // So does a primary that has become read-only, which makes the source idle.
 func unsavedProblem(err error, sourceIdle bool) problem.Problem {
-	p := failure(problem.CheckpointFailing, err, "the checkpoint was not saved for three intervals")
+	p := failure(problem.CheckpointFailing, err, "the checkpoint has not been saved for three save intervals")
 	stored, isStores := errors.AsType[*checkpoint.Error](err)
 	switch {
 	case err == nil:

@@ -113,7 +113,9 @@ func TestEveryCodeIsRenderedAndHasARunbookSection(t *testing.T) {
 		}
 		shown := quote.Terminal(hostile)
 		for _, text := range []string{terminal, html.UnescapeString(page)} {
-			holds(t, text, []string{list[0].ID, "what " + shown, "effect " + shown, "give up", "step " + shown, code.Runbook()})
+			holds(t, text, []string{
+				list[0].ID, "What " + shown, "Effect " + shown, "give up", "Step " + shown, code.Runbook(),
+			})
 			wantCount(t, text, command, 1)
 		}
 	}

@@ -61,7 +61,7 @@ func lastSaves(cfg *config.Config, sources []relay.Status) []string {
 			// A command that edits the checkpoint leaves its own name, and no HOST/PID.
 			if err == nil && c.Instance != s.Instance && strings.Contains(c.Instance, "/") {
 				saves[i] = fmt.Sprintf("the checkpoint was last saved by %s, %s ago; run commands there",
-					c.Instance, ago(time.Now(), c.Time))
+					c.Instance, spanSince(time.Now(), c.Time))
 			}
 		})
 	}

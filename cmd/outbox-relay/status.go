@@ -23,12 +23,16 @@ func (a *cli) statusCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "status",
 		Short: "List the problems and the state of the running relay",
-		Long: `List the problems of the relay that runs on this machine (http.address), each with the steps that end it.
-Then show its role, readiness, lag and checkpoint. It also works while the configuration file is invalid. With --live it
-serves as a container's health check.
+		Long: `Show whether the relay on this machine is publishing, and list its problems.
 
-Exit codes: 0 every source is ready (publishing, or a healthy standby), 1 not ready or not running, 64 usage,
-78 configuration.`,
+For each problem, status explains what is wrong, whether data is at risk, and what to do. It then shows the relay's
+role, readiness, lag and checkpoint. It changes nothing, so it is safe to run at any time.
+
+status asks the running relay at http.address, or at the default address if there is no configuration. It also works
+while the configuration file is invalid.
+
+Exit codes: 0 if every source is ready (publishing, or a healthy standby), 1 if a source is not ready or the relay is
+not running, 64 for a usage error, and 78 for a configuration error. A relay can be ready and still have problems.`,
 		Args: noArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			return a.withRelay(source, func(cfg *config.Config) error {
@@ -36,14 +40,17 @@ Exit codes: 0 every source is ready (publishing, or a healthy standby), 1 not re
 					wait.await(func() bool { return checkAlive(cfg.HTTP) == nil })
 					return a.liveness(cfg)
 				}
-				wait.awaitReady(cfg, source)
+				if err := wait.awaitReady(cfg, source); err != nil {
+					return err
+				}
 				return a.status(cfg, source, asJSON)
 			})
 		},
 	}
-	c.Flags().BoolVar(&asJSON, "json", false, "print the JSON of /status")
-	c.Flags().BoolVar(&live, "live", false, "only check that the process is alive (/healthz), even if halted or paused")
-	c.Flags().Var(&wait, "wait", "first wait up to this long for the relay to start and be ready, such as 30s")
+	c.Flags().BoolVar(&asJSON, "json", false, "print the status as JSON, as /status returns it")
+	c.Flags().BoolVar(&live, "live", false,
+		"only check that the process is alive (/healthz), even if it is halted or paused; for a container's health check")
+	c.Flags().Var(&wait, "wait", "first wait up to this long, such as 30s, for the relay to be ready and finish a reload")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
@@ -135,7 +142,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	fmt.Fprintf(&b, "%s: %s\n\n", quote.Terminal(s.Name), report.Headline(s, list))
 	printProblems(&b, list)
 	line := labelled(&b, 0, 12)
-	line("relay", "%s (%s), up %s", s.Name, s.Instance, ago(now, s.StartedAt))
+	line("relay", "%s (%s), up %s", s.Name, s.Instance, spanSince(now, s.StartedAt))
 	line("role", "%s", s.Role)
 	switch {
 	case s.Ready:
@@ -150,30 +157,32 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	}
 	if s.Role == relay.RoleActive {
 		polling := s.Source.Mode == "poll"
-		line("lag", "%.1f s, %s", s.LagSeconds, progressText(s))
+		line("lag", "%s, %s", spanOfSeconds(s.LagSeconds), progressText(s))
 		if delay := s.Source.ReplicaDelaySeconds; delay > 0 {
-			line("replica", "%.0f s behind its own source", delay)
+			line("replica", "%s behind its own source", spanOfSeconds(delay))
 		}
 		switch src := s.Source; {
 		case src.Searching:
 			line("source", "connected to %s, which is searching its binlogs for the position", src.Address)
 		case src.Connected && polling:
-			line("source", "polling %s for %s", src.Address, ago(now, src.Since))
+			line("source", "polling %s for %s", src.Address, spanSince(now, src.Since))
 		case src.Connected:
-			line("source", "connected to %s (%s) for %s", src.Address, src.ServerUUID, ago(now, src.Since))
+			line("source", "connected to %s (%s) for %s", src.Address, src.ServerUUID, spanSince(now, src.Since))
 		case !s.PausedSince.IsZero():
-			line("source", "not connected: paused for %s", ago(now, s.PausedSince))
+			line("source", "not connected: paused for %s", spanSince(now, s.PausedSince))
 		default:
-			line("source", "not connected for %s", ago(now, src.Since))
+			line("source", "not connected for %s", spanSince(now, src.Since))
 		}
 		if x := s.Snapshot; x != nil {
 			line("snapshot", "%s", snapshotText(x))
 		}
-		inFlight := fmt.Sprintf("%s, %d bytes", quote.Count(s.Sink.InFlightRecords, "record"), s.Sink.InFlightBytes)
+		inFlight := quote.Count(s.Sink.InFlightRecords, "record") + ", " + quote.Bytes(s.Sink.InFlightBytes)
 		if !polling {
 			inFlight += ", " + quote.Count(s.Sink.InFlightTransactions, "transaction")
 		}
-		line("in flight", "%s", inFlight)
+		if s.Stall == nil { // otherwise the problem counts these rows
+			line("in flight", "%s", inFlight)
+		}
 		if n := s.Sink.ParkedKeys; n > 0 {
 			line("parked", "%s, until the dead letters are redriven", quote.Count(n, "key"))
 		}
@@ -182,11 +191,6 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 		if !polling {
 			printCheckpoint(line, s, now)
 		}
-	}
-	if s.LastError == "" {
-		line("last error", "none")
-	} else {
-		printMessage(line, "last error", report.OtherError(s, list))
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
@@ -209,11 +213,11 @@ func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
 func printCleanup(line func(string, string, ...any), s *relay.Status, now time.Time) {
 	label, c := "cleanup", s.Cleanup
 	if c.WaitsFor != "" {
-		line(label, "has waited for %s: %s", ago(now, c.WaitingSince), c.WaitsFor.Words())
+		line(label, "has waited for %s: %s", spanSince(now, c.WaitingSince), c.WaitsFor.Words())
 		label = ""
 	}
 	if c.BinlogFile != "" {
-		line(label, "reads %s; to purge that file or later ones, pause the relay first", c.BinlogFile)
+		line(label, "is reading %s; to purge that file or later ones, pause the relay first", c.BinlogFile)
 	}
 }
 
@@ -227,7 +231,7 @@ func progressText(s *relay.Status) string {
 	case s.Snapshot != nil:
 		return "taking a snapshot"
 	case s.CaughtUp && s.Sink.InFlightRecords > 0:
-		return "all read, not all acknowledged"
+		return "all rows read, waiting for Kafka"
 	case !s.Ready:
 		return "rows may be waiting"
 	case s.CaughtUp && s.LagSeconds < behindSeconds:
@@ -237,13 +241,15 @@ func progressText(s *relay.Status) string {
 }
 
 func snapshotText(x *relay.SnapshotStatus) string {
+	const binlogFollows = "; the binlog is read afterwards"
+
 	text := quote.Count(x.Rows, "row") + " read"
 	if x.Table != "" {
 		text += fmt.Sprintf(", reading %s, tables left: %d", x.Table, x.TablesLeft)
 	}
 	if x.ToExamine > 0 {
 		left := time.Duration(x.SearchSeconds * float64(time.Second))
-		return text + "; " + quote.Examined(x.Examined, x.ToExamine, left) + "; the binlog follows"
+		return text + "; " + quote.Examined(x.Examined, x.ToExamine, left) + binlogFollows
 	}
 	if x.Remaining >= 0 {
 		text += ", about " + quote.Count(x.Remaining, "row") + " to come"
@@ -252,9 +258,9 @@ func snapshotText(x *relay.SnapshotStatus) string {
 		text += fmt.Sprintf(" at %.0f per second", x.Rate)
 	}
 	if x.Rate > 0 && x.Remaining > 0 {
-		text += fmt.Sprintf(", about %v left", time.Duration(float64(x.Remaining)/x.Rate+1)*time.Second)
+		text += ", about " + spanOfSeconds(float64(x.Remaining)/x.Rate+1) + " left"
 	}
-	return text + "; the binlog follows"
+	return text + binlogFollows
 }
 
 func printCheckpoint(line func(string, string, ...any), s *relay.Status, now time.Time) {
@@ -266,17 +272,15 @@ func printCheckpoint(line func(string, string, ...any), s *relay.Status, now tim
 	switch {
 	case c.SavedAt.IsZero():
 	case s.Ready && s.CaughtUp && s.LagSeconds < behindSeconds:
-		line("", "up to date %s ago", ago(now, c.SavedAt))
+		line("", "up to date %s ago", spanSince(now, c.SavedAt))
 	default:
-		line("", "a restart continues here; later rows may be waiting")
+		line("", "a restart would resume here; later rows may be waiting")
 	}
 }
 
-// ago is the time since then, rounded for people.
-func ago(now, then time.Time) time.Duration {
-	d := max(now.Sub(then), 0)
-	if d < 10*time.Second {
-		return d.Round(100 * time.Millisecond)
-	}
-	return d.Round(time.Second)
+// spanSince writes the time since then for people.
+func spanSince(now, then time.Time) string { return quote.Span(now.Sub(then)) }
+
+func spanOfSeconds(seconds float64) string {
+	return quote.Span(time.Duration(seconds * float64(time.Second)))
 }

@@ -1,10 +1,17 @@
 package main
 
 import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"outbox-relay/config"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/relay"
 )
@@ -20,7 +27,7 @@ func TestStatusEscapesControlCharacters(t *testing.T) {
 	if err := printStatus(&out, s, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	if got := out.String(); strings.ContainsAny(got, "\x1b\r") || strings.Count(got, `a\x1b[2J\r\nready`) != 4 {
+	if got := out.String(); strings.ContainsAny(got, "\x1b\r") || strings.Count(got, `\x1b[2J\r\nready`) != 4 {
 		t.Errorf("status prints %q", got)
 	}
 }
@@ -31,14 +38,14 @@ func TestStatusSaysThatNewRowsWaitForASnapshot(t *testing.T) {
 		"examined 2000000 of about 8000000 rows, about 1m30s left": {
 			Remaining: 4_000_000, Examined: 2_000_000, ToExamine: 8_000_000, SearchSeconds: 90,
 		},
-		"about 5990 rows to come at 100 per second, about 1m0s left": {Rows: 10, Remaining: 5990, Rate: 100},
+		"about 5990 rows to come at 100 per second, about 60 s left": {Rows: 10, Remaining: 5990, Rate: 100},
 	} {
 		var out strings.Builder
 		s := &relay.Status{Role: relay.RoleActive, Ready: true, Snapshot: x}
 		if err := printStatus(&out, s, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		holds(t, out.String(), []string{": taking a snapshot, and new rows wait for its end.", want})
+		holds(t, out.String(), []string{": taking a snapshot, and new rows wait until it has finished.", want})
 	}
 }
 
@@ -53,7 +60,7 @@ func TestStatusPrintsWarningsReplicaDelayAndTheCommandOfAHalt(t *testing.T) {
 		t.Fatal(err)
 	}
 	holds(t, out.String(), []string{
-		"             outbox-relay skip x#1\n", "     table app.o does not exist\n", "90 s behind",
+		"             outbox-relay skip x#1\n", "     Table app.o does not exist.\n", "90 s behind",
 	})
 }
 
@@ -65,9 +72,39 @@ func TestStatusPrintsAPossibleLossOnceWithEachCommandOnItsOwnLine(t *testing.T) 
 	if err := printStatus(&out, s, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"binlogs are gone", "  " + l.Verify + "\n", " outbox-relay dismiss 9f2c41d7\n"} {
+	for _, want := range []string{"Binlogs are gone", "  " + l.Verify + "\n", " outbox-relay dismiss 9f2c41d7\n"} {
 		if strings.Count(out.String(), want) != 1 {
 			t.Errorf("want %q once in:\n%s", want, &out)
+		}
+	}
+}
+
+func TestAnErrorThatHasEndedIsNotShown(t *testing.T) {
+	t.Parallel()
+	terminal, page := render(t, relay.Status{
+		Name: "orders", Role: relay.RoleActive, Ready: true, Problems: []problem.Problem{}, LastError: "start the broker",
+	})
+	wantCount(t, terminal+page, "start the broker", 0)
+}
+
+func TestWaitDoesNotEndWhileAReloadIsUnderWay(t *testing.T) {
+	t.Parallel()
+	var reloading atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/metrics" {
+			fmt.Fprintln(w, "outbox_relay_config_reload_in_progress", reloading.Load())
+			return
+		}
+		_, _ = io.WriteString(w, `{"name": "orders", "role": "active", "ready": true, "caught_up": true, "problems": []}`)
+	}))
+	defer server.Close()
+	cfg := &config.Config{Name: "orders", HTTP: config.HTTP{Address: server.Listener.Addr().String()}}
+
+	for _, gauge := range []int32{1, 0} {
+		reloading.Store(gauge)
+		limit := timeLimit(300 * time.Millisecond)
+		if err := limit.awaitReady(cfg, ""); (err != nil) != (gauge == 1) {
+			t.Errorf("with the gauge at %d: %v", gauge, err)
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -48,10 +50,17 @@ func (l *timeLimit) await(done func() bool) {
 	}
 }
 
-// awaitReady waits until the running relay, or the named source of it, has shown that it works.
-func (l *timeLimit) awaitReady(cfg *config.Config, source string) {
+// awaitReady waits until the running relay, or the named source of it, has shown that it works. It returns an error if
+// a reload is still under way at the limit, because the status would then describe the previous configuration.
+func (l *timeLimit) awaitReady(cfg *config.Config, source string) error {
 	var watch startWatch
+	var reloading bool
 	l.await(func() bool {
+		if reloading = isReloading(cfg.HTTP); reloading {
+			watch = startWatch{}
+			return false
+		}
+
 		v, _, err := fetchStatus(cfg)
 		if err != nil || only(v, source) != nil {
 			watch = startWatch{}
@@ -59,6 +68,20 @@ func (l *timeLimit) awaitReady(cfg *config.Config, source string) {
 		}
 		return watch.works(v.Sources, time.Now())
 	})
+
+	if reloading {
+		return fmt.Errorf("the relay is still reloading its configuration after %s; wait longer to see the result", l)
+	}
+	return nil
+}
+
+var reloadInProgress = regexp.MustCompile(`(?m)^outbox_relay_config_reload_in_progress(\{.*\})? 1$`)
+
+// isReloading reports whether the relay is reloading its configuration. A reload belongs to the process and not to a
+// source, so only the metrics show it.
+func isReloading(h config.HTTP) bool {
+	r, err := callRelay(h, http.MethodGet, "/metrics", nil, statusTimeout)
+	return err == nil && reloadInProgress.Match(r.body)
 }
 
 // settleTime is how long a relay that has not caught up must stay ready. It may halt at its first row.

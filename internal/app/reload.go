@@ -50,6 +50,7 @@ type Reloader struct {
 	audits  *audit.Group // nil with one source
 
 	reloads   *prometheus.CounterVec
+	underWay  prometheus.Gauge // status --wait reads it
 	reloading sync.Mutex
 	failure   atomic.Pointer[problem.Problem] // why the last reload failed; nil if it did not
 }
@@ -61,6 +62,9 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 		reloads: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "outbox_relay_config_reloads_total", Help: "Reloads of the configuration, by result: success or failure.",
 		}, []string{"result"}),
+		underWay: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "outbox_relay_config_reload_in_progress", Help: "1 while a reload is being checked or applied.",
+		}),
 	}
 	if each := cfg.Each(); len(each) > 1 {
 		r.audits = audit.NewGroup(cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), setup.SpoolDir(each[0]))
@@ -77,7 +81,7 @@ func NewReloader(cfg *config.Config, log *slog.Logger, level *slog.LevelVar, reg
 	})
 	r.reloads.WithLabelValues("success")
 	r.reloads.WithLabelValues("failure")
-	reg.MustRegister(r.reloads, successful)
+	reg.MustRegister(r.reloads, r.underWay, successful)
 	return r
 }
 
@@ -113,6 +117,9 @@ func (r *Reloader) Reload(ctx context.Context, load func() (*config.Config, erro
 
 	r.reloading.Lock()
 	defer r.reloading.Unlock()
+	r.underWay.Set(1)
+	defer r.underWay.Set(0)
+
 	cfg, err := load()
 	var changed map[*Runner]*config.Config
 	if err == nil {
@@ -217,7 +224,7 @@ func (r *Runner) retryHalt(ctx context.Context) {
 // canRestart returns an error if replacing the relay now could lose or repeat rows.
 func (r *Runner) canRestart(ctx context.Context) error {
 	if reason := r.Status().Checkpoint.Error; reason != "" {
-		return problem.Wrap(fmt.Errorf("it cannot save its checkpoint: %s", reason), problem.Do("reload when it can"))
+		return problem.Wrap(fmt.Errorf("it cannot save its checkpoint: %s", reason), problem.Do("reload once it can"))
 	}
 	return r.current().CanRestart(ctx)
 }

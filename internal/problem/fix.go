@@ -44,14 +44,15 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			const correct = "if the rows name a wrong topic, correct them in their table, and run"
 			p.Steps = p.Steps.beforeGivingUp(Run(Publish, correct, complete(command)).Restarting())
 		}
-		drop := Run(GiveUp, "to drop for good the waiting rows that are not corrected, run", complete(command+" --give-up"))
-		p.Steps = append(p.Steps.byHand(GiveUp), drop.Restarting())
+		discard := "to permanently discard the rows that wait for topic " + p.Topic + " and are not corrected, run"
+		p.Steps = append(p.Steps.byHand(GiveUp), Run(GiveUp, discard, complete(command+" --give-up")).Restarting())
 	case p.Code == ServerCopied && skips:
 		p.Steps = p.Steps.beforeGivingUp(Run(Publish,
-			"if it replaces the original, continue and publish the rows from their tables with", complete(command)).Restarting())
+			"if this server replaces the original, continue and publish the rows from their tables with",
+			complete(command)).Restarting())
 	case p.Restored && skips: // the other steps are for a relay that has exited
-		p.Steps = Steps{p.Steps[0], Run(Publish, "otherwise continue on this server, publish the rows that Kafka lacks "+
-			"and learn the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
+		p.Steps = Steps{p.Steps[0], Run(Publish, "otherwise continue on this server, publish the missing rows "+
+			"and print the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
 	case p.Code == DeadLetters && hasOwn && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(p.Steps.byHand(traits.fixTakes...), 1, step)
@@ -70,7 +71,7 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	}
 
 	if p.Code == DeadLetters && hasOwn { // a discard would leave the refused and the parked ones
-		step := Run(GiveUp, "to do without those that cannot be published, run", complete(command+" --give-up"))
+		step := Run(GiveUp, "to discard the dead letters that cannot be published, run", complete(command+" --give-up"))
 		p.Steps = append(p.Steps.byHand(GiveUp), step)
 	}
 	return p
@@ -83,7 +84,7 @@ func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) 
 	var text string
 	switch {
 	case TopicCanHelp(p.Reason):
-		text = "after a change of the topic or of the row, try again with"
+		text = "after you have changed the topic or corrected the row, try again with"
 	case len(p.Rows.FirstIDs) == 0:
 		return Step{}, false
 	case p.Steps.Has(Publish): // only the binlog's copy is bad, so there is nothing to correct
@@ -97,13 +98,14 @@ func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) 
 // GiveUpRow returns the step that ends the halt with that id without its poison row, and leaves no other problem.
 func GiveUpRow(id string, complete func(command string) string) Step {
 	command := complete("outbox-relay fix " + quote.Shell(id) + " --give-up")
-	return Run(GiveUp, "to drop only this row for good, run", command).Restarting()
+	return Run(GiveUp, "to permanently discard only this row, run", command).Restarting()
 }
 
 // GiveUpAll returns the step that ends the halt with that id together with the following ones.
 func GiveUpAll(id string, complete func(command string) string) Step {
 	command := complete("outbox-relay fix " + quote.Shell(id) + " --give-up --all")
-	return Run(GiveUp, "to drop all bad rows that are not corrected, and publish the others, run", command).Restarting()
+	const text = "to permanently discard all bad rows that are not corrected, and publish the others, run"
+	return Run(GiveUp, text, command).Restarting()
 }
 
 // unreadReasons are those of the possible losses whose rows the relay could not read.
@@ -116,7 +118,8 @@ func (p Problem) WithAnswer(complete func(command string) string) Problem {
 	if !halted && (p.Code != PossibleLoss || !slices.Contains(unreadReasons, loss.Reason(p.Reason))) {
 		return p
 	}
-	step := Run(Fix, "if nothing deletes rows before they are published, gaps in the ids are rollbacks; then run instead",
+	step := Run(Fix, "if you are sure that nothing deletes rows before they are published, "+
+		"then gaps in the ids come from rollbacks, and you can run this instead",
 		complete("outbox-relay fix "+quote.Shell(p.ID)+" --nothing-deleted"))
 	step.Restarts = halted
 	p.Steps = slices.Insert(slices.Clone(p.Steps), 1, step)

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
+
+	"outbox-relay/internal/support/quote"
 )
 
 // List returns the list of the relay with that name: each cause once, those that block first, each with an id and a
@@ -16,6 +19,8 @@ func List(relay string, found []Problem) []Problem {
 	list := []Problem{}
 	first := map[Code]int{}    // where the first problem of a code went in list
 	tables := map[string]int{} // likewise for a failing table, on which several kinds of work usually fail for one cause
+
+	otherTopics := map[int][]string{} // by index in list, the further topics that are stalled for the same reason
 	for _, p := range found {
 		at, explained := causeOf(p, first)
 		lock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
@@ -39,6 +44,12 @@ func List(relay string, found []Problem) []Problem {
 			list[at].absorb(p.asEffectOfLock())
 		case remedy >= 0: // one missing ACL stalls each topic, and fails the audit
 			at, p.AsEffect = remedy, ""
+			if p.stallsLike(list[at]) {
+				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
+			}
+			if p.Steps[0].Command != list[at].Steps[0].Command {
+				list[at].Steps = list[at].Steps.broadFirst()
+			}
 			list[at].absorb(p)
 		default:
 			at, list = len(list), append(list, p)
@@ -50,6 +61,10 @@ func List(relay string, found []Problem) []Problem {
 			first[p.Code] = at
 		}
 	}
+	for at, topics := range otherTopics {
+		list[at].What += "; the same applies to " + nameTopics(topics)
+	}
+
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
 	_, onlyCopy := first[OnlyCopy]
 	for i := range list {
@@ -99,14 +114,46 @@ func (p Problem) hasSameRemedy(other Problem) bool {
 	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" { // a stored one is closed by its id
 		return false
 	}
-	step := p.Steps.broadest()
+	if slices.ContainsFunc(p.Steps, isBroad) && slices.ContainsFunc(other.Steps, isBroad) {
+		return true
+	}
+
+	step := p.Steps[0]
 	_, own := verbOf(step.Command)
-	return step.Kind == Fix && step.Command != "" && !own && step.Command == other.Steps.broadest().Command
+	return step.Kind == Fix && step.Command != "" && !own && step.Command == other.Steps[0].Command
 }
 
-// broadest returns the step that is Broad, or else the first. There must be one step.
-func (s Steps) broadest() Step {
-	return s[max(0, slices.IndexFunc(s, func(step Step) bool { return step.Broad }))]
+func isBroad(step Step) bool { return step.Broad }
+
+// broadFirst returns the steps for a problem that covers several subjects. The Broad step comes first, and the steps
+// before it are not shown, because they would resolve the problem for only one subject.
+func (s Steps) broadFirst() Steps {
+	i := slices.IndexFunc(s, isBroad)
+	if i <= 0 {
+		return s
+	}
+
+	reordered := Steps{s[i]}
+	for _, step := range s[:i] {
+		reordered = append(reordered, step.Manual())
+	}
+	return append(reordered, s[i+1:]...)
+}
+
+// stallsLike reports whether p and other are two topics that are stalled for the same reason.
+func (p Problem) stallsLike(other Problem) bool {
+	return p.Code == TopicStalled && other.Code == TopicStalled && p.Reason == other.Reason && p.Topic != other.Topic
+}
+
+// nameTopics lists the first few topics, and counts the rest.
+func nameTopics(topics []string) string {
+	const most = 5
+
+	names := strings.Join(topics[:min(len(topics), most)], ", ")
+	if more := len(topics) - most; more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+	return quote.Plural(len(topics), "topic ", "topics ") + names
 }
 
 // errorNumber is what the MySQL drivers put before the server's own sentence. The log keeps it.
@@ -153,6 +200,7 @@ func (p *Problem) absorb(effect Problem) {
 	p.Includes = slices.Concat(p.Includes, effect.Includes, []Code{effect.Code})
 	p.Blocks = p.Blocks || effect.Blocks
 	p.Rows.Count += effect.Rows.Count
+	p.Waited = max(p.Waited, effect.Waited)
 	if text := cmp.Or(effect.AsEffect, effect.What); text != Implied && !slices.Contains(p.Effects, text) {
 		p.Effects = append(slices.Clip(p.Effects), text)
 	}

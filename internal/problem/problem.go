@@ -24,7 +24,7 @@ type Problem struct {
 	Since  time.Time `json:"since,omitzero"`
 	Topic  string    `json:"topic,omitempty"`
 	Rows   Rows      `json:"rows,omitzero"`
-	// Effects are what follows from the problem.
+	// Effects are what follows from the problem, in addition to its [Problem.Impact].
 	Effects []string `json:"effects,omitempty"`
 	Steps   Steps    `json:"steps,omitempty"`
 
@@ -45,6 +45,8 @@ type Problem struct {
 	Login *FailedLogin `json:"-"`
 	// Restored is set for a halt at a server whose history was restored or reset.
 	Restored bool `json:"-"`
+	// Waited is how long the oldest of the rows has waited for a stalled topic.
+	Waited time.Duration `json:"-"`
 	// Countable is set for a halt or a stall whose rows fix can count, and so end together.
 	Countable bool `json:"-"`
 }
@@ -139,9 +141,10 @@ type Step struct {
 	Command string `json:"command,omitempty"`
 	// Restarts is set if the step ends the relay's session, as a restart, a reload and a skip do.
 	Restarts bool `json:"restarts,omitempty"`
-	// ByHand is set if another step does the same with less work. [Steps.Shown] leaves such a step out.
+	// ByHand is set if another step does the same with less work, or if the step is unlikely to apply. [Steps.Shown]
+	// leaves such a step out.
 	ByHand bool `json:"by_hand,omitempty"`
-	// Broad is set if the step does for many subjects, such as topics, what the first step does for one.
+	// Broad is set if the step resolves every problem that has it, such as the problems of all topics without an ACL.
 	Broad bool `json:"-"`
 }
 
@@ -238,6 +241,15 @@ func (s Steps) Shown() (shown Steps) {
 		}
 	}
 	return shown
+}
+
+// OnlyFixesShown returns the steps with ByHand set for all that are not of the kind Fix.
+func (s Steps) OnlyFixesShown() Steps {
+	s = slices.Clone(s)
+	for i := range s {
+		s[i].ByHand = s[i].ByHand || s[i].Kind != Fix
+	}
+	return s
 }
 
 // WithoutRestarts returns the steps that leave the relay's session running.

@@ -9,4 +9,6 @@ func Republish(before string) Step {
 }
 
 // Grants returns the step for a missing privilege.
-func Grants() Step { return Run(Fix, "to see the privileges, run", "outbox-relay config grants") }
+func Grants() Step {
+	return Run(Fix, "to print the privileges that the relay needs, run", "outbox-relay config grants")
+}

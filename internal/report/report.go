@@ -22,7 +22,7 @@ func List(s *relay.Status) []problem.Problem {
 // Headline says in two short sentences whether the relay publishes, and what is wrong.
 func Headline(s *relay.Status, list []problem.Problem) string {
 	if len(list) == 0 && s.Problems == nil {
-		return activity(s, list) + ". Dead letters are not counted yet."
+		return activity(s, list) + ". Still checking for problems."
 	}
 	if len(list) == 0 && s.Role == relay.RoleStandby {
 		return activity(s, list) + ". No problems here; ask the active instance about rows."
@@ -31,18 +31,23 @@ func Headline(s *relay.Status, list []problem.Problem) string {
 		return activity(s, list) + ". No problems."
 	}
 	text := activity(s, list) + ". " + quote.Count(len(list), "problem")
-	absent, updated, exact := countRows(list)
+	waiting, absent, updated, exact := countRows(list)
 	atLeast := ""
 	if !exact {
 		atLeast = "at least "
 	}
 
 	var clauses []string
+	if slices.ContainsFunc(list, isHalt) {
+		clauses = append(clauses, "all new rows are waiting")
+	} else if waiting > 0 {
+		clauses = append(clauses, "at least "+quote.Counted(waiting, "row is", "rows are")+" waiting")
+	}
 	if absent > 0 {
-		clauses = append(clauses, atLeast+quote.Counted(absent, "row is", "rows are")+" not in Kafka")
+		clauses = append(clauses, atLeast+quote.Counted(absent, "row is", "rows are")+" missing from Kafka")
 	}
 	if updated > 0 {
-		clauses = append(clauses, "Kafka lacks the current values of "+atLeast+quote.Count(updated, "row"))
+		clauses = append(clauses, "the current values of "+atLeast+quote.Count(updated, "row")+" are missing from Kafka")
 	}
 	if len(clauses) == 0 {
 		return text + "."
@@ -50,13 +55,17 @@ func Headline(s *relay.Status, list []problem.Problem) string {
 	return text + ": " + strings.Join(clauses, ", and ") + "."
 }
 
-// countRows returns how many rows Kafka lacks at least, and how many were updated. A row may count as both, as when
-// someone corrects one that waits for its topic.
-func countRows(list []problem.Problem) (absent, updated int64, exact bool) {
+// countRows returns how many rows are waiting, missing from Kafka, and updated. A row may count twice, as when someone
+// corrects one that waits for its topic. The row of a halt is not counted, because any number of rows wait behind it.
+func countRows(list []problem.Problem) (waiting, absent, updated int64, exact bool) {
 	for _, p := range list {
-		if problem.TraitsOf(p.Code).Lack == problem.LacksUpdates {
+		switch {
+		case isHalt(p):
+		case p.RowsWait():
+			waiting += p.Rows.Count
+		case problem.TraitsOf(p.Code).Lack == problem.LacksUpdates:
 			updated += p.Rows.Count
-		} else {
+		default:
 			absent += p.Rows.Count
 		}
 	}
@@ -65,8 +74,10 @@ func countRows(list []problem.Problem) (absent, updated int64, exact bool) {
 		newLetters := p.Code == problem.DeadLetters && p.Since.IsZero() // only a count finds the oldest
 		return p.Blocks || mayLackRows(p) || newLetters
 	})
-	return absent, updated, !uncounted
+	return waiting, absent, updated, !uncounted
 }
+
+func isHalt(p problem.Problem) bool { return slices.Contains(problem.Halts, p.Code) }
 
 func isOutage(p problem.Problem) bool { return slices.Contains(problem.Outages, p.Code) }
 
@@ -87,7 +98,7 @@ func activity(s *relay.Status, list []problem.Problem) string {
 	case s.Ready && slices.ContainsFunc(list, isOutage): // too short yet to end the readiness
 		return "reconnecting"
 	case s.Ready && s.Snapshot != nil:
-		return "taking a snapshot, and new rows wait for its end"
+		return "taking a snapshot, and new rows wait until it has finished"
 	case s.Ready && s.Sink.Type == "stdout":
 		return "printing"
 	case s.Ready:
@@ -95,7 +106,7 @@ func activity(s *relay.Status, list []problem.Problem) string {
 	case s.Cause == relay.CauseTopic && s.Stall != nil && s.Stall.OthersFlow:
 		return "publishing, except to stalled topics"
 	case s.Cause == relay.CauseCheckpoint:
-		return "not saving its position"
+		return "not saving its checkpoint"
 	}
 	return "not publishing"
 }
@@ -105,14 +116,6 @@ func Undelivered(list []problem.Problem) bool {
 	return slices.ContainsFunc(list, func(p problem.Problem) bool {
 		return p.Rows.Count > 0 || mayLackRows(p)
 	})
-}
-
-// OtherError returns s.LastError, or "" while a problem stands for it.
-func OtherError(s *relay.Status, list []problem.Problem) string {
-	if slices.ContainsFunc(list, func(p problem.Problem) bool { return p.Blocks || p.Code == problem.ReloadFailed }) {
-		return ""
-	}
-	return s.LastError
 }
 
 // ReloadFailed returns the problem of a Status.ReloadError. steps are the reload's own advice, if it has any.
@@ -140,7 +143,7 @@ func fromReleasedFields(s *relay.Status) (found []problem.Problem) {
 	}
 	for _, text := range s.Sink.Stalled {
 		stalled := problem.Problem{Code: problem.TopicStalled, What: text, Blocks: true}
-		found = append(found, stalled.Following([]problem.Code{problem.KafkaUnavailable}, "nothing is being published"))
+		found = append(found, stalled.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied))
 	}
 	shown := map[string]bool{}
 	for _, l := range s.PossibleLosses {

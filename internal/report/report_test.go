@@ -19,7 +19,7 @@ func TestAStandbyGivesNoAllClearForTheRows(t *testing.T) {
 func TestDeadLettersThatAreNotCountedYetAreALowerBound(t *testing.T) {
 	for since, want := range map[time.Time]bool{{}: false, time.Now(): true} {
 		list := problem.List("", []problem.Problem{{Code: problem.DeadLetters, Since: since, Rows: problem.Rows{Count: 1}}})
-		if _, _, exact := countRows(list); exact != want {
+		if _, _, _, exact := countRows(list); exact != want {
 			t.Errorf("since %v: exact is %t", since, exact)
 		}
 	}
@@ -27,9 +27,9 @@ func TestDeadLettersThatAreNotCountedYetAreALowerBound(t *testing.T) {
 
 func TestUpdatedRowsAreNotSaidToBeAbsent(t *testing.T) {
 	for want, counts := range map[string]map[problem.Code]int64{
-		"1 problem: Kafka lacks the current values of 5 rows.": {problem.RowsFilled: 5},
-		"1 problem: Kafka lacks the current values of 1 row.":  {problem.RowsUpdated: 1},
-		"2 problems: 2 rows are not in Kafka, and Kafka lacks the current values of 5 rows.": {
+		"1 problem: the current values of 5 rows are missing from Kafka.": {problem.RowsFilled: 5},
+		"1 problem: the current values of 1 row are missing from Kafka.":  {problem.RowsUpdated: 1},
+		"2 problems: 2 rows are missing from Kafka, and the current values of 5 rows are missing from Kafka.": {
 			problem.RowsFilled: 5, problem.RowsSkipped: 2,
 		},
 	} {
@@ -40,5 +40,23 @@ func TestUpdatedRowsAreNotSaidToBeAbsent(t *testing.T) {
 		if got := Headline(new(relay.Status), list); !strings.HasSuffix(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestTheHeadlineOfAHaltDoesNotCountOnlyItsFirstRow(t *testing.T) {
+	for _, code := range problem.Halts {
+		list := []problem.Problem{{Code: code, Blocks: true, Rows: problem.Rows{Count: 1}}}
+		got := Headline(&relay.Status{Halted: "halted"}, list)
+		if want := "halted. 1 problem: all new rows are waiting."; got != want {
+			t.Errorf("%s: got %q, want %q", code, got, want)
+		}
+	}
+}
+
+// A starting relay has yet to find out whether it has a dead-letter topic at all.
+func TestAStartingRelayDoesNotMentionDeadLetters(t *testing.T) {
+	st := &relay.Status{Cause: relay.CauseStarting}
+	if got, want := Headline(st, List(st)), "starting. Still checking for problems."; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

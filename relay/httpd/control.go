@@ -54,7 +54,7 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 	deadLetter, err := strconv.ParseBool(cmp.Or(r.URL.Query().Get("dead_letter"), "false"))
 	if err != nil || (position == "") == (topic == "") || len(chosen) != 1 {
 		plain(w, http.StatusBadRequest,
-			"/skip needs position or topic, and source if there are several; dead_letter is true or false")
+			"/skip needs position or topic, and source if there are several; dead_letter must be true or false")
 		return
 	}
 	if skipper, ok := chosen[0].(relay.TopicSkipper); ok && topic != "" {

@@ -133,7 +133,7 @@ func TestStatusIsTheWholeState(t *testing.T) {
 func TestThePageShowsWhatPeopleLookFor(t *testing.T) {
 	t.Parallel()
 	response, body := ask(t, http.MethodGet, start(t, active)+"/")
-	for _, want := range []string{"orders", "v1.2.3", "Ready", "1.2 s", "all read, not all acknowledged", "db1:3306", "17 records, 4.9 KiB, 3 transactions", ":1-99", "binlog.000007:4711", `href="status"`, `href="metrics"`} {
+	for _, want := range []string{"orders", "v1.2.3", "Ready", "1.2 s", "all rows read, waiting for Kafka", "db1:3306", "17 records, 4.9 KiB, 3 transactions", ":1-99", "binlog.000007:4711", `href="status"`, `href="metrics"`} {
 		if !strings.Contains(body, want) {
 			t.Errorf("%q is missing", want)
 		}
@@ -146,7 +146,7 @@ func TestThePageShowsWhatPeopleLookFor(t *testing.T) {
 	}
 
 	_, body = ask(t, http.MethodGet, start(t, notReady())+"/")
-	for _, want := range []string{"Not ready", "topic &lt;orders&gt; does not exist"} {
+	for _, want := range []string{"Not ready", "Topic &lt;orders&gt; does not exist"} {
 		if !strings.Contains(body, want) {
 			t.Errorf("not ready: %q is missing", want)
 		}
@@ -185,7 +185,7 @@ func TestAReadyRelayShowsFailedRowsAndAFailedReload(t *testing.T) {
 		_, body := ask(t, http.MethodGet, start(t, s,
 			gauge("pending_rows", source, 0), gauge("failed_rows", source, failures), gauge("poison_total", source, failures)))
 		for _, text := range []string{
-			"the last reload failed", "limitz", `warn"><h2>Pending rows`, `warn"><h2>Poison rows</h2><strong>1<`,
+			"The last reload failed", "limitz", `warn"><h2>Failed rows`, `warn"><h2>Poison rows</h2><strong>1<`,
 		} {
 			if got := strings.Count(body, text); got != failures {
 				t.Errorf("with %d failures, the page has %q %d times", failures, text, got)
@@ -257,7 +257,7 @@ func TestManyWarningsDoNotFloodThePage(t *testing.T) {
 	s := active
 	s.Warnings = slices.Repeat([]string{"no such table"}, 100)
 	_, body := ask(t, http.MethodGet, start(t, s)+"/")
-	if strings.Count(body, "no such table") != 5 || !strings.Contains(body, "and 95 more") {
+	if strings.Count(body, "No such table.") != 5 || !strings.Contains(body, "and 95 more") {
 		t.Errorf("got %s", body)
 	}
 }
@@ -365,7 +365,7 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 	}
 	_, body = ask(t, http.MethodGet, url+"/")
 	for _, want := range []string{
-		"1 of 2 sources is not ready", `href="?source=orders-a"`, "topic &lt;orders&gt; does not exist",
+		"1 of 2 sources is not ready", `href="?source=orders-a"`, "Topic &lt;orders&gt; does not exist",
 	} {
 		if !strings.Contains(body, want) {
 			t.Errorf("the page lacks %q", want)
@@ -388,6 +388,31 @@ func TestSeveralRelaysAreAList(t *testing.T) {
 		response.Body.Close()
 		if response.StatusCode != http.StatusOK || string(text) != want {
 			t.Errorf("%s: got %d %q, want %q", path, response.StatusCode, text, want)
+		}
+	}
+}
+
+func TestThePageShowsNoZeroPendingRowsWhileRowsWait(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		mode  string
+		stall *relay.StallStatus
+		want  bool
+	}{
+		"binlog mode":            {},
+		"a stall in binlog mode": {stall: &relay.StallStatus{}},
+		"a stall in poll mode":   {mode: "poll", stall: &relay.StallStatus{}},
+		"poll mode":              {mode: "poll", want: true},
+	} {
+		s := active
+		s.Source.Mode, s.Stall = c.mode, c.stall
+		pending := prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "outbox_relay_pending_rows", ConstLabels: prometheus.Labels{"source": s.Name},
+		})
+
+		_, body := ask(t, http.MethodGet, start(t, s, pending))
+		if got := strings.Contains(body, "Pending rows"); got != c.want {
+			t.Errorf("%s: the tile is shown: %t", name, got)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package httpd
 
 import (
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/report"
 )
 
@@ -48,7 +49,9 @@ func (s source) Problems() (shown []shownProblem) {
 	list := s.list()
 	for _, p := range list[:min(len(list), mostProblems)] {
 		one := shownProblem{Problem: p}
+		one.What, one.Effects = display.Sentence(p.What), display.Effects(p, list)
 		for _, step := range p.Steps.Shown() {
+			step.Text = display.Instruction(step)
 			one.Steps = append(one.Steps, shownStep{step, step.Kind == problem.GiveUp || step.Kind == problem.Finish})
 		}
 		shown = append(shown, one)
@@ -58,6 +61,6 @@ func (s source) Problems() (shown []shownProblem) {
 
 func (s source) MoreProblems() int { return max(len(s.list())-mostProblems, 0) }
 
-func (s source) Headline() string { return report.Headline(&s.Status, s.list()) }
+func (s source) Headline() string { return display.Sentence(report.Headline(&s.Status, s.list())) }
 
 func (s source) list() []problem.Problem { return report.List(&s.Status) }

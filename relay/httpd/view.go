@@ -105,9 +105,6 @@ func overallState(sources []source) state {
 	return state{good, "Ready"}
 }
 
-// OtherError returns the last error unless a problem stands for it.
-func (s source) OtherError() string { return report.OtherError(&s.Status, s.list()) }
-
 // UpToDate reports whether the checkpoint covers everything but the last moments.
 func (s source) UpToDate() bool { return s.Ready && !behind(s.Status) }
 
@@ -119,7 +116,7 @@ func (s source) Lag() tile {
 	case behind(s.Status):
 		t.Note, t.Tone = "still catching up", warn
 	case s.Sink.InFlightRecords > 0:
-		t.Note = "all read, not all acknowledged"
+		t.Note = "all rows read, waiting for Kafka"
 	}
 	return t
 }
@@ -152,13 +149,19 @@ func (s source) Headroom() tile {
 	return t
 }
 
-// Pending returns nil unless the relay counts the rows that wait in the tables.
+// Pending returns the tile for the rows that wait in the tables, or nil. In binlog mode the metric counts the rows that
+// are due for cleanup, so its zero would wrongly suggest that nothing waits. During a stall, the problem has a more
+// recent count. In both cases the tile shows only the failed rows, if there are any.
 func (s source) Pending() *tile {
 	totals := s.Trend.figures.totals
 	rows, ok := totals["pending_rows"]
-	if !ok {
+	if !ok || !s.Polling() || s.Stall != nil {
+		if failed := totals["failed_rows"]; failed > 0 {
+			return &tile{Label: "Failed rows", Value: number(failed), Note: "marked as failed in their tables", Tone: warn}
+		}
 		return nil
 	}
+
 	t := &tile{Label: "Pending rows", Value: number(rows), Note: number(totals["failed_rows"]) + " failed"}
 	if rows >= pendingCountLimit {
 		t.Value += "+"

@@ -14,7 +14,7 @@ import (
 // then, but other brokers may only have forgotten an idle producer.
 
 const (
-	lacksBatch = "its leader lacks the last acknowledged batch"
+	lacksBatch = "its leader does not have the last acknowledged batch"
 	// gapTimeout is how long a failed transaction waits for the leaders to show their batches.
 	gapTimeout = 2 * time.Second
 )

@@ -40,15 +40,16 @@ func TestProbeFindsWhatWouldStopPublishingAndOnlyReads(t *testing.T) {
 		}
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	// A standby shows this error. Its first command names only the topic. That of config grants follows a warning.
+	// A standby shows this error. No command covers the whole prefix, which could lock out other clients.
 	needed := admin.ACL{Resource: admin.Topic, Name: "den", Prefixed: true, Operations: []string{admin.Write, admin.Read}}
 	o.Relay.Needs = func() []admin.ACL { return []admin.ACL{needed} }
 	commands := admin.Commands{Brokers: strings.Join(o.Brokers, ","), User: "ANONYMOUS"}
-	grant := commands.Allow(admin.ACL{Resource: admin.Topic, Name: "denied", Operations: needed.Operations}) +
-		"; or allow all topics of the rule, which can lock others out of them under allow.everyone.if.no.acl.found, " +
-		"as on MSK: " + commands.Allow(needed)
+	grant := "outbox-relay check --acls; or allow only topic denied with: " +
+		commands.Allow(admin.ACL{Resource: admin.Topic, Name: "denied", Operations: needed.Operations})
 	for topic, want := range map[string]string{
-		"near": "<nil>", "far": brokers[2], "denied": "not writable by this user; allow it with: " + grant,
+		"near": "<nil>", "far": brokers[2],
+		"denied": "not writable by this user; print the commands for all missing ACLs, " +
+			"and then run them as a Kafka administrator: " + grant,
 	} {
 		if err := kafka.Probe(t.Context(), o, []string{topic}); !containsAll(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", topic, err, want)

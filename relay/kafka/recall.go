@@ -67,6 +67,7 @@ func (t *topic) describeStall(respondedAt time.Time) stall.Topic {
 		}
 	}
 	for _, part := range t.parts {
+		s.Accepted = s.Accepted || !part.ackedAt.IsZero()
 		if part.waits() {
 			count(part.queue)
 			s.Partitions = append(s.Partitions, part.index)

@@ -19,7 +19,7 @@ const (
 )
 
 var quotaWarning = problem.Problem{
-	Code: problem.KafkaWarning, Reason: "quota", What: "a Kafka quota slows publishing",
+	Code: problem.KafkaWarning, Reason: "quota", What: "a Kafka quota is slowing down publishing",
 	Steps: problem.Hint("raise producer_byte_rate or request_percentage for the relay's user or client id"),
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/kafka/produce"
 )
 
@@ -97,10 +98,12 @@ func (t *topic) ageWarning() problem.Problem {
 	}
 	return problem.Problem{
 		Code: problem.KafkaWarning, Reason: "record_age", Topic: t.name,
-		What: fmt.Sprintf("records for topic %s are older than half its %s (%v), so Kafka may %s",
-			t.name, setting, limit, effect),
+		What: fmt.Sprintf("records for topic %s are older than half its %s (%s), so Kafka may %s",
+			t.name, setting, quote.Span(limit), effect),
 		Steps: problem.Steps{
-			problem.Do("increase that setting"), problem.Do("or set kafka.timestamp to publish and restart").Restarting(),
+			problem.Do("increase the topic's " + setting),
+			problem.Do("or, to stamp records with the time of publishing, set kafka.timestamp: publish, and restart").
+				Restarting(),
 		},
 	}
 }

@@ -23,11 +23,11 @@ func (s *Sink) stallProblem(stall kafka.Stall, brokers int) problem.Problem {
 	}
 	p := s.stallCause(stall, brokers).After("topic " + where + " ")
 	if !stall.Since.IsZero() {
-		p = p.After("since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
+		p = p.After("stalled since " + stall.Since.UTC().Format(time.RFC3339) + ": ")
 	}
 	p.Reason, p.Topic, p.Since = stall.Reason, stall.Topic, stall.Since.UTC()
 	if stall.Reason == kafka.StallPoison {
-		return p.Following(problem.Halts, "new rows of all topics wait")
+		return p.Following(problem.Halts, problem.Implied)
 	}
 	return p
 }
@@ -57,8 +57,8 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 		return stalled("does not exist", create)
 	case kafka.StallCreation:
 		if kafkaread.InvalidName(stall.Err) { // nobody could create it
-			return because("cannot be created", problem.Do("give these rows another topic in their rule, such as with "+
-				"the filter |replace, and reload; Kafka takes . and _ in a name for the same character").Restarting())
+			return because("cannot be created", problem.Do("give these rows another topic in their rule, for example "+
+				"with the filter |replace, and reload; Kafka treats . and _ in a name as the same character").Restarting())
 		}
 		create.Text = "or " + create.Text
 		if kafkaread.Denied(stall.Err) {
@@ -75,9 +75,10 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 	case kafka.StallProducerID:
 		return because("is waiting for a producer id")
 	case kafka.StallPoison:
-		return stalled("is blocked by a poison record, at which the relay halts")
+		return stalled("is blocked by a poison record, at which the relay halts",
+			problem.Do("wait for the halt, and then look at the status again, which will show the row and the steps for it"))
 	case kafka.StallFailing:
-		return because("cannot be written", problem.Do("see the log of its leader"))
+		return because("cannot be written", problem.Do("see the log of the broker that is its leader"))
 	case kafka.StallUnreachable:
 		return because("cannot be written on its leader")
 	}

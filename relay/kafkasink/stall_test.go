@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay/kafka"
 )
 
@@ -36,7 +37,15 @@ func TestAMissingTopicIsCreatedAsTheChecklistSays(t *testing.T) {
 func TestAPoisonRecordStopsAllTopics(t *testing.T) {
 	t.Parallel()
 	p := new(Sink).stallProblem(kafka.Stall{Topic: "rows", Reason: kafka.StallPoison}, 1)
-	if p.AsEffect != "new rows of all topics wait" {
-		t.Errorf("its effect is %q", p.AsEffect)
+	if flow := p.Impact(nil)[0]; !strings.Contains(flow, "new rows of all topics wait") {
+		t.Errorf("its impact is %q", flow)
+	}
+}
+
+func TestAnOversizedRowIsNotBlamedOnTheBrokersBeforeItsHalt(t *testing.T) {
+	t.Parallel()
+	stalled := new(Sink).stallProblem(kafka.Stall{Topic: "rows", Reason: kafka.StallPoison}, 1)
+	if steps := problem.List("relay", []problem.Problem{stalled})[0].Steps; strings.Contains(steps.Line(), "brokers") {
+		t.Errorf("the steps are %q", steps.Line())
 	}
 }

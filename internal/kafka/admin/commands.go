@@ -121,23 +121,23 @@ func (c Commands) Probe(topic, operation string) string { return c.neededFor(top
 var FindMissing = problem.Run(problem.Find, "to print the commands for all missing ACLs, run",
 	"outbox-relay check --acls")
 
-// AllowSteps returns the advice for a denied topic, for callers that cannot ask about the probe.
+// AllowSteps returns the advice for a denied topic, for callers that cannot ask about the probe. If the ACL that the
+// configuration needs covers other topics too, they have probably lost it as well, so check --acls comes first.
 func (c Commands) AllowSteps(topic, operation string) problem.Steps {
-	one, all := c.AllowTopic(topic, operation), c.AllowRule(topic, operation)
-	steps := problem.Steps{problem.Run(problem.Fix, "allow it with", one)}
-	find := FindMissing
-	if all != one {
-		broad := problem.Run(problem.Fix,
-			"or allow all topics of the rule, which can lock others out of them under "+OpenSetting+", as on MSK", all)
-		broad.Broad = true
-		steps = append(steps, broad)
-		find.ByHand = true // a screen has room for four steps, and a stall adds two
+	one := problem.Run(problem.Fix, "allow it with", c.AllowTopic(topic, operation))
+	if c.IAM { // one policy has them all
+		return problem.Steps{one}
 	}
 
-	if !c.IAM { // one policy has them all
-		steps = append(steps, find)
+	all := problem.Run(problem.Fix, "print the commands for all missing ACLs, and then run them as a Kafka administrator",
+		FindMissing.Command)
+	all.Broad = true
+	if c.AllowRule(topic, operation) == one.Command {
+		return problem.Steps{one, all}
 	}
-	return steps
+
+	one.Text = "or allow only topic " + topic + " with"
+	return problem.Steps{all, one}
 }
 
 // neededFor returns the narrowest ACL of the configuration that has an operation on a topic.

@@ -37,6 +37,8 @@ type Topic struct {
 	// Rejected is set if no record of the topic can be expected to get through, and Denied if that is because of
 	// the topic itself, as when it is missing, and not because of a broker.
 	Rejected, Denied bool
+	// Accepted is set if the topic has acknowledged a record of this sink, which shows that its name is not misspelled.
+	Accepted bool
 	// Records counts those that wait in the sink, and Oldest is when the first was enqueued.
 	Records int
 	Oldest  time.Time

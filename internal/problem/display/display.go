@@ -16,9 +16,9 @@ const mostProblems = 20
 func Problems(b *strings.Builder, list []problem.Problem) {
 	line := Labelled(b, 0, 12)
 	for _, p := range list[:min(len(list), mostProblems)] {
-		Message(line, p.ID, p.What)
+		Message(line, p.ID, Sentence(p.What))
 		label := "  effect"
-		for _, effect := range p.Effects {
+		for _, effect := range Effects(p, list) {
 			Message(line, label, effect)
 			label = ""
 		}
@@ -38,8 +38,8 @@ func Problems(b *strings.Builder, list []problem.Problem) {
 func Step(line LineFunc, step problem.Step) {
 	label := "  " + string(step.Kind)
 	if step.Command == "" {
-		Message(line, label, step.Text)
+		Message(line, label, Instruction(step))
 		return
 	}
-	Message(line, label, step.Text+":", step.Command)
+	Message(line, label, Instruction(step), step.Command)
 }

@@ -46,9 +46,9 @@ func LineEnd(text string) int {
 		return len(text)
 	}
 	ends := clauseEnds(text)
-	for _, mark := range []byte(";:,") {
+	for _, mark := range []byte(".;:,") {
 		for _, end := range slices.Backward(ends) {
-			if end <= Width && text[end-1] == mark && (mark == ';' || end > Width/4) {
+			if end <= Width && text[end-1] == mark && (mark == '.' || mark == ';' || end > Width/4) {
 				return end
 			}
 		}
@@ -63,11 +63,11 @@ func LineEnd(text string) int {
 
 // clauseTokens matches what must stay whole (quoted text, brackets, settings and SQL), and the other punctuation.
 var clauseTokens = regexp.MustCompile(`\B'[^']*'|"(?:\\.|[^"\\])*"|\([^()]*\)|\{[^{}]*\}|` +
-	`\b(?:set|add|with|under|write) [a-z_.]+: |\b(?:GRANT|ALTER|UPDATE) [^;]*|[;:,] `)
+	`\b(?:set|add|with|under|write) [a-z_.]+: |\b(?:GRANT|ALTER|UPDATE) [^;]*|[;:,] |\. [A-Z][a-z]`)
 
 func clauseEnds(text string) (ends []int) {
 	for _, match := range clauseTokens.FindAllStringIndex(text, -1) {
-		if strings.IndexByte(";:,", text[match[0]]) >= 0 && !quote.InSetting(text, match[0]+1) {
+		if strings.IndexByte(".;:,", text[match[0]]) >= 0 && !quote.InSetting(text, match[0]+1) {
 			ends = append(ends, match[0]+1)
 		}
 	}

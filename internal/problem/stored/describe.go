@@ -43,17 +43,18 @@ func LossCommands(l loss.Loss) Commands {
 func (c Commands) LossSteps(all bool) (steps problem.Steps) {
 	if c.Rewind != "" {
 		steps = append(steps, problem.Run(problem.Publish,
-			"on a mirror that lags by less than an hour, stop the relay and repeat them in order with", c.Rewind).Restarting())
+			"if this is a mirror that lags by less than an hour, stop the relay and publish the rows again in order with",
+			c.Rewind).Restarting())
 	}
 	if c.Publish != "" {
-		steps = append(steps, problem.Run(problem.Publish, "to publish them, run", c.Publish))
+		steps = append(steps, problem.Run(problem.Publish, "to publish the missing rows, run", c.Publish))
 	} else {
-		steps = append(steps, problem.Run(problem.Find, "to find them, run", c.Find))
+		steps = append(steps, problem.Run(problem.Find, "to find the missing rows, run", c.Find))
 	}
 	if c.Publish == "" && all {
 		steps = append(steps, problem.Run(problem.Publish, "to publish them, out of order, run", c.Find+" --repair"))
 	}
-	return append(steps, problem.Run(problem.Finish, "when that is settled, run", c.Dismiss))
+	return append(steps, problem.Run(problem.Finish, "when you are done, clear this problem with", c.Dismiss))
 }
 
 // OfLoss returns a possible loss as a problem.
@@ -94,7 +95,7 @@ func (c Commands) UpdatedSteps() (steps problem.Steps) {
 		steps = append(steps, problem.Run(problem.Find, "to find the rows whose ids are not stored, run", c.Find))
 	}
 	return append(steps,
-		problem.Run(problem.GiveUp, "to do without them, set the rule's on_update to ignore, or run", c.Dismiss))
+		problem.Run(problem.GiveUp, "to leave the updates unpublished, set the rule's on_update to ignore, or run", c.Dismiss))
 }
 
 func ofNotice(n *updated.Notice, code problem.Code, what string, steps problem.Steps) problem.Problem {
@@ -125,7 +126,8 @@ func OfSkipped(n *updated.Notice) problem.Problem {
 		steps = append(steps, problem.Run(problem.Find, "to find the rows whose ids are not stored, run",
 			"outbox-relay verify --all --table "+quote.Shell(cmp.Or(n.Table, "%.%"))))
 	}
-	steps = append(steps, problem.Run(problem.GiveUp, "to close this without the rows, run", dismissCommand(n.ID())))
+	steps = append(steps,
+		problem.Run(problem.GiveUp, "to clear this problem without publishing the rows, run", dismissCommand(n.ID())))
 	return ofNotice(n, problem.RowsSkipped, what, steps)
 }
 
@@ -137,14 +139,14 @@ func ofFilled(n *updated.Notice) problem.Problem {
 		steps = append(steps, problem.Run(problem.Find, "to see the rows that differ, run",
 			"outbox-relay verify --from table --table "+quote.Shell(n.Table)))
 	}
-	steps = append(steps, problem.Run(problem.GiveUp, "to publish nothing, although action: delete then keeps "+
-		"the rows, set the rule's on_update to ignore, or run", dismissCommand(n.ID())))
+	steps = append(steps, problem.Run(problem.GiveUp, "to leave the changes unpublished (action: delete then keeps "+
+		"the rows in their table), set the rule's on_update to ignore, or run", dismissCommand(n.ID())))
 	return ofNotice(n, problem.RowsFilled, what, steps)
 }
 
 func ofIncident(p problem.Problem) problem.Problem {
 	p.Steps = append(slices.Clip(p.Steps),
-		problem.Run(problem.Finish, "when that is settled, run", "outbox-relay fix "+quote.Shell(p.ID)))
+		problem.Run(problem.Finish, "when you are done, clear this problem with", "outbox-relay fix "+quote.Shell(p.ID)))
 	return p
 }
 
@@ -158,7 +160,7 @@ func OfStrays(strays rulehistory.Strays, watched []string) problem.Problem {
 		Subject: binlog.TableName(first.From).String(), Rows: problem.Rows{From: since},
 	}
 	if others := len(strays) - 1; others > 0 {
-		p.Effects = []string{"so do the rows of " + quote.Count(others, "other renamed table")}
+		p.Effects = []string{"the rows of " + quote.Count(others, "other renamed table") + " are waiting too"}
 	}
 	change := "add a rule for the new name, or a pattern with from: latest"
 	switch {
@@ -172,7 +174,7 @@ func OfStrays(strays rulehistory.Strays, watched []string) problem.Problem {
 		change = "add a rule or a pattern for the new name"
 	}
 	p.Steps = problem.Steps{
-		problem.Run(problem.Fix, change+", and see what to grant with", "outbox-relay check"),
+		problem.Run(problem.Fix, change+", and print the privileges that it needs with", "outbox-relay check"),
 		problem.Do("then reload; the waiting rows are published in order").Restarting(),
 		problem.Run(problem.GiveUp, "if those rows are not for this relay, run", dismissCommand(p.ID)),
 	}

@@ -146,7 +146,7 @@ func (n *Notice) Message() string {
 	}
 	text := fmt.Sprintf("an UPDATE of %s was not published; it %s", n.Named(), strings.Join(reasons, ", or "))
 	if n.Unlisted > 0 {
-		text += fmt.Sprintf("; the ids of %d are not stored, so retention keeps all rows", n.Unlisted)
+		text += fmt.Sprintf("; the ids of %d are not stored, so the retention deletes no rows", n.Unlisted)
 	}
 	return quote.Terminal(text)
 }
