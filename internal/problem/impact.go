@@ -8,7 +8,7 @@ import (
 // Sentences that several codes share in the table.
 const (
 	allRowsWait = "Publishing has stopped, and new rows of all topics wait."
-	notLost     = "Waiting rows are not lost: they are published once this is resolved, provided that MySQL still has them."
+	notLost     = "Waiting rows are not lost: they are published once this is resolved, as long as MySQL still has them."
 	staleValues = "The current values of these rows are missing from Kafka."
 )
 

@@ -47,7 +47,7 @@ func List(relay string, found []Problem) []Problem {
 			if p.stallsLike(list[at]) {
 				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
 			}
-			if p.Steps[0].Command != list[at].Steps[0].Command {
+			if p.stallsLike(list[at]) || p.Steps[0].Command != list[at].Steps[0].Command {
 				list[at].Steps = list[at].Steps.broadFirst()
 			}
 			list[at].absorb(p)
@@ -125,19 +125,20 @@ func (p Problem) hasSameRemedy(other Problem) bool {
 
 func isBroad(step Step) bool { return step.Broad }
 
-// broadFirst returns the steps for a problem that covers several subjects. The Broad step comes first, and the steps
-// before it are not shown, because they would resolve the problem for only one subject.
+// broadFirst returns the steps for a problem that covers several subjects. The Broad step comes first, and the other
+// commands of the kind Fix are not shown, because they would resolve the problem for only one subject.
 func (s Steps) broadFirst() Steps {
 	i := slices.IndexFunc(s, isBroad)
-	if i <= 0 {
+	if i < 0 {
 		return s
 	}
 
 	reordered := Steps{s[i]}
-	for _, step := range s[:i] {
-		reordered = append(reordered, step.Manual())
+	for _, step := range slices.Concat(s[:i], s[i+1:]) {
+		step.ByHand = step.ByHand || step.Kind == Fix && step.Command != ""
+		reordered = append(reordered, step)
 	}
-	return append(reordered, s[i+1:]...)
+	return reordered
 }
 
 // stallsLike reports whether p and other are two topics that are stalled for the same reason.

@@ -180,7 +180,7 @@ var table = []Traits{
 	},
 	{
 		Code: DeadLetters, Lack: LacksRows, KeepsRows: true, Fixable: true,
-		risk:     "These rows are missing from their topics. Their dead letters expire with the dead-letter topic's retention.",
+		risk:     "These rows are missing from their topics. Their dead letters expire with the dead-letter retention.",
 		Advice:   Do("remove the causes of the dead letters, and redrive them"),
 		fixText:  "remove the causes of the dead letters, and then run",
 		fixTakes: []Kind{Publish},
@@ -221,7 +221,7 @@ var table = []Traits{
 	{
 		Code: MarkingFailing, Title: "rows cannot be marked or deleted", KeepsRows: true,
 		risk:   "This problem loses no rows, but published rows stay pending in their table.",
-		Advice: Do("check that the relay has its privileges, that the server is writable, and that no lock is held for long"),
+		Advice: Do("check the relay's privileges, that the server is writable, and that no lock is held for long"),
 	},
 	{
 		Code: RowsPending, Title: "leftover rows", Fixable: true,

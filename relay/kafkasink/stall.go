@@ -18,7 +18,7 @@ func (s *Sink) Isolator() stall.Sink { return s.publisher.Isolator() }
 // stallProblem says since when a topic is stalled, why, and what to do.
 func (s *Sink) stallProblem(stall kafka.Stall, brokers int) problem.Problem {
 	where := stall.Topic
-	if n := len(stall.Partitions); n > 0 {
+	if n := len(stall.Partitions); n > 0 && stall.Reason != kafka.StallNotAuthorized { // an ACL covers the whole topic
 		where += fmt.Sprintf(" (%d of its partitions)", n)
 	}
 	p := s.stallCause(stall, brokers).After("topic " + where + " ")

@@ -94,8 +94,8 @@ func (c Commands) UpdatedSteps() (steps problem.Steps) {
 	if c.Find != "" {
 		steps = append(steps, problem.Run(problem.Find, "to find the rows whose ids are not stored, run", c.Find))
 	}
-	return append(steps,
-		problem.Run(problem.GiveUp, "to leave the updates unpublished, set the rule's on_update to ignore, or run", c.Dismiss))
+	return append(steps, problem.Run(problem.GiveUp,
+		"to leave the updates unpublished, set the rule's on_update to ignore, or run", c.Dismiss))
 }
 
 func ofNotice(n *updated.Notice, code problem.Code, what string, steps problem.Steps) problem.Problem {
