@@ -33,7 +33,7 @@ func TestAPastedSkipOfAnOversizedRowReportsTheLostValue(t *testing.T) {
 	mysqlExec(t, sandbox.SharedMySQL(t), insert)
 	s.awaitReadyz(r, 503, "halted")
 	status := s.exits(1, "status")
-	for _, part := range []string{"halted at", s.table, "too_large", "--give-up --config", "--give-up --all"} {
+	for _, part := range []string{"Halted at", s.table, "too_large", "--give-up --config", "--give-up --all"} {
 		wantCount(t, status, part, 1)
 	}
 	wantCount(t, status, "password", 0)

@@ -60,7 +60,7 @@ func TestAStandbyWithANewStorePrintsTheMove(t *testing.T) {
 	away.http = sandbox.ReserveAddr(t)
 	apart := away.start("run", file, s.store, start, "--set=http.address="+away.http,
 		"--set=checkpoint.path="+away.checkpoint())
-	holds(t, away.awaitPage("/status", "a takeover would repeat rows"), []string{"outbox-relay checkpoint move"})
+	holds(t, away.awaitPage("/status", "a failover would publish duplicates"), []string{"outbox-relay checkpoint move"})
 	apart.awaitLog("does not save to this standby's checkpoint store")
 
 	changed := s.write("changed.yaml", "name: "+relayName(t)+"\nhttp: {address: \""+s.http+"\"}\n"+

@@ -85,7 +85,7 @@ func TestStatusAsksTheRunningRelay(t *testing.T) {
 	if code := c.wait(); code != 0 {
 		t.Errorf("exit code %d: %s", code, c.err.String())
 	}
-	holds(t, c.out.String(), []string{"relay ", relayName(t), "role         active\n", "ready        yes\n", "lag ", "source       connected to " + m.Addr(), "in flight    0 records, 0 bytes, 0 transactions\n", "checkpoint ", "last error   none\n"})
+	holds(t, c.out.String(), []string{"relay ", relayName(t), "role         active\n", "ready        yes\n", "lag ", "source       connected to " + m.Addr(), "in flight    0 records, 0 B, 0 transactions\n", "checkpoint "})
 
 	c = s.start("status", "--json")
 	if code := c.wait(); code != 0 {

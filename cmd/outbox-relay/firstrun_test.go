@@ -21,7 +21,7 @@ func TestStatusWaitsForTheRelayAndExplainsAHalt(t *testing.T) {
 	mysqlExec(t, sandbox.SharedMySQL(t), "INSERT INTO "+s.table+" VALUES (NULL, 'a', NULL, 'e', '{}')")
 	s.awaitReadyz(r, 503, "halted")
 	out := s.exits(1, "status")
-	halt := regexp.MustCompile(`(?s)\n\w{8} +halted at .*\n  fix .*\n  give up .*\n +outbox-relay fix \w{8} --give-up`).
+	halt := regexp.MustCompile(`(?s)\n\w{8} +Halted at .*\n  fix .*\n  give up .*\n +outbox-relay fix \w{8} --give-up`).
 		FindString(out)
 	if halt == "" || regexp.MustCompile(`.{121}`).MatchString(halt) {
 		t.Errorf("want short lines of cause, fix and give up in:\n%s", out)

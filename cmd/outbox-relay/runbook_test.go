@@ -165,8 +165,8 @@ var sampleConstants = []struct {
 	{regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`), "33674907-01dc-11f2-b157-02fc00000001"},
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`), "2026-12-27T09:59:31Z"},
 	{regexp.MustCompile(`Z to [\dT:-]+Z`), "Z to 2026-12-27T10:00:31Z"},
-	{regexp.MustCompile(`the oldest for [\w.]+`), "the oldest for 40s"},
-	{regexp.MustCompile(`[\d.]+ MiB are left`), "5120.0 MiB are left"},
+	{regexp.MustCompile(`the oldest for [\d.]+ \w+`), "the oldest for 40 s"},
+	{regexp.MustCompile(`room for another [\d.]+ \w+`), "room for another 5.0 GiB"},
 	{regexp.MustCompile(` --set [^ "]+`), ""},
 }
 

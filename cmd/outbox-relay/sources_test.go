@@ -100,7 +100,7 @@ func TestACopiedEntryIsNamed(t *testing.T) {
 	holds(t, unwrapped(s.exits(1, "check", "--source=b")), []string{"failed same table " + both, "published twice"})
 	run := s.start("run")
 	run.awaitLog(`read the same table" source=` + relayName(t) + "-b")
-	holds(t, unwrapped(s.exits(0, "status", "--wait=2m")), []string{both, "correct the address", both})
+	holds(t, unwrapped(s.exits(0, "status", "--wait=2m")), []string{both, "Correct the address", both})
 	run.stop()
 
 	s.configure("", a, fmt.Sprintf("%s, tables: [{table: '%s%%', from: latest, topic: %s}]",

@@ -52,8 +52,8 @@ func TestStatusIsNotCaughtUpWhileAFullBufferLeavesRowsUnread(t *testing.T) {
 	}
 	s.awaitPage("/status", `"cause": "topic"`)
 	holds(t, s.awaitPage("/status", "reading has stopped for all topics"), []string{`"caught_up": false`})
-	s.prints(1, "status", "reading has stopped", "rows may be waiting", "!all read", "!up to date",
-		"stopped for all topics, because the waiting rows fill half of limits.spool", "drop for good the waiting rows")
+	s.prints(1, "status", "Reading has stopped", "rows may be waiting", "!all rows read", "!up to date",
+		"stopped for all topics, because the waiting rows fill half of limits.spool", "permanently discard the rows that wait")
 	s.prints(0, "status --live", "alive")
 	_, page := s.get("/")
 	holds(t, page, []string{"<pre>kafka-topics.sh --bootstrap-server", missing + ` <span class="state bad">stalled`})
@@ -81,14 +81,14 @@ func TestStatusShowsAFailedReloadAlsoWhileTheFileIsInvalid(t *testing.T) {
 	} {
 		reload(c.added)
 		holds(t, s.awaitPage("/status", c.reason), []string{`"last_error": "the last reload failed`, `"reload_error"`})
-		s.prints(0, "status", "the last reload failed", c.reason, "!last error   none")
-		holds(t, s.awaitPage("/", c.reason), []string{"the last reload failed"})
+		s.prints(0, "status", "The last reload failed", c.reason, "!No problems")
+		holds(t, s.awaitPage("/", c.reason), []string{"The last reload failed"})
 	}
 	s.prints(0, "pause", "paused", "could not restart")
 	s.prints(0, "resume", "resumed")
 	reload("")
 	running.awaitLog("configuration reloaded")
-	s.prints(0, "status", "last error   none", "!reload failed")
+	s.prints(0, "status", "!reload failed")
 
 	running.stop()
 	s.write("outbox-relay.yaml", string(valid)+"\nlog: [\n")

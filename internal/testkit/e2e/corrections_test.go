@@ -56,7 +56,7 @@ func TestTheShownWayOfGivingUpLeavesNoProblem(t *testing.T) {
 	halt := onlyProblem(t, r, problem.PoisonRow)
 	waitHalted(t, r, "outbox-relay fix "+halt.ID+" --give-up")
 
-	expectCommand(t, r, 0, "is resolved", shownCommand(t, halt, "drop only this row")...)
+	expectCommand(t, r, 0, "is resolved", shownCommand(t, halt, "discard only this row")...)
 	noProblem(t, r)
 }
 

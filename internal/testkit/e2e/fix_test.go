@@ -406,7 +406,7 @@ func TestRowsOfExpiredDeadLettersStayListed(t *testing.T) {
 			if p.Rows.Count != 1 || !slices.Equal(p.Rows.FirstIDs, []string{"3"}) {
 				t.Errorf("the list has %+v", p)
 			}
-			s.fix(exitOpen, "correct the row", p.ID, "--yes")
+			s.fix(exitOpen, "Correct the row", p.ID, "--yes")
 			s.exec(correct)
 			s.fix(0, "is resolved", p.ID, "--yes")
 			s.expectEnd("ab")

@@ -90,17 +90,17 @@ func TestThreeIncidentsOnOneTable(t *testing.T) {
 		s := newIncidentSite(t, exactlyOnce, key)
 
 		s.deploy("'', '" + noise[:4500] + "', NULL")
-		s.end(problem.PoisonRow, "drop all")
+		s.end(problem.PoisonRow, "discard all")
 		if strings.Contains(s.relay.Log(), "poison record skipped") {
 			t.Error("oversized rows were listed as skipped, which pages")
 		}
 		s.deploy("'x', '', NULL")
-		s.end(problem.TopicStalled, "drop for good")
+		s.end(problem.TopicStalled, "permanently discard")
 		if !strings.Contains(s.relay.Log(), `request="/skip?by=fix-give-up&`) {
 			t.Error("the log does not say that fix has given up rows")
 		}
 		s.deploy("'', '', '[1]'")
-		s.end(problem.PoisonRow, "drop all")
+		s.end(problem.PoisonRow, "discard all")
 
 		s.await("SELECT COUNT(*) FROM events", strconv.Itoa(s.rows/20))
 		s.expectCopies(mostCopies)
@@ -200,7 +200,7 @@ func TestFixEndsAStallWhileAnotherHoldsTheCheckpoint(t *testing.T) {
 
 	s.exec("UPDATE orders_outbox SET aggregate_type = 'order' WHERE aggregate_type = 'oder'")
 	expectCommand(t, r, 0, "Published 2 rows", shownCommand(t, stall, "wrong topic")...)
-	s.command(r, shownCommand(t, onlyProblem(t, r, problem.TopicStalled, "1 row"), "drop for good")...)
+	s.command(r, shownCommand(t, onlyProblem(t, r, problem.TopicStalled, "1 row"), "permanently discard")...)
 	noProblem(t, r)
 	s.await(rowStatuses, "junk=FAILED a=PUBLISHED b=PUBLISHED")
 }
@@ -213,7 +213,7 @@ func TestFixGivesUpAPolledStall(t *testing.T) {
 	stall := onlyProblem(t, r, problem.TopicStalled, "2 rows")
 
 	s.exec("UPDATE orders_outbox SET aggregate_type = 'order' WHERE aggregate_id = 'corrected'")
-	s.command(r, shownCommand(t, stall, "drop for good")...)
+	s.command(r, shownCommand(t, stall, "permanently discard")...)
 	noProblem(t, r)
 	s.await(rowStatuses, "junk=FAILED corrected=PUBLISHED")
 }

@@ -526,8 +526,8 @@ var poisonRemedies = map[string]string{
 	"invalid_timestamp": "and reload", "invalid_partition": "partition, and reload",
 	"invalid_topic": "|topic or |replace", "null_topic": "|or:", "null_in_template": "|or:",
 	"null_key": "null_key to allow", "null_value": "tombstone to true",
-	"missing_column": "--repair", "invalid_headers": "selects this row with when",
-	"invalid_filter": "selects this row with when", "unmatched": "that matches the row",
+	"missing_column": "--repair", "invalid_headers": "condition selects this row",
+	"invalid_filter": "condition selects this row", "unmatched": "that matches the row",
 }
 
 // Under halt each kind of poison stops the relay with a sentence that names the row and a remedy. With the remedy, which is another policy or the cause gone,

@@ -58,7 +58,7 @@ func TestTheAuditIsNotAllClearBesideUndeliveredRows(t *testing.T) {
 				before = st.Problems[0]
 				return slices.Equal(before.Rows.FirstIDs, []string{"2"})
 			})
-			commandSays(t, s.relay, 0, "publishing. 1 problem: 1 row is not in Kafka.", "status")
+			commandSays(t, s.relay, 0, "publishing. 1 problem: 1 row is missing from Kafka.", "status")
 			stop(t, s.relay)
 			s.relay = start(t, s.Site, s.options)
 			waitStatus(t, s.relay, "the problem is listed again", func(st relay.Status) bool {
@@ -102,7 +102,7 @@ func TestAMissingTopicIsOneProblem(t *testing.T) {
 	t.Parallel()
 	for _, s := range outageSites(t, e2e.SiteOptions{}) {
 		insert(t, s.Site, e2e.Row{Kind: "late", Key: "a"}, e2e.Row{Kind: "late", Key: "b"})
-		p := onlyProblem(t, s.relay, problem.TopicStalled, "2 rows wait")
+		p := onlyProblem(t, s.relay, problem.TopicStalled, "2 rows are waiting")
 		if !p.Blocks || p.Topic != s.Name+".late" || !strings.HasPrefix(p.Steps[0].Command, "kafka-topics.sh ") {
 			t.Errorf("got %+v", p)
 		}
@@ -166,6 +166,6 @@ func TestACorrectedRowOfAStalledTopicIsCountedOnce(t *testing.T) {
 	s.exec("UPDATE plain_1 SET k = '' WHERE v = 'b'")
 	awaitChangedRows(t, s.relay)
 
-	onlyProblem(t, s.relay, problem.TopicStalled, "1 row waits")
-	commandSays(t, s.relay, 1, "1 problem: at least 1 row is not in Kafka", "status")
+	onlyProblem(t, s.relay, problem.TopicStalled, "1 row is waiting")
+	commandSays(t, s.relay, 1, "1 problem: at least 1 row is waiting", "status")
 }

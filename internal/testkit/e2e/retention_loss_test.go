@@ -33,7 +33,7 @@ func TestRetentionKeepsTheOnlyCopyDuringALossInKafka(t *testing.T) {
 	waitActive(t, r)
 	time.Sleep(2 * time.Second) // no event shows that a pass was left out
 	s.expect(rowStatuses, "lost=PUBLISHED later=PUBLISHED")
-	s.awaitWarning(r, "retention waits")
+	s.awaitWarning(r, "retention is not deleting rows, because")
 	s.command(r, "dismiss", losses[0].ID)
 	s.await(rowStatuses, "")
 }

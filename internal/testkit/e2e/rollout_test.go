@@ -183,7 +183,7 @@ func TestAStandbyWithAFileOfItsOwnWarnsOrYields(t *testing.T) {
 	}
 	repeating := start(t, s, e2e.RelayOptions{Args: ownFile})
 	waitStatus(t, repeating, "it warns", func(st relay.Status) bool {
-		return strings.Contains(strings.Join(st.Warnings, " "), "a takeover would repeat rows")
+		return strings.Contains(strings.Join(st.Warnings, " "), "a failover would publish duplicates")
 	})
 	stop(t, repeating)
 

@@ -116,9 +116,10 @@ func TestARevokedACLIsOneProblem(t *testing.T) {
 	s.add("refund", "waits")
 	waitWaiting(t, s.Site, s.relay, "payment", 1)
 	waitWaiting(t, s.Site, s.relay, "refund", 1)
-	p := onlyProblem(t, s.relay, problem.TopicStalled, "is not writable")
+	p := onlyProblem(t, s.relay, problem.TopicStalled, "2 rows are waiting")
+	expectWords(t, p, "is not writable", ".payment", ".refund")
 	s.showScreen()
-	if p.Rows.Count != 2 || strings.Contains(strings.Join(p.Effects, " "), "are flowing") {
+	if p.Rows.Count != 2 || strings.Contains(strings.Join(p.Effects, " "), "still being published") {
 		t.Errorf("the problem is %+v", p)
 	}
 	sandbox.Require(t, k.Grant(acl))

@@ -173,7 +173,7 @@ func TestCommandsOfSeveralSources(t *testing.T) {
 	run(64, []string{"none of this configuration, which has shards-shard1, shards-shard2"}, "status", "--source", "shard3")
 	run(0, []string{`"name": "shards"`, `"sources": [`}, "status", "--json")
 	run(0, []string{"shards-shard2: paused", "!shard1"}, "pause", "--source", "shard2")
-	run(1, []string{"paused since"}, "status")
+	run(1, []string{"Paused since"}, "status")
 	run(0, nil, "status", "--source", "shards-shard1")
 	run(0, []string{"shards-shard1.checkpoint", "shards-shard2.checkpoint", "outbox-relay resume"}, "checkpoint", "show")
 	run(0, []string{"!shards-shard1"}, "checkpoint", "show", "--source", "shard2", "--json")

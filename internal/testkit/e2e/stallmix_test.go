@@ -148,7 +148,7 @@ func TestStatusSaysThatAStallHasStoppedAMarkedSnapshot(t *testing.T) {
 	s.add("typo", "a")
 	s.fill(4, "'order'")
 	waitStatus(t, s.start("action: mark"), "the snapshot waits", func(st relay.Status) bool {
-		return st.Stall != nil && !st.Stall.OthersFlow && strings.Contains(st.Stall.Blocked, "the snapshot waits")
+		return st.Stall != nil && !st.Stall.OthersFlow && strings.Contains(st.Stall.Blocked, "the snapshot is waiting")
 	})
 }
 

@@ -62,7 +62,7 @@ VALUES ('` + kind + `', 'd', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)),
 				if kind == "typo" {
 					waitWaiting(t, s.Site, r, "typo", 2)
 					s.createKind("typo", 1)
-					s.refuses(r, "no skip can save the others", "skip", haltedAt(t, r))
+					s.refuses(r, "skipping it would lose the others", "skip", haltedAt(t, r))
 					return
 				}
 				skip = []string{"skip", haltedAt(t, r)}
@@ -74,7 +74,7 @@ VALUES ('` + kind + `', 'd', 'Large', JSON_OBJECT('note', REPEAT('x', 2000000)),
 			if c == "archived" {
 				s.command(r, skip...)
 			} else {
-				s.refuses(r, "first let those topics take them", skip...)
+				s.refuses(r, "first make those topics accept the rows", skip...)
 			}
 			s.createKind("late", 1)
 			s.createKind("typo", 1)

@@ -248,6 +248,7 @@ var rules = []rule{
 	{name: "internal/mysql/sqlname", pure: true},
 	{name: "internal/problem", pure: true},
 	{name: "internal/problem/checks", pure: true},
+	{name: "internal/problem/display", pure: true},
 	{name: "internal/support/quote", pure: true},
 	{name: "internal/support/async"},
 	{name: "internal/support/backoff"},
@@ -278,7 +279,7 @@ func componentsAnd(layers ...string) []string {
 
 // utilities are small packages that any package of the daemon may import.
 var utilities = []string{
-	"internal/problem", "internal/problem/checks", "internal/problem/updated",
+	"internal/problem", "internal/problem/checks", "internal/problem/display", "internal/problem/updated",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
 	"internal/support/tracetext",
