@@ -8,6 +8,13 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
+# Objects are named RELEASE-relay. nameOverride replaces "relay" and the label app.kubernetes.io/name, and
+# fullnameOverride replaces the whole name. Choose them before the first install, because they also name the volume.
+nameOverride: ""
+fullnameOverride: ""
+# Labels for all objects and pods. They are not added to selectors, and cannot replace the labels that selectors use.
+commonLabels: {}
+
 # The relay's configuration; see "outbox-relay config example". name, source, tables and kafka are required.
 # An entry of sources may have its own tables instead.
 # The chart sets http.address, and has defaults for checkpoint.path and limits.spool_dir. A change replaces the pods.
@@ -86,13 +93,28 @@ podSecurityContext:
   runAsUser: 65532
   fsGroup: 65532
   seccompProfile: {type: RuntimeDefault}
-# An existing account, for example one that is bound to a cloud role.
+
+serviceAccount:
+  create: false
+  # The account to create, or an existing account to use. A created account is named like the other objects by default.
+  name: ""
+  # Annotations for the created account, such as eks.amazonaws.com/role-arn for an IAM role.
+  annotations: {}
+  # Mounts the account's token in the pods. The relay does not need the token, but Vault's agent injector does.
+  automount: false
+# The older spelling of serviceAccount.name.
 serviceAccountName: ""
+
 priorityClassName: ""
 env: []
+# Secrets and ConfigMaps whose keys become environment variables, such as [{secretRef: {name: orders-mysql}}].
+# The chart cannot see these variables, so keep the checkpoint, source.mode and http settings in config.
+envFrom: []
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
+# A constraint without a labelSelector applies to the pods of its own Deployment.
+topologySpreadConstraints: []
 # Overrides the default, which prefers a different node for each replica.
 affinity: {}

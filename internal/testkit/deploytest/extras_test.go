@@ -10,7 +10,7 @@ import (
 
 var digest = "sha256:" + strings.Repeat("a", 64)
 
-// extras returns a flag with values for a CSI volume, a proxy, a digest and a NetworkPolicy.
+// extras returns a flag with values for a CSI volume, a proxy, a digest, a NetworkPolicy and Helm's usual settings.
 func extras(t *testing.T) string {
 	return "--values=" + write(t, t.TempDir()+"/extras.yaml", `image: {tag: ignored, digest: "`+digest+`"}
 extraVolumes: [{name: vault, csi: {driver: secrets-store.csi.k8s.io, readOnly: true}}]
@@ -23,6 +23,10 @@ networkPolicy:
   enabled: true
   from: [{podSelector: {matchLabels: {app: prometheus}}}]
   egress: [{ports: [{port: 3306}]}]
+commonLabels: {team: shop}
+serviceAccount: {create: true, annotations: {example.com/role: relay}}
+envFrom: [{secretRef: {name: orders-mysql}}]
+topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: ScheduleAnyway}]
 `)
 }
 
@@ -33,7 +37,9 @@ func (c *cluster) expectExtras(t *testing.T) {
 	p := c.waitPods(t, r.name, 1)[0]
 	contains(t, string(c.must(t, http.MethodGet, core+"pods/"+p.Metadata.Name, "")),
 		`"image":"outbox-relay@`+digest+`"`, `{"name":"vault","csi":{"driver"`, `{"name":"vault","mountPath":"/vault"}`,
-		`"initContainers":[{"name":"proxy","image":"proxy","resources":{},"restartPolicy":"Always"`)
+		`"initContainers":[{"name":"proxy","image":"proxy","resources":{},"restartPolicy":"Always"`,
+		`"team":"shop"`, `"serviceAccountName":"extras-relay"`, `"envFrom":[{"secretRef"`, `"topologyKey":"zone"`)
+	contains(t, string(c.must(t, http.MethodGet, core+"serviceaccounts/extras-relay", "")), `"example.com/role":"relay"`)
 	const policy = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/extras-relay"
 	contains(t, string(c.must(t, http.MethodGet, policy, "")),
 		`"podSelector":{"matchLabels":{"app.kubernetes.io/instance":"extras","app.kubernetes.io/name":"outbox-relay"}}`,

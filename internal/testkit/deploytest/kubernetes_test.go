@@ -52,6 +52,9 @@ func TestTheChartRefusesUnsafeValues(t *testing.T) {
 
 		"networkPolicy.enabled=true,podMonitor.enabled=true": "list Prometheus",
 
+		"serviceAccount.name=a,serviceAccountName=b":  "remove serviceAccountName",
+		"fullnameOverride=" + strings.Repeat("a", 60): "shorten nameOverride or fullnameOverride",
+
 		"replicaCount=2":      "replicaCount",
 		"image.digest=latest": "digest",
 	} {
@@ -146,6 +149,12 @@ func TestOnKubernetes(t *testing.T) {
 		const move = "--set=config.checkpoint.store=mysql"
 		refusal, _ := r.upgrade(t, move).CombinedOutput()
 		contains(t, string(refusal), "the new store lacks the checkpoint")
+		const rename, keepVolume = "--set=fullnameOverride=renamed", "--set=storage.existingClaim=single-relay"
+		refusal, _ = r.upgrade(t, rename).CombinedOutput()
+		contains(t, string(refusal), "set storage.existingClaim=single-relay")
+		refusal, _ = r.upgrade(t, rename, keepVolume, move).CombinedOutput()
+		contains(t, string(refusal), "the new store lacks the checkpoint")
+		output(t, r.upgrade(t, rename, keepVolume, "--dry-run=server"))
 		output(t, r.upgrade(t, move, "--dry-run=server", `--set-json=job.args=["checkpoint", "set", "POSITION"]`))
 		moved := r.runJob(t, `["checkpoint", "move", "--from", "checkpoint.store=file"]`, move)
 		contains(t, moved, "the checkpoint is copied to table outbox_relay.checkpoints")

@@ -1,13 +1,23 @@
 {{/* What the pods of the Deployment and the Job have in common. */}}
 {{- define "outbox-relay.pod" -}}
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ (.Values.serviceAccount).automount | default false }}
+{{- with include "outbox-relay.serviceAccountName" . }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 enableServiceLinks: false
 terminationGracePeriodSeconds: 25
 securityContext: {{ toJson .Values.podSecurityContext }}
-{{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- range $key := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" }}
 {{- with get $.Values $key }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
+{{- end }}
+{{- with .Values.topologySpreadConstraints }}
+topologySpreadConstraints:
+  {{- $ownPods := dict "matchLabels" (include "outbox-relay.selector" $ | fromYaml) }}
+  {{- range . }}
+  - {{ set (deepCopy .) "labelSelector" (.labelSelector | default $ownPods) | toJson }}
+  {{- end }}
 {{- end }}
 affinity:
   {{- with .Values.affinity }} {{ toJson . }}
@@ -68,6 +78,9 @@ image: {{ print .Values.image.repository $tag | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- with .Values.env }}
 env: {{ toJson . }}
+{{- end }}
+{{- with .Values.envFrom }}
+envFrom: {{ toJson . }}
 {{- end }}
 resources: {{ toJson .Values.resources }}
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}

@@ -3,7 +3,7 @@
 {{- define "outbox-relay.deployment" }}
 apiVersion: apps/v1
 kind: Deployment
-metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
+metadata: {{- include "outbox-relay.metadata" (list . dict) | nindent 2 }}
 spec:
   replicas: {{ if include "outbox-relay.stopped" . }}0{{ else }}{{ .Values.replicas }}{{ end }}
   {{- if .Values.strategy }}
@@ -18,7 +18,7 @@ spec:
   template:
     metadata:
       labels: {{- include "outbox-relay.selector" . | nindent 8 }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with include "outbox-relay.userLabels" (list . .Values.podLabels) }}{{ nindent 8 . }}{{ end }}
       annotations:
         checksum/config: {{ include "outbox-relay.config" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}

@@ -11,6 +11,7 @@ metadata:
   name: {{ include "outbox-relay.name" (omit . "group") }}-job
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "outbox-relay.labels" . | nindent 4 }}
+    {{- with include "outbox-relay.userLabels" (list . dict) }}{{ nindent 4 . }}{{ end }}
   annotations:
     # As a hook, it is not repeated by a rollback.
     helm.sh/hook: post-install,post-upgrade
@@ -24,7 +25,7 @@ spec:
     metadata:
       labels: {{- include "outbox-relay.labels" . | nindent 8 }}
         app.kubernetes.io/component: job
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with include "outbox-relay.userLabels" (list . .Values.podLabels) }}{{ nindent 8 . }}{{ end }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec: {{- include "outbox-relay.pod" . | nindent 6 }}
       restartPolicy: Never

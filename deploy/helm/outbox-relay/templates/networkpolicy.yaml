@@ -5,7 +5,7 @@
 {{- end }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {{- include "outbox-relay.metadata" $ | nindent 2 }}
+metadata: {{- include "outbox-relay.metadata" (list $ dict) | nindent 2 }}
 spec:
   # The Job's pod too.
   podSelector:

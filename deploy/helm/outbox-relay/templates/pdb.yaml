@@ -4,7 +4,7 @@
 {{- if and .Values.podDisruptionBudget.enabled (gt (int .Values.replicas) 1) }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
+metadata: {{- include "outbox-relay.metadata" (list . dict) | nindent 2 }}
 spec:
   minAvailable: 1
   # A halted relay must not block a node drain.

@@ -1,8 +1,7 @@
 {{- if .Values.podMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
-metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
-    {{- with .Values.podMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+metadata: {{- include "outbox-relay.metadata" (list . .Values.podMonitor.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels: {{- include "outbox-relay.selector" . | nindent 6 }}

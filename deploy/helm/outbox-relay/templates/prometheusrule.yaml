@@ -13,8 +13,7 @@
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
-metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
-    {{- with .Values.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+metadata: {{- include "outbox-relay.metadata" (list . .Values.prometheusRule.labels) | nindent 2 }}
 spec:
   groups:
     {{- range (fromYaml $text).groups }}

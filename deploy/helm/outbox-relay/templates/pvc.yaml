@@ -1,7 +1,7 @@
 {{- if and (include "outbox-relay.persistent" .) (not .Values.storage.existingClaim) }}
 apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
+metadata: {{- include "outbox-relay.metadata" (list . dict) | nindent 2 }}
   annotations:
     # Without its checkpoint, a reinstalled relay would start over.
     helm.sh/resource-policy: keep

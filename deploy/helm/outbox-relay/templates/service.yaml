@@ -4,7 +4,7 @@
 {{- if .Values.service.enabled }}
 apiVersion: v1
 kind: Service
-metadata: {{- include "outbox-relay.metadata" . | nindent 2 }}
+metadata: {{- include "outbox-relay.metadata" (list . dict) | nindent 2 }}
 spec:
   # The status page matters most while the relay is not ready.
   publishNotReadyAddresses: true
