@@ -23,7 +23,10 @@ archives:
       - {src: README.md, info: *file}
       - {src: CHANGELOG.md, info: *file}
       - {src: SECURITY.md, info: *file}
-      - {src: deploy, info: *file}
+      # The Compose playground is left out, because it builds the relay from the source.
+      - {src: deploy/*.*, info: *file}
+      - {src: deploy/grafana, info: *file}
+      - {src: deploy/helm, info: *file}
       - {src: docs, info: *file}
       - {src: bin/share, dst: share, info: *file}
       - {src: bin/release/outbox-relay.cdx.json, strip_parent: true, info: *file}
@@ -47,13 +50,11 @@ nfpms:
       - {src: bin/share/zsh/site-functions/*, dst: /usr/share/zsh/vendor-completions/, packager: deb, file_info: *file}
       - {src: bin/share/zsh/site-functions/*, dst: /usr/share/zsh/site-functions/, packager: rpm, file_info: *file}
       - {src: LICENSE, dst: /usr/share/doc/outbox-relay/copyright, file_info: *file}
-      - {src: docs/*.md, dst: /usr/share/doc/outbox-relay/, file_info: *file}
-      - {src: docs/start/*.md, dst: /usr/share/doc/outbox-relay/start/, file_info: *file}
-      - {src: docs/build/*.md, dst: /usr/share/doc/outbox-relay/build/, file_info: *file}
-      - {src: docs/adopt/*.md, dst: /usr/share/doc/outbox-relay/adopt/, file_info: *file}
-      - {src: docs/run/*.md, dst: /usr/share/doc/outbox-relay/run/, file_info: *file}
-      - {src: docs/fix/*.md, dst: /usr/share/doc/outbox-relay/fix/, file_info: *file}
-      - {src: docs/reference/*.md, dst: /usr/share/doc/outbox-relay/reference/, file_info: *file}
+      - {src: bin/release/manual, dst: /usr/share/doc/outbox-relay, file_info: *file}
+      # These are not under doc, which minimal systems do not install.
+      - {src: deploy/helm/outbox-relay/prometheus-rules.yaml, dst: /usr/share/outbox-relay/, file_info: *file}
+      - {src: deploy/alertmanager.yaml, dst: /usr/share/outbox-relay/, file_info: *file}
+      - {src: deploy/grafana/outbox-relay.json, dst: /usr/share/outbox-relay/grafana/, file_info: *file}
       - {src: bin/release/outbox-relay.cdx.json, dst: /usr/share/doc/outbox-relay/, file_info: *file}
       - {src: bin/release/THIRD-PARTY-NOTICES.txt, dst: /usr/share/doc/outbox-relay/, file_info: *file}
     scripts:

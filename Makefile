@@ -329,10 +329,14 @@ inventory: build
 	@$(GO) -C tools build -o ../bin/release/tool ./release
 	@$(RELEASE); bin/release/tool inventory bin/release
 
+# TARGETS is a comma-separated list that replaces the platforms in .goreleaser.yaml. Only Linux has packages.
 .PHONY: dist
-dist: share inventory ## Build tarballs, deb, rpm, an SBOM and checksums in dist/; publish nothing [VERSION=v1.2.3]
+dist: share inventory ## Build tarballs, deb, rpm, an SBOM and checksums in dist/; publish nothing [VERSION=v1.2.3 TARGETS=linux_amd64]
 	@sed -E 's,^(Exec[A-Za-z]+=),\1/usr/bin/,' deploy/outbox-relay.service > bin/release/outbox-relay.service
-	@$(RELEASE); $(GORELEASER) release --snapshot --clean --timeout 2h
+	@sed -E '$(if $(TARGETS),s/^( +targets:).*/\1 [$(TARGETS)]/)' .goreleaser.yaml > bin/release/goreleaser.yaml
+	@$(RELEASE); bin/release/tool manual bin/release/manual
+	@$(RELEASE); $(GORELEASER) release --config bin/release/goreleaser.yaml --snapshot --clean --timeout 2h \
+	  $(if $(findstring linux,$(or $(TARGETS),linux)),,--skip=nfpm)
 	@cp bin/release/{outbox-relay.cdx.json,THIRD-PARTY-NOTICES.txt} dist/
 
 .PHONY: image

@@ -1,6 +1,7 @@
 // Command release writes the parts of a release that GoReleaser does not. Run it through "make dist" and "make image".
 //
 //	release inventory DIR   writes the SBOM and the licence notices to DIR
+//	release manual DIR      replaces DIR with the manual as the deb and the rpm ship it
 //	release image DIR FILE  writes an OCI archive of the binaries and notices in DIR
 //
 // It runs in the repository's root, and reads VERSION, COMMIT and SOURCE_DATE (RFC 3339) from the environment. Equal
@@ -45,8 +46,10 @@ func run(args []string) error {
 			return err
 		}
 		return errors.Join(r.writeSBOM(args[1], modules), writeNotices(args[1], modules))
+	case len(args) == 2 && args[0] == "manual":
+		return writeManual(args[1])
 	case len(args) == 3 && args[0] == "image":
 		return r.writeImage(args[1], args[2])
 	}
-	return errors.New("usage: release inventory DIR | release image DIR FILE")
+	return errors.New("usage: release inventory DIR | release manual DIR | release image DIR FILE")
 }

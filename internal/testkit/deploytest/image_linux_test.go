@@ -33,7 +33,7 @@ func TestRelease(t *testing.T) {
 	for i, c := range []clone{first, second} {
 		c.run(t, "git", "update-ref", "refs/tags/v1.2.3", "HEAD")
 		if *releaseTargets != "all" {
-			c.configureRelease(t, allTargets, *releaseTargets)
+			c.env = append(c.env, "TARGETS="+*releaseTargets)
 		}
 		c.env = append(c.env, "GOFLAGS=-buildvcs=true") // the flags of a real release
 		c.run(t, "sh", "-c", []string{"umask 022; ", "umask 077; TZ=Asia/Tokyo "}[i]+`make dist image GORELEASER="$0"`,

@@ -34,7 +34,8 @@ func newClone(t *testing.T) clone {
 	}
 	// The flags of this run stay, so that the build cache serves the clone too.
 	flags := strings.TrimSpace(output(t, exec.Command("go", "env", "GOFLAGS")))
-	c := clone{t.TempDir(), append(os.Environ(), "GOFLAGS="+flags+" -buildvcs=true", "MAKEFLAGS=", "VERSION=")}
+	env := append(os.Environ(), "GOFLAGS="+flags+" -buildvcs=true", "MAKEFLAGS=", "VERSION=", "TARGETS=")
+	c := clone{t.TempDir(), env}
 	c.run(t, "git", "clone", "--quiet", "--no-tags", "file://"+absolute(t, repository), ".")
 	return c
 }
@@ -46,7 +47,8 @@ func (c clone) run(t *testing.T, name string, args ...string) string {
 	return strings.TrimSpace(output(t, cmd))
 }
 
-const allTargets = "linux_amd64, linux_arm64, darwin_amd64, darwin_arm64"
+// thisPlatform limits "make dist" to one target. Other targets would compile every dependency again.
+const thisPlatform = "TARGETS=linux_" + runtime.GOARCH
 
 // configureRelease replaces text in GoReleaser's configuration, and hides that change from git.
 func (c clone) configureRelease(t *testing.T, pairs ...string) {
@@ -127,17 +129,22 @@ func TestInstalledBinariesRelay(t *testing.T) {
 		if _, err := exec.LookPath("dpkg"); err != nil {
 			sandbox.Require(t, &sandbox.MissingError{Need: "dpkg", For: "installing the package"})
 		}
-		// Other targets would compile every dependency again.
-		c.configureRelease(t, allTargets, "linux_"+runtime.GOARCH)
-		c.run(t, "make", "dist", "GORELEASER="+sandbox.Program(t, "goreleaser"))
+		c.run(t, "make", "dist", thisPlatform, "GORELEASER="+sandbox.Program(t, "goreleaser"))
 		name, root := "outbox-relay_1.2.3_linux_"+runtime.GOARCH, t.TempDir()
 		contains(t, c.run(t, "sh", "-c", "cd dist && sha256sum --check checksums.txt"),
 			name+".tar.gz", name+".deb", name+".rpm", "outbox-relay.cdx.json", "THIRD-PARTY-NOTICES.txt")
+		if archives := c.run(t, "sh", "-c", "cd dist && ls *.tar.gz"); archives != name+".tar.gz" {
+			t.Errorf("want only one platform, got:\n%s", archives)
+		}
 
 		c.run(t, "tar", "-xzf", "dist/"+name+".tar.gz", "-C", root)
 		expectInstalled(t, root+"/"+name+"/outbox-relay", root+"/"+name+"/share")
 		expectInventory(t, root+"/"+name+"/outbox-relay", root+"/"+name)
 		contains(t, read(t, root+"/"+name+"/deploy/helm/outbox-relay/prometheus-rules.yaml"), "OutboxRelayDown")
+		expectMonitoringFiles(t, root+"/"+name+"/deploy")
+		if _, err := os.Stat(root + "/" + name + "/deploy/compose"); err == nil {
+			t.Error("the tarball has the Compose playground, which does not work without the source")
+		}
 
 		write(t, c.dir+"/bin/release/linux-amd64", "")
 		write(t, c.dir+"/bin/release/linux-arm64", "")
@@ -152,8 +159,37 @@ func TestInstalledBinariesRelay(t *testing.T) {
 		expectInstalled(t, root+"/usr/bin/outbox-relay", root+"/usr/share")
 		expectInventory(t, root+"/usr/bin/outbox-relay", root+"/usr/share/doc/outbox-relay")
 		contains(t, read(t, root+"/usr/share/zsh/vendor-completions/_outbox-relay"), "#compdef outbox-relay")
+		expectMonitoringFiles(t, root+"/usr/share/outbox-relay")
+		expectManualWithoutDeadLinks(t, root+"/usr/share/doc/outbox-relay")
+		contains(t, read(t, c.dir+"/dist/"+name+".rpm"), "prometheus-rules.yaml\x00", "outbox-relay.json\x00")
 		expectUnitRuns(t, root)
 	})
+}
+
+func expectMonitoringFiles(t *testing.T, dir string) {
+	t.Helper()
+	contains(t, read(t, dir+"/prometheus-rules.yaml"), "alert: OutboxRelayDown")
+	contains(t, read(t, dir+"/alertmanager.yaml"), "inhibit_rules:")
+	contains(t, read(t, dir+"/grafana/outbox-relay.json"), `"panels"`)
+}
+
+func expectManualWithoutDeadLinks(t *testing.T, dir string) {
+	t.Helper()
+	contains(t, read(t, dir+"/runbook.md"), "OutboxRelayDown") // the alerts' runbook_url points here
+	contains(t, read(t, dir+"/run/deploy.md"), "](checklist.md)")
+
+	link := regexp.MustCompile(`\]\(([^):# ]+)[#)]`)
+	must(t, filepath.WalkDir(dir, func(page string, _ os.DirEntry, err error) error {
+		if err != nil || filepath.Ext(page) != ".md" {
+			return err
+		}
+		for _, match := range link.FindAllStringSubmatch(read(t, page), -1) {
+			if _, err := os.Stat(filepath.Join(filepath.Dir(page), match[1])); err != nil {
+				t.Errorf("%s has a dead link to %s", page, match[1])
+			}
+		}
+		return nil
+	}))
 }
 
 // expectUnitRuns runs the commands of the installed unit, and receives the notifications in systemd's place.

@@ -65,9 +65,9 @@ func TestTheDebUnderSystemd(t *testing.T) {
 		t.Skip(`it boots a container; run "make test-systemd"`)
 	}
 	c, source := bootContainer(t), newClone(t)
-	source.configureRelease(t, allTargets, "linux_"+runtime.GOARCH, "[deb, rpm]", "[deb]")
+	source.configureRelease(t, "[deb, rpm]", "[deb]")
 	for _, version := range []string{"1.2.3", "1.2.4"} {
-		source.run(t, "make", "dist", "VERSION=v"+version, "GORELEASER="+sandbox.Program(t, "goreleaser"))
+		source.run(t, "make", "dist", thisPlatform, "VERSION=v"+version, "GORELEASER="+sandbox.Program(t, "goreleaser"))
 		source.run(t, "cp", "dist/outbox-relay_"+version+"_linux_"+runtime.GOARCH+".deb", c.root+"/root/"+version+".deb")
 	}
 	run := func(script string) string {
