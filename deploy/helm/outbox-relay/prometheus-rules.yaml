@@ -1,5 +1,7 @@
 # Alerts for Prometheus (rule_files). A relay is identified by its name, the label source, and on Kubernetes also by
-# its namespace.
+# its namespace. Each description says what is wrong, whether data is at risk, and what to do.
+#
+# This file is in the Helm chart, which can read only its own files. deploy/prometheus-rules.yaml links to it.
 #
 # A counter with labels first appears at 1, which increase() misses. "X > 0 unless X offset 10m" covers that. If
 # the scrape of ten minutes ago failed, X is compared with its last value before that.
@@ -48,7 +50,12 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "no instance of the relay {{ $labels.source }} is active"
+          summary: "Relay {{ $labels.source }} is not publishing, because none of its instances is active"
+          description: >-
+            The instances are running, but none has taken over as the active instance. New rows wait in MySQL, and are
+            safe for as long as MySQL keeps them and their binlog. Run "outbox-relay status" to see whether MySQL or the
+            checkpoint store is unavailable. If every instance is a ready standby, look for a frozen or unscraped
+            instance that still holds the leader lease.
           runbook: docs/runbook.md#outboxrelaynobodyactive
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynobodyactive
       - alert: OutboxRelaySeveralActive
@@ -59,7 +66,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} instances of the relay {{ $labels.source }} are active"
+          summary: "Relay {{ $labels.source }} has {{ $value }} active instances instead of one"
+          description: >-
+            If the instances hold their leader leases on different MySQL servers, rows can be published twice. Compare
+            source.address and lease_held in the /status of each instance, and stop the one that is cut off or uses the
+            wrong server. Also check that Prometheus does not scrape one instance twice.
           runbook: docs/runbook.md#outboxrelayseveralactive
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayseveralactive
       - alert: OutboxRelayStandbyLost
@@ -70,7 +81,10 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} has lost its standby"
+          summary: "Relay {{ $labels.source }} no longer has a standby"
+          description: >-
+            No data is at risk, but no instance can take over if the active instance fails. Start the standby again. If
+            you removed the standby on purpose, this alert clears within a day.
           runbook: docs/runbook.md#outboxrelaystandbylost
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaystandbylost
       - alert: OutboxRelayHalted
@@ -79,7 +93,12 @@ groups:
           or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayHalted"})
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} is halted ({{ $labels.reason }})"
+          summary: "Relay {{ $labels.source }} has halted and is not publishing to any topic ({{ $labels.reason }})"
+          description: >-
+            The relay stopped publishing because continuing could lose a row. New rows wait in MySQL, and are safe for
+            as long as MySQL keeps them and their binlog. If the reason is "purged", some binlogs are already gone, so
+            stop any job that deletes outbox rows. Run "outbox-relay status" for the cause and the steps that resolve
+            it. Do not reset the checkpoint unless a step tells you to.
           runbook: docs/runbook.md#outboxrelayhalted
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhalted
       - alert: OutboxRelayNotPublishing
@@ -94,7 +113,11 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} cannot use MySQL, Kafka or its checkpoint store"
+          summary: "Relay {{ $labels.source }} cannot use MySQL, Kafka or its checkpoint store"
+          description: >-
+            The active instance has not been ready for 5 minutes, and has probably stopped publishing. New rows wait in
+            MySQL, and are safe for as long as MySQL keeps them and their binlog. Run "outbox-relay status" to see which
+            server is failing. The relay keeps retrying, and needs no restart once that server works again.
           runbook: docs/runbook.md#outboxrelaynotpublishing
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynotpublishing
       - alert: OutboxRelayNotReady
@@ -108,7 +131,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "an instance of the relay {{ $labels.source }} is not ready"
+          summary: "Instance {{ $labels.instance }} of relay {{ $labels.source }} is not ready"
+          description: >-
+            If this instance is a standby, publishing is not affected, but a failover to it may not work. Run
+            "outbox-relay status" on this instance to see why it is not ready, and "outbox-relay check" to test its
+            access to MySQL and Kafka.
           runbook: docs/runbook.md#outboxrelaynotready
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynotready
       - alert: OutboxRelayPaused
@@ -118,7 +145,11 @@ groups:
         for: 1h
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} or its standby has been paused for an hour"
+          summary: "Relay {{ $labels.source }} or its standby has been paused for an hour"
+          description: >-
+            Someone ran "outbox-relay pause". A paused relay publishes nothing, even after a restart or a failover. New
+            rows wait in MySQL, and are safe for as long as MySQL keeps them and their binlog. Find out why the relay
+            was paused, and run "outbox-relay resume" on each paused instance before the binlog retention ends.
           runbook: docs/runbook.md#outboxrelaypaused
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypaused
       - alert: OutboxRelayReloadFailed
@@ -130,7 +161,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "an instance of the relay {{ $labels.source }} could not reload its configuration"
+          summary: "Instance {{ $labels.instance }} of relay {{ $labels.source }} could not reload its configuration"
+          description: >-
+            The instance still runs with its previous configuration, so your change has not taken effect. Run
+            "outbox-relay status" on the instance to see the error, then correct the file and reload again. Do not
+            restart the instance while the file is invalid.
           runbook: docs/runbook.md#outboxrelayreloadfailed
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayreloadfailed
       - alert: OutboxRelayCertificateExpiring
@@ -142,7 +177,13 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} depends on an expiring certificate in {{ $labels.section }}.tls"
+          summary: >-
+            A certificate that relay {{ $labels.source }} uses for {{ $labels.section }}.tls expires soon or has expired
+          description: >-
+            No data is at risk, and open connections keep working. New connections fail once the certificate has
+            expired, so a restart or a failover could then stop publishing. Run "outbox-relay check" on
+            {{ $labels.instance }} to see which certificate it is, and renew that certificate. The relay needs no
+            restart.
           runbook: docs/runbook.md#outboxrelaycertificateexpiring
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaycertificateexpiring
 
@@ -160,7 +201,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} is {{ $value | humanizeDuration }} behind"
+          summary: "Relay {{ $labels.source }} is {{ $value | humanizeDuration }} behind MySQL"
+          description: >-
+            Events are reaching Kafka late. The waiting rows are safe for as long as MySQL keeps them and their binlog.
+            If the lag is falling, the relay is catching up. Otherwise run "outbox-relay status", and check the
+            dashboard for a stalled topic, a lagging replica, a slow Kafka cluster or a CPU limit.
           runbook: docs/runbook.md#outboxrelaybehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaybehind
       - alert: OutboxRelayTopicStalled
@@ -175,19 +220,31 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} cannot publish to a topic"
+          summary: >-
+            {{- $of := printf `and on (source) label_replace(vector(1), "source", %q, "", "")` $labels.source -}}
+            Relay {{ $labels.source }} cannot publish to
+            {{ if printf `outbox_relay_stall_blocks_others == 1 %s` $of | query }}any Kafka topic
+            {{- else }}one or more Kafka topics{{ end }}
           description: |-
             {{- $of := printf `and on (source) label_replace(vector(1), "source", %q, "", "")` $labels.source }}
             {{- range printf `sort_desc(topk(10, outbox_relay_stalled_age_seconds %s))` $of | query }}
-            {{- $topic := .Labels.topic }}{{ $topic }} has waited {{ .Value | humanizeDuration }}, with
-            {{- range printf `outbox_relay_stalled_rows{topic=%q} %s` $topic $of | query }} {{ .Value }}{{ end }} rows.
+            {{- $topic := .Labels.topic }}Topic {{ $topic }} has been waiting for {{ .Value | humanizeDuration }}
+            {{- range printf `outbox_relay_stalled_rows{topic=%q} %s` $topic $of | query }} (rows: {{ .Value }})
+            {{- end }}.
             {{ end }}
-            {{- range printf `outbox_relay_stall_blocks_others %s` $of | printf `max(%s)` | query -}}
-            The other topics {{ if eq .Value 0.0 }}are flowing{{ else }}have stopped{{ end }}.
-            {{- end }}
-            {{- range printf `outbox_relay_stall_room_bytes %s` $of | query }} Room: {{ .Value | humanize1024 }}B.{{ end }}
+            {{- range printf `outbox_relay_stall_blocks_others %s` $of | printf `max(%s)` | query }}
+            {{- if eq .Value 0.0 }}Other topics are still being published.
+            {{- else }}All topics have stopped. Check first whether the Kafka brokers are up.{{ end }}
+            {{ end -}}
+            The relay keeps the waiting rows, and publishes them as soon as their topic works again.
+            {{- range printf `outbox_relay_stall_room_bytes %s` $of | query }}
+            The spool has room for another {{ .Value | humanize1024 }}B of waiting rows.{{ end }}
             {{- $left := `outbox_relay_binlog_retention_seconds - outbox_relay_lag_seconds` }}
-            {{- range printf `(%s) %s` $left $of | query }} Binlog headroom: {{ .Value | humanizeDuration }}.{{ end }}
+            {{- range printf `(%s) %s` $left $of | query }}
+            {{ if gt .Value 0.0 }}MySQL keeps the binlog of these rows for another {{ .Value | humanizeDuration }}.
+            {{- else }}MySQL may have purged the binlog of these rows, so do not restart or reload the relay.{{ end }}
+            {{- end }}
+            Run "outbox-relay status" for the cause, such as a broker outage or a missing topic, ACL or schema.
           runbook: docs/runbook.md#outboxrelaytopicstalled
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytopicstalled
       - alert: OutboxRelayPurgeNear
@@ -196,7 +253,11 @@ groups:
           or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayPurgeNear"})
         labels: {severity: page}
         annotations:
-          summary: "the source may soon purge binlogs that the relay {{ $labels.source }} still needs"
+          summary: "MySQL may soon purge binlogs that relay {{ $labels.source }} still needs"
+          description: >-
+            Rows that are not in Kafka yet can be lost when their binlog is purged. Raise the binlog retention now, and
+            stop any job that purges binlogs or deletes outbox rows. Then run "outbox-relay status" to see why the relay
+            is behind. Do not restart the relay first, because it may hold the only copy of some rows.
           runbook: docs/runbook.md#outboxrelaypurgenear
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypurgenear
       - alert: OutboxRelayCheckpointStale
@@ -209,7 +270,11 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} has not saved its checkpoint for {{ $value | humanizeDuration }}"
+          summary: "Relay {{ $labels.source }} has not saved its checkpoint for {{ $value | humanizeDuration }}"
+          description: >-
+            No rows are lost, but a restart would publish every row since the last save again. With exactly-once
+            delivery, publishing waits until the checkpoint can be saved. Run "outbox-relay status" to see the error,
+            and repair the checkpoint store without restarting the relay.
           runbook: docs/runbook.md#outboxrelaycheckpointstale
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaycheckpointstale
       - alert: OutboxRelayXAStuck
@@ -219,7 +284,12 @@ groups:
             and on (namespace, source) outbox_relay:held{alertname="OutboxRelayXAStuck"}
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} has waited {{ $value | humanizeDuration }} for an XA transaction"
+          summary: >-
+            Relay {{ $labels.source }} has waited {{ $value | humanizeDuration }} for a prepared XA transaction to end
+          description: >-
+            Other rows are still being published. However, a restart needs the binlog in which this transaction was
+            prepared, so MySQL must not purge that binlog. Find the transaction with XA RECOVER, and have its
+            transaction manager commit it or roll it back.
           runbook: docs/runbook.md#outboxrelayxastuck
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayxastuck
       - alert: OutboxRelayMarkingBehind
@@ -237,7 +307,10 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} cannot keep up with marking or deleting published rows"
+          summary: "Relay {{ $labels.source }} is failing or too slow to mark or delete published rows"
+          description: >-
+            No rows are lost, but the outbox table keeps growing. Run "outbox-relay status" to see the cause. The usual
+            causes are a missing privilege, a read-only server and a long-running lock.
           runbook: docs/runbook.md#outboxrelaymarkingbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingbehind
       - alert: OutboxRelayAuditBehind
@@ -251,7 +324,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} does not read its rows back from Kafka"
+          summary: "The audit of relay {{ $labels.source }} has fallen behind"
+          description: >-
+            The audit has not verified that recent rows reached Kafka, so a missing row would not be reported yet. The
+            cleanup does not delete those rows in the meantime. Run "outbox-relay status" to see the cause. The usual
+            causes are a missing Read ACL, a stalled topic and a prepared XA transaction.
           runbook: docs/runbook.md#outboxrelayauditbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditbehind
 
@@ -281,7 +358,11 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} lists the problem {{ $labels.code }}"
+          summary: "Relay {{ $labels.source }} has reported the problem {{ $labels.code }} for 15 minutes"
+          description: >-
+            No other alert covers this problem. Run "outbox-relay status" on the active instance and on the standby to
+            see what is wrong, whether rows are affected, and what to do. If the problem is a warning about something
+            that you intended, silence this alert for that code.
           runbook: docs/runbook.md#outboxrelayproblem
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayproblem
 
@@ -307,7 +388,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "rows of {{ $labels.table }} stay pending"
+          summary: "Rows in {{ $labels.table }} are still pending although they are overdue"
+          description: >-
+            These rows should have been marked or deleted by now. They are still in the table, but some may be missing
+            from Kafka. Run "outbox-relay status" for the next step, or "outbox-relay trace" with the id of a row to see
+            what happened to that row.
           runbook: docs/runbook.md#outboxrelayrowspending
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowspending
       - alert: OutboxRelayUnknownRows
@@ -318,7 +403,11 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} rows of {{ $labels.table }} are in a state that the relay does not know"
+          summary: "{{ $value }} rows in {{ $labels.table }} have a status that the relay does not recognize"
+          description: >-
+            In poll mode, these rows stay in the table and are never published. In binlog mode, rows are published
+            whatever their status is. Run "outbox-relay check" to list the values. Then set the rows that must be
+            published to pending, or add their status to after_publish.values.pending.
           runbook: docs/runbook.md#outboxrelayunknownrows
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayunknownrows
       - alert: OutboxRelayRetentionBehind
@@ -329,7 +418,11 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "retention of {{ $labels.table }} is {{ $value | humanizeDuration }} behind"
+          summary: "Deleting expired rows from {{ $labels.table }} is {{ $value | humanizeDuration }} behind"
+          description: >-
+            Publishing is not affected and no data is at risk, but the table is larger than it should be. If the delay
+            is not falling, raise after_publish.retention_rate, and check whether a busy server or a lagging replica is
+            slowing the deletes down.
           runbook: docs/runbook.md#outboxrelayretentionbehind
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionbehind
       - alert: OutboxRelayRetentionKeepsRows
@@ -341,7 +434,11 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "retention cannot delete {{ $value }} rows of {{ $labels.table }}"
+          summary: "{{ $value }} published rows in {{ $labels.table }} cannot be deleted"
+          description: >-
+            Publishing is not affected. Either MySQL refuses the delete, the rows have no valid published_at, or their
+            topic no longer exists. In the last case the table may have the only copy, so do not delete the rows by
+            hand. Run "outbox-relay status" for the cause and the steps that resolve it.
           runbook: docs/runbook.md#outboxrelayretentionkeepsrows
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayretentionkeepsrows
 
@@ -356,7 +453,13 @@ groups:
           or on (namespace, source) max by (namespace, source, reason) (outbox_relay_possible_losses) > 0
         labels: {severity: page}
         annotations:
-          summary: "rows of the relay {{ $labels.source }} may be missing from Kafka ({{ $labels.reason }})"
+          summary: >-
+            Rows that relay {{ $labels.source }} should have published may be missing from Kafka ({{ $labels.reason }})
+          description: >-
+            Data is at risk, although this problem does not stop new rows from being published. Stop any job that
+            deletes outbox rows or purges binlogs. Then run "outbox-relay fix", which finds the missing rows and
+            publishes them. This alert also fires while fix is recovering from purged binlogs, and clears when fix has
+            resolved the problem.
           runbook: docs/runbook.md#outboxrelaypossibleloss
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypossibleloss
       - alert: OutboxRelayAuditUnknown
@@ -366,7 +469,11 @@ groups:
             and on (namespace, source) outbox_relay:rows_held{alertname="OutboxRelayAuditUnknown"}
         labels: {severity: ticket}
         annotations:
-          summary: "the audit of the relay {{ $labels.source }} could not check {{ $value }} rows"
+          summary: "The audit of relay {{ $labels.source }} could not check {{ $value }} rows"
+          description: >-
+            The audit cannot tell whether these rows reached Kafka, for example because their records expired before the
+            audit read them. Publishing is not affected. Run "outbox-relay fix" to check the rows again and to publish
+            any that are missing.
           runbook: docs/runbook.md#outboxrelayauditunknown
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayauditunknown
       - alert: OutboxRelayPoisonRows
@@ -377,7 +484,12 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} dropped rows that it can never publish ({{ $labels.reason }})"
+          summary: "Relay {{ $labels.source }} skipped rows, which are now missing from Kafka ({{ $labels.reason }})"
+          description: >-
+            The rows could not be published, and were skipped because of poison.policy or the skip command, or their
+            dead letters have expired. The rows are still in their table unless something has deleted them. Run
+            "outbox-relay status" to list the rows, correct the rows or their rule, and publish them with
+            "outbox-relay fix ID".
           runbook: docs/runbook.md#outboxrelaypoisonrows
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaypoisonrows
       - alert: OutboxRelayDeadLetters
@@ -388,7 +500,13 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} wrote dead letters ({{ $labels.reason }})"
+          summary: >-
+            Relay {{ $labels.source }} sent rows to the dead-letter topic instead of their own topic
+            ({{ $labels.reason }})
+          description: >-
+            Consumers have not received these events. The dead letters are safe until the retention of the dead-letter
+            topic ends. Run "outbox-relay status" for the command that lists the causes, correct those causes, and then
+            publish the rows with "outbox-relay fix".
           runbook: docs/runbook.md#outboxrelaydeadletters
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletters
       - alert: OutboxRelayDeadLettersWaiting
@@ -398,7 +516,11 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "dead letters of the relay {{ $labels.source }} in {{ $labels.topic }} are over an hour old"
+          summary: "Dead letters of relay {{ $labels.source }} have waited in {{ $labels.topic }} for over an hour"
+          description: >-
+            Consumers have not received these events, and Kafka deletes the dead letters when the retention of their
+            topic ends. Run "outbox-relay status" for the command that lists the causes, correct those causes, and then
+            publish the rows with "outbox-relay fix".
           runbook: docs/runbook.md#outboxrelaydeadletterswaiting
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydeadletterswaiting
       - alert: OutboxRelayRowsUpdated
@@ -409,7 +531,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} rows of the relay {{ $labels.source }} have an UPDATE that is not published"
+          summary: "Relay {{ $labels.source }} did not publish the UPDATE of {{ $value }} outbox rows"
+          description: >-
+            The relay publishes only INSERTs, so Kafka has the values with which these rows were inserted. Run
+            "outbox-relay status" to list the rows, and "outbox-relay fix ID" to publish their current values. Then
+            change the application so that it writes each event with a single INSERT.
           runbook: docs/runbook.md#outboxrelayrowsupdated
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsupdated
       - alert: OutboxRelayTableRenamed
@@ -419,7 +545,11 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "a renamed table of the relay {{ $labels.source }} has new rows and no rule"
+          summary: "Relay {{ $labels.source }} is not publishing the new rows of a renamed table"
+          description: >-
+            No rule matches the new name of the table. Its new rows can still be published for as long as MySQL keeps
+            their binlog. Run "outbox-relay status" to see which table it is, add a rule for the table, and reload the
+            relay.
           runbook: docs/runbook.md#outboxrelaytablerenamed
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytablerenamed
       - alert: OutboxRelayKeysParked
@@ -430,7 +560,12 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} dead-letters every row of {{ $value }} keys"
+          summary: "Relay {{ $labels.source }} is sending every row of {{ $value }} keys to the dead-letter topic"
+          description: >-
+            Each of these keys has a pending dead letter, so its later rows are held back to keep them in order.
+            Consumers receive nothing for these keys, but other keys are still being published. Correct the cause that
+            "outbox-relay status" reports, and run "outbox-relay fix" before the retention of the dead-letter topic
+            ends.
           runbook: docs/runbook.md#outboxrelaykeysparked
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaykeysparked
       - alert: OutboxRelayRowsFailed
@@ -443,7 +578,11 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} rows of {{ $labels.table }} are marked as failed"
+          summary: "{{ $value }} rows in {{ $labels.table }} are marked as failed"
+          description: >-
+            The relay could not publish these rows, so it skipped them or sent them to the dead-letter topic. They are
+            still in the table, but consumers have not received them. Run "outbox-relay status" for the cause and the
+            command that publishes them.
           runbook: docs/runbook.md#outboxrelayrowsfailed
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrowsfailed
       - alert: OutboxRelayHaltSkipped
@@ -461,7 +600,10 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "an operator skipped a halt of the relay {{ $labels.source }} ({{ $labels.reason }})"
+          summary: "An operator skipped a halt of relay {{ $labels.source }} ({{ $labels.reason }})"
+          description: >-
+            The relay continued without the rows that caused the halt, so those rows may be missing from their topics.
+            Run "outbox-relay status" for the commands that publish or discard them.
           runbook: docs/runbook.md#outboxrelayhaltskipped
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayhaltskipped
       - alert: OutboxRelayTransactionsDropped
@@ -489,7 +631,12 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} gave up transactions that may have had outbox rows"
+          summary: >-
+            Relay {{ $labels.source }} continued past lost or skipped transactions that may have had outbox rows
+          description: >-
+            MySQL and Kafka may now disagree. Usually a MySQL failover lost transactions that the relay had already
+            read, so Kafka may have events that no longer exist in MySQL. Find the transactions in the log of the relay,
+            and tell the owners of the consumers. This alert clears by itself after 10 minutes.
           runbook: docs/runbook.md#outboxrelaytransactionsdropped
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytransactionsdropped
       - alert: OutboxRelayMarkingAbandoned
@@ -516,7 +663,11 @@ groups:
         for: 1m
         labels: {severity: ticket}
         annotations:
-          summary: "the relay {{ $labels.source }} left rows unmarked for good ({{ $labels.reason }})"
+          summary: >-
+            Relay {{ $labels.source }} has stopped trying to mark or delete some published rows ({{ $labels.reason }})
+          description: >-
+            No rows are lost, because these rows are already in Kafka. However, they are still pending in their table.
+            Run "outbox-relay status" to see the cause, and then "outbox-relay fix" to mark or delete them.
           runbook: docs/runbook.md#outboxrelaymarkingabandoned
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingabandoned
       - alert: OutboxRelaySourceWarning
@@ -526,7 +677,22 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} may miss or reorder rows ({{ $labels.check }})"
+          summary: >-
+            {{ if eq $labels.check "login" -}}
+            MySQL refuses new logins from relay {{ $labels.source }}
+            {{- else -}}
+            Relay {{ $labels.source }} has a warning about its MySQL server ({{ $labels.check }})
+            {{- end }}
+          description: >-
+            {{ if eq $labels.check "login" -}}
+            No rows are lost, and the relay keeps publishing for as long as its open connections last. Publishing would
+            stop at the next reconnect or restart, so do not restart the relay. Run "outbox-relay status" to see why
+            the login fails. Correct the password, the account or the certificate, and then reload the relay.
+            {{- else -}}
+            A check of the server's settings, replication or outbox tables found a problem. Depending on the problem,
+            rows may be delayed, missed or published out of order. Run "outbox-relay status" to see the problem and its
+            fix. Afterwards, run "outbox-relay verify" to confirm that no row is missing from Kafka.
+            {{- end }}
           runbook: docs/runbook.md#outboxrelaysourcewarning
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaysourcewarning
       - alert: OutboxRelayRecordsNearExpiry
@@ -535,7 +701,11 @@ groups:
           or max by (namespace, source) (outbox_relay:rows_held{alertname="OutboxRelayRecordsNearExpiry"})
         labels: {severity: page}
         annotations:
-          summary: "records of the relay {{ $labels.source }} are near their topic's retention or timestamp limit"
+          summary: "Records of relay {{ $labels.source }} are close to the age at which Kafka deletes or rejects them"
+          description: >-
+            A record that is older than the retention of its topic can be deleted before consumers read it, and Kafka
+            rejects a record that is older than the timestamp limit of its topic. Run "outbox-relay status" to see the
+            topic and the limit. Raise that limit, or set kafka.timestamp to publish and restart the relay.
           runbook: docs/runbook.md#outboxrelayrecordsnearexpiry
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrecordsnearexpiry
       - alert: OutboxRelayServerRestored
@@ -548,7 +718,13 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "the server of the relay {{ $labels.source }} has lost published events, or reuses their ids"
+          summary: >-
+            The MySQL server of relay {{ $labels.source }} has lost events that were already published, or reuses their
+            ids
+          description: >-
+            This usually follows a restore or a failover. New rows can get the ids of events that are already in Kafka,
+            so consumers that deduplicate by id could drop them. Run "outbox-relay status", and run the SQL that it
+            prints to raise AUTO_INCREMENT. Then tell the owners of the consumers which events were undone.
           runbook: docs/runbook.md#outboxrelayserverrestored
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayserverrestored
 
@@ -562,7 +738,11 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "no instance of the relay {{ $labels.source }} responds"
+          summary: "Relay {{ $labels.source }} is down: Prometheus cannot scrape any of its instances"
+          description: >-
+            Unless only the scrape is broken, nothing is being published. New rows wait in MySQL, and are safe for as
+            long as MySQL keeps them and their binlog. Read the end of the log to see why the relay stopped, and start
+            it again with the same name and checkpoint. If you retired this relay, silence this alert for 7 days.
           runbook: docs/runbook.md#outboxrelaydown
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaydown
       - alert: OutboxRelayNoMetrics
@@ -570,7 +750,11 @@ groups:
         for: 5m # a new Prometheus evaluates this before its first scrape
         labels: {severity: page}
         annotations:
-          summary: "no relay was scraped for 10 minutes"
+          summary: "Prometheus has not scraped any outbox-relay for 10 minutes"
+          description: >-
+            Either every relay is down or the scrape is broken, so the other alerts cannot tell you whether events are
+            being published. Check that a relay is running, and that Prometheus lists it as a target. With the Helm
+            chart, check that podMonitor.labels matches the podMonitorSelector of Prometheus.
           runbook: docs/runbook.md#outboxrelaynometrics
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaynometrics
       - alert: OutboxRelayRestarting
@@ -580,7 +764,11 @@ groups:
           )
         labels: {severity: page}
         annotations:
-          summary: "the relay {{ $labels.source }} keeps restarting"
+          summary: "Instance {{ $labels.instance }} of relay {{ $labels.source }} keeps restarting"
+          description: >-
+            The instance has restarted more than 3 times in 15 minutes. The relay resumes from its checkpoint each time,
+            but events can arrive late or twice. Read the end of the previous log to see why the process exited, and
+            check whether it ran out of memory or failed a liveness probe.
           runbook: docs/runbook.md#outboxrelayrestarting
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayrestarting
 
@@ -599,6 +787,10 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "events of {{ $labels.table }} are missing, reordered or long overdue, or cannot be checked"
+          summary: "Events from {{ $labels.table }} are missing, out of order or overdue, or cannot be checked"
+          description: >-
+            This alert comes from "outbox-relay watch", which checks your existing publisher. Consumers may be missing
+            events. Read the output of watch, which lists the affected rows or explains why watch cannot read MySQL or
+            Kafka. If rows are missing, have the publisher send them again.
           runbook: docs/runbook.md#outboxrelaywatch
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaywatch

@@ -13,8 +13,9 @@ type rule struct {
 
 	Labels      struct{ Severity string }
 	Annotations struct {
-		Runbook string
-		URL     string `yaml:"runbook_url"`
+		Summary, Description, Runbook string
+
+		URL string `yaml:"runbook_url"`
 	}
 }
 

@@ -255,6 +255,9 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 		if slices.Contains(pages, strings.TrimPrefix(r.Alert, "OutboxRelay")) && r.Labels.Severity != "page" {
 			t.Errorf("%s means that delivery has stopped or rows are lost, but does not page", r.Alert)
 		}
+		if r.Annotations.Summary == "" || r.Annotations.Description == "" {
+			t.Errorf("%s needs a summary and a description", r.Alert)
+		}
 		if !strings.HasSuffix(r.Annotations.URL, "/runbook.md#"+strings.ToLower(r.Alert)) {
 			t.Errorf("%s has the runbook_url %q", r.Alert, r.Annotations.URL)
 		}
@@ -281,26 +284,65 @@ func TestTheAlertOfWatch(t *testing.T) {
 	testRules(t, deploy+"prometheus-rules.yaml", tests...)
 }
 
+// annotationTest returns a promtool test that expects one page about the relay orders, with this text.
+func annotationTest(relays map[string]series, alert string, labels tree, summary, description string) tree {
+	anchor := "runbook.md#outboxrelay" + strings.ToLower(alert)
+	labels["source"], labels["severity"] = "orders", "page"
+
+	test := ruleTest(relays, alert, "orders")
+	test["alert_rule_test"] = []tree{{"eval_time": "70m", "alertname": "OutboxRelay" + alert, "exp_alerts": []tree{{
+		"exp_labels": labels,
+		"exp_annotations": tree{
+			"summary": summary, "description": description,
+			"runbook": "docs/" + anchor, "runbook_url": "file:///usr/share/doc/outbox-relay/" + anchor,
+		},
+	}}}}
+	return test
+}
+
 func TestTheStallAlertNamesItsTopics(t *testing.T) {
 	t.Parallel()
-	test := ruleTest(map[string]series{
+	const (
+		kept = "The relay keeps the waiting rows, and publishes them as soon as their topic works again.\n"
+		step = `Run "outbox-relay status" for the cause, such as a broker outage or a missing topic, ACL or schema.`
+	)
+	oneTopic := annotationTest(map[string]series{
 		"orders": {
 			"stalled_topics": one, "stall_blocks_others": zero, "stall_room_bytes": "1048576x70",
 			`stalled_rows topic="oder"`: "12x70", `stalled_age_seconds topic="oder"`: "600x70",
 			"binlog_retention_seconds": "7200x70",
 		},
-		"billing": {`stalled_rows topic="oder"`: one, `stalled_age_seconds topic="other"`: one},
-	}, "TopicStalled", "orders")
-	test["alert_rule_test"] = []tree{{"eval_time": "70m", "alertname": "OutboxRelayTopicStalled", "exp_alerts": []tree{{
-		"exp_labels": tree{"source": "orders", "severity": "page"},
-		"exp_annotations": tree{
-			"summary": "the relay orders cannot publish to a topic", "runbook": "docs/runbook.md#outboxrelaytopicstalled",
-			"runbook_url": "file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytopicstalled",
-			"description": "oder has waited 10m 0s, with 12 rows.\n" +
-				"The other topics are flowing. Room: 1MiB. Binlog headroom: 2h 0m 0s.",
+		"billing": {`stalled_rows topic="oder"`: one, `stalled_age_seconds topic="other"`: one, "stall_blocks_others": one},
+	}, "TopicStalled", tree{}, "Relay orders cannot publish to one or more Kafka topics",
+		"Topic oder has been waiting for 10m 0s (rows: 12).\nOther topics are still being published.\n"+kept+
+			"The spool has room for another 1MiB of waiting rows.\n"+
+			"MySQL keeps the binlog of these rows for another 2h 0m 0s.\n"+step)
+
+	noBroker := annotationTest(map[string]series{
+		"orders": {
+			"stalled_topics": one, "stall_blocks_others": one, "binlog_retention_seconds": "30x70", "lag_seconds": "50x70",
 		},
-	}}}}
-	testRules(t, deploy+"prometheus-rules.yaml", test)
+	}, "TopicStalled", tree{}, "Relay orders cannot publish to any Kafka topic",
+		"All topics have stopped. Check first whether the Kafka brokers are up.\n"+kept+
+			"MySQL may have purged the binlog of these rows, so do not restart or reload the relay.\n"+step)
+	testRules(t, deploy+"prometheus-rules.yaml", oneTopic, noBroker)
+}
+
+func TestARefusedLoginIsNotPagedAsMissedRows(t *testing.T) {
+	t.Parallel()
+	warning := func(check, summary, description string) tree {
+		relays := map[string]series{"orders": {`source_warnings check="` + check + `"`: one}}
+		return annotationTest(relays, "SourceWarning", tree{"check": check}, summary, description)
+	}
+	testRules(t, deploy+"prometheus-rules.yaml",
+		warning("login", "MySQL refuses new logins from relay orders",
+			"No rows are lost, and the relay keeps publishing for as long as its open connections last. Publishing would "+
+				`stop at the next reconnect or restart, so do not restart the relay. Run "outbox-relay status" to see why `+
+				"the login fails. Correct the password, the account or the certificate, and then reload the relay."),
+		warning("table_missing", "Relay orders has a warning about its MySQL server (table_missing)",
+			"A check of the server's settings, replication or outbox tables found a problem. Depending on the problem, "+
+				`rows may be delayed, missed or published out of order. Run "outbox-relay status" to see the problem and its `+
+				`fix. Afterwards, run "outbox-relay verify" to confirm that no row is missing from Kafka.`))
 }
 
 func TestTheChartsAlertsCoverOnlyItsRelease(t *testing.T) {
