@@ -96,9 +96,25 @@ func TestReleasedValuesRenderTheSameObjects(t *testing.T) {
 
 func TestTheChartPassesHelmLintWithoutWarnings(t *testing.T) {
 	t.Parallel()
-	out, err := helm(t, os.DevNull, "lint", "--strict", chart, asPair).CombinedOutput()
-	if err != nil || regexp.MustCompile(`(?i)symbolic link|warn`).Match(out) {
-		t.Errorf("%v:\n%s", err, out)
+	for _, args := range [][]string{{"lint", "--strict", chart}, {"lint", "--strict", chart, asPair}} {
+		out, err := helm(t, os.DevNull, args...).CombinedOutput()
+		if err != nil || regexp.MustCompile(`(?i)symbolic link|warn`).Match(out) {
+			t.Errorf("helm %q: %v:\n%s", args, err, out)
+		}
+	}
+}
+
+func TestTheChartListsTheMissingKeysOfTheConfiguration(t *testing.T) {
+	t.Parallel()
+	for config, want := range map[string]string{
+		`{}`: "set config.name, config.kafka, config.source, config.tables;",
+
+		`{"name": "a", "kafka": {}, "source": {}}`:                    "set config.tables;",
+		`{"name": "a", "kafka": {}, "sources": [{"tables": []}, {}]}`: "set config.tables;",
+		`{"name": "a", "kafka": {}, "sources": [{"tables": []}]}`:     "kind: Deployment",
+	} {
+		out, _ := helm(t, os.DevNull, "template", "orders", chart, "--set-json=config="+config).CombinedOutput()
+		contains(t, string(out), want)
 	}
 }
 

@@ -57,8 +57,31 @@
 {{- end }}
 {{- end }}
 
+{{/*
+Takes a configuration, and fails if a required key is missing. The schema cannot require these keys, because
+"helm lint" would then fail on the default values.
+*/}}
+{{- define "outbox-relay.requireKeys" -}}
+{{- $required := list "name" "kafka" }}
+{{- if not .sources }}
+  {{- $required = concat $required (list "source" "tables") }}
+{{- end }}
+{{- range .sources }}
+  {{- if not (hasKey . "tables") }}{{ $required = append $required "tables" }}{{ end }}
+{{- end }}
+
+{{- $missing := list }}
+{{- range uniq $required }}
+  {{- if not (hasKey $ .) }}{{ $missing = append $missing (print "config." .) }}{{ end }}
+{{- end }}
+{{- with $missing }}
+  {{- fail (printf "set %s; the chart's README.md has an example" (join ", " .)) }}
+{{- end }}
+{{- end }}
+
 {{/* The configuration file. It refuses values that would lose the checkpoint or expose a password. */}}
 {{- define "outbox-relay.config" -}}
+{{- include "outbox-relay.requireKeys" (.Values.config | default dict) }}
 {{- $dir := "/var/lib/outbox-relay" }}
 {{- $address := printf ":%d" (int .Values.port) }}
 {{- $defaults := dict "http" (dict "address" $address) "limits" (dict "spool_dir" $dir) }}
