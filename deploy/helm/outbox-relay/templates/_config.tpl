@@ -72,7 +72,7 @@ Takes a configuration, and fails if a required key is missing. The schema cannot
 
 {{- $missing := list }}
 {{- range uniq $required }}
-  {{- if not (hasKey $ .) }}{{ $missing = append $missing (print "config." .) }}{{ end }}
+  {{- if kindIs "invalid" (index $ .) }}{{ $missing = append $missing (print "config." .) }}{{ end }}
 {{- end }}
 {{- with $missing }}
   {{- fail (printf "set %s; the chart's README.md has an example" (join ", " .)) }}
