@@ -48,6 +48,9 @@ func addressProblem(address string, kind addressKind) (problem, hint string) {
 	if kind == mysqlAddress && isSocket(address) {
 		return "", ""
 	}
+	if kind == mysqlAddress && strings.ContainsAny(address, "/@=;?") {
+		return "is neither host:port nor a URL", "write mysql://USER@HOST:PORT, or host:port alone"
+	}
 	if strings.ContainsAny(address, "/@=;?") {
 		return "is not host:port", "write host:port alone, without scheme, user or path"
 	}

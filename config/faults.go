@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -72,7 +73,7 @@ type Faults struct {
 func (f *Faults) Error() string {
 	var b strings.Builder
 	b.WriteString("configuration")
-	if f.File != "" {
+	if f.File != "" && f.File != os.DevNull {
 		b.WriteString(" " + quote.Terminal(f.File))
 	}
 	if len(f.List) == 1 {

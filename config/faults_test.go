@@ -29,7 +29,7 @@ func TestFaults(t *testing.T) {
 		{"dash for underscore", "on-halt: wait", nil, nil,
 			[]string{`on-halt: unknown key (line 4) - did you mean "on_halt"?`}},
 		{"key of another section", "log: {compression: lz4}", nil, nil,
-			[]string{`log.compression: unknown key (line 4) - did you mean "kafka.compression"?`}},
+			[]string{`log.compression: unknown key (line 4) - this key belongs in another section: kafka.compression`}},
 		{"key like no other", "zzzzzzzzzzz: 1", nil, nil, []string{"zzzzzzzzzzz: unknown key (line 4)"}},
 		{"key in a list", "tables:\n  - table: a.b\n    tpoic: x", nil, nil,
 			[]string{`tables[0].tpoic: unknown key (line 4) - did you mean "topic"?`}},
@@ -37,13 +37,13 @@ func TestFaults(t *testing.T) {
 
 		// Missing
 		{"empty sections", "source:\nkafka: {}\ntables: []", nil, nil, []string{
-			"source.address: missing (line 1) - the MySQL server, such as db1:3306",
-			"source.user: missing (line 1) - the MySQL user of the relay",
+			"source.address: missing (line 1) - set it to the MySQL server, such as db1:3306",
+			"source.user: missing (line 1) - set it, or put the user in the address: mysql://USER@HOST",
 			"tables: missing (line 2) - name at least one outbox table",
-			"kafka.brokers: missing (line 3) - one or more brokers, such as k1:9092",
+			"kafka.brokers: missing (line 3) - list one or more brokers, such as k1:9092",
 		}},
 		{"null value", "source: {address: 'db1:3306', user: }", nil, nil,
-			[]string{"source.user: missing (line 1) - the MySQL user of the relay"}},
+			[]string{"source.user: missing (line 1) - set it, or put the user in the address: mysql://USER@HOST"}},
 		{"rule without table", "tables:\n  - topic: a", nil, nil, []string{"tables[0].table: missing (line 3) - write schema.table"}},
 		{"preset none without templates", "tables: [{table: a.b, preset: none}]", nil, nil, []string{
 			"tables[0].topic: missing (line 2) - preset none has no topic of its own",
@@ -114,8 +114,8 @@ func TestFaults(t *testing.T) {
 			[]string{`kafka.brokers[1]: "k2:0" has no valid port (line 6) - use 1 to 65535`}},
 		{"no host", "source: {address: ':3306', user: relay}", nil, nil, []string{`source.address: ":3306" has no host (line 1) - write host:port`}},
 		{"user in it", "source: {address: 'relay@db1:3306', user: relay}", nil, nil,
-			[]string{"source.address: the value (hidden, it may contain a password) is not host:port (line 1)" +
-				" - write host:port alone, without scheme, user or path"}},
+			[]string{"source.address: the value (hidden, it may contain a password) is neither host:port nor a URL " +
+				"(line 1) - write mysql://USER@HOST:PORT, or host:port alone"}},
 		{"list as text", "http: {address: 'a:1,b:2'}", nil, nil,
 			[]string{`http.address: "a:1,b:2" contains a comma (line 4) - write one address`}},
 		{"http", "http: {address: '97330'}", nil, nil,
@@ -145,11 +145,12 @@ func TestFaults(t *testing.T) {
 		{"SASL user alone", "kafka: {brokers: ['k1:9092'], sasl: {user: a}}", nil, nil,
 			[]string{"kafka.sasl: has a user or password but no mechanism (line 3) - set kafka.sasl.mechanism"}},
 		{"SASL without password", "kafka: {brokers: ['k1:9092'], sasl: {mechanism: plain, user: a}}", nil, nil,
-			[]string{"kafka.sasl.password: missing (line 3) - or password_file or password_command; for oauthbearer the token"}},
+			[]string{"kafka.sasl.password: missing (line 3) - set password, password_file or password_command; " +
+				"with oauthbearer, the password is the token"}},
 		{"SASL without user", "kafka: {brokers: ['k1:9092'], sasl: {mechanism: plain, password: a}}", nil, nil,
-			[]string{"kafka.sasl.user: missing (line 3) - plain needs one"}},
+			[]string{"kafka.sasl.user: missing (line 3) - the mechanism plain needs a user"}},
 		{"Kerberos without keytab", "kafka: {brokers: ['k1:9092'], sasl: {mechanism: GSSAPI, user: a}}", nil, nil,
-			[]string{"kafka.sasl.kerberos.keytab: missing (line 3) - gssapi needs one"}},
+			[]string{"kafka.sasl.kerberos.keytab: missing (line 3) - the mechanism gssapi needs a keytab file"}},
 		{"keytab alone", "kafka: {brokers: ['k1:9092'], sasl: {kerberos: {keytab: k}}}", nil, nil,
 			[]string{"kafka.sasl.kerberos: has no effect (line 3) - set mechanism: gssapi, or drop it"}},
 
@@ -196,7 +197,7 @@ func TestFaults(t *testing.T) {
 			"kafka.create_topics.configs.a: kafka.create_topics.configs can only be set in the file (--set kafka.create_topics.configs.a) - write it there",
 			"log: is a section (--set log) - name one key of it",
 			"name.x: name has no keys of its own (--set name.x)",
-			"lacks = (--set loglevel) - write --set key=value",
+			"has no equals sign (--set loglevel) - write --set key=value",
 		}},
 		{"all layers at once", "nmae: x\nlog: {level: loud}", []string{
 			"OUTBOX_RELAY__HTTP__ADDRESS=-",
@@ -292,13 +293,13 @@ func TestAliasesThatMultiplyEndSoon(t *testing.T) {
 	}
 }
 
-func TestEmptyFileLacksWhatIsRequired(t *testing.T) {
+func TestAnEmptyFileIsReportedAsEmpty(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{"", "# only a comment\n", "---\n"} {
 		_, err := config.Load(config.Options{File: write(t, text)})
 		var faults *config.Faults
-		if !errors.As(err, &faults) || len(faults.List) != 4 ||
-			!strings.Contains(err.Error(), ": 4 errors\n  source.address: missing - ") {
+		if !errors.As(err, &faults) || len(faults.List) != 1 ||
+			!strings.Contains(err.Error(), `: the file is empty - write it with "outbox-relay init `) {
 			t.Errorf("%q gave %v", text, err)
 		}
 	}

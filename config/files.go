@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os/exec"
+
+	"outbox-relay/internal/support/tlsfault"
 )
 
 // FileFaults finds what cannot be used of the files and programs that give
@@ -22,7 +24,7 @@ func (c *Config) FileFaults(kafka bool) []Fault {
 		if _, err := t.Config("localhost"); err != nil {
 			advice := &valueError{err.Error(), "make the file readable by the relay's user"}
 			if !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrNotExist) {
-				advice.hint = "check that this is the right file"
+				advice.hint = tlsfault.FileRemedy(path, err, "check that this is the right file")
 			}
 			errors.As(err, &advice)
 			faults = append(faults, c.Fault(path, advice.message, advice.hint))

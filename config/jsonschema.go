@@ -41,6 +41,7 @@ func JSONSchema() []byte {
 		section.describeLike(top["source"])
 	}
 	top["tables"].Items.Properties["poison"].describeLike(top["poison"])
+	top["tables"].Items.Type = append(top["tables"].Items.Type, "string") // a bare table name
 	top["sources"].Items.Properties["tables"].Items = top["tables"].Items
 	text, err := json.MarshalIndent(root, "", "  ")
 	if err != nil {

@@ -27,7 +27,7 @@ func (c *collector) kerberos(s *SASL) {
 	}
 
 	if s.Kerberos.Keytab == "" {
-		c.missing("kafka.sasl.kerberos.keytab", "gssapi needs one")
+		c.missing("kafka.sasl.kerberos.keytab", "the mechanism gssapi needs a keytab file")
 	}
 	c.check(kerberosPrincipal.MatchString(s.User), "kafka.sasl.user", "write one such as relay@EXAMPLE.COM",
 		"must be a Kerberos principal")

@@ -63,6 +63,10 @@ func load(o Options, only *regexp.Regexp) (*Config, error) {
 	}
 	file := map[string]any{}
 	maps.Copy(file, c.parseFile(text))
+	if hasNoKeys := len(c.origins) == 0 && len(c.found) == 0; hasNoKeys && only == nil && !o.overridesRules() {
+		c.add("", `write it with "outbox-relay init `+usualArguments+` > FILE", which leaves it empty if it fails`,
+			"the file is empty")
+	}
 	// Each layer notes its origins over those of the layer before.
 	layers := []map[string]any{file, c.fromEnv(file, o.Env), c.fromSets(file, o.Sets)}
 	merged := koanf.New(".")
@@ -139,19 +143,31 @@ func (c *collector) readFile(o Options) (path string, text []byte) {
 		case err == nil:
 			return path, textfile.Decode(text)
 		case errors.Is(err, fs.ErrNotExist) && named == "":
+		case errors.Is(err, fs.ErrNotExist):
+			c.add("", `correct the path, or write the file with "outbox-relay init"`, "reading the file: %v", err)
+			return path, nil
 		default:
-			c.add("", "", "reading the file: %v", err)
+			c.add("", "pass a file that this user can read with --config", "reading the file: %v", err)
 			return path, nil
 		}
 	}
-	hint := fmt.Sprintf("pass --config, set %s, or write one of %s", fileVariable, strings.Join(candidates, ", "))
+	hint := fmt.Sprintf(`pass one with --config or %s, or write one with "outbox-relay init %s > outbox-relay.yaml"; `+
+		"run and check also accept these arguments instead of a file", fileVariable, usualArguments)
 	if anyHasPrefix(o.Env, EnvPrefix) {
-		hint += "; to run without a file, set " + EnvPrefix + "TABLES=schema.table"
+		hint += "; to use only environment variables, also set " + EnvPrefix + "TABLES=schema.table"
 	}
-	if !slices.ContainsFunc(o.Env, ruleVariable.MatchString) && !slices.ContainsFunc(o.Sets, ruleSet.MatchString) {
-		c.add("", hint, "no file found")
+	if !o.overridesRules() {
+		c.add("", hint, "no file found at %s", strings.Join(candidates, " or "))
 	}
 	return "", nil
+}
+
+// usualArguments are those of init and run, for the errors about a missing or empty file.
+const usualArguments = "DATABASE.TABLE --mysql mysql://USER@HOST --brokers HOST:9092"
+
+// overridesRules reports whether the environment or --set provides a rule, so that no file is needed.
+func (o Options) overridesRules() bool {
+	return slices.ContainsFunc(o.Env, ruleVariable.MatchString) || slices.ContainsFunc(o.Sets, ruleSet.MatchString)
 }
 
 func anyHasPrefix(list []string, prefix string) bool {

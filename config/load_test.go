@@ -222,10 +222,11 @@ func TestFileLookup(t *testing.T) {
 		}
 	}
 	for want, o := range map[string]config.Options{
-		"configuration: no file found - pass --config, set OUTBOX_RELAY__CONFIG_FILE, or write one of " +
-			absent: {Search: []string{absent}},
-		"configuration " + absent + ": reading the file: open " + absent +
-			": no such file or directory": {File: absent, Search: []string{first}},
+		"configuration: no file found at " + absent + " - pass one with --config or OUTBOX_RELAY__CONFIG_FILE, " +
+			`or write one with "outbox-relay init DATABASE.TABLE --mysql mysql://USER@HOST --brokers HOST:9092 > ` +
+			`outbox-relay.yaml"; run and check also accept these arguments instead of a file`: {Search: []string{absent}},
+		"configuration " + absent + ": reading the file: open " + absent + ": no such file or directory - " +
+			`correct the path, or write the file with "outbox-relay init"`: {File: absent, Search: []string{first}},
 	} {
 		_, err := config.Load(o)
 		var faults *config.Faults

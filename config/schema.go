@@ -1,10 +1,10 @@
 package config
 
 import (
-	"cmp"
 	"encoding"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 )
@@ -103,34 +103,37 @@ func suggest(t reflect.Type, name string) string {
 			best, bestDistance = f.name, 1
 		}
 	}
-	if best == "" {
-		best = elsewhere(reflect.TypeFor[Config](), "", plain)
+	if t == reflect.TypeFor[Table]() && plain == "name" {
+		best, bestDistance = "table", 1
 	}
-	if best == "" {
-		return ""
+
+	// The exact name of a key in another section is better evidence than a distant resemblance to one in this section.
+	places := placesOf(reflect.TypeFor[Config](), "", plain)
+	const mostPlaces = 3
+	switch {
+	case best != "" && (bestDistance <= 1 || len(places) == 0 || len(places) > mostPlaces):
+		return `did you mean "` + best + `"?`
+	case slices.Contains(places, plain):
+		return "this key belongs at the top level"
+	case len(places) > 0:
+		return "this key belongs in another section: " + strings.Join(places, " or ")
 	}
-	return `did you mean "` + best + `"?`
+	return ""
 }
 
-// elsewhere returns the one path at which a key of that name exists, or "" if
-// there is none or more than one.
-func elsewhere(t reflect.Type, path, name string) string {
-	found := ""
+// placesOf returns the paths within section t at which a key with this name is valid.
+func placesOf(t reflect.Type, path, name string) (places []string) {
 	for _, f := range fieldsOf(t) {
-		p := join(path, f.name)
-		hit := ""
-		switch {
+		switch at := join(path, f.name); {
 		case f.name == name:
-			hit = p
+			return []string{at}
 		case isSection(f.typ):
-			hit = elsewhere(f.typ, p, name)
+			places = append(places, placesOf(f.typ, at, name)...)
+		case f.name == "tables": // the other list, sources, only repeats the keys of source
+			places = append(places, placesOf(f.typ.Elem(), at+"[0]", name)...)
 		}
-		if hit != "" && found != "" {
-			return ""
-		}
-		found = cmp.Or(found, hit)
 	}
-	return found
+	return places
 }
 
 // distance is the Levenshtein distance in bytes.

@@ -77,7 +77,7 @@ func (c *collector) registryLogin(r *SchemaRegistry) {
 	c.tokenEndpoint(path, r.User, &r.OAuth)
 	if r.Auth != "bearer" {
 		c.check(r.OAuth.TokenURL == "", path+".token_url", "set auth: bearer", "has no effect")
-		c.check(r.User != "" || r.Password.Empty(), path+".user", "basic authentication needs one", "missing")
+		c.check(r.User != "" || r.Password.Empty(), path+".user", "basic authentication needs a user", "missing")
 		return
 	}
 	c.require(!r.Password.Empty(), path+".password", "or password_file or password_command: the token or client secret")

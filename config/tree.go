@@ -101,6 +101,8 @@ func (c *collector) value(n *yaml.Node, t reflect.Type, path string) any {
 	case !isSection(t) && t.Kind() != reflect.Map && t.Kind() != reflect.Slice && c.misread(n, path):
 	case null:
 		return c.null(n, t, path)
+	case t == reflect.TypeFor[Table]() && n.Kind == yaml.ScalarNode: // a bare name, as in tables: [shop.outbox]
+		return map[string]any{"table": n.Value}
 	case isSection(t) || t.Kind() == reflect.Map:
 		return c.mapping(n, t, path)
 	case isSectionList(t):

@@ -60,8 +60,8 @@ func (c *collector) source(s *Source, path string) {
 		}
 		return path + "." + key
 	}
-	c.addresses(path+".address", s.Addresses, mysqlAddress, "the MySQL server, such as db1:3306")
-	c.require(s.User != "", path+".user", "the MySQL user of the relay")
+	c.addresses(path+".address", s.Addresses, mysqlAddress, "set it to the MySQL server, such as db1:3306")
+	c.require(s.User != "", path+".user", "set it, or put the user in the address: mysql://USER@HOST")
 	c.secret(path, &s.Password)
 	c.tls(at("tls"), &s.TLS)
 	c.start(at("start"), s.Start)
@@ -92,7 +92,7 @@ func (c *collector) table(t *Table, path string) {
 
 func (c *collector) kafka(k *Kafka) {
 	if len(k.Brokers) > 0 || !c.withoutKafka {
-		c.addresses("kafka.brokers", k.Brokers, brokerAddress, "one or more brokers, such as k1:9092")
+		c.addresses("kafka.brokers", k.Brokers, brokerAddress, "list one or more brokers, such as k1:9092")
 	}
 	c.duration("kafka.linger", k.Linger, 0, time.Minute)
 	c.duration("kafka.transaction_timeout", k.TransactionTimeout, time.Second, 15*time.Minute)
@@ -112,9 +112,10 @@ func (c *collector) kafka(k *Kafka) {
 			"has a user or password but no mechanism")
 	case m == MechanismMSKIAM, m == mechanismGSSAPI:
 	case k.SASL.Password.Empty():
-		c.missing("kafka.sasl.password", "or password_file or password_command; for oauthbearer the token")
+		c.missing("kafka.sasl.password",
+			"set password, password_file or password_command; with oauthbearer, the password is the token")
 	case k.SASL.User == "" && m != "oauthbearer":
-		c.missing("kafka.sasl.user", m+" needs one")
+		c.missing("kafka.sasl.user", "the mechanism "+m+" needs a user")
 	}
 }
 

@@ -30,8 +30,8 @@ func TestAnExpiredClientCertificateIsCalledExpired(t *testing.T) {
 		{"bad certificate", valid(2998, 2999), "which is valid only from 2998-01-02"},
 		{"protocol version not supported", valid(2000, 2001), "supports neither"},
 		{"unknown certificate", valid(2000, 2999), "certificate (unknown certificate)"},
-		{"certificate required", &tls.Config{}, "demands a certificate"},
-		{"certificate required", nil, "demands a certificate"},
+		{"certificate required", &tls.Config{}, "requires a client certificate"},
+		{"certificate required", nil, "requires a client certificate"},
 	} {
 		err := &net.OpError{Op: "remote error", Err: errors.New("tls: " + c.alert)}
 		if f, found := tlsfault.Find(err, "kafka.tls", "kafka.brokers", c.own); !found || !strings.Contains(f.What, c.want) {

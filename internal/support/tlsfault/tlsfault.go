@@ -40,7 +40,8 @@ func Find(err error, key, hosts string, own *tls.Config) (Fault, bool) {
 				"or add that authority to the present file", key)}, true
 	case errors.As(err, &name):
 		return Fault{"host_name", fmt.Sprintf("is not for the host %s%s", name.Host, names(name.Certificate)),
-			fmt.Sprintf("use a name of the certificate in %s, have the certificate issued for this host, or set %s.mode to verify-ca, which does not look at names", hosts, key)}, true
+			fmt.Sprintf("use one of the certificate's host names in %s, have the certificate issued for this host, "+
+				"or set %s.mode to verify-ca, which does not check host names", hosts, key)}, true
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return Fault{"expired", validity(invalid.Cert), "have the server's certificate renewed, or correct the clock of this host"}, true
 	case errors.As(err, &invalid):
@@ -72,7 +73,8 @@ func alert(text, key string, own *tls.Config) Fault {
 		return Missing(key)
 	}
 	return Fault{"client_certificate", "refuses the client's certificate (" + text + ")",
-		fmt.Sprintf("check that the authority which signed %s.cert is among those that the server trusts, and that it is for clients and has not expired", key)}
+		fmt.Sprintf("check that the server trusts the authority that signed %s.cert, "+
+			"and that the certificate allows client authentication and has not expired", key)}
 }
 
 // Expired returns the fault that the client's own certificate has expired or is not valid yet, if that is so. A
@@ -100,9 +102,19 @@ func NoSuite(key string) Fault {
 // EnableSuite is the remedy of NoSuite that fits any server.
 const EnableSuite = "enable TLS 1.3 or a suite with ECDHE on the server"
 
+// FileRemedy returns what to do if err says that a client certificate does not belong to its key, and otherwise the
+// given remedy. key is the section of the configuration. crypto/tls has no type for this error.
+func FileRemedy(key string, err error, otherwise string) string {
+	if !strings.Contains(err.Error(), "does not match public key") {
+		return otherwise
+	}
+	return fmt.Sprintf("%s.cert and %[1]s.key do not belong together; "+
+		"if you are renewing the certificate, replace both files", key)
+}
+
 // Missing is the fault that the server demands a certificate of the client and none is configured.
 func Missing(key string) Fault {
-	return Fault{"client_certificate", "demands a certificate of the client", fmt.Sprintf("set %s.cert and %s.key", key, key)}
+	return Fault{"client_certificate", "requires a client certificate", fmt.Sprintf("set %s.cert and %s.key", key, key)}
 }
 
 func signer(c *x509.Certificate) string {
@@ -121,7 +133,7 @@ func names(c *x509.Certificate) string {
 		list = append(list, ip.String())
 	}
 	if len(list) == 0 {
-		return " and names none"
+		return " and lists no host names"
 	}
 	return " but for " + strings.Join(list, ", ")
 }
