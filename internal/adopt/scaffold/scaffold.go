@@ -13,6 +13,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
 
@@ -169,7 +170,8 @@ func (p *Proposal) add(ctx context.Context, c *mysqlconn.Conn, name binlog.Table
 	case optional && !t.looksLikeOutbox():
 		return nil, errNoOutbox
 	case len(t.columns) == 0:
-		return nil, errors.New("it does not exist, or this user has no SELECT privilege on it")
+		return nil, fmt.Errorf("it does not exist, or this user has no SELECT privilege on it; "+
+			"to create it, run: outbox-relay schema --minimal --table %s | mysql", quote.Shell(name.String()))
 	}
 	p.tables = append(p.tables, t)
 

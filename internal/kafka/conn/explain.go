@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/base64"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -40,6 +41,11 @@ func (e *Error) Error() string { return e.what + "; " + e.remedy }
 
 // Advice implements problem.Adviser.
 func (e *Error) Advice() problem.Steps { return problem.Hint(e.remedy) }
+
+// LoginFailed reports whether the broker was reached, but did not accept the relay's way of authenticating.
+func (e *Error) LoginFailed() bool {
+	return slices.Contains([]string{"login", "mechanism", "no_login", "client_certificate"}, e.Cause)
+}
 
 // Unwrap returns the cause. Its text can hold what a broker said, which can hold secrets.
 func (e *Error) Unwrap() error { return e.Err }
@@ -123,7 +129,8 @@ func explain(o *Options, l *Link, addr string, err error) *Error {
 		return explained("other_cluster", fmt.Sprintf("%s %s", at, other),
 			"start that cluster's brokers, or correct kafka.brokers and the brokers' advertised.listeners")
 	case errors.As(err, &setting):
-		return explained("setting", fmt.Sprintf("connecting to %s: %s", at, setting), "check "+setting.key)
+		return explained("setting", fmt.Sprintf("connecting to %s: %s", at, setting),
+			tlsfault.FileRemedy(setting.key, setting.err, "check "+setting.key))
 	case errors.As(err, &dns):
 		return explained("dns", fmt.Sprintf("Kafka host %q cannot be found: %s", dns.Name, dns.Err),
 			"check kafka.brokers and the brokers' advertised.listeners")
@@ -167,7 +174,7 @@ func explainTLS(l *Link, at string, err error) *Error {
 	case isClosed(err) && l.wantedCertificate() && isExpired:
 		return explained(expired.Kind, at+" "+expired.What, expired.Do)
 	case errors.As(err, &handshake) && (isClosed(err) || isRecord(err)):
-		return explained("no_tls", at+" has no TLS on this port but kafka.tls.mode requires it",
+		return explained("no_tls", at+" does not use TLS on this port, but kafka.tls.mode requires it",
 			"use its TLS port, or set kafka.tls.mode to disabled")
 	case errors.As(err, &handshake):
 		return explained("tls", fmt.Sprintf("%s: %s", at, handshake), "check kafka.tls and the broker's ssl settings")
@@ -199,14 +206,15 @@ func explainLogin(o *Options, l *Link, at string, err error) *Error {
 			"check the broker's clock, keytab and log, and kafka.sasl.kerberos.service_name")
 	case errors.Is(err, sarama.ErrSASLAuthenticationFailed), errors.As(err, &refused):
 		return explained("login",
-			fmt.Sprintf("%s refuses the login of user %q by %s: %s", at, o.SASL.User, o.SASL.Mechanism, said(err)),
+			fmt.Sprintf("%s refuses to authenticate user %q with %s: %s", at, o.SASL.User, o.SASL.Mechanism, said(err)),
 			"check kafka.sasl.user and "+cmp.Or(o.SASL.SecretKey, "kafka.sasl.password")+
 				", and that the user exists for this mechanism")
 	case errors.Is(err, sarama.ErrUnsupportedSASLMechanism):
+		offered := cmp.Or(l.offeredMechanisms(), "see sasl.enabled.mechanisms on the broker")
 		return explained("mechanism", fmt.Sprintf("%s does not offer the mechanism %s on this port", at, o.SASL.Mechanism),
-			"set kafka.sasl.mechanism to one of its sasl.enabled.mechanisms")
+			"set kafka.sasl.mechanism to one that the broker offers: "+offered)
 	case errors.Is(err, sarama.ErrIllegalSASLState) && o.SASL.Mechanism != "":
-		return explained("no_login", at+" has no SASL on this port", "use its SASL port, or remove kafka.sasl")
+		return explained("no_login", at+" does not use SASL on this port", "use its SASL port, or remove kafka.sasl")
 	}
 	return nil
 }
@@ -264,6 +272,30 @@ func (l *Link) wantedCertificate() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.socket != nil && l.socket.wanted.Load()
+}
+
+// offeredMechanisms returns the SASL mechanisms that the broker has listed, as kafka.sasl.mechanism spells them, or "".
+func (l *Link) offeredMechanisms() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.socket == nil || l.socket.session == nil {
+		return ""
+	}
+	return strings.ToLower(strings.Join(parseMechanisms(l.socket.session.handshake), ", "))
+}
+
+// parseMechanisms reads the list in a SaslHandshake response, which sarama drops when the response has an error. See
+// https://kafka.apache.org/protocol#The_Messages_SaslHandshake.
+func parseMechanisms(response []byte) (names []string) {
+	const listAt = 14 // after the length, the correlation id, the error code and the number of names
+	for rest := response[min(listAt, len(response)):]; len(rest) >= 2; {
+		end := 2 + int(binary.BigEndian.Uint16(rest))
+		if end > len(rest) {
+			break
+		}
+		names, rest = append(names, string(rest[2:end])), rest[end:]
+	}
+	return names
 }
 
 func (l *Link) encrypted() bool {

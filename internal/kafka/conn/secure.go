@@ -84,10 +84,15 @@ type session struct {
 	tail     []byte // the end of what was read since
 	lifetime time.Duration
 	renewed  bool
+
+	inHandshake bool   // the last call was SaslHandshake
+	handshake   []byte // the start of the response to that call
 }
 
 const (
-	authenticateCall = 36 // the number of the call
+	handshakeCall    = 17 // the number of the call
+	authenticateCall = 36 // likewise
+	maxHandshake     = 512
 	// A frame is its length i32, the number of the call i16, its version i16, and more.
 	callAt, callVersionAt = 4, 6
 	lifetimeSize          = 8
@@ -96,12 +101,16 @@ const (
 func (s *session) wrote(b []byte) {
 	s.settle()
 	s.tail = s.tail[:0]
+	s.inHandshake = len(b) >= callVersionAt && binary.BigEndian.Uint16(b[callAt:]) == handshakeCall
 	if len(b) >= callVersionAt+2 && binary.BigEndian.Uint16(b[callAt:]) == authenticateCall {
 		s.version = int16(binary.BigEndian.Uint16(b[callVersionAt:]))
 	}
 }
 
 func (s *session) read(b []byte) {
+	if s.inHandshake {
+		s.handshake = append(s.handshake, b[:min(len(b), maxHandshake-len(s.handshake))]...)
+	}
 	s.tail = append(s.tail, b...)
 	if n := len(s.tail) - (lifetimeSize + 1); n > 0 {
 		s.tail = append(s.tail[:0], s.tail[n:]...)

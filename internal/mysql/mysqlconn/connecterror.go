@@ -96,7 +96,8 @@ func (e *ConnectError) explain() (what, remedy string) {
 	case isTLS:
 		return "the certificate of " + server + " " + found.What, found.Do
 	case errors.As(e.Err, &setting):
-		return fmt.Sprintf("connecting to %s: %s", server, setting), "check " + setting.key
+		return fmt.Sprintf("connecting to %s: %s", server, setting),
+			tlsfault.FileRemedy(setting.key, setting.err, "check "+setting.key)
 	case errors.As(e.Err, &my):
 		what, remedy = e.refusal(my)
 		if e.earlier != nil {
@@ -112,7 +113,7 @@ func (e *ConnectError) explain() (what, remedy string) {
 			"to read the tablets, list each shard's mysqld under sources, and name the tables vt_KEYSPACE.TABLE; " +
 				"see docs/reference/servers.md#vitess"
 	case errors.Is(e.Err, errLoginResponse):
-		return fmt.Sprintf("%s takes no password for user %q without encryption", server, e.User),
+		return fmt.Sprintf("%s does not accept the password of user %q without encryption", server, e.User),
 			"set " + tlsMode + " to required or stricter"
 	case isClearText(e.Err):
 		return fmt.Sprintf("%s asks for the password of user %q in clear text, on a connection without TLS", server, e.User),
@@ -128,13 +129,13 @@ func (e *ConnectError) explain() (what, remedy string) {
 		return fmt.Sprintf("nothing listens at the MySQL address %s (connection refused)", e.Address),
 			"start the server or correct " + address
 	case isNoTLS(e.Err):
-		return server + " offers no TLS but " + tlsMode + " demands it",
+		return server + " does not support TLS, but " + tlsMode + " requires it",
 			"enable TLS on the server or set " + tlsMode + " to preferred or disabled"
 	case isTimeout(e.Err):
 		return server + " does not answer in time", "check the server, any firewall, and " + address
 	case inHandshake && (errors.Is(e.Err, errMySQL57) || strings.Contains(e.Err.Error(), "protocol version")):
 		return fmt.Sprintf("%s fails the TLS handshake: %v", server, e.Err),
-			"if it lacks TLS 1.2, as old builds of MySQL 5.7 do, upgrade it or set " + tlsMode + " to disabled"
+			"old builds of MySQL 5.7 do not support TLS 1.2; if this is one, upgrade it or set " + tlsMode + " to disabled"
 	case inHandshake && strings.Contains(e.Err.Error(), "tls: "):
 		return fmt.Sprintf("%s fails the TLS handshake: %v", server, e.Err), "check its tls_version and ssl_cipher"
 	case inHandshake, errors.Is(e.Err, mysql.ErrBadConn):
@@ -151,6 +152,11 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		if isIAMToken(e.password) {
 			return refuses + message, "check that the IAM policy allows rds-db:connect for this user and region, " +
 				"and that the account is IDENTIFIED WITH AWSAuthenticationPlugin"
+		}
+		hasCertificate := e.tls != nil && len(e.tls.Certificates) > 0 // which may replace the password
+		if strings.Contains(my.Message, "(using password: NO)") && !hasCertificate {
+			return refuses + "no password was given",
+				"export MYSQL_PASSWORD if you use --mysql, and otherwise set source.password or source.password_file"
 		}
 		return refuses + message,
 			"check source.user and " + cmp.Or(e.passwordKey, "source.password") + ", and " + e.requirements()
@@ -175,7 +181,7 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 	case mysql.ER_USER_LIMIT_REACHED, mysql.ER_TOO_MANY_USER_CONNECTIONS:
 		return refuses + message, "raise that limit with ALTER USER ... WITH"
 	case mysql.ER_CON_COUNT_ERROR:
-		return "has no connection left (max_connections)", "close some or raise the limit"
+		return "has too many connections (max_connections)", "close some connections or raise the limit"
 	}
 	return fmt.Sprintf("refuses the connection: error %d: %s", my.Code, message), "see the server's error log"
 }
