@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"os"
 	"regexp"
 	"strings"
 
@@ -23,14 +22,21 @@ func mayBeSecret(key, value string) bool {
 }
 
 // configFlags returns the flags that give a printed command this configuration, and the keys of the --set flags that
-// it leaves out because they may hold a secret.
+// it leaves out because they may hold a secret. Without a file, the command cannot do without such a setting, so it
+// takes the value from a shell variable instead.
 func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
-	named := a.file != "" || os.Getenv(config.EnvPrefix+"CONFIG_FILE") != ""
-	if named {
+	if a.namesFile() {
 		flags = " --config " + quote.Shell(setup.Absolute(cfg.File))
 	}
+
+	var server string
 	for _, set := range a.sets {
 		switch key, value, _ := strings.Cut(set, "="); {
+		case key == "source.address" && (a.mysql != "" || !hasFile(cfg) && mayBeSecret(key, value)):
+			server = mysqlFlags(cfg)
+		case mayBeSecret(key, value) && !hasFile(cfg):
+			word, _ := withoutSecret("set", set)
+			flags += " --set " + word
 		case mayBeSecret(key, value):
 			secret = append(secret, key)
 		case key == "http.address" && strings.HasSuffix(value, ":0"): // a random port leads nowhere
@@ -38,10 +44,27 @@ func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
 			flags += " --set " + quote.Shell(set)
 		}
 	}
-	if k := cfg.Checkpoint; named && hasRelativeFile(cfg) || a.anchored == cfg {
+
+	if k := cfg.Checkpoint; a.namesFile() && hasRelativeFile(cfg) || a.anchored == cfg {
 		flags += " --set " + quote.Shell("checkpoint.path="+setup.Absolute(k.Path)) // for pasting in another directory
 	}
-	return flags, secret
+	return server + flags, secret
+}
+
+// mysqlFlags returns --mysql, and a --set for everything else that its URL or DSN has provided, except the password.
+// It uses the parsed settings, because a connection string can contain a password in several places.
+func mysqlFlags(cfg *config.Config) string {
+	s := &cfg.Source
+	flags := " --mysql " + quote.Shell(strings.Join(s.Addresses, ","))
+	for _, part := range []struct{ key, value string }{
+		{"source.user", s.User}, {"source.tls.mode", s.TLS.Mode}, {"source.tls.ca", s.TLS.CA},
+		{"source.tls.cert", s.TLS.Cert}, {"source.tls.key", s.TLS.Key},
+	} {
+		if cfg.Fault(part.key, "", "").Origin == "--set source.address" {
+			flags += " --set " + quote.Shell(part.key+"="+part.value)
+		}
+	}
+	return flags
 }
 
 // adviceFor returns the options that direct printed commands to one source of cfg.

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/app/check"
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
 )
 
@@ -24,27 +25,24 @@ func (a *cli) checkCommand() *cobra.Command {
 	var source string
 	var topics []string
 	c := &cobra.Command{
-		Use:   "check",
-		Short: "Connect to everything and report what a run needs",
-		Long: `Check MySQL, Kafka and the local files, and report each requirement of a run with its remedy.
-On a terminal, the checks that passed are only counted; --all shows them.
+		Use:   "check [DATABASE.TABLE...]",
+		Short: "Check that MySQL, Kafka and the configuration are ready",
+		Long: `Check that MySQL, Kafka and the local files meet every requirement of the relay, and explain how to fix those
+that do not. check takes the same configuration file, or the same table, --mysql and --brokers, as "outbox-relay run".
 
-Once nothing fails, it ends with the lines that the file lacks of the recommended setup. They are not warnings.
+Each result is ok, warning (the relay works, but something is at risk), failed (the relay could not publish) or unknown
+(it could not be checked). When nothing fails, check also lists the settings that are recommended for production and
+missing from your file. These recommendations do not count as warnings.
 
-With --acls it prints only the commands that add the missing Kafka ACLs, for a pipe into sh. They take no access from
-other users. It exits 1 if it cannot ask Kafka, or cannot read the recent rows from which a rule takes its topics.
-To include topics that have no rows yet, give their full names with --topics.
+It only reads, so it is safe to use while the relay is running.
 
-Before you replace another sender, name its topics with --topics. About 100 rows that it has recently sent are then
-paired with their records, and the rules must give the same topic, partition, key, value and headers. Each difference
-is shown with the setting that fixes it; payloads are shown only on a terminal. This only reads, and needs Describe and
-Read on those topics.
-
-States: ok, warning (works, but something is at risk), failed (a run would not deliver), unknown (could not be checked).
-Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
+Exit codes: 0 nothing failed, 1 something failed, 64 usage error, 78 configuration error.`,
 		Example: `  outbox-relay check
-  outbox-relay check --topics 'orders.*'`,
-		Args: noArgs,
+  outbox-relay check shop.outbox_events --mysql mysql://relay@db1 --brokers k1:9092 --set source.start=snapshot
+  outbox-relay check --topics 'orders.*'
+  outbox-relay check --acls | sh -e
+  outbox-relay check --json | jq '.items[] | select(.state != "ok")'`,
+		Args: a.tableArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if err := parseTopics(c, topics); err != nil {
 				return usageError{err}
@@ -58,10 +56,17 @@ Exit codes: 0 nothing failed, 1 something failed, 64 usage, 78 configuration.`,
 			return a.check(source, topics, asJSON, all)
 		},
 	}
-	c.Flags().StringSliceVar(&topics, "topics", nil, oldTopicsUsage)
+	c.Flags().StringSliceVar(&topics, "topics", nil,
+		`the topics of your existing publisher, separated by commas; * matches anything.
+check compares about 100 recent rows with their records, and reports each difference with
+the setting that fixes it. Payloads are shown only on a terminal. This needs the ACLs
+Describe and Read on those topics`)
 	c.Flags().BoolVar(&asJSON, "json", false, "print the report as JSON")
-	c.Flags().BoolVar(&all, "all", false, "show the checks that passed on a terminal too")
-	c.Flags().BoolVar(&acls, "acls", false, "print only the commands that add the missing Kafka ACLs")
+	c.Flags().BoolVar(&all, "all", false, "list the checks that passed, which a terminal otherwise only counts")
+	c.Flags().BoolVar(&acls, "acls", false,
+		`print only the commands that add the missing Kafka ACLs. They take no access away from other
+users. To include topics that have no rows yet, pass their full names with --topics.
+Exits with 1 if it cannot ask Kafka, or cannot read the rows that determine the topics`)
 	sourceFlag(c, &source, "all if not given")
 	return c
 }
@@ -76,6 +81,15 @@ func (a *cli) check(source string, topics []string, asJSON, all bool) error {
 	var reports []checkReport
 	failed := false
 	recommended := check.Recommend(cfg, func(one *config.Config) setup.RunOptions { return a.adviceFor(cfg, one) })
+	heading := "Configuration file: " + quote.Terminal(describeFile(cfg))
+	if cfg.File == noFile { // the recommendations are lines to paste into a file
+		heading += `. For production, write one with "outbox-relay init".`
+		recommended = nil
+	}
+	if !asJSON {
+		fmt.Fprintln(a.out, heading)
+	}
+
 	overlaps, _ := app.CheckOverlaps(ctx, cfg.Each()) // check.Run reports a source that does not respond
 	for i, one := range asked {
 		report, err := check.Run(ctx, one, a.adviceFor(cfg, one))
@@ -132,8 +146,6 @@ func (a *cli) check(source string, topics []string, asJSON, all bool) error {
 	}
 	return err
 }
-
-const oldTopicsUsage = "compare with the old sender's records in these topics, with commas; * matches anything"
 
 func (a *cli) checkOldSender(ctx context.Context, cfg *config.Config, topics []string, payloads bool) []preflight.Item {
 	h := &historyCommand{cli: a}

@@ -39,7 +39,11 @@ func (a *cli) withRelay(source string, do func(*config.Config) error) error {
 		return do(cfg)
 	}
 	cfg = config.LoadEndpoint(config.Options{File: a.file, Env: os.Environ(), Sets: a.sets})
-	if cfg == nil {
+	faults, _ := errors.AsType[*config.Faults](invalid)
+	switch {
+	case cfg == nil && faults != nil && faults.File == "" && a.command.Name() == "status":
+		return a.withAnyRelay(invalid, do)
+	case cfg == nil:
 		return invalid
 	}
 	if _, _, err := fetchStatus(cfg); err != nil {
@@ -49,7 +53,27 @@ func (a *cli) withRelay(source string, do func(*config.Config) error) error {
 	return do(cfg)
 }
 
-// fetchStatus returns the parsed and the raw /status of the process that runs with this configuration.
+// withAnyRelay calls do for whichever relay answers at http.address. It is for commands that change nothing, when there
+// is no configuration at all. If no relay answers, the error wraps noConfig.
+func (a *cli) withAnyRelay(noConfig error, do func(*config.Config) error) error {
+	cfg := config.LoadEndpoint(config.Options{File: noFile, Env: os.Environ(), Sets: a.sets})
+	if cfg == nil {
+		return noConfig
+	}
+	cfg.Name = ""
+
+	err := do(cfg)
+	if err == nil || errors.Is(err, errReported) {
+		return err
+	}
+	if _, _, silent := fetchStatus(cfg); silent != nil {
+		return errors.Join(silent, noConfig)
+	}
+	return err
+}
+
+// fetchStatus returns the parsed and the raw /status of the process that runs with this configuration. If the
+// configuration has no name, any relay is accepted.
 func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 	address := cfg.HTTP.Address
 	r, err := callRelay(cfg.HTTP, http.MethodGet, "/status", nil, statusTimeout)
@@ -70,7 +94,7 @@ func fetchStatus(cfg *config.Config) (*relay.Overview, []byte, error) {
 		return nil, nil, fmt.Errorf("the program at http.address %s is not a relay (%s); "+
 			"correct http.address or stop that program", address, r.status)
 	}
-	if v.Name != cfg.Name {
+	if cfg.Name != "" && v.Name != cfg.Name {
 		return nil, nil, fmt.Errorf("the relay at http.address %s is called %q, but this configuration is for %q; "+
 			"give each relay its own http.address", address, v.Name, cfg.Name)
 	}

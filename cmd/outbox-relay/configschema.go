@@ -10,14 +10,14 @@ func (a *cli) configSchemaCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schema",
 		Short: "Print a JSON Schema of the configuration for editors",
-		Long: `Print a JSON Schema of the configuration. Editors use it to complete, explain and check keys when the
-configuration begins with this line:
+		Long: `Print a JSON Schema of the configuration. An editor can use the schema to complete, explain and
+validate your settings. To enable that, start the configuration file with this line:
 
   # yaml-language-server: $schema=outbox-relay.schema.json
 
-It reads nothing. Safe at any time.
+It reads no configuration and connects to no server.
 
-Exit codes: 0 printed, 64 usage.`,
+Exit codes: 0 success, 64 usage error.`,
 		Example: "  outbox-relay config schema > outbox-relay.schema.json",
 		Args:    noArgs,
 		RunE: func(*cobra.Command, []string) error {

@@ -65,7 +65,7 @@ func TestQuickStart(t *testing.T) {
 			t.Errorf("CI does not run %q", command)
 		}
 	}
-	m, k := sandbox.RunMySQL(t, sandbox.MySQLOptions{}), sandbox.RunKafka(t, sandbox.KafkaOptions{})
+	m, k := sandbox.RunMySQL(t, sandbox.MySQLOptions{NoGTIDs: true}), sandbox.RunKafka(t, sandbox.KafkaOptions{})
 	_, port, _ := net.SplitHostPort(m.Addr())
 	bin := t.TempDir()
 	path := []string{
@@ -88,8 +88,9 @@ func TestQuickStart(t *testing.T) {
 	}
 	shell(repository, install)
 	dir := t.TempDir()
-	out := shell(dir, quickStart+"wait $!")
-	holds(t, out, []string{" 0 failed", "delivered      1\n", "outbox-relay ends"})
+	out := shell(dir, quickStart)
+	holds(t, out, []string{"No problems", " 0 failed"})
+	holds(t, out, []string{"outbox-relay ends"})
 	record := map[string]string{}
 	for line := range strings.Lines(codeBlocks(readPage(t, "README.md"), "text")[1]) {
 		part, text, _ := strings.Cut(line, " ")
@@ -101,13 +102,16 @@ func TestQuickStart(t *testing.T) {
 
 	// The command for another relay also checks this one.
 	tryWatch := strings.NewReplacer("$ ", "", "...", "Change-me-1", "shop.outbox", "app.outbox_events",
-		"reader@db1", "outbox_relay@"+m.Addr(), "k1:9092", k.Addrs()[0])
+		"reader@db1", "app_relay@"+m.Addr(), "k1:9092", k.Addrs()[0])
 	out = shell(dir, tryWatch.Replace(codeBlocks(readPage(t, "README.md"), "console")[0]))
 	holds(t, out, []string{"delivered  1\nmissing    0\n"})
 
-	// A lost checkpoint loses no row.
+	// The file that init has written continues from the same checkpoint.
 	dir = filepath.Join(dir, "orders-relay")
 	const catchUp = "export MYSQL_PASSWORD=Change-me-1\noutbox-relay run --until-caught-up --timeout 2m\n"
+	holds(t, shell(dir, catchUp+"outbox-relay verify"), []string{"delivered      1\n"})
+
+	// A lost checkpoint loses no row.
 	out = shell(dir, `mysql -u root -e "INSERT INTO app.outbox_events SET aggregate_type = 'order', aggregate_id = '43',
   event_type = 'OrderPlaced', payload = JSON_OBJECT('total', 7), idempotency_key = UUID()"
 rm outbox-relay.checkpoint*

@@ -26,10 +26,10 @@ const (
 	exitConfiguration = 78
 )
 
-// usageError is a command line that cannot be understood.
+// usageError is a command line that cannot be understood. execute adds a pointer to the command's help.
 type usageError struct{ err error }
 
-func (e usageError) Error() string { return e.err.Error() + "; see outbox-relay --help" }
+func (e usageError) Error() string { return e.err.Error() }
 
 // errReported ends a command with exit 1 that has said already what is wrong.
 var errReported = errors.New("reported")

@@ -16,19 +16,21 @@ func (a *cli) fromDebeziumCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "from-debezium FILE",
 		Short: "Translate the configuration of a Debezium connector",
-		Long: `Translate the configuration of a Debezium MySQL connector with the Outbox Event Router. FILE is JSON from
-Connect's REST API, a properties file of Connect or Debezium Server, or a Strimzi manifest, of at most 4 MiB. The
-result goes to standard output, with comments on what was left out and why. Passwords are not copied.
+		Long: `Translate the configuration of a Debezium MySQL connector that uses the Outbox Event Router, and print the
+result. Comments in the output explain which settings were left out and why. Passwords are not copied.
 
-A connector that sets no converters uses its worker's, and they decide each key's partition. Pass the worker's
-configuration with --worker, or name the converters: string, json (without schemas), json-with-schema, or a class.
+FILE can be the JSON from Kafka Connect's REST API, a properties file of Kafka Connect or Debezium Server, or a Strimzi
+manifest. It may be up to 4 MiB in size.
 
-With --offset, the connector's stored offset becomes source.start. Stop the connector, then pass the JSON from
-GET /connectors/NAME/offsets or from Connect's offsets topic. Rows that Debezium published after that offset are
-published again; none is lost.
+If the connector sets no converters, it uses those of its worker, and the key converter determines each key's partition.
+In that case, pass the worker's configuration with --worker, or name the converters with the flags below.
 
-Exit codes: 0 translated, 1 nothing to translate, or a setting that affects records has no equivalent (it is named, and
-the result is still printed), 64 usage.`,
+It only reads the files that you pass, and connects to no server.
+
+Exit codes: 0 success, 1 there is nothing to translate, or the result was printed but a setting that affects the records
+has no equivalent, 64 usage error.`,
+		Example: `  outbox-relay config from-debezium connector.json > outbox-relay.yaml
+  outbox-relay config from-debezium connector.properties --offset offsets.json`,
 		Args: func(c *cobra.Command, args []string) error {
 			if len(args) != 1 {
 				return usageError{fmt.Errorf("%s takes one file, got %d", c.CommandPath(), len(args))}
@@ -37,10 +39,15 @@ the result is still printed), 64 usage.`,
 		},
 		RunE: func(_ *cobra.Command, args []string) error { return a.fromDebezium(in, args[0], worker, offset) },
 	}
-	c.Flags().StringVar(&offset, "offset", "", "file with the connector's stored offset")
-	c.Flags().StringVar(&worker, "worker", "", "file with the Connect worker's properties or its Strimzi manifest")
-	c.Flags().StringVar(&in.KeyConverter, "key-converter", "", "the worker's key converter")
-	c.Flags().StringVar(&in.ValueConverter, "value-converter", "", "the worker's value converter; may also be binary")
+	c.Flags().StringVar(&offset, "offset", "",
+		`a file with the connector's stored offset, which becomes source.start. Stop the
+connector, and then save the JSON from GET /connectors/NAME/offsets or from the
+offsets topic. Rows that Debezium published after that offset are published again,
+and no row is lost`)
+	c.Flags().StringVar(&worker, "worker", "", "a file with the Connect worker's properties or its Strimzi manifest")
+	c.Flags().StringVar(&in.KeyConverter, "key-converter", "",
+		"the worker's key converter: string, json (no schemas), json-with-schema or a class")
+	c.Flags().StringVar(&in.ValueConverter, "value-converter", "", "the worker's value converter: as above, or binary")
 	c.Flags().StringVar(&in.HeaderConverter, "header-converter", "", "the worker's header converter (default simple)")
 	return c
 }

@@ -19,14 +19,17 @@ func (a *cli) grantsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "grants",
 		Short: "Print the MySQL privileges and Kafka ACLs that this configuration needs",
-		Long: `Print the SQL that creates the MySQL account, and the commands that add the Kafka ACLs. They grant only
-what this configuration needs, and optional grants come last. With IAM it prints policies, and for Confluent Cloud the
-commands of its CLI. Fill in what is in <> yourself. The command connects to nothing.
+		Long: `Print the SQL that creates the relay's MySQL account, and the commands that add its Kafka ACLs. They grant only
+what this configuration needs, and the optional grants come last. Replace the placeholders in <angle brackets> before
+you run them. For AWS IAM the output contains policies, and for Confluent Cloud it contains commands for its CLI.
 
-On some clusters, such as MSK, a new ACL can lock other users out. "outbox-relay check --acls" asks the cluster, and
-prints only ACLs that cannot. The optional ACL on all consumer groups is printed as a comment.
+On some clusters, such as Amazon MSK, adding the first ACL to a topic or a group blocks all other users. There, use
+"outbox-relay check --acls" instead, which asks the cluster and prints only ACLs that block nobody. For the same reason,
+the optional ACL on all consumer groups is printed as a comment.
 
-Exit codes: 0 printed, 64 usage, 78 configuration.`,
+It reads the configuration and connects to no server.
+
+Exit codes: 0 success, 64 usage error, 78 configuration error.`,
 		Example: `  outbox-relay config grants
   outbox-relay config grants --mysql | sed "s/<password>/$(cat mysql.password)/" | mysql -u root`,
 		Args: noArgs,
@@ -55,9 +58,9 @@ Exit codes: 0 printed, 64 usage, 78 configuration.`,
 			return err
 		},
 	}
-	c.Flags().BoolVar(&onlyMySQL, "mysql", false, "print the statements for MySQL only")
-	c.Flags().BoolVar(&onlyKafka, "kafka", false, "print the commands for Kafka only")
-	c.Flags().BoolVar(&asJSON, "json", false, "print them as JSON")
+	c.Flags().BoolVar(&onlyMySQL, "mysql", false, "print only the SQL statements for MySQL")
+	c.Flags().BoolVar(&onlyKafka, "kafka", false, "print only the commands for Kafka")
+	c.Flags().BoolVar(&asJSON, "json", false, "print the privileges and ACLs as JSON")
 	sourceFlag(c, &source, "all if not given")
 	c.MarkFlagsMutuallyExclusive("mysql", "kafka")
 	return c

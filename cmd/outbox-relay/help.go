@@ -16,20 +16,6 @@ type guide struct {
 
 // guides are keyed by command name.
 var guides = map[string]guide{
-	"run": {
-		`  outbox-relay run --config /etc/outbox-relay/outbox-relay.yaml
-  outbox-relay run --dry-run --until-caught-up
-  outbox-relay run --set log.level=debug --no-standby`,
-		"reads the binlog or the tables, and writes records and checkpoints. With after_publish, and in poll mode, it\n" +
-			"also updates, deletes or archives outbox rows. It stands by while another relay of this name is active.",
-	},
-	"check": {
-		`  outbox-relay check
-  outbox-relay check --json | jq '.items[] | select(.state != "ok")'
-  outbox-relay check --acls | sh -e
-  outbox-relay check --source shard1`,
-		"reads from MySQL, Kafka and the files, and changes nothing. Safe while a relay runs.",
-	},
 	"status": {
 		`  outbox-relay status
   outbox-relay status --json | jq .lag_seconds`,
@@ -76,23 +62,16 @@ var guides = map[string]guide{
 	"config print": {
 		`  outbox-relay config print
   OUTBOX_RELAY__KAFKA__LINGER=5ms outbox-relay config print --set kafka.compression=zstd`,
-		"reads the configuration. Safe at any time.\n\nExit codes: 0 printed, 64 usage, 78 configuration.",
+		"combines the file, the environment and the flags as the relay would, and connects to no server.\n\n" +
+			"Exit codes: 0 success, 64 usage error, 78 configuration error.",
 	},
 	"config example": {
 		`  outbox-relay config example > outbox-relay.yaml`,
-		"reads nothing. Safe at any time.",
-	},
-	"config grants": {
-		touches: "reads the configuration. Safe at any time.",
-	},
-	"config from-debezium": {
-		`  outbox-relay config from-debezium connector.json > outbox-relay.yaml
-  outbox-relay config from-debezium connector.properties --offset offsets.json`,
-		"reads the files that it is given. Safe at any time.",
+		"reads no configuration and connects to no server.",
 	},
 	"version": {
 		`  outbox-relay version`,
-		"reads nothing. Safe at any time.",
+		"reads no configuration and connects to no server.",
 	},
 }
 

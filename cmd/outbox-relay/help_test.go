@@ -73,9 +73,9 @@ func printedHelp(t *testing.T, args ...string) (text string, listed []string) {
 
 func TestTheHelpFitsAScreenAndListsTheUsualCommands(t *testing.T) {
 	t.Parallel()
-	for _, args := range [][]string{{"--help"}, {"-h"}, {"help"}, {"--config", "a.yaml"}} {
+	for _, args := range [][]string{{"--help"}, {"-h"}, {"help"}, {}} {
 		text, listed := printedHelp(t, args...)
-		if want := strings.Fields("init check run status fix trace verify watch"); !slices.Equal(listed, want) {
+		if want := strings.Fields("schema init check run status fix trace verify watch"); !slices.Equal(listed, want) {
 			t.Errorf("%q lists %q, want %q", args, listed, want)
 		}
 		lines := strings.Split(text, "\n") // the last one is for the prompt

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -21,40 +22,32 @@ import (
 )
 
 func (a *cli) initCommand() *cobra.Command {
-	var mysql, brokers, source string
+	var source string
 	var topics, pending []string
 	var production bool
 	c := &cobra.Command{
 		Use:   "init DATABASE.TABLE...",
 		Short: "Print a configuration for existing outbox tables",
-		Long: `Inspect existing tables and print a configuration for them. The outbox tables of common frameworks are
-recognized; other rules are guessed from the column names. Polling or file positions are chosen if the server needs
-them.
+		Long: `Inspect your outbox tables and print a configuration for them. Save the output as outbox-relay.yaml, and then
+run "outbox-relay check". If you have no outbox table yet, create one with "outbox-relay schema".
 
-With --production it prints the recommended setup: the checkpoint in MySQL, the audit, no creation of topics, and rows
-DELETED a day after they were published. That cleanup is left out in poll mode, and if the table seems to have another
-sender. It chooses neither polling nor file positions, but names the server's setting to change, and exits 1.
-For a relay that already runs, keep its file, and add the lines that "outbox-relay check" prints.
+init recognizes the outbox tables of common frameworks. For other tables, it guesses a rule from the column names. If
+the server has no usable binlog or no GTIDs, init chooses polling or file positions. The relay is named after the table.
 
-A pattern such as 'tenant_%.outbox' stays in the rule, and so covers later tables, if all its tables get the same rule.
-Otherwise, and for 'shop.%', init lists those that look like an outbox, and warns that later ones are not published.
+Rows that the table shows as unpublished are published first. If init cannot select those rows, or cannot tell which
+rows your existing publisher has sent, it explains your choices. You can also decide with --set source.start=VALUE.
 
-The relay is named after the table. Rows that the table shows as unsent are published first. If they cannot be
-selected, init reports their number and exits 1. With --set source.start=... the start is your choice.
-If it cannot tell which rows your worker has sent, it exits 1 and prints a command for each answer.
+A pattern such as 'tenant_%.outbox' also covers tables that are created later, provided that all matching tables get
+the same rule. Otherwise init lists the tables that look like an outbox, and warns that later ones are not published.
 
-With --topics, it writes the rule that your present sender's records there prove: topic, key, value, headers and
-partitioner. It then compares the rule with them, as "check --topics" does, and exits 1 if something still differs.
-Without that flag it does not contact Kafka.
+Settings from --set, the environment and an explicit --config are copied to the output, except for rules. The brokers
+default to localhost:9092. Passwords are replaced by references to environment variables such as MYSQL_PASSWORD.
 
-Settings from --set, the environment and an explicit --config are kept, except for rules. Passwords are not printed:
-the result refers to environment variables such as MYSQL_PASSWORD, which init reads too.
+It reads the server's settings and a sample of each table, and changes nothing. On a terminal, it also shows the record
+that the newest row would become.
 
-It reads the server's settings and a sample of each table, and changes nothing. Safe at any time. On a terminal it also
-shows the record that the newest row would become.
-
-Exit codes: 0 printed, 1 failed or a table or the server needs a change or a choice (it is named, and the result is
-still printed), 64 usage, 78 configuration.`,
+Exit codes: 0 success, 1 init failed, or it printed a configuration but needs a change or a decision from you,
+64 usage error, 78 configuration error.`,
 		Example: `  outbox-relay init shop.outbox --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
   outbox-relay init shop.outbox --production --mysql mysql://relay@db1 --brokers k1:9092 > outbox-relay.yaml
   outbox-relay init 'tenant_%.outbox' --mysql mysql://relay@db1 --set source.mode=poll
@@ -75,7 +68,7 @@ still printed), 64 usage, 78 configuration.`,
 			if slices.ContainsFunc(a.sets, ruleSetting.MatchString) {
 				return usageError{errors.New("init writes the rules itself: edit its output instead of using --set tables")}
 			}
-			base, err := a.loadWithoutRules(operate.ProposeName(tables), mysql, brokers, source)
+			base, err := a.loadWithoutRules(operate.ProposeName(tables), source)
 			if err != nil {
 				return err
 			}
@@ -99,11 +92,18 @@ still printed), 64 usage, 78 configuration.`,
 			return a.explainProposal(proposed)
 		},
 	}
-	c.Flags().StringVar(&mysql, "mysql", "", "the server, as mysql://USER[:PASSWORD]@HOST[:PORT] or a DSN")
-	c.Flags().StringVar(&brokers, "brokers", "", "the Kafka brokers, with commas (default localhost:9092)")
-	c.Flags().StringSliceVar(&topics, "topics", nil, oldTopicsUsage)
-	c.Flags().StringArrayVar(&pending, "pending", nil, "the SQL condition of rows that the old sender has yet to send")
-	c.Flags().BoolVar(&production, "production", false, "print the recommended setup, which deletes published rows")
+	c.Flags().StringSliceVar(&topics, "topics", nil,
+		`the topics of your existing publisher, separated by commas; * matches anything.
+init writes a rule that reproduces their records, and exits with 1 if something
+still differs. Without this flag, init does not contact Kafka`)
+	c.Flags().StringArrayVar(&pending, "pending", nil,
+		"an SQL condition for the rows that your existing publisher has not sent yet")
+	c.Flags().BoolVar(&production, "production", false,
+		`print the production configuration: the checkpoint is stored in MySQL, the audit is on,
+topics are not created, and published rows are DELETED one day after their commit.
+Rows are not deleted in poll mode, or if the table seems to have another publisher.
+If the server has no usable binlog or no GTIDs, init says what to change and exits with 1.
+If the relay already runs, keep its file and add the lines that "outbox-relay check" prints`)
 	sourceFlag(c, &source, "needed if --config has several")
 	return c
 }
@@ -149,7 +149,7 @@ func parseTableNames(args []string) (tables []binlog.TableName, _ error) {
 	}
 	for _, arg := range args {
 		name, err := router.ParseTableName(arg)
-		if err != nil {
+		if err = cmp.Or(misplacedFile(arg), err); err != nil {
 			return nil, err
 		}
 		tables = append(tables, binlog.TableName(name))
@@ -162,19 +162,13 @@ var ruleSetting = regexp.MustCompile(`^(sources[][.\d]+)?tables`)
 
 // loadWithoutRules loads the settings that init and watch start from. It ignores the default files, one of which the
 // shell may just have emptied for the output of init.
-func (a *cli) loadWithoutRules(name, mysql, brokers, source string) (*config.Config, error) {
+func (a *cli) loadWithoutRules(name, source string) (*config.Config, error) {
 	o := config.Options{File: a.file, Search: []string{}, Env: os.Environ(), Sets: []string{"tables.0.table=any.table"}}
-	if a.file == "" && os.Getenv(config.EnvPrefix+"CONFIG_FILE") == "" {
+	if !a.namesFile() {
 		o.Env = slices.Insert(o.Env, 0, config.EnvPrefix+"KAFKA__BROKERS=localhost:9092")
-		if mysql == "" && len(a.sets) == 0 && os.Getenv(config.EnvPrefix+"SOURCE__ADDRESS") == "" {
+		if a.mysql == "" && !a.command.Flags().Changed("set") && os.Getenv(config.EnvPrefix+"SOURCE__ADDRESS") == "" {
 			return nil, usageError{fmt.Errorf("%s needs the server: pass --mysql mysql://USER@HOST", a.command.Name())}
 		}
-	}
-	if mysql != "" {
-		o.Sets = append(o.Sets, "source.address="+mysql)
-	}
-	if brokers != "" {
-		o.Sets = append(o.Sets, "kafka.brokers="+brokers)
 	}
 	o.Sets = append(o.Sets, a.sets...)
 	cfg, err := config.Load(o)
@@ -185,8 +179,8 @@ func (a *cli) loadWithoutRules(name, mysql, brokers, source string) (*config.Con
 	if err == nil {
 		cfg, err = chooseOne(cfg, source)
 	}
-	if err == nil && cfg.Source.Password.Empty() && cfg.Source.Auth != config.AuthAWSIAM {
-		cfg.Source.Password.Value = os.Getenv("MYSQL_PASSWORD")
+	if err == nil {
+		usePasswordVariable(cfg)
 	}
 	return cfg, err
 }

@@ -14,6 +14,7 @@ import (
 var (
 	passwordInAddress = regexp.MustCompile(`(?s)^([^:]*://[^:@]*|[^:@]*)(?::.*)?(@[^@]*)$`)
 	notInVariable     = regexp.MustCompile(`\W+`)
+	onlyReference     = regexp.MustCompile(`^\$\{env:\w+\}$`)
 )
 
 // printQuestions prints each answer as a whole command, on a line of its own.
@@ -66,7 +67,8 @@ func repeatedInit(flags *pflag.FlagSet) (command string, variables []string) {
 func withoutSecret(flag, value string) (word, variable string) {
 	key, setting, _ := strings.Cut(value, "=")
 	bare := passwordInAddress.ReplaceAllString(value, "$1$2")
-	isSecret := flag == "set" && !strings.HasSuffix(key, "_file") && mayBeSecret(key, setting)
+	refersToSecret := strings.HasSuffix(key, "_file") || onlyReference.MatchString(setting)
+	isSecret := flag == "set" && !refersToSecret && mayBeSecret(key, setting)
 
 	switch {
 	case flag == "mysql" && bare != value:

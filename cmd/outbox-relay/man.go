@@ -13,11 +13,11 @@ import (
 func (a *cli) manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "man", Short: "Print the manual page", Args: noArgs,
-		Long: `Print the manual page, in roff.
+		Long: `Print the help of all commands as one manual page, in roff format.
 
-It reads nothing. Safe at any time.
+It reads no configuration and connects to no server.
 
-Exit codes: 0 printed, 64 usage.`,
+Exit codes: 0 success, 64 usage error.`,
 		Example: "  outbox-relay man | man -l -",
 		RunE: func(c *cobra.Command, _ []string) error {
 			_, err := io.WriteString(a.out, manPage(c.Root()))
@@ -29,14 +29,17 @@ Exit codes: 0 printed, 64 usage.`,
 const manFooter = `.SH ENVIRONMENT
 .TP
 .B OUTBOX_RELAY__CONFIG_FILE
-The configuration file, unless \-\-config names one.
+The configuration file to use if \-\-config is not given.
+.TP
+.B MYSQL_PASSWORD
+The password for the server in \-\-mysql, unless another setting provides one.
 .TP
 .BI OUTBOX_RELAY__ SECTION__KEY
-Overrides a key of the file, as in OUTBOX_RELAY__LOG__LEVEL=debug.
+Overrides one setting of the file, as in OUTBOX_RELAY__LOG__LEVEL=debug.
 .SH FILES
 .TP
 .I ./outbox\-relay.yaml, /etc/outbox\-relay/outbox\-relay.yaml
-The default configuration is the first of these that exists. "outbox\-relay config example" lists its keys.
+The default configuration is the first of these that exists. "outbox\-relay config example" explains every setting.
 `
 
 // manPage renders the help of all commands as one page.
@@ -73,7 +76,7 @@ func manFlags(w io.Writer, c *cobra.Command) {
 		var one pflag.FlagSet
 		one.AddFlag(f)
 		name, usage, _ := strings.Cut(strings.TrimSpace(one.FlagUsages()), "  ")
-		fmt.Fprintf(w, ".TP\n.B %s\n%s\n", roff(name), roff(strings.TrimSpace(usage)))
+		fmt.Fprintf(w, ".TP\n.B %s\n%s\n", roff(name), roff(strings.Join(strings.Fields(usage), " ")))
 	})
 }
 

@@ -13,15 +13,13 @@ var usualCommands = []struct {
 	title string
 	names []string
 }{
-	{"Set up and run", []string{"init", "check", "run"}},
-	{"When something is wrong", []string{"status", "fix"}},
-	{"Find rows", []string{"trace", "verify", "watch"}},
+	{"Set up and run", []string{"schema", "init", "check", "run"}},
+	{"Monitor and repair", []string{"status", "fix", "trace", "verify", "watch"}},
 }
 
-const firstSteps = `Start with:
-  outbox-relay init DATABASE.TABLE --mysql mysql://USER@HOST \
-    --brokers HOST:9092 > outbox-relay.yaml
-  outbox-relay check && outbox-relay run`
+const firstSteps = `To publish a table without a configuration file:
+  MYSQL_PASSWORD=... outbox-relay run DATABASE.TABLE \
+    --mysql mysql://USER@HOST --brokers HOST:9092 --set source.start=snapshot`
 
 // overview returns the help of the root command, which fits a terminal of 80 by 24 characters.
 func overview(root *cobra.Command) string {
@@ -38,8 +36,7 @@ func overview(root *cobra.Command) string {
 		}
 	}
 	fmt.Fprintf(&b, "\n%s\n\n", firstSteps)
-	b.WriteString("\"outbox-relay COMMAND --help\" explains a command.\n")
-	b.WriteString("\"outbox-relay help all\" lists every command, and the flags that they share.\n")
+	b.WriteString("Add --help to a command for details. \"outbox-relay help all\" lists them all.\n")
 	return b.String()
 }
 

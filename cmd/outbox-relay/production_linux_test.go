@@ -36,9 +36,14 @@ func TestCheckLeadsFromTheQuickStartToProduction(t *testing.T) {
 	host, port, _ := net.SplitHostPort(m.Addr())
 	o.run(fmt.Sprintf("export MYSQL_HOST=%s MYSQL_TCP_PORT=%s KAFKA=%s", host, port, k.Addrs()[0]))
 
+	// The servers of "make dev" already have this account and this topic.
+	mysqlExec(t, m, "CREATE USER outbox_relay IDENTIFIED BY 'playground'")
+	sandbox.Require(t, k.CreateTopic(t.Context(), "outbox.event.order", 3, 0, nil))
+
 	blocks := codeBlocks(guideSection(t, "README.md", "Quick start"), "sh")
 	_, afterInstall, _ := strings.Cut(blocks[0], "\n")
-	o.run(afterInstall + blocks[1])
+	o.run(afterInstall + strings.Join(blocks[1:], "") + "outbox-relay run &")
+	o.awaitRole(o.http, "active")
 	o.insert("app")
 
 	const file = "orders-relay/outbox-relay.yaml"

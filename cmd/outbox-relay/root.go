@@ -18,7 +18,9 @@ import (
 type cli struct {
 	out, err io.Writer
 	file     string
-	sets     []string
+	sets     []string // the values of --set, after those that the shorthands stand for
+	mysql    string
+	brokers  string
 	command  *cobra.Command // the one that runs
 	level    slog.LevelVar
 	jsonLog  bool // log.format is json, as far as the configuration could be read
@@ -34,7 +36,11 @@ func execute(args []string, out, errOut io.Writer) (int, error) {
 	root := a.rootCommand()
 	useOverview(root)
 	root.SetArgs(args)
-	err := root.Execute()
+	command, err := root.ExecuteC()
+	err = a.referToFlags(err)
+	if errors.As(err, new(usageError)) {
+		err = fmt.Errorf("%w; see %s --help", err, command.CommandPath())
+	}
 	if failed := a.returnFiles(); err == nil {
 		err = failed
 	}
@@ -53,26 +59,36 @@ func (a *cli) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "outbox-relay",
 		Short: "Publish the rows of MySQL outbox tables to Kafka, in order per key",
-		Long: `outbox-relay publishes the rows of outbox tables to Kafka, keyed by aggregate id. It reads MySQL's binlog or
-polls the tables, and continues from its checkpoint after a crash.
+		Long: `outbox-relay publishes the rows of MySQL outbox tables to Kafka, in order for each key. It reads the rows from
+the binlog, or it polls the tables. After a crash it resumes from its last checkpoint.
 
 ` + firstSteps,
 		SilenceErrors: true, SilenceUsage: true, Version: versionLine(),
-		PersistentPreRun: func(c *cobra.Command, _ []string) { a.command = c },
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return usageError{fmt.Errorf("unknown command %q", args[0])}
-			}
-			return nil
+		PersistentPreRun: func(c *cobra.Command, _ []string) {
+			a.command = c
+			a.expandServerFlags()
 		},
-		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
+		Args: noArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if c.Flags().NFlag() > 0 { // a container's arguments replace "run", and exit code 0 would look like success
+				return usageError{errNoCommand}
+			}
+			return c.Help()
+		},
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetOut(a.out)
 	root.SetErr(a.err)
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	root.PersistentFlags().StringVar(&a.file, "config", "", "configuration file (default ./outbox-relay.yaml, then /etc/outbox-relay/outbox-relay.yaml)")
-	root.PersistentFlags().StringArrayVar(&a.sets, "set", nil, "set one key, as in --set kafka.linger=5ms; may be repeated")
+	root.SetFlagErrorFunc(flagError)
+
+	flags := root.PersistentFlags()
+	flags.StringVarP(&a.file, "config", "c", "",
+		"the configuration file (default ./outbox-relay.yaml, then /etc/outbox-relay/outbox-relay.yaml)")
+	flags.StringArrayVar(&a.sets, "set", nil, "override one setting, as in --set kafka.linger=5ms; may be repeated")
+	flags.StringVar(&a.mysql, "mysql", "",
+		"the MySQL server, as mysql://USER@HOST[:PORT] or a DSN; the password is read from MYSQL_PASSWORD")
+	flags.StringVar(&a.brokers, "brokers", "", "the Kafka brokers, as HOST:PORT, separated by commas")
+
 	addGroup(root, "When something is wrong", a.statusCommand(), a.fixCommand())
 	addGroup(root, "Set up", a.tableSchemaCommand(), a.initCommand(), a.configCommand(), a.checkCommand())
 	addGroup(root, "Run", a.runCommand(), a.pauseCommand(), a.resumeCommand(), a.switchModeCommand())
@@ -99,14 +115,6 @@ func yesFlag(c *cobra.Command, yes *bool, usage string) {
 	c.Flags().BoolVarP(yes, "yes", "y", false, usage)
 }
 
-// noArgs refuses arguments.
-func noArgs(c *cobra.Command, args []string) error {
-	if len(args) > 0 {
-		return usageError{fmt.Errorf("%s takes no argument, got %q", c.CommandPath(), args[0])}
-	}
-	return nil
-}
-
 // oneArg requires one argument that is not empty.
 func oneArg(usage string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
@@ -128,6 +136,9 @@ func (a *cli) loadChecked(check func(*config.Config) []config.Fault) (*config.Co
 			return check(cfg)
 		},
 	})
+	if err == nil && a.mysql != "" {
+		usePasswordVariable(cfg)
+	}
 	if err == nil {
 		err = a.locateCheckpoint(cfg)
 	}
@@ -153,12 +164,14 @@ func (a *cli) configCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "config",
 		Short: "Print the configuration, an example or the grants, or convert with from-debezium",
-		Args:  noArgs,
-		RunE:  func(c *cobra.Command, _ []string) error { return c.Help() },
+		Long: `Print the configuration, an example of one, or the privileges that it needs, or convert the configuration of a
+Debezium connector. To validate a configuration and test it against your servers, run "outbox-relay check".`,
+		Args: noArgs,
+		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
 	}
 	c.AddCommand(
 		&cobra.Command{
-			Use: "print", Short: "Print the effective configuration with secrets masked", Args: noArgs,
+			Use: "print", Short: "Print the effective configuration, with secrets masked", Args: noArgs,
 			RunE: func(*cobra.Command, []string) error {
 				cfg, err := a.load()
 				if err != nil {
@@ -169,7 +182,7 @@ func (a *cli) configCommand() *cobra.Command {
 			},
 		},
 		&cobra.Command{
-			Use: "example", Short: "Print a commented example", Args: noArgs,
+			Use: "example", Short: "Print an example configuration that explains every setting", Args: noArgs,
 			RunE: func(*cobra.Command, []string) error {
 				_, err := a.out.Write(config.Example())
 				return err

@@ -36,23 +36,30 @@ func (a *cli) runCommand() *cobra.Command {
 	var assumed []string
 	var timeout timeLimit
 	c := &cobra.Command{
-		Use:   "run",
+		Use:   "run [DATABASE.TABLE...]",
 		Short: "Publish outbox rows until stopped",
-		Long: `Publish outbox rows until stopped. On SIGTERM or SIGINT the relay waits for acknowledgements, saves the
-checkpoint and exits 0. After 20 s, or at a second signal, it exits 1. SIGHUP reloads tables, poison and log.level; a
-bad file changes nothing.
+		Long: `Publish the rows of your outbox tables to Kafka until the relay is stopped.
 
-To try your rules, use --dry-run. It prints the records that come after the checkpoint, or after source.start if there
-is none. It stores nothing, takes no leader lease, opens no HTTP port and exits at a halt.
+The settings come from the configuration file. To run without a file, pass the table, --mysql and --brokers. The relay
+is then named after the table, uses the default rule, and saves its checkpoint in the current directory. The first start
+also needs --set source.start=snapshot to publish the existing rows too, or --set source.start=latest for new rows only.
+"outbox-relay status" needs no arguments to find this relay, and the commands that it prints include your settings.
 
---sink stdout also prints records, but resumes after the previous stdout run. It has its own checkpoint and lease. Its
-first run starts from a copy of the Kafka run's checkpoint. Neither option keeps a row from reaching Kafka.
-A stdout run listens on http.address if that is free, and a Kafka run then cannot start: give it another port.
+On SIGTERM or SIGINT, the relay waits for Kafka's acknowledgements, saves its checkpoint and exits. If that takes more
+than 20 seconds, or if a second signal arrives, it exits with 1. On SIGHUP, it reloads the settings tables, poison and
+log.level. If the file is invalid, the relay keeps its current settings.
 
-Exit codes: 0 stopped cleanly, 1 frozen or other failure, 3 the source cannot continue, 4 poison row, 5 another relay
-of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits with 3 or 4 only under on_halt: exit,
---until-caught-up or --dry-run. With --until-caught-up, a stop by a signal exits with 1.`,
-		Args: noArgs,
+It reads the binlog or the tables, and writes records and checkpoints. With after_publish, and in poll mode, it also
+updates, deletes or archives outbox rows. While another relay with the same name is active, it waits as a standby.
+
+Exit codes: 0 stopped cleanly, 1 the relay froze or failed, 3 halted because of the source, 4 halted at a poison row,
+5 another relay is active (with --no-standby), 64 usage error, 78 configuration error. A halted relay exits only with
+on_halt: exit, --until-caught-up or --dry-run. Otherwise it waits for you to resolve the problem.`,
+		Example: `  outbox-relay run
+  outbox-relay run --config /etc/outbox-relay/outbox-relay.yaml
+  outbox-relay run shop.outbox_events --mysql mysql://relay@db1 --brokers k1:9092 --set source.start=snapshot
+  outbox-relay run --dry-run --until-caught-up`,
+		Args: a.tableArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if f.Sink != setup.SinkKafka && f.Sink != setup.SinkStdout {
 				return usageError{fmt.Errorf("--sink is kafka or stdout, not %q", f.Sink)}
@@ -68,12 +75,19 @@ of this name is active (--no-standby), 64 usage, 78 configuration. A halt exits 
 		},
 	}
 	flags := c.Flags()
-	flags.StringVar((*string)(&f.Sink), "sink", "kafka", "where records go: kafka, or stdout as JSON lines")
-	flags.BoolVar(&f.DryRun, "dry-run", false, "print records as JSON lines; store nothing and take no lease")
-	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false, "stop once the rows committed so far are published")
-	flags.Var(&timeout, "timeout", "with --until-caught-up, stop after this long and exit 1 with the reason")
-	flags.BoolVar(&f.NoStandby, "no-standby", false, "exit 5 instead of waiting while another relay is active")
-	flags.StringArrayVar(&assumed, "assume-columns", nil, "end a columns_unknown halt, which prints the value to use")
+	flags.StringVar((*string)(&f.Sink), "sink", "kafka",
+		`where to send the records: kafka, or stdout as JSON lines. A stdout run has its
+own checkpoint and lease, so it keeps no row from reaching Kafka. It starts from
+a copy of the Kafka run's checkpoint. Give it its own http.address, or the Kafka
+run cannot start`)
+	flags.BoolVar(&f.DryRun, "dry-run", false,
+		`try your rules: print the records after the checkpoint (or source.start) as JSON
+lines. A dry run stores nothing, takes no leader lease and opens no HTTP port`)
+	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false,
+		"exit once the rows committed so far are published; exit with 1 if interrupted")
+	flags.Var(&timeout, "timeout", "with --until-caught-up, exit with 1 after this long, and report the reason")
+	flags.BoolVar(&f.NoStandby, "no-standby", false, "exit with 5 instead of waiting while another relay is active")
+	flags.StringArrayVar(&assumed, "assume-columns", nil, "resolve a columns_unknown halt with the value that it prints")
 	return c
 }
 
@@ -151,11 +165,13 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 		default:
 			return err
 		}
-	} else {
-		log.Info("dry run: nothing is published, and the checkpoint is kept in memory only")
 	}
 	go systemd.Notify(ctx, members, log)
-	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each))
+	log.Info("outbox-relay starts", "name", cfg.Name, "version", v, "commit", c, "http", address, "sources", len(each),
+		"config", describeFile(cfg), "checkpoint", describeCheckpoint(cfg, f))
+	if f.DryRun {
+		log.Info("dry run: nothing is published, and the checkpoint is kept in memory only")
+	}
 	for _, journal := range journals {
 		go journal.Run(ctx) // nothing waits for it, because the status of a frozen relay may never return
 	}
@@ -177,6 +193,17 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 		return errors.New("stopped by a signal, so some rows may not be published yet; run the command again")
 	}
 	return err
+}
+
+// describeCheckpoint returns where the run saves its checkpoint. The path of a file is absolute.
+func describeCheckpoint(cfg *config.Config, f setup.RunOptions) string {
+	switch {
+	case f.DryRun:
+		return "none"
+	case len(cfg.Sources) > 0:
+		return "one for each source"
+	}
+	return setup.AbsoluteLocation(f.Identity(cfg))
 }
 
 // serve blocks until the server is closed.

@@ -14,16 +14,17 @@ func (a *cli) tableSchemaCommand() *cobra.Command {
 	var minimal bool
 	c := &cobra.Command{
 		Use:   "schema",
-		Short: "Print the CREATE TABLE for an outbox",
-		Long: `Print an outbox table that fits the outbox preset, after_publish and poll mode, on MySQL 5.7 or later and on
-MariaDB.
+		Short: "Print the CREATE TABLE statement for a new outbox table",
+		Long: `Print the CREATE TABLE statement for an outbox table that works with the default rule, on MySQL 5.7 or later
+and on MariaDB.
 
-Use --minimal unless you will mark rows or poll. It leaves out the columns and the index that only those need. That
-suits the cleanup of "init --production", under which a status would stay PENDING, and makes each INSERT cheaper.
+Use --minimal unless the relay will mark published rows or poll the table. The minimal table has no status columns and
+no index on them, which makes each INSERT cheaper. It suits the configuration of "init --production", which deletes rows
+without marking them.
 
-It reads no configuration and connects to nothing.
+It reads no configuration and connects to no server.
 
-Exit codes: 0 printed, 64 usage.`,
+Exit codes: 0 success, 64 usage error.`,
 		Example: `  outbox-relay schema --minimal | mysql shop
   outbox-relay schema --table shop.events`,
 		Args: noArgs,
@@ -36,7 +37,7 @@ Exit codes: 0 printed, 64 usage.`,
 			return err
 		},
 	}
-	c.Flags().StringVar(&table, "table", "outbox_events", "the table's name, or schema.table")
-	c.Flags().BoolVar(&minimal, "minimal", false, "recommended: leave out the columns and the index for marks and polling")
+	c.Flags().StringVar(&table, "table", "outbox_events", "the name of the table, as TABLE or DATABASE.TABLE")
+	c.Flags().BoolVar(&minimal, "minimal", false, "leave out what only marking and polling need (recommended)")
 	return c
 }

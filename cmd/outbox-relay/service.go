@@ -22,12 +22,12 @@ const filePatience = 10 * time.Second
 // reloadUnitCommand is the unit's ExecReload.
 func reloadUnitCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "reload-unit", Short: "Reload the relay of this systemd unit, and fail if it refuses", Args: noArgs,
-		Long: `This is the ExecReload of the systemd unit. Run "systemctl reload outbox-relay" instead.
+		Use: "reload-unit", Short: "Reload the relay of a systemd unit (used by systemctl reload)", Args: noArgs,
+		Long: `The systemd unit runs this command as its ExecReload. To reload the relay, run "systemctl reload outbox-relay".
 
-It reloads the unit's relay as SIGHUP does, and waits for the result. Safe at any time.
+It reloads the configuration as SIGHUP does, but also waits for the result.
 
-Exit codes: 0 reloaded, 1 refused or failed, 64 usage.`,
+Exit codes: 0 reloaded, 1 the reload was refused or failed, 64 usage error.`,
 		Example: "  outbox-relay reload-unit",
 		RunE:    func(*cobra.Command, []string) error { return systemd.RequestReload() },
 	}

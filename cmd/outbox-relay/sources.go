@@ -11,7 +11,7 @@ import (
 
 // sourceFlag adds --source, which chooses one of several sources.
 func sourceFlag(c *cobra.Command, source *string, otherwise string) {
-	c.Flags().StringVar(source, "source", "", "the name of one entry of sources; "+otherwise)
+	c.Flags().StringVar(source, "source", "", "the name of one of the configured sources; "+otherwise)
 }
 
 // loadSources loads the configuration. It also returns that of each relay that a command is about: all, or the one that
@@ -44,7 +44,8 @@ func chosen(cfg *config.Config, source string) ([]*config.Config, error) {
 		}
 		names = append(names, one.Name)
 	}
-	return nil, usageError{fmt.Errorf("--source %s is none of this configuration, which has %s", source, strings.Join(names, ", "))}
+	return nil, usageError{fmt.Errorf("--source %s is not in this configuration, which has %s",
+		source, strings.Join(names, ", "))}
 }
 
 func chooseOne(cfg *config.Config, source string) (*config.Config, error) {

@@ -14,7 +14,7 @@ var version, commit string
 
 func (a *cli) versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print version, commit and Go version", Args: noArgs,
+		Use: "version", Short: "Print the relay's version, its commit and the Go version", Args: noArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, err := fmt.Fprintln(a.out, versionLine())
 			return err

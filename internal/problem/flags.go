@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"regexp"
 	"strings"
 
 	"outbox-relay/internal/support/quote"
@@ -9,7 +10,7 @@ import (
 // Flags lead a printed command to the configuration and the checkpoint of one run. The packages that write steps do not
 // know the command line.
 type Flags struct {
-	Config string // --config and --set, quoted, each after a space
+	Config string // --mysql, --config and --set, in that order, quoted, each after a space
 	Source string // the value of --source; empty with only one source
 	Stdout bool   // the run has --sink stdout
 	DryRun bool
@@ -49,6 +50,9 @@ var Verbs = map[string]Verb{
 	"watch":               {Source: true},
 }
 
+// ruleSetting matches a --set of a rule in Flags.Config, with or without quotes.
+var ruleSetting = regexp.MustCompile(` --set (tables\S*|'tables('\\''|[^'])*')`)
+
 // Complete adds the flags to one whole command, if it is one of Verbs. Call it once for each command.
 func (f Flags) Complete(command string) string {
 	name, ok := verbOf(command)
@@ -56,6 +60,13 @@ func (f Flags) Complete(command string) string {
 		return command
 	}
 	verb, flags := Verbs[name], f.Config
+	if server, found := strings.CutPrefix(flags, " --mysql "); found && name == "config grants" {
+		flags = " --set source.address=" + server // there, --mysql selects the SQL statements
+	}
+	if name == "init" {
+		flags = ruleSetting.ReplaceAllString(flags, "") // init writes the rules itself, and refuses these
+	}
+
 	if f.Source != "" && verb.Source {
 		flags += " --source " + quote.Shell(f.Source)
 	}

@@ -1,0 +1,115 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"outbox-relay/config"
+	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/app/setup"
+)
+
+// The table arguments, --mysql and --brokers are shorthands for --set. They are expanded before a command runs, so that
+// loading, reloading and the printed commands only have to deal with cli.file and cli.sets.
+
+// noFile, as the value of --config, keeps a command from reading a default file, which may belong to another relay.
+const noFile = os.DevNull
+
+// tableArgs accepts tables as arguments, in place of a configuration file. Each table gets the default rule.
+func (a *cli) tableArgs(c *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	if slices.ContainsFunc(a.sets, func(set string) bool { return !strings.Contains(set, "=") }) {
+		return usageError{errors.New("--set takes KEY=VALUE, without spaces")} // the argument is probably that value
+	}
+	tables, err := parseTableNames(args)
+	if err != nil {
+		return usageError{err}
+	}
+	if a.namesFile() {
+		return usageError{fmt.Errorf("%s takes either a table or a configuration file, but not both; "+
+			"remove the table, or remove --config and %sCONFIG_FILE", c.Name(), config.EnvPrefix)}
+	}
+
+	var sets []string
+	if os.Getenv(config.EnvPrefix+"NAME") == "" { // relays with the same name would share one leader lease
+		sets = append(sets, "name="+operate.ProposeName(tables))
+	}
+	for i, table := range args {
+		sets = append(sets, fmt.Sprintf("tables.%d.table=%s", i, table))
+	}
+	a.file, a.sets = noFile, append(sets, a.sets...)
+	return nil
+}
+
+// expandServerFlags turns --mysql and --brokers into settings. An explicit --set comes later, and so it wins.
+func (a *cli) expandServerFlags() {
+	if a.brokers != "" {
+		a.sets = slices.Insert(a.sets, 0, "kafka.brokers="+a.brokers)
+	}
+	if a.mysql != "" {
+		a.sets = slices.Insert(a.sets, 0, "source.address="+a.mysql)
+	}
+}
+
+// namesFile reports whether the configuration file was chosen explicitly.
+func (a *cli) namesFile() bool {
+	return a.file != "" || os.Getenv(config.EnvPrefix+"CONFIG_FILE") != ""
+}
+
+func hasFile(cfg *config.Config) bool { return cfg.File != "" && cfg.File != noFile }
+
+// describeFile returns the absolute path of the configuration file, or "none".
+func describeFile(cfg *config.Config) string {
+	if !hasFile(cfg) {
+		return "none"
+	}
+	return setup.Absolute(cfg.File)
+}
+
+// usePasswordVariable takes the source's password from MYSQL_PASSWORD, unless the configuration provides one.
+func usePasswordVariable(cfg *config.Config) {
+	if cfg.Source.Password.Empty() && cfg.Source.Auth != config.AuthAWSIAM {
+		cfg.Source.Password.Value = os.Getenv("MYSQL_PASSWORD")
+	}
+}
+
+// referToFlags rewrites a configuration error so that it refers to the flags that the user has typed or can type,
+// instead of to the settings behind them.
+func (a *cli) referToFlags(err error) error {
+	noStart := a.file == noFile && a.checked != nil && a.checked.Source.Start == ""
+	if noStart && errors.As(err, new(setup.ConfigError)) {
+		return fmt.Errorf("%w; without a configuration file, use --set, as in --set source.start=snapshot", err)
+	}
+	faults, ok := errors.AsType[*config.Faults](err)
+	if !ok {
+		return err
+	}
+
+	for i := range faults.List {
+		f := &faults.List[i]
+		if a.mysql != "" && f.Origin == "--set source.address" {
+			f.Origin = "--mysql"
+		}
+		if a.brokers != "" && f.Origin == "--set kafka.brokers" {
+			f.Origin = "--brokers"
+		}
+
+		notGiven := f.Origin == "" && (faults.File == "" || faults.File == noFile)
+		switch {
+		case notGiven && (f.Path == "source.address" || f.Path == "source.user"):
+			f.Hint = "pass --mysql mysql://USER@HOST"
+		case notGiven && f.Path == "" && !slices.Contains([]string{"run", "check", "status"}, a.command.Name()):
+			f.Hint += `; if your relay runs without a file, "outbox-relay status" prints commands with its settings`
+		case notGiven && f.Path == "kafka.brokers":
+			f.Hint = "pass --brokers HOST:9092"
+		}
+	}
+	return err
+}

@@ -1,0 +1,94 @@
+package main
+
+import (
+	"io"
+	"regexp"
+	"strings"
+	"testing"
+
+	"outbox-relay/binlog"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/testkit/sandbox"
+)
+
+func TestThePrintedCommandsOfARelayWithoutAFileKeepItsSettingsButNoPassword(t *testing.T) {
+	t.Parallel()
+	for name, typed := range map[string]string{
+		"a URL":       "--mysql mysql://relay:hunter2@db1,db2?ssl-mode=required",
+		"a JDBC URL":  "--mysql jdbc:mysql://db1/shop?user=relay&password=hunter2",
+		"a DSN":       "--mysql relay:x@hunter2@unix(/run/mysql.sock)/shop",
+		"an address":  "--set source.address=mysql://relay:hunter2@db1",
+		"a plain URL": "--set source.address=mysql://relay@db1",
+		"a setting":   "--mysql mysql://relay@db1 --set source.password=hunter2",
+		"a file":      "--mysql mysql://relay@db1 --set source.password_file=/run/secret",
+		"a Kafka secret": "--mysql mysql://relay@db1 --set kafka.sasl.mechanism=plain --set kafka.sasl.user=relay " +
+			"--set kafka.sasl.password=hunter2",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := &cli{out: io.Discard, err: io.Discard}
+			run, args, err := a.rootCommand().Find(strings.Fields("run shop.a shop_%.b --brokers k1,k2 " + typed))
+			sandbox.Require(t, err)
+			sandbox.Require(t, run.ParseFlags(args))
+			sandbox.Require(t, run.ValidateArgs(run.Flags().Args()))
+			a.expandServerFlags()
+			cfg, err := a.load()
+			sandbox.Require(t, err)
+			complete := a.adviceFor(cfg, cfg).CompleteAdvice
+
+			for verb := range problem.Verbs {
+				wantCount(t, complete("outbox-relay "+verb), "hunter2", 0)
+			}
+			wantCount(t, complete("outbox-relay init shop.a"), "tables", 0)
+
+			elsewhere := newSite(t, "audit: {enabled: true}") // this file must not be read
+			const exports = "export MYSQL_PASSWORD=hunter2 KAFKA_SASL_PASSWORD=hunter2; "
+			elsewhere.types(0, exports+complete("outbox-relay config grants --mysql"))
+			printed := elsewhere.types(0, exports+"unset OUTBOX_RELAY__HTTP__ADDRESS; "+complete("outbox-relay config print"))
+			cfg.Checkpoint.Path = setup.Absolute(cfg.Checkpoint.Path)
+			masked := regexp.MustCompile(`password: .*`)
+			if want := string(config.Print(cfg)); masked.ReplaceAllString(printed, "") != masked.ReplaceAllString(want, "") {
+				t.Errorf("the printed command has the configuration\n%s\nwant\n%s", printed, want)
+			}
+		})
+	}
+}
+
+func TestARelayWithoutAFileIsRepairedWithTheCommandThatStatusPrints(t *testing.T) {
+	t.Parallel()
+	m, k := sandbox.SharedMySQL(t), sandbox.SharedKafka(t)
+	db, topic := m.NewDatabase(t), k.NewTopic(t, 1, nil)
+	mysqlExec(t, m, "CREATE TABLE "+db+".o "+outboxColumns)
+	s := newEmptySite(t)
+	s.write("outbox-relay.yaml", "this is another relay's file")
+	args := db + ".o --mysql mysql://relay:relay@" + m.Addr() + " --brokers " + k.Addrs()[0] +
+		" --set source.start=snapshot --set tables.0.topic=" + topic
+	name := operate.ProposeName([]binlog.TableName{{Schema: db, Name: "o"}})
+
+	s.types(0, "outbox-relay check "+args)
+	r := s.shell("exec outbox-relay run " + args)
+	elsewhere := &site{t: t, dir: t.TempDir(), http: s.http}
+	holds(t, elsewhere.types(0, "outbox-relay status --wait 25s"), []string{name + ": "})
+	r.awaitLog("config=none checkpoint=" + s.dir + "/outbox-relay.checkpoint")
+	elsewhere.types(exitConfiguration, "outbox-relay pause") // only status accepts any relay
+
+	mysqlExec(t, m, "INSERT INTO "+db+".o VALUES (1, 'a', NULL, 'e', '{}')")
+	s.awaitReadyz(r, 503, "halted")
+	status := elsewhere.types(1, "outbox-relay status")
+	wantCount(t, status+r.err.String(), "relay:relay", 0)
+	fix := regexp.MustCompile(`outbox-relay fix \w{8} --mysql .*`).FindString(status)
+	if fix == "" {
+		t.Fatalf("status prints no command to repair the row:\n%s", status)
+	}
+
+	mysqlExec(t, m, "UPDATE "+db+".o SET aggregate_id = 'corrected'")
+	elsewhere.types(0, "MYSQL_PASSWORD=relay "+fix+" --yes")
+	s.awaitReadyz(r, 200, "active")
+	holds(t, s.types(0, "outbox-relay verify "+args), []string{"delivered      1\n"})
+	if code := r.stop(); code != 0 {
+		t.Errorf("exit code %d after SIGTERM", code)
+	}
+}
