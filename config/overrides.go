@@ -43,7 +43,9 @@ func (c *collector) fromSets(file map[string]any, sets []string) map[string]any 
 		if !ok {
 			// What follows the key can be a secret behind a wrong sign.
 			key := path[:len(path)-len(strings.TrimLeft(path, "abcdefghijklmnopqrstuvwxyz0123456789_.[]"))]
-			c.found = append(c.found, Fault{Message: "has no equals sign", Origin: "--set " + key, Hint: "write --set key=value"})
+			c.found = append(c.found, Fault{
+				Message: "has no equals sign", Origin: "--set " + key, Hint: "write --set key=value",
+			})
 			continue
 		}
 		c.override(root, file, shownKey(path), value, "--set "+shownKey(path))

@@ -77,7 +77,8 @@ func TestFaultsOfSources(t *testing.T) {
 			"source.address: belongs to one source, and with sources this section only holds what they share (line 1) - move it into an entry of sources, or drop sources",
 			"source.server_id: belongs to one source,",
 		}},
-		"neither": {"{user: u}", "[]", nil, []string{"source.address: missing (line 1) - set it to the MySQL server, such as " +
+		"neither": {"{user: u}", "[]", nil, []string{"source.address: missing (line 1) - " +
+			"set it to the MySQL server, such as " +
 			"db1:3306"}},
 		"no name": {"{user: u}", "[{address: 'db2:3306'}]", nil,
 			[]string{"sources[0].name: missing (line 2) - a short name that stays"}},

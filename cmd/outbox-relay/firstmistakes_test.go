@@ -58,7 +58,7 @@ func TestAFirstMistakeLeadsToTheNextStep(t *testing.T) {
 	}{
 		{"name in a rule", strings.Replace(valid, "- table", "- name", 1), "config print", 78, `did you mean "table"?`},
 		{"an indented section", valid + "  audit: {enabled: true}", "config print", 78, "belongs at the top level"},
-		{"a rule's key at the top", valid + "after_publish: {action: mark}", "config print", 78, ": tables[0].after_publish"},
+		{"a key of a rule", valid + "after_publish: {action: mark}", "config print", 78, ": tables[0].after_publish"},
 		{"a key of several sections", valid + "user: u", "config print", 78, ": source.user or kafka.sasl.user"},
 		{"a bare table name", strings.Replace(valid, "- table:", "-", 1), "config print", 0, "table: a.b"},
 		{"a misspelled flag", "", "run --dryrun", 64, "(did you mean --dry-run?); see outbox-relay run --help"},

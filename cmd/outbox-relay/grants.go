@@ -19,9 +19,9 @@ func (a *cli) grantsCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "grants",
 		Short: "Print the MySQL privileges and Kafka ACLs that this configuration needs",
-		Long: `Print the SQL that creates the relay's MySQL account, and the commands that add its Kafka ACLs. They grant only
-what this configuration needs, and the optional grants come last. Replace the placeholders in <angle brackets> before
-you run them. For AWS IAM the output contains policies, and for Confluent Cloud it contains commands for its CLI.
+		Long: `Print the SQL that creates the relay's MySQL account, and the commands that add its Kafka ACLs. They grant
+only what this configuration needs, and the optional grants come last. Replace the placeholders in <angle brackets>
+before you run them. For AWS IAM the output contains policies, and for Confluent Cloud it contains commands for its CLI.
 
 On some clusters, such as Amazon MSK, adding the first ACL to a topic or a group blocks all other users. There, use
 "outbox-relay check --acls" instead, which asks the cluster and prints only ACLs that block nobody. For the same reason,

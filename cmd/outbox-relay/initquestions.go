@@ -67,7 +67,9 @@ func repeatedInit(flags *pflag.FlagSet) (command string, variables []string) {
 func withoutSecret(flag, value string) (word, variable string) {
 	key, setting, _ := strings.Cut(value, "=")
 	bare := passwordInAddress.ReplaceAllString(value, "$1$2")
-	refersToSecret := strings.HasSuffix(key, "_file") || onlyReference.MatchString(setting)
+	isPath := strings.HasSuffix(key, "_file") || strings.HasSuffix(key, "_ca")
+	isPlainURL := strings.HasSuffix(key, "_url") && !strings.ContainsAny(setting, "@?")
+	refersToSecret := isPath || isPlainURL || onlyReference.MatchString(setting)
 	isSecret := flag == "set" && !refersToSecret && mayBeSecret(key, setting)
 
 	switch {

@@ -23,7 +23,7 @@ const filePatience = 10 * time.Second
 func reloadUnitCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "reload-unit", Short: "Reload the relay of a systemd unit (used by systemctl reload)", Args: noArgs,
-		Long: `The systemd unit runs this command as its ExecReload. To reload the relay, run "systemctl reload outbox-relay".
+		Long: `This command is the ExecReload of the systemd unit. To reload the relay, run "systemctl reload outbox-relay".
 
 It reloads the configuration as SIGHUP does, but also waits for the result.
 
