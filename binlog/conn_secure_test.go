@@ -87,8 +87,8 @@ func TestWaysIntoARealServer(t *testing.T) {
 	foreign := s.other.Issue(sandbox.CertificateOptions{Name: "relay"})
 	expired := s.ca.Issue(sandbox.CertificateOptions{Name: "relay", Expired: true})
 	at := "MySQL at " + s.Addr() + " "
-	untrusted := at + "refuses the client's certificate (ALERT); check that the authority which signed " +
-		"source.tls.cert is among those that the server trusts, and that it is for clients and has not expired"
+	untrusted := at + "refuses the client's certificate (ALERT); check that the server trusts the authority that " +
+		"signed source.tls.cert, and that the certificate allows client authentication and has not expired"
 	mine := trusting(s.ca, nil)
 	broken := func(context.Context) (string, error) {
 		return "", errors.New("the password from password_command vault is empty")
@@ -139,7 +139,7 @@ func TestWaysIntoARealServer(t *testing.T) {
 			want: "the certificate of " + at + "is signed by an authority that is not trusted (CN=ours); " +
 				"set source.tls.ca to the PEM file of the authority that signed it, or add that authority to the present file"},
 		{name: "wrong host name", user: "tls", tls: mine, shown: &elsewhere, lasting: true,
-			want: "the certificate of " + at + "is not for the host 127.0.0.1 but for db.example; use a name of the certificate in source.address, have the certificate issued for this host, or set source.tls.mode to verify-ca, which does not look at names"},
+			want: "the certificate of " + at + "is not for the host 127.0.0.1 but for db.example; use one of the certificate's host names in source.address, have the certificate issued for this host, or set source.tls.mode to verify-ca, which does not check host names"},
 		{name: "wrong password", user: "anyhow", tls: mine, password: func(context.Context) (string, error) { return "wrong", nil }, lasting: true,
 			want: at + `refuses user "anyhow": Access denied for user 'anyhow'@'localhost' (using password: YES); ` +
 				"check source.user and source.password, " +

@@ -217,7 +217,7 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 		(len(sink.Stalled) == 0 || time.Since(sink.LastAnswer) > patience)
 	switch {
 	case unconnected && sink.Records > 0 && sink.OldestAge > patience:
-		return lastError("no broker is connected").After("Kafka cannot be reached: "), true
+		return lastError("no broker is connected").After(kafkaHeading(sink.LastErr)), true
 	case overdue(sink.LastAnswer, patience):
 		return lastError("requests time out").After("Kafka has not responded since " + clock(sink.LastAnswer) + ": "), true
 	case sink.Unreachable != "":
@@ -225,11 +225,20 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 		p.Latent = !overdue(st.StartedAt, patience)
 		return p, true
 	case sink.Silent:
-		p = lastError("").After("Kafka cannot be reached: ")
+		p = lastError("").After(kafkaHeading(sink.LastErr))
 		p.Latent = true
 		return p, true
 	}
 	return p, false
+}
+
+// kafkaHeading introduces the last error of a sink that has no working connection.
+func kafkaHeading(err error) string {
+	var connect interface{ LoginFailed() bool }
+	if errors.As(err, &connect) && connect.LoginFailed() {
+		return "authentication with Kafka fails: "
+	}
+	return "Kafka cannot be reached: "
 }
 
 // unsavedProblem describes a checkpoint that is too old. An outage explains it, unless the store's error is permanent.

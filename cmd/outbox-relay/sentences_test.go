@@ -108,9 +108,9 @@ func TestSentencesWithoutAServer(t *testing.T) {
 		{name: "no password file for Kafka", args: atOnce, code: 78,
 			sets: []string{"kafka.sasl.mechanism=plain", "kafka.sasl.user=relay", "kafka.sasl.password_file=/no/such/file"},
 			want: []string{"configuration ", ": kafka.sasl.password_file: reading the password file: open /no/such/file"}},
-		{name: "unknown flag", args: []string{"--until-cought-up"}, code: 64, want: []string{"unknown flag: --until-cought-up; see outbox-relay --help"}},
-		{name: "unknown sink", args: []string{"--sink", "pulsar"}, code: 64, want: []string{`--sink is kafka or stdout, not "pulsar"; see outbox-relay --help`}},
-		{name: "argument", args: []string{"now"}, code: 64, want: []string{`takes no argument, got "now"; see outbox-relay --help`}},
+		{name: "unknown flag", args: []string{"--until-cought-up"}, code: 64, want: []string{"unknown flag: --until-cought-up (did you mean --until-caught-up?)", "run --help"}},
+		{name: "unknown sink", args: []string{"--sink", "pulsar"}, code: 64, want: []string{`--sink is kafka or stdout, not "pulsar"; see outbox-relay run --help`}},
+		{name: "argument", args: []string{"now"}, code: 64, want: []string{`"now"`, "; see outbox-relay run --help"}},
 		{name: "no configuration", args: []string{"--config", "/no/such/file"}, code: 78, want: []string{"configuration", "/no/such/file", "no such file"}},
 		{name: "one fault of the configuration", sets: []string{"kafka.linger=5"}, code: 78, want: []string{"configuration ", ": kafka.linger: ", "--set kafka.linger", "write a number with a unit"}},
 		{name: "dead letters to the topic of a rule", sets: []string{"poison.policy=dead_letter", "poison.topic=t"}, code: 78,
@@ -194,7 +194,7 @@ func TestSentencesOfServersThatAreNotMySQL8(t *testing.T) {
 func TestSentenceOfAServerWithoutKeysForPasswords(t *testing.T) {
 	t.Parallel()
 	address := fakeMySQL(t, "8.0.40", mysql.AUTH_CACHING_SHA2_PASSWORD)
-	fault{code: 1, want: []string{"MySQL at " + address + ` takes no password for user "relay" without encryption; set source.tls.mode to required or stricter`}}.
+	fault{code: 1, want: []string{"MySQL at " + address + ` does not accept the password of user "relay" without encryption; set source.tls.mode to required or stricter`}}.
 		expect(t, newSite(t, rules(address, nothingListens, "app.o", "")))
 }
 
@@ -229,7 +229,7 @@ func TestSentencesOfAServerWithoutBinlogAndTLS(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--skip-log-bin", "--tls-version="}})
 	s := newSite(t, rules(m.Addr(), nothingListens, "app.o", ""))
-	fault{code: 1, sets: []string{"source.tls.mode=required"}, want: []string{"MySQL at " + m.Addr() + " offers no TLS but source.tls.mode demands it; enable TLS on the server or set source.tls.mode to preferred or disabled"}}.expect(t, s)
+	fault{code: 1, sets: []string{"source.tls.mode=required"}, want: []string{"MySQL at " + m.Addr() + " does not support TLS, but source.tls.mode requires it; enable TLS on the server or set source.tls.mode to preferred or disabled"}}.expect(t, s)
 	fault{code: 3, want: []string{"halted: MySQL at " + m.Addr() +
 		": log_bin=OFF: the server writes no binlog; start it with --log-bin"}}.expect(t, s)
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
 )
 
@@ -18,7 +19,8 @@ func TestWaitingDoesNotEndJustBeforeAHalt(t *testing.T) {
 	}{
 		{reading, false}, {halted, false},
 		{reading, false}, {reading, false}, {reading, true},
-		{halted, false}, {relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true}, true},
+		{halted, false}, {relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true}, false}, // not counted yet
+		{relay.Status{Role: relay.RoleActive, Ready: true, CaughtUp: true, Problems: []problem.Problem{}}, true},
 		{halted, false}, {relay.Status{Role: relay.RoleStandby, Ready: true}, true},
 	} {
 		if got := watch.works([]relay.Status{step.status}, time.Unix(int64(second), 0)); got != step.works {

@@ -46,7 +46,7 @@ type verification struct {
 func (a *cli) verifyCommand() *cobra.Command {
 	v := &verification{historyCommand: historyCommand{cli: a, removedTables: true}}
 	c := &cobra.Command{
-		Use: "verify", Short: "Check that outbox rows have reached Kafka", Args: noArgs,
+		Use: "verify [DATABASE.TABLE...]", Short: "Check that outbox rows have reached Kafka", Args: a.tableArgs,
 		Long: `Check that outbox rows have reached Kafka. Use --since to choose how far back to check.
 
 verify lists each row that is missing from Kafka, that has different content there, or that could not be

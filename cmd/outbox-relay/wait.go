@@ -98,7 +98,7 @@ func (w *startWatch) works(sources []relay.Status, now time.Time) bool {
 			w.readySince = time.Time{}
 			return false
 		}
-		if s.Role == relay.RoleActive && (!s.CaughtUp || s.Sink.InFlightRecords > 0) {
+		if s.Role == relay.RoleActive && (!s.CaughtUp || s.Sink.InFlightRecords > 0 || s.Problems == nil) {
 			busy = true
 		}
 	}

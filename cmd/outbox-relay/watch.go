@@ -34,11 +34,11 @@ const watchPause, longestWatchPause = 15 * time.Second, 5 * time.Minute
 type watching struct {
 	historyCommand
 
-	mysql, brokers, listen string
-	id, idColumn, zone     string
-	all                    bool
-	watched                operate.WatchedTable
-	request                watch.Request
+	listen             string
+	id, idColumn, zone string
+	all                bool
+	watched            operate.WatchedTable
+	request            watch.Request
 }
 
 func (a *cli) watchCommand() *cobra.Command {
@@ -73,8 +73,6 @@ failed, 6 some rows have not arrived yet or could not be checked, 64 usage, 78 c
 		},
 	}
 	f, q := c.Flags(), &w.request
-	f.StringVar(&w.mysql, "mysql", "", "the MySQL server, as mysql://USER@HOST[:PORT] or a DSN")
-	f.StringVar(&w.brokers, "brokers", "", "the Kafka brokers, separated by commas (default localhost:9092)")
 	f.StringSliceVar(&q.Topics, "topics", nil, "all topics that receive the table's rows, separated by commas; "+
 		"* is a wildcard")
 	f.StringVar(&w.since, "since", "24h", "only rows written since this time: "+timearg.Forms)
@@ -161,7 +159,7 @@ func (w *watching) connections() (*config.Config, error) {
 			w.file = cfg.File
 		}
 	}
-	return w.loadWithoutRules("watch", w.mysql, w.brokers, w.source)
+	return w.loadWithoutRules("watch", w.source)
 }
 
 func (w *watching) run() error {

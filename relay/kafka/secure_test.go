@@ -91,8 +91,9 @@ func waysIn(t *testing.T, g *guarded) {
 	broken := func(context.Context) (string, error) {
 		return "", errors.New("running the password command vault: exit status 2")
 	}
-	const untrusted = "the Kafka broker at ADDR refuses the client's certificate (ALERT); check that the authority " +
-		"which signed kafka.tls.cert is among those that the server trusts, and that it is for clients and has not expired"
+	const untrusted = "the Kafka broker at ADDR refuses the client's certificate (ALERT); check that the server " +
+		"trusts the authority that signed kafka.tls.cert, and that the certificate allows client authentication and " +
+		"has not expired"
 	for name, c := range map[string]struct {
 		listener string
 		tls      func(string) (*tls.Config, error)
@@ -117,11 +118,11 @@ func waysIn(t *testing.T, g *guarded) {
 			want: "the certificate of the Kafka broker at ADDR is signed by an authority that is not trusted (CN=ours); " +
 				"set kafka.tls.ca to the PEM file of the authority that signed it, or add that authority to the present file"},
 		"wrong host name": {listener: "ELSEWHERE", tls: mine,
-			want: "the certificate of the Kafka broker at ADDR is not for the host 127.0.0.1 but for kafka.example; use a name of the certificate in kafka.brokers and the brokers' advertised.listeners, have the certificate issued for this host, or set kafka.tls.mode to verify-ca, which does not look at names"},
+			want: "the certificate of the Kafka broker at ADDR is not for the host 127.0.0.1 but for kafka.example; use one of the certificate's host names in kafka.brokers and the brokers' advertised.listeners, have the certificate issued for this host, or set kafka.tls.mode to verify-ca, which does not check host names"},
 		"expired certificate": {listener: "EXPIRED", tls: mine,
 			want: "the certificate of the Kafka broker at ADDR has expired at TIME; have the server's certificate renewed, or correct the clock of this host"},
 		"no client certificate": {listener: "MUTUAL", tls: mine,
-			want: "the Kafka broker at ADDR demands a certificate of the client; set kafka.tls.cert and kafka.tls.key"},
+			want: "the Kafka broker at ADDR requires a client certificate; set kafka.tls.cert and kafka.tls.key"},
 		"a client certificate that the broker does not trust": {listener: "MUTUAL", tls: trusting(t, g.ca, &foreign),
 			want: untrusted},
 		"the broker hangs up before the first request": {listener: "MUTUAL", tls: trusting(t, g.ca, &foreign),
@@ -130,22 +131,22 @@ func waysIn(t *testing.T, g *guarded) {
 			want: "the Kafka broker at ADDR uses TLS on this port but kafka.tls.mode is disabled; " +
 				"set kafka.tls.mode to verify-identity, or use its port without TLS"},
 		"TLS to a port without": {listener: "CLIENT", tls: mine,
-			want: "the Kafka broker at ADDR has no TLS on this port but kafka.tls.mode requires it; " +
+			want: "the Kafka broker at ADDR does not use TLS on this port, but kafka.tls.mode requires it; " +
 				"use its TLS port, or set kafka.tls.mode to disabled"},
 		"TLS and a login to a port with a login alone": {listener: "LOGIN", tls: mine, sasl: login("plain", "relay", password),
-			want: "the Kafka broker at ADDR has no TLS on this port but kafka.tls.mode requires it; " +
+			want: "the Kafka broker at ADDR does not use TLS on this port, but kafka.tls.mode requires it; " +
 				"use its TLS port, or set kafka.tls.mode to disabled"},
 		"wrong password of PLAIN": {listener: "LOGIN", sasl: login("plain", "relay", "wrong"),
-			want: `the Kafka broker at ADDR refuses the login of user "relay" by plain: Authentication failed: Invalid username or password; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
+			want: `the Kafka broker at ADDR refuses to authenticate user "relay" with plain: Authentication failed: Invalid username or password; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
 		"wrong password of SCRAM": {listener: "LOGIN", sasl: login("scram-sha-256", "relay", "wrong"),
-			want: `the Kafka broker at ADDR refuses the login of user "relay" by scram-sha-256: Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
+			want: `the Kafka broker at ADDR refuses to authenticate user "relay" with scram-sha-256: Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
 		"unknown user": {listener: "LOGIN", sasl: login("scram-sha-512", "nobody", password),
-			want: `the Kafka broker at ADDR refuses the login of user "nobody" by scram-sha-512: Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
+			want: `the Kafka broker at ADDR refuses to authenticate user "nobody" with scram-sha-512: Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
 		"wrong mechanism": {listener: "SCRAM", sasl: login("plain", "relay", password),
 			want: "the Kafka broker at ADDR does not offer the mechanism plain on this port; " +
-				"set kafka.sasl.mechanism to one of its sasl.enabled.mechanisms"},
+				"set kafka.sasl.mechanism to one that the broker offers: scram-sha-512"},
 		"a login where none is taken": {listener: "CLIENT", sasl: login("plain", "relay", password),
-			want: "the Kafka broker at ADDR has no SASL on this port; use its SASL port, or remove kafka.sasl"},
+			want: "the Kafka broker at ADDR does not use SASL on this port; use its SASL port, or remove kafka.sasl"},
 		"no login where one is demanded": {listener: "LOGIN",
 			want: "the Kafka broker at ADDR requires a login on this port, or closed the connection for another reason; " +
 				"set kafka.sasl, or see the broker's log"},
@@ -228,7 +229,7 @@ func changedPassword(t *testing.T, g *guarded) {
 	}
 	n, changed := 10, time.Now()
 	ended := func(s kafka.Stats) bool {
-		return s.LastErrorAt.After(changed) && strings.Contains(s.LastError.Error(), "refuses the login")
+		return s.LastErrorAt.After(changed) && strings.Contains(s.LastError.Error(), "refuses to authenticate")
 	}
 	for !ended(h.p.Stats()) { // until the login on the old connection has ended
 		h.publish(topic, 1, 1)

@@ -56,5 +56,5 @@ func TestTLSForABrokerThatHasNone(t *testing.T) {
 	o := options(t)
 	o.Kafka = kafka.Options{Brokers: []string{at}, TLS: func(string) (*tls.Config, error) { return &tls.Config{InsecureSkipVerify: true}, nil }} //nolint:gosec // there is nothing to verify
 	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed,
-		"has no TLS on this port but kafka.tls.mode requires it; use its TLS port, or set kafka.tls.mode to disabled")
+		"does not use TLS on this port, but kafka.tls.mode requires it; use its TLS port, or set kafka.tls.mode to disabled")
 }

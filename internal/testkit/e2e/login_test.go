@@ -21,7 +21,7 @@ func TestWhatKeepsARelayOutOfItsSourceIsToldAndHeals(t *testing.T) {
 	for _, c := range []struct{ words, begin, end string }{
 		{"the account is locked", "ALTER USER " + user + " ACCOUNT LOCK", "ALTER USER " + user + " ACCOUNT UNLOCK"},
 		{"refuses user", "ALTER USER " + user + " IDENTIFIED BY 'other'", "ALTER USER " + user + " IDENTIFIED BY 'relay'"},
-		{"no connection left", "SET GLOBAL max_connections = 1", "SET GLOBAL max_connections = 151"},
+		{"too many connections", "SET GLOBAL max_connections = 1", "SET GLOBAL max_connections = 151"},
 		{"offline mode", "SET GLOBAL offline_mode = ON", "SET GLOBAL offline_mode = OFF"},
 	} {
 		migrate(t, s, c.begin)

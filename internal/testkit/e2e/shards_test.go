@@ -170,7 +170,7 @@ func TestCommandsOfSeveralSources(t *testing.T) {
 	}
 	run(0, []string{"shards-shard1 (", "shards-shard2 ("}, "status")
 	run(0, []string{"!shards-shard1 (", "shards-shard2 ("}, "status", "--source", "shard2")
-	run(64, []string{"none of this configuration, which has shards-shard1, shards-shard2"}, "status", "--source", "shard3")
+	run(64, []string{"not in this configuration, which has shards-shard1, shards-shard2"}, "status", "--source", "shard3")
 	run(0, []string{`"name": "shards"`, `"sources": [`}, "status", "--json")
 	run(0, []string{"shards-shard2: paused", "!shard1"}, "pause", "--source", "shard2")
 	run(1, []string{"Paused since"}, "status")

@@ -1,0 +1,23 @@
+package relay
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"outbox-relay/internal/kafka/conn"
+)
+
+func TestARefusedKafkaLoginIsNotCalledUnreachable(t *testing.T) {
+	t.Parallel()
+	for cause, want := range map[string]string{
+		"login": "authentication with Kafka fails: ", "refused": "Kafka cannot be reached: ",
+	} {
+		err := fmt.Errorf("broker 1: %w", &conn.Error{Cause: cause})
+		sink := SinkStats{Silent: true, LastAnswer: time.Now(), LastErr: err}
+		if p, _ := kafkaOutage(time.Hour, &Status{}, sink); !strings.HasPrefix(p.What, want) {
+			t.Errorf("%s: got %q, want it to start with %q", cause, p.What, want)
+		}
+	}
+}
