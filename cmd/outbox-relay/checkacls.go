@@ -40,7 +40,7 @@ func (a *cli) checkACLs(source string, topics []string) error {
 		_, err = fmt.Fprintln(a.out, strings.Join(commands, "\n"))
 	} else if incomplete == nil {
 		fmt.Fprintln(a.err, "# No ACL is missing for the topics that the relay can find.\n"+
-			"# ACLs can hide a topic that no recent row names. To check such topics, list them with --topics.")
+			"# ACLs can hide a topic that no recent row uses. To check such topics, list them with --topics.")
 	}
 	return cmp.Or(err, incomplete)
 }

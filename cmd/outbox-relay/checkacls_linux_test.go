@@ -65,7 +65,7 @@ func TestTheACLForAnOldSendersTopicClosesNoOther(t *testing.T) {
 	sandbox.Require(t, o.k.Grant(
 		sandbox.ACL{User: "billing", Resource: "topic", Name: "next.order", Operation: sarama.AclOperationWrite}))
 	const next = " --set 'tables.0.topic=next.{aggregate_type}'"
-	holds(t, o.run("outbox-relay check"+next), []string{"recent rows name it"})
+	holds(t, o.run("outbox-relay check"+next), []string{"recent rows use this topic"})
 	holds(t, o.run("outbox-relay check --acls"+next), []string{"--topic next.order\n"})
 
 	// No rule names the old sender's topics yet.
@@ -85,7 +85,7 @@ func TestAnACLForOneTopicDoesNotHideThatAnotherIsMissing(t *testing.T) {
 		sandbox.ACL{User: "relay", Resource: "topic", Name: "outbox.event.refund", Operation: sarama.AclOperationAll}))
 
 	out, _ := o.try("outbox-relay check")
-	holds(t, out, []string{"recent rows name it", "--topic outbox.event.order\n", " 1 failed"})
+	holds(t, out, []string{"recent rows use this topic", "--topic outbox.event.order\n", " 1 failed"})
 	wantCount(t, out, "prefixed", 0)
 
 	// A filter changes the name of the topic.
@@ -102,8 +102,8 @@ func TestAnACLForOneTopicDoesNotHideThatAnotherIsMissing(t *testing.T) {
 	sandbox.Require(t, o.k.Grant(
 		sandbox.ACL{User: "relay", Resource: "topic", Name: "outbox.event.order", Operation: sarama.AclOperationDescribe}))
 	out, _ = o.try("outbox-relay check")
-	holds(t, out, []string{"recent rows name it", "--topic outbox.event.order\n", " 1 failed"})
-	wantCount(t, out, "the user may not write to it", 1)
+	holds(t, out, []string{"recent rows use this topic", "--topic outbox.event.order\n", " 1 failed"})
+	wantCount(t, out, "the user may not write to ", 1)
 
 	o.applyMissingACLs("")
 	others.wantUnharmed()

@@ -32,7 +32,7 @@ func checkHTTPAddress(cfg *config.Config) (preflight.State, string) {
 	host, _, _ := net.SplitHostPort(address) // checked by config
 	listener, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 	if err != nil {
-		return preflight.Warning, "a run on this machine cannot listen on " + address + ": " + err.Error()
+		return preflight.Warning, "a relay on this machine cannot listen on " + address + ": " + err.Error()
 	}
 	listener.Close()
 	_, _, err = fetchStatus(cfg)

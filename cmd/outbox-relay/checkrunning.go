@@ -26,7 +26,7 @@ func checkRunning(cfg *config.Config, name string, f setup.RunOptions) []preflig
 func stopItems(s *relay.Status) []preflight.Item {
 	item := preflight.Item{
 		Area: "running relay", State: preflight.Warning,
-		Steps: problem.Steps{problem.Run(problem.Fix, "for the ways to continue, run", "outbox-relay status")},
+		Steps: problem.Steps{problem.Run(problem.Fix, "to see how to resolve this, run", "outbox-relay status")},
 	}
 	blocking := slices.IndexFunc(s.Problems, func(p problem.Problem) bool { return p.Blocks })
 	switch {

@@ -134,7 +134,8 @@ func printRecommended(b *strings.Builder, all []check.Recommendation) {
 			}
 		}
 		if len(r.Commands) > 0 {
-			printMessage(line, "", "If the relay has run, apply the grants that check then prints, stop it, and run:",
+			printMessage(line, "", "If the relay has run before, apply the grants that check then prints, stop the "+
+				"relay, and run:",
 				r.Commands...)
 		}
 	}

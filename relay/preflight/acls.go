@@ -54,7 +54,7 @@ func ACLs(o Options, group string) []ACL {
 			a.Why += "; Read for the audit"
 		case o.exactlyOnce():
 			a.Operations = append(a.Operations, admin.Read)
-			a.Why += "; Read to repeat a lost commit, and for verify"
+			a.Why += "; Read to retry a lost commit, and for verify"
 		default:
 			reading := a
 			reading.Operations, reading.Why = []string{admin.Read}, "optional: for verify and trace"
@@ -93,10 +93,10 @@ func publishing(u router.TopicUse) admin.ACL {
 	}
 	a := admin.Publishing(prefixOf(u))
 	a.Prefixed = a.Name != ""
-	a.Why += ": names come from rows (" + u.Template + ")"
+	a.Why += ": the topic names come from the rows (" + u.Template + ")"
 	if !a.Prefixed {
 		a.Name = admin.AnyName
-		a.Why += ", so this allows every topic; to allow fewer, run it for each of yours instead"
+		a.Why += ", so this allows every topic; to restrict it, run the command for each of your topics instead"
 	}
 	return a
 }

@@ -20,7 +20,7 @@ func (p *plan) archive(ctx context.Context) []Item {
 	files, err := binlogfile.List(ctx, dir, nil)
 	if err != nil {
 		s.add(Warning, name, "%s cannot be read: %v", quote.Terminal(dir), cause(err)).
-			do("let the relay's user read it, or change source.binlog_dir")
+			do("give the relay's user read access to the directory, or change source.binlog_dir")
 		return s.items
 	}
 	all := len(files)
@@ -30,8 +30,9 @@ func (p *plan) archive(ctx context.Context) []Item {
 			problem = files[i].Err.Error()
 		}
 		files = slices.DeleteFunc(files, func(f *binlogfile.File) bool { return f.Err != nil })
-		s.add(Warning, name, "%d of %d cannot be used; the first: %s", all-len(files), all, quote.Terminal(problem)).
-			do("replace them with copies that the relay can read")
+		s.add(Warning, name, "%d of %d files cannot be used; the first error is: %s", all-len(files), all,
+			quote.Terminal(problem)).
+			do("replace those files with copies that the relay can read")
 	}
 	switch {
 	case len(files) > 0:
@@ -50,7 +51,8 @@ func (q *source) inArchive(name string, position *gtid.Set) bool {
 	if gap == nil || q.login.BinlogDir == "" {
 		return false
 	}
-	q.add(OK, name, "the server has purged %s; all of it was read from source.binlog_dir, and the rest is in its binlogs",
+	q.add(OK, name, "the server has purged %s, but all of it was read from source.binlog_dir, and the rest is in the "+
+		"server's binlogs",
 		shortened(gap.Missing))
 	return true
 }

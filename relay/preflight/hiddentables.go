@@ -25,7 +25,7 @@ func (q *source) hiddenPattern(id checks.ID, name router.TableName, visible int)
 	case visible > 0:
 		state, detail = Warning, "the user's privileges do not cover new tables that match"
 		if q.plan.Polling != nil {
-			detail += ", so their rows would stay pending unnoticed"
+			detail += ", so their rows would stay pending without any warning"
 		}
 	case q.plan.Polling == nil && q.server.RowMetadata == "FULL": // the binlog has all that publishing needs
 		state = Warning

@@ -143,18 +143,19 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 			item.MissingACLs = []string{allow}
 		}
 	case lacked != "":
-		k.add(Failed, label, "the user lacks %s on it", lacked).allow(k.grant(), allow)
+		k.add(Failed, label, "the user lacks %s on this topic", lacked).allow(k.grant(), allow)
 	case !in.Exists && k.denied[t.Name].Has(admin.DescribeConfigs):
-		k.add(Warning, label, "the relay creates it, but needs DescribeConfigs to see that it stays compacted").
+		k.add(Warning, label, "the relay will create this topic, but needs DescribeConfigs to check that the topic "+
+			"stays compacted").
 			allow(k.grant(), allow)
 	case !in.Exists:
-		k.add(OK, label, "it does not exist yet: the relay creates it, compacted and with one partition")
+		k.add(OK, label, "the topic does not exist yet; the relay creates it, compacted and with one partition")
 	default:
 		k.durability(label, t)
 	}
 	if in.Policy != nil {
 		item := k.add(Warning, label,
-			"cannot read cleanup.policy; unless it is compact, the checkpoint can expire: %v", in.Policy)
+			"cannot read cleanup.policy; if the topic is not compacted, the checkpoint can expire: %v", in.Policy)
 		item.do("make sure that the topic is compacted, and grant DescribeConfigs if the cluster supports it",
 			k.alter(t.Name, "cleanup.policy", "compact"), allow)
 		if k.denied[t.Name].Has(admin.DescribeConfigs) {
@@ -170,15 +171,15 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 		}
 		return
 	}
-	k.add(OK, label, "it has a coordinator, and the user is not denied it")
+	k.add(OK, label, "a transaction coordinator is available, and the user is allowed to use this id")
 	const defect = "Kafka 4.3.0 and later can drop the commit markers of a partition that has no leader (KAFKA-20734)"
 	switch {
 	case in.Unconfirmed:
-		k.add(Warning, "exactly-once", "%s, and without DescribeTransactions the relay cannot always tell", defect).
+		k.add(Warning, "exactly-once", "%s, and without DescribeTransactions the relay cannot always detect that", defect).
 			advise(problem.Run(problem.Fix, "keep a leader for every partition, and look for missing rows after an outage",
 				"outbox-relay verify"))
 	case in.DropsMarkers:
-		k.add(OK, "exactly-once", "%s: the relay confirms each commit, and repeats it if needed", defect)
+		k.add(OK, "exactly-once", "%s: the relay confirms each commit, and retries it if necessary", defect)
 	}
 }
 
@@ -261,7 +262,7 @@ func (k *cluster) producerID(err error) {
 	case err == nil:
 		k.add(OK, name, "available")
 	case k.saidUnwritable && permission.ClusterDenied(err):
-		k.add(Unknown, name, "denied, as it is to any user who may write to no topic")
+		k.add(Unknown, name, "denied, because Kafka gives no producer id to a user who may not write to any topic")
 	case permission.ClusterDenied(err):
 		k.add(Failed, name, "cannot get a producer ID: %v", err).with(Outage).
 			allow(k.grant(), k.commands.Allow(admin.ProducerID()))
@@ -275,10 +276,10 @@ func (k *cluster) producerID(err error) {
 func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
 	label := "topic " + t.Name
 	if t.Write == kafka.PermissionDenied || k.denied[t.Name].Has(admin.Write) {
-		k.unwritable(Failed, label, t.Name, "the user may not write to it")
+		k.unwritable(Failed, label, t.Name, "the user may not write to this topic")
 		return
 	}
-	defer k.lacks(label, needs, []string{t.Name}, it)
+	defer k.lacks(label, needs, []string{t.Name}, thisTopic)
 	switch {
 	case t.Err != nil:
 		k.add(Unknown, label, "cannot be checked: %v", t.Err)
@@ -287,9 +288,9 @@ func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
 		k.missing(label, t.Name)
 		return
 	case t.Leaderless > 0:
-		k.add(Failed, label, "it has no leader for %d of its %s", t.Leaderless,
+		k.add(Failed, label, "the topic has no leader for %d of its %s", t.Leaderless,
 			quote.Count(t.Partitions, "partition")).with(Outage).
-			do("start the brokers that hold their replicas")
+			do("start the brokers that hold the replicas of those partitions")
 		return
 	}
 	k.durability(label, t)
@@ -297,21 +298,23 @@ func (k *cluster) topic(t *kafka.TopicInspection, needs []need) {
 		return
 	}
 	if t.ConfigErr != nil {
-		k.add(Unknown, label, "its configuration cannot be read: %v", t.ConfigErr).
-			do("if the topic has ACLs, grant DescribeConfigs, so that the relay knows its limits",
+		k.add(Unknown, label, "the topic's configuration cannot be read: %v", t.ConfigErr).
+			do("if the topic has ACLs, grant DescribeConfigs, so that the relay can read the topic's limits",
 				k.commands.AllowTopic(t.Name, admin.DescribeConfigs))
 		return
 	}
 	if t.MaxMessageBytes > 0 && t.MaxMessageBytes < usualMessage && int64(t.MaxMessageBytes) < k.plan.RowLimit {
-		k.add(Warning, label, "it accepts records up to %s (max.message.bytes), but limits.row allows rows up to %s: "+
-			"a row that is still too large after compression falls under poison.policy",
-			size(int64(t.MaxMessageBytes)), size(k.plan.RowLimit)).
+		k.add(Warning, label, "the topic accepts records up to %s (max.message.bytes), but limits.row allows rows up to "+
+			"%s; a row that is still too large after compression becomes a poison row (see poison.policy)",
+			quote.Bytes(int64(t.MaxMessageBytes)), quote.Bytes(k.plan.RowLimit)).
 			do("raise max.message.bytes if rows can be that large", k.alter(t.Name, "max.message.bytes", brokerDefaultMessage))
 	}
 	if strings.Contains(t.CleanupPolicy, "compact") {
-		k.add(Warning, label, "it is compacted (cleanup.policy=%s): only the latest event of each key is kept",
+		k.add(Warning, label, "the topic is compacted (cleanup.policy=%s), so Kafka keeps only the latest "+
+			"event for each key",
 			t.CleanupPolicy).
-			do("if consumers need every event, turn compaction off, or use a new topic where the cluster cannot",
+			do("if consumers need every event, turn compaction off, or use a new topic if the cluster does not "+
+				"allow that change",
 				k.alter(t.Name, "cleanup.policy", "delete"))
 	}
 }
@@ -326,35 +329,40 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 		found += fmt.Sprintf(", min.insync.replicas %d", isr)
 	}
 	if t.MaxMessageBytes > 0 {
-		found += ", records up to " + size(int64(t.MaxMessageBytes))
+		found += ", records up to " + quote.Bytes(int64(t.MaxMessageBytes))
 	}
 	switch {
 	case rf == 0: // as on Azure Event Hubs
-		k.add(Unknown, label, "%s; the brokers list no replicas, so its durability is the service's", partitions)
+		k.add(Unknown, label, "%s; the brokers do not report replicas, so durability depends on your Kafka service",
+			partitions)
 	case t.InSync > 0 && t.InSync < min(isr, rf): // since Kafka 3.7, a broker limits the minimum to the replicas
-		k.add(Failed, label, "%s: a partition has only %s, so it takes no records", found,
+		k.add(Failed, label, "%s; a partition has only %s, so Kafka rejects its records", found,
 			quote.Count(t.InSync, "in-sync replica")).with(Outage).do("start the missing brokers")
 	case isr > rf:
-		k.add(Warning, label, "%s: every replica must be in sync, and brokers before Kafka 3.7 reject all records", found).
+		k.add(Warning, label, "%s; min.insync.replicas is higher than the replication factor, so brokers older than "+
+			"Kafka 3.7 reject every record; newer brokers accept records only while all replicas are in sync", found).
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
 	case rf == 1:
-		k.add(Warning, label, "%s: one disk failure loses records, and one broker outage stalls publishing", found).
+		k.add(Warning, label, "%s; each record has only one copy, so one disk failure loses records, and one broker "+
+			"outage stalls publishing", found).
 			do(addReplicas + "; this matters only on brokers with local disks")
 	case rf == 2 && isr > 0: // neither value of min.insync.replicas is good
-		k.add(Warning, label, "%s: with two replicas, either a record is acknowledged with one copy, "+
-			"or one broker outage stalls the topic", found).do(addReplicas)
+		k.add(Warning, label, "%s; with two replicas no setting is safe: with min.insync.replicas=1 Kafka can "+
+			"acknowledge a record that has only one copy, and with 2 one broker outage stalls the topic",
+			found).do(addReplicas)
 	case isr == 1:
-		k.add(Warning, label, "%s: a record counts as acknowledged with one copy", found).
+		k.add(Warning, label, "%s; Kafka can acknowledge a record that has only one copy, which is lost if "+
+			"that broker fails", found).
 			do("raise min.insync.replicas", k.alter(t.Name, "min.insync.replicas", rf-1))
 	case isr == rf:
-		k.add(Warning, label, "%s: one broker outage stalls the topic", found).
+		k.add(Warning, label, "%s; every replica must be in sync, so one broker outage stalls the topic", found).
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", rf-1))
 	default:
 		k.add(OK, label, "%s", found)
 	}
 	if t.UncleanElection {
-		k.add(Warning, label, "it allows unclean leader elections, which lose acknowledged records").
-			do("turn them off", k.alter(t.Name, "unclean.leader.election.enable", false))
+		k.add(Warning, label, "the topic allows unclean leader elections, which can lose acknowledged records").
+			do("turn off unclean leader elections", k.alter(t.Name, "unclean.leader.election.enable", false))
 	}
 }
 
@@ -366,16 +374,17 @@ func (k *cluster) missing(label, topic string) {
 	c := k.plan.Kafka.CreateTopics
 	create := k.commands.CreateRowTopic(topic, 6, k.count)
 	switch {
-	case k.mayNotCreate(Failed, label, topic, "it does not exist, and the user may not create it"):
+	case k.mayNotCreate(Failed, label, topic, "the topic does not exist, and the user may not create it"):
 	case !c.Enabled && c.ByBroker:
-		k.add(Warning, label, "it does not exist yet: the broker creates it if auto.create.topics.enable is on").
+		k.add(Warning, label, "the topic does not exist yet; the broker creates it if auto.create.topics.enable is on").
 			do("otherwise create it", create)
 	case !c.Enabled:
-		k.add(Failed, label, "it does not exist").do("create it, or let the relay do it (kafka.create_topics)", create)
+		k.add(Failed, label, "the topic does not exist").do("create it, or let the relay create topics "+
+			"(kafka.create_topics)", create)
 	case int(c.ReplicationFactor) > k.count:
-		k.cannotCreate(Failed, label, "it does not exist, and")
+		k.cannotCreate(Failed, label, "the topic does not exist, and")
 	default:
-		k.add(OK, label, "it does not exist yet: the relay creates it with %s partitions, replication factor %s",
+		k.add(OK, label, "the topic does not exist yet; the relay creates it with %s partitions, replication factor %s",
 			countOrDefault(int(c.Partitions)), countOrDefault(int(c.ReplicationFactor)))
 	}
 }

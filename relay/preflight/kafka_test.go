@@ -64,8 +64,8 @@ func TestTopicsOfTheRules(t *testing.T) {
 	expect(t, r, "kafka", "topic "+small, preflight.Warning,
 		"up to 2.0 KiB (max.message.bytes), but limits.row allows rows up to 16.0 MiB",
 		"kafka-configs.sh", "max.message.bytes=1048588")
-	expect(t, r, "kafka", "topic "+compacted, preflight.Warning, "it is compacted", "cleanup.policy=delete")
-	expect(t, r, "kafka", "topic "+tooFewReplicas, preflight.Warning, "before Kafka 3.7", "min.insync.replicas=1")
+	expect(t, r, "kafka", "topic "+compacted, preflight.Warning, "the topic is compacted", "cleanup.policy=delete")
+	expect(t, r, "kafka", "topic "+tooFewReplicas, preflight.Warning, "older than Kafka 3.7", "min.insync.replicas=1")
 	expect(t, r, "kafka", "topic missing-topic", preflight.Failed, "does not exist", "kafka-topics.sh --bootstrap-server "+at+","+nothingListens+" --create --topic missing-topic --partitions 6 --replication-factor 1")
 	expect(t, r, "kafka", "topics "+pattern[:len(pattern)-4]+"{event_type}", preflight.OK,
 		"1 topic of the cluster matches")
@@ -76,7 +76,7 @@ func TestTopicsOfTheRules(t *testing.T) {
 	o.Kafka.CreateTopics = kafka.CreateTopics{Enabled: true, Partitions: 2, ReplicationFactor: 1}
 	r = run(t, o)
 	expect(t, r, "kafka", "topic missing-topic", preflight.OK, "the relay creates it with 2 partitions, replication factor 1")
-	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.OK, "the relay creates them")
+	expect(t, r, "kafka", "topics none-of-{event_type}", preflight.OK, "the relay creates topics")
 	o.Kafka.CreateTopics.ReplicationFactor = 3
 	expect(t, run(t, o), "kafka", "topic missing-topic", preflight.Failed,
 		"replication_factor 3 on 1 broker", "set kafka.create_topics.replication_factor to 1")
@@ -117,7 +117,7 @@ func TestTheTopicOfTheCheckpoint(t *testing.T) {
 	r := look("missing.checkpoint")
 	expect(t, r, "kafka", "checkpoint topic missing.checkpoint", preflight.OK, "the relay creates it")
 	expect(t, r, "kafka", "transactional.id test", preflight.OK)
-	expect(t, look("missing.checkpoint"), "kafka", "checkpoint topic missing.checkpoint", preflight.OK, "it does not exist yet")
+	expect(t, look("missing.checkpoint"), "kafka", "checkpoint topic missing.checkpoint", preflight.OK, "the topic does not exist yet")
 	good := k.NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
 	expect(t, look(good), "kafka", "checkpoint topic "+good, preflight.Warning, "1 partition, replication factor 1")
 	several := k.NewTopic(t, 3, map[string]string{"cleanup.policy": "compact"})
@@ -190,7 +190,7 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed, "requires a login on this port", "set kafka.sasl")
 	o.Kafka = login("relay")
 	r := run(t, o)
-	expect(t, r, "kafka", "topic orders", preflight.Failed, "may not write to it", "kafka-acls.sh", "--allow-principal User:relay --operation Write", "--topic orders")
+	expect(t, r, "kafka", "topic orders", preflight.Failed, "may not write to this topic", "kafka-acls.sh", "--allow-principal User:relay --operation Write", "--topic orders")
 
 	if err := k.CreateTopic(context.Background(), "place", 1, 0, map[string]string{"cleanup.policy": "compact"}); err != nil {
 		t.Fatal(err)
@@ -210,7 +210,7 @@ func TestATemplateWithoutAPrefixGetsNoCommandForOthersTopics(t *testing.T) {
 	o.Kafka = kafka.Options{Brokers: k.Addrs()}
 
 	r := run(t, o)
-	expect(t, r, "kafka", "topic "+theirs, preflight.Warning, "it is compacted", "only topics that are yours")
+	expect(t, r, "kafka", "topic "+theirs, preflight.Warning, "the topic is compacted", "only topics that are yours")
 	if text := fmt.Sprint(r); strings.Contains(text, "cleanup.policy=delete") {
 		t.Errorf("it advises to end the compaction: %s", text)
 	}

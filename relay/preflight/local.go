@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -43,7 +42,8 @@ func (p *plan) file(s *section) {
 	dir := filepath.Dir(p.CheckpointPath)
 	if writable(s, "directory", dir, "checkpoint.path") {
 		if name, volatile := volatileFileSystem(dir); volatile && p.Polling == nil {
-			s.add(Warning, "file system", "%s is on %s, which a reboot empties: the checkpoint would be lost", dir, name).
+			s.add(Warning, "file system", "%s is on %s, which is emptied at a reboot, so the checkpoint would be lost", dir,
+				name).
 				do("put checkpoint.path on a disk")
 		}
 		if info, err := os.Lstat(p.CheckpointPath); err == nil && info.Mode()&fs.ModeSymlink != 0 {
@@ -57,7 +57,7 @@ func (p *plan) file(s *section) {
 const setPosition = "outbox-relay checkpoint set <position>"
 
 var takeAlong = problem.Run(problem.Fix,
-	"if this relay has run before, use checkpoint move where it ran, or store its position with", setPosition)
+	"if this relay has run before, run checkpoint move on the host where it ran, or store its position with", setPosition)
 
 func (p *plan) checkpoint(s *section) {
 	c, err := p.ReadCheckpoint()
@@ -69,27 +69,30 @@ func (p *plan) checkpoint(s *section) {
 	switch {
 	case err == nil:
 		p.stored = c
-		s.add(OK, "position", "%s, saved %s ago by %s", place, span(p.Now().Sub(c.Time)), c.Instance)
+		s.add(OK, "position", "%s, saved %s ago by %s", place, quote.Span(p.Now().Sub(c.Time)), c.Instance)
 		beganThere := c.Origin != "" && c.Origin == p.Origin
 		if start, err := gtid.ParseSet(p.Start); err == nil && p.Start != "" && !beganThere && !start.ContainsSet(c.GTIDSet) {
 			s.add(Warning, "source.start",
-				"the checkpoint has passed transactions that this position lacks, and overrides it").
+				"source.start is ignored, because a checkpoint exists; the checkpoint has already passed transactions that "+
+					"come after source.start").
 				advise(problem.Run(problem.Publish,
-					"to publish the rows after it, as after a trial on other topics, stop the relay and run",
+					"to publish the rows after source.start, for example after a trial run on other topics, stop the "+
+						"relay and run",
 					"outbox-relay checkpoint set "+quote.Shell(p.Start)), problem.Do("otherwise remove source.start"))
 		}
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Polling != nil && p.Start != "":
 		s.add(Warning, "position", "source.start does not apply to poll mode, which publishes every pending row").
-			do("remove it, and mark the rows that must not be published")
+			do("remove source.start, and mark the rows that must not be published")
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Polling != nil:
-		s.add(OK, "position", "none is needed in poll mode; %s will hold pauses and skips", place)
+		s.add(OK, "position", "poll mode needs no position; %s will store only pauses and skips", place)
 	case errors.Is(err, checkpoint.ErrNotFound) && p.Start == "":
 		s.add(Failed, checks.Position, "there is no checkpoint at %s and source.start is not set", place).
 			advise(takeAlong, problem.Do("otherwise set source.start to latest, earliest, snapshot, a position or a time"))
 	case errors.Is(err, checkpoint.ErrNotFound) && p.CheckpointPath == "": // it stays behind in a move
-		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start).advise(takeAlong)
+		s.add(OK, "position", "there is no checkpoint yet at %s, so the first run starts at %s", place,
+			p.Start).advise(takeAlong)
 	case errors.Is(err, checkpoint.ErrNotFound):
-		s.add(OK, "position", "none yet at %s: the first run starts at %s", place, p.Start)
+		s.add(OK, "position", "there is no checkpoint yet at %s, so the first run starts at %s", place, p.Start)
 	case errors.As(err, &fault):
 		p.damaged = true
 		s.add(Failed, checks.Position, "%v", err).with(storeEffect(err)).advise(fault.Advice()...)
@@ -126,7 +129,8 @@ func (p *plan) newTables(s *section) {
 	}
 	var rename string
 	if !slices.ContainsFunc(p.Rules, func(r router.Rule) bool { return router.Watches(p.stored.Tables, r.Table) }) {
-		rename = "the checkpoint has only other tables, so if it is another relay's, change name; otherwise "
+		rename = "the checkpoint lists none of these tables, so it may belong to another relay; if it does, change " +
+			"name; otherwise "
 	}
 	said := map[router.TableName]bool{}
 	for i, r := range p.Rules { // one rule of a table is enough
@@ -139,8 +143,9 @@ func (p *plan) newTables(s *section) {
 		if err == nil && !router.Watches(p.stored.Tables, name.String()) && !said[name] {
 			said[name] = true
 			s.add(Failed, "new table", "table %s is new to this relay, whose checkpoint already exists", name).
-				do(rename + fmt.Sprintf("set from on tables[%d]: snapshot publishes all its rows; latest omits those written "+
-					"before the checkpoint, such as while its name was misspelled", i) + checks.RenamedInto(name.IsPattern()))
+				do(rename + fmt.Sprintf("set from on tables[%d]: snapshot publishes all of the table's rows; latest omits "+
+					"the rows that were written before the checkpoint, for example while the table's name was misspelled", i) +
+					checks.RenamedInto(name.IsPattern()))
 		}
 	}
 }
@@ -150,7 +155,7 @@ func (p *plan) spool(s *section) {
 		return
 	}
 	if name, volatile := volatileFileSystem(p.SpoolDir); volatile {
-		s.add(Warning, "file system", "%s is on %s: large transactions would be held in memory", p.SpoolDir, name).
+		s.add(Warning, "file system", "%s is on %s, so large transactions would be held in memory", p.SpoolDir, name).
 			do("set limits.spool_dir to a directory on a disk")
 	}
 	var st unix.Statfs_t
@@ -160,11 +165,11 @@ func (p *plan) spool(s *section) {
 	}
 	free := int64(st.Bavail) * int64(st.Bsize) //nolint:unconvert // the types differ between systems
 	if free < p.SpoolLimit {
-		s.add(Warning, "space", "%s has %s free, but limits.spool allows %s: a transaction that large would halt the relay",
-			p.SpoolDir, size(free), size(p.SpoolLimit)).do("free some space, or lower limits.spool")
+		s.add(Warning, "space", "%s has %s free, but limits.spool allows %s; a transaction that large would halt the relay",
+			p.SpoolDir, quote.Bytes(free), quote.Bytes(p.SpoolLimit)).do("free some space, or lower limits.spool")
 		return
 	}
-	s.add(OK, "space", "%s free, limits.spool allows %s", size(free), size(p.SpoolLimit))
+	s.add(OK, "space", "%s free, limits.spool allows %s", quote.Bytes(free), quote.Bytes(p.SpoolLimit))
 }
 
 // writable creates and removes a file, and adds an item with the result.
@@ -202,31 +207,4 @@ func cause(err error) error {
 		return path.Err
 	}
 	return err
-}
-
-// span returns a human-readable duration.
-func span(d time.Duration) string {
-	const day = 24 * time.Hour
-	switch {
-	case d < time.Minute:
-		return d.Round(100 * time.Millisecond).String()
-	case d < time.Hour:
-		return quote.Count(int(d.Round(time.Minute).Minutes()), "minute")
-	case d < 2*day:
-		return quote.Count(int(d.Round(time.Hour).Hours()), "hour")
-	}
-	return fmt.Sprintf("%.0f days", d.Hours()/24)
-}
-
-func size(n int64) string {
-	const unit = 1024
-	if n < unit {
-		return fmt.Sprintf("%d B", n)
-	}
-	f, i := float64(n)/unit, 0
-	for f >= unit && i < 4 {
-		f /= unit
-		i++
-	}
-	return fmt.Sprintf("%.1f %ciB", f, "KMGTP"[i])
 }

@@ -20,7 +20,7 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 	move := problem.Steps{
 		problem.Run(problem.Fix, "stop the application's writes, let the relay catch up on the old server and stop it, "+
 			"copy the data, and store this server's position after the copy with", setPosition),
-		problem.Do("only then write here"),
+		problem.Do("do not let the application write to this server until you have done that"),
 	}
 	halt, ok := errors.AsType[*binlog.SourceError](err)
 	fail := func(steps ...problem.Steps) {
@@ -29,8 +29,8 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 	known := c.SourceUUID == "" || c.SourceUUID == q.server.UUID.String()
 	switch {
 	case known && ok && halt.Reason == binlog.ReasonPurged: // the checkpoint cannot pass rows that wait for Kafka
-		fail(problem.Hint("do not stop a relay that is still publishing or has waiting rows, "+
-			"even if it has halted, since it may hold the only copy of these rows"), halt.Advice())
+		fail(problem.Hint("do not stop a relay that is still publishing or has waiting rows, even if it has halted, "+
+			"because it may hold the only copy of these rows"), halt.Advice())
 	case known && ok && halt.Reason == binlog.ReasonDiverged && q.mariaDB(): // it has no UUID
 		fail(move.After("if this is a new server with the same server_id, and has taken no writes yet: "),
 			halt.Advice())
@@ -38,14 +38,16 @@ func (q *source) cannotResume(name string, c *checkpoint.Checkpoint, err error) 
 		q.fail(name, err)
 	case !ok:
 		q.add(Failed, name, "%v", err).do("before you move to this server, let it catch up, and check again; " +
-			"if it never does, it may be from a dump without GTIDs, so fill it again from one that has them")
+			"if it never catches up, it may have been loaded from a dump without GTIDs, so load it again from a dump " +
+			"that has them")
 	case halt.Copy && !onlyOf(q.server.UUID, halt.Missing): // the steps for a move would lead a copy to its original
 		fail(halt.Advice())
 	case halt.Reason == binlog.ReasonPurged && halt.Missing != nil:
 		remedy := "before you move to this server, let the relay catch up on the old one, and check again"
 		if onlyOf(q.server.UUID, halt.Missing) {
-			remedy = "these are this server's own transactions; if the application has never written here, as when " +
-				"they are from an upgrade, they have no outbox rows: move, and run the skip command that the relay prints"
+			remedy = "these are this server's own transactions; if the application has never written here, for example if " +
+				"they come from an upgrade, they have no outbox rows; in that case, move to this server and run the skip " +
+				"command that the relay prints"
 		}
 		fail(problem.Hint(remedy), halt.Advice().After("otherwise "))
 	case halt.Reason == binlog.ReasonOtherServer, halt.Reason == binlog.ReasonPositionKind,
@@ -70,9 +72,9 @@ func (q *source) ownTransactions(c *checkpoint.Checkpoint) {
 		}
 	}
 	if !own.IsEmpty() {
-		q.add(Warning, "own transactions", "this replica has written %s itself: if that restored a dump, the relay "+
-			"publishes its outbox rows again when it moves here", shortened(own)).
-			do("if so, build the replica again, and restore with sql_log_bin=0")
+		q.add(Warning, "own transactions", "this replica has written %s itself; if those transactions restored a dump, "+
+			"the relay will publish the dump's outbox rows again when it moves to this server", shortened(own)).
+			do("if so, rebuild the replica, and restore the dump with sql_log_bin=0")
 	}
 }
 
@@ -103,9 +105,10 @@ func (p *plan) nextPrimary(ctx context.Context, address string) []Item {
 				state = Failed
 			}
 			q.add(state, f.Name, "%s, so pending rows are lost if this server becomes the primary", f.Detail).
-				do("fill it again without that filter, or remove it from source.address")
+				do("rebuild this replica without that filter, or remove it from source.address")
 		case f.Severity != servercheck.Passed && (f.Name == "REPLICATION CLIENT" || f.Name == "SLAVE MONITOR"):
-			q.add(Warning, f.Name, "the user lacks this privilege, so a filter that drops outbox rows cannot be seen").
+			q.add(Warning, f.Name, "the user lacks this privilege, so the relay cannot detect a filter that "+
+				"drops outbox rows").
 				do(f.Remedy, f.Commands...)
 		}
 	}

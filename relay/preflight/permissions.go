@@ -23,9 +23,9 @@ func (k *cluster) rowNeeds() []need {
 	case k.plan.Audit:
 		return []need{{admin.DescribeConfigs, Failed, "the audit"}, {admin.Read, Failed, "the audit"}}
 	case k.plan.exactlyOnce():
-		return []need{limitsNeed, {admin.Read, Warning, "repeating a lost commit"}}
+		return []need{limitsNeed, {admin.Read, Warning, "retrying a lost commit"}}
 	}
-	return []need{limitsNeed, {admin.Read, OK, "only verify or trace"}}
+	return []need{limitsNeed, {admin.Read, OK, "verify and trace only"}}
 }
 
 var (
@@ -41,7 +41,7 @@ func (k *cluster) lacks(label string, needs []need, topics []string, whose func(
 			return !k.denied[topic].Has(n.operation)
 		})
 		if len(denied) > 0 {
-			k.add(n.state, label, "the user lacks %s on %s, which %s needs", n.operation, whose(denied[0]), n.user).
+			k.add(n.state, label, "the user lacks %s on %s, which is needed for %s", n.operation, whose(denied[0]), n.user).
 				with(Tolerated).allow(k.grant(), k.allowTopics(n.operation, denied...)...)
 		}
 	}
@@ -79,7 +79,7 @@ func appendNew(list []string, commands ...string) []string {
 	return list
 }
 
-func it(string) string { return "it" }
+func thisTopic(string) string { return "this topic" }
 
 // grant returns the remedy that leads up to a command for an ACL.
 func (k *cluster) grant() string {
@@ -147,7 +147,8 @@ func (k *cluster) groups() {
 		case err != nil:
 			k.unasked("group "+a.Name, "cannot be checked: %v", err)
 		case denied:
-			k.add(Failed, "group "+a.Name, "the user lacks Read on it, which counting or redriving dead letters needs").
+			k.add(Failed, "group "+a.Name, "the user lacks Read on this group, which is needed for counting or "+
+				"redriving dead letters").
 				with(Tolerated).allow(k.grant(), k.commands.Allow(a))
 		}
 	}

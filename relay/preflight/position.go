@@ -36,22 +36,25 @@ func (q *source) retention() servercheck.Retention {
 		q.add(Unknown, name, "unknown (%s)", r.Source).
 			do("make sure that binlogs are kept for three days or more; if they are not, " + remedy)
 	case r.Age < servercheck.RecommendedRetention:
-		q.add(Warning, name, "%s (%s): a relay that is down for longer loses rows", span(r.Age), r.Source).
+		q.add(Warning, name, "binlogs are kept for %s (%s); if the relay is down for longer than that, it loses rows",
+			quote.Span(r.Age), r.Source).
 			do(remedy, statement)
 	case r.Unless != "":
-		q.add(Unknown, name, "%s (%s), but %s", span(r.Age), r.Source, r.Unless).
+		q.add(Unknown, name, "%s (%s), but %s", quote.Span(r.Age), r.Source, r.Unless).
 			do("make sure that accelerated logs are off, or use source.mode: poll, which needs no binlog")
 	default:
-		q.add(OK, name, "%s", span(r.Age))
+		q.add(OK, name, "%s", quote.Span(r.Age))
 	}
 	if r.SizeLimit > 0 {
-		q.add(Warning, name, "binlogs beyond %s are purged whatever their age", size(r.SizeLimit)).
+		q.add(Warning, name, "once the binlogs exceed %s, MySQL purges the oldest ones regardless of their age",
+			quote.Bytes(r.SizeLimit)).
 			do("make sure that binlog_space_limit holds three days of writes")
 	}
 	if c := q.plan.stored; c != nil && r.Age > 0 {
 		if age := q.plan.Now().Sub(c.Time); age > r.Age/2 {
-			q.add(Warning, "checkpoint age", "the checkpoint is %s old and binlogs are kept for %s", span(age), span(r.Age)).
-				do("run the relay soon, or raise the retention")
+			q.add(Warning, "checkpoint age", "the checkpoint is %s old and binlogs are kept for %s", quote.Span(age),
+				quote.Span(r.Age)).
+				do("run the relay soon, or raise the binlog retention")
 		}
 	}
 	return r
@@ -78,7 +81,7 @@ func (q *source) position(ctx context.Context, retention servercheck.Retention) 
 	behind := gtid.Minus(q.server.Executed, c.GTIDSet).Count()
 	switch {
 	case c.GTIDSet.Kind() != gtid.KindMySQL: // its numbers do not count transactions
-		q.add(OK, name, "%s, and the server is at %s; everything between is in its binlogs",
+		q.add(OK, name, "%s, and the server is at %s; all transactions in between are in its binlogs",
 			shortened(c.GTIDSet), shortened(q.server.Executed))
 	case behind == 1:
 		q.add(OK, name, "1 transaction behind the server, and it is in its binlogs")
@@ -102,14 +105,15 @@ func (q *source) headroom(ctx context.Context, behind uint64, retention serverch
 	case err != nil: // the file of the last transaction may be gone if nothing followed it
 	case behind > 0 && k.Oldest && k.Purged:
 		item := q.add(Warning, name, "the position is in the oldest binlog that the server keeps, "+
-			"%s from its beginning: the next purge loses it", size(k.Before))
+			"%s from the start of that file, so the next purge will delete transactions that the relay has not read",
+			quote.Bytes(k.Before))
 		item.do("run the relay now, and purge no binlogs until it has caught up")
 		if retention.Known && retention.Extensible() {
 			remedy, statement := retention.Extend(max(2*retention.Age, servercheck.RecommendedRetention))
 			item.do("run the relay now, or "+remedy, statement)
 		}
 	default:
-		q.add(OK, name, "%s of binlog before the position", size(k.Before))
+		q.add(OK, name, "%s of binlog before the position", quote.Bytes(k.Before))
 	}
 }
 
@@ -143,7 +147,8 @@ func (q *source) start(ctx context.Context) {
 	if set, err = q.conn.Resolve(ctx, q.server, set); err == nil && binlog.PurgedGap(q.server, set) != nil {
 		err = q.canResume(ctx, set, binlog.Place{}, nil)
 		if hole, ok := errors.AsType[*binlog.SourceError](err); ok {
-			err = problem.Wrap(hole, hole.Advice().After("the relay will start, publish up to there and halt; ")...)
+			err = problem.Wrap(hole, hole.Advice().After("the relay will start, publish the rows before the gap, "+
+				"and then halt; ")...)
 			err = cmp.Or(q.conn.CanStart(ctx, q.server, set), err) // a refused start has other advice
 		}
 	} else if err == nil {
@@ -164,11 +169,11 @@ func (q *source) preparedXA(ctx context.Context) {
 	}
 	rows, err := q.ask(ctx, statement)
 	if !q.mariaDB() && !mysqlsession.IsMySQL57(q.server.Version) { // they have no such privilege
-		q.privilege("XA_RECOVER_ADMIN", err, Warning, "a first start cannot see prepared XA transactions and halts "+
-			"when one commits (source.on_unknown_xa); ignore this if you do not use XA")
+		q.privilege("XA_RECOVER_ADMIN", err, Warning, "at its first start the relay cannot see prepared XA transactions, "+
+			"and halts when one commits (source.on_unknown_xa); ignore this if you do not use XA")
 	}
 	if err == nil && len(rows) > 0 {
-		q.add(Warning, "prepared XA", "%d XA branches are prepared: a first start waits for them briefly, "+
+		q.add(Warning, "prepared XA", "%d XA branches are prepared; at its first start the relay waits for them briefly, "+
 			"and halts if one commits later (source.on_unknown_xa)", len(rows)).
 			do("list them, and commit or roll back abandoned ones before the first start", statement+";")
 	}

@@ -98,7 +98,7 @@ func exec(t *testing.T, m *sandbox.MySQL, statements ...string) {
 func TestFilesOfThisMachine(t *testing.T) {
 	t.Parallel()
 	r := run(t, options(t))
-	expect(t, r, "checkpoint", "position", preflight.OK, "none yet", "the first run starts at latest")
+	expect(t, r, "checkpoint", "position", preflight.OK, "no checkpoint yet", "the first run starts at latest")
 	for start, state := range map[string]preflight.State{"earliest": preflight.OK, "": preflight.Failed} {
 		moved := options(t) // to a server or cluster that lacks the checkpoint
 		moved.CheckpointPath, moved.CheckpointPlace, moved.Start = "", "topic c", start
@@ -120,7 +120,7 @@ func TestFilesOfThisMachine(t *testing.T) {
 
 	o = options(t)
 	o.SpoolLimit = 1 << 60
-	expect(t, run(t, o), "spool", "space", preflight.Warning, "limits.spool allows 1024.0 PiB", "lower limits.spool")
+	expect(t, run(t, o), "spool", "space", preflight.Warning, "limits.spool allows 1.0 EiB", "lower limits.spool")
 
 	o = options(t)
 	o.ReadCheckpoint = stored(nil, &checkpoint.Error{Op: "loading checkpoint", Path: "/c", Err: checkpoint.ErrDamaged, Detail: "it is empty", Hint: "put a copy back"})
@@ -149,7 +149,7 @@ func TestCheckWarnsThatACheckpointOverridesAStartPosition(t *testing.T) {
 	sandbox.Require(t, err)
 	o.ReadCheckpoint = stored(&checkpoint.Checkpoint{Name: "test", GTIDSet: position, Time: time.Now()}, nil)
 	o.Start = uuid + ":1-5"
-	expect(t, run(t, o), "checkpoint", "source.start", preflight.Warning, "has passed", "checkpoint set", "remove")
+	expect(t, run(t, o), "checkpoint", "source.start", preflight.Warning, "has already passed", "checkpoint set", "remove")
 	for _, o.Start = range []string{"", "snapshot", "2026-03-01T10:00:00Z", uuid + ":1-9"} {
 		absent(t, run(t, o), "checkpoint", "source.start")
 	}
@@ -262,7 +262,7 @@ func TestTablesAgainstTheRules(t *testing.T) {
 	expect(t, r, "source", "table nosuch.o", preflight.Failed, "no such table")
 	expect(t, r, "source", "table "+db+".`odd.name`", preflight.OK)
 	padded := "table " + db + ".padded"
-	expect(t, r, "source", padded, preflight.Warning, "column id is int(5) unsigned zerofill: its number is published without the zeros")
+	expect(t, r, "source", padded, preflight.Warning, "column id is int(5) unsigned zerofill, so its value is published without the zeros")
 	expect(t, r, "source", padded, preflight.Warning, "column f is float(7,3)")
 	for _, item := range r.Items {
 		if item.Name == padded && (strings.Contains(item.Detail, "column d") || strings.Contains(item.Detail, "column e")) {

@@ -31,7 +31,7 @@ func (q *source) rowImage() {
 		return
 	}
 
-	state, halts := Warning, "a rule needs one"
+	state, halts := Warning, "a rule needs one of those columns"
 	if q.omittable != "" {
 		halts = "an INSERT leaves out " + q.omittable
 		if q.plan.stored == nil { // the writers of a relay that has run may well name every column
@@ -41,6 +41,7 @@ func (q *source) rowImage() {
 
 	remedy := servercheck.SetVariable(name, "FULL") + " and reconnect the application; " +
 		"if every INSERT names all columns that the rules read, you can run the relay as it is"
-	q.add(state, name, "%s: a row lacks the columns that its INSERT leaves to a default, and the relay halts if %s",
+	q.add(state, name, "%s: the binlog omits the columns for which an INSERT uses the default value, and the "+
+		"relay halts if %s",
 		q.server.RowImage, halts).with(Tolerated).do(remedy, q.report.Persist("SET PERSIST binlog_row_image = 'FULL';"))
 }

@@ -45,8 +45,9 @@ func (q *source) clock(ctx context.Context) {
 		skew, direction = server.Sub(q.plan.Now()), "ahead of"
 	}
 	if skew > maxClockSkew {
-		q.add(Warning, "clock", "the server's clock is %s %s this host's: the lag and verify --since are off by that much",
-			skew.Round(time.Second), direction).do("synchronize both clocks, for example with NTP")
+		q.add(Warning, "clock", "the server's clock is %s %s this host's, so the reported lag and verify --since are "+
+			"off by that much",
+			quote.Span(skew.Round(time.Second)), direction).do("synchronize both clocks, for example with NTP")
 	}
 }
 
@@ -65,5 +66,5 @@ func (q *source) connectionLimit(ctx context.Context) {
 			quote.SQL(account[:at]), quote.SQL(account[at+1:]), need))
 	}
 	q.add(Warning, "max_user_connections", "the user may open %d connections, but this relay and a standby need about %d",
-		limit, need).do("raise the limit, and further if other relays share the user", commands...)
+		limit, need).do("raise the limit; it must be higher still if other relays share this user", commands...)
 }

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/support/quote"
 )
 
 // source checks one server.
@@ -158,7 +159,8 @@ func (q *source) inspect(ctx context.Context) (err error) {
 		q.add(OK, "server", "MySQL %s, %s, server_uuid %s", q.server.Version, q.server.VersionComment, q.server.UUID)
 	}
 	if q.report.Delay > 0 {
-		q.add(Warning, "replica delay", "the server lags %s behind its source, and so will the relay", q.report.Delay)
+		q.add(Warning, "replica delay", "the server lags %s behind its source, so the relay will lag too",
+			quote.Span(q.report.Delay))
 	}
 	return nil
 }
@@ -180,7 +182,7 @@ func (q *source) privilege(name string, err error, lacking State, effect string)
 	case err == nil:
 		q.add(OK, name, "granted")
 	case mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege, mysqlconn.CodeAccessDenied, mysqlconn.CodeXAFailed):
-		q.add(lacking, name, "the user lacks this privilege: %s", effect).
+		q.add(lacking, name, "the user lacks this privilege, so %s", effect).
 			do("grant it", fmt.Sprintf("GRANT %s ON *.* TO %s;", name, q.report.Account))
 	default:
 		q.add(Unknown, name, "cannot check it: %v", err)
@@ -193,7 +195,7 @@ func (q *source) settings(ctx context.Context) {
 	if v := q.one(ctx, "SELECT @@global."+consistency); v == "ON" || v == "1" {
 		q.add(OK, consistency, "ON")
 	} else if !q.mariaDB() && !q.login.FilePositions {
-		q.add(Failed, consistency, "%s: gtid_mode=ON needs it", v).with(Tolerated).
+		q.add(Failed, consistency, "%s, but gtid_mode=ON requires this setting to be ON", v).with(Tolerated).
 			do(servercheck.SetVariable(consistency, "ON"), q.report.Persist("SET PERSIST enforce_gtid_consistency = ON;"))
 	}
 	if q.login.FilePositions && !q.mariaDB() && q.server.GTIDMode != "ON" {
@@ -203,7 +205,7 @@ func (q *source) settings(ctx context.Context) {
 	if q.server.RowMetadata == "FULL" {
 		q.add(OK, metadata, "FULL")
 	} else {
-		q.add(OK, metadata, "%s: the binlog does not name the columns, so the relay looks them up and follows DDL",
+		q.add(OK, metadata, "%s: the binlog does not include column names, so the relay looks them up and follows DDL",
 			q.server.RowMetadata)
 	}
 }
@@ -223,7 +225,8 @@ func (q *source) lease(ctx context.Context) {
 		return
 	}
 	if holder := q.one(ctx, "SELECT IS_USED_LOCK("+binlog.Literal("outbox-relay/"+q.plan.Name)+")"); holder != "" {
-		q.add(OK, name, "a relay called %s is active (connection %s): another one would stand by", q.plan.Name, holder)
+		q.add(OK, name, "a relay called %s is active (connection %s), so another instance would become its standby",
+			q.plan.Name, holder)
 	}
 }
 
@@ -236,13 +239,14 @@ func (q *source) canResume(ctx context.Context, start *gtid.Set, place binlog.Pl
 	o.Lost = func(l loss.Loss) {
 		name := "binlog reset"
 		step := problem.Run(problem.Find,
-			"stop whatever deletes outbox rows, run the relay, and then find the unread ones with", "outbox-relay verify")
+			"stop whatever deletes outbox rows, run the relay, and then find the missing rows with", "outbox-relay verify")
 		switch l.Reason {
 		case loss.Skipped:
 			name = "transactions without GTIDs"
 		case loss.Purged:
 			name = "archived binlogs"
-			step = problem.Do("copy the server's own binlogs there, up to its oldest one, and remove any from before a reset")
+			step = problem.Do("copy the server's own binlogs to source.binlog_dir, up to the oldest one that the server " +
+				"still has, and remove any files from before a binlog reset")
 		}
 		q.add(Warning, name, "the relay will record a possible loss: %s", l.Detail).advise(step)
 	}

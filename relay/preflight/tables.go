@@ -58,7 +58,8 @@ func (q *source) removedPatterns(ctx context.Context, rules *router.Router) {
 		found, err := q.conn.MatchingTables(ctx, statementTimeout, binlog.TableName(pattern), q.server.FoldCase)
 		left := slices.DeleteFunc(found, hasRule)
 		if err == nil && len(left) > 0 {
-			q.add(Warning, "removed rule "+text, "it leaves %s without a rule, such as %s: new rows there are not published",
+			q.add(Warning, "removed rule "+text, "removing this rule leaves %s without a rule, such as %s; new rows in "+
+				"those tables will not be published",
 				quote.Counted(len(left), "table", "tables"), router.TableName(left[0])).
 				do("if those tables are still written to, or have yet to be renamed, keep that rule")
 		}
@@ -112,7 +113,7 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 	}
 	described, engine, err := q.describe(ctx, name)
 	if err != nil {
-		q.addFor(id, Unknown, "its columns cannot be read: %v", err)
+		q.addFor(id, Unknown, "the table's columns cannot be read: %v", err)
 		return
 	}
 	t := &event.Table{
@@ -134,7 +135,8 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 	q.zeroPadding(id, described)
 	q.delay(name, t)
 	if !engine.transactional {
-		q.addFor(id, Warning, "its engine %s has no transactions: rolled-back rows are published too", engine.name).
+		q.addFor(id, Warning, "the table's engine %s has no transactions, so rolled-back rows are published too",
+			engine.name).
 			do("use InnoDB", "ALTER TABLE "+binlog.QuoteName(name.Schema)+"."+binlog.QuoteName(name.Name)+" ENGINE=InnoDB;")
 		return
 	}
@@ -152,7 +154,8 @@ func (q *source) bind(id checks.ID, rules *router.Router, t *event.Table) (*rout
 	if unfit != nil {
 		return nil, err
 	}
-	q.addFor(id, Warning, "it has the rule's column %s under another name; the relay follows that rename", missing.Column).
+	q.addFor(id, Warning, "the table has the rule's column %s under another name; the relay follows that rename",
+		missing.Column).
 		do("finish the migration, and use the column's new name in the rule")
 	return binding, nil
 }
@@ -199,7 +202,8 @@ func (q *source) delay(name router.TableName, t *event.Table) {
 	}
 	column := q.plan.DelayColumn(name)
 	if slices.ContainsFunc(t.Columns, func(c event.Column) bool { return strings.EqualFold(c.Name, column) }) {
-		q.add(Warning, "delay "+name.String(), "binlog mode publishes each row at its commit, whatever its %s", column).
+		q.add(Warning, "delay "+name.String(), "binlog mode publishes each row as soon as it is committed, and ignores "+
+			"the column %s", column).
 			do("use source.mode: poll to delay rows, or set poll.available_at to none")
 	}
 }
@@ -234,14 +238,14 @@ func (q *source) snapshot(ctx context.Context) {
 		var fault *snapshot.Fault
 		switch {
 		case errors.As(f.Err, &fault):
-			q.addFor(id, Failed, "it %s", fault.What).with(q.plan.snapshotEffect(f.Table)).do(fault.Advice)
+			q.addFor(id, Failed, "the table %s", fault.What).with(q.plan.snapshotEffect(f.Table)).do(fault.Advice)
 		case !f.Exists: // the item of the table itself says so
 		case !f.Ordered:
-			q.addFor(id, Warning, "its rows are published in the order of %s, which is not AUTO_INCREMENT "+
+			q.addFor(id, Warning, "the table's rows are published in the order of %s, which is not AUTO_INCREMENT "+
 				"and may differ from commit order", strings.Join(f.Key, ", ")).
 				do("set snapshot.order_by to a column that follows commit order")
 		default:
-			q.addFor(id, OK, "its rows are read in the order of %s", strings.Join(f.Key, ", "))
+			q.addFor(id, OK, "the table's rows are read in the order of %s", strings.Join(f.Key, ", "))
 		}
 	}
 }
@@ -253,9 +257,9 @@ func (q *source) zeroPadding(id checks.ID, t *catalog.Table) {
 		if !c.Zerofill && !fixedScale {
 			continue
 		}
-		q.addFor(id, Warning, "column %s is %s: its number is published without the zeros that SELECT adds",
+		q.addFor(id, Warning, "column %s is %s, so its value is published without the zeros that SELECT adds",
 			c.Name, c.FullType).
-			do("if a rule uses it, change it to DECIMAL or an integer without ZEROFILL")
+			do("if a rule uses this column, change its type to DECIMAL or an integer without ZEROFILL")
 	}
 }
 
@@ -300,7 +304,7 @@ func (q *source) unreadable(id checks.ID, name router.TableName, err error) {
 		return
 	}
 	state, effect := q.withoutSelect()
-	q.addFor(id, state, "user %q may not read it; %s", q.login.User, effect).
+	q.addFor(id, state, "user %q may not read this table; %s", q.login.User, effect).
 		do("grant access", tableGrant(name).SQL(q.report.Account))
 }
 

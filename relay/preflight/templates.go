@@ -7,9 +7,11 @@ import (
 	"slices"
 	"strings"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -86,7 +88,7 @@ func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, know
 	for _, u := range uses {
 		recent, err := k.plan.recentTopics(ctx, u)
 		if err != nil {
-			k.add(Unknown, checks.RowTopics, "an ACL may be missing for %s, because the rows that name those topics "+
+			k.add(Unknown, checks.RowTopics, "an ACL may be missing for %s, because the rows that determine those topics "+
 				"cannot be read: %v", u.Template, err)
 		}
 		named = append(named, recent...)
@@ -94,26 +96,48 @@ func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, know
 	slices.Sort(named)
 	named = slices.DeleteFunc(slices.Compact(named), func(topic string) bool { return slices.Contains(known, topic) })
 
-	state := Failed
-	if k.plan.stored != nil { // the rows may be those of an earlier rule, or given up
-		state = Warning
-	}
-
 	k.askAbout(named)
 	for _, topic := range named {
 		if k.denied[topic].Has(admin.Write) {
-			k.items = slices.DeleteFunc(k.items, func(earlier Item) bool { return earlier.Name == "topic "+topic })
-			k.unwritable(state, "topic "+topic, topic, "recent rows name it, and the user may not write to it")
-			tolerate(k.items[len(k.items)-1:]) // the other topics would flow
+			k.hiddenTopic(topic)
 		}
 	}
+}
+
+// hiddenTopic adds the item for a topic that recent rows use and that the user may not write to. The item keeps the
+// command for the ACL even if those rows were discarded, because newer rows may need the topic.
+func (k *cluster) hiddenTopic(topic string) {
+	state, detail := Failed, "recent rows use this topic, but the user may not write to it"
+	switch c := k.plan.stored; {
+	case c == nil:
+	case wasDiscarded(c, topic):
+		state, detail = OK, "rows for this topic were discarded on purpose; the user needs an ACL only if new rows use it"
+	default:
+		state = Warning // the rows may be those of an earlier rule
+	}
+
+	k.items = slices.DeleteFunc(k.items, func(earlier Item) bool { return earlier.Name == "topic "+topic })
+	k.unwritable(state, "topic "+topic, topic, detail)
+	tolerate(k.items[len(k.items)-1:]) // the other topics would flow
+}
+
+// wasDiscarded reports whether an operator has discarded the rows that were waiting for a topic, and the checkpoint
+// lists no rows that have been waiting for it since.
+func wasDiscarded(c *checkpoint.Checkpoint, topic string) bool {
+	waits := func(w checkpoint.WaitingTopics) bool { return slices.Contains(w.Topics, topic) }
+	if c.Stalled != nil && slices.ContainsFunc(c.Stalled.Waiting, waits) {
+		return false
+	}
+
+	history := rulehistory.Decode(c.RuleHistory)
+	return history != nil && slices.ContainsFunc(history.Skips, func(s rulehistory.Skip) bool { return s.Topic == topic })
 }
 
 // withoutUnused leaves out the topics that seem to be those of other teams, and says so.
 func (k *cluster) withoutUnused(ctx context.Context, label string, topics []string) []string {
 	unused := k.plan.unusedTopics(ctx, topics)
 	if len(unused) > 0 {
-		k.add(OK, label, "not checked: %s that no recent row names", quote.Count(len(unused), "topic"))
+		k.add(OK, label, "not checked: %s that no recent row uses", quote.Count(len(unused), "topic"))
 	}
 	return slices.DeleteFunc(topics, func(name string) bool { return slices.Contains(unused, name) })
 }
@@ -133,10 +157,10 @@ func (k *cluster) patternAllowed(label, probe string, matching []string) bool {
 		k.lacks(label, k.rowNeeds(), writable, func(topic string) string { return "topic " + topic })
 	case k.denied[probe].Has(admin.Write):
 		k.unwritable(Failed, label, probe,
-			"the user may not write to any of them (it lacks Write), and Kafka hides those that it may not see")
+			"the user lacks Write on all of these topics; Kafka does not list the topics that the user may not see")
 		return false
 	default:
-		k.lacks(label, k.rowNeeds(), []string{probe}, func(string) string { return "them" })
+		k.lacks(label, k.rowNeeds(), []string{probe}, func(string) string { return "these topics" })
 	}
 	return true
 }
@@ -152,18 +176,19 @@ func (k *cluster) pattern(label, probe string, matching int) {
 	case tooFewBrokers:
 		k.cannotCreate(Warning, label, found+", but another")
 	case k.denied[probe].Has(admin.Write):
-		k.add(OK, label, "%s; the ACLs name single topics, so a row for another one stalls", found)
+		k.add(OK, label, "%s; the ACLs cover individual topics, so a row for any other topic will stall", found)
 	case matching == 0 && k.mayNotCreate(Failed, label, probe, "no topic matches yet, and the user may not create one"):
 	case matching > 0 && k.mayNotCreate(Warning, label, probe, found+", but the user may not create another"):
 	case matching > 0:
 		k.add(OK, label, "%s", found)
 	case created:
-		k.add(OK, label, "no topic matches yet: the relay creates them")
+		k.add(OK, label, "no topic matches yet; the relay creates topics when they are needed")
 	case k.plan.Kafka.CreateTopics.ByBroker:
-		k.add(OK, label, "no topic matches yet: the broker creates them if auto.create.topics.enable is on")
+		k.add(OK, label, "no topic matches yet; the broker creates topics if auto.create.topics.enable is on")
 	default:
-		k.add(Warning, label, "names come from rows, and no topic matches yet: a row waits until its topic exists").
-			do("create a topic for each value, or let the relay do it (kafka.create_topics)",
+		k.add(Warning, label, "the topic names come from the rows, and no topic matches yet; a row waits until "+
+			"its topic exists").
+			do("create a topic for each value, or let the relay create topics (kafka.create_topics)",
 				k.commands.CreateRowTopic("<topic>", 6, k.count))
 	}
 }
@@ -178,7 +203,7 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 		return
 	}
 	if len(fresh) > maxMatching {
-		k.add(Unknown, label, "%d of them were not checked", len(fresh)-maxMatching)
+		k.add(Unknown, label, "%d of these topics were not checked", len(fresh)-maxMatching)
 		fresh = fresh[:maxMatching]
 	}
 	in, err := kafka.Inspect(ctx, k.plan.Kafka, fresh)
@@ -192,7 +217,8 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 		one := *k
 		one.items = nil
 		if t := &in.Topics[i]; k.denied[t.Name].Has(admin.Write) { // it may belong to another service
-			one.unwritable(Warning, "topic "+t.Name, t.Name, "the user may not write to it, so a row for it would stall")
+			one.unwritable(Warning, "topic "+t.Name, t.Name, "the user may not write to this topic, so a row for "+
+				"it would stall")
 		} else {
 			one.topic(t, nil)
 			k.addRowTopic(t)
@@ -212,7 +238,8 @@ func (k *cluster) matchingTopics(ctx context.Context, label string, fresh []stri
 func withholdCommands(items []Item) {
 	for i := range items {
 		if items[i].State == Warning {
-			items[i].do("change only topics that are yours; the rule also matches those of others, unless the ACLs hide them")
+			items[i].do("change only topics that are yours; the rule also matches other applications' topics, unless the " +
+				"ACLs hide them")
 		}
 	}
 }

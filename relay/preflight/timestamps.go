@@ -58,7 +58,7 @@ func (k *cluster) timestampLimit(label string, settings map[string]string, write
 	if err != nil || millis >= longestBacklog.Milliseconds() || settings[timestampType] == "LogAppendTime" {
 		return
 	}
-	limit := quote.Duration(time.Duration(millis) * time.Millisecond)
+	limit := quote.Span(time.Duration(millis) * time.Millisecond)
 
 	const rejects = "Kafka rejects records that are more than %s old (%s), so "
 	publishTime := k.plan.Kafka.PublishTime

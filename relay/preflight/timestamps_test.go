@@ -33,7 +33,7 @@ func TestWhichTimestampLimitsCauseAWarning(t *testing.T) {
 	}{
 		"unknown settings": {},
 		"the defaults":     {settings: settings{before: unlimited, difference: unlimited}},
-		"one day":          {settings: limited, cause: "24h old (" + before, advice: adviseTimestamp},
+		"one day":          {settings: limited, cause: "24 hours old (" + before, advice: adviseTimestamp},
 		"one year":         {settings: settings{before: "31536000000"}},
 		"LogAppendTime":    {settings: settings{before: oneDay, timestampType: "LogAppendTime"}},
 		"the publish time": {settings: limited, publish: true},

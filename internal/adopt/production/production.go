@@ -46,7 +46,7 @@ func Lacking(c *config.Config) []Setting {
 
 	all := append(cleanups(c), []Setting{{
 		Key: "source.read_from", Section: "source", Lines: []string{"read_from: primary"},
-		Why:     "keeps a pair from leading on two servers at once",
+		Why:     "prevents two active instances on different servers",
 		lacking: len(c.Source.Addresses) > 1 && c.Source.ReadFrom != config.ReadFromPrimary && !c.Source.Polls(),
 		Apply:   func() { c.Source.ReadFrom = config.ReadFromPrimary },
 	}, {
@@ -63,24 +63,24 @@ func Lacking(c *config.Config) []Setting {
 		lacking: !verifies(c.Kafka.TLS),
 	}, {
 		Key: "kafka.create_topics.enabled", Section: "kafka.create_topics", Lines: []string{"enabled: false"},
-		Why:     "keeps a misspelled row from creating a topic",
+		Why:     "keeps a typo in a row from creating a topic",
 		lacking: topics.Enabled,
 	}, {
 		Key: "kafka.create_topics.by_broker", Section: "kafka.create_topics", Lines: []string{"by_broker: false"},
-		Why:     "keeps a misspelled row from creating a topic",
+		Why:     "keeps a typo in a row from creating a topic",
 		lacking: topics.ByBroker,
 	}, {
 		Key: "audit.enabled", Section: "audit", Lines: []string{"enabled: true"},
-		Why:     "reads each row back from Kafka",
+		Why:     "verifies that each row reaches Kafka",
 		lacking: !c.Audit.Enabled,
 		Apply:   func() { c.Audit.Enabled = true },
 	}, {
 		Key: "http.token_file", Section: "http", Lines: []string{"token_file: <file>"},
-		Why:     "guards the port; use openssl rand -hex 32",
+		Why:     "protects the port; use openssl rand -hex 32",
 		lacking: c.HTTP.TokenFile == "",
 	}, {
 		Key: Store, Section: "checkpoint", Lines: []string{"store: mysql"},
-		Why:     "lets a second instance stand by",
+		Why:     "allows a standby instance",
 		lacking: c.Checkpoint.Store == config.StoreFile,
 		Apply:   func() { c.Checkpoint.Store = config.StoreMySQL },
 	}}...)
@@ -108,7 +108,7 @@ func cleanups(c *config.Config) (all []Setting) {
 		all = append(all, Setting{
 			Key: Cleanup, Section: fmt.Sprintf("tables[%d].after_publish", i),
 			Lines:   []string{"action: delete", "retention: " + quote.Duration(retention)},
-			Why:     "deletes sent rows; no worker may poll them",
+			Why:     "deletes published rows; no worker may poll them",
 			lacking: a.Action != config.ActionDelete && !seen[rule.Table],
 			Apply:   func() { a.Action, a.Retention = config.ActionDelete, retention },
 		})

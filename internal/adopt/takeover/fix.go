@@ -23,10 +23,10 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 	case d.part == tracePart:
 		return fmt.Sprintf("in %s.debezium, set trace_column: %q", rule, first.cutTrace())
 	case d.part == rowPart && first.updated:
-		return "the relay sees a row as it was inserted; remove from when and when_not each column that the old " +
-			"sender updates, and select the existing rows with snapshot.where"
+		return "the relay sees a row as it was inserted; remove from when and when_not each column that the existing " +
+			"publisher updates, and select the existing rows with snapshot.where"
 	case first.rule < 0:
-		return "give such rows a rule, or correct when and when_not"
+		return "add a rule for such rows, or correct when and when_not"
 	case d.part == copyPart:
 		return "the relay publishes a row once; have the application write a row for each topic, or leave the topic " +
 			"out of --topics if nothing needs it any more"
@@ -46,15 +46,17 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 	case isHeader && isEventHeader(name) && s.areCloudEvents() && (template != "" || name == timeHeader):
 		return "these are CloudEvents; in " + rule + ", set preset: cloudevents and its options; " + initWrites
 	case isHeader && template == "":
-		return "no column has its value; if consumers need it, have the application store it, and add it to " +
-			rule + ".headers; if it follows from a column such as the event's type, copy the rule for each value " +
-			"instead, with a when and a constant header; if consumers do not need it, as with the time of sending, " +
+		return "no column contains this header's value; if consumers need it, have the application store it, " +
+			"and add it to " +
+			rule + ".headers; if it can be derived from a column such as the event's type, copy the rule for each value " +
+			"instead, with a when and a constant header; if consumers do not need it, for example because it is the " +
+			"time of sending, " +
 			"you can switch despite that difference"
 	case isHeader && d.absent:
 		return fmt.Sprintf("in %s, add to headers: {name: %q, value: %q}", rule, name, template)
 	case isHeader:
-		return fmt.Sprintf("in %s, have only this header of its name: {name: %q, value: %q}; "+
-			"preset: none drops those of a preset", rule, name, template)
+		return fmt.Sprintf("in %s, replace all headers of this name with: {name: %q, value: %q}; "+
+			"preset: none removes the headers that a preset adds", rule, name, template)
 	case d.part == keyPart && s.sent(keyPart).allNull():
 		return fmt.Sprintf("in %s, remove key, and set null_key: allow; if it has a preset, set preset: none, "+
 			"topic: %q and value: %q", rule, cmp.Or(s.best(topicPart).text, first.old.Topic),
@@ -64,9 +66,10 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 	case d.part == valuePart && first.old.Value == nil:
 		return fmt.Sprintf("in %s, set tombstone: true, and a value that is NULL for such rows", rule)
 	case d.part == valuePart && template != "" && best.reference == "": // it has text from the payloads
-		return "the old sender builds the value from several columns; " + initWrites
+		return "the existing publisher builds the value from several columns; " + initWrites
 	case d.part == valuePart && template == "" && s.areStructuredEvents():
-		return "these are CloudEvents with a part that no column has; in " + rule + ", preset: cloudevents with " +
+		return "these are CloudEvents with an attribute that no column contains; in " + rule + ", preset: " +
+			"cloudevents with " +
 			`mode: structured comes closest; compare the records of "outbox-relay run --dry-run" yourself`
 	case template != "":
 		return fmt.Sprintf("in %s, set %s: %q", rule, d.part, template) + otherChoice(s.templates(d.part))
@@ -77,13 +80,16 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 			return unfitAdvice(unfit) + `; "outbox-relay init --topics" drafts the other members`
 		}
 	}
-	return fmt.Sprintf("no column or member has it in every row; in %s, set %s to a template that builds it "+
+	return fmt.Sprintf("no column or JSON member contains this value in every row; in %s, set %s to a template "+
+		"that builds it "+
 		"(docs/build/rules.md)", rule, d.part)
 }
 
 func unfitAdvice(paths []string) string {
-	return "no column fits " + listed(paths) + " in the old sender's value; have the application store what consumers " +
-		"need of that, and add it to the rule's value; if they need none of it, you can switch despite that difference"
+	return "no column matches " + listed(paths) + " in the existing publisher's value; have the application store " +
+		"what consumers " +
+		"need from those fields, and add it to the rule's value; if they need none of it, you can switch despite " +
+		"that difference"
 }
 
 const initWrites = `"outbox-relay init --topics" writes such a rule`
@@ -103,7 +109,7 @@ func (c *comparison) partitionFix(r *Result, first *pair, rule string, s *sample
 		setting := "kafka.partitioner: " + strings.Join(fit.Names, ", or ")
 		if c.HasOthers && !slices.Contains(fit.Names, c.Partitioner) {
 			return "move this table to a separate relay with " + setting + "; in this file, that setting would also " +
-				"move the keys of the other tables, which is right only if their old senders use it too"
+				"move the keys of the other tables, which is right only if their existing publishers use it too"
 		}
 		if c.HasOthers {
 			return "keep kafka.partitioner"
@@ -119,12 +125,13 @@ func (c *comparison) partitionFix(r *Result, first *pair, rule string, s *sample
 	case p.partition != "":
 		return fmt.Sprintf("in %s, set partition: %q", rule, p.partition)
 	case p.emptyIn != "":
-		return "the old sender hashes " + p.emptyIn + ", or the key where that is empty; " + initWrites
+		return "the existing publisher hashes " + p.emptyIn + ", or the key where that is empty; " + initWrites
 	case p.partitionKey != "":
 		return fmt.Sprintf("in %s, set partition_key: %q, and %s", rule, p.partitionKey, set(p.fit))
 	case found && !same(first.hashed, first.old.Key):
 		return "in " + rule + ", remove partition_key, and " + set(p.fit)
 	}
-	return "no partitioner fits every record; if the old sender hashes something else, set partition_key or partition " +
-		"in " + rule + "; if the topic has just got more partitions, compare again after new rows"
+	return "no partitioner fits every record; if the existing publisher hashes something else, set partition_key " +
+		"or partition " +
+		"in " + rule + "; if the topic was recently given more partitions, compare again after new rows have been published"
 }

@@ -70,7 +70,7 @@ func Infer(guess config.Table, results []*Result, complete bool) Inference {
 	unfit := in.inferHeaders()
 	in.inferSwappedUUIDs()
 	if in.resemblesDebezium(guess) {
-		in.Warnings = append(in.Warnings, "if the old sender is Debezium, "+fromDebeziumCommand)
+		in.Warnings = append(in.Warnings, "if the existing publisher is Debezium, "+fromDebeziumCommand)
 	}
 
 	place := in.inferPlacement()
@@ -97,7 +97,7 @@ func (in *inference) choose(part, guessed string) template {
 		if draft, unfit := in.envelope(); len(unfit) > 0 {
 			found = append(found, draft)
 			in.Steps = append(in.Steps, unfitAdvice(unfit))
-			in.note("The value lacks the old sender's %s.", listed(unfit))
+			in.note("The value lacks the existing publisher's %s.", listed(unfit))
 		}
 	}
 	if len(found) == 0 {
@@ -106,8 +106,8 @@ func (in *inference) choose(part, guessed string) template {
 
 	chosen := found[0]
 	if chosen.hasOffset {
-		in.Steps = append(in.Steps, fmt.Sprintf("the %s has a local time, and the records show only its present offset; "+
-			"after from_zone, name the zone, such as Europe/Berlin", part))
+		in.Steps = append(in.Steps, fmt.Sprintf("the %s has a local time, and the records show only its current offset; "+
+			"after from_zone, write the name of the zone, such as Europe/Berlin", part))
 	}
 
 	bare := strings.NewReplacer("|topic", "").Replace
@@ -116,7 +116,8 @@ func (in *inference) choose(part, guessed string) template {
 	case other < 0:
 	case part == topicPart:
 		in.Warnings = append(in.Warnings, fmt.Sprintf("the records fit both topic: %q and topic: %q; "+
-			"the rule has the first, so check where the old sender puts other kinds of rows", chosen.text, found[other].text))
+			"the rule uses the first, so check where the existing publisher puts other kinds of rows", chosen.text,
+			found[other].text))
 	default:
 		in.note("For the %s, the records fit both %q and %q.", part, chosen.text, found[other].text)
 	}
@@ -131,7 +132,7 @@ func (in *inference) inferKey() {
 		}
 		in.rule.NullKey = config.PolicyAllow
 		in.Proved = append(in.Proved, keyPart)
-		in.note("The old sender's records have no key.")
+		in.note("The existing publisher's records have no key.")
 		return
 	}
 

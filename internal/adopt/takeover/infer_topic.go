@@ -33,7 +33,7 @@ func (in *inference) inferTopic(complete bool) *routing {
 	}
 	in.Proved = append(in.Proved, topicPart)
 	in.Warnings = append(in.Warnings, "each topic has its own rule; a row with another "+r.column+
-		" halts the relay, so add the values that the old sender has not sent lately")
+		" halts the relay, so add the values that the existing publisher has not sent recently")
 	return r
 }
 

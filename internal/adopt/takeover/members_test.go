@@ -34,9 +34,9 @@ func TestAnEnvelopeKeepsTheMembersThatFit(t *testing.T) {
 				}
 				return
 			}
-			wantText(t, in.Steps, "no column fits "+c.unfit+" in")
+			wantText(t, in.Steps, "no column matches "+c.unfit+" in")
 			wantText(t, r.Differences, " rows, in "+c.unfit+";")
-			wantText(t, r.Differences, "Fix:no column fits "+c.unfit+" in")
+			wantText(t, r.Differences, "Fix:no column matches "+c.unfit+" in")
 		})
 	}
 }

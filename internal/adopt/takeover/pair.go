@@ -85,7 +85,7 @@ func (p *pair) differsIn(part string) bool {
 }
 
 func (p *pair) compare(rec *router.Record) {
-	const both = "the old sender's is %s, and the relay's would be %s"
+	const both = "the existing publisher's is %s, and the relay's would be %s"
 	old := p.old
 	if rec.Topic != old.Topic {
 		p.differ(topicPart, fmt.Sprintf(both, old.Topic, rec.Topic))
@@ -135,7 +135,7 @@ func (p *pair) compareHeaders(own []router.Header, both string) {
 		case ours[name] == nil:
 			p.differences = append(p.differences, difference{
 				part: headerPart + name, absent: true,
-				what: fmt.Sprintf("the old sender's is %s, and the relay would not send it", shownAll(theirs[name])),
+				what: fmt.Sprintf("the existing publisher's is %s, and the relay would not send it", shownAll(theirs[name])),
 			})
 		default:
 			p.differ(headerPart+name, fmt.Sprintf(both, shownAll(theirs[name]), shownAll(ours[name])))

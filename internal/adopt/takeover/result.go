@@ -74,11 +74,12 @@ func (c *comparison) summarize(pairs []*pair) *Result {
 	differing := map[string][]*pair{}
 	for _, p := range pairs {
 		if p.misplacedBy(c.Partitioner) {
-			p.differ(partitionPart, fmt.Sprintf("the old sender's is %d, and the relay's would be %d",
+			p.differ(partitionPart, fmt.Sprintf("the existing publisher's is %d, and the relay's would be %d",
 				p.old.Partition, p.placed[c.Partitioner]))
 		}
 		if p.cutTrace() != "" && c.IsDebezium(p.rule) {
-			p.differ(tracePart, "the old sender's traceparent continues the row's trace, and the relay would not send it")
+			p.differ(tracePart, "the existing publisher's traceparent continues the row's trace, and the relay "+
+				"would not send it")
 		}
 		if len(p.differences) == 0 {
 			r.Same++
@@ -107,7 +108,7 @@ func (c *comparison) summarize(pairs []*pair) *Result {
 	r.otherTopics = c.addGaps(r)
 	if c.HasConditions && len(c.inserted) == 0 {
 		r.Gaps = append(r.Gaps, "the INSERTs of these rows could not be read from the binlog; "+
-			"make sure that when and when_not name no column that the old sender updates")
+			"make sure that when and when_not name no column that the existing publisher updates")
 	}
 	return r
 }
@@ -132,10 +133,11 @@ func (r *Result) notePartitioners() {
 	switch fit := r.partitioners; {
 	case fit.Proved(), len(fit.Names) == 0:
 	case fit.keys == 0:
-		r.Notes = append(r.Notes, "the records prove no partitioner, because they have no key or their topic has one "+
+		r.Notes = append(r.Notes, "the records do not show which partitioner was used, because they have no key or their "+
+			"topic has one "+
 			"partition")
 	default:
-		r.Gaps = append(r.Gaps, fmt.Sprintf("the records have too few keys to prove the partitioner; they fit %s",
+		r.Gaps = append(r.Gaps, fmt.Sprintf("the records have too few keys to identify the partitioner; they fit %s",
 			strings.Join(fit.Names, " and ")))
 	}
 }
@@ -151,13 +153,14 @@ func (r *Result) addNotes(pairs []*pair) {
 	}
 	if respelled > 0 {
 		r.Notes = append(r.Notes, quote.Counted(respelled, "value is", "values are")+
-			" the same JSON in other bytes, such as spaces or the order of members")
+			" the same JSON with different formatting, such as spaces or the order of members")
 	}
 	if len(added) > 0 {
 		r.Notes = append(r.Notes, "the relay adds headers: "+listed(added))
 	}
 	if len(untraced) > 0 {
-		r.Notes = append(r.Notes, "the old sender's tracing has set headers that the relay would not: "+listed(untraced))
+		r.Notes = append(r.Notes, "the existing publisher's tracing has set headers that the "+
+			"relay would not: "+listed(untraced))
 	}
 }
 

@@ -28,12 +28,14 @@ func (c *comparison) snapshotGaps(ctx context.Context) (gaps []string, err error
 	unsent, _, newer := c.passedOver()
 	failed := meeting(keysOf(slices.Concat(unsent, newer)), pending+" AND "+omitted)
 	if left := slices.Concat(failed, meeting(c.fates.Stamped, omitted)); len(left) > 0 {
-		gaps = append(gaps, fmt.Sprintf("snapshot.where leaves out %s without a record, such as %s; to publish such rows, "+
-			"make them pending once the old sender has stopped", quote.Count(len(left), "recent row"), left[0]))
+		gaps = append(gaps, fmt.Sprintf("snapshot.where leaves out %s without a record in Kafka, such as %s; to "+
+			"publish such rows, "+
+			"make them pending once the existing publisher has stopped", quote.Count(len(left), "recent row"), left[0]))
 	}
 
 	if repeated := meeting(c.fates.Sent, selected+" AND "+marked); len(repeated) > 0 {
-		gaps = append(gaps, fmt.Sprintf("snapshot.where repeats %s that the old sender has sent, such as %s; "+
+		gaps = append(gaps, fmt.Sprintf("snapshot.where would duplicate %s that the existing publisher has already "+
+			"published, such as %s; "+
 			"run init again for a condition that leaves them out", quote.Count(len(repeated), "recent row"), repeated[0]))
 	}
 	return gaps, err

@@ -55,7 +55,7 @@ func Compare(ctx context.Context, o Options) (*Result, error) {
 	}
 	pairs := c.recentPairs()
 	if len(pairs) == 0 {
-		return nil, &watch.UnpairedError{Rows: 1, Reason: "its rows have changed or gone while they were read"}
+		return nil, &watch.UnpairedError{Rows: 1, Reason: "its rows were changed or deleted while they were being read"}
 	}
 
 	if err := c.readFates(ctx, pairs); err != nil {
@@ -208,7 +208,7 @@ func (c *comparison) recentPairs() (pairs []*pair) {
 		case own == p:
 			byTopic[p.old.Topic] = append(byTopic[p.old.Topic], p)
 		case own.old.Topic != p.old.Topic && bytes.Equal(own.old.Value, p.old.Value) && !own.differsIn(copyPart):
-			own.differ(copyPart, "the old sender has also sent it to "+p.old.Topic)
+			own.differ(copyPart, "the existing publisher has also sent it to "+p.old.Topic)
 		}
 	}
 	topics := slices.Sorted(maps.Keys(byTopic))

@@ -150,7 +150,7 @@ func (c *comparison) addGaps(r *Result) (otherTopics bool) {
 	unseen := slices.DeleteFunc(slices.Collect(maps.Keys(c.routes)), func(route string) bool { return c.routes[route] })
 	if len(unseen) > 0 {
 		r.Gaps = append(r.Gaps, fmt.Sprintf("rows whose %s is %s have no recent record, so they were not compared; "+
-			"if they go to another topic, add it to --topics, by its full name if ACLs may hide it; "+
+			"if they go to another topic, add that topic to --topics, using its full name if ACLs may hide it; "+
 			"if they are not meant for Kafka, leave them out with when_not",
 			c.Table.RouteColumn, listed(unseen)))
 	}
@@ -160,17 +160,18 @@ func (c *comparison) addGaps(r *Result) (otherTopics bool) {
 	if len(unsent) == 0 || len(unseen) > 0 && column == c.Table.RouteColumn {
 		return len(unseen) > 0
 	}
-	gap := fmt.Sprintf("the relay would publish %s among these that the old sender has no record of, such as row %s",
+	gap := fmt.Sprintf("the relay would publish %s among these that the existing publisher has no record of, "+
+		"such as row %s",
 		quote.Count(len(unsent), "row"), unsent[0].name)
 	switch strangers := c.strangers(); {
 	case column != "" && c.isAsInserted(column, suspects, sent):
 		gap += fmt.Sprintf("; if they are not meant for Kafka, set when_not: {%s: [%s]} and otherwise: ignore; "+
 			"if they go to another topic, add it to --topics", column, listed(values))
 	case strangers > 0:
-		gap += fmt.Sprintf("; %s no row, so the old sender may change their values; the newest is in %s",
+		gap += fmt.Sprintf("; %s no row, so the existing publisher may change their values; the newest is in %s",
 			quote.Counted(strangers, "record fits", "records fit"), c.newestStranger())
 	case len(suspects) == 0:
-		gap = fmt.Sprintf("by their status, the old sender has not sent %s among these, such as row %s; "+
+		gap = fmt.Sprintf("by their status, the existing publisher has not sent %s among these, such as row %s; "+
 			"source.start and snapshot.where decide whether the relay publishes such rows",
 			quote.Count(len(unsent), "row"), unsent[0].name)
 	default:

@@ -47,10 +47,12 @@ func checkAddedTables(
 		return nil
 	}
 
-	what := fmt.Sprintf("the snapshot of the new rules reads about %d rows, and the other tables wait until it ends", rows)
-	way := "to keep them flowing, add an entry to sources with start: snapshot, the same address and those rules"
+	what := fmt.Sprintf("the snapshot of the new rules reads about %d rows, and the other tables are not published "+
+		"until it has finished", rows)
+	way := "to keep publishing the other tables, add an entry to sources with start: snapshot, the same address and " +
+		"the new rules"
 	if f.Source == "" {
-		way += ", and give the entry for the present rules relay_name: " + cfg.Name
+		way += ", and give the entry for the existing rules relay_name: " + cfg.Name
 	}
 	step := problem.Do(way + "; see docs/run/sources.md#adding-a-large-table")
 	return []preflight.Item{areaRules.item(checks.New(checks.Warning, "long snapshot", "", what, step))}
@@ -101,8 +103,10 @@ func checkFirstSnapshot(ctx context.Context, cfg *config.Config, stored *checkpo
 		return nil
 	}
 
-	const what = "a first start ignores the rule's from, so rows from before the source's start are not published"
-	step := problem.Do("set start: snapshot on this source, or remove from to do without those rows")
+	const what = "the first start ignores this rule's from setting, so rows that were written before source.start will " +
+		"not be published"
+	step := problem.Do("set start: snapshot on this source, or remove the rule's from setting if you do not " +
+		"need those rows")
 	table := setup.NameOf(cfg.Tables[rule].Table)
 	return []preflight.Item{areaRules.item(checks.New(checks.Warning, "no snapshot of", table, what, step))}
 }

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/readback/audit"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
@@ -40,7 +41,7 @@ func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Ite
 	}
 
 	if slices.ContainsFunc(earlier, kafkaFailed) {
-		reading := checks.New(checks.Unknown, "reading", "", "not checked until the checks of Kafka pass")
+		reading := checks.New(checks.Unknown, "reading", "", "not checked until the Kafka checks pass")
 		return areaAudit.items(append(results, reading))
 	}
 	return areaAudit.items(append(results, checkReading(ctx, cfg, rows.Router)))
@@ -52,13 +53,15 @@ func checkReading(ctx context.Context, cfg *config.Config, rules *router.Router)
 	switch topics, err := readableTopics(ctx, cfg, rules); {
 	case kafkaread.Denied(err) && len(topics) > 0:
 		return checks.New(checks.Failed, name, "", err.Error(),
-			problem.Run(problem.Fix, "allow it with", setup.KafkaCommands(cfg).AllowTopic(topics[len(topics)-1], admin.Read)))
+			problem.Run(problem.Fix, "grant Read access with", setup.KafkaCommands(cfg).AllowTopic(topics[len(topics)-1],
+				admin.Read)))
 	case errors.Is(err, errManyTopics):
 		return checks.New(checks.Unknown, name, "", relay.Sentence(err))
 	case err != nil:
 		return unreadable(cfg, name, err)
 	default:
-		return checks.New(checks.OK, name, "", fmt.Sprintf("the rules' existing topics can be read (%d)", len(topics)))
+		return checks.New(checks.OK, name, "", fmt.Sprintf("the audit can read the rules' existing topics (%d checked)",
+			len(topics)))
 	}
 }
 
@@ -71,10 +74,10 @@ func unreadable(cfg *config.Config, name string, err error) checks.Result {
 
 	return checks.New(checks.Failed, name, "",
 		"no row would be deleted, because after_publish waits for the audit, which cannot read: "+relay.Sentence(err),
-		problem.Do("remove that cause; or set audit.enabled to false, to delete rows without reading them back"))
+		problem.Do("correct that error, or set audit.enabled to false to delete rows without verifying their delivery"))
 }
 
-var errManyTopics = errors.New("there was no time to try all topics")
+var errManyTopics = errors.New("the check ran out of time before it had tried every topic")
 
 // readableTopics makes the audit's requests for each topic that a rule can name. It returns those that it has tried.
 func readableTopics(ctx context.Context, cfg *config.Config, rules *router.Router) (tried []string, err error) {
@@ -90,7 +93,7 @@ func readableTopics(ctx context.Context, cfg *config.Config, rules *router.Route
 			case time.Since(began) < setup.ReadTimeout/2: // the others have taken most of the time
 				return errManyTopics
 			default:
-				return fmt.Errorf("topic %s: the requests kept failing for %v", name, time.Since(began).Round(time.Second))
+				return fmt.Errorf("topic %s: the requests kept failing for %s", name, quote.Span(time.Since(began)))
 			}
 		}
 		return nil

@@ -26,12 +26,12 @@ func failOnce(items []preflight.Item, cfg *config.Config) {
 		switch {
 		case item.State == preflight.OK:
 		case needsTable(item) && has(preflight.Failed, checks.Source, checks.Table, item.ID.Subject):
-			items[i] = notChecked(item, "the check of the table passes")
+			items[i] = notChecked(item, "the table's own check passes")
 		case item.State == preflight.Warning:
 		case noMySQL && usesSource, noMySQL && readsStore && storeOnSource:
 			items[i] = notChecked(item, "the login to MySQL works")
 		case noKafka && readsStore && cfg.Checkpoint.Store == config.StoreKafka:
-			items[i] = notChecked(item, "the checks of Kafka pass")
+			items[i] = notChecked(item, "the Kafka checks pass")
 		}
 	}
 }

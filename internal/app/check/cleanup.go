@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"outbox-relay/binlog"
@@ -16,7 +17,10 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
@@ -53,7 +57,38 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 
 	passed := *cfg
 	passed.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t config.Table) bool { return awaitsSnapshot(t, c) })
-	return areaMarking.items(poll.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), age))
+	pendingFor := func(least time.Duration) []checks.Result {
+		return poll.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), max(age, least))
+	}
+	return areaMarking.items(withoutDiscarded(pendingFor, setup.MarkRules(cfg), c))
+}
+
+// withoutDiscarded returns the warnings about pending rows, except for tables whose rows may have been discarded on
+// purpose. pendingFor returns a warning for each table that has had a pending row for at least the given time.
+//
+// A discarded row stays in a table that has a sweeper, and only a comparison with Kafka can tell it from a leftover
+// row. The sweeper makes that comparison and reports the leftover rows in the status, so check need not guess. A row
+// from before the relay's first start still gets the warning, because the relay has not read it.
+func withoutDiscarded(
+	pendingFor func(time.Duration) []checks.Result, rules outbox.Rules, c *checkpoint.Checkpoint,
+) []checks.Result {
+	warnings, history := pendingFor(0), rulehistory.Decode(c.RuleHistory)
+	if len(warnings) == 0 || c.Marking == nil || history == nil || len(history.Starts) == 0 {
+		return warnings
+	}
+	newestStart := time.UnixMilli(history.Starts[len(history.Starts)-1].At)
+	fromBeforeStart := pendingFor(time.Since(newestStart))
+
+	return slices.DeleteFunc(warnings, func(warning checks.Result) bool {
+		table, _ := router.ParseTableName(warning.Subject)
+		policy, _ := rules.PolicyOf(binlog.TableName(table), true)
+
+		// The checkpoint does not say which tables a permit or the skip of a topic applied to.
+		mayApply := func(s rulehistory.Skip) bool { return s.Topic != "" || strings.EqualFold(s.Table, warning.Subject) }
+		hasDiscarded := len(history.Permits) > 0 || slices.ContainsFunc(history.Skips, mayApply)
+		hasOlder := slices.ContainsFunc(fromBeforeStart, func(r checks.Result) bool { return r.Subject == warning.Subject })
+		return policy.Swept && hasDiscarded && !hasOlder
+	})
 }
 
 // checkUnmatched returns the warnings about expired rows that no rule matches. stored may be nil.
@@ -78,7 +113,8 @@ func checkDeleting(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 	}
 	if stored != nil && mark.Delayed(stored.Marking) && !setup.WritesRows(o.Rules) {
 		results = append(results, checks.New(checks.Warning, "waiting rows", "",
-			"published rows wait for a delayed delete, and without after_publish they stay in their tables",
+			"some published rows are still waiting for a delayed delete; without after_publish, they will stay "+
+				"in their tables",
 			problem.Do("to delete them now, run the relay once with action: delete and no retention")))
 	}
 	return areaMarking.items(results)
@@ -96,8 +132,8 @@ func checkBinlogOutlasts(ctx context.Context, cfg *config.Config, delay time.Dur
 	}
 
 	return []checks.Result{checks.New(checks.Failed, "retention", "",
-		fmt.Sprintf("a delayed delete finds its rows in the binlog, which must be kept for twice after_publish.retention, "+
-			"but is kept for %v (%s)", kept.Age, kept.Source),
+		fmt.Sprintf("a delayed delete finds its rows in the binlog, so MySQL must keep binlogs for at least twice "+
+			"after_publish.retention, but they are kept for %s (%s)", quote.Span(kept.Age), kept.Source),
 		outlastingStep(kept, delay))}
 }
 
@@ -149,9 +185,10 @@ func checkTopicsOutlast(ctx context.Context, cfg *config.Config, earlier []prefl
 				continue
 			}
 
-			what := fmt.Sprintf("its records expire after %v, so the rows of a snapshot or a repair cannot be read back "+
-				"when they are due, and stay in their table", t.Retention)
-			step := problem.Run(problem.Fix, "shorten after_publish.retention, or run",
+			what := fmt.Sprintf("the topic's records expire after %s, which is too soon for the relay to verify the "+
+				"delivery of rows from a snapshot or a repair; those rows will not be deleted from their table",
+				quote.Span(t.Retention))
+			step := problem.Run(problem.Fix, "shorten after_publish.retention, or raise the topic's retention with",
 				setup.KafkaCommands(cfg).AlterTopic(name, longer))
 			items = append(items, areaMarking.item(checks.New(checks.Warning, "retention of", name, what, step)))
 		}

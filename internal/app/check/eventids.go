@@ -34,8 +34,8 @@ func checkEventIDs(ctx context.Context, cfg *config.Config) (items []preflight.I
 				continue
 			}
 			items = append(items, areaRules.item(checks.New(checks.Warning, "event ids of", name,
-				"they are AUTO_INCREMENT values, which a failover, a restore or a TRUNCATE can repeat; "+
-					"consumers then drop new events as duplicates",
+				"the event ids are AUTO_INCREMENT values, which MySQL can reuse after a failover, a restore or a TRUNCATE; "+
+					"consumers would then drop new events as duplicates",
 				problem.Do(`set the rule's cloudevents.id to "{idempotency_key}"`))))
 		}
 		return nil

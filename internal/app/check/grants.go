@@ -49,8 +49,10 @@ func withNextNameGrants(
 		return items
 	}
 	on := sqlname.QuoteTable(binlog.TableName(table))
-	result := checks.New(checks.Failed, "new name", table.String(), "the user lacks "+lacking+" on it",
-		problem.Run(problem.Fix, "if a table is to be renamed to that, grant them now; MySQL needs CREATE for a moment",
+	result := checks.New(checks.Failed, "new name", table.String(), "the user lacks "+lacking+" on this table",
+		problem.Run(problem.Fix, "if you are going to rename a table to this name, grant the privileges now; MySQL "+
+			"accepts a GRANT on a table that does not exist only if it includes CREATE, so these statements grant CREATE "+
+			"and then revoke it",
 			fmt.Sprintf("GRANT CREATE, %s ON %s TO %s; REVOKE CREATE ON %[2]s FROM %[3]s;", lacking, on, server.Account)))
 	result.Tolerated = true
 	item := areaSource.item(result)

@@ -37,8 +37,9 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 			}
 			item := preflight.Item{
 				Area: "rules", Name: "headers of " + name, State: preflight.OK,
-				Detail: "the records of " + rules + " lack its headers column",
-				Remedy: "to publish it, add to " + rules + `: headers: [{name: "*", value: "{headers}"}]`,
+				Detail: "the records of " + rules + " do not include the table's headers column",
+				Remedy: "to publish the column, add this to " + rules +
+					`: headers: [{name: "*", value: "{headers}"}]`,
 			}
 			if used {
 				item.State = preflight.Warning

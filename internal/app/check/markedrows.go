@@ -51,7 +51,7 @@ func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Chec
 		compare := fmt.Sprintf("outbox-relay watch %s --topics %s --since 3650d",
 			quote.Shell(r.Subject), quote.Shell(strings.Join(topics, ",")))
 		found[i].Steps = slices.Insert(r.Steps, 0,
-			problem.Run(problem.Find, "first compare them with Kafka, and publish any that are missing", compare))
+			problem.Run(problem.Find, "first compare these rows with Kafka, and publish any that are missing", compare))
 	}
 	return found
 }

@@ -15,13 +15,15 @@ func withClusterWarning(items []preflight.Item, c *checkpoint.Checkpoint, id str
 		return items
 	}
 	steps := problem.Steps{problem.Run(problem.Fix,
-		"if the move is meant, first redrive any dead letters, and let consumers finish the old cluster; "+
-			"stop the relay, and run", "outbox-relay checkpoint move --from kafka.brokers=<old>")}
+		"if you intend to change clusters, first redrive any dead letters and let the consumers finish reading the old "+
+			"cluster; then stop the relay and run", "outbox-relay checkpoint move --from kafka.brokers=<old>")}
 	if !c.Polling {
-		steps = append(steps, problem.Run(problem.Publish, "if this is a mirror that lags, rewind first with",
+		steps = append(steps, problem.Run(problem.Publish, "if this cluster is a mirror that lags behind the old one, "+
+			"first rewind the checkpoint with",
 			"outbox-relay checkpoint set --time <time>"))
 	}
-	what := fmt.Sprintf("this is cluster %q, but earlier rows went to %q: a run records a possible loss",
+	what := fmt.Sprintf("this is cluster %q, but earlier rows were published to cluster %q; if you start the relay, it "+
+		"will report a possible loss",
 		id, c.KafkaCluster)
 	return withItem(items, areaKafka.item(checks.New(checks.Warning, "cluster", "", what, steps...)))
 }

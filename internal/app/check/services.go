@@ -39,11 +39,12 @@ func checkRegistry(ctx context.Context, cfg *config.Config) (items []preflight.I
 		}
 		settings := cfg.Tables[use.Rule].Schema
 		if settings.Format == string(schemaregistry.AvroBinary) && cmp.Or(settings.Version, "latest") == "latest" {
-			add(checks.Warning, "bytes that an older version wrote would get the latest version's id, and be "+
-				"misread; set schema.version to the version that the application writes")
+			add(checks.Warning, "values that were written with an older schema version would be labeled with the latest "+
+				"version's id, and consumers would misread them; set schema.version to the version that the application writes")
 		}
 		if use.Subject == "" {
-			add(checks.Warning, "its subject depends on the row; a row whose subject is missing stalls the relay")
+			add(checks.Warning, "the subject depends on the row, so it cannot be checked in advance; a row whose subject "+
+				"is not registered stalls the relay")
 		} else if s, err := encoder.Load(ctx, use.Rule, use.Subject); err != nil {
 			add(checks.Failed, "%v", err)
 		} else {

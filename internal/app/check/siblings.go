@@ -121,13 +121,14 @@ func siblingsItem(cfg *config.Config, table string, omitted []string) preflight.
 	if len(omitted) > maxSiblings {
 		omitted = append(omitted[:maxSiblings], "and more")
 	}
-	remedy := "add a rule with from: snapshot for each, and then a pattern with from: latest for later tables"
+	remedy := "add a rule with from: snapshot for each table, and then a pattern with from: latest for future tables"
 	if cfg.Source.Polls() {
 		remedy = "replace the list with a pattern"
 	}
 	return preflight.Item{
 		Area: "rules", Name: "other tables named " + table, State: preflight.Warning,
 		Detail: "the rules list this table in several databases, but do not publish " + strings.Join(omitted, ", "),
-		Remedy: "unless they are another service's, " + remedy + "; see docs/build/rules.md#from-a-list-to-a-pattern",
+		Remedy: "unless those tables belong to another service, " + remedy +
+			"; see docs/build/rules.md#from-a-list-to-a-pattern",
 	}
 }

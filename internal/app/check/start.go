@@ -40,7 +40,7 @@ func checkName(ctx context.Context, cfg *config.Config, stored *checkpoint.Check
 	if !taken {
 		return nil
 	}
-	remedy := "set name to one that no other relay on this server has"
+	remedy := "set name to a value that no other relay on this server uses"
 	if stored != nil && !stored.Polling {
 		remedy += ", with a new checkpoint and source.start: " + quote.Shell(stored.GTIDSet.String())
 	}
@@ -55,8 +55,9 @@ func withStartWarning(items []preflight.Item, cfg *config.Config) []preflight.It
 	}
 	return withItem(items, preflight.Item{
 		Area: "checkpoint", Name: "source.start", State: preflight.Warning,
-		Detail: cfg.Source.Start + " leaves out existing rows whenever there is no checkpoint, also after one is lost",
-		Remedy: "after the first start, remove source.start, so that the relay does not run without its checkpoint",
+		Detail: cfg.Source.Start + " skips the existing rows whenever there is no checkpoint, including after the " +
+			"checkpoint has been lost",
+		Remedy: "after the first start, remove source.start, so that the relay refuses to run if its checkpoint is lost",
 	})
 }
 

@@ -36,7 +36,7 @@ func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item
 		return nil
 	}
 	return []preflight.Item{areaSource.item(checks.New(checks.Warning, "deletes", found.Table.String(), found.String(),
-		problem.Do("remove that DELETE and let after_publish delete the rows, or use binlog mode"),
+		problem.Do("remove that DELETE from the application and let after_publish delete the rows, or use binlog mode"),
 		problem.Run(problem.Publish, "to publish the rows that polling has missed, run",
 			"outbox-relay replay --set source.mode=binlog --since <time>")))}
 }

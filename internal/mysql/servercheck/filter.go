@@ -133,7 +133,8 @@ func (r *Report) binlogFilters(f filter) (findings []Finding) {
 			findings = append(findings, Finding{
 				Name: BinlogFilter, Severity: Unusable, Rules: r.rulesOf(nil, f),
 				Detail: fmt.Sprintf("the server leaves database %s out of its binlog (binlog-%s)", display(t.Schema), option),
-				Remedy: "restart it without that option" + orNarrow(t) + "; rows that no server has logged need a snapshot",
+				Remedy: "restart the server without that option" + orNarrow(t) + "; rows that are not in any server's binlog " +
+					"can only be published with a snapshot",
 			})
 		}
 	}

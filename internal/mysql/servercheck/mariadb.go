@@ -18,7 +18,7 @@ type MariaDB struct {
 
 // ShareGTIDs is the remedy for a Galera cluster whose nodes number their transactions separately.
 const ShareGTIDs = "set wsrep_gtid_mode=ON and one wsrep_gtid_domain_id on all nodes, " +
-	"and give each node another gtid_domain_id of its own"
+	"and give each node its own gtid_domain_id, different from that one"
 
 // InspectMariaDB reads the settings of a MariaDB server.
 func InspectMariaDB(query Query) (MariaDB, error) {
@@ -70,7 +70,7 @@ func (r *Report) checkGalera(query Query) error {
 			SetVariable("wsrep_forced_binlog_format", "NONE"), "SET PERSIST wsrep_forced_binlog_format = 'NONE';")
 	}
 	if m := r.vars.describeMariaDB(); m.Node != "" && !m.SharesGTIDs {
-		r.add(Advice, "wsrep_gtid_mode", "this Galera node numbers transactions on its own, "+
+		r.add(Advice, "wsrep_gtid_mode", "this Galera node numbers its transactions independently of the others, "+
 			"so the relay cannot move between it and another node", ShareGTIDs)
 	}
 	r.Findings = append(r.Findings, r.replicationFilters([]channel{r.vars.galeraChannel()})...)
@@ -101,6 +101,6 @@ func (r *Report) checkMariaDBFilters(c channel) {
 	default:
 		return
 	}
-	r.add(r.unlessPrimary(Stale), "replication", "the replica filters "+what+", so it may lack outbox rows",
+	r.add(r.unlessPrimary(Stale), "replication", "the replica filters "+what+", so outbox rows may be missing from it",
 		usePrimary+r.ifPrimary())
 }

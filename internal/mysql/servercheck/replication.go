@@ -49,8 +49,9 @@ func (r *Report) checkChannels(query Query) (err error) {
 	}
 	r.channels, r.visible, err = r.readChannels(query)
 	if mysqlconn.Denied(err) {
-		r.add(Warning, privilege, "the user lacks "+privilege+", so filters, stopped replication"+hidden+
-			" cannot be seen", "grant it", "GRANT "+privilege+" ON *.* TO "+r.Account+";")
+		r.add(Warning, privilege, "the user lacks "+privilege+", so the relay cannot see filters, "+
+			"stopped replication"+hidden,
+			"grant it", "GRANT "+privilege+" ON *.* TO "+r.Account+";")
 		return nil
 	}
 	if err != nil {
@@ -150,7 +151,8 @@ func (r *Report) checkGroup(query Query) error {
 	rows, err := query("SELECT TIMESTAMPDIFF(SECOND, APPLYING_TRANSACTION_ORIGINAL_COMMIT_TIMESTAMP, NOW(6)) AS delay " +
 		"FROM " + workers + " WHERE CHANNEL_NAME = 'group_replication_applier' AND APPLYING_TRANSACTION <> ''")
 	if mysqlconn.Denied(err) {
-		r.add(Warning, "replica delay", "the delay of this group member cannot be seen, so it is not counted as lag",
+		r.add(Warning, "replica delay", "the relay cannot see the delay of this group member, so the reported lag does "+
+			"not include it",
 			"set source.read_from to primary, or grant access", "GRANT SELECT ON "+workers+" TO "+r.Account+";")
 		return nil
 	}

@@ -79,7 +79,7 @@ func (r Retention) Risk(account string) Finding {
 	switch {
 	case r.Denied:
 		f.Detail = "RDS keeps no binlogs by default, and the user cannot read the binlog retention"
-		f.Remedy = "let the relay check it"
+		f.Remedy = "allow the relay to read that setting"
 		f.Commands = []string{"GRANT SELECT ON " + RDSConfiguration + " TO " + account + ";"}
 	case r.Known && r.Age == 0:
 		remedy, statement := r.Extend(RecommendedRetention)
@@ -106,7 +106,7 @@ func retentionOf(vars variables, query Query) (Retention, error) {
 	if azure {
 		r.Unless = "Azure ignores this setting while accelerated logs are on"
 	}
-	const external = ": MySQL purges nothing by age, but a managed service or a scheduled job may"
+	const external = ": MySQL itself does not purge old binlogs, but a managed service or a scheduled job may do so"
 	switch {
 	case azure && seconds == 0:
 		r.Known = true

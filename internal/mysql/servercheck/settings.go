@@ -11,22 +11,23 @@ func SetVariable(name, value string) string {
 }
 
 // EnableBinlog is the remedy for a server without a binlog.
-const EnableBinlog = "start it with --log-bin, or without --skip-log-bin; on RDS enable automated backups, " +
+const EnableBinlog = "start the server with --log-bin, or without --skip-log-bin; on RDS enable automated backups, " +
 	"on Cloud SQL point-in-time recovery, " +
 	"and on Aurora use the writer and set binlog_format=ROW in the cluster parameter group"
 
 // EnableGTIDs returns the remedy for a server without GTIDs. A relay can run during it.
 func EnableGTIDs() string {
-	return SetVariable(GTIDMode, on) + ", by the steps in docs/reference/checkpoints.md#switching-to-gtids"
+	return SetVariable(GTIDMode, on) + ", following the steps in docs/reference/checkpoints.md#switching-to-gtids"
 }
 
 func (r *Report) checkSettings() {
-	r.require(LogBin, on, "the server writes no binlog", EnableBinlog+"; rows that no server has logged need a snapshot")
+	r.require(LogBin, on, "the server writes no binlog", EnableBinlog+"; rows that are not in any server's binlog can "+
+		"only be published with a snapshot")
 	if !r.options.FilePositions && !r.vars.mariaDB() {
 		r.require(GTIDMode, on, "the relay needs GTIDs to record its position",
 			"set source.position to file, which cannot follow a failover; or set source.mode to poll; or "+
 				SetVariable(GTIDMode, on)+", finishing each step on every server before the next; "+
-				"outbox rows written until then need a snapshot",
+				"outbox rows written until then can only be published with a snapshot",
 			gtidSteps(r.vars[GTIDMode])...)
 	}
 	r.require(Format, "ROW", "the binlog may hold statements instead of rows",
@@ -65,7 +66,7 @@ func (r *Report) checkReplicaUpdates() {
 	}
 	name, unlogged := r.vars.spell(ReplicaUpdates), ""
 	if r.options.FilePositions || r.vars.mariaDB() { // their positions need not show the gap
-		unlogged = "; rows replicated until then need a snapshot"
+		unlogged = "; rows replicated until then can only be published with a snapshot"
 	}
 	r.add(severity, ReplicaUpdates, name+"=OFF: replicated rows are not written to this server's binlog",
 		usePrimary+", or "+SetVariable(name, on)+" and restart this server"+r.ifPrimary()+unlogged)

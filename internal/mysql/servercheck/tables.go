@@ -43,7 +43,7 @@ func (r *Report) IgnoresPatternGrant(t Table) bool {
 
 // GrantWithoutPattern returns the remedy and the statements for a server that IgnoresPatternGrant.
 func (r *Report) GrantWithoutPattern() (remedy string, statements []string) {
-	return "grant SELECT on each database by name, or on all but the system's", []string{
+	return "grant SELECT on each database by name, or on every database except mysql", []string{
 		"GRANT SELECT ON *.* TO " + r.Account + ";", "REVOKE SELECT ON mysql.* FROM " + r.Account + ";",
 	}
 }

@@ -84,7 +84,7 @@ var rules = []rule{
 		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
-		"internal/table/rowtopics",
+		"internal/table/rowtopics", "internal/table/rulehistory",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
