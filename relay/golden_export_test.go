@@ -1,0 +1,14 @@
+package relay
+
+// The private constructors that golden_test.go uses.
+var (
+	GoldenRoutedPoison   = routedPoison
+	GoldenUnwatchedLoss  = unwatchedLoss
+	GoldenRetentionWaits = retentionWaits
+	GoldenOnlyCopy       = errOnlyCopy
+)
+
+// GoldenColumnsHalt returns the halt at a row that the rules do not fit.
+func GoldenColumnsHalt(position, table string, err error) error {
+	return &HaltError{Source: &columnsError{position: position, table: table, err: err}}
+}
