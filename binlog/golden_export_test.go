@@ -3,6 +3,7 @@ package binlog
 import (
 	"errors"
 	"io/fs"
+	"strings"
 	"syscall"
 
 	"outbox-relay/binlog/event"
@@ -67,6 +68,9 @@ func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHa
 	}
 	for _, halt := range halts {
 		r.describeUnread(halt.Err)
+		if e, ok := errors.AsType[*SourceError](halt.Err); ok { // a Conn that was never dialed has an empty address
+			e.Detail = strings.Replace(e.Detail, "  ", " "+s.Address+" ", 1)
+		}
 	}
 	return halts
 }

@@ -146,7 +146,9 @@ func storedSamples(s *golden.Section) {
 		return list
 	}
 	s.Sample("Rows were skipped", func(tr *golden.Trouble) { tr.Stored.Skipped = rows("null_key") })
-	s.Sample("Events were written with UPDATE", func(tr *golden.Trouble) { tr.Stored.Updated = rows(updated.PendingAgain) })
+	s.Sample("Events were written with UPDATE", func(tr *golden.Trouble) {
+		tr.Stored.Updated = rows(updated.PendingAgain)
+	})
 	s.Sample("Rows were changed later", func(tr *golden.Trouble) { tr.Stored.Filled = rows(updated.FilledLater) })
 
 	s.Problems("A table was renamed", func() []problem.Problem {

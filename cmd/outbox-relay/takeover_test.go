@@ -55,7 +55,8 @@ func TestCheckNamesEachDifferenceFromTheOldSender(t *testing.T) {
 	rule := func(settings ...string) string { return strings.Join(settings, ", ") }
 	right := rule(topic, key, value, header)
 
-	s.compareRule(0, right, "fnv1a", "100 of 100 recent rows give the same record", "the same JSON with different formatting",
+	s.compareRule(0, right, "fnv1a", "100 of 100 recent rows give the same record",
+		"the same JSON with different formatting",
 		"the relay adds headers: outbox-relay-position", "tracing has set headers that the relay would not: traceparent")
 	s.compareRule(1, right, "murmur2", "failed partition", "set kafka.partitioner: fnv1a")
 	s.compareRule(1, rule("topic: "+s.k.NewTopic(t, 3, nil), key, value, header), "fnv1a",

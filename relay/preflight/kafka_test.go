@@ -117,7 +117,8 @@ func TestTheTopicOfTheCheckpoint(t *testing.T) {
 	r := look("missing.checkpoint")
 	expect(t, r, "kafka", "checkpoint topic missing.checkpoint", preflight.OK, "the relay creates it")
 	expect(t, r, "kafka", "transactional.id test", preflight.OK)
-	expect(t, look("missing.checkpoint"), "kafka", "checkpoint topic missing.checkpoint", preflight.OK, "the topic does not exist yet")
+	expect(t, look("missing.checkpoint"), "kafka", "checkpoint topic missing.checkpoint", preflight.OK,
+		"the topic does not exist yet")
 	good := k.NewTopic(t, 1, map[string]string{"cleanup.policy": "compact"})
 	expect(t, look(good), "kafka", "checkpoint topic "+good, preflight.Warning, "1 partition, replication factor 1")
 	several := k.NewTopic(t, 3, map[string]string{"cleanup.policy": "compact"})
@@ -190,7 +191,8 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed, "requires a login on this port", "set kafka.sasl")
 	o.Kafka = login("relay")
 	r := run(t, o)
-	expect(t, r, "kafka", "topic orders", preflight.Failed, "may not write to this topic", "kafka-acls.sh", "--allow-principal User:relay --operation Write", "--topic orders")
+	expect(t, r, "kafka", "topic orders", preflight.Failed, "may not write to this topic", "kafka-acls.sh",
+		"--allow-principal User:relay --operation Write", "--topic orders")
 
 	if err := k.CreateTopic(context.Background(), "place", 1, 0, map[string]string{"cleanup.policy": "compact"}); err != nil {
 		t.Fatal(err)

@@ -24,7 +24,8 @@ func TestSettingsThatDoNotSuit(t *testing.T) {
 	o.ReadCheckpoint = stored(&checkpoint.Checkpoint{Name: "test", GTIDSet: new(gtid.Set), Tables: []string{"app.o"}, Time: time.Now().Add(-90 * time.Minute)}, nil)
 	r := run(t, o)
 	expect(t, r, "source", "binlog_format", preflight.Failed, "MIXED", "SET PERSIST binlog_format = 'ROW';")
-	expect(t, r, "source", "binlog_row_image", preflight.Warning, "MINIMAL: the binlog omits the columns", "SET PERSIST binlog_row_image = 'FULL';")
+	expect(t, r, "source", "binlog_row_image", preflight.Warning, "MINIMAL: the binlog omits the columns",
+		"SET PERSIST binlog_row_image = 'FULL';")
 	expect(t, r, "source", "binlog_row_metadata", preflight.OK, "MINIMAL: the binlog does not include column names")
 	expect(t, r, "source", "gtid_mode", preflight.Failed, "OFF", "SET PERSIST gtid_mode = ON_PERMISSIVE;", "SET PERSIST gtid_mode = ON;")
 	expect(t, r, "source", "enforce_gtid_consistency", preflight.Failed, "WARN", "SET PERSIST enforce_gtid_consistency = ON;")
@@ -44,7 +45,8 @@ func TestAServerWithoutBinlog(t *testing.T) {
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--skip-log-bin", "--lower-case-table-names=0"}})
 	o := options(t)
 	o.Addresses = []string{m.Addr()}
-	expect(t, run(t, o), "source", "log_bin", preflight.Failed, "OFF: the server writes no binlog", "start the server with --log-bin")
+	expect(t, run(t, o), "source", "log_bin", preflight.Failed, "OFF: the server writes no binlog",
+		"start the server with --log-bin")
 }
 
 //tier:slow
