@@ -30,7 +30,7 @@ func TestSettingsThatDoNotSuit(t *testing.T) {
 	expect(t, r, "source", "gtid_mode", preflight.Failed, "OFF", "SET PERSIST gtid_mode = ON_PERMISSIVE;", "SET PERSIST gtid_mode = ON;")
 	expect(t, r, "source", "enforce_gtid_consistency", preflight.Failed, "WARN", "SET PERSIST enforce_gtid_consistency = ON;")
 	expect(t, r, "source", "binlog retention", preflight.Warning, "2 hours", "SET PERSIST binlog_expire_logs_seconds = 259200;")
-	expect(t, r, "source", "checkpoint age", preflight.Warning, "is 2 hours old and binlogs are kept for 2 hours")
+	expect(t, r, "source", "checkpoint age", preflight.Warning, "is 90 minutes old and binlogs are kept for 2 hours")
 	expect(t, r, "source", "log_replica_updates", preflight.Warning, "OFF")
 	expect(t, r, "source", "binlog filter", preflight.Failed, "leaves database app out of its binlog")
 	expect(t, r, "source", "table app.o", preflight.OK)
