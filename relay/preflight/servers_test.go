@@ -73,7 +73,7 @@ func TestCheckInPollModeLooksAtEveryServer(t *testing.T) {
 	down := sandbox.ReserveAddr(t)
 	const grant = "GRANT REPLICATION CLIENT ON *.* TO 'poller'@'%';"
 	r := check("app.dropped", down, m.Addr())
-	expect(t, r, "source "+m.Addr(), "REPLICATION CLIENT", preflight.Warning, "cannot see", grant)
+	expect(t, r, "source "+m.Addr(), "REPLICATION CLIENT", preflight.Warning, "cannot detect", grant)
 	exec(t, m, grant)
 	r = check("app.dropped", down, m.Addr())
 	absent(t, r, "source", "REPLICATION CLIENT")
