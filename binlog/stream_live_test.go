@@ -104,7 +104,7 @@ func TestGTIDModeChangedOnTheServerWhileReading(t *testing.T) {
 		b.open(position, nil)
 		_, err = rowsUntilError(b, position)
 		wantReason(t, err, binlog.ReasonGTIDMode, "gtid_mode=OFF_PERMISSIVE",
-			"gtid_mode = ON_PERMISSIVE; SET PERSIST gtid_mode = ON", "need a snapshot")
+			"gtid_mode = ON_PERMISSIVE; SET PERSIST gtid_mode = ON", "published with a snapshot")
 		b.reader.Close()
 
 		b.exec("SET GLOBAL gtid_mode = ON_PERMISSIVE", "SET GLOBAL gtid_mode = ON", "INSERT INTO o(aggregate_id) VALUES ('c')")

@@ -131,7 +131,7 @@ func leastRightsAreEnough(t *testing.T, m *sandbox.MySQL, s *site, inTable []str
 	}
 	s.awaitReadyz(c, 200, "active")
 	s.awaitMetric(c, "outbox_relay_binlog_distance_bytes")
-	for _, bad := range []string{"denied", "privilege", "GRANT", "cannot be seen"} {
+	for _, bad := range []string{"denied", "privilege", "GRANT", "cannot be seen", "cannot see", "cannot detect"} {
 		if strings.Contains(c.err.String(), bad) {
 			t.Errorf("the log says %q:\n%s", bad, c.err.String())
 		}

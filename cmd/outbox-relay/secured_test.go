@@ -219,7 +219,7 @@ tables: [{table: app.o, after_publish: {action: mark}}]
 	done(s, 1)
 	second := configured()
 	denied := second.start("run", "--set", "kafka.sasl.user=other")
-	second.awaitReadyz(denied, 503, "may not write to any of them")
+	second.awaitReadyz(denied, 503, "lacks Write on all of these topics")
 	denied.stop()
 	standby := second.start("run")
 	second.awaitReadyz(standby, 200, "standby")

@@ -231,7 +231,7 @@ func TestSentencesOfAServerWithoutBinlogAndTLS(t *testing.T) {
 	s := newSite(t, rules(m.Addr(), nothingListens, "app.o", ""))
 	fault{code: 1, sets: []string{"source.tls.mode=required"}, want: []string{"MySQL at " + m.Addr() + " does not support TLS, but source.tls.mode requires it; enable TLS on the server or set source.tls.mode to preferred or disabled"}}.expect(t, s)
 	fault{code: 3, want: []string{"halted: MySQL at " + m.Addr() +
-		": log_bin=OFF: the server writes no binlog; start it with --log-bin"}}.expect(t, s)
+		": log_bin=OFF: the server writes no binlog; start the server with --log-bin"}}.expect(t, s)
 }
 
 //tier:long

@@ -29,7 +29,7 @@ func TestCommandsInAnotherDirectoryUseTheRunningRelaysCheckpointOrRefuse(t *test
 
 	shell := &site{t: t, dir: t.TempDir()}
 	shell.write("outbox-relay.yaml", relative)
-	shell.prints(0, "check", s.checkpoint(), "!none yet")
+	shell.prints(0, "check", s.checkpoint(), "!no checkpoint yet")
 	shell.prints(0, "checkpoint show", s.checkpoint())
 	shell.prints(1, "checkpoint reset --offline", "stop it first")
 

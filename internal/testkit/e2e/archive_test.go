@@ -141,7 +141,7 @@ func TestAnArchiveServesCheckMarkingVerifyAndReplay(t *testing.T) {
 
 	missing, restore := hideArchived(t, paths[len(paths)-3])
 	commandSays(t, r, 1, missing+" is missing", "check")
-	commandSays(t, r, 1, "will start, publish up to there and halt", "check", "--set",
+	commandSays(t, r, 1, "publish the rows before the gap", "check", "--set",
 		"source.start="+checkpointOf(t, r).GTIDSet.String(), "--set", "checkpoint.path="+filepath.Join(t.TempDir(), "none"))
 	commandSays(t, r, 1, missing+" is missing", "replay", "--since", since, "--yes")
 	restore()

@@ -125,8 +125,8 @@ func TestAuditWithoutReadHoldsDeletesBack(t *testing.T) {
 	s.options = e2e.RelayOptions{Brokers: k.ListenerAddrs("LOGIN"), RuleConfig: ", after_publish: {action: delete}"}
 	s.run()
 	s.add("order", "kept")
-	s.awaitWarning(s.relay, "Read on it; published rows are not deleted meanwhile")
-	commandSays(t, s.relay, 1, "Read on it", "check")
+	s.awaitWarning(s.relay, "Read on this topic; published rows are not deleted meanwhile")
+	commandSays(t, s.relay, 1, "Read on this topic", "check")
 	commandSays(t, s.relay, 0, "Read for the audit", "config", "grants")
 	const count = "SELECT COUNT(*) FROM orders_outbox"
 	if sandbox.Within(3*time.Second, func() bool { return s.value(count) == "0" }) {
@@ -137,7 +137,7 @@ func TestAuditWithoutReadHoldsDeletesBack(t *testing.T) {
 	waitStatus(t, s.relay, "the warning is gone", func(st relay.Status) bool {
 		return st.Audit.Verified && !strings.Contains(strings.Join(st.Warnings, " "), "audit")
 	})
-	commandSays(t, s.relay, 0, "existing topics can be read (3)", "check")
+	commandSays(t, s.relay, 0, "existing topics (3 checked)", "check")
 }
 
 func TestAuditPassesSkippedRowsOfADeniedTopic(t *testing.T) {

@@ -36,7 +36,7 @@ func TestCheckSaysOnceWhatARunWouldMeet(t *testing.T) {
 		text  string
 		times int
 	}{
-		{"own start position", nil, 0, "has passed transactions", 0},
+		{"own start position", nil, 0, "has already passed transactions", 0},
 		{"too few brokers", topics("-new", "kafka.create_topics.enabled=true"), 1, "replication_factor 3 on 1", 1},
 		{"missing certificate", []string{"http.tls.cert=absent.pem", "http.tls.key=absent.key"}, 1, "absent.pem", 1},
 		{"port of another relay", []string{"name=other", "checkpoint.path=" + s.Dir + "/other"}, 1, "is in use", 1},

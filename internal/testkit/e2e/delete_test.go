@@ -244,7 +244,7 @@ func TestAMoveBetweenMarkAndDeleteNamesTheRowsThatStay(t *testing.T) {
 	expectCommand(t, r, 0, statement, "check")
 	stop(t, r)
 	withoutAction, err := s.Command(t.Context(), "check")
-	if err != nil || !strings.Contains(withoutAction.Stdout, "published rows wait for a delayed delete") {
+	if err != nil || !strings.Contains(withoutAction.Stdout, "published rows are still waiting for a delayed delete") {
 		t.Errorf("without an action, check says %+v, %v", withoutAction, err)
 	}
 

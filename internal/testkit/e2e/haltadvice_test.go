@@ -466,13 +466,13 @@ var settingHalts = []haltCase{
 	{
 		reason: "filtered", advice: "remove the filter", missing: "during", repair: true,
 		cause:  func(d *haltDrill) { d.restartServer("--binlog-ignore-db=" + d.Database()); d.sql("during") },
-		follow: restartsWithout("restart it without that option"),
+		follow: restartsWithout("restart the server without that option"),
 	},
 }
 
 func restartsWithout(advice string) func(*haltDrill) {
 	return func(d *haltDrill) {
-		d.told(advice + ".* rows that no server has logged")
+		d.told(advice + ".* rows that are not in any server's binlog")
 		d.restartServer()
 	}
 }

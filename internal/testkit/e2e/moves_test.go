@@ -357,7 +357,7 @@ func TestAMirrorThatLagsGetsTheRowsInOrder(t *testing.T) {
 	mirror, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(4, m.Topics()...))
 	sandbox.Require(t, err)
 	defer mirror.Close()
-	m.prints(0, "outbox-relay check --set kafka.brokers="+mirror.ListenAddrs()[0], "a run records a possible loss")
+	m.prints(0, "outbox-relay check --set kafka.brokers="+mirror.ListenAddrs()[0], "it will report a possible loss")
 	m.moveToMirror(mirror.ListenAddrs())
 	m.prints(0, m.losses[0].Repeat+" --dry-run", "to be published (again)")
 }

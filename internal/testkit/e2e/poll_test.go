@@ -363,7 +363,7 @@ INSERT INTO messenger_messages (body, headers, queue_name, created_at, available
   ('later', '{"type":"Remind"}', 'kafka', UTC_TIMESTAMP(), UTC_TIMESTAMP() + INTERVAL 1 HOUR),
   ('mail', '[]', 'default', UTC_TIMESTAMP(), UTC_TIMESTAMP()),
   ('now', '{"type":"Placed"}', 'kafka', UTC_TIMESTAMP(), UTC_TIMESTAMP())`)
-	if out, err := s.Command(testContext(t), "check"); !strings.Contains(out.Stdout, "whatever its available_at") {
+	if out, err := s.Command(testContext(t), "check"); !strings.Contains(out.Stdout, "ignores the column available_at") {
 		t.Errorf("check does not warn in binlog mode: %+v, %v", out, err)
 	}
 	const left = "SELECT GROUP_CONCAT(body ORDER BY id) FROM messenger_messages"

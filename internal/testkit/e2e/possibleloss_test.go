@@ -52,7 +52,7 @@ func TestLatestOnATableWithRowsIsAPossibleLoss(t *testing.T) {
 				t.Errorf("a start on empty tables made %v", c.Losses)
 			}
 			stop(t, r)
-			commandSays(t, r, 0, "latest leaves out existing rows", "check", "--set", "source.start=latest")
+			commandSays(t, r, 0, "latest skips the existing rows", "check", "--set", "source.start=latest")
 
 			insert(t, s, e2e.Row{Kind: "order", Key: "late"})
 			commandSays(t, r, 0, "", "checkpoint", "reset", "--yes")

@@ -71,7 +71,7 @@ func TestBadRolloutsWaitWhileTheLeaderPublishes(t *testing.T) {
 		{"wrong preset", tables, rule("added, from: latest, preset: debezium"), "no column aggregateid"},
 		{"view", tables, rule("shown, from: latest"), "is a view"},
 		{"impossible snapshot", tables, rule("added, from: snapshot, snapshot: {where: nope = 1}"), "snapshot of"},
-		{"misspelled topic", `.shipment"`, `.shipmnet"`, "shipmnet: it does not exist"},
+		{"misspelled topic", `.shipment"`, `.shipmnet"`, "shipmnet: the topic does not exist"},
 		{"deleting without the privilege", plainRule, plainRule + ", after_publish: {action: delete}", "after_publish"},
 		{"missing spool", tables, "limits: {spool_dir: " + s.Dir + "/absent}\n" + tables, "absent does not exist"},
 		{"TLS on a plain port", "kafka: {", "kafka: {tls: {mode: required}, ", "kafka.tls.mode"},
