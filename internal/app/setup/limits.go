@@ -23,9 +23,14 @@ func Share(cfg *config.Config, part float64) int64 {
 	return int64(float64(cfg.Limits.Buffer) * part)
 }
 
-// SpoolDir returns limits.spool_dir, or else the folder of the checkpoint file.
+// SpoolDir returns limits.spool_dir, or else the directory of the checkpoint file. The path is absolute, because it
+// appears in messages whose readers do not know the relay's working directory.
 func SpoolDir(cfg *config.Config) string {
-	return cmp.Or(cfg.Limits.SpoolDir, filepath.Dir(cfg.Checkpoint.Path))
+	dir := cmp.Or(cfg.Limits.SpoolDir, filepath.Dir(cfg.Checkpoint.Path))
+	if absolute, err := filepath.Abs(dir); err == nil {
+		return absolute
+	}
+	return dir
 }
 
 // WritableSpoolDir returns the spool directory of a command, which may run as another user than the relay.
