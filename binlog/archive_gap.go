@@ -55,7 +55,8 @@ func (r *Reader) purgedGap(
 		state.place.File = ""
 	}
 	e := purgedError(s, read, hole, a.explain(&state, after))
-	copyFiles := "copy intact files into " + quote.Terminal(c.login().BinlogDir) + ", and the relay continues by itself"
+	copyFiles := "copy intact binlog files into " + quote.Terminal(c.login().BinlogDir) +
+		"; the relay then continues by itself"
 	_ = e.advise(gapRemedy(copyFiles, hole), e.Advice()[1:])
 	return nil, e, nil
 }
@@ -65,7 +66,7 @@ func inaccessibleArchive(purged *SourceError, err error) *SourceError {
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
 		Detail: purged.Detail + "; source.binlog_dir cannot be read: " + quote.Terminal(err.Error()),
-		Hint:   "let the relay's user read the directory and its files, or remove source.binlog_dir and restart",
+		Hint:   "give the relay's user read access to the directory and its files, or remove source.binlog_dir and restart",
 	}
 }
 

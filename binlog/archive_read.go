@@ -97,8 +97,8 @@ func (r *Reader) closeArchived() {
 
 // warningArchive is in Status.Warnings while the archive is read. It is no finding, because no row is at risk.
 var warningArchive = problem.New(problem.SourceWarning,
-	"the source has purged unread binlogs, so the relay is reading their copies in source.binlog_dir",
-	problem.Do("keep the files until it has caught up"))
+	"MySQL has purged binlogs that the relay had not read, so the relay is reading their copies in source.binlog_dir",
+	problem.Do("keep the files in source.binlog_dir until the relay has caught up"))
 
 // readArchive is read for an archive. It is a loop of its own, so that a dump pays nothing for the checks.
 func (r *Reader) readArchive() (*Transaction, error) {

@@ -34,7 +34,7 @@ func (c *Conn) archiveBefore(ctx context.Context, s *Server) (a *archive, unread
 	if err = a.refresh(ctx, c, s, c.positionKind(s), gtid.Origin{}); binlogfile.Inaccessible(err) {
 		return nil, nil, &SourceError{
 			Reason: ReasonPurged, Retry: true, Err: err, Detail: "source.binlog_dir cannot be read",
-			Hint: "let the relay's user read it, or remove source.binlog_dir and restart",
+			Hint: "give the relay's user read access to the directory, or remove source.binlog_dir and restart",
 		}
 	} else if err != nil {
 		return nil, nil, err
@@ -89,7 +89,7 @@ func (c *Conn) archiveEarliest(ctx context.Context, s *Server) (*archiveStart, e
 			return nil, &SourceError{
 				Reason: ReasonPurged, Retry: true, Err: f.Err,
 				Detail: "source.start: earliest would leave out " + quote.Terminal(f.Name) + " in source.binlog_dir",
-				Hint:   "replace it with a copy that the relay can read, or remove it to start without its rows",
+				Hint:   "replace the file with a copy that the relay can read, or remove the file to start without its rows",
 			}
 		}
 	}

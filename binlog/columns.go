@@ -71,8 +71,7 @@ func (c *columnTracker) connected() {
 	c.scheduleAll()
 	if !c.warned && c.r.dump.server.RowMetadata == "MINIMAL" {
 		c.warned = true
-		c.r.log.Info("the binlog has no column names (binlog_row_metadata=MINIMAL); " +
-			"reading them from information_schema and following schema changes")
+		c.r.log.Info("reading column names from information_schema, which is normal with binlog_row_metadata=MINIMAL")
 	}
 }
 
@@ -200,7 +199,7 @@ func (c *columnTracker) layoutOf(t *event.Table) (ddl.Layout, error) {
 	case errors.Is(found.err, errTableDenied):
 		grant := fmt.Sprintf("GRANT SELECT ON %s.%s TO %s@'%%';",
 			QuoteName(t.Schema), QuoteName(t.Name), quote.SQL(c.r.o.Login.User))
-		return nil, c.halt(t, found.err, problem.Run(problem.Fix, "allow it with", grant), problem.Reload)
+		return nil, c.halt(t, found.err, problem.Run(problem.Fix, "grant the privilege with", grant), problem.Reload)
 	case found.err != nil:
 		err = found.err
 	case err == nil:
@@ -246,12 +245,13 @@ func (c *columnTracker) assumeHint(t *event.Table, similar ddl.Layout) problem.S
 		complete = "replace each CHARSET unknown with the character set that the column had then, "
 	}
 	return problem.Run(problem.Fix,
-		"to publish the rows, check this guess at the columns they were written with, "+complete+"and restart with",
+		"the command below contains a guess at the columns that the table had when the rows were written; "+
+			"check that guess, "+complete+"and restart with",
 		"outbox-relay run --assume-columns "+quote.Shell(c.r.openGTID()+" "+guess.String())).Restarting()
 }
 
 func (c *columnTracker) halt(t *event.Table, cause error, remedy ...problem.Step) error {
-	detail := "cannot name the columns of a row of " + quote.Terminal(t.Schema+"."+t.Name)
+	detail := "cannot determine the column names for a row of " + quote.Terminal(t.Schema+"."+t.Name)
 	if d := &c.r.watched.dialect; !d.mariaDB && !d.mysql57 {
 		detail += " written with binlog_row_metadata=MINIMAL"
 	}

@@ -174,7 +174,7 @@ func (l *lookupResult) undoAlters() {
 		before := alter.changes.Undo(l.layout)
 		if before == nil {
 			if l.err == nil {
-				l.err = fmt.Errorf("ALTER TABLE in transaction %s does not match today's columns", alter.gtid)
+				l.err = fmt.Errorf("ALTER TABLE in transaction %s does not match the table's current columns", alter.gtid)
 			}
 			return
 		}

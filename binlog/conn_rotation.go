@@ -97,14 +97,14 @@ func (t *Tour) unconfirmed() error {
 		otherwise := e.Advice()
 		if e.Reason == ReasonPurged {
 			otherwise = slices.Concat(
-				problem.Hint("remove that address from source.address and restart, because no snapshot is taken while "+
-					"it is listed"),
+				problem.Hint("remove that address from source.address and restart, because the relay takes no snapshot while "+
+					"that address is listed"),
 				otherwise.After("if the relay halts again, "))
 		}
 		first := fmt.Sprintf("wait if another address will recover (%v)", transient)
 		if replica, ok := errors.AsType[*notPrimaryError](transient); ok && e.Reason == ReasonPurged {
-			first = "if the read-only server at " + replica.address + " still has them, set source.read_from to any and " +
-				"restart, and undo that once the relay has caught up"
+			first = "if the read-only server at " + replica.address +
+				" still has the binlogs, set source.read_from to any and restart; undo that change once the relay has caught up"
 		}
 		_ = e.advise(problem.Hint(first), otherwise.After("otherwise "))
 		return &e

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-const hintPurged = "copy the files from a backup"
+const hintPurged = "copy the purged binlog files from a backup"
 
 // purgedBesideADeadAddress returns the end of a round in which the first address refuses connections, and has done so
 // for long, and the second is a writable server with a gap.
@@ -46,7 +46,7 @@ func TestAGapBesideAReplicaSaysHowToReadIt(t *testing.T) {
 	tour.Next(t.Context())
 	_ = tour.Failed(&SourceError{Reason: ReasonPurged, Hint: hintPurged, writable: true}, true)
 	err := tour.Failed(&notPrimaryError{tour.Next(t.Context()).At()}, false)
-	const want = "if the read-only server at 127.0.0.1:2 still has them, set source.read_from to any"
+	const want = "if the read-only server at 127.0.0.1:2 still has the binlogs, set source.read_from to any"
 	if halt, ok := errors.AsType[*SourceError](err); !ok || !strings.HasPrefix(halt.Hint, want) {
 		t.Errorf("the round ended with %#v", err)
 	}

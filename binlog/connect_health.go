@@ -217,9 +217,10 @@ func (h *health) publish(s *Server, report *servercheck.Report, more ...serverch
 		h.r.metrics.warnings.WithLabelValues(label).Set(counts[label])
 	}
 	h.r.metrics.replicaDelay.Set(report.Delay.Seconds())
-	for _, text := range warnings {
+	for i, text := range warnings {
 		if !slices.Contains(before, text) {
-			h.r.log.Warn("source check found a problem", "problem", text)
+			h.r.log.Warn("source check found a problem", "problem", quote.Terminal(problems[i].What),
+				"see", "outbox-relay status")
 		}
 	}
 	if len(before) > 0 && len(warnings) == 0 {

@@ -140,7 +140,7 @@ func TestAReplicasOwnTransactionsDoNotRuleOutThePrimary(t *testing.T) {
 	f.start(replica).awaitReading(replica)
 	insertKeys(t, replica, "only on the replica")
 	f.awaitKeys("a", "only on the replica")
-	f.start(primary).awaitHalt(binlog.ReasonDiverged, "lacks transactions")
+	f.start(primary).awaitHalt(binlog.ReasonDiverged, "is missing transactions")
 }
 
 func TestOneBadContactDoesNotHaltForGood(t *testing.T) {
@@ -227,7 +227,7 @@ func TestGTIDSetsThatChangeUnderADumpAreNoticed(t *testing.T) {
 		insertKeys(t, m, "a", "b")
 		f.awaitKeys("a", "b")
 		onServer(t, m, m.ResetSQL())
-		f.awaitHalt(binlog.ReasonDiverged, "lacks transactions")
+		f.awaitHalt(binlog.ReasonDiverged, "is missing transactions")
 		insertKeys(t, m, "c", "d", "e") // the sets fit again, but the halt must stay
 		f.awaitHalt(binlog.ReasonDiverged, "reused their GTIDs")
 		f.awaitKeys("a", "b")

@@ -113,7 +113,7 @@ func TestChoosingBetweenAPrimaryAndItsReplica(t *testing.T) {
 		defer reconfigureReplica(t, replica, "SET GLOBAL replica_preserve_commit_order = ON")
 		f.await("a stale source", func(s binlog.Status) bool {
 			insertKeys(t, next, "a")
-			return strings.Contains(s.Stale, "does not get the writes that the server at "+next.Addr())
+			return strings.Contains(s.Stale, "does not receive the writes that are made on the server at "+next.Addr())
 		})
 	})
 	run("a balancer does not end the dump", func(t *testing.T, f *follower) {

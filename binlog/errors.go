@@ -106,10 +106,10 @@ func (e *SourceError) Error() string {
 var ErrFenced = errors.New("another relay of this name reads from the source")
 
 const (
-	hintNewer     = "use a relay that knows this server version"
+	hintNewer     = "upgrade to a release of outbox-relay that supports this server version"
 	hintAnonymous = "keep the server at gtid_mode=ON; " + hintInsertAgain
-	hintDiverged  = "the server lost them in a failover or is the wrong one: " +
-		"point source.address at the right one and restart"
+	hintDiverged  = "either the server lost these transactions in a failover, or it is the wrong server: " +
+		"point source.address at a server that has them, and restart"
 )
 
 const (
@@ -124,7 +124,8 @@ const textAnonymous = "anonymous transaction"
 // grantSteps returns the remedy for missing global privileges.
 func grantSteps(privileges, user string) problem.Steps {
 	return problem.Steps{
-		problem.Run(problem.Fix, "allow it with", "GRANT "+privileges+" ON *.* TO "+quote.SQL(user)+"@'%';"),
+		problem.Run(problem.Fix, "grant the missing privileges with",
+			"GRANT "+privileges+" ON *.* TO "+quote.SQL(user)+"@'%';"),
 	}
 }
 
@@ -152,7 +153,7 @@ func classify(err error, address, user string) error {
 		return refused(ReasonPurged, "has purged binlogs that the checkpoint still needs", "").
 			advise(gapRemedy(textArchive, new(gtid.Set)), stepsGapTables)
 	case s.Says("has more GTIDs than the"):
-		e := refused(ReasonDiverged, "lacks transactions that the relay has read", hintDiverged)
+		e := refused(ReasonDiverged, "is missing transactions that the relay has already read", hintDiverged)
 		e.Retry = false // the server is about to reuse these GTIDs
 		return e
 	case s.Says(textAnonymous):
@@ -160,8 +161,8 @@ func classify(err error, address, user string) error {
 		e.Retry = false // a purge would hide it
 		return e
 	case s.Says("AUTO_POSITION mode"), s.Says("GTID_MODE"):
-		return refused(ReasonGTIDMode, "cannot send its binlog by GTID", "switch it to gtid_mode=ON")
+		return refused(ReasonGTIDMode, "cannot send its binlog by GTID", "switch the server to gtid_mode=ON")
 	}
 	return refused(ReasonServerRefused, "ended the binlog dump",
-		"see its error log, or add a server with intact binlogs to source.address and restart")
+		"look for the cause in the server's error log, or add a server with intact binlogs to source.address and restart")
 }

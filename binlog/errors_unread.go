@@ -102,7 +102,8 @@ func (r *Reader) describeUnread(err error) {
 func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) *SourceError {
 	e := &SourceError{
 		Reason: ReasonDiverged, Lost: lost, Hint: hintDiverged, writable: !s.ReadOnly,
-		Detail: fmt.Sprintf("the server at %s lacks transactions that the relay has read: %s", s.Address, lost),
+		Detail: fmt.Sprintf("the server at %s is missing transactions that the relay has already read: %s", s.Address,
+			lost),
 	}
 	switch {
 	case mayReassign(s, report, lost):

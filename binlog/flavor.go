@@ -52,7 +52,7 @@ func (c *Conn) checkKind(s *Server, position *gtid.Set) error {
 		Detail: fmt.Sprintf("the position %s is of kind %s, but the server at %s needs one of kind %s",
 			position, have, s.Address, want),
 	}
-	return halt.advise(problem.Hint("use the server and the gtid_mode that it was taken with"),
+	return halt.advise(problem.Hint("use the same server and gtid_mode as when the position was saved"),
 		stepsNewPosition.After("or "))
 }
 

@@ -129,7 +129,8 @@ func (b *binlogState) numbered(n uint64) (binlogFile, bool) {
 func resetError(s *Server, position *gtid.Set, evidence string) *SourceError {
 	halt := &SourceError{
 		Reason: ReasonBinlogReset,
-		Detail: fmt.Sprintf("the position %s is not one of the binlog at %s: %s", position, s.Address, evidence),
+		Detail: fmt.Sprintf("the position %s does not belong to the binlog of the server at %s: %s", position, s.Address,
+			evidence),
 	}
 	return halt.advise(problem.Hint("correct the position if you typed it"),
 		stepsNewPosition.After("if the binlog was reset or restored, "))
@@ -144,8 +145,8 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 			Detail: fmt.Sprintf("the position %s belongs to server %s, but the one at %s is %s",
 				position, origin.Server, s.Address, s.UUID),
 		}
-		return halt.advise(problem.Hint("point source.address at the first server and restart"),
-			stepsNewPosition.After("if that is gone, "))
+		return halt.advise(problem.Hint("point source.address at the original server and restart"),
+			stepsNewPosition.After("if the original server is gone, "))
 	}
 	if err := c.readBinlogState(ctx, s); err != nil {
 		return err
@@ -195,10 +196,11 @@ func (c *Conn) sameFile(ctx context.Context, s *Server, position *gtid.Set, file
 			}
 			halt := &SourceError{
 				Reason: ReasonDiverged, Lost: lost, Unread: rewrittenLoss(s),
-				Detail: fmt.Sprintf("the server at %s lacks transactions that the relay has read: %s", s.Address, lost),
+				Detail: fmt.Sprintf("the server at %s is missing transactions that the relay has already read: %s", s.Address,
+					lost),
 			}
-			return halt.advise(stepsFindUnread.After("it lost them in a crash (sync_binlog=1 prevents that) or a restore, " +
-				"and rows that the relay had not read may be gone from its binlog too: "))
+			return halt.advise(stepsFindUnread.After("the server lost these transactions in a crash (which sync_binlog=1 " +
+				"prevents) or in a restore, so rows that the relay had not read may be gone from its binlog too; "))
 		}
 	}
 	return nil

@@ -231,7 +231,8 @@ func (f *mariaDBFlavor) checkJump(last int64) error {
 	if id.Number <= last && newest <= last {
 		halt := &SourceError{
 			Reason: ReasonGTIDOrder,
-			Detail: fmt.Sprintf("transaction %s at %s follows %s-%d, so no position can tell it from those already read",
+			Detail: fmt.Sprintf("transaction %s at %s comes after %s-%d, so a GTID position cannot distinguish it from "+
+				"transactions that were already read",
 				id, r.coordinates(), id.UUID, last),
 		}
 		return halt.advise(

@@ -66,7 +66,8 @@ func (f *mariaDBFlavor) alignDomains(s *Server) error {
 				"which its oldest binlog lists as used", s.Address, ahead),
 		}
 		return halt.advise(problem.Steps{
-			problem.Run(problem.Fix, "begin a new file with", "FLUSH BINARY LOGS;"), problem.Do("purge the older files"),
+			problem.Run(problem.Fix, "start a new binlog file with", "FLUSH BINARY LOGS;"),
+			problem.Do("then purge the older binlog files"),
 		}, stepsNewPosition.After("then "))
 	}
 	return nil

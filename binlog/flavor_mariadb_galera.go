@@ -95,13 +95,13 @@ func (f *mariaDBFlavor) checkNode(ctx context.Context, c *Conn, s *Server) error
 	}
 	halt := &SourceError{
 		Reason: ReasonOtherServer, Retry: true,
-		Detail: fmt.Sprintf("the position %s was read on %s, and its numbers may name other transactions at %s, "+
-			"because Galera nodes share their GTIDs only under wsrep_gtid_mode=ON", seen, origin, s.Address),
+		Detail: fmt.Sprintf("the position %s was read on %s, and the same GTIDs may identify other transactions at %s, "+
+			"because Galera nodes share their GTIDs only with wsrep_gtid_mode=ON", seen, origin, s.Address),
 	}
 	return halt.advise(problem.Steps{
-		problem.Do("bring the first server back"),
-		problem.Run(problem.Fix, "if it is gone, stop the relay, set source.start to a time before the relay stopped "+
-			"publishing, or to snapshot, and run", "outbox-relay checkpoint reset").Restarting(),
-		problem.Do("to allow such moves, " + servercheck.ShareGTIDs),
+		problem.Do("bring the original server back"),
+		problem.Run(problem.Fix, "if that server is gone, stop the relay, set source.start to snapshot or to a time "+
+			"before the relay stopped publishing, and run", "outbox-relay checkpoint reset").Restarting(),
+		problem.Do("to let the relay move between nodes in future, " + servercheck.ShareGTIDs),
 	})
 }

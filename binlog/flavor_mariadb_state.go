@@ -28,7 +28,7 @@ func (c *Conn) readMariaDBState(ctx context.Context, s *Server) (err error) {
 		return &SourceError{
 			Reason: ReasonUnsupportedServer, Retry: true,
 			Detail: fmt.Sprintf("the server at %s keeps its binlog in %s (binlog_storage_engine)", s.Address, engine),
-			Hint:   "read a server that writes plain binlog files, or set source.mode to poll",
+			Hint:   "point source.address at a server that writes plain binlog files, or set source.mode to poll",
 		}
 	}
 	files, err := c.listedBinlogs(ctx)
@@ -193,7 +193,7 @@ func (f *mariaDBFlavor) afterTornFile(ctx context.Context, c *Conn, s *Server) (
 		missing := gtid.Minus(before, f.r.gtids.seen)
 		err = &SourceError{
 			Reason: ReasonServerRefused, Missing: missing, Retry: true,
-			Detail: fmt.Sprintf("%s of the server at %s is cut off and lacks %s", f.torn.File, s.Address, missing),
+			Detail: fmt.Sprintf("%s of the server at %s is cut off and is missing %s", f.torn.File, s.Address, missing),
 			Hint:   "add a server with intact binlogs to source.address",
 		}
 	}

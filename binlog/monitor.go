@@ -110,8 +110,9 @@ func (m *monitor) run() {
 			m.seekBetter()
 		} else if failures++; failures == failedChecksToWarn {
 			m.health.publish(m.server, m.report, append(slices.Clone(m.tables), servercheck.Finding{
-				Name: findingUnchecked, Severity: servercheck.Warning, Detail: "the periodic checks fail: " + err.Error(),
-				Remedy: "make sure that the user can open another connection to this server", Err: err,
+				Name: findingUnchecked, Severity: servercheck.Warning,
+				Detail: "the periodic checks of the server are failing: " + err.Error(),
+				Remedy: "make sure that the relay's user can open another connection to this server", Err: err,
 			})...)
 		}
 	}
@@ -218,8 +219,9 @@ func (m *monitor) addressFindings() []servercheck.Finding {
 	if m.address.Moved() {
 		return []servercheck.Finding{{
 			Name: "moved", Severity: servercheck.Stale,
-			Detail:   "the address now leads to another server, but the relay still reads the former one",
-			Remedy:   "if the relay does not follow, restart it once the new server passes",
+			Detail: "the address now leads to another server, but the relay still reads the former one",
+			Remedy: "if the relay does not switch to the new server by itself, restart the relay once the new " +
+				"server passes",
 			Commands: []string{"outbox-relay check"},
 		}}
 	}

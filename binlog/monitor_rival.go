@@ -66,9 +66,9 @@ func (m *monitor) findRival(known suspects, ours *Server, report *servercheck.Re
 		}
 		f := &servercheck.Finding{
 			Name: "second primary", Severity: servercheck.Warning, // either one may be the application's
-			Detail: fmt.Sprintf("it does not get the writes that the server at %s takes", l.At()),
-			Remedy: "if the application writes there, remove the servers that lack those rows from source.address " +
-				"and restart; otherwise make that server read-only, and insert its outbox rows on the primary",
+			Detail: fmt.Sprintf("it does not receive the writes that are made on the server at %s", l.At()),
+			Remedy: "if the application writes to that server, remove the servers that are missing those rows from " +
+				"source.address and restart; otherwise make that server read-only, and insert its outbox rows on the primary",
 		}
 		if !standsAlone(report) && !o.Primary {
 			f.Severity = servercheck.Stale

@@ -61,7 +61,7 @@ func TestANewPrimaryThatStillReplicatesIsARival(t *testing.T) {
 			}
 			if !next.NoGTIDs() {
 				onServer(t, next, "FLUSH BINARY LOGS", "FLUSH PRIVILEGES")
-				f.start(replica, next).awaitStale("does not get the writes that the server at " + next.Addr())
+				f.start(replica, next).awaitStale("does not receive the writes that are made on the server at " + next.Addr())
 				newFollower(t, former).start(former, next).awaitWarning("second_primary", next.Addr())
 			}
 

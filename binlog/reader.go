@@ -20,6 +20,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 )
 
 // Options configure a Reader.
@@ -368,7 +369,8 @@ func (r *Reader) classifyRead(err error) error {
 	case errors.Is(err, rowbuf.ErrSpoolFull):
 		return &SourceError{
 			Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Detail: "a transaction does not fit into the spool",
-			Hint: "free space in limits.spool_dir, or raise limits.spool and restart",
+			Hint: "raise limits.spool, make sure that the disk of " + quote.Terminal(r.o.SpoolDir) +
+				" has that much free space, and restart",
 		}
 	case errors.Is(err, rowbuf.ErrSpoolDisk):
 		return r.spoolDiskHalt(err)
@@ -392,7 +394,8 @@ func (r *Reader) classifyRead(err error) error {
 func (r *Reader) unreadable(err error) *SourceError {
 	e := &SourceError{
 		Reason: ReasonCorrupt, GTID: r.openGTID(), Err: err,
-		Hint: "check the file with mysqlbinlog --verify-binlog-checksum, and read from a server with intact binlogs",
+		Hint: "check the file with mysqlbinlog --verify-binlog-checksum, and point source.address at a server with " +
+			"intact binlogs",
 		Detail: fmt.Sprintf("the binlog of %s cannot be read at %s:%d, %d times in a row",
 			r.dump.conn.login().At(), r.dump.file, r.dump.pos, r.retry.corrupt),
 	}

@@ -143,5 +143,6 @@ func TestDistanceCountsTheBinlogsBeforeAPosition(t *testing.T) {
 	}
 	b.exec("REVOKE REPLICATION CLIENT ON *.* FROM relay")
 	_, err = binlog.Distance(b.ctx, l, file, pos)
-	wantReason(t, err, binlog.ReasonPrivilege, "allow it with: GRANT REPLICATION CLIENT ON *.* TO 'relay'@'%'")
+	wantReason(t, err, binlog.ReasonPrivilege,
+		"grant the missing privileges with: GRANT REPLICATION CLIENT ON *.* TO 'relay'@'%'")
 }

@@ -178,6 +178,6 @@ func (t *Transaction) corrupt(err error) error {
 		Reason: ReasonCorrupt, GTID: set.String(), Err: err,
 		Unread: lossAt(t.CommitMicros, "transaction "+set.String()+" was passed with a row that cannot be decoded"),
 		Detail: fmt.Sprintf("a row of %s.%s cannot be decoded", t.rows.entry.Table.Schema, t.rows.entry.Table.Name),
-		Hint:   "check the row with mysqlbinlog -vv, and report a bug if it can be read there",
+		Hint:   "check the row with mysqlbinlog -vv, and report a bug if mysqlbinlog can read it",
 	}
 }

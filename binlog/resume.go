@@ -127,8 +127,9 @@ func (r *Reader) compare(
 	if suspect := r.servers.filteredEarlier(s, read); !suspect.IsEmpty() {
 		return change, &SourceError{
 			Reason: ReasonFiltered, Missing: suspect, Retry: true,
-			Detail: fmt.Sprintf("the server at %s had a filter that may have dropped outbox rows from %s", s.Address, suspect),
-			Hint:   "add the primary to source.address and restart, so that the relay reads these transactions there",
+			Detail: fmt.Sprintf("the server at %s had a filter that may have dropped outbox rows from the transactions %s",
+				s.Address, suspect),
+			Hint: "add the primary to source.address and restart, so that the relay reads these transactions there",
 		}
 	}
 	// A server that shares nothing with the position is the wrong one, whatever the position consists of.
@@ -262,8 +263,9 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 			return nil
 		case waited <= lackLimit:
 		case stopped:
-			return problem.Wrap(fmt.Errorf("the replica at %s lacks transactions that the relay has read (%s) and its "+
-				"applier is stopped", s.Address, missing), problem.Run(problem.Fix, "start it with", "START REPLICA SQL_THREAD;"))
+			return problem.Wrap(fmt.Errorf("the replica at %s is missing transactions that the relay has already read "+
+				"(%s), and its applier is stopped", s.Address, missing), problem.Run(problem.Fix, "start the applier with",
+				"START REPLICA SQL_THREAD;"))
 		case behind:
 			return fmt.Errorf("the replica at %s has not yet executed transactions that the relay has read: %s",
 				s.Address, missing)
@@ -398,9 +400,11 @@ func PurgedGap(s *Server, read *gtid.Set) *SourceError {
 func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 	e := &SourceError{
 		Reason: ReasonPurged, Missing: gap, Retry: true,
-		Detail: fmt.Sprintf("the server at %s has purged binlogs that the relay has not read; missing are %s",
+		Detail: fmt.Sprintf("the server at %s has purged binlogs that the relay has not read; "+
+			"the missing transactions are %s",
 			s.Address, gap),
-		Unread: &loss.Loss{Reason: loss.Purged, Detail: fmt.Sprintf("the server at %s purged %s unread", s.Address, gap)},
+		Unread: &loss.Loss{Reason: loss.Purged,
+			Detail: fmt.Sprintf("the server at %s purged %s before the relay had read them", s.Address, gap)},
 	}
 	steps := append(gapRemedy(textArchive, gap), stepsGapTables...)
 	if files != "" {

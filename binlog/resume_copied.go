@@ -10,11 +10,11 @@ import (
 
 // stepsCopy must not mention the server that has the binlogs: for a staging copy, that is production.
 var stepsCopy = problem.Steps{
-	problem.Run(problem.Fix, "for a copy, such as staging, make sure that kafka.brokers is not the original's, "+
-		"set source.start to snapshot or latest, stop the relay and start afresh with",
+	problem.Run(problem.Fix, "if this server is a copy, such as staging, make sure that kafka.brokers does not point "+
+		"at the original's Kafka cluster, set source.start to snapshot or latest, stop the relay, and start over with",
 		"outbox-relay checkpoint reset").Restarting(),
-	problem.Do("before a planned move, let the original's relay catch up first; " +
-		"if this server replaces the original, Kafka may have events that it lacks; " + textArchive),
+	problem.Do("if this is a planned move, let the original server's relay catch up first; if this server replaces the " +
+		"original, Kafka may have events that are missing from this server; " + textArchive),
 }
 
 // nameCopy rewords a purge on a server that the checkpoint has not read and that follows no other. A copy of a database
@@ -26,7 +26,7 @@ func (r *Reader) nameCopy(purged *SourceError, s *Server, report *servercheck.Re
 		return
 	}
 	purged.Copy = true
-	purged.Detail = fmt.Sprintf("the checkpoint was saved on another server (%s), so this is a copy, a restore or a "+
-		"new primary: %s", saved, purged.Detail)
+	purged.Detail = fmt.Sprintf("the checkpoint was saved on another server (%s), so this server is a copy, "+
+		"a restored backup or a new primary: %s", saved, purged.Detail)
 	_ = purged.advise(stepsCopy, stepsGapTables)
 }

@@ -60,7 +60,7 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 				return "", &SourceError{
 					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1], Missing: r.unreadThrough(ctx, c, file),
 					Detail: fmt.Sprintf("the binlog of the server at %s holds a transaction without GTID at %s:%s, "+
-						"which a dump by GTID leaves out", s.Address, file, e[1]),
+						"which MySQL does not send to a client that reads by GTID", s.Address, file, e[1]),
 				}
 			case strings.HasPrefix(typ, "Gtid"):
 				if g, ok := gtidOf(info); ok && !r.gtids.seen.Contains(g) {
@@ -127,7 +127,7 @@ func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceErr
 			e.Retry = true
 			_ = e.advise(problem.Steps{
 				problem.Run(problem.Fix, "let the relay catch up with", "SET GLOBAL gtid_mode = ON_PERMISSIVE;"),
-				problem.Do("then set it to ON again"),
+				problem.Do("once the relay has caught up, set gtid_mode to ON again"),
 			})
 		}
 	} else if at := unreadableAt.FindStringSubmatch(e.Err.Error()); at != nil && e.Reason == ReasonServerRefused {
@@ -178,8 +178,9 @@ func (c *Conn) explainRemoved(ctx context.Context, err error) error {
 		Reason: ReasonPurged, Retry: true,
 		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them",
 			c.login().At(), files[kept].name),
-		Hint: "put them back; if they were deleted, or copied to source.binlog_dir, run PURGE BINARY LOGS TO " +
-			quoted(files[kept].name) + " there, and the relay continues or says what it lacks",
+		Hint: "put the binlog files back; if they were deleted, or copied to source.binlog_dir, run PURGE BINARY LOGS TO " +
+			quoted(files[kept].name) +
+			" on that server, after which the relay either continues or reports which transactions are missing",
 	}
 }
 

@@ -57,12 +57,12 @@ func TestAFailoverHaltsOnlyIfItLosesOutboxRows(t *testing.T) {
 			restarted.start(green).awaitKeysOrFail("a", "b")
 
 			unproved.options.Servers = nil // as an earlier release stores it
-			unproved.start(green).awaitHalt(binlog.ReasonDiverged, "lacks transactions")
+			unproved.start(green).awaitHalt(binlog.ReasonDiverged, "is missing transactions")
 
 			insertKeys(t, blue, "only on blue")
 			onServer(t, blue, heartbeat)
 			readBlue(lossy)
-			lossy.start(green).awaitHalt(binlog.ReasonDiverged, "lacks transactions")
+			lossy.start(green).awaitHalt(binlog.ReasonDiverged, "is missing transactions")
 		})
 	}
 }

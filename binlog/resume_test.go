@@ -251,7 +251,7 @@ func TestPassingUnreadRowsIsAPossibleLoss(t *testing.T) {
 		"another server": func(t *testing.T, m *sandbox.MySQL, f *follower) {
 			insertKeys(t, m, "a")
 			f.options.Start, _ = gtid.ParseSet("0-1-5")
-			halt := f.start(m).awaitHalt(binlog.ReasonDiverged, "it is another server")
+			halt := f.start(m).awaitHalt(binlog.ReasonDiverged, "it is a different server")
 			for _, advice := range []string{"checkpoint set", "snapshot", "outbox-relay verify"} {
 				if !strings.Contains(halt.Hint, advice) {
 					t.Errorf("%q does not name %s", halt.Hint, advice)

@@ -232,7 +232,8 @@ func (c *Conn) CanStart(ctx context.Context, s *Server, position *gtid.Set) erro
 	if c.login().BinlogDir == "" {
 		halt := &SourceError{
 			Reason: ReasonPurged, Retry: true,
-			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start lacks: %s", s.Address, gap),
+			Detail: fmt.Sprintf("the server at %s has purged transactions that source.start does not include: %s", s.Address,
+				gap),
 		}
 		return halt.advise(problem.Hint(textArchive), orSnapshot)
 	}

@@ -137,8 +137,8 @@ func (c *Conn) headReaching(ctx context.Context, s *Server, t time.Time) (*archi
 				Reason: ReasonPurged, Retry: true,
 				Detail: fmt.Sprintf("the binlog of the server at %s %s to %s, not to %s", s.Address, reach,
 					complete.Add(time.Second).UTC().Format(time.RFC3339), t.UTC().Format(time.RFC3339)),
-				Hint: "put any purged files into source.binlog_dir; otherwise use that time or a later one; " +
-					"source.start: snapshot publishes the rows that are still in the tables",
+				Hint: "copy any purged binlog files into source.binlog_dir; otherwise use that time or a later one, " +
+					"or use source.start: snapshot, which publishes the rows that are still in the tables",
 			}
 		}
 		before = time.Unix(int64(head.created), 0) // the archive may have the files of the backup's server
@@ -247,7 +247,8 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 	if l := r.archive.passedUnproved(r.gtids.seen); l != nil {
 		return nil, &SourceError{
 			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
-			Hint: "copy the missing files there; source.start: snapshot publishes the rows that are still in the tables",
+			Hint: "copy the missing files into source.binlog_dir, or use source.start: snapshot, which publishes the rows " +
+				"that are still in the tables",
 		}
 	}
 	return r.committed(), nil

@@ -127,7 +127,7 @@ func (r *Reader) unknownUnlessIgnorable(ev *wire.Event) error {
 
 const (
 	hintReport      = "report this as a bug, with the output of mysqlbinlog for that position"
-	hintInsertAgain = "the binlog cannot supply these rows, so keep them in the outbox table"
+	hintInsertAgain = "the relay cannot read these rows from the binlog, so keep them in the outbox table"
 )
 
 // coordinates returns the binlog file and offset of the last event, for messages.

@@ -117,7 +117,7 @@ func TestGTIDModeChangedOnTheServerWhileReading(t *testing.T) {
 		// But it does not know of one in a file that holds nothing else for the reader, who has to look behind where it was.
 		b.open(position, func(o *binlog.Options) { o.Place = place })
 		_, err = rowsUntilError(b, position.Clone())
-		wantReason(t, err, binlog.ReasonGTIDMode, "holds a transaction without GTID at binlog.0", "leaves out",
+		wantReason(t, err, binlog.ReasonGTIDMode, "holds a transaction without GTID at binlog.0", "does not send",
 			"outbox table")
 		b.reader.Close()
 		// Whoever sets the position behind it says by that that it was dealt with.

@@ -7,6 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"outbox-relay/binlog/internal/rowbuf"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/spool"
 )
 
@@ -23,11 +25,18 @@ type spoolFailure struct {
 
 // spoolDiskHalt returns the halt for a rowbuf.ErrSpoolDisk.
 func (r *Reader) spoolDiskHalt(err error) *SourceError {
-	return &SourceError{
+	halt := &SourceError{
 		Reason: ReasonSpoolFull, GTID: r.openGTID(), Err: err, Retry: true,
 		Detail: "a large transaction needs disk space",
-		Hint:   "free space in limits.spool_dir, and let the relay's user write there",
 	}
+
+	// A halted instance keeps the leader lease, so a standby does not take over by itself.
+	return halt.advise(problem.Steps{
+		problem.Do("free disk space in " + quote.Terminal(r.o.SpoolDir) + ", and make sure that the relay's user can " +
+			"write there; the relay then continues by itself"),
+		problem.Do("or set limits.spool_dir to a directory on another disk, and restart").Restarting(),
+		problem.Do("or, if a standby has free disk space, stop this instance so that the standby takes over").Restarting(),
+	})
 }
 
 // noteSpoolFailure remembers a result of spoolDiskHalt. The transaction's file must have been closed.

@@ -200,12 +200,12 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	if len(schemas) > 0 {
 		where = fmt.Sprintf("in database %q, %s,", schemas[0], where)
 	}
-	hint := "make the writer use binlog_format=ROW"
+	hint := "make the application that wrote this change use binlog_format=ROW"
 	if risk == riskNotAllowed {
 		hint = "if no trigger on that table writes to an outbox, add it to source.allow_statement_writes and restart"
 	}
 	return r.stop(ReasonStatementWrite, fmt.Sprintf("a statement-format change %s at %s may have written outbox rows "+
-		"that the binlog does not hold: %s (source.on_statement_write: halt)", where, r.coordinates(), risk), hint, nil)
+		"that are not in the binlog: %s (source.on_statement_write: halt)", where, r.coordinates(), risk), hint, nil)
 }
 
 // statementRisk is the reason why a statement cannot be skipped safely, or empty.
@@ -255,8 +255,9 @@ func (r *Reader) isPlainTable(t TableName) (bool, error) {
 	})
 	if plain {
 		r.guard.plain.add(t)
-		r.log.Warn("passing statement-format writes to an allowed table; make sure that no trigger on it writes to an "+
-			"outbox, as the relay sees triggers only with the TRIGGER privilege", "table", t.String(), "gtid", r.openGTID())
+		r.log.Warn("allowing statement-format writes to a table; make sure that none of its triggers writes to an outbox "+
+			"table, because the relay can see triggers only with the TRIGGER privilege", "table", t.String(), "gtid",
+			r.openGTID())
 	}
 	return plain, err
 }

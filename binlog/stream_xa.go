@@ -70,7 +70,8 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 			// The unknown rows are those of the earlier PREPARE. Skipping this one would drop rows that are known.
 			last := old.prepared[len(old.prepared)-1]
 			earlier := gtid.GTID{UUID: last.UUID, Tag: last.Tag, Number: last.First}
-			if err := r.unknownBranch(earlier, p.Branch, "was prepared again, but the binlog holds no end of it"); err != nil {
+			if err := r.unknownBranch(earlier, p.Branch,
+				"was prepared again, but the binlog has no commit or rollback of the earlier branch"); err != nil {
 				return nil, err
 			}
 			old.rows.Discard()

@@ -49,7 +49,7 @@ func TestAGapBeyondAHoleNamesBoth(t *testing.T) {
 	gap := gtid.Minus(b.executed(), read)
 	purgeAll(t, b.mysql)
 	b.open(read, nil)
-	wantReason(t, <-next(b.ctx, b.reader), binlog.ReasonPurged, "missing are "+gap.String()+";",
+	wantReason(t, <-next(b.ctx, b.reader), binlog.ReasonPurged, "the missing transactions are "+gap.String()+";",
 		"; "+hole.String()+" lie between transactions that were read", "source.on_gap to snapshot")
 }
 

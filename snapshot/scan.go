@@ -249,7 +249,7 @@ func (r *Reader) refuse(t *Table, err error) error {
 	if binlog.StatementWrong(err) {
 		return &binlog.SourceError{
 			Reason: binlog.ReasonSnapshot, Err: err, Detail: "cannot select the rows of table " + t.Name.String(),
-			Hint: "correct snapshot.where and snapshot.order_by of the table", Retry: true,
+			Hint: "correct snapshot.where and snapshot.order_by in the table's rule", Retry: true,
 		}
 	}
 	return fmt.Errorf("selecting the rows of table %s: %w", t.Name, err)

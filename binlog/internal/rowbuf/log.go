@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog/event"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/support/spool"
 )
 
@@ -191,7 +192,7 @@ func (l *Log) flush() error {
 		return nil
 	}
 	if l.spool.Used+int64(l.size()) > l.spool.Limit {
-		return fmt.Errorf("%w: open transactions need more than %d bytes on disk", ErrSpoolFull, l.spool.Limit)
+		return fmt.Errorf("%w: open transactions need more than %s on disk", ErrSpoolFull, quote.Bytes(l.spool.Limit))
 	}
 	if reserve := l.spool.Reserve; reserve != nil && !reserve(l.spool.Used+int64(l.size())) {
 		return ErrSpoolTaken
