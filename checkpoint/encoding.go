@@ -175,8 +175,8 @@ func checksum(compact []byte) string {
 }
 
 const (
-	hintForeign = "give every relay a checkpoint of its own, or restore the name that this one had"
-	hintVersion = "run the version of the relay that wrote it, or a newer one"
+	hintForeign = "give each relay its own checkpoint, or restore this relay's previous name"
+	hintVersion = "run the release of outbox-relay that wrote the checkpoint, or a newer one"
 )
 
 // Unmarshal decodes the output of Marshal for the relay called name. Its error is an *Error with ErrDamaged, ErrForeign
@@ -197,7 +197,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 		return nil, damaged("%v", err)
 	}
 	if in.Name != name {
-		return nil, refuse(ErrForeign, hintForeign, "it belongs to the relay %q, this one is %q", in.Name, name)
+		return nil, refuse(ErrForeign, hintForeign, "it belongs to the relay %q, but this relay is named %q", in.Name, name)
 	}
 	for i, l := range c.Losses {
 		c.Losses[i].Rows = env.LossRows[l.ID]
@@ -220,7 +220,7 @@ func openEnvelope(data []byte) (envelope, error) {
 	case len(data) == 0:
 		return env, damaged("it is empty")
 	case len(bytes.Trim(data, "\x00")) == 0:
-		return env, damaged("it holds nothing but zero bytes, as a machine crash can leave it")
+		return env, damaged("it contains only zero bytes, which can happen when the machine crashes")
 	case data[0] != '{':
 		return env, refuse(ErrForeign, hintForeign, "it is not a JSON object")
 	}
@@ -234,7 +234,8 @@ func openEnvelope(data []byte) (envelope, error) {
 	case env.Format != format:
 		return env, refuse(ErrForeign, hintForeign, "it is JSON, but not a checkpoint")
 	case env.Version > Version:
-		return env, refuse(ErrVersion, hintVersion, "it has version %d, this relay knows up to %d", env.Version, Version)
+		return env, refuse(ErrVersion, hintVersion, "it has version %d, but this relay supports only versions up to %d",
+			env.Version, Version)
 	case env.Version < 1:
 		return env, damaged("it has version %d", env.Version)
 	case len(bytes.TrimSpace(data[decoder.InputOffset():])) > 0:
@@ -245,7 +246,7 @@ func openEnvelope(data []byte) (envelope, error) {
 		return env, damaged("it has no content")
 	}
 	if got := checksum(compact.Bytes()); got != env.Checksum {
-		return env, damaged("its checksum does not match: it was changed by hand, or written in part")
+		return env, damaged("its checksum does not match, so it was either edited or only partly written")
 	}
 	env.Content = compact.Bytes()
 	return env, nil

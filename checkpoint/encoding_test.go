@@ -106,7 +106,7 @@ func TestEncodingRefuses(t *testing.T) {
 		text       string
 	}{
 		{"empty", "", checkpoint.ErrDamaged, "reading checkpoint: damaged checkpoint: it is empty"},
-		{"zeros", "\x00\x00\x00\x00", checkpoint.ErrDamaged, "nothing but zero bytes"},
+		{"zeros", "\x00\x00\x00\x00", checkpoint.ErrDamaged, "only zero bytes"},
 		{"torn", good[:len(good)/2], checkpoint.ErrDamaged, "cut off after"},
 		{"zero tail", good[:len(good)/2] + strings.Repeat("\x00", len(good)/2), checkpoint.ErrDamaged, "invalid character"},
 		{"two of them", good + good, checkpoint.ErrDamaged, "something follows"},
@@ -115,7 +115,8 @@ func TestEncodingRefuses(t *testing.T) {
 		{"no content", `{"format":"outbox-relay checkpoint","version":1}`, checkpoint.ErrDamaged, "no content"},
 		{"text", "binlog.000001 154\n", checkpoint.ErrForeign, "it is not a JSON object"},
 		{"other JSON", `{"pos": 154}`, checkpoint.ErrForeign, "JSON, but not a checkpoint"},
-		{"newer", replace(`"version": 1`, `"version": 99`), checkpoint.ErrVersion, "it has version 99, this relay knows up to "},
+		{"newer", replace(`"version": 1`, `"version": 99`), checkpoint.ErrVersion,
+			"it has version 99, but this relay supports only versions up to "},
 		{"version zero", replace(`"version": 1`, `"version": 0`), checkpoint.ErrDamaged, "it has version 0"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -133,7 +134,8 @@ func TestEncodingRefuses(t *testing.T) {
 	t.Run("other relay", func(t *testing.T) {
 		t.Parallel()
 		_, err := checkpoint.Unmarshal([]byte(good), "billing")
-		if !errors.Is(err, checkpoint.ErrForeign) || !strings.Contains(err.Error(), `it belongs to the relay "orders", this one is "billing"`) {
+		if !errors.Is(err, checkpoint.ErrForeign) || !strings.Contains(err.Error(),
+			`it belongs to the relay "orders", but this relay is named "billing"`) {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -82,7 +82,8 @@ func (OS) Lock(path string) (io.Closer, error) {
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		held := &checkpoint.Error{
 			Err: checkpoint.ErrHeld, Detail: holder(f),
-			Hint: "instances of one relay share this file; only a relay with another name needs another checkpoint.path",
+			Hint: "this is expected if that process is another instance of the same relay; if it is a relay with a " +
+				"different name, give it its own checkpoint.path",
 		}
 		return nil, errors.Join(held, f.Close())
 	}

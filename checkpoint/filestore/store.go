@@ -122,7 +122,7 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 		return err
 	}
 	if c.Name != s.name {
-		detail := fmt.Sprintf("it belongs to relay %q, the store to %q", c.Name, s.name)
+		detail := fmt.Sprintf("it belongs to relay %q, but the store belongs to %q", c.Name, s.name)
 		return &checkpoint.Error{Op: op, Path: s.path, Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	data, err := checkpoint.Marshal(c)
@@ -139,8 +139,9 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 	if c.FencingToken < s.token && !overwrite {
 		return &checkpoint.Error{
 			Op: op, Path: s.path, Err: checkpoint.ErrFenced,
-			Detail: fmt.Sprintf("its token is %d, the stored one's %d", c.FencingToken, s.token),
-			Hint:   "another instance of this relay has taken over; this one must stop",
+			Detail: fmt.Sprintf("the stored fencing token is %d, but this instance's token is %d",
+				s.token, c.FencingToken),
+			Hint: "another instance of this relay has taken over, so this instance must stop",
 		}
 	}
 	if err := s.replace(data, c.FencingToken); err != nil {
@@ -290,17 +291,19 @@ func hint(err error) string {
 		err  error
 		hint string
 	}{
-		{syscall.ENOSPC, "the disk is full: free some space; the old checkpoint is kept"},
-		{syscall.EDQUOT, "the disk quota is used up: free some space; the old checkpoint is kept"},
+		{syscall.ENOSPC, "the disk is full, so free some space; the previous checkpoint is intact"},
+		{syscall.EDQUOT, "the disk quota is used up, so free some space; the previous checkpoint is intact"},
 		{syscall.EROFS, "the file system is read-only: set checkpoint.path to a writable location"},
-		{syscall.EBUSY, "if the file itself is a mount point, mount its directory instead: a save replaces the file"},
-		{syscall.EISDIR, "the path is a directory: name a file in it"},
-		{syscall.ENOTDIR, "a part of the path is not a directory"},
-		{fs.ErrPermission, "let the relay's user write to the directory: a save makes a new file there"},
+		{syscall.EBUSY, "if the checkpoint file itself is a mount point, mount its directory instead, " +
+			"because each save replaces the file"},
+		{syscall.EISDIR, "checkpoint.path is a directory: set it to a file in that directory"},
+		{syscall.ENOTDIR, "correct checkpoint.path, because a part of the path is not a directory"},
+		{fs.ErrPermission, "let the relay's user write to the directory, because each save creates a new file there"},
 		{fs.ErrNotExist, "create the directory and let the relay's user write to it"},
 		{syscall.EINVAL, "the file system cannot sync directories: keep the checkpoint on a local disk"},
 		{syscall.ENOLCK, "the file system has no locks: keep the checkpoint on a local disk"},
-		{syscall.EIO, "the disk fails: look at the kernel's log; the old checkpoint is kept if it can be read"},
+		{syscall.EIO,
+			"the disk is failing, so check the kernel's log; the previous checkpoint is intact if it can still be read"},
 	} {
 		if errors.Is(err, one.err) {
 			return one.hint

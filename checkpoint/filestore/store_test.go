@@ -218,7 +218,7 @@ func TestErrorsOfTheSystemHaveHints(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = open(t, directory).Load(t.Context())
-	wantHint(t, err, nil, "is a directory: name a file in it")
+	wantHint(t, err, nil, "is a directory: set it to a file")
 
 	_, err = filestore.Open(filestore.Options{Path: "x"})
 	if !errors.Is(err, checkpoint.ErrInvalid) {
@@ -232,7 +232,7 @@ func TestFailuresOfADiskHaveHints(t *testing.T) {
 		syscall.EROFS:  "read-only",
 		syscall.EACCES: "let the relay's user write",
 		syscall.EDQUOT: "quota",
-		syscall.EIO:    "disk fails",
+		syscall.EIO:    "disk is failing",
 		syscall.EBUSY:  "mount its directory instead",
 	} {
 		d := diskWith(t, "old")

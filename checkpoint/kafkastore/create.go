@@ -77,11 +77,12 @@ func (c *cluster) create(ctx context.Context, validateOnly bool) error {
 	case err == nil, errors.Is(err, sarama.ErrTopicAlreadyExists):
 	case errors.Is(err, sarama.ErrTopicAuthorizationFailed), errors.Is(err, sarama.ErrClusterAuthorizationFailed):
 		return unfit("the topic does not exist, and the user may not create it",
-			problem.Run(problem.Fix, "create it with", createCommand(c.o.commands(), c.o.Topic)),
+			problem.Run(problem.Fix, "create the topic with", createCommand(c.o.commands(), c.o.Topic)),
 			problem.Run(problem.Fix, "or grant the ACL with", c.o.commands().Allow(admin.CheckpointTopic(c.o.Topic))))
 	case refusesTopic(err):
 		return unfit(fmt.Sprintf("the topic does not exist, and the cluster refuses to create it: %v", err),
-			problem.Run(problem.Fix, "create it", c.o.commands().CreateTopic(c.o.Topic, Partitions, 0, compacted)))
+			problem.Run(problem.Fix, "create the topic with", c.o.commands().CreateTopic(c.o.Topic, Partitions, 0,
+				compacted)))
 	default:
 		return fmt.Errorf("creating the topic: %w", err)
 	}

@@ -32,12 +32,12 @@ func lost(detail string, steps ...problem.Step) error {
 func otherCluster(before, now string) error {
 	return lost(fmt.Sprintf("it is in Kafka cluster %q, but the address now leads to cluster %q", before, now),
 		problem.Do("point kafka.brokers at the original cluster"),
-		problem.Republish("to move to the new one, stop the relay and, before starting it again, "))
+		problem.Republish("to move to the new cluster instead, stop the relay and, before starting it again, "))
 }
 
 func truncated(o *Options, start int64) error {
 	return lost(fmt.Sprintf("the topic starts at offset %d, so records were deleted, probably by retention", start),
-		problem.Run(problem.Fix, "make the topic compacted with", o.commands().AlterTopic(o.Topic, compacted)),
+		problem.Run(problem.Fix, "enable compaction for the topic with", o.commands().AlterTopic(o.Topic, compacted)),
 		problem.Republish("then stop the relay and "))
 }
 
@@ -85,13 +85,14 @@ func failed(ctx context.Context, op string, o *Options, err error) error {
 	}
 	switch code {
 	case sarama.ErrTopicAuthorizationFailed:
-		_ = e.Advise(problem.Run(problem.Fix, "allow the user to use the topic with",
+		_ = e.Advise(problem.Run(problem.Fix, "grant the relay's user access to the topic with",
 			o.commands().Allow(admin.CheckpointTopic(o.Topic))), admin.FindMissing)
 	case sarama.ErrTransactionalIDAuthorizationFailed:
-		_ = e.Advise(problem.Run(problem.Fix, "allow the user to use the transactional.id "+o.Name+" with",
+		_ = e.Advise(problem.Run(problem.Fix, "grant the relay's user access to the transactional.id "+o.Name+" with",
 			o.commands().Allow(admin.Transactions(o.Name))), admin.FindMissing)
 	case sarama.ErrMessageSizeTooLarge, sarama.ErrMessageSetSizeTooLarge:
-		_ = e.Advise(problem.Run(problem.Fix, "the checkpoint is too large for the topic; raise its max.message.bytes",
+		_ = e.Advise(problem.Run(problem.Fix,
+			"the checkpoint is too large for the topic, so raise the topic's max.message.bytes with",
 			o.commands().AlterTopic(o.Topic, "max.message.bytes=8388608")))
 	case sarama.ErrUnsupportedCompressionType, sarama.ErrUnsupportedForMessageFormat, sarama.ErrInvalidMessage,
 		sarama.ErrInvalidRecord:
@@ -99,7 +100,7 @@ func failed(ctx context.Context, op string, o *Options, err error) error {
 			e.Hint = fmt.Sprintf("if the cluster does not support %s, set kafka.compression to none", o.codec)
 		}
 	case sarama.ErrNotEnoughReplicas, sarama.ErrNotEnoughReplicasAfterAppend:
-		e.Hint = "start the brokers that hold its replicas, or lower its min.insync.replicas"
+		e.Hint = "start the brokers that hold the topic's replicas, or lower the topic's min.insync.replicas"
 	case sarama.ErrLeaderNotAvailable:
 		e.Hint = "start the brokers that hold the partition's replicas"
 	case sarama.ErrInvalidTransactionTimeout:

@@ -238,7 +238,7 @@ func (s *Store) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
 		return err
 	}
 	if c.Name != s.o.Name {
-		detail := fmt.Sprintf("it belongs to relay %q, but the store to %q", c.Name, s.o.Name)
+		detail := fmt.Sprintf("it belongs to relay %q, but the store belongs to %q", c.Name, s.o.Name)
 		return &checkpoint.Error{Op: op, Path: s.o.path(), Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	value, err := Value(c)
@@ -272,7 +272,7 @@ func (s *Store) save(ctx context.Context, op string, token uint64, value []byte)
 		}
 	}
 	if token < s.token {
-		detail := fmt.Sprintf("the stored token is %d, this instance's is %d", s.token, token)
+		detail := fmt.Sprintf("the stored fencing token is %d, but this instance's token is %d", s.token, token)
 		return &checkpoint.Error{Err: checkpoint.ErrFenced, Detail: detail}
 	}
 	return s.write(ctx, value)

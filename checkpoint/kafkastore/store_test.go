@@ -197,10 +197,10 @@ func TestRights(t *testing.T) {
 		allow[i] = withSettings(allow[i], "--add")
 	}
 	_, err := s.Load(t.Context())
-	wantHint(t, err, nil, "allow the user to use the topic", allow[0])
+	wantHint(t, err, nil, "access to the topic", allow[0])
 	grant(t, k, strings.ReplaceAll(allow[0], " --operation Create", ""))
 	_, err = s.Load(t.Context())
-	wantHint(t, err, nil, "allow the user to use the transactional.id "+o.Name, allow[1])
+	wantHint(t, err, nil, "access to the transactional.id "+o.Name, allow[1])
 	grant(t, k, allow[1])
 	if _, err = s.Load(t.Context()); !errors.Is(err, checkpoint.ErrNotFound) {
 		t.Errorf("got %v", err)
@@ -375,7 +375,7 @@ func TestAnswersToARecord(t *testing.T) {
 		says   string
 	}{
 		47: {true, ""}, 48: {true, ""}, 6: {true, ""}, 3: {true, ""}, 7: {true, ""}, 56: {true, ""},
-		10: {false, "raise its max.message.bytes"}, 29: {false, "kafka-acls.sh"}, 87: {false, "topic checkpoints"},
+		10: {false, "raise the topic's max.message.bytes"}, 29: {false, "kafka-acls.sh"}, 87: {false, "topic checkpoints"},
 	} {
 		t.Run(fmt.Sprint(code), func(t *testing.T) {
 			t.Parallel()

@@ -61,8 +61,8 @@ func (c *cluster) lookUp(ctx context.Context) (leader, error) {
 		return leader{}, t.Err
 	}
 	if n := len(t.Partitions); n > Partitions {
-		return leader{}, unfit(fmt.Sprintf("the topic has %d partitions and must have one", n),
-			problem.Run(problem.Fix, "set checkpoint.topic to a new topic, made with",
+		return leader{}, unfit(fmt.Sprintf("the topic has %d partitions, but a checkpoint topic must have exactly one", n),
+			problem.Run(problem.Fix, "set checkpoint.topic to a new topic, which you can create with",
 				createCommand(c.o.commands(), c.o.Topic+".new")),
 			problem.Republish("if this relay has run before, "))
 	}

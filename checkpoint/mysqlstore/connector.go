@@ -46,7 +46,7 @@ func dial(ctx context.Context, l mysqlconn.Login, timeout time.Duration) (*conn,
 		c, err = open(ctx, cfg)
 		return err
 	}); failure != nil {
-		return nil, failure.Unwrap() // a ConnectError would name the settings of the source
+		return nil, loginError{failure.Unwrap()} // a ConnectError would name the settings of the source
 	}
 
 	for _, statement := range []string{mysqlsession.Settings, "COMMIT"} {

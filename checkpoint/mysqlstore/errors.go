@@ -106,7 +106,7 @@ func (s *Store) classify(err error) (hint string, transient bool) {
 	case 0:
 		return s.connectHint(err), true
 	case codeLoginDenied:
-		return "check user and password, and whether the account demands TLS or a certificate", false
+		return "check the user and password, and whether the account requires TLS or a client certificate", false
 	case codeTLSRequired:
 		return "the server accepts encrypted connections only: set tls.mode to required or stricter", false
 	case codeDatabaseDenied, codeTableDenied:
@@ -140,7 +140,8 @@ func (s *Store) grantSteps() problem.Steps {
 		strings.NewReplacer("\n  ", " ", "\n)", " )").Replace(CreateTable(s.o.Schema, s.o.Table))
 	return problem.Steps{
 		problem.Run(problem.Fix, "run", grant),
-		problem.Run(problem.Fix, "or leave out CREATE and create the table yourself", create+";"),
+		problem.Run(problem.Fix, "or grant the same privileges without CREATE, and create the table yourself with",
+			create+";"),
 	}
 }
 
@@ -167,6 +168,16 @@ func (s *Store) connectHint(err error) string {
 		return "the certificate " + f.What + ": " + f.Do
 	}
 	return cmp.Or(s.loginHint(err), "check that the server is running and can be reached")
+}
+
+// loginError is a failed login. During a backoff, the refusal may come from a go-mysql connection, whose message
+// starts with the name of one of that driver's functions. loginError omits that name.
+type loginError struct{ err error }
+
+func (e loginError) Unwrap() error { return e.err }
+
+func (e loginError) Error() string {
+	return strings.Replace(e.err.Error(), "handleAuthResult: ", "", 1)
 }
 
 // settingError reports a password or TLS file that cannot be read.

@@ -55,7 +55,7 @@ func TestCertificatesAndLogins(t *testing.T) {
 	plain := options(m, "cp_secure")
 	plain.User, plain.Password = "relay", func(context.Context) (string, error) { return "relay", nil }
 	wantHint(t, open(t, plain).Save(t.Context(), storetest.Checkpoint(1)), "require_secure_transport=ON", "set tls.mode to required or stricter")
-	wantHint(t, save(trusting(ca, nil)), "Access denied", "whether the account demands TLS or a certificate")
+	wantHint(t, save(trusting(ca, nil)), "Access denied", "whether the account requires TLS or a client certificate")
 	wantHint(t, save(trusting(other, &own)), m.Addr(), "signed by an authority that is not trusted (CN=ours)", "set tls.ca to the PEM file")
 	wantHint(t, save(trusting(ca, &foreign)), m.Addr())
 	expired := trusting(ca, new(ca.Issue(sandbox.CertificateOptions{Name: "relay", Expired: true})))
@@ -65,7 +65,7 @@ func TestCertificatesAndLogins(t *testing.T) {
 	// A password that is changed is read again.
 	password.Store("wrong")
 	s := store(trusting(ca, &own))
-	wantHint(t, s.Save(t.Context(), storetest.Checkpoint(2)), "Access denied", "check user and password")
+	wantHint(t, s.Save(t.Context(), storetest.Checkpoint(2)), "Access denied", "check the user and password")
 	if err := m.Exec(t.Context(), "ALTER USER x509@'%' IDENTIFIED BY 'wrong'"); err != nil {
 		t.Fatal(err)
 	}

@@ -149,7 +149,7 @@ func (f *survey) explainMissing(best *server) error {
 		if v.row != nil {
 			lost := &checkpoint.Error{
 				Err:     checkpoint.ErrLost,
-				Detail:  fmt.Sprintf("the writable server %s has none, but %s has one", best.login.At(), v.login.At()),
+				Detail:  fmt.Sprintf("the writable server %s has no checkpoint, but %s has one", best.login.At(), v.login.At()),
 				Passing: true, // replication may be about to apply a save or a reset
 			}
 			return lost.Advise(problem.Run(problem.Fix, "to continue from that copy, run",
@@ -160,7 +160,7 @@ func (f *survey) explainMissing(best *server) error {
 		// A name such as localhost often has a second IP address at which nothing listens.
 		sameName := slices.ContainsFunc(f.reached, func(v *server) bool { return v.login.Address == login.Address })
 		if best.role == mysqlsession.Replica || best.role == mysqlsession.Writable && !sameName {
-			return fmt.Errorf("cannot confirm a first start, since %s may be a stale replica: %w",
+			return fmt.Errorf("cannot confirm that this is the relay's first start, because %s may be a stale replica: %w",
 				best.login.At(), f.errs[i])
 		}
 	}

@@ -77,7 +77,7 @@ func Open(o Options) (*Store, error) {
 		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	if len(o.Name) > maxName {
-		detail := fmt.Sprintf("a name in a table has %d bytes at most", maxName)
+		detail := fmt.Sprintf("the name of a relay with the MySQL checkpoint store can have at most %d bytes", maxName)
 		return nil, &checkpoint.Error{Op: "opening checkpoint", Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	login := mysqlconn.Login{
@@ -170,7 +170,7 @@ func (s *Store) save(ctx context.Context, c *checkpoint.Checkpoint, overwrite bo
 		return err
 	}
 	if c.Name != s.o.Name {
-		detail := fmt.Sprintf("it belongs to relay %q, the store to %q", c.Name, s.o.Name)
+		detail := fmt.Sprintf("it belongs to relay %q, but the store belongs to %q", c.Name, s.o.Name)
 		return &checkpoint.Error{Op: op, Path: s.path(), Err: checkpoint.ErrInvalid, Detail: detail}
 	}
 	data, err := marshalCompact(c)

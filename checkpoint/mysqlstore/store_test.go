@@ -138,7 +138,7 @@ func TestPrivileges(t *testing.T) {
 	o := options(m, schema)
 	o.User, o.Password = user, func(context.Context) (string, error) { return "wrong", nil }
 	err := open(t, o).Save(t.Context(), storetest.Checkpoint(1))
-	wantHint(t, err, "Access denied", "check user and password")
+	wantHint(t, err, "Access denied", "check the user and password")
 	wantPassing(t, err, false)
 	o.Password = func(context.Context) (string, error) { return "secret", nil }
 	s := open(t, o)

@@ -75,7 +75,7 @@ func (s *Store) upsert(ctx context.Context, c *checkpoint.Checkpoint, data []byt
 	if stored != nil && stored.token > maxToken {
 		return &checkpoint.Error{
 			Err:    checkpoint.ErrFenced,
-			Detail: fmt.Sprintf("the stored token is %d, this instance's is %d", stored.token, maxToken),
+			Detail: fmt.Sprintf("the stored fencing token is %d, but this instance's token is %d", stored.token, maxToken),
 		}
 	}
 	_, err = v.ExecContext(ctx, "INSERT INTO "+s.table+set+", name = ?", args...)
