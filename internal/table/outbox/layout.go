@@ -65,7 +65,7 @@ func NewLayout(p Policy, columns []event.Column) (*Layout, error) {
 	case l.PublishedAt != nil && l.PublishedAt.Nullable:
 	case p.Action == Mark:
 		return nil, Misfit("marking needs a status column or a nullable published_at column",
-			"add one, name it in after_publish.columns, or use the action delete")
+			"add such a column, configure it in after_publish.columns, or use action: delete")
 	default:
 		l.PublishedAt = nil
 	}

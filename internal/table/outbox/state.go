@@ -97,7 +97,7 @@ func (t *Table) CheckNewRows() error {
 		return nil
 	}
 	return Misfit(fmt.Sprintf("the DEFAULT or ON UPDATE of column %q makes unpublished rows look published", c.Name),
-		"remove it, or correct after_publish.columns or after_publish.values")
+		"remove that DEFAULT or ON UPDATE, or correct after_publish.columns or after_publish.values")
 }
 
 // Touches reports whether a column has ON UPDATE CURRENT_TIMESTAMP.

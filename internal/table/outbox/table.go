@@ -83,7 +83,7 @@ func (rules Rules) Describe(
 	t.Policy, _ = rules.PolicyOf(name, foldCase)
 	if archive, ok := t.Policy.ArchiveOf(name); ok {
 		if _, watched := rules.PolicyOf(archive, foldCase); watched {
-			return nil, fmt.Errorf("a rule watches the archive %s, so its rows would be published again; "+
+			return nil, fmt.Errorf("a rule matches the archive table %s, so its rows would be published again; "+
 				"set after_publish.archive to a name that no rule matches", archive)
 		}
 	}

@@ -120,6 +120,6 @@ func (c *Claim) CanFail() error {
 	if c.layout.RecordsFailure() {
 		return nil
 	}
-	return fmt.Errorf("table %s has no failed status and no last_error column to record the skip in; add one, "+
-		"or delete or correct the rows there and reload", c.layout.Name)
+	return fmt.Errorf("table %s has no failed status and no last_error column in which to record the skip; add one, "+
+		"or delete or correct the rows in the table and reload", c.layout.Name)
 }

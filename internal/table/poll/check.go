@@ -108,7 +108,7 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []ch
 		add(checks.OK, "backlog", fmt.Sprintf("%s will be published", quote.Count(n, "pending row")), "")
 	} else {
 		add(checks.Warning, "backlog", fmt.Sprintf("%d or more pending rows will be published", n),
-			"if they were published before, mark them first")
+			"if these rows were published before, mark them as published first")
 	}
 	if column := l.availableAt; column != nil {
 		now, err := c.Query(ctx, statementTimeout, "SELECT "+l.now(column, 0))
@@ -168,7 +168,7 @@ func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 			reviews = append(reviews, l.uncountedFinding, l.failedFinding)
 		} else if l.Policy.Delay == 0 {
 			f := l.indexWarning()
-			f.What = "no index leads to its pending rows in order, so there are no backlog metrics"
+			f.What = "no index returns its pending rows in order, so there are no backlog metrics"
 			findings = append(findings, *f)
 		}
 		more, _ := collect(ctx, c, reviews...)

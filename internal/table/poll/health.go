@@ -92,7 +92,7 @@ func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarni
 	}
 	if len(tables) == 0 {
 		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, "no table matches the rules",
-			problem.Do("check their patterns and the user's privileges")))
+			problem.Do("check the table patterns in the rules, and the privileges of the relay's user")))
 	}
 	if serverWarning != "" {
 		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, serverWarning))

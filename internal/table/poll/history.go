@@ -41,7 +41,7 @@ func (e *UnmarkedError) Error() string {
 	if n := len(e.tables) - maxWarnings; n > 0 {
 		shown += fmt.Sprintf(", and some in %d other tables", n)
 	}
-	return "rows are still pending, and Kafka may never have had them: " + shown
+	return "rows are still pending, and may be missing from Kafka: " + shown
 }
 
 // Mark marks or deletes pending rows and returns their number. Each round lists rows, calls Drain, and then marks

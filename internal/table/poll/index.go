@@ -78,12 +78,12 @@ func (l *layout) indexWarning() *checks.Result {
 	f := l.result(checks.Warning, "index", "", "")
 	switch {
 	case l.index.name == "":
-		f.What = "no index leads to its pending rows in order, so a poll may read the whole table"
+		f.What = "no index returns its pending rows in order, so a poll may read the whole table"
 		if l.backlogIndex().name == "" {
 			f.What += " and there are no backlog metrics"
 		}
 	case len(l.filter.columns) > 0 && !l.index.filtered:
-		f.What = "no index leaves out the rows that the rules ignore, so each search for pending rows reads them"
+		f.What = "no index excludes the rows that the rules ignore, so each search for pending rows reads them"
 	default:
 		return nil
 	}
@@ -95,6 +95,6 @@ func (l *layout) indexWarning() *checks.Result {
 		}
 	}
 	command := "ALTER TABLE " + sqlname.QuoteTable(l.Name) + " ADD INDEX (" + strings.Join(columns, ", ") + ");"
-	f.Steps = problem.Steps{problem.Run(problem.Fix, "add one", command)}
+	f.Steps = problem.Steps{problem.Run(problem.Fix, "add an index with", command)}
 	return f
 }

@@ -129,7 +129,7 @@ func (l *layout) findColumns() {
 		l.processing = status
 	case s.Processing != "":
 		l.misfit = cmp.Or(l.misfit,
-			outbox.Misfit(fmt.Sprintf("%q is not a free value of a status column", status), "correct poll.processing"))
+			outbox.Misfit(fmt.Sprintf("%q is not an unused value of a status column", status), "correct poll.processing"))
 	}
 }
 
@@ -139,7 +139,7 @@ func (l *layout) checkPollable() error {
 		return l.misfit
 	}
 	if l.settings.PassesOver && !l.RecordsFailure() {
-		return outbox.Misfit("no column can record a failure, so a poison row would be polled for ever",
+		return outbox.Misfit("no column can record a failure, so a poison row would be polled forever",
 			"set poison.policy to halt, or add a last_error column or a FAILED status")
 	}
 	if !strings.Contains(l.definition, "ENGINE=InnoDB") {
@@ -177,7 +177,7 @@ func (l *layout) checkDefaults() error {
 	case looksFailed:
 		return outbox.Misfit(
 			fmt.Sprintf("the DEFAULT of column %q makes new rows look failed, so they would never be polled", failed.Name),
-			"remove it, or correct after_publish.columns or after_publish.values")
+			"remove that DEFAULT, or correct after_publish.columns or after_publish.values")
 	case l.Status == nil, l.Policy.Values.Pending != "":
 	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(initial):
 		return outbox.Misfit(fmt.Sprintf("new rows do not get %q in column %q, so they would never be polled",

@@ -16,13 +16,14 @@ func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings
 	o.SkipsSent = true
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
 		if n := o.leftovers(ctx, c, l, age); n > 0 {
-			fate := "any from before after_publish was set stay pending, and nothing deletes them"
+			fate := "rows from before after_publish was set stay pending, and nothing deletes them"
 			if l.Policy.Swept {
-				fate = "the relay deletes only those from after its first start that Kafka has"
+				fate = "the relay deletes only rows that were inserted after its first start and that it finds in Kafka"
 			}
 			what := fmt.Sprintf("at least %s pending; %s", quote.Counted(n, "row is", "rows are"), fate)
 			findings = append(findings, checks.New(checks.Warning, "old rows of", l.Name.String(), what,
-				problem.Run(problem.Fix, "once the relay runs, mark or delete those that Kafka has with", "outbox-relay fix")))
+				problem.Run(problem.Fix, "once the relay is running, mark or delete the rows that are already in Kafka with",
+					"outbox-relay fix")))
 		}
 		return nil
 	})

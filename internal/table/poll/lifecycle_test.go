@@ -360,7 +360,7 @@ func TestCheckNoticesAnotherTimeZone(t *testing.T) {
 	t.Parallel()
 	for times, want := range map[string]string{
 		"UTC_TIMESTAMP() + INTERVAL 9 HOUR, NULL":               "in the future",
-		"UTC_TIMESTAMP(), UTC_TIMESTAMP() - INTERVAL 5 HOUR":    "published 5h0m0s before it was created",
+		"UTC_TIMESTAMP(), UTC_TIMESTAMP() - INTERVAL 5 HOUR":    "published 5 hours before it was created",
 		"UTC_TIMESTAMP() - INTERVAL 1 HOUR, UTC_TIMESTAMP()":    "ok",
 		"UTC_TIMESTAMP() - INTERVAL 100 DAY, '0001-01-01 0:00'": "ok",
 	} {

@@ -277,7 +277,7 @@ func (p *Poller) open(ctx context.Context, t *table) error {
 		return err
 	}
 	if t.warning != nil && !warned {
-		p.o.Logger.Warn("a polled table lacks an index", "reason", t.warning.Line())
+		p.o.Logger.Warn("a polled table lacks an index", "reason", t.warning.What, "see", "outbox-relay status")
 	}
 	if !t.started.IsZero() {
 		return nil
@@ -328,7 +328,8 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 	if f != nil {
 		t.unknown = new(tableWarning(f))
 		if !warned {
-			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown.Line())
+			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown.What,
+				"see", "outbox-relay status")
 		}
 	}
 	return nil

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/quote"
 )
 
 // The names of the checks that say whether the relay reads a table as its application means it.
@@ -72,7 +73,7 @@ func (l *layout) failedFinding(ctx context.Context, c *conn) (*checks.Result, er
 	}
 	return l.result(checks.Warning, topicFailed,
 		"some rows are marked as failed, and the relay never retries them: "+count,
-		"to send one, fix its cause and redrive its dead letter; without one, "+reset+
+		"to publish such a row, fix the cause and redrive its dead letter; if it has no dead letter, "+reset+
 			" in poll mode, or insert it again in binlog mode; see docs/fix/halts.md"), nil
 }
 
@@ -157,18 +158,18 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	f := l.result(checks.Warning, topicZone, what, "set poll.time_zone to the zone in which the application writes them")
 	switch stamped := l.stampedInUTC(); {
 	case newest < -zoneSlack && newest > -zoneSpan:
-		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", -newest.Round(time.Minute))
+		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-newest.Round(time.Minute)))
 	case early > zoneSlack && early < zoneSpan:
-		f.What += fmt.Sprintf(", but a row was published %s before it was created", early.Round(time.Minute))
+		f.What += fmt.Sprintf(", but a row was published %s before it was created", quote.Span(early.Round(time.Minute)))
 	case offset != 0 && l.Policy.Zone == nil && sampled && newest > zoneSlack:
-		f.What += ", and no recent row shows that the application uses it too"
+		f.What += ", and no recent row confirms that the application uses the same zone"
 	case offset != 0 && l.Policy.Zone != nil && stamped != "":
 		f.What += ", but the records' timestamps take " + stamped + " for UTC"
 		f.Steps = problem.Hint("set the rule's time_zone too")
 	default:
 		f.State, f.Steps = checks.OK, nil
 		if sampled {
-			f.What += fmt.Sprintf("; by that, the last row is %s old", max(newest, 0))
+			f.What += fmt.Sprintf("; in that zone, the last row is %s old", quote.Span(newest))
 		}
 	}
 	return f, nil

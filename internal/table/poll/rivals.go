@@ -21,8 +21,8 @@ const (
 
 // The risk and the remedy for relays that share a table's rows.
 const (
-	sharingRisk   = "for the same destination, which can repeat or reorder them"
-	sharingRemedy = "give both the same name, so that one is a standby"
+	sharingRisk   = "for the same destination, which can duplicate or reorder them"
+	sharingRemedy = "give both relays the same name, so that one becomes the standby"
 )
 
 // rival is another session that polls the table.
@@ -50,11 +50,12 @@ func (r rival) describe() (detail, remedy string) {
 			"stop one of the two, or use binlog mode, in which every relay gets every row"
 	case r.sameName:
 		return who + " of the same name polls it for a different destination, and they would take turns",
-			"unless this configuration replaces that one, give it a table of its own or use binlog mode"
+			"unless this configuration replaces that relay's, give this relay a table of its own or use binlog mode"
 	case r.shares():
 		return who + " of another name polls these rows " + sharingRisk, sharingRemedy
 	}
-	return who + " polls it with other conditions", "make sure that no row matches both, since only one would get it"
+	return who + " polls it with other conditions",
+		"make sure that no row matches the conditions of both relays, because only one relay would publish it"
 }
 
 // WarnOfOtherLeader logs the tables that the relay's leader polls for another destination than o has. It is for a

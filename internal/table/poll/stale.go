@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
 )
 
 // This file lists the rows that stay pending in binlog mode, which marks only the rows that it publishes.
@@ -63,8 +64,8 @@ func (b *Backlog) Stale(age time.Duration, caughtUp bool) (problems []problem.Pr
 		}
 		problems = append(problems, problem.Problem{
 			Code: problem.RowsPending, Subject: table, Rows: problem.Rows{Table: table},
-			What: fmt.Sprintf("table %s has rows that the relay has passed and that are still pending, the first for %v; "+
-				"nothing deletes them", table, time.Since(f.written).Round(time.Minute)),
+			What: fmt.Sprintf("table %s has leftover rows, which the relay has already read but which are still pending, "+
+				"the oldest for %s; nothing deletes them", table, quote.Span(time.Since(f.written))),
 			Follows: []problem.Code{
 				problem.PossibleLoss, problem.DeadLetters, problem.RowsSkipped, problem.RowsUpdated, problem.MarkingFailing,
 			},

@@ -172,10 +172,11 @@ func (t *table) finishQueue() {
 func (t *table) stall() string {
 	switch {
 	case t.overflow:
-		return fmt.Sprintf("table %s has too many delayed keys to see the rows after them; increase limits.buffer", t.name)
+		return fmt.Sprintf("table %s has so many delayed keys that the relay cannot reach the rows after them; "+
+			"increase limits.buffer", t.name)
 	case t.blockedBy != "" && time.Since(t.blockedSince) > blockedLimit:
 		return fmt.Sprintf("row %s of %s has been locked or leased elsewhere, or unreadable, since %s, "+
-			"and holds back its key; stop the other worker or transaction, and check poll.time_zone",
+			"so later rows with its key are waiting; stop the other worker or transaction, and check poll.time_zone",
 			t.blockedBy, t.name, t.blockedSince.UTC().Format(time.RFC3339))
 	}
 	return ""

@@ -52,8 +52,7 @@ func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) 
 		return t.halt
 	}
 	if news {
-		p.o.Logger.Warn("cannot poll a table; retrying, and polling the others", "table", t.name.String(),
-			"err", err.Error())
+		p.o.Logger.Warn("cannot poll a table; retrying, and polling the others", trouble.LogAttrs(t.name, err)...)
 	}
 	t.nextScan = p.unpolled.RetryAt(t.name)
 	if unreadable { // its result was left half read
@@ -125,14 +124,15 @@ func (p *Poller) WaitingSince() (since time.Time) {
 // troubles returns the problems of the tables that are left out.
 func (p *Poller) troubles() []problem.Problem {
 	problems := slices.Concat(
-		p.unpolled.Problems("cannot poll", "its rows are not published"),
-		p.unmarked.Problems("cannot mark the rows of", "its further rows are not published"))
+		p.unpolled.Problems("cannot poll", "its rows are not published until the table can be polled again"),
+		p.unmarked.Problems("cannot mark the rows of",
+			"no further rows of this table are published until they can be marked again"))
 	waiting := p.waiting()
 	for i := range problems {
 		found := &problems[i]
 		found.Blocks = slices.ContainsFunc(waiting, func(t *table) bool { return t.name.String() == found.Subject })
 		if !found.Blocks {
-			found.Effects[0] = "it has no rows, so nothing waits"
+			found.Effects[0] = "the table is empty, so no rows are waiting"
 		}
 		found.Follows = append(slices.Clip(found.Follows), problem.Halted)
 	}
@@ -155,8 +155,8 @@ func (w *writer) leaveUnmarked(t *table, err error) bool {
 		return false
 	}
 	if w.unmarked.Failed(t.name, err) {
-		w.o.Logger.Warn("cannot mark the rows of a table; retrying, and polling the others", "table", t.name.String(),
-			"err", err.Error())
+		w.o.Logger.Warn("cannot mark the rows of a table; retrying, and polling the others",
+			trouble.LogAttrs(t.name, err)...)
 	}
 	return true
 }

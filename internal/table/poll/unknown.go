@@ -124,7 +124,7 @@ func (l *layout) uncountedFinding(ctx context.Context, c *conn) (*checks.Result,
 
 	remedy := "have the application write NULL"
 	if l.Status != nil {
-		remedy = "name the application's statuses in after_publish.values"
+		remedy = "list the application's statuses in after_publish.values"
 	}
 	return l.result(checks.Warning, topicStatuses, what, remedy), nil
 }
@@ -136,10 +136,10 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, e
 		return nil, err
 	}
 
-	remedy := "set it to NULL in the rows that must be sent, and have the application write NULL"
+	remedy := "set the column to NULL in the rows that must be published, and have the application write NULL"
 	if l.Status != nil {
-		remedy = fmt.Sprintf("name the application's statuses in after_publish.values and poll.processing, "+
-			"or set the rows that must be sent to %q; if a status means that a row must never be sent, "+
+		remedy = fmt.Sprintf("list the application's statuses in after_publish.values and poll.processing, "+
+			"or set the rows that must be published to %q; if a status means that a row must never be published, "+
 			`add "when_not: {%s: [THAT_STATUS]}" and "otherwise: ignore" to each rule of the table`,
 			l.Values.Pending, l.Status.Name)
 	}

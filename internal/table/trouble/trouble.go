@@ -165,9 +165,16 @@ func (t *Tables) Problems(failure, effect string) (problems []problem.Problem) {
 	return problems
 }
 
+// LogAttrs returns the attributes of the log line for a failing table. The line omits the error's steps, which can be
+// long, and refers to the status instead.
+func LogAttrs(table catalog.TableName, err error) []any {
+	return []any{"table", table.String(), "err", problem.From(problem.TableFailing, err).What,
+		"see", "outbox-relay status"}
+}
+
 func remedy(err error) problem.Steps {
 	if mysqlconn.TableDenied(err) {
 		return problem.Steps{problem.Grants()}
 	}
-	return problem.Steps{problem.Run(problem.Fix, "to see what to correct, run", "outbox-relay check")}
+	return problem.Steps{problem.Run(problem.Fix, "to find out what is wrong with the table, run", "outbox-relay check")}
 }
