@@ -35,15 +35,15 @@ const (
 )
 
 var words = map[Reason]string{
-	NoEvidence:  "nothing shows that Kafka has the rows",
-	Inactive:    "the relay is paused or lacks the leader lease",
-	Young:       "the retention of the rows is not over",
+	NoEvidence:  "there is no evidence that the rows are in Kafka",
+	Inactive:    "the relay is paused or does not hold the leader lease",
+	Young:       "the retention of the rows has not ended",
 	LossOpen:    "a possible loss is open",
-	Unaudited:   "the audit has not read the rows back yet",
+	Unaudited:   "the audit has not verified the delivery of the rows yet",
 	Updated:     "some rows have an UPDATE that is not published",
 	Behind:      "the relay has not reached the end of the binlog",
 	Unsurveyed:  "Kafka has not confirmed that the topics still exist",
-	TopicAbsent: "a topic that the relay has written is gone",
+	TopicAbsent: "a topic to which the relay has published no longer exists",
 }
 
 // Words returns the reason as a clause. One from a later release is returned as it is.

@@ -96,9 +96,9 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 		return nil, err
 	}
 	if t.Policy.Deletes() && t.AutoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
-		warnings = append(warnings, "after a restart MySQL 5.7 reuses the ids of the newest deleted rows, so consumers "+
-			"and an archive can see an id twice; identify events by another column and drop the archive's primary key, "+
-			"or choose a retention that never empties the table")
+		warnings = append(warnings, "after a restart, MySQL 5.7 reuses the ids of the newest deleted rows, "+
+			"so consumers and an archive can see the same id twice; identify events by another column and drop the "+
+			"archive's primary key, or choose a retention that never empties the table")
 	}
 	if t.Policy.MinimalRowImage {
 		if err := s.UseImage(ctx, true); err != nil {

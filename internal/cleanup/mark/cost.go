@@ -45,9 +45,9 @@ func costText(action outbox.Action, size int, version string) string {
 		return ""
 	}
 
-	what, logged := "a mark logs its row twice", 2*size
+	what, logged := "marking a row writes it to the binlog twice", 2*size
 	if action == outbox.Delete {
-		what, logged = "a delete logs its row again", size
+		what, logged = "deleting a row writes it to the binlog again", size
 	}
 	text := fmt.Sprintf("; %s, which adds about %.1f kB to the binlog", what, max(float64(logged)/1000, 0.1))
 

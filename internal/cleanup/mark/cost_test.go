@@ -20,7 +20,7 @@ func TestMinimalRowImageIsOfferedForLargeRowsWhereItIsAllowed(t *testing.T) {
 		{outbox.Mark, 500, "11.8.2-MariaDB", "1.0 kB", true},
 		{outbox.Mark, 4000, "8.0.31-google", "8.0 kB", false},
 		{outbox.Mark, 200, "8.4.2", "0.4 kB", false},
-		{outbox.Delete, 4000, "8.4.2", "a delete logs its row again, which adds about 4.0 kB", true},
+		{outbox.Delete, 4000, "8.4.2", "deleting a row writes it to the binlog again, which adds about 4.0 kB", true},
 		{outbox.Delete, 360, "8.4.2", "0.4 kB", true},
 		{outbox.Delete, 4000, "8.0.31-google", "4.0 kB", false},
 		{outbox.Delete, 40, "8.4.2", "0.1 kB", false},

@@ -78,20 +78,22 @@ func (w *writer) findMarked(ctx context.Context, t *Table, polls bool) ([]checks
 	if len(marked) == 0 {
 		return nil, err
 	}
-	proviso := "make sure that only a sender sets " + outbox.Quoted(sent.Column) + "; "
+	proviso := "make sure that only a publisher sets " + outbox.Quoted(sent.Column) + "; "
 	return []checks.Result{t.markedWarning(proviso, sent.ConditionLike(marked[0][0])+spare)}, nil
 }
 
 func (t *Table) markedWarning(proviso, condition string) checks.Result {
-	step := "once you no longer need them, also to publish any that an old sender has lost,"
+	step := "once you no longer need these rows (you may need them to publish events that a previous publisher lost),"
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + ", and then"
 	}
 	statement := fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT 10000", sqlname.QuoteTable(t.Name), condition)
 
 	return checks.New(checks.Warning, "marked rows of", t.Name.String(),
-		"rows that are marked as published stay, because action: delete removes only those that it publishes",
-		problem.Run(problem.Fix, proviso+step+" repeat this until it affects no row", sqlname.ForOperator(statement)))
+		"rows that are already marked as published stay in the table, because action: delete removes only the rows that "+
+			"the relay publishes",
+		problem.Run(problem.Fix, proviso+step+" repeat this statement until it affects no row",
+			sqlname.ForOperator(statement)))
 }
 
 // readablePublished is Published with a status that people can read, if it needs no escapes.

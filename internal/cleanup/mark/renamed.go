@@ -70,7 +70,8 @@ func (w *writer) describe(ctx context.Context, name binlog.TableName) (*Table, e
 		return !r.Table.IsPattern() && r.Covers(name, foldCase)
 	})
 	if named && !awaited { // the rule will follow, or a copy with these rows will get the name
-		return nil, problem.Wrap(fmt.Errorf("it was renamed to %s", now), problem.Do("give its rule that name, and reload"))
+		return nil, problem.Wrap(fmt.Errorf("it was renamed to %s", now),
+			problem.Do("change the table's name in its rule to the new name, and reload"))
 	}
 	var moved outbox.Rules
 	for _, r := range rules {

@@ -110,7 +110,8 @@ func (c *Cleaner) Err() error {
 	return problem.Wrap(fmt.Errorf("%w; %s", err, *undated), verifyUndated)
 }
 
-var verifyUndated = problem.Run(problem.Find, "before you correct them, run", "outbox-relay verify --strict")
+var verifyUndated = problem.Run(problem.Find, "before you correct these rows, check that they are in Kafka with",
+	"outbox-relay verify --strict")
 
 // pass cleans the tables of rules, and their archives, until none has expired rows left.
 func (c *Cleaner) pass(ctx context.Context, rules outbox.Rules) error {
@@ -212,7 +213,7 @@ func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
 	case w.isTableError(ctx, err):
 		c.o.Metrics.Failures.Inc()
 		if c.failing.Failed(to.name, err) {
-			c.o.Logger.Warn("cannot apply retention to a table; retrying", "table", to.name.String(), "err", err.Error())
+			c.o.Logger.Warn("cannot apply retention to a table; retrying", trouble.LogAttrs(to.name, err)...)
 		}
 	default:
 		k.err = err

@@ -37,7 +37,7 @@ func (k *keptRows) refusal(table binlog.TableName) error {
 	if k.refused.rows == 0 {
 		return nil
 	}
-	return fmt.Errorf("table %s: stepped over %s, the first with %s: %w", table,
+	return fmt.Errorf("table %s: could not delete %s, the first with %s: %w", table,
 		quote.Count(k.refused.rows, "expired row"), k.refused.first, k.cause)
 }
 
@@ -45,6 +45,7 @@ func (k *keptRows) undatedWarning(table binlog.TableName) string {
 	if k.undated.rows == 0 {
 		return ""
 	}
-	return fmt.Sprintf("table %s: keeping %s whose time of publishing is NULL, zero, in the future or long "+
-		"before their creation, the first with %s", table, quote.Count(k.undated.rows, "row"), k.undated.first)
+	return fmt.Sprintf("table %s: keeping %s whose time of publishing is NULL, zero, in the future, "+
+		"or long before the time of creation; the first is the row with %s", table, quote.Count(k.undated.rows, "row"),
+		k.undated.first)
 }

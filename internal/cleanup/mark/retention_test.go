@@ -153,7 +153,7 @@ func TestRetentionStepsOverRowsThatTheServerRefuses(t *testing.T) {
 			x.exec("CREATE TABLE old LIKE o", "INSERT INTO o (id, status) "+fmt.Sprintf(numbers, "n, 'PUBLISHED'")+
 				" WHERE n < 10 OR n = 550")
 			x.exec(statements...)
-			if got := x.cleanAndReport("stepped over 2 expired rows", "`id` = 7: ", want); got.refused != 2 {
+			if got := x.cleanAndReport("could not delete 2 expired rows", "`id` = 7: ", want); got.refused != 2 {
 				t.Errorf("the gauges are %+v", got)
 			}
 			x.expect("GROUP_CONCAT(id ORDER BY id) FROM o", "7,550")

@@ -101,22 +101,24 @@ func (s *sweep) topiclessProblem() problem.Problem {
 		where = k.first
 	}
 
-	why := "its topic " + k.topic + " was deleted, or the relay may no longer describe it"
+	why := "its topic " + k.topic + " was deleted, or the relay is no longer allowed to describe it"
 	if k.topic == "" {
-		why = "a written topic is gone, and the rules cannot tell whether it had this row"
+		why = "a topic to which the relay has published no longer exists, and the rules do not show whether this row " +
+			"went to that topic"
 	}
 	name := router.TableName(table).String()
 	remove := fmt.Sprintf("DELETE FROM %s WHERE %s LIMIT 10000", sqlname.QuoteTable(table), where)
 
 	p := problem.New(problem.RetentionFailing,
-		fmt.Sprintf("table %s keeps %s that Kafka may lack, the first with %s: %s",
+		fmt.Sprintf("table %s keeps %s that may be missing from Kafka, the first with %s: %s",
 			name, quote.Count(k.rows, "expired row"), k.first, why),
-		problem.Run(problem.Fix, "to get the events back, hold the retention with", "outbox-relay pause"),
+		problem.Run(problem.Fix, "to restore the events, first stop the relay from deleting rows with",
+			"outbox-relay pause"),
 		problem.Run(problem.Publish, "create the topic again or restore its ACLs, then publish the rows with",
 			"outbox-relay verify --table "+quote.Shell(name)+" --from table --since 1970-01-01T00:00:00Z --repair"),
-		problem.Run(problem.Finish, "a re-created topic is then listed too, so that its older rows can be restored; "+
-			"continue with", "outbox-relay resume"),
-		problem.Run(problem.GiveUp, "if consumers do not need the rows, repeat this until it deletes none",
+		problem.Run(problem.Finish, "if you created the topic again, status then reports that as well, "+
+			"so that you can restore its older rows; resume publishing with", "outbox-relay resume"),
+		problem.Run(problem.GiveUp, "if consumers do not need the rows, repeat this statement until it deletes no row",
 			"SET time_zone = '+00:00'; "+sqlname.ForOperator(remove)))
 	p.Reason, p.Subject, p.Topic = string(cleanup.TopicAbsent), name, k.topic
 	p.Rows = problem.Rows{Table: name, Count: int64(k.rows)}

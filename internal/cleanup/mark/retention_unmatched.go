@@ -71,8 +71,8 @@ func (t *Table) unmatched(rows int) checks.Result {
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + " and delete them"
 	}
-	remedy := "unless another relay or program owns them, " + step +
-		": replace CONDITION with what selects the rows that the rules ignore, and repeat "
+	remedy := "unless another relay or program owns these rows, " + step +
+		": replace CONDITION with a condition that selects the rows that the rules ignore, and repeat "
 	statement := fmt.Sprintf("DELETE FROM %s WHERE %s AND (CONDITION) LIMIT 10000",
 		sqlname.QuoteTable(t.Name), t.Published())
 

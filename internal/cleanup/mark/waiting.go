@@ -13,6 +13,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/trouble"
 )
 
 // This file lets the follower pass the rows of a table that cannot be marked.
@@ -82,7 +83,7 @@ func (m *Marker) tableFailed(name binlog.TableName, err error) {
 	m.o.Metrics.Failures.Inc()
 	if m.unmarked.Failed(name, err) {
 		m.o.Logger.Warn("cannot mark or delete the published rows of a table; retrying, and marking the others",
-			"table", name.String(), "err", err.Error())
+			trouble.LogAttrs(name, err)...)
 	}
 }
 
@@ -201,5 +202,6 @@ func (m *Marker) Problems() []problem.Problem {
 	if m.retrying.wait.get() == cleanup.LossOpen { // the tables are not tried, so their errors may be over
 		return nil
 	}
-	return m.unmarked.Problems("cannot mark or delete the published rows of", "its published rows stay pending")
+	return m.unmarked.Problems("cannot mark or delete the published rows of",
+		"its rows are still being published, but they stay pending in the table")
 }

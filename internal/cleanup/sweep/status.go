@@ -26,10 +26,11 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 		switch {
 		case t.err != nil:
 			p = problem.From(problem.RowsPending, t.err).
-				After("table " + table + " has rows that are due to be deleted, and the relay cannot read them back: ")
+				After("table " + table +
+					" has rows that are due to be deleted, but the relay cannot verify that they are in Kafka: ")
 			p.Follows = slices.Concat(problem.Keepers, problem.Outages)
 		case t.left.Rows > 0:
-			p.What = fmt.Sprintf("table %s keeps %s due to be deleted, such as %s",
+			p.What = fmt.Sprintf("table %s still has %s due to be deleted, such as %s",
 				table, quote.Counted(t.left.Rows, "row that is", "rows that are"), quote.Terminal(t.left.First))
 			p.Steps = append(restoration(t.left), removal(t.left))
 		default:
@@ -47,13 +48,13 @@ func restoration(left verify.Left) problem.Steps {
 		return nil
 	}
 	return problem.Steps{problem.Do("create topic " + quote.Terminal(left.AbsentTopic) + " again, or restore its ACLs; " +
-		"a re-created topic is then listed instead, with its older rows too")}
+		"if you create the topic again, status reports that instead, which also covers its older rows")}
 }
 
 // removal returns the step for rows that consumers are not meant to get. If they are too many for a statement,
 // Problem.WithFix adds the command.
 func removal(left verify.Left) problem.Step {
-	return problem.Run(problem.GiveUp, "if consumers do not need them, delete them with", left.Removal)
+	return problem.Run(problem.GiveUp, "if consumers do not need these rows, delete them with", left.Removal)
 }
 
 // Left returns how many pending rows of a table stay although they are due, and when the first was written, if that is

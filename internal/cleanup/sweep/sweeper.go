@@ -141,14 +141,14 @@ func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (done effort
 		}
 		if n > 0 {
 			done.deleted = true
-			s.o.Logger.Info("deleted rows that had stayed behind, after finding them in Kafka",
+			s.o.Logger.Info("deleted leftover rows after finding them in Kafka",
 				"table", name.String(), "rows", n)
 		}
 		if errors.Is(err, cleanup.ErrHeld) || ctx.Err() != nil {
 			return err
 		}
 		if t.attempted(err) {
-			s.o.Logger.Warn("cannot delete the rows that have stayed behind; retrying",
+			s.o.Logger.Warn("cannot delete leftover rows; retrying",
 				"table", name.String(), "err", err.Error())
 		}
 		return err

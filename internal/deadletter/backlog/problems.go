@@ -25,8 +25,9 @@ func (b *Backlog) Problems() []problem.Problem {
 
 	return append(b.waitingProblems(), problem.Problem{
 		Code: problem.KafkaWarning, Reason: "dead_letters_denied",
-		What:  "dead letters cannot be counted or redriven: the user may not read their topic or their group",
-		Steps: problem.Steps{admin.FindMissing, problem.Do("run those commands")},
+		What: "dead letters cannot be counted or redriven, because the relay's user is not allowed to read their topic " +
+			"or to use their consumer group",
+		Steps: problem.Steps{admin.FindMissing, problem.Do("run the printed commands as a Kafka administrator")},
 	})
 }
 
@@ -43,9 +44,10 @@ func (b *Backlog) waitingProblems() (problems []problem.Problem) {
 	}
 	if topic := b.addedTo.Load(); len(problems) == 0 && topic != nil && b.added.Load() != 0 {
 		return []problem.Problem{{
-			Code: problem.DeadLetters, What: "at least 1 row has become a dead letter, and is not counted yet",
+			Code:  problem.DeadLetters,
+			What:  "at least 1 row has become a dead letter; the relay has not counted the dead letters yet",
 			Topic: *topic, Rows: problem.Rows{Count: 1},
-			Steps: problem.Steps{problem.Run(problem.Find, "to see it, run", "outbox-relay dead-letter list")},
+			Steps: problem.Steps{problem.Run(problem.Find, "to list the dead letters, run", "outbox-relay dead-letter list")},
 		}}
 	}
 	return problems
@@ -78,16 +80,17 @@ func (w *waiting) problem(topic string) problem.Problem {
 	p.What = fmt.Sprintf("%s %s in topic %s: %s", quote.Count(w.count, "row"),
 		quote.Plural(w.count, "is a dead letter", "are dead letters"), topic, strings.Join(named, ", "))
 	if w.parks {
-		p.Effects = []string{"later rows of their keys become dead letters too"}
+		p.Effects = []string{"later rows with the same keys become dead letters too, so that they stay in order"}
 	}
 	command := func(verb string) string { return "outbox-relay dead-letter " + verb + " --topic " + quote.Shell(topic) }
 	p.Steps = problem.Steps{problem.Run(problem.Find, "to see the causes, run", command("list"))}
 	if w.unpublishable == 0 { // only fix can publish the others
-		p.Steps = append(p.Steps, problem.Run(problem.Publish, "remove each cause, and then run", command("redrive")))
+		p.Steps = append(p.Steps, problem.Run(problem.Publish, "resolve each cause, and then redrive the dead letters with",
+			command("redrive")))
 		return p
 	}
 	p.Steps = append(p.Steps, problem.Run(problem.GiveUp,
-		fmt.Sprintf("to drop the %s without a complete record, run", quote.Count(w.unpublishable, "dead letter")),
+		fmt.Sprintf("to discard the %s without a complete record, run", quote.Count(w.unpublishable, "dead letter")),
 		command("discard --unpublishable")))
 	return p
 }

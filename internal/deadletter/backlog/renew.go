@@ -28,6 +28,7 @@ func (b *Backlog) renew(ctx context.Context, letters *kafka.Letters, partition i
 		err = letters.Annotate(partition, t.place.Offset, t.place.Note)
 	}
 	if err != nil && ctx.Err() == nil {
-		b.Logger.Warn("cannot renew the progress of redrive, which Kafka will forget", "err", err.Error())
+		b.Logger.Warn("cannot renew the offsets that record the progress of redrive, so Kafka may expire them", "err",
+			err.Error())
 	}
 }

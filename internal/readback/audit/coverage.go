@@ -42,7 +42,7 @@ type walkKey struct {
 func findKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
 	switch {
 	case polling && t.Policy.Action == outbox.Delete:
-		return walkKey{why: "polling with delete leaves nothing to audit"}, nil
+		return walkKey{why: "polling with action: delete leaves nothing to audit"}, nil
 	case walked >= maxWalked:
 		return walkKey{why: fmt.Sprintf("the audit reads at most %d tables", maxWalked)}, nil
 	}
@@ -53,7 +53,7 @@ func findKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, pollin
 	case err != nil:
 		return walkKey{}, err
 	case plan == nil:
-		return walkKey{why: "it does not exist, or the account lacks SELECT on it", absent: true}, nil
+		return walkKey{why: "it does not exist, or the relay's user has no SELECT privilege on it", absent: true}, nil
 	}
 	return chooseKey(plan, t.CreatedAt, polling), nil
 }
@@ -107,7 +107,7 @@ func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay
 		t.Covered, t.Coverage = false, "not covered, because "+k.why
 	}
 	if rows.Replica && t.Covered {
-		t.Coverage += "; on a replica, so not the rows that never reach it"
+		t.Coverage += "; the audit reads a replica, so it cannot check rows that never reach that replica"
 	}
 	return t
 }

@@ -45,7 +45,7 @@ func (d *doubts) merge(other doubts) {
 func (d *doubts) loss(from, to time.Time) loss.Loss {
 	return loss.Loss{
 		Reason: loss.Unaudited, From: earliest(from, d.oldest), To: to,
-		Detail: "deleting waits, because the audit could not check " + d.held,
+		Detail: "rows are not being deleted, because the audit could not check " + d.held,
 	}
 }
 
@@ -86,7 +86,7 @@ func (p *pass) noteReplacedBinlog() {
 // noteLateBeginning notes the rows from while the first start kept failing. The audit begins after them.
 func (p *pass) noteLateBeginning() {
 	if since := p.last.Unbegun; !since.IsZero() && p.began.Sub(since) > p.o.Delay {
-		p.doubts.add(1, "the rows from before it could first run", true)
+		p.doubts.add(1, "the rows that were inserted before the audit could first run", true)
 		p.doubts.oldest = since
 	}
 }

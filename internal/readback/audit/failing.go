@@ -40,8 +40,7 @@ func (p *pass) leaveOut(ctx context.Context, table binlog.TableName, err error) 
 	}
 	p.leftOut[table] = true
 	if p.failing.Failed(table, err) && !p.silent {
-		p.o.Logger.Warn("the audit cannot read a table; retrying, and auditing the others", "table", table.String(),
-			"err", err.Error())
+		p.o.Logger.Warn("the audit cannot read a table; retrying, and auditing the others", trouble.LogAttrs(table, err)...)
 	}
 	return nil
 }

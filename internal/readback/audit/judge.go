@@ -246,14 +246,16 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 	case f.Status != verify.Missing && f.Status != verify.Different:
 		o.unknown.addFinding(f)
 	case j.appeared[f.Table]: // it may have been renamed, with rows that were published long ago
-		f.Detail = "its table is new to the audit or reuses its ids, and it has no recent record"
+		f.Detail = "its table is new to the audit or reuses its ids, and Kafka has no recent record of the row"
 		o.unknown.addFinding(f)
 		o.appeared = true
 	case f.Written.Unix() <= 0 && j.isInRest(f):
-		f.Detail = "it has neither a time nor a recent record, and may have been audited before a restart"
+		f.Detail = "the row has no time of creation and no recent record in Kafka, so it may have been audited " +
+			"before a restart"
 		o.unknown.addFinding(f)
 	case j.altered[f.Table]:
-		f.Detail = "its table has just got another id or primary key, so its record may count for its other version"
+		f.Detail = "the id column or primary key of its table has just changed, so its record may have been matched to " +
+			"another version of the row"
 		o.unknown.addFinding(f)
 	case skipsAreCut:
 		f.Detail = "it is not in Kafka, and the audit cannot tell whether the relay has skipped it"
@@ -363,7 +365,7 @@ func (j *judgement) repair(ctx context.Context, earlier bool) error {
 		o.repairStopped = fmt.Sprintf("%s still missing after %d were published",
 			quote.Counted(absent, "row is", "rows are"), repaired)
 	default:
-		o.repairStopped = "it cannot publish the missing rows by itself; run the verify command of the possible loss"
+		o.repairStopped = "it cannot publish the missing rows by itself; follow the steps of the possible loss"
 	}
 	return nil
 }

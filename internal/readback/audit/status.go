@@ -53,7 +53,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 
 	held := ""
 	if a.o.Deletes {
-		held = "; published rows are not deleted meanwhile"
+		held = "; published rows are not deleted in the meantime"
 	}
 	warn := func(p problem.Problem) { st.Problems = append(st.Problems, p) }
 	if err != nil {
@@ -63,25 +63,27 @@ func (a *Auditor) Status() relay.AuditStatus {
 		if mysqlconn.Denied(err) { // marking reads the table too
 			causes = append(slices.Clip(causes), problem.TableFailing)
 		}
-		warn(failing.Following(causes, "the audit waits"+held))
+		warn(failing.Following(causes, "the audit is waiting"+held))
 	} else if lag := now.Sub(cmp.Or(s.Through, a.created)); lag > 3*a.o.Delay+behindAfter {
-		warn(behindProblem(lag, waiting, held).Following(problem.Stops, "the audit waits"+held))
+		warn(behindProblem(lag, waiting, held).Following(problem.Stops, "the audit is waiting"+held))
 	}
 	st.Problems = append(st.Problems, a.failing.Problems("cannot audit", "its new rows are not audited"+held)...)
 	if len(blind) > 0 && a.o.Deletes {
 		warn(problem.Problem{
 			Code: problem.AuditUnknown, Reason: "not_covered",
-			What: fmt.Sprintf("table %s is %s; retention keeps the rows of such a table", blind[0].Table, blind[0].Coverage),
+			What: fmt.Sprintf("table %s is %s; the relay does not delete the published rows of such a table", blind[0].Table,
+				blind[0].Coverage),
 		})
 	}
 	ofLoss := []problem.Code{problem.PossibleLoss}
 	if len(holds) > 0 && a.o.Deletes {
 		warn(problem.New(problem.RetentionFailing,
-			"published rows are not deleted until possible loss "+holds[0].ID+" is closed").Following(ofLoss, ""))
+			"published rows are not deleted until possible loss "+holds[0].ID+" is resolved").Following(ofLoss, ""))
 	}
 	if open && s.RepairStopped != "" {
 		warn(problem.New(problem.AuditFailing,
-			"the audit repairs nothing more until its possible losses are dismissed: "+s.RepairStopped).Following(ofLoss, ""))
+			"the audit has stopped repairing rows until its possible losses are dismissed: "+
+				s.RepairStopped).Following(ofLoss, ""))
 	}
 	if unknown.Rows > 0 {
 		p := unknownProblem(unknown.Rows, unknown.Why, unknown.From.UTC())
@@ -97,19 +99,20 @@ func (a *Auditor) Status() relay.AuditStatus {
 
 // behindProblem describes an audit that is late without an error. waiting is empty if nothing holds it up.
 func behindProblem(lag time.Duration, waiting, held string) problem.Problem {
-	behind := fmt.Sprintf("the audit is %v behind, and ", lag.Round(time.Second))
+	behind := fmt.Sprintf("the audit is %s behind, and ", quote.Span(lag))
 	if waiting != "" {
-		return problem.New(problem.AuditFailing, behind+"waits for "+waiting+held)
+		return problem.New(problem.AuditFailing, behind+"is waiting for "+waiting+held)
 	}
 	return problem.New(problem.AuditFailing, behind+"is catching up"+held,
-		problem.Do("wait for it; if this lasts, check the load on MySQL, Kafka and the relay"))
+		problem.Do("wait for the audit to catch up; if it stays behind, check the load on MySQL, Kafka and the relay"))
 }
 
 func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
 	return problem.Problem{
 		Code: problem.AuditUnknown, Rows: problem.Rows{From: from},
-		What:  fmt.Sprintf("the audit could not check at least %s (%s)", quote.Count(rows, "row"), why),
-		Steps: problem.Steps{problem.Run(problem.Find, "to look for them, run", loss.Loss{From: from}.VerifyCommand())},
+		What: fmt.Sprintf("the audit could not check at least %s (%s)", quote.Count(rows, "row"), why),
+		Steps: problem.Steps{problem.Run(problem.Find, "to look for those rows in Kafka, run",
+			loss.Loss{From: from}.VerifyCommand())},
 	}
 }
 

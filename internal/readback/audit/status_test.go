@@ -9,8 +9,8 @@ import (
 func TestAnAuditThatIsBehindSaysWhetherItWaits(t *testing.T) {
 	t.Parallel()
 	for waiting, want := range map[string]string{
-		"":                    "behind, and is catching up; wait for it",
-		"the relay to resume": "behind, and waits for the relay to resume",
+		"":                    "behind, and is catching up; wait for the audit",
+		"the relay to resume": "behind, and is waiting for the relay to resume",
 	} {
 		a := New(&Options{Delay: time.Second}, nil, noLosses)
 		a.state.Through, a.waiting = time.Now().Add(-time.Hour), waiting
