@@ -102,7 +102,7 @@ func overlapItem(a, b *config.Config, table router.TableName, address string) pr
 	item := preflight.Item{
 		Area: "sources", Name: "same table", State: preflight.Warning,
 		Detail: fmt.Sprintf("%s and %s both read %s on the server at %s", a.Name, b.Name, table, address),
-		Remedy: "correct the address or the tables of one entry",
+		Remedy: "correct the address or the tables of one of the two entries under sources",
 	}
 	if slices.EqualFunc(setup.RulesCovering(a, table, true), setup.RulesCovering(b, table, true), sameRoute) {
 		item.State = preflight.Failed

@@ -32,7 +32,8 @@ func wireStandby(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 		case err != nil:
 			return relay.Obstacle{Cause: relay.CauseConfig, Reason: err.Error(), Misconfigured: true}
 		case ctx.Err() != nil:
-			return relay.Obstacle{Cause: relay.CauseStarting, Reason: "the checks of this standby timed out, and are repeated"}
+			return relay.Obstacle{Cause: relay.CauseStarting,
+				Reason: "the checks of this standby timed out and are being repeated"}
 		}
 		store.last.Store(stored)
 		return obstacleOf(report)

@@ -78,7 +78,8 @@ func (r *Runner) awaitedRenames() (problems []problem.Problem) {
 	defer r.mu.Unlock()
 	for from, to := range r.awaited {
 		problems = append(problems, problem.New(problem.RuleWarning,
-			fmt.Sprintf("the rules name %s, and the relay publishes %s until it is renamed to that", to, from),
+			fmt.Sprintf("the rules refer to table %s, and the relay publishes %s until that table is renamed to match them",
+				to, from),
 			problem.Do("rename the table, or correct the rule and reload")))
 	}
 	return problems

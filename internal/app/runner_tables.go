@@ -51,7 +51,8 @@ func (r *Runner) tooManyTables() []problem.Problem {
 	}
 	return []problem.Problem{{
 		Code: problem.RuleWarning, Reason: "too_many_tables",
-		What: fmt.Sprintf("the rules match %d tables; all are published, but the audit and the metrics cover only %d",
+		What: fmt.Sprintf("the rules match %d tables; all of them are published, but the audit and the metrics "+
+			"cover only %d",
 			n, manyTables),
 		Steps: problem.Hint("divide the tables among several relays"),
 	}}

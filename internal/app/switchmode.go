@@ -52,8 +52,8 @@ func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 	toPoll := mode == config.ModePoll
 	switch c, err := setup.ReadCheckpoint(ctx, s.Config); {
 	case errors.Is(err, checkpoint.ErrNotFound) && toPoll:
-		return "", fmt.Errorf("there is no checkpoint at %s, so nothing shows which rows were published; "+
-			"if the pending rows were not, just run in poll mode", setup.StoreLocation(s.Config))
+		return "", fmt.Errorf("there is no checkpoint at %s, so the relay cannot tell which rows were published; "+
+			"if none of the pending rows was published, simply run the relay in poll mode", setup.StoreLocation(s.Config))
 	case errors.Is(err, checkpoint.ErrNotFound) && !s.Config.Source.Polls():
 		return "", fmt.Errorf("there is no checkpoint at %s, so nothing shows that this relay has been polling; "+
 			"to publish every pending row and then switch, add --set source.mode=poll", setup.StoreLocation(s.Config))
@@ -63,11 +63,13 @@ func (s ModeSwitch) Run(ctx context.Context, mode string) (string, error) {
 	case c.Polling == toPoll:
 		return "the relay is already in " + mode + " mode", nil
 	case !c.Paused.IsZero():
-		return "", errors.New("the relay is paused, and a switch must publish; start it and run outbox-relay resume first")
+		return "", errors.New("the relay is paused, but switching modes has to publish rows; start the relay and run " +
+			"outbox-relay resume first")
 	}
 	if toPoll && setup.MarkRules(s.Config).Delay() > 0 {
-		return "", errors.New("the mode is unchanged: published rows wait for after_publish.retention, and polling would " +
-			"send them again; set after_publish.action to mark and repeat this, which marks those rows first")
+		return "", errors.New("the mode is unchanged, because published rows stay pending until after_publish.retention " +
+			"ends, and polling would publish them again; set after_publish.action to mark and repeat this command, " +
+			"which then marks those rows first")
 	}
 	if err := s.refuseWritableReplica(ctx); err != nil {
 		return "", err
@@ -137,7 +139,7 @@ func (s ModeSwitch) refusePending(unmarked *poll.UnmarkedError) error {
 	}
 	deletes := func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }
 	if s.Config.Audit.Enabled && slices.ContainsFunc(setup.MarkRules(s.Config), deletes) {
-		held = " Published rows also stay pending until the audit has read them back."
+		held = " Published rows also stay pending until the audit has verified their delivery."
 	}
 	return fmt.Errorf(`%w; the mode is unchanged.%s Compare them with "outbox-relay verify --strict", `+
 		"then repeat with %s, or with --pending=publish to have polling send them, after newer rows of their keys",

@@ -12,7 +12,7 @@ import (
 	"outbox-relay/router"
 )
 
-const tellsReplica = "to tell the primary from a replica that lacks read_only"
+const tellsReplica = "to distinguish the primary from a replica on which read_only is not set"
 
 // SourceGrants returns the privileges that reading, marking and deleting need on the source.
 func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
@@ -31,7 +31,8 @@ func SourceGrants(cfg *config.Config) (grants []preflight.Grant) {
 		}
 		grants = preflight.SourceGrants(tables)
 		if slices.ContainsFunc(cfg.Source.Addresses, isRDS) {
-			add("SELECT", servercheck.RDSConfiguration, "to see the binlog retention of RDS, which keeps none by default")
+			add("SELECT", servercheck.RDSConfiguration,
+				"to read the binlog retention of RDS, which keeps no binlogs by default")
 		}
 	} else if len(cfg.Source.Addresses) > 1 {
 		add("REPLICATION CLIENT", "*.*", tellsReplica)

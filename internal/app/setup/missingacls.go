@@ -98,7 +98,8 @@ func missingACLs(
 	commands.Needs = func() []admin.ACL { return needed } // with IAM, each command sets the whole policy
 	var grants problem.Steps
 	for _, a := range missing {
-		grants = append(grants, problem.Run(problem.Fix, "allow it to use the "+a.Resource+" with", commands.Allow(a)))
+		grants = append(grants, problem.Run(problem.Fix, "grant the relay's user access to the "+a.Resource+" with",
+			commands.Allow(a)))
 	}
 	return slices.CompactFunc(grants, func(a, b problem.Step) bool { return a.Command == b.Command }), denied, nil
 }

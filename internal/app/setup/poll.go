@@ -55,8 +55,8 @@ func PollSettings(rules []config.Table) poll.Settings {
 func CheckPolledTables(cfg *config.Config, added []string) error {
 	for _, t := range cfg.Tables {
 		if t.From == config.StartLatest && slices.Contains(added, NameOf(t.Table)) {
-			return ConfigError(fmt.Sprintf("table %s is new and has from: latest, but poll mode publishes "+
-				"every pending row; mark the rows that must not be published, and remove from", t.Table))
+			return ConfigError(fmt.Sprintf("table %s is new and has from: latest, but poll mode publishes every pending "+
+				"row; mark the rows that must not be published, and remove the setting from the rule", t.Table))
 		}
 	}
 	return nil

@@ -209,8 +209,9 @@ func AddedTables(ctx context.Context, cfg *config.Config, added []string) (read 
 		case "":
 			table, _ := router.ParseTableName(name) // it is from a valid rule
 			return nil, ConfigError(fmt.Sprintf("table %s is new to this relay, whose checkpoint already exists; "+
-				"set from on its rule: snapshot (recommended) publishes all its rows; latest omits those written before "+
-				"the checkpoint, such as while its name was misspelled", name) + checks.RenamedInto(table.IsPattern()))
+				"set from on its rule: snapshot (recommended) publishes all its rows; latest omits the rows written before "+
+				"the checkpoint, for example while the rule misspelled the table's name", name) +
+				checks.RenamedInto(table.IsPattern()))
 		case config.StartSnapshot:
 			read = append(read, name)
 		}

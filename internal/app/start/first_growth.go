@@ -37,9 +37,9 @@ func CheckGrowth(ctx context.Context, cfg *config.Config, f setup.RunOptions) er
 	if !same {
 		return nil
 	}
-	refusal.Err = setup.ConfigError(fmt.Sprintf("there is none, but the relay %s has one for this server, "+
-		"and a new start would repeat or skip rows", former.Name))
-	refusal.Hint = "to continue from it, " + setup.RelayNameAdvice(cfg, former.Name)
+	refusal.Err = setup.ConfigError(fmt.Sprintf("there is none, but the relay %s has a checkpoint for this server, "+
+		"and a new start would publish duplicates or skip rows", former.Name))
+	refusal.Hint = "to continue from that checkpoint, " + setup.RelayNameAdvice(cfg, former.Name)
 	if from := store.Checkpoint.Store; from != cfg.Checkpoint.Store {
 		refusal.Hint += ", and keep checkpoint.store: " + from + " until you move it with outbox-relay checkpoint move"
 	}

@@ -62,24 +62,24 @@ func FindLeftover(ctx context.Context, cfg *config.Config, f setup.RunOptions, t
 
 	age := max(time.Since(c.Time), 0)
 	refuses := true
-	afresh := "or, to start afresh, remove it with"
+	afresh := "or, to start over, remove that checkpoint with"
 	var effect string
 	switch {
 	case cfg.Source.Start == "":
 		effect = "source.start is not set"
-		afresh = "or, to start afresh, set source.start and remove it with"
+		afresh = "or, to start over, set source.start and remove that checkpoint with"
 	case Skips(cfg):
 		effect = "source.start: " + cfg.Source.Start + " would skip the rows written since"
-		afresh = "or, to start afresh without those rows, remove it with"
+		afresh = "or, to start over without those rows, remove that checkpoint with"
 	default:
-		effect = "a first start can repeat or miss rows"
+		effect = "starting without it can publish duplicates or miss rows"
 		refuses = age < recentSave
 	}
 
 	return &Leftover{
 		Refuses: refuses,
-		What: fmt.Sprintf("this relay has a checkpoint in %s, saved %v ago, and %s",
-			setup.AbsoluteLocation(store), age.Round(time.Second), effect),
+		What: fmt.Sprintf("this relay has a checkpoint in %s, saved %s ago, and %s",
+			setup.AbsoluteLocation(store), quote.Span(age), effect),
 		Steps: problem.Steps{moveStep(store, cfg, f), problem.Run(problem.GiveUp, afresh, RemoveCommand(store, cfg))},
 	}
 }
@@ -93,7 +93,8 @@ func FindNewer(
 		return nil
 	}
 	return &problem.Problem{
-		What:  "this relay has a newer checkpoint in " + setup.AbsoluteLocation(store) + ", so a start would repeat rows",
+		What: "this relay has a newer checkpoint in " + setup.AbsoluteLocation(store) +
+			", so starting from the configured store would publish duplicates",
 		Steps: problem.Steps{moveStep(store, cfg, f)},
 	}
 }
@@ -164,7 +165,8 @@ func RemoveCommand(from, to *config.Config) string {
 func moveStep(from, to *config.Config, f setup.RunOptions) problem.Step {
 	if from.Checkpoint.Store == to.Checkpoint.Store {
 		directory := setup.Absolute(filepath.Dir(to.File))
-		return problem.Do("to continue from it, make checkpoint.path absolute, or run in " + directory)
+		return problem.Do("to continue from that checkpoint, make checkpoint.path absolute, or run the relay in " +
+			directory)
 	}
 
 	command := "outbox-relay checkpoint move --from checkpoint.store=" + from.Checkpoint.Store
@@ -178,5 +180,5 @@ func moveStep(from, to *config.Config, f setup.RunOptions) problem.Step {
 	if to.Kafka.Delivery == config.DeliveryExactlyOnce {
 		command += " --from kafka.delivery=at-least-once"
 	}
-	return problem.Run(problem.Fix, "to continue from it, stop all instances and run", command)
+	return problem.Run(problem.Fix, "to continue from that checkpoint, stop all instances and run", command)
 }

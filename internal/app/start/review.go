@@ -102,12 +102,13 @@ func lostCheckpoint(
 	if snapshot {
 		repeated = "all rows of the tables"
 	}
-	step := problem.Do("consumers must drop the repeats; to avoid those still to come, stop the relay and bring back " +
-		"the checkpoint").Restarting()
-	move := problem.Do("if the checkpoint's store or path has changed, checkpoint move does that; " +
-		"once the relay has started, checkpoint reset must come first").Restarting()
-	what := fmt.Sprintf("the checkpoint in %s was lost or reset, since %s; without it %s are published again, "+
-		"marked or not", setup.StoreLocation(cfg), evidence, repeated)
+	step := problem.Do("make sure that consumers ignore the duplicates; to prevent further duplicates, " +
+		"stop the relay and restore the checkpoint").Restarting()
+	move := problem.Do("if the checkpoint's store or path has changed, restore the checkpoint with the command " +
+		"checkpoint move; if the relay has already started, run checkpoint reset first").Restarting()
+	what := fmt.Sprintf("the checkpoint in %s was lost or reset (%s, so this relay has run before); "+
+		"without the checkpoint, %s are published again, even if they are marked as published", setup.StoreLocation(cfg),
+		evidence, repeated)
 	if evidence == "" {
 		// Every table that is taken over from a worker has marks, so they matter only if this start repeats their rows.
 		repeats := snapshot || cfg.Source.Start == config.StartEarliest
@@ -117,8 +118,9 @@ func lostCheckpoint(
 		if evidence = markedRows(ctx, cfg, server()); evidence == "" {
 			return nil
 		}
-		what = fmt.Sprintf("this start without a checkpoint publishes rows of %s that are marked as published; the relay "+
-			"cannot tell whether it has lost its checkpoint, or another publisher has marked them", evidence)
+		what = fmt.Sprintf("the relay started without a checkpoint, and publishes rows of %s that are marked as "+
+			"published; the relay cannot tell whether it has lost its checkpoint or another publisher marked those rows",
+			evidence)
 	}
 	return stored.NewIncident(problem.CheckpointLost, what, time.Now().String(), step, move)
 }

@@ -21,7 +21,7 @@ import (
 // maxRaised is how many tables get SQL. Each save of the checkpoint stores it.
 const maxRaised = 8
 
-const whyRaise = "consumers that deduplicate drop new events with a reused id, so "
+const whyRaise = "consumers that deduplicate by id will drop new events that reuse an id, so "
 
 // raiseIDs returns the steps for all outbox tables. A record does not name its table, and in a shared topic it may be
 // another service's.
@@ -53,19 +53,19 @@ func RaiseStep(table string, next uint64) problem.Step {
 // raiseSteps returns the SQL for some tables, and an instruction if there are others.
 func raiseSteps(tables []router.TableName, others int, next uint64) problem.Steps {
 	if len(tables) == 0 {
-		return problem.Hint(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table where it is lower and whose id "+
-			"can hold that, and in no other", whyRaise, next))
+		return problem.Hint(fmt.Sprintf("%sraise AUTO_INCREMENT to %d in each outbox table whose counter is lower and "+
+			"whose id column can hold that value; leave the other tables unchanged", whyRaise, next))
 	}
 
 	var statements []string
 	for _, table := range tables {
 		statements = append(statements, raiseCounter(table, next))
 	}
-	text := whyRaise + "raise each table's counter, unless it is higher already, with"
+	text := whyRaise + "raise each table's AUTO_INCREMENT counter, unless it is already higher, with"
 	steps := problem.Steps{problem.Run(problem.Fix, text, strings.Join(statements, " "))}
 
 	if others > 0 {
-		steps = append(steps, problem.Do("do the same in each other outbox table whose id can hold that"))
+		steps = append(steps, problem.Do("do the same in every other outbox table whose id column can hold that value"))
 	}
 	return steps
 }

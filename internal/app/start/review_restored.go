@@ -176,14 +176,15 @@ func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem
 	for r := range u.transactions.Ranges() {
 		newest = gtid.GTID{UUID: r.UUID, Tag: r.Tag, Number: r.Last}.String()
 	}
-	what := fmt.Sprintf("the server at %s was restored, or promoted without its last transactions: it lacks %s that "+
-		"Kafka has in %s, through transaction %s", u.server.Address, events, firstFew(u.topics), newest)
+	what := fmt.Sprintf("the server at %s was restored, or promoted without its last transactions: "+
+		"it is missing %s that Kafka has in %s, through transaction %s", u.server.Address, events, firstFew(u.topics),
+		newest)
 	var steps problem.Steps
 	if u.highestID > 0 {
 		what += fmt.Sprintf("; the next safe id is %d", u.highestID+1)
 		steps = raiseIDs(ctx, cfg, u.highestID+1)
 	}
-	steps = append(steps, problem.Do("tell the owners of the consumers that these events were undone"))
+	steps = append(steps, problem.Do("tell the owners of the consumers that these events no longer exist in MySQL"))
 	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), newest, steps...)
 }
 

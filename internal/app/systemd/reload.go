@@ -54,7 +54,8 @@ func ServeReloads(ctx context.Context, reload func(context.Context) error) error
 func RequestReload() error {
 	path := reloadSocket(os.Getenv("MAINPID"))
 	if path == "" {
-		return errors.New("this is for a unit with a RuntimeDirectory; run systemctl reload outbox-relay")
+		return errors.New("this command works only in a systemd unit with a RuntimeDirectory; " +
+			"run systemctl reload outbox-relay")
 	}
 	conn, err := net.Dial("unix", path)
 	if err != nil {
@@ -63,7 +64,7 @@ func RequestReload() error {
 	defer conn.Close()
 	var refusal string
 	if err := json.NewDecoder(conn).Decode(&refusal); err != nil {
-		return fmt.Errorf("the relay ended during the reload: %w", err)
+		return fmt.Errorf("the relay exited during the reload: %w", err)
 	}
 	if refusal != "" {
 		return errors.New("the reload failed, so the previous configuration is still running: " + refusal)

@@ -109,7 +109,7 @@ type deniedError struct {
 }
 
 func (e *deniedError) Error() string {
-	return fmt.Sprintf("topic %s: %v; allow Describe, DescribeConfigs and Read on it", e.topic, e.cause)
+	return fmt.Sprintf("topic %s: %v; allow Describe, DescribeConfigs and Read on that topic", e.topic, e.cause)
 }
 
 func (e *deniedError) Unwrap() error { return e.cause }

@@ -51,7 +51,8 @@ func pendingError(s Settings) *Error {
 func unreachableError(s Settings, why string) *Error {
 	return &Error{
 		Cause: CauseKDC, What: fmt.Sprintf("the Kerberos KDC for %s cannot be reached: %s", s.Principal, why),
-		Remedy: "check that it runs and accepts TCP, and the realm's kdc in " + strings.Join(s.configPaths(), ", "),
+		Remedy: "check that the KDC is running and accepts TCP connections, and check the realm's kdc in " +
+			strings.Join(s.configPaths(), ", "),
 	}
 }
 
@@ -79,7 +80,7 @@ func (a *account) explain(err error, service string) *Error {
 	case hasCode(errorcode.KRB_AP_ERR_SKEW, errorcode.KDC_ERR_NEVER_VALID), strings.Contains(text, "clock skew"):
 		e.Cause = CauseClock
 		e.What = "the clocks of this host and of the Kerberos KDC differ too much"
-		e.Remedy = "synchronize them; the usual limit is 5 minutes"
+		e.Remedy = "synchronize the clocks; the usual limit is 5 minutes"
 
 	case service != everyService:
 		e.Cause = CauseService

@@ -103,10 +103,10 @@ func (p Finder) Doubt(ctx context.Context, s *Session) string {
 	case s.promoted:
 		return s.Warning()
 	case s.Role == mysqlsession.Replica:
-		return s.Login.At() + " has a replication source, and counts as the primary only because of source.read_from; " +
-			"remove that setting unless the application writes to this server"
+		return s.Login.At() + " replicates from another server, and is treated as the primary only because of " +
+			"source.read_from; remove that setting unless the application writes to this server"
 	case s.Role == mysqlsession.Writable && len(p.Addresses) > 1 && len(p.Writable(ctx)) > 1:
-		return "several servers are writable, and the user may not ask which is a replica; " +
+		return "several servers are writable, and the relay's user is not allowed to check which of them is a replica; " +
 			"set read_only on the replicas, or grant REPLICATION CLIENT (on MariaDB, SLAVE MONITOR)"
 	}
 	return ""

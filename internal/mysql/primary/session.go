@@ -99,8 +99,9 @@ func (s *Session) Warning() string {
 	if !s.promoted {
 		return ""
 	}
-	return s.Login.At() + " has a stopped replication channel, and is taken for a promoted primary; if the application " +
-		"writes to it, remove the channel or set source.read_from to primary, and otherwise correct source.address"
+	return s.Login.At() + " has a stopped replication channel, so the relay assumes that it is a promoted primary; " +
+		"if the application writes to it, remove the channel or set source.read_from to primary, and otherwise correct " +
+		"source.address"
 }
 
 // Exec runs statements that set up the session, or that are part of a Transaction.
