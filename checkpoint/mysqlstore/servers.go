@@ -160,7 +160,7 @@ func (f *survey) explainMissing(best *server) error {
 		// A name such as localhost often has a second IP address at which nothing listens.
 		sameName := slices.ContainsFunc(f.reached, func(v *server) bool { return v.login.Address == login.Address })
 		if best.role == mysqlsession.Replica || best.role == mysqlsession.Writable && !sameName {
-			return fmt.Errorf("cannot confirm that this is the relay's first start, because %s may be a stale replica: %w",
+			return fmt.Errorf("cannot confirm a first start, because %s may be a stale replica: %w",
 				best.login.At(), f.errs[i])
 		}
 	}

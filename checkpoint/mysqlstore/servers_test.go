@@ -40,7 +40,7 @@ func TestAStaleReplicaIsNotAFirstStart(t *testing.T) {
 		must(t, replica.Exec(t.Context(), "SET GLOBAL read_only = "+c.readOnly))
 		wantPrimarys("read_only " + c.readOnly)
 		_, err := store(replica.Addr(), "127.0.0.1:1").Load(t.Context())
-		wantHint(t, err, "cannot confirm that this is the relay's first start", c.want, "127.0.0.1:1")
+		wantHint(t, err, "cannot confirm a first start", c.want, "127.0.0.1:1")
 		wantPassing(t, err, true)
 	}
 

@@ -183,7 +183,7 @@ func TestTheAdvisedCreateWorksWithoutTheDatabase(t *testing.T) {
 	if err := s.Save(t.Context(), storetest.Checkpoint(1)); !errors.As(err, &denied) {
 		t.Fatal(err)
 	}
-	_, create, _ := strings.Cut(denied.Hint, "yourself: ")
+	_, create, _ := strings.Cut(denied.Hint, "yourself with: ")
 	must(t, m.Exec(t.Context(), strings.Split(create, "; ")...))
 	must(t, m.Exec(t.Context(), "GRANT SELECT, INSERT, UPDATE, DELETE ON "+schema+".* TO "+user))
 	must(t, s.Save(t.Context(), storetest.Checkpoint(1)))

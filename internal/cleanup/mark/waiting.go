@@ -203,5 +203,5 @@ func (m *Marker) Problems() []problem.Problem {
 		return nil
 	}
 	return m.unmarked.Problems("cannot mark or delete the published rows of",
-		"its rows are still being published, but they stay pending in the table")
+		"its published rows stay pending in the table")
 }
