@@ -15,7 +15,7 @@ const beforeMove = "stop all instances and run: "
 // pasteMove runs the first of a refusal's two commands.
 func (s *site) pasteMove(refusal string) {
 	s.t.Helper()
-	first, _, _ := strings.Cut(refusal, "; or, to start afresh")
+	first, _, _ := strings.Cut(refusal, "; or, to start over")
 	s.pasteAfter(first, beforeMove)
 }
 

@@ -37,7 +37,7 @@ var drills = []drill{
 	},
 	{
 		name: "restored from an older backup", do: []string{"<FORGET 1>"},
-		reason: "diverged", want: []string{"lacks transactions that the relay has read", "reset or restored"},
+		reason: "diverged", want: []string{"is missing transactions that the relay has already read", "reset or restored"},
 		policy: "source.on_divergence=continue", late: true, published: []string{"after"}, // which has the number of the one that was forgotten
 	},
 	{
@@ -52,7 +52,7 @@ var drills = []drill{
 	},
 	{
 		name: "another server", do: []string{"<CHECKPOINT 33333333-3333-3333-3333-333333333333:1-7>", "<ROW after>"},
-		reason: "diverged", want: []string{"lacks transactions that the relay has read: 33333333-3333-3333-3333-333333333333:1-7"},
+		reason: "diverged", want: []string{"is missing transactions that the relay has already read: 33333333-3333-3333-3333-333333333333:1-7"},
 		policy: "source.on_divergence=continue", published: []string{"before", "after"}, // nothing of this server was read
 	},
 	{

@@ -49,7 +49,7 @@ func TestAnotherWorkingDirectoryIsNotAFirstStart(t *testing.T) {
 		[]string{`WARN msg="no checkpoint: `, "not published", s.checkpoint()})
 	away, file := s.fromElsewhere()
 	holds(t, away.exits(78, "run", "--until-caught-up", file, relative),
-		[]string{"has a checkpoint in " + s.checkpoint(), "run in " + s.dir})
+		[]string{"has a checkpoint in " + s.checkpoint(), "run the relay in " + s.dir})
 }
 
 func TestAnotherStoreIsNotAFirstStart(t *testing.T) {

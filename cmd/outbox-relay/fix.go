@@ -12,6 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
 )
@@ -149,7 +150,7 @@ func (f *fixing) Say(text string) { printEscaped(f.text, shortLines(text)...) }
 
 func (f *fixing) ShowProblem(p problem.Problem) {
 	var b strings.Builder
-	printMessage(labelled(&b, 0, 12), p.ID, p.What)
+	printMessage(labelled(&b, 0, 12), p.ID, display.Sentence(p.What))
 	fmt.Fprint(f.text, b.String())
 }
 

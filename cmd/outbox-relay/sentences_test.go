@@ -92,7 +92,7 @@ func TestSentencesWithoutAServer(t *testing.T) {
 			want: []string{"http.address " + taken.Addr().String() + " is in use by another program; stop it or set http.address to a free port"}},
 		{name: "no folder for the checkpoint", sets: []string{"checkpoint.path=/no/such/folder/c"}, code: 1,
 			want: []string{"/no/such/folder/c", "no such file or directory; create the directory and let the relay's user write to it"}},
-		{name: "the checkpoint is a folder", sets: []string{"checkpoint.path=/tmp"}, code: 1, want: []string{"/tmp", "is a directory; the path is a directory: name a file in it"}},
+		{name: "the checkpoint is a folder", sets: []string{"checkpoint.path=/tmp"}, code: 1, want: []string{"/tmp", "is a directory; checkpoint.path is a directory: set it to a file"}},
 		{name: "no password file", sets: []string{"source.password=", "source.password_file=/no/such/file"}, code: 78,
 			want: []string{"configuration ", ": source.password_file: reading the password file: open /no/such/file: no " +
 				"such file or directory (--set source.password_file) - make the file readable by the relay's user"}},
@@ -157,8 +157,8 @@ func TestSentencesAboutTheCheckpoint(t *testing.T) {
 			[]string{"damaged checkpoint: it is cut off after 29 bytes; restore it from a backup, or publish everything " +
 				"in the binlogs again with: outbox-relay checkpoint set"}},
 		{"empty", "", []string{"damaged checkpoint: it is empty; restore it"}},
-		{"something else", "hello\n", []string{"not a checkpoint of this relay: it is not a JSON object; give every " +
-			"relay a checkpoint of its own"}},
+		{"something else", "hello\n", []string{"not a checkpoint of this relay: it is not a JSON object; give each " +
+			"relay its own checkpoint"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -215,7 +215,7 @@ func TestSentencesOfARefusedLogin(t *testing.T) {
 		{name: "unknown authority", sets: []string{"source.tls.mode=verify-ca", "source.tls.ca=" + ca}, code: 1, want: []string{"the certificate of " + at, "is signed by an authority that is not trusted", "; set source.tls.ca to the PEM file of the authority that signed it"}},
 		{name: "no grant", sets: []string{"source.user=nothing"}, code: 3,
 			want: []string{"halted: the server at " + m.Addr(), `does not let user "nothing" read its binlog`,
-				"; allow it with: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'nothing'@'%'"}},
+				"; grant the missing privileges with: GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'nothing'@'%'"}},
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
@@ -293,8 +293,8 @@ func positions(t *testing.T, m *sandbox.MySQL) {
 	}
 	own := "33333333-3333-3333-3333-333333333333"
 	fault{code: 3, sets: []string{"source.start=" + own + ":1-5", "checkpoint.path=" + s.dir + "/other"}, args: []string{"--sink", "stdout"},
-		want: []string{"halted: the server at " + m.Addr() + " lacks transactions that the relay has read: " + own +
-			":1-5; it shares no transaction with the checkpoint, so it is another server", "(recorded as a possible loss)",
+		want: []string{"halted: the server at " + m.Addr() + " is missing transactions that the relay has already read: " + own +
+			":1-5; point source.address at the right server", "no transaction in common with the checkpoint", "(recorded as a possible loss)",
 			"run: outbox-relay skip " + own + ":1-5"}}.expect(t, s)
 
 	fault{code: 78, sets: []string{}, want: []string{
@@ -305,11 +305,11 @@ func positions(t *testing.T, m *sandbox.MySQL) {
 		"INSERT INTO app.o (aggregate_type) VALUES ('y')", "FLUSH BINARY LOGS")
 	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 	fault{code: 3, want: []string{"halted: the server at " + m.Addr() +
-		" has purged binlogs that the relay has not read; missing are ", ":", "set source.binlog_dir and restart, " +
-		"or add a server that still has them",
+		" has purged binlogs that the relay has not read; the missing transactions are ", ":", "set source.binlog_dir to that directory, and restart; " +
+		"or add a server that still has those binlogs",
 		"run: outbox-relay skip "}}.expect(t, s)
 	fault{code: 3, sets: []string{"source.start=" + serverUUID(t, m) + ":1", "checkpoint.path=" + s.dir + "/third"},
-		want: []string{"halted: the server at " + m.Addr() + " has purged transactions that source.start lacks: ",
+		want: []string{"halted: the server at " + m.Addr() + " has purged transactions that source.start does not include: ",
 			"set source.binlog_dir", "; otherwise set source.start to snapshot"}}.expect(t, s)
 }
 
@@ -458,7 +458,7 @@ func TestAForeignCheckpointIsNamed(t *testing.T) {
 	if c := s.start("run", "--until-caught-up"); c.wait() != 0 {
 		t.Fatal(c.err.String())
 	}
-	fault{code: 1, sets: []string{"name=other"}, want: []string{"loading checkpoint " + s.checkpoint(), "not a checkpoint of this relay: it belongs to the relay", `this one is "other"; give every relay a checkpoint of its own`}}.expect(t, s)
+	fault{code: 1, sets: []string{"name=other"}, want: []string{"loading checkpoint " + s.checkpoint(), "not a checkpoint of this relay: it belongs to the relay", `this relay is named "other"; give each relay its own checkpoint`}}.expect(t, s)
 	if _, err := os.Stat(s.checkpoint()); err != nil {
 		t.Error(err)
 	}

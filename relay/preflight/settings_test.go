@@ -100,7 +100,7 @@ func TestCheckSaysHowToMoveToAMariaDBWithTheSameServerID(t *testing.T) {
 	o.Addresses = []string{m.Addr()}
 	o.ReadCheckpoint = stored(&checkpoint.Checkpoint{Name: "test", GTIDSet: read, SourceUUID: "0-1"}, nil)
 	expect(t, run(t, o), "source", "position", preflight.Failed, "same server_id", "checkpoint set <position>",
-		"the right one")
+		"point source.address at")
 }
 
 //tier:long
@@ -131,7 +131,8 @@ func TestPositionsOnTheServer(t *testing.T) {
 		"1 transaction behind the server, and it is in its binlogs")
 	expect(t, at(uuid+":1", ""), "source", "position", preflight.Failed, "has purged ", uuid+":2",
 		"has waiting rows, even if it has halted", "source.on_gap to snapshot")
-	expect(t, at(uuid+":1-1000", ""), "source", "position", preflight.Failed, "lacks ", uuid, "-1000", "the right one")
+	expect(t, at(uuid+":1-1000", ""), "source", "position", preflight.Failed, "is missing ", uuid, "-1000",
+		"point source.address at")
 	expect(t, at("", uuid+":1"), "source", "source.start", preflight.Failed, "has purged ", "source.binlog_dir",
 		"source.start to snapshot")
 	expect(t, at("", "1h"), "source", "source.start", preflight.Failed, "reaches back", "source.binlog_dir")

@@ -18,7 +18,7 @@ func TestAResetHaltsARunToTheEndAndItsAdviceFindsDeletedRows(t *testing.T) {
 	s.insert(1, "a")
 	s.insert(2, "a")
 	s.sql("DELETE FROM outbox WHERE id = 1")
-	s.prints(3, "to find deleted rows that a binlog still has, run: outbox-relay verify --strict --config ",
+	s.prints(3, "but are still in a binlog with: outbox-relay verify --strict --config ",
 		"run", "--until-caught-up")
 	s.run(0, "checkpoint", "reset")
 	s.run(0, "run", "--until-caught-up", "--set", "source.start=snapshot")

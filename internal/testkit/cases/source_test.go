@@ -178,7 +178,7 @@ func purgedCheckpoint(s *site) {
 	lost := gtid.Minus(s.executed(), d.checkpoint().GTIDSet)
 	s.purge()
 	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('kept', '2')")
-	d.wantExit(3, d.untilCaughtUp(), "has purged binlogs that the relay has not read; missing are "+lost.String(),
+	d.wantExit(3, d.untilCaughtUp(), "has purged binlogs that the relay has not read; the missing transactions are "+lost.String(),
 		"source.on_gap to snapshot")
 	s.equal(d.records(), nil)
 	s.wantStop("purged", lost.String())
@@ -197,7 +197,7 @@ func aheadOfServer(s *site) {
 	}
 	s.position = set
 	d := s.daemon(usualTable)
-	d.wantExit(3, d.untilCaughtUp(), "lacks transactions that the relay has read: "+ahead, "point source.address at the right one")
+	d.wantExit(3, d.untilCaughtUp(), "is missing transactions that the relay has already read: "+ahead, "point source.address at")
 }
 
 func wrongServer(s *site) {
@@ -470,7 +470,7 @@ func unknownEvents(s *site) {
 	flags = 0
 	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('a', '2')",
 		"INSERT INTO o(aggregate_id, payload) VALUES ('the future', '3')")
-	s.wantStop("unknown_event", "unknown type 200", "(transaction ", "use a relay that knows this server version")
+	s.wantStop("unknown_event", "unknown type 200", "(transaction ", "outbox-relay that supports this server version")
 	s.equal(s.got, []string{"a 2"})
 }
 

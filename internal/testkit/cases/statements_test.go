@@ -73,7 +73,7 @@ func TestAllowedStatementTargetsHideNoOutboxRow(t *testing.T) {
 		s.exec(asStatements("INSERT INTO stats SELECT COUNT(*) FROM o", "UPDATE stats SET n = n + 1", "DELETE FROM stats")...)
 		s.exec(insertRow("o", "a"))
 		s.wantRecords("a 1")
-		if !strings.Contains(s.log.String(), "no trigger on it") {
+		if !strings.Contains(s.log.String(), "none of its triggers") {
 			s.Errorf("no warning about triggers:\n%s", s.log)
 		}
 

@@ -333,7 +333,7 @@ func TestAuditStopsARepairWhoseRecordIsRemoved(t *testing.T) {
 		return admin.DeleteRecords(topic, map[int32]int64{0: sarama.OffsetNewest})
 	})
 	st := s.awaitAudit("has looked again", func(a *relay.AuditStatus) bool { return a.Repaired > 0 })
-	stopped := func(text string) bool { return strings.Contains(text, "the audit repairs nothing more") }
+	stopped := func(text string) bool { return strings.Contains(text, "the audit has stopped repairing rows") }
 	if st.Audit.Verified || !slices.ContainsFunc(st.Warnings, stopped) {
 		t.Errorf("%+v\n%q", st.Audit, st.Warnings)
 	}

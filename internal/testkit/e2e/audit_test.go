@@ -395,7 +395,7 @@ func TestAuditKeepsThePolledRowsOfATableWithoutASerialKey(t *testing.T) {
 		t.Fatalf("the audit says %+v", st.Audit)
 	}
 	commandSays(t, s.relay, 0, "not covered, because it has no AUTO_INCREMENT key", "check")
-	s.awaitWarning(s.relay, "retention keeps the rows of such a table")
+	s.awaitWarning(s.relay, "does not delete the published rows of such a table")
 
 	s.exec("ALTER TABLE orders_outbox ADD seq BIGINT UNSIGNED AUTO_INCREMENT UNIQUE")
 	s.expectFound(0, 1)
@@ -417,7 +417,7 @@ func TestAuditStopsARepairThatDoesNotLast(t *testing.T) {
 	s.run(auditRepairs)
 	large := "JSON_QUOTE(TO_BASE64(RANDOM_BYTES(1024)))"
 	s.exec("SET sql_log_bin = 0; " + strings.Replace(e2e.InsertStatement(goodRow("large")), `'{"by": "hand"}'`, large, 1))
-	s.awaitWarning(s.relay, "the audit repairs nothing more")
+	s.awaitWarning(s.relay, "the audit has stopped repairing rows")
 	s.addUnlogged("lost")
 	if a := s.audited().Audit; a.Missing != 2 || a.Repaired != 0 {
 		t.Errorf("the audit says %+v", a)

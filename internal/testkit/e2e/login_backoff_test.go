@@ -245,7 +245,7 @@ func TestARefusedLoginIsOneProblemAndHidesNoFailover(t *testing.T) {
 
 	s.serve(sandbox.NewAuthority(t, "new"))
 	s.publishes("on the open connections")
-	p := onlyProblem(t, s.relay, problem.SourceWarning, "the audit waits")
+	p := onlyProblem(t, s.relay, problem.SourceWarning, "the audit is waiting")
 	if p.Blocks || !strings.Contains(p.Steps.Line(), "source.tls.ca") {
 		t.Errorf("the problem is %+v", p)
 	}

@@ -136,7 +136,7 @@ func TestMoveByADumpWithGTIDs(t *testing.T) {
 	m.run(0, old.Tool(t, "mysqldump")+" --single-transaction --databases "+m.Database()+" | "+next.Tool(t, "mysql"))
 	m.run(0, "outbox-relay config grants --mysql | sed 's/<password>/relay/' | "+next.Tool(t, "mysql"))
 	check := "outbox-relay check --set source.address=" + next.Addr()
-	m.prints(1, check, "before a planned move, let the original's relay catch up first")
+	m.prints(1, check, "a planned move, let the original server's relay catch up first")
 	m.start()
 	m.awaitAudit() // it cannot read these transactions on the new server either
 	m.stop()

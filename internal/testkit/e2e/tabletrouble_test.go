@@ -103,7 +103,7 @@ func TestATenantBetweenMigrationsDoesNotHaltPolling(t *testing.T) {
 	t.Parallel()
 	s, _ := tenantSite(t, true)
 	s.exec(fmt.Sprintf(firstVersion, ""))
-	s.awaitFailing("plain_3", "nothing waits")
+	s.awaitFailing("plain_3", "no rows are waiting")
 	s.publishes(1, "other")
 	s.exec(fmt.Sprintf(plainRow, 3, "early"))
 	waitStatus(t, s.relay, "the waiting row shows as lag", func(st relay.Status) bool {
