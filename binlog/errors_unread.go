@@ -81,7 +81,9 @@ func (r *Reader) describeUnread(err error) {
 	if !ok || e.Unread != nil || e.Lost != nil {
 		return
 	}
-	what := func(name string) string { return fmt.Sprintf("%s was passed unread (%s)", name, e.Reason) }
+	what := func(name string) string {
+		return fmt.Sprintf("the relay skipped %s without reading it (%s)", name, e.Reason)
+	}
 	switch {
 	case e.Missing != nil:
 		e.Unread = &loss.Loss{Reason: loss.Skipped, Detail: what(e.Missing.String()), From: r.earliestCommit(e.Missing)}

@@ -94,7 +94,7 @@ func (s *session) readsPresent() bool {
 
 var retentionWaits = problem.New(problem.RetentionFailing,
 	"after_publish.retention is not deleting rows, because rows may be missing from Kafka",
-	problem.Do("repair the possible loss, then dismiss it"),
+	problem.Do("resolve the possible loss first; the relay then resumes deleting"),
 ).Following([]problem.Code{problem.PossibleLoss}, "the retention deletes no rows until this is resolved")
 
 // cleanupFacts implements mark.Options.Process.

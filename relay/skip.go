@@ -154,7 +154,8 @@ func (p skipPlan) withUnread(unread *loss.Loss, cause binlog.Reason) skipPlan {
 	case p.position == "", p.unread == nil && p.remove != nil:
 		return p
 	case p.unread == nil:
-		p.unread = &loss.Loss{Reason: loss.Skipped, Detail: fmt.Sprintf("%s was passed unread (%s)", p.position, cause)}
+		detail := fmt.Sprintf("the relay skipped %s without reading it (%s)", p.position, cause)
+		p.unread = &loss.Loss{Reason: loss.Skipped, Detail: detail}
 	case p.remove != nil:
 		p.effect += ", without any unread rows that its binlog lacks"
 	}

@@ -33,7 +33,7 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		}
 		if TopicCanHelp(p.Reason) {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })
-		} else if i := slices.IndexFunc(p.Steps, publishes); i >= 0 && len(p.Rows.FirstIDs) > 0 {
+		} else if i := slices.IndexFunc(p.Steps, publishes); i >= 0 && p.fixCanPublishRow() {
 			p.Steps[i].ByHand = true // fix takes its place
 		}
 		if step, ok := p.FixRow(complete); ok {
@@ -79,13 +79,17 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 
 func publishes(s Step) bool { return s.Kind == Publish }
 
+// fixCanPublishRow reports whether fix can end a halt by publishing the row from its table. It needs the row's id. And
+// it cannot help if too many keys are parked, because nothing is wrong with the row then.
+func (p Problem) fixCanPublishRow() bool { return len(p.Rows.FirstIDs) > 0 && p.Reason != "parked" }
+
 // FixRow returns the step that ends a halt by publishing its poison row, if fix can do that. p must have its id.
 func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) {
 	var text string
 	switch {
 	case TopicCanHelp(p.Reason):
 		text = "after you have changed the topic or corrected the row, try again with"
-	case len(p.Rows.FirstIDs) == 0:
+	case !p.fixCanPublishRow():
 		return Step{}, false
 	case p.Steps.Has(Publish): // only the binlog's copy is bad, so there is nothing to correct
 		text = "to publish such rows from their table, run"

@@ -116,3 +116,19 @@ func TestARowThatOnlyItsTableHasWholeShowsOneWayToPublishIt(t *testing.T) {
 		t.Errorf("the screen shows %q, want %q", shown, want)
 	}
 }
+
+func TestAHaltAtTooManyParkedKeysShowsItsRemedyFirst(t *testing.T) {
+	t.Parallel()
+	p := problem.Problem{ID: "id", Code: problem.PoisonRow, Reason: "parked", Steps: problem.Steps{
+		problem.Run(problem.Publish, "run", "redrive"), problem.Restart, problem.Run(problem.GiveUp, "run", "skip"),
+	}}
+	p.Rows.FirstIDs = []string{"2"}
+
+	var shown []string
+	for _, step := range p.WithFix(func(command string) string { return command }).Steps.Shown() {
+		shown = append(shown, strings.TrimPrefix(step.Command, "outbox-relay "))
+	}
+	if want := []string{"redrive", "", "fix id --give-up"}; !slices.Equal(shown, want) {
+		t.Errorf("the screen shows %q, want %q", shown, want)
+	}
+}
