@@ -29,7 +29,7 @@ type GoldenHalt struct {
 
 // GoldenHalts returns the halts of a Reader that has read some transactions from s, and is in the next one.
 func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHalt {
-	r := &Reader{}
+	r := &Reader{o: Options{SpoolDir: "/var/lib/outbox-relay"}}
 	r.dump.conn, r.dump.file, r.dump.pos, r.retry.corrupt = new(Conn), "binlog.000042", 81_920, 3
 	r.group.open, r.group.commitMicros = true, commitMicros
 	r.group.gtid, _ = gtid.Parse(s.UUID.String() + ":5001")
@@ -63,7 +63,7 @@ func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHa
 		{"The compression level is too high", r.unreadable(&wire.WindowError{})},
 		{"An event is unknown", r.unreadable(event.ErrNewer)},
 		{"A transaction does not fit into the spool", r.classifyRead(rowbuf.ErrSpoolFull)},
-		{"The spool's disk is full", r.spoolDiskHalt(&fs.PathError{Op: "write", Path: "/tmp/spool", Err: syscall.ENOSPC})},
+		{"The spool's disk is full", r.spoolDiskHalt(&fs.PathError{Op: "write", Path: "/var/lib/outbox-relay/spool", Err: syscall.ENOSPC})},
 		{"The columns are unknown", columns.halt(table, errors.New("<the cause>"), columns.assumeHint(table, nil))},
 	}
 	for _, halt := range halts {

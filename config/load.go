@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -144,7 +145,8 @@ func (c *collector) readFile(o Options) (path string, text []byte) {
 			return path, textfile.Decode(text)
 		case errors.Is(err, fs.ErrNotExist) && named == "":
 		case errors.Is(err, fs.ErrNotExist):
-			c.add("", `correct the path, or write the file with "outbox-relay init"`, "reading the file: %v", err)
+			c.add("", `correct the path, or write the file with "outbox-relay init `+usualArguments+` > FILE"`,
+				"reading the file: %v", err)
 			return path, nil
 		default:
 			c.add("", "pass a file that this user can read with --config", "reading the file: %v", err)
@@ -155,6 +157,13 @@ func (c *collector) readFile(o Options) (path string, text []byte) {
 		"run and check also accept these arguments instead of a file", fileVariable, usualArguments)
 	if anyHasPrefix(o.Env, EnvPrefix) {
 		hint += "; to use only environment variables, also set " + EnvPrefix + "TABLES=schema.table"
+	}
+	for _, path := range candidates {
+		misspelled := strings.TrimSuffix(path, ".yaml") + ".yml"
+		if _, err := os.Stat(misspelled); err == nil {
+			hint = fmt.Sprintf("rename %s to end in .yaml, or pass it with --config", misspelled)
+			break
+		}
 	}
 	if !o.overridesRules() {
 		c.add("", hint, "no file found at %s", strings.Join(candidates, " or "))

@@ -219,7 +219,9 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	l.gap = 0
 	l.covered = covered
 	l.fencedTerm = 0
-	r.history.followed.Store(false)
+	if r.history.followed.Swap(false) {
+		r.log.Info("this standby has taken over as the active instance")
+	}
 	r.halts.clear()
 	l.topicSkipStored(s)
 	if skip != nil {

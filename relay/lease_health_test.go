@@ -132,7 +132,7 @@ func TestARelayWithTheOnlyCopyOfRowsDoesNotYieldAndSaysSoAtAStop(t *testing.T) {
 					t.Errorf("with %s purged, lease held: %t", purged, held)
 				}
 				g.mustStop()
-				if strings.Contains(log.String(), "will be published again") == onlyCopy ||
+				if strings.Contains(log.String(), "will be read again") == onlyCopy ||
 					strings.Contains(log.String(), "their binlog is purged") != onlyCopy {
 					t.Errorf("with %s purged, the log is:\n%s", purged, log)
 				}

@@ -170,7 +170,7 @@ func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
 	}
 	if x.MarkingWaits && x.OthersFlow {
 		p.Effects = append(p.Effects,
-			"until the stall ends, newer rows of all topics stay pending in their tables, even if they are published")
+			"the cleanup also waits: until the stall ends, it does not mark or delete newer rows of any topic")
 	}
 	if x.RoomBytes != nil && x.OthersFlow {
 		p.Effects = append(p.Effects,

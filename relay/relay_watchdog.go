@@ -209,7 +209,7 @@ func (r *Relay) watch(ctx context.Context) {
 
 // reasonWithoutSteps says why a relay is not ready. The log leaves the steps to the status command.
 func reasonWithoutSteps(s *Status) string {
-	if len(s.Problems) > 0 && s.Problems[0].Blocks {
+	if len(s.Problems) > 0 && (s.Problems[0].Blocks || s.Role == RoleStandby) {
 		return s.Problems[0].What
 	}
 	return s.Reason

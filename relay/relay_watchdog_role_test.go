@@ -20,7 +20,8 @@ func TestAFailoverIsLogged(t *testing.T) {
 		g.mustStop()
 
 		_, afterwards, stoodBy := strings.Cut(log.String(), "msg=ready role=standby")
-		if !stoodBy || strings.Count(afterwards, "msg=ready role=active") != 1 {
+		tookOver := strings.Count(afterwards, "has taken over as the active instance") == 1
+		if !stoodBy || !tookOver || strings.Count(afterwards, "msg=ready role=active") != 1 {
 			t.Errorf("the log does not have both roles:\n%s", &log)
 		}
 	})

@@ -389,7 +389,7 @@ func (s *session) drain(ctx context.Context, patient bool) {
 		s.log.Warn("stopping with unacknowledged records, and their binlog is purged; keep the rows in their tables, "+
 			"and follow the advice of the next start", "records", s.sink.Stats().Records)
 	default:
-		s.log.Warn("stopping with unacknowledged records; they will be published again after the restart",
+		s.log.Warn("some records were not acknowledged; their rows will be read again from the checkpoint",
 			"records", s.sink.Stats().Records)
 	}
 }

@@ -92,7 +92,7 @@ func (r *rereading) begin(tx *binlog.Transaction) *rereading {
 		}
 		r.failures.RetryAll(unread)
 	}
-	r.log.Info("the binlog has been read again; all topics continue", "rows_left_out", r.rows)
+	r.log.Info("the binlog has been read again; all topics continue", "rows_already_published", r.rows)
 	return nil
 }
 

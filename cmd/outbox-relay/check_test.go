@@ -113,7 +113,7 @@ func TestStatusAsksTheRunningRelay(t *testing.T) {
 		t.Errorf("exit code %d for a halted relay", code)
 	}
 	holds(t, c.out.String(),
-		[]string{"halted at transaction ", "\n  give up ", " --give-up", "ready        no\n"})
+		[]string{"Halted at transaction ", "\n  give up ", " --give-up", "ready        no\n"})
 	if code := waiting.stop(); code != 0 {
 		t.Errorf("exit code %d after SIGTERM", code)
 	}

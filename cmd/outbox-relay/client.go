@@ -153,6 +153,10 @@ func callRelay(h config.HTTP, method, path string, content io.Reader, timeout ti
 		return nil, err
 	}
 	request.Header.Set(httpd.ControlHeader, "1")
+	if _, streamed := content.(*io.PipeReader); streamed { // a write to the pipe then waits until the relay reads it
+		request.Header.Set("Expect", "100-continue")
+		transport.ExpectContinueTimeout = statusTimeout
+	}
 	request.Header.Set("User-Agent", fmt.Sprintf("outbox-relay (uid %d, pid %d)", os.Getuid(), os.Getpid()))
 	if h.TokenFile != "" {
 		token, err := h.Token()

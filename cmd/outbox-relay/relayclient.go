@@ -84,6 +84,7 @@ func (c relayClient) beginRepair(id string) (end func(report.Repair)) {
 		defer body.Close()
 		_, _ = post(c.whole.HTTP, "repair", c.query("id", id), body, longestRepair)
 	}()
+	_, _ = io.WriteString(result, " ") // waits until the relay has logged the start, so that the log is in order
 
 	return func(r report.Repair) {
 		go func() { _ = result.CloseWithError(json.NewEncoder(result).Encode(r)) }()

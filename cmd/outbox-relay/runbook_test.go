@@ -153,7 +153,7 @@ func (s *sampleSite) purgeUnreadRow() {
 }
 
 func (s *sampleSite) hideRowFromBinlog() {
-	s.awaitPage("/status", "the table along id") // the audit begins at the table's end
+	s.awaitPage("/status", "reads the table in order of id") // the audit begins at the table's end
 	mysqlExec(s.t, s.mysql, "SET sql_log_bin = 0", insertSample, "SET sql_log_bin = 1")
 }
 

@@ -183,7 +183,8 @@ func TestSentencesOfServersThatAreNotMySQL8(t *testing.T) {
 			// With a wish to wait the relay stays up and says so.
 			c := s.start("run", "--set", "on_halt=wait")
 			s.awaitReadyz(c, 503, want)
-			c.awaitLog(want)
+			what, _, _ := strings.Cut(want, ";") // the log leaves the steps to status
+			c.awaitLog(what)
 			if code := c.stop(); code != 0 {
 				t.Errorf("exit code %d after SIGTERM", code)
 			}

@@ -105,6 +105,11 @@ func (a *cli) referToFlags(err error) error {
 		switch {
 		case notGiven && (f.Path == "source.address" || f.Path == "source.user"):
 			f.Hint = "pass --mysql mysql://USER@HOST"
+		case notGiven && f.Path == "" && a.mysql != "" && slices.Contains([]string{"run", "check"}, a.command.Name()):
+			f.Message = "no table was given"
+			f.Hint = "name the outbox table, as in " + a.command.CommandPath() + " shop.outbox_events --mysql ..."
+		case f.Path == "kafka.sasl.password" && slices.Contains(a.sets, f.Path+"="): // pasted from status
+			f.Hint = "export KAFKA_SASL_PASSWORD, and run the command again"
 		case notGiven && f.Path == "" && !slices.Contains([]string{"run", "check", "status"}, a.command.Name()):
 			f.Hint += `; if your relay runs without a file, "outbox-relay status" prints commands with its settings`
 		case notGiven && f.Path == "kafka.brokers":

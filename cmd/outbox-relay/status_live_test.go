@@ -102,7 +102,7 @@ func TestPausingAStandbyDoesNotReportSuccess(t *testing.T) {
 	standby := &site{t: t, dir: s.dir, http: sandbox.ReserveAddr(t)}
 	address := "--set=http.address=" + standby.http
 	standby.awaitReadyz(standby.start("run", address), http.StatusOK, "standby")
-	s.prints(1, "pause "+address, "the active one keeps publishing", "run pause there too")
+	s.prints(1, "pause "+address, "the active one keeps publishing", "run pause on the active instance too")
 }
 
 func TestAWrongPasswordNamesTheKeyThatItCameFrom(t *testing.T) {

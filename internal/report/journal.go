@@ -173,7 +173,7 @@ func (j *Journal) resolve(in *incident, counts ...any) {
 		ended = in.absentSince
 	}
 	attrs := append([]any{"problem", in.ID, "code", string(in.Code)}, counts...)
-	j.log.Info("problem resolved", append(attrs, "after", quote.Span(ended.Sub(in.opened)))...)
+	j.log.Info("problem resolved", append(attrs, "listed_for", quote.Span(ended.Sub(in.opened)))...)
 }
 
 func (j *Journal) forget(in *incident) {

@@ -34,7 +34,7 @@ func (s *story) stopped(cause relay.Cause, list ...problem.Problem) {
 	s.holds(5, relay.RoleActive, cause, list...)
 }
 
-var storyDetails = regexp.MustCompile(`time=\S+ level=\w+ msg=| what=\S+| next="[^"]*"| after="[^"]*"|"`)
+var storyDetails = regexp.MustCompile(`time=\S+ level=\w+ msg=| what=\S+| next="[^"]*"| listed_for="[^"]*"|"`)
 
 func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 	t.Parallel()

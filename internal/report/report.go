@@ -103,7 +103,7 @@ func activity(s *relay.Status, list []problem.Problem) string {
 		return "printing"
 	case s.Ready:
 		return "publishing"
-	case s.Cause == relay.CauseTopic && s.Stall != nil && s.Stall.OthersFlow:
+	case s.Cause == relay.CauseTopic && s.Stall != nil && s.Stall.OthersFlow && !slices.ContainsFunc(list, isOutage):
 		return "publishing, except to stalled topics"
 	case s.Cause == relay.CauseCheckpoint:
 		return "not saving its checkpoint"

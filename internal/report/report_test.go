@@ -60,3 +60,15 @@ func TestAStartingRelayDoesNotMentionDeadLetters(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestTheHeadlineDoesNotSayPublishingWhileKafkaIsUnavailable(t *testing.T) {
+	t.Parallel()
+	st := &relay.Status{Role: relay.RoleActive, Cause: relay.CauseTopic, Stall: &relay.StallStatus{OthersFlow: true}}
+	for code, want := range map[problem.Code]string{
+		problem.TopicStalled: "publishing, except to stalled topics.", problem.KafkaUnavailable: "not publishing.",
+	} {
+		if got := Headline(st, []problem.Problem{{Code: code, Blocks: true}}); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %q, want %q", code, got, want)
+		}
+	}
+}

@@ -30,7 +30,7 @@ func (t *table) choosePolling() {
 		t.ask("rows would be published before their %s, which is no DATETIME, TIMESTAMP or INT of Unix seconds", c.Name)
 	}
 	if t.find("lockedby") != nil && t.find("lockeduntil") != nil {
-		t.note("If no other worker polls this table, save about 40%% of MySQL's work by turning row leases off:")
+		t.note("If no other worker polls this table, you can save MySQL one UPDATE per row by turning row leases off:")
 		t.note("add poll: {locked_by: none, locked_until: none} to this rule.")
 	}
 	a := &t.rule.AfterPublish

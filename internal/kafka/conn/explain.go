@@ -225,7 +225,7 @@ func explainEnd(o *Options, l *Link, at string, err error) *Error {
 	switch {
 	case errors.Is(err, ErrCut), errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		return explained("timeout", at+" does not answer in time",
-			"check that it runs and that the port is a client listener matching kafka.tls.mode")
+			"check that the broker is running, and that its listener on this port matches kafka.tls.mode")
 	case isClosed(err) && o.SASL.Mechanism == "" && l.answered:
 		return explained("login_wanted", at+" requires a login on this port, or closed the connection for another reason",
 			"set kafka.sasl, or see the broker's log")

@@ -97,9 +97,9 @@ func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay
 	t := relay.AuditTable{Table: table.String(), Covered: true}
 	switch {
 	case k.column != "" && rows.Binlog != nil:
-		t.Coverage = "the table along " + k.column + ", and the binlog for deleted rows"
+		t.Coverage = "reads the table in order of " + k.column + ", and the binlog for deleted rows"
 	case k.column != "":
-		t.Coverage = "the table along " + k.column
+		t.Coverage = "reads the table in order of " + k.column
 	case rows.Binlog != nil:
 		t.BinlogOnly = true
 		t.Coverage = "only the rows in the binlog, because " + k.why

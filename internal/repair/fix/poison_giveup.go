@@ -47,6 +47,9 @@ func (c *corrections) giveUpRow(ctx context.Context) error {
 	if err := c.giveUpHalt(ctx, plan+c.repeatsInStall()); err != nil {
 		return err
 	}
+	if halt.ID != "" {
+		c.say("Discarded row %s of %s.", halt.ID, halt.Table)
+	}
 
 	err = c.unlistSkipped(ctx, before)
 	if err == nil && c.refresh(ctx) == nil && c.halt().Code == problem.PoisonRow {
