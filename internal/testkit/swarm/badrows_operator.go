@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// warnsOfRepeats matches a plan of fix that says that rows will be published again.
-var warnsOfRepeats = regexp.MustCompile(`are\s+repeated`)
+// warnsOfRepeats matches a plan of fix that says that rows will be published again, also in an older release's words.
+var warnsOfRepeats = regexp.MustCompile(`will\s+be\s+duplicated|are\s+repeated`)
 
 func (p listedProblem) names(r row) bool { return slices.Contains(p.Rows.FirstIDs, r.id) }
 
