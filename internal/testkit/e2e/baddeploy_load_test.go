@@ -80,6 +80,13 @@ func (s deploySite) expectEnded() (repeats int) {
 	return len(values) - next
 }
 
+// hasSkippedRows reports whether the relay has logged the skip of a row. A skip by fix has a message of its own.
+func hasSkippedRows(r *e2e.Relay) bool {
+	log := r.Log()
+	return strings.Contains(log, "poison record skipped") ||
+		strings.Contains(log, "continuing after the halt; fix publishes its rows from their table")
+}
+
 func TestOneFixEndsABadDeploy(t *testing.T) {
 	t.Parallel()
 	s := newDeploySite(t, false, "")
@@ -90,7 +97,7 @@ func TestOneFixEndsABadDeploy(t *testing.T) {
 	took := time.Since(began)
 
 	restarts, halts := checkpointOf(t, s.relay).FencingToken-before, strings.Count(s.relay.Log(), "msg=halted")
-	if restarts != 1 || halts != 1 || strings.Contains(s.relay.Log(), "poison record skipped") {
+	if restarts != 1 || halts != 1 || hasSkippedRows(s.relay) {
 		t.Fatalf("%d restarts of the reader and %d halts:\n%s", restarts, halts, s.relay.LogTail(10))
 	}
 	if repeats := s.expectEnded(); repeats > 0 {

@@ -91,7 +91,7 @@ func TestThreeIncidentsOnOneTable(t *testing.T) {
 
 		s.deploy("'', '" + noise[:4500] + "', NULL")
 		s.end(problem.PoisonRow, "discard all")
-		if strings.Contains(s.relay.Log(), "poison record skipped") {
+		if hasSkippedRows(s.relay) {
 			t.Error("oversized rows were listed as skipped, which pages")
 		}
 		s.deploy("'x', '', NULL")
