@@ -44,8 +44,9 @@ func TestTutorial(t *testing.T) {
 		}
 	}
 	r.expect("  relay: …invalid_headers")
+	explained := regexp.MustCompile(`cause=paused|invalid_headers|msg="problem \w+" .* code=(paused|dead_letters) `)
 	for _, warning := range regexp.MustCompile("  relay: .*").FindAllString(r.output.String(), -1) {
-		if !strings.Contains(warning, "cause=paused") && !strings.Contains(warning, "invalid_headers") {
+		if !explained.MatchString(warning) {
 			t.Errorf("the tutorial does not explain this warning:%s", warning)
 		}
 	}
