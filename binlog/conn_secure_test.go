@@ -139,7 +139,9 @@ func TestWaysIntoARealServer(t *testing.T) {
 			want: "the certificate of " + at + "is signed by an authority that is not trusted (CN=ours); " +
 				"set source.tls.ca to the PEM file of the authority that signed it, or add that authority to the present file"},
 		{name: "wrong host name", user: "tls", tls: mine, shown: &elsewhere, lasting: true,
-			want: "the certificate of " + at + "is not for the host 127.0.0.1 but for db.example; use one of the certificate's host names in source.address, have the certificate issued for this host, or set source.tls.mode to verify-ca, which does not check host names"},
+			want: "the certificate of " + at + "is not for the host 127.0.0.1 but for db.example; use one of the " +
+				"certificate's host names in source.address, have the certificate issued for this host, or set source.tls.mode " +
+				"to verify-ca, which does not check host names"},
 		{name: "wrong password", user: "anyhow", tls: mine, password: func(context.Context) (string, error) { return "wrong", nil }, lasting: true,
 			want: at + `refuses user "anyhow": Access denied for user 'anyhow'@'localhost' (using password: YES); ` +
 				"check source.user and source.password, " +

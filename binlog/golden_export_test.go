@@ -63,7 +63,8 @@ func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHa
 		{"The compression level is too high", r.unreadable(&wire.WindowError{})},
 		{"An event is unknown", r.unreadable(event.ErrNewer)},
 		{"A transaction does not fit into the spool", r.classifyRead(rowbuf.ErrSpoolFull)},
-		{"The spool's disk is full", r.spoolDiskHalt(&fs.PathError{Op: "write", Path: "/var/lib/outbox-relay/spool", Err: syscall.ENOSPC})},
+		{"The spool's disk is full", r.spoolDiskHalt(&fs.PathError{Op: "write", Path: "/var/lib/outbox-relay/spool",
+			Err: syscall.ENOSPC})},
 		{"The columns are unknown", columns.halt(table, errors.New("<the cause>"), columns.assumeHint(table, nil))},
 	}
 	for _, halt := range halts {

@@ -72,7 +72,9 @@ func TestAPurgeThatIsNearIsTold(t *testing.T) {
 		}
 		after(20 * time.Minute) // nothing comes from the source
 		s := g.relay.Status()
-		if !s.Ready || !strings.Contains(s.PurgeNear, "the source keeps binlogs for 60 minutes and the relay is 40 minutes behind") || !strings.Contains(s.PurgeNear, "may be purged in 19 minutes") {
+		if !s.Ready || !strings.Contains(s.PurgeNear,
+			"the source keeps binlogs for 60 minutes and the relay is 40 minutes behind") || !strings.Contains(s.PurgeNear,
+			"may be purged in 19 minutes") {
 			t.Errorf("ready %t: %q", s.Ready, s.PurgeNear)
 		}
 		if n := strings.Count(log.String(), warned); n != 1 {
@@ -130,7 +132,8 @@ func TestAPositionInTheOldestBinlogIsTold(t *testing.T) {
 		oldest.Purged = true
 		k.say(oldest, nil)
 		after(time.Minute)
-		if s := g.relay.Status(); !strings.Contains(s.PurgeNear, "in the oldest binlog that the source keeps, 1000 B from its beginning") {
+		if s := g.relay.Status(); !strings.Contains(s.PurgeNear,
+			"in the oldest binlog that the source keeps, 1000 B from its beginning") {
 			t.Errorf("%q", s.PurgeNear)
 		}
 		g.old(12, time.Second)

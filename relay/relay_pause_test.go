@@ -92,7 +92,8 @@ func TestAPauseThatCannotBeSavedSaysSo(t *testing.T) {
 		g.place.with(func() { g.place.fail = errors.New("disk full") })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if _, err := g.relay.Pause(ctx); err == nil || !strings.Contains(err.Error(), "is not saved in the checkpoint yet") || !strings.Contains(err.Error(), "disk full") {
+		if _, err := g.relay.Pause(ctx); err == nil || !strings.Contains(err.Error(),
+			"is not saved in the checkpoint yet") || !strings.Contains(err.Error(), "disk full") {
 			t.Errorf("got %v", err)
 		}
 		g.place.with(func() { g.place.fail = nil })

@@ -85,7 +85,8 @@ func TestStatusAsksTheRunningRelay(t *testing.T) {
 	if code := c.wait(); code != 0 {
 		t.Errorf("exit code %d: %s", code, c.err.String())
 	}
-	holds(t, c.out.String(), []string{"relay ", relayName(t), "role         active\n", "ready        yes\n", "lag ", "source       connected to " + m.Addr(), "in flight    0 records, 0 B, 0 transactions\n", "checkpoint "})
+	holds(t, c.out.String(), []string{"relay ", relayName(t), "role         active\n", "ready        yes\n", "lag ",
+		"source       connected to " + m.Addr(), "in flight    0 records, 0 B, 0 transactions\n", "checkpoint "})
 
 	c = s.start("status", "--json")
 	if code := c.wait(); code != 0 {

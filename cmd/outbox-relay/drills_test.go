@@ -52,7 +52,8 @@ var drills = []drill{
 	},
 	{
 		name: "another server", do: []string{"<CHECKPOINT 33333333-3333-3333-3333-333333333333:1-7>", "<ROW after>"},
-		reason: "diverged", want: []string{"is missing transactions that the relay has already read: 33333333-3333-3333-3333-333333333333:1-7"},
+		reason: "diverged", want: []string{"is missing transactions that the relay has already read: " +
+			"33333333-3333-3333-3333-333333333333:1-7"},
 		policy: "source.on_divergence=continue", published: []string{"before", "after"}, // nothing of this server was read
 	},
 	{

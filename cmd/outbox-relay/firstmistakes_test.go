@@ -81,7 +81,8 @@ func TestAFirstMistakeLeadsToTheNextStep(t *testing.T) {
 		{"a space in --set", "", "run a.b --set source.start snapshot", 64, "--set takes KEY=VALUE"},
 		{"a repair without a file", "", "fix", 78, `"outbox-relay status" prints commands`},
 		{"no table", "", "run" + servers, 78, "no table was given - name the outbox table"},
-		{"a file that ends in .yml", valid, "version && mv *.yaml outbox-relay.yml && outbox-relay run", 78, ".yml to end in"},
+		{"a file that ends in .yml", valid, "version && mv *.yaml outbox-relay.yml && outbox-relay run", 78,
+			".yml to end in"},
 		{
 			"a pasted command without its variable", "", "check a.b" + servers + " --set kafka.sasl.mechanism=plain " +
 				`--set kafka.sasl.user=u --set kafka.sasl.password="$KAFKA_SASL_PASSWORD"`, 78, "export KAFKA_SASL_PASSWORD",

@@ -201,7 +201,8 @@ func TestARunningRelayShowsNoSecret(t *testing.T) {
 		s := newSite(t, config)
 		file := s.write("password", marker+"\n")
 		c := s.start(append([]string{"run", "--set", "source.password=" + marker, "--set", "kafka.sasl.password_file=" + file}, debug...)...)
-		s.awaitReadyz(c, 503, "Kafka cannot be used: the Kafka broker at "+broker+` refuses to authenticate user "u" with plain: no such login: |u|***; check kafka.sasl.user`)
+		s.awaitReadyz(c, 503, "Kafka cannot be used: the Kafka broker at "+broker+
+			` refuses to authenticate user "u" with plain: no such login: |u|***; check kafka.sasl.user`)
 		mysqlExec(t, m, "INSERT INTO "+db+".o (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', '1', 'Made', '{}')")
 		c.awaitLog("not ready")
 		s.looks(c)

@@ -73,7 +73,9 @@ tables:
 	if err := k.SetUser(ctx, "relay", "second password"); err != nil {
 		t.Fatal(err)
 	}
-	sentence := "the Kafka broker at " + broker + ` refuses to authenticate user "relay" with scram-sha-512: Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512; ` +
+	sentence := "the Kafka broker at " + broker +
+		` refuses to authenticate user "relay" with scram-sha-512: Authentication failed during authentication due to ` +
+		`invalid credentials with SASL mechanism SCRAM-SHA-512; ` +
 		"check kafka.sasl.user and kafka.sasl.password_file, and that the user exists for this mechanism"
 	s.awaitReadyz(c, 503, sentence) // when the login has lasted its time
 	c.awaitLog(strings.ReplaceAll(sentence, `"`, `\"`))

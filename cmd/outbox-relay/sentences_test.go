@@ -92,7 +92,8 @@ func TestSentencesWithoutAServer(t *testing.T) {
 			want: []string{"http.address " + taken.Addr().String() + " is in use by another program; stop it or set http.address to a free port"}},
 		{name: "no folder for the checkpoint", sets: []string{"checkpoint.path=/no/such/folder/c"}, code: 1,
 			want: []string{"/no/such/folder/c", "no such file or directory; create the directory and let the relay's user write to it"}},
-		{name: "the checkpoint is a folder", sets: []string{"checkpoint.path=/tmp"}, code: 1, want: []string{"/tmp", "is a directory; checkpoint.path is a directory: set it to a file"}},
+		{name: "the checkpoint is a folder", sets: []string{"checkpoint.path=/tmp"}, code: 1, want: []string{"/tmp",
+			"is a directory; checkpoint.path is a directory: set it to a file"}},
 		{name: "no password file", sets: []string{"source.password=", "source.password_file=/no/such/file"}, code: 78,
 			want: []string{"configuration ", ": source.password_file: reading the password file: open /no/such/file: no " +
 				"such file or directory (--set source.password_file) - make the file readable by the relay's user"}},
@@ -108,8 +109,10 @@ func TestSentencesWithoutAServer(t *testing.T) {
 		{name: "no password file for Kafka", args: atOnce, code: 78,
 			sets: []string{"kafka.sasl.mechanism=plain", "kafka.sasl.user=relay", "kafka.sasl.password_file=/no/such/file"},
 			want: []string{"configuration ", ": kafka.sasl.password_file: reading the password file: open /no/such/file"}},
-		{name: "unknown flag", args: []string{"--until-cought-up"}, code: 64, want: []string{"unknown flag: --until-cought-up (did you mean --until-caught-up?)", "run --help"}},
-		{name: "unknown sink", args: []string{"--sink", "pulsar"}, code: 64, want: []string{`--sink is kafka or stdout, not "pulsar"; see outbox-relay run --help`}},
+		{name: "unknown flag", args: []string{"--until-cought-up"}, code: 64,
+			want: []string{"unknown flag: --until-cought-up (did you mean --until-caught-up?)", "run --help"}},
+		{name: "unknown sink", args: []string{"--sink", "pulsar"}, code: 64,
+			want: []string{`--sink is kafka or stdout, not "pulsar"; see outbox-relay run --help`}},
 		{name: "argument", args: []string{"now"}, code: 64, want: []string{`"now"`, "; see outbox-relay run --help"}},
 		{name: "no configuration", args: []string{"--config", "/no/such/file"}, code: 78, want: []string{"configuration", "/no/such/file", "no such file"}},
 		{name: "one fault of the configuration", sets: []string{"kafka.linger=5"}, code: 78, want: []string{"configuration ", ": kafka.linger: ", "--set kafka.linger", "write a number with a unit"}},
@@ -195,7 +198,8 @@ func TestSentencesOfServersThatAreNotMySQL8(t *testing.T) {
 func TestSentenceOfAServerWithoutKeysForPasswords(t *testing.T) {
 	t.Parallel()
 	address := fakeMySQL(t, "8.0.40", mysql.AUTH_CACHING_SHA2_PASSWORD)
-	fault{code: 1, want: []string{"MySQL at " + address + ` does not accept the password of user "relay" without encryption; set source.tls.mode to required or stricter`}}.
+	fault{code: 1, want: []string{"MySQL at " + address +
+		` does not accept the password of user "relay" without encryption; set source.tls.mode to required or stricter`}}.
 		expect(t, newSite(t, rules(address, nothingListens, "app.o", "")))
 }
 
@@ -230,7 +234,9 @@ func TestSentencesOfAServerWithoutBinlogAndTLS(t *testing.T) {
 	t.Parallel()
 	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Args: []string{"--skip-log-bin", "--tls-version="}})
 	s := newSite(t, rules(m.Addr(), nothingListens, "app.o", ""))
-	fault{code: 1, sets: []string{"source.tls.mode=required"}, want: []string{"MySQL at " + m.Addr() + " does not support TLS, but source.tls.mode requires it; enable TLS on the server or set source.tls.mode to preferred or disabled"}}.expect(t, s)
+	fault{code: 1, sets: []string{"source.tls.mode=required"}, want: []string{"MySQL at " + m.Addr() +
+		" does not support TLS, but source.tls.mode requires it; enable TLS on the server or set source.tls.mode to " +
+		"preferred or disabled"}}.expect(t, s)
 	fault{code: 3, want: []string{"halted: MySQL at " + m.Addr() +
 		": log_bin=OFF: the server writes no binlog; start the server with --log-bin"}}.expect(t, s)
 }
@@ -294,8 +300,10 @@ func positions(t *testing.T, m *sandbox.MySQL) {
 	}
 	own := "33333333-3333-3333-3333-333333333333"
 	fault{code: 3, sets: []string{"source.start=" + own + ":1-5", "checkpoint.path=" + s.dir + "/other"}, args: []string{"--sink", "stdout"},
-		want: []string{"halted: the server at " + m.Addr() + " is missing transactions that the relay has already read: " + own +
-			":1-5; point source.address at the right server", "no transaction in common with the checkpoint", "(recorded as a possible loss)",
+		want: []string{"halted: the server at " + m.Addr() +
+			" is missing transactions that the relay has already read: " + own +
+			":1-5; point source.address at the right server", "no transaction in common with the checkpoint",
+			"(recorded as a possible loss)",
 			"run: outbox-relay skip " + own + ":1-5"}}.expect(t, s)
 
 	fault{code: 78, sets: []string{}, want: []string{
@@ -306,8 +314,9 @@ func positions(t *testing.T, m *sandbox.MySQL) {
 		"INSERT INTO app.o (aggregate_type) VALUES ('y')", "FLUSH BINARY LOGS")
 	sandbox.Require(t, m.PurgeAllBut(t.Context(), 1))
 	fault{code: 3, want: []string{"halted: the server at " + m.Addr() +
-		" has purged binlogs that the relay has not read; the missing transactions are ", ":", "set source.binlog_dir to that directory, and restart; " +
-		"or add a server that still has those binlogs",
+		" has purged binlogs that the relay has not read; the missing transactions are ", ":",
+		"set source.binlog_dir to that directory, and restart; " +
+			"or add a server that still has those binlogs",
 		"run: outbox-relay skip "}}.expect(t, s)
 	fault{code: 3, sets: []string{"source.start=" + serverUUID(t, m) + ":1", "checkpoint.path=" + s.dir + "/third"},
 		want: []string{"halted: the server at " + m.Addr() + " has purged transactions that source.start does not include: ",
@@ -459,7 +468,9 @@ func TestAForeignCheckpointIsNamed(t *testing.T) {
 	if c := s.start("run", "--until-caught-up"); c.wait() != 0 {
 		t.Fatal(c.err.String())
 	}
-	fault{code: 1, sets: []string{"name=other"}, want: []string{"loading checkpoint " + s.checkpoint(), "not a checkpoint of this relay: it belongs to the relay", `this relay is named "other"; give each relay its own checkpoint`}}.expect(t, s)
+	fault{code: 1, sets: []string{"name=other"}, want: []string{"loading checkpoint " + s.checkpoint(),
+		"not a checkpoint of this relay: it belongs to the relay",
+		`this relay is named "other"; give each relay its own checkpoint`}}.expect(t, s)
 	if _, err := os.Stat(s.checkpoint()); err != nil {
 		t.Error(err)
 	}

@@ -53,7 +53,8 @@ func TestStatusIsNotCaughtUpWhileAFullBufferLeavesRowsUnread(t *testing.T) {
 	s.awaitPage("/status", `"cause": "topic"`)
 	holds(t, s.awaitPage("/status", "reading has stopped for all topics"), []string{`"caught_up": false`})
 	s.prints(1, "status", "Reading has stopped", "rows may be waiting", "!all rows read", "!up to date",
-		"stopped for all topics, because the waiting rows fill half of limits.spool", "permanently discard the rows that wait")
+		"stopped for all topics, because the waiting rows fill half of limits.spool",
+		"permanently discard the rows that wait")
 	s.prints(0, "status --live", "alive")
 	_, page := s.get("/")
 	holds(t, page, []string{"<pre>kafka-topics.sh --bootstrap-server", missing + ` <span class="state bad">stalled`})

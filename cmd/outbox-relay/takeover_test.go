@@ -221,5 +221,6 @@ func TestVerifyDoesNotDenyRecordsThatHaveNoID(t *testing.T) {
 	holds(t, s.exits(1, s.asRelay("trace", "5")...), []string{"no record has the row's id, and the relay has no", warning})
 	s.exits(0, s.asRelay("run", "--until-caught-up", "--set", "source.start="+
 		query(t, s.m, "SELECT @@global.gtid_executed"))...)
-	holds(t, s.exits(1, s.asRelay("verify", "--ids", "5", "--strict")...), []string{"may have sent the row without an id", warning})
+	holds(t, s.exits(1, s.asRelay("verify", "--ids", "5", "--strict")...),
+		[]string{"may have sent the row without an id", warning})
 }

@@ -118,7 +118,9 @@ func waysIn(t *testing.T, g *guarded) {
 			want: "the certificate of the Kafka broker at ADDR is signed by an authority that is not trusted (CN=ours); " +
 				"set kafka.tls.ca to the PEM file of the authority that signed it, or add that authority to the present file"},
 		"wrong host name": {listener: "ELSEWHERE", tls: mine,
-			want: "the certificate of the Kafka broker at ADDR is not for the host 127.0.0.1 but for kafka.example; use one of the certificate's host names in kafka.brokers and the brokers' advertised.listeners, have the certificate issued for this host, or set kafka.tls.mode to verify-ca, which does not check host names"},
+			want: "the certificate of the Kafka broker at ADDR is not for the host 127.0.0.1 but for kafka.example; use one " +
+				"of the certificate's host names in kafka.brokers and the brokers' advertised.listeners, have the certificate " +
+				"issued for this host, or set kafka.tls.mode to verify-ca, which does not check host names"},
 		"expired certificate": {listener: "EXPIRED", tls: mine,
 			want: "the certificate of the Kafka broker at ADDR has expired at TIME; have the server's certificate renewed, or correct the clock of this host"},
 		"no client certificate": {listener: "MUTUAL", tls: mine,
@@ -137,11 +139,16 @@ func waysIn(t *testing.T, g *guarded) {
 			want: "the Kafka broker at ADDR does not use TLS on this port, but kafka.tls.mode requires it; " +
 				"use its TLS port, or set kafka.tls.mode to disabled"},
 		"wrong password of PLAIN": {listener: "LOGIN", sasl: login("plain", "relay", "wrong"),
-			want: `the Kafka broker at ADDR refuses to authenticate user "relay" with plain: Authentication failed: Invalid username or password; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
+			want: `the Kafka broker at ADDR refuses to authenticate user "relay" with plain: Authentication failed: Invalid ` +
+				`username or password; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
 		"wrong password of SCRAM": {listener: "LOGIN", sasl: login("scram-sha-256", "relay", "wrong"),
-			want: `the Kafka broker at ADDR refuses to authenticate user "relay" with scram-sha-256: Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
+			want: `the Kafka broker at ADDR refuses to authenticate user "relay" with scram-sha-256: Authentication failed ` +
+				`during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-256; check kafka.sasl.user and ` +
+				`kafka.sasl.password, and that the user exists for this mechanism`},
 		"unknown user": {listener: "LOGIN", sasl: login("scram-sha-512", "nobody", password),
-			want: `the Kafka broker at ADDR refuses to authenticate user "nobody" with scram-sha-512: Authentication failed during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512; check kafka.sasl.user and kafka.sasl.password, and that the user exists for this mechanism`},
+			want: `the Kafka broker at ADDR refuses to authenticate user "nobody" with scram-sha-512: Authentication failed ` +
+				`during authentication due to invalid credentials with SASL mechanism SCRAM-SHA-512; check kafka.sasl.user and ` +
+				`kafka.sasl.password, and that the user exists for this mechanism`},
 		"wrong mechanism": {listener: "SCRAM", sasl: login("plain", "relay", password),
 			want: "the Kafka broker at ADDR does not offer the mechanism plain on this port; " +
 				"set kafka.sasl.mechanism to one that the broker offers: scram-sha-512"},

@@ -186,7 +186,8 @@ func TestAClusterThatDemandsALogin(t *testing.T) {
 	}
 	o := options(t, router.Rule{Table: "app.a", Topic: "orders"})
 	o.Kafka = login("wrong")
-	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed, "refuses to authenticate", "check kafka.sasl.user and kafka.sasl.password")
+	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed, "refuses to authenticate",
+		"check kafka.sasl.user and kafka.sasl.password")
 	o.Kafka = kafka.Options{Brokers: []string{at}}
 	expect(t, run(t, o), "kafka", "broker "+at, preflight.Failed, "requires a login on this port", "set kafka.sasl")
 	o.Kafka = login("relay")

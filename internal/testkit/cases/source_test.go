@@ -178,7 +178,8 @@ func purgedCheckpoint(s *site) {
 	lost := gtid.Minus(s.executed(), d.checkpoint().GTIDSet)
 	s.purge()
 	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('kept', '2')")
-	d.wantExit(3, d.untilCaughtUp(), "has purged binlogs that the relay has not read; the missing transactions are "+lost.String(),
+	d.wantExit(3, d.untilCaughtUp(), "has purged binlogs that the relay has not read; the missing transactions are "+
+		lost.String(),
 		"source.on_gap to snapshot")
 	s.equal(d.records(), nil)
 	s.wantStop("purged", lost.String())
@@ -197,7 +198,8 @@ func aheadOfServer(s *site) {
 	}
 	s.position = set
 	d := s.daemon(usualTable)
-	d.wantExit(3, d.untilCaughtUp(), "is missing transactions that the relay has already read: "+ahead, "point source.address at")
+	d.wantExit(3, d.untilCaughtUp(), "is missing transactions that the relay has already read: "+ahead,
+		"point source.address at")
 }
 
 func wrongServer(s *site) {

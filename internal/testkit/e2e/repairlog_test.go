@@ -14,7 +14,8 @@ var readsLikeALoss = regexp.MustCompile(`.*(skipped|gave up|drop |discarded by|o
 func (s fixSite) expectRepairInLog(p problem.Problem, counts string) (losses []string) {
 	s.t.Helper()
 	log, named := s.relay.Log(), `" problem=`+p.ID+" code="+string(p.Code)
-	for _, line := range []string{"problem opened" + named, "repair started" + named, "problem resolved" + named + counts} {
+	lines := []string{"problem opened" + named, "repair started" + named, "problem resolved" + named + counts}
+	for _, line := range lines {
 		if n := strings.Count(log, line); n != 1 {
 			s.t.Errorf("the log has %d lines with %s", n, line)
 		}
