@@ -226,7 +226,8 @@ func TestFileLookup(t *testing.T) {
 			`or write one with "outbox-relay init DATABASE.TABLE --mysql mysql://USER@HOST --brokers HOST:9092 > ` +
 			`outbox-relay.yaml"; run and check also accept these arguments instead of a file`: {Search: []string{absent}},
 		"configuration " + absent + ": reading the file: open " + absent + ": no such file or directory - " +
-			`correct the path, or write the file with "outbox-relay init"`: {File: absent, Search: []string{first}},
+			`correct the path, or write the file with "outbox-relay init DATABASE.TABLE --mysql mysql://USER@HOST ` +
+			`--brokers HOST:9092 > FILE"`: {File: absent, Search: []string{first}},
 	} {
 		_, err := config.Load(o)
 		var faults *config.Faults

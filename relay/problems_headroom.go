@@ -151,7 +151,7 @@ func (k *keptState) purgeNear(lag time.Duration) (problem.Problem, bool) {
 			quote.Span(kept.Retention), quote.Span(lag), quote.Span(kept.Retention-lag))
 	case kept.Oldest && kept.Purged && lag > 3*k.o.Heartbeat: // one that follows may pass through the oldest one
 		p.What = fmt.Sprintf("the relay's position is in the oldest binlog that the source keeps, %s from its beginning, "+
-			"so the next purge would remove it", quote.Bytes(int64(kept.Before)))
+			"so the next purge would remove it", quote.Bytes(kept.Before))
 	}
 	return p.Following([]problem.Code{problem.OnlyCopy, problem.BinlogPurged}, "more binlogs may soon be purged"),
 		p.What != ""

@@ -22,7 +22,7 @@ func (l *loader) review(ctx context.Context, c *checkpoint.Checkpoint, first boo
 		return
 	}
 	if found := r.o.Review(ctx, c, first); found != nil && stored.AddIncident(c, *found) {
-		r.log.Warn("Kafka has newer records than the checkpoint; see outbox-relay status",
+		r.log.Warn("the checkpoint is behind Kafka; see outbox-relay status",
 			"code", string(found.Code), "detail", found.What)
 	}
 }

@@ -55,16 +55,16 @@ func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
 // It uses the parsed settings, because a connection string can contain a password in several places.
 func mysqlFlags(cfg *config.Config) string {
 	s := &cfg.Source
-	flags := " --mysql " + quote.Shell(strings.Join(s.Addresses, ","))
+	flags := []string{" --mysql " + quote.Shell(strings.Join(s.Addresses, ","))}
 	for _, part := range []struct{ key, value string }{
 		{"source.user", s.User}, {"source.tls.mode", s.TLS.Mode}, {"source.tls.ca", s.TLS.CA},
 		{"source.tls.cert", s.TLS.Cert}, {"source.tls.key", s.TLS.Key},
 	} {
 		if cfg.Fault(part.key, "", "").Origin == "--set source.address" {
-			flags += " --set " + quote.Shell(part.key+"="+part.value)
+			flags = append(flags, quote.Shell(part.key+"="+part.value))
 		}
 	}
-	return flags
+	return strings.Join(flags, " --set ")
 }
 
 // adviceFor returns the options that direct printed commands to one source of cfg.

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -189,7 +190,7 @@ func (s *shownCheckpoint) addProblems(c *checkpoint.Checkpoint, complete func(st
 
 func printStored(w io.Writer, s *shownCheckpoint, now time.Time) error {
 	var problems strings.Builder
-	printProblems(&problems, s.Problems)
+	display.Problems(&problems, s.Problems)
 	if _, err := io.WriteString(w, problems.String()); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"outbox-relay/internal/app/check"
+	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay/preflight"
 )
@@ -82,13 +83,13 @@ func (v reportView) printItem(b *strings.Builder, item *preflight.Item, nameWidt
 	case v.narrow:
 		first = quote.Wrap(first, screenWidth-indent-len(name))[0]
 	case item.State != preflight.OK:
-		first = first[:lineEnd(first)]
+		first = first[:display.LineEnd(first)]
 	}
 	fmt.Fprintf(b, "  %s %s%s\n", v.state(item.State, 8), name, quote.Terminal(first))
 
-	line := labelled(b, indent, 4)
+	line := display.Labelled(b, indent, 4)
 	say := func(label, text string, commands ...string) {
-		printMessage(line, label, "", append(v.lines(oneLine(text)), commands...)...)
+		display.Message(line, label, "", append(v.lines(oneLine(text)), commands...)...)
 	}
 	say("", strings.TrimPrefix(oneLine(item.Detail)[len(first):], " "))
 	if len(item.Steps) == 0 {
@@ -109,10 +110,10 @@ func (v reportView) printItem(b *strings.Builder, item *preflight.Item, nameWidt
 // lines is shortLines, which in a narrow view also breaks a long phrase.
 func (v reportView) lines(text string) (lines []string) {
 	if !v.narrow {
-		return shortLines(text)
+		return display.ShortLines(text)
 	}
-	for _, phrase := range shortLines(text) {
-		lines = append(lines, quote.Wrap(phrase, messageWidth)...)
+	for _, phrase := range display.ShortLines(text) {
+		lines = append(lines, quote.Wrap(phrase, display.Width)...)
 	}
 	return lines
 }
@@ -124,7 +125,7 @@ func printRecommended(b *strings.Builder, all []check.Recommendation) {
 	}
 	b.WriteString("\nFor production, set each line in the section on its left. Then check again, and restart the relay:\n")
 
-	line := labelled(b, 2, len("kafka.create_topics "))
+	line := display.Labelled(b, 2, len("kafka.create_topics "))
 	for _, r := range all {
 		comment := "  # " + r.Why
 		for _, section := range r.Under {
@@ -134,7 +135,7 @@ func printRecommended(b *strings.Builder, all []check.Recommendation) {
 			}
 		}
 		if len(r.Commands) > 0 {
-			printMessage(line, "", "If the relay has run before, apply the grants that check then prints, stop the "+
+			display.Message(line, "", "If the relay has run before, apply the grants that check then prints, stop the "+
 				"relay, and run:",
 				r.Commands...)
 		}

@@ -146,18 +146,18 @@ func (f *fixing) jobOf(whole, cfg *config.Config) *fix.Job {
 	}
 }
 
-func (f *fixing) Say(text string) { printEscaped(f.text, shortLines(text)...) }
+func (f *fixing) Say(text string) { printEscaped(f.text, display.ShortLines(text)...) }
 
 func (f *fixing) ShowProblem(p problem.Problem) {
 	var b strings.Builder
-	printMessage(labelled(&b, 0, 12), p.ID, display.Sentence(p.What))
+	display.Message(display.Labelled(&b, 0, 12), p.ID, display.Sentence(p.What))
 	fmt.Fprint(f.text, b.String())
 }
 
 func (f *fixing) ShowSteps(steps problem.Steps) {
 	var b strings.Builder
 	for _, step := range steps {
-		printStep(labelled(&b, 0, 12), step)
+		display.Step(display.Labelled(&b, 0, 12), step)
 	}
 	fmt.Fprint(f.text, b.String())
 }
@@ -174,7 +174,7 @@ func (f *fixing) Denies(ctx context.Context, note, question string) bool {
 	if f.yes || !stdinIsTerminal() {
 		return false
 	}
-	printEscaped(f.err, shortLines(note)...)
+	printEscaped(f.err, display.ShortLines(note)...)
 	answer := ask(ctx, f.err, question+" [Y/n] ")
 	return answer == "n" || answer == "no"
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
@@ -190,7 +191,7 @@ func (s *sampleSite) printed(code problem.Code) string {
 		return ""
 	}
 	var out strings.Builder
-	printProblems(&out, status.Problems[i:i+1])
+	display.Problems(&out, status.Problems[i:i+1])
 	text, _, _ := strings.Cut(out.String(), "  runbook ")
 	id := status.Problems[i].ID
 	return strings.ReplaceAll(text, id, "3ecad80a"+id[len("3ecad80a"):]) // some ids have a suffix

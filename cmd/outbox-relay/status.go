@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"outbox-relay/config"
+	"outbox-relay/internal/problem/display"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -114,7 +115,7 @@ func (a *cli) printSources(cfg *config.Config, sources []relay.Status) error {
 		}
 		if save := saves[i]; save != "" {
 			var b strings.Builder
-			printMessage(labelled(&b, 0, 12), "active", save)
+			display.Message(display.Labelled(&b, 0, 12), "active", save)
 			fmt.Fprint(a.out, b.String())
 		}
 	}
@@ -140,15 +141,15 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	var b strings.Builder
 	list := report.List(s)
 	fmt.Fprintf(&b, "%s: %s\n\n", quote.Terminal(s.Name), report.Headline(s, list))
-	printProblems(&b, list)
-	line := labelled(&b, 0, 12)
+	display.Problems(&b, list)
+	line := display.Labelled(&b, 0, 12)
 	line("relay", "%s (%s), up %s", s.Name, s.Instance, spanSince(now, s.StartedAt))
 	line("role", "%s", s.Role)
 	switch {
 	case s.Ready:
 		line("ready", "yes")
 	case s.Cause == relay.CauseStarting:
-		printMessage(line, "ready", "no: "+s.Reason)
+		display.Message(line, "ready", "no: "+s.Reason)
 	default:
 		line("ready", "no")
 	}
@@ -203,7 +204,7 @@ func printAudit(line func(string, string, ...any), a *relay.AuditStatus) {
 	line("audit", "%s", a.Summary)
 	const most = 5
 	for _, t := range a.Tables[:min(len(a.Tables), most)] {
-		printMessage(line, "", t.Table+": "+t.Coverage)
+		display.Message(line, "", t.Table+": "+t.Coverage)
 	}
 	if len(a.Tables) > most {
 		line("", "and %s; check lists all", quote.Count(len(a.Tables)-most, "more table"))

@@ -408,6 +408,7 @@ func TestThePageShowsNoZeroPendingRowsWhileRowsWait(t *testing.T) {
 		s := active
 		s.Source.Mode, s.Stall = c.mode, c.stall
 		pending := prometheus.NewGauge(prometheus.GaugeOpts{
+			Help: "Rows that are pending.",
 			Name: "outbox_relay_pending_rows", ConstLabels: prometheus.Labels{"source": s.Name},
 		})
 

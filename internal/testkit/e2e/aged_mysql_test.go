@@ -66,7 +66,7 @@ func TestCommandsAskMySQLOnlyForTheirRange(t *testing.T) {
 		if c.fetched < size.produced*9/10 || c.dumped < size.logged || c.examined < rows || c.logins == 0 {
 			s.t.Errorf("the site has counted only %+v of %+v", c, size)
 		}
-		s.expectText(out.Stderr, "whole binlog ("+quote.Bytes(int64(size.logged))+"); --since", "searching table")
+		s.expectText(out.Stderr, "whole binlog ("+quote.Bytes(size.logged)+"); --since", "searching table")
 	})
 	s.step("verify of an hour", func() {
 		c, out := s.run(0, "verify", "--since", "1h")
