@@ -106,7 +106,7 @@ func (e *SourceError) Error() string {
 var ErrFenced = errors.New("another relay of this name reads from the source")
 
 const (
-	hintNewer     = "upgrade to a release of outbox-relay that supports this server version"
+	hintNewer     = "upgrade the relay to a release that supports this server version"
 	hintAnonymous = "keep the server at gtid_mode=ON; " + hintInsertAgain
 	hintDiverged  = "either the server lost these transactions in a failover, or it is the wrong server: " +
 		"point source.address at a server that has them, and restart"

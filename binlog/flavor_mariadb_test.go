@@ -73,11 +73,12 @@ func TestMariaDBHistories(t *testing.T) {
 		f.start(m).awaitKeys("0-2-3", "0-1-4")
 	})
 	t.Run("an unknown domain", func(t *testing.T) {
-		wantSet(t, history(t, "0-1-1,5-1-3", "0-1-1").start(m).awaitHalt(binlog.ReasonDiverged, "lacks").Lost, "5-1-3")
+		wantSet(t, history(t, "0-1-1,5-1-3", "0-1-1").start(m).awaitHalt(binlog.ReasonDiverged,
+			"is missing transactions").Lost, "5-1-3")
 	})
 	t.Run("a loss before the first primary returned", func(t *testing.T) {
 		f := history(t, "0-1-3", "0-1-1", "0-2-2", "0-2-3", "0-1-4")
-		wantSet(t, f.start(m).awaitHalt(binlog.ReasonDiverged, "lacks").Lost, "0-1-2..3")
+		wantSet(t, f.start(m).awaitHalt(binlog.ReasonDiverged, "is missing transactions").Lost, "0-1-2..3")
 		f.options.ContinueDiverged = true
 		f.start(m).awaitKeys("0-2-2", "0-2-3", "0-1-4")
 	})

@@ -385,7 +385,8 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		sentence := "topic " + topic + " does not exist; create it with: kafka-topics.sh --bootstrap-server " +
 			k.Addrs()[0] + " --create --topic " + topic + " --partitions 6 --replication-factor 1"
 		s.awaitReadyz(c, 503, sentence)
-		c.awaitLog(sentence)
+		c.awaitLog("code=topic_stalled topic=" + topic)
+		c.awaitLog("topic " + topic + ` does not exist"`) // the log leaves the steps to status
 		_, text := s.get("/readyz")
 		_, after, _ := strings.Cut(text, "since ")
 		stamp, _, _ := strings.Cut(after, ": topic ")

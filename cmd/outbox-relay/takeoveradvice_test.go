@@ -77,7 +77,7 @@ func TestCheckComparesTheComingSnapshotWithTheRecords(t *testing.T) {
 
 	wantCount(t, compare("status <> 'SENT'"), "snapshot.where", 0)
 	compare("status = 'NEW'", "leaves out 3 recent rows")
-	compare("status <> 'SENT' OR error IS NOT NULL", "repeats 2 recent rows")
+	compare("status <> 'SENT' OR error IS NOT NULL", "would duplicate 2 recent rows")
 }
 
 func TestNoDeleteIsPrintedAheadOfASnapshotThatMayNeedItsRows(t *testing.T) {

@@ -343,8 +343,8 @@ func (k *cluster) durability(label string, t *kafka.TopicInspection) {
 			"Kafka 3.7 reject every record; newer brokers accept records only while all replicas are in sync", found).
 			do("lower min.insync.replicas", k.alter(t.Name, "min.insync.replicas", max(rf-1, 1)))
 	case rf == 1:
-		k.add(Warning, label, "%s; each record has only one copy, so one disk failure loses records, and one broker "+
-			"outage stalls publishing", found).
+		k.add(Warning, label, "%s; each record has only one copy, so a disk failure loses records and a broker "+
+			"outage stalls the topic", found).
 			do(addReplicas + "; this matters only on brokers with local disks")
 	case rf == 2 && isr > 0: // neither value of min.insync.replicas is good
 		k.add(Warning, label, "%s; with two replicas no setting is safe: with min.insync.replicas=1 Kafka can "+

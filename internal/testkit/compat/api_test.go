@@ -72,6 +72,9 @@ func TestExportedGoNames(t *testing.T) {
 var (
 	flagLine    = regexp.MustCompile(`(?m)^ +(-\w, )?(--[\w-]+(?: \w+)?)  .*?(\(default "[^"]*"\))?$`)
 	commandLine = regexp.MustCompile(`(?m)^  ([a-z-]+) `)
+
+	// continuation begins a further line of a flag's description. The default is at the end of the last line.
+	continuation = regexp.MustCompile(`\n {9,}`)
 )
 
 func TestCommandsAndFlags(t *testing.T) {
@@ -84,7 +87,7 @@ func TestCommandsAndFlags(t *testing.T) {
 				args = []string{"help", "all"} // a release without it prints its --help, which lists every command
 			}
 			_, help, _ := strings.Cut(run(t, "", b.binary, args...), "\nUsage:")
-			for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
+			for _, m := range flagLine.FindAllStringSubmatch(continuation.ReplaceAllString(help, " "), -1) {
 				s.add("flag", command, m[2], m[3])
 				if m[1] != "" { // a flag may gain a short form
 					s.add("short flag", command, m[1], m[2])

@@ -44,7 +44,7 @@ func TestCheckSaysOnceWhatARunWouldMeet(t *testing.T) {
 		{"missing columns", table("events"), 1, "has no column", 1},
 		{"unpublished headers", table("traced"), 0, "which recent rows use", 1},
 		{"published headers", table("traced", headers...), 0, "headers column", 0},
-		{"warning of many topics", topics(""), 0, "one disk failure", 1},
+		{"warning of many topics", topics(""), 0, "a disk failure", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			args := []string{"check"}

@@ -154,7 +154,8 @@ tables:
 	out := s.run(t, 1, "check")
 	for _, want := range []string{
 		`failed .*when.flag: no row can have the value "yes"`, `warning .*"aggregate_id" is a constant`,
-		`warning .*be misread;\n +set schema.version`, `warning .*labeled as Sum, the first of 2`,
+		`warning .*older schema version.*\n.*would misread them; set schema.version`,
+		`warning .*labeled as Sum, the first of 2`,
 	} {
 		if !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("want %s in\n%s", want, out)

@@ -18,17 +18,24 @@ import (
 // waitHalted waits for a halt and demands that status and log tell all parts of its sentence.
 func waitHalted(t *testing.T, r *e2e.Relay, parts ...string) {
 	t.Helper()
-	var halted string
+	var halted, cause string
 	waitStatus(t, r, "halted", func(st relay.Status) bool {
-		halted = st.Halted
+		if halted = st.Halted; st.Halt != nil {
+			cause = st.Halt.Message
+		}
 		return !st.Ready && st.Halted != "" && st.Reason == st.Halted
 	})
 	t.Log(halted)
 	for _, part := range parts {
-		logged := func() bool { return strings.Contains(r.Log(), strings.ReplaceAll(part, `"`, `\"`)) }
-		if !strings.Contains(halted, part) || !sandbox.Within(time.Minute, logged) { // the status shows a halt first
-			t.Errorf("status or log lack %q: %s", part, halted)
+		if !strings.Contains(halted, part) {
+			t.Errorf("the status lacks %q: %s", part, halted)
 		}
+	}
+
+	// The log has the cause, and leaves the steps to the status. The status shows a halt first.
+	logged := func() bool { return strings.Contains(r.Log(), " err="+strconv.Quote(cause)) }
+	if cause == "" || !sandbox.Within(time.Minute, logged) {
+		t.Errorf("the log lacks the cause %q", cause)
 	}
 }
 

@@ -178,7 +178,7 @@ func TestAdviceOfRedrivePublishesACorrectedRow(t *testing.T) {
 	}
 	advice, _, _ = strings.Cut(advice, ";")
 	s.exec("UPDATE o SET v = 'corrected'")
-	expectCommand(t, s.relay, 0, "closed", append(strings.Fields(advice), "--yes")...)
+	expectCommand(t, s.relay, 0, "is resolved", append(strings.Fields(advice), "--yes")...)
 	s.await("SELECT COUNT(*) FROM o", "0")
 	s.redrive(0, "0 dead letters published, 0 cannot be published")
 }

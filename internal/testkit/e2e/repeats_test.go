@@ -200,7 +200,7 @@ func TestARestoreLeavesOutTheEventsOfAnotherService(t *testing.T) {
 	sandbox.Require(t, os.WriteFile(s.CheckpointPath(), backup, 0o600))
 	s.exec(s.MySQL().ResetSQL() + "; SET GLOBAL gtid_purged = '" + executed + "'")
 	s.relay = start(t, s.Site, s.options)
-	if p := (fixSite{auditSite: s}).listed(problem.ServerRestored); !strings.Contains(p.What, "lacks 1 event ") ||
+	if p := (fixSite{auditSite: s}).listed(problem.ServerRestored); !strings.Contains(p.What, "is missing 1 event ") ||
 		strings.Contains(p.Line(), "500000000") {
 		t.Errorf("the problem is %s", p.Line())
 	}

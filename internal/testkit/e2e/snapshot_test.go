@@ -111,7 +111,7 @@ func TestAGapIsFilledByASnapshot(t *testing.T) {
 			waitMarked(t, s, r)
 			judgeSnapshot(t, s, 2)
 			for line := range strings.Lines(r.Log()) {
-				if strings.Contains(line, "snapshot") && !strings.Contains(line, "possible loss") {
+				if strings.Contains(line, "snapshot") && !strings.Contains(line, "may be missing from Kafka") {
 					t.Errorf("the second start reads rows again: %s", line)
 				}
 			}

@@ -208,7 +208,7 @@ func (s *workerSite) closeProblems() {
 
 	p := onlyProblem(s.t, s.relay, problem.RowsPending)
 	expectCommand(s.t, s.relay, 7, p.ID+" --give-up", "fix", p.ID, "--yes")
-	expectWords(s.t, p, "keeps "+quote.Count(abandoned, "row"))
+	expectWords(s.t, p, "still has "+quote.Count(abandoned, "row"))
 	expectCommand(s.t, s.relay, 0, "is resolved", "fix", p.ID, "--give-up", "--yes")
 }
 
