@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"strings"
+
+	"outbox-relay/internal/support/quote"
 )
 
 // number groups thousands, and shows a decimal only below 10.
@@ -52,13 +54,4 @@ func quantity(n int, noun string) string {
 	return number(float64(n)) + " " + noun
 }
 
-func size(bytes float64) string {
-	text := fmt.Sprintf("%.0f B", bytes)
-	for _, unit := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		bytes /= 1024
-		if bytes >= 1 {
-			text = fmt.Sprintf("%.1f %s", bytes, unit)
-		}
-	}
-	return text
-}
+func size(bytes float64) string { return quote.Bytes(int64(bytes)) }
