@@ -79,8 +79,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 
 func publishes(s Step) bool { return s.Kind == Publish }
 
-// fixCanPublishRow reports whether fix can end a halt by publishing the row from its table. It needs the row's id. And
-// it cannot help if too many keys are parked, because nothing is wrong with the row then.
+// fixCanPublishRow reports whether fix can resolve a halt by publishing the row from its table. fix needs the row's id
+// to find the row. If the relay has halted because too many keys are parked, the row is valid and fix cannot help.
 func (p Problem) fixCanPublishRow() bool { return len(p.Rows.FirstIDs) > 0 && p.Reason != "parked" }
 
 // FixRow returns the step that ends a halt by publishing its poison row, if fix can do that. p must have its id.
