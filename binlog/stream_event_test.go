@@ -40,7 +40,7 @@ func TestAnUnknownEventStopsTheReaderUnlessItMayBeIgnored(t *testing.T) {
 		body := make([]byte, size)
 		for _, typ := range unknownTypes {
 			got := playBytes(t, newStream().transaction(1, "a").event(typ, body).transaction(2, "b"))
-			wantStop(t, got, binlog.ReasonUnknownEvent, 0, fmt.Sprintf("unknown type %d", typ), "upgrade to a release")
+			wantStop(t, got, binlog.ReasonUnknownEvent, 0, fmt.Sprintf("unknown type %d", typ), "upgrade the relay to a release")
 			equal(t, got.rows, "1 a p")
 
 			got = playBytes(t, inGroup().event(typ, body).xid())
@@ -169,7 +169,7 @@ func TestATaggedGTIDWithFieldsOfLaterDays(t *testing.T) {
 	for name, body := range map[string][]byte{"a field that has to be understood": taggedBody(1, 15, 14<<1, 0xff), "a later version": taggedBody(2, 0)} {
 		got := playBytes(t, rest(newStream().transaction(1, "z").event(event.TypeGTIDTagged, body)))
 		t.Run(name, func(t *testing.T) {
-			wantStop(t, got, binlog.ReasonUnknownEvent, 0, "upgrade to a release", "newer server")
+			wantStop(t, got, binlog.ReasonUnknownEvent, 0, "upgrade the relay to a release", "newer server")
 			equal(t, got.rows, "1 z p")
 		})
 	}

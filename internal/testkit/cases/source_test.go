@@ -472,7 +472,7 @@ func unknownEvents(s *site) {
 	flags = 0
 	s.exec("INSERT INTO o(aggregate_id, payload) VALUES ('a', '2')",
 		"INSERT INTO o(aggregate_id, payload) VALUES ('the future', '3')")
-	s.wantStop("unknown_event", "unknown type 200", "(transaction ", "outbox-relay that supports this server version")
+	s.wantStop("unknown_event", "unknown type 200", "(transaction ", "a release that supports this server version")
 	s.equal(s.got, []string{"a 2"})
 }
 
