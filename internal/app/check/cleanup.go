@@ -67,8 +67,9 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 // purpose. pendingFor returns a warning for each table that has had a pending row for at least the given time.
 //
 // A discarded row stays in a table that has a sweeper, and only a comparison with Kafka can tell it from a leftover
-// row. The sweeper makes that comparison and reports the leftover rows in the status, so check need not guess. A row
-// from before the relay's first start still gets the warning, because the relay has not read it.
+// row. The sweeper makes that comparison and reports the leftover rows in the status, so check need not guess. But a
+// row that was inserted before the relay started, or after the last discard, cannot have been discarded. If the oldest
+// pending row is such a row, the table keeps its warning.
 func withoutDiscarded(
 	pendingFor func(time.Duration) []checks.Result, rules outbox.Rules, c *checkpoint.Checkpoint,
 ) []checks.Result {
@@ -76,8 +77,10 @@ func withoutDiscarded(
 	if len(warnings) == 0 || c.Marking == nil || history == nil || len(history.Starts) == 0 {
 		return warnings
 	}
+
 	newestStart := time.UnixMilli(history.Starts[len(history.Starts)-1].At)
 	fromBeforeStart := pendingFor(time.Since(newestStart))
+	fromBeforeDiscard := pendingFor(time.Since(lastDiscard(history)) - clockDifference)
 
 	return slices.DeleteFunc(warnings, func(warning checks.Result) bool {
 		table, _ := router.ParseTableName(warning.Subject)
@@ -86,9 +89,26 @@ func withoutDiscarded(
 		// The checkpoint does not say which tables a permit or the skip of a topic applied to.
 		mayApply := func(s rulehistory.Skip) bool { return s.Topic != "" || strings.EqualFold(s.Table, warning.Subject) }
 		hasDiscarded := len(history.Permits) > 0 || slices.ContainsFunc(history.Skips, mayApply)
-		hasOlder := slices.ContainsFunc(fromBeforeStart, func(r checks.Result) bool { return r.Subject == warning.Subject })
-		return policy.Swept && hasDiscarded && !hasOlder
+
+		sameTable := func(r checks.Result) bool { return r.Subject == warning.Subject }
+		tooOld, tooNew := slices.ContainsFunc(fromBeforeStart, sameTable), !slices.ContainsFunc(fromBeforeDiscard, sameTable)
+		return policy.Swept && hasDiscarded && !tooOld && !tooNew
 	})
+}
+
+// clockDifference is how far the clocks of the relay and of check may differ.
+const clockDifference = time.Minute
+
+// lastDiscard returns the last time at which the operator may have discarded rows.
+func lastDiscard(history *rulehistory.History) time.Time {
+	var millis int64
+	for _, skip := range history.Skips {
+		millis = max(millis, skip.At)
+	}
+	for _, permit := range history.Permits {
+		millis = max(millis, permit.At)
+	}
+	return time.UnixMilli(millis)
 }
 
 // checkUnmatched returns the warnings about expired rows that no rule matches. stored may be nil.
@@ -155,7 +175,8 @@ func outlastingStep(kept servercheck.Retention, delay time.Duration) problem.Ste
 	return problem.Run(problem.Fix, shorten+" and "+remedy, statement)
 }
 
-// sweepMargin is how long after a long delay the sweeper has read a row back. Its rounds are up to an hour apart.
+// sweepMargin is the time that the sweeper usually needs, after a long delay has ended, to look for a row's record. Its
+// rounds are at most an hour apart, unless a slow round has deleted nothing.
 const sweepMargin = 2 * time.Hour
 
 // outlasts reports whether a topic still has a row's record when the sweeper looks for it.

@@ -17,6 +17,7 @@ import (
 func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 	t.Parallel()
 	const table, running, recent = "shop.outbox", 24 * time.Hour, time.Hour
+	discardedAt := time.Now().Add(-recent / 2)
 	skipTopic := func(c *checkpoint.Checkpoint) {
 		c.TopicSkips = []checkpoint.TopicSkip{{Topic: "junk", Through: new(gtid.Set)}}
 	}
@@ -24,7 +25,8 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 		return func(c *checkpoint.Checkpoint) { c.Skips = []checkpoint.Skip{{Position: "a:1#0", Table: table}} }
 	}
 	permit := func(c *checkpoint.Checkpoint) {
-		c.RuleHistory = rulehistory.WithPermit(c.RuleHistory, rulehistory.Permit{Transactions: new(gtid.Set)})
+		p := rulehistory.Permit{Transactions: new(gtid.Set), At: discardedAt.UnixMilli()}
+		c.RuleHistory = rulehistory.WithPermit(c.RuleHistory, p)
 	}
 
 	for name, c := range map[string]struct {
@@ -38,6 +40,8 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 		"nothing was discarded":         {func(*checkpoint.Checkpoint) {}, recent, true, true},
 		"a row of another table":        {skipRowOf("shop.other"), recent, true, true},
 		"a row predates the relay":      {skipTopic, 2 * running, true, true},
+		"a row is newer than the skip":  {skipTopic, recent / 4, true, true},
+		"a row is newer than a repair":  {permit, recent / 4, true, true},
 		"no sweeper compares the table": {skipTopic, recent, false, true},
 		"the cleanup has not run yet": {
 			func(c *checkpoint.Checkpoint) { skipTopic(c); c.Marking = nil }, recent, true, true,
@@ -51,9 +55,9 @@ func TestDiscardedRowsAreNotReportedAsLeftovers(t *testing.T) {
 		}
 		stored := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set), Marking: []byte("{}")}
 		stored.RuleHistory = history.Continue(t.Context(), stored, time.Now().Add(-running))
-		stored.Tables, stored.Time = []string{table}, time.Now()
+		stored.Tables, stored.Time = []string{table}, discardedAt
 		c.discard(stored)
-		stored.RuleHistory = history.Continue(t.Context(), stored, time.Now())
+		stored.RuleHistory = history.Continue(t.Context(), stored, discardedAt)
 
 		rules := outbox.Rules{{
 			Table:  binlog.TableName{Schema: "shop", Name: "outbox"},
