@@ -169,7 +169,7 @@ func (p *Proposal) askAboutAttempts(t *table, retried []string) {
 	}
 	answers = append(answers, Answer{"no row with that time is to be published", "--pending", undated})
 
-	text := t.step("does the old sender also set %s when an attempt fails?", date.Name)
+	text := t.step("does the existing publisher also set %s when an attempt fails?", date.Name)
 	if n := len(t.recorded.Stamped); n > 0 {
 		text += fmt.Sprintf(" It is set in %s without a record.", rowCount(n))
 	}
@@ -200,7 +200,7 @@ func (p *Proposal) pollAttempts(t *table) {
 		p.ask(t, "polling goes by the status, and not by --pending; make those rows pending before you start the relay")
 	case t.hasRows() && retried != t.readDate(date).unsent:
 		name := sqlname.Quote(date.Name)
-		t.warn("polling leaves out failed attempts that have set %s; once the old sender has stopped, run: "+
-			"UPDATE %s SET %s = DEFAULT WHERE %s", date.Name, t.quotedName(), name, retried)
+		t.warn("polling leaves out failed attempts that have set %s; once the existing publisher has stopped, "+
+			"run: UPDATE %s SET %s = DEFAULT WHERE %s", date.Name, t.quotedName(), name, retried)
 	}
 }

@@ -141,7 +141,7 @@ func (p *Proposal) adopt(t *table, proof Proof) {
 	p.Steps = slices.DeleteFunc(p.Steps, isSettled)
 	others := slices.DeleteFunc(t.notes, isSettled)
 
-	t.notes = []string{"Built from the old sender's recent records."}
+	t.notes = []string{"Built from the existing publisher's recent records."}
 	open := slices.DeleteFunc([]string{aboutTopic, aboutKey, aboutValue}, func(part string) bool {
 		return slices.Contains(proof.Proved, part)
 	})

@@ -29,10 +29,10 @@ func (p *Proposal) question(text string, answers ...Answer) {
 // askWhoDeletes asks for the start of a table whose sent rows are gone. A position repeats all that a worker sends
 // after init. A snapshot misses what the application deletes between the old sender's stop and the relay's start.
 func (p *Proposal) askWhoDeletes(t *table) {
-	p.question(t.step("the rows that the old sender has sent are gone; who deletes them?"),
-		Answer{"the old sender does, once it has sent them", "--set", "source.start=" + config.StartSnapshot},
+	p.question(t.step("the rows that the existing publisher has sent are no longer in the table; what deletes them?"),
+		Answer{"the publisher does, once it has sent them", "--set", "source.start=" + config.StartSnapshot},
 		Answer{
-			"something else does, whether they are sent or not (the relay then repeats what is sent from now on)",
+			"something else does, whether they are sent or not (events sent from now on will be duplicated)",
 			"--set", "source.start=" + p.Config.Source.Start,
 		})
 }

@@ -106,7 +106,7 @@ func (t *table) statusValues(c *event.Column) (v config.StatusValues, sure bool)
 	}
 	if takenOver(claimed) && claimed != "PROCESSING" {
 		t.rule.Poll.Processing = claimed
-		t.note("Rows that the old sender has left as %s are published too.", claimed)
+		t.note("Rows that the existing publisher has left as %s are published too.", claimed)
 	}
 	others := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(known))), func(s string) bool {
 		return s == v.Pending || s == v.Published || s == v.Failed || takenOver(s)

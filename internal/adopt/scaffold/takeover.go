@@ -91,7 +91,8 @@ func (p *Proposal) takeOver(backlogs []backlog) {
 	keepsUp := worked && allKnown
 	if selectable && (waiting || keepsUp) {
 		delete(p.notes, "source.start")
-		p.note("source.start", "The unsent rows are published first. Stop the old sender before you start the relay.")
+		p.note("source.start",
+			"The unsent rows are published first. Stop the existing publisher before you start the relay.")
 		p.Config.Source.Start = config.StartSnapshot
 	}
 	for i, b := range backlogs {
@@ -122,7 +123,7 @@ func (p *Proposal) countBacklog(
 	failed, err := t.count(ctx, c, b.failed, m)
 	b.noneFailed = failed == 0
 	if failed > 0 {
-		p.ask(t, "the old sender gave up on %s (%s), which the relay leaves out; to publish such rows, "+
+		p.ask(t, "the existing publisher gave up on %s (%s), which the relay leaves out; to publish such rows, "+
 			"make them pending before you start the relay", failed, b.failed)
 	}
 	return b, err
@@ -148,8 +149,8 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 		p.askWhoDeletes(t)
 	case b.rows == 0:
 		if b.marked || t.hasRecords {
-			t.warn("the relay will repeat what the old sender sends from now on; if rows stay in the table until they "+
-				"are sent, set source.start to snapshot, and snapshot.where to %q", b.toPublish())
+			t.warn("the relay will duplicate what the existing publisher sends from now on; if rows stay in the table "+
+				"until they are sent, set source.start to snapshot, and snapshot.where to %q", b.toPublish())
 		}
 	case b.known:
 		p.ask(t, "%s unsent (%s) would never be published; %s", b.rows, b.unsent, chooseRows)
@@ -161,7 +162,7 @@ func (p *Proposal) applyBacklog(t *table, b backlog) {
 		t.omittedRows = b.rows
 	}
 	if t.hasRecords && b.rows > 0 && !t.recorded.Gone && p.Config.Source.Start != config.StartSnapshot {
-		t.warn("without a snapshot, the relay will repeat all that the old sender sends from now on")
+		t.warn("without a snapshot, the relay will duplicate everything that the existing publisher sends from now on")
 	}
 	if b.assumed {
 		t.note("Rows whose %s is %s are taken to be sent, because new ones have %s.",
@@ -218,7 +219,7 @@ func (t *table) orderSnapshot() {
 		t.rule.Snapshot.OrderBy = order.Name
 	} else if t.autoIncrement == "" && t.hasKey() && t.hasRecords {
 		t.warn("the backlog is published in the order of the primary key; if that is random, set snapshot.order_by " +
-			"to a column that follows the inserts, or let the old sender finish its backlog")
+			"to a column that follows the inserts, or let the existing publisher finish its backlog")
 	}
 }
 
@@ -319,5 +320,5 @@ func (p *Proposal) warnOfRepeats(t *table) {
 // AdoptPartitioner sets the partitioner that the old sender's records prove.
 func (p *Proposal) AdoptPartitioner(name string) {
 	p.Config.Kafka.Partitioner = name
-	p.note("kafka.partitioner", "It puts each key into the partition that the old sender has used.")
+	p.note("kafka.partitioner", "It puts each key into the partition that the existing publisher has used.")
 }

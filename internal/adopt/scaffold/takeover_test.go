@@ -22,8 +22,8 @@ func TestADrainedTableGetsASnapshotOnlyIfItsRowsStay(t *testing.T) {
 		"a code":            {columns: "status int 0", sent: "2", where: "NOT (`status` = 2)"},
 		"a flag":            {columns: "sent int", sent: "1", where: "`sent` = 0"},
 		"no pending status": {columns: "status char", sent: "OK", where: "NOT (`status` = 'OK')", step: "is not known"},
-		"deleted rows":      {columns: "status char NEW", notice: "will repeat"},
-		"beside such rows":  {columns: "status char NEW", sent: "SENT", besideEmpty: true, notice: "will repeat"},
+		"deleted rows":      {columns: "status char NEW", notice: "will duplicate"},
+		"beside such rows":  {columns: "status char NEW", sent: "SENT", besideEmpty: true, notice: "will duplicate"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			outbox := outboxWith(c.columns).with(strings.Fields(c.columns)[0], strings.Fields(c.sent)...)
@@ -49,7 +49,7 @@ func TestADrainedTableGetsASnapshotOnlyIfItsRowsStay(t *testing.T) {
 func TestRowsWithAThirdCodeDoNotCostTheSnapshot(t *testing.T) {
 	for sent, want := range map[string]struct{ where, step, notice string }{
 		"2": {where: "NOT (`status` = 2)", step: "which the relay publishes first"},
-		"":  {step: "does not show which were sent", notice: "will repeat"},
+		"":  {step: "does not show which were sent", notice: "will duplicate"},
 	} {
 		outbox := outboxWith("status int 1").with("status", "2", "3")
 		p := propose(t, config.ModeBinlog, "", outbox)

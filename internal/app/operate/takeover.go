@@ -93,7 +93,7 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 		return nil, err
 	}
 	defer h.Close()
-	s.Progress.Begin("reading the old sender's records")
+	s.Progress.Begin("reading the existing publisher's records")
 	recent, err := watch.ReadRecent(ctx, h.Cluster(), s.Topics, takeover.FromRelay)
 	switch {
 	case err != nil:
@@ -101,7 +101,8 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 	case len(recent.Records) == 0 && recent.Skipped > 0:
 		return nil, errors.New("the recent records in these topics are all the relay's own; after a takeover, use verify")
 	case len(recent.Records) == 0:
-		return nil, errors.New("these topics have no records; correct --topics, or let the old sender publish some rows")
+		return nil, errors.New("these topics have no records; correct --topics, or let the existing publisher " +
+			"send some rows")
 	}
 	own := h.Own()
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip
@@ -208,7 +209,7 @@ func (s OldSender) items(
 			continue
 		case r == nil:
 			add(preflight.Failed, name, "nothing was compared: "+t.unpaired.Reason,
-				"name the old sender's topics with --topics, in full if ACLs may hide them; "+
+				"list the existing publisher's topics with --topics, in full if ACLs may hide them; "+
 					"if it changes the payload and sends no id, "+
 					`compare the records of "outbox-relay run --dry-run" yourself`)
 			continue
