@@ -126,7 +126,7 @@ func TestAuditWithoutReadHoldsDeletesBack(t *testing.T) {
 	s.run()
 	s.add("order", "kept")
 	s.awaitWarning(s.relay, "Read on that topic; published rows are not deleted in the meantime")
-	commandSays(t, s.relay, 1, "Read on that topic", "check")
+	commandSays(t, s.relay, 1, "lacks Read on this topic", "check")
 	commandSays(t, s.relay, 0, "Read for the audit", "config", "grants")
 	const count = "SELECT COUNT(*) FROM orders_outbox"
 	if sandbox.Within(3*time.Second, func() bool { return s.value(count) == "0" }) {
