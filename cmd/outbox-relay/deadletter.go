@@ -160,7 +160,7 @@ func (d *deadLetters) each(do func(context.Context, deadLetterQueue) error) erro
 				err = do(ctx, deadLetterQueue{q, one, cfg.Each(), running, topic, d.discardLine(one.Name, topic)})
 				q.Close()
 			}
-			errs = append(errs, setup.WithDeadLetterACLs(ctx, one, topic, err))
+			errs = append(errs, setup.WithDeadLetterACLs(ctx, one, topic, setup.ExplainUnusedTopic(one, topic, err)))
 		}
 	}
 	return errors.Join(errs...)

@@ -34,7 +34,8 @@ func (e usageError) Error() string { return e.err.Error() }
 // errReported ends a command with exit 1 that has said already what is wrong.
 var errReported = errors.New("reported")
 
-// message returns what the user reads when a command fails. Only configuration errors take several lines.
+// message returns what the user reads when a command fails. Only configuration errors and the commands
+// that grant ACLs take several lines, so that each command can be copied.
 func message(err error) string {
 	var faults *config.Faults
 	if errors.As(err, &faults) {
@@ -47,7 +48,17 @@ func message(err error) string {
 
 	// Joined errors have a line each, and several problems or sources can fail for one reason.
 	lines := slices.Compact(strings.Split(text, "\n"))
-	return quote.Terminal(problem.Join(lines...))
+	text, grants := setup.SplitGrants(problem.Join(lines...), err)
+	text = quote.Terminal(text)
+	if len(grants) == 0 {
+		return text
+	}
+
+	lines = []string{text + "; as a Kafka administrator, run:"}
+	for _, grant := range grants {
+		lines = append(lines, "  "+quote.Terminal(grant.Command))
+	}
+	return strings.Join(lines, "\n")
 }
 
 func exitCode(err error) int {

@@ -2,13 +2,18 @@ package setup
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/IBM/sarama"
+
 	"outbox-relay/config"
 	"outbox-relay/internal/cleanup/mark"
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/table/poll"
 	"outbox-relay/relay"
@@ -81,6 +86,17 @@ func FindDeadLetterTopics(ctx context.Context, cfg *config.Config) ([]string, er
 		topics = []string{cfg.Poison.Topic}
 	}
 	return topics, nil
+}
+
+// ExplainUnusedTopic returns err, which comes from reading a dead-letter topic. If the topic is missing or denied, and
+// no policy writes to it, the result says so first, because the user probably needs neither the topic nor its ACLs.
+func ExplainUnusedTopic(cfg *config.Config, topic string, err error) error {
+	unavailable := permission.Lacked(err) || errors.Is(err, sarama.ErrUnknownTopicOrPartition)
+	if !unavailable || slices.Contains(DeadLetterTopics(cfg), topic) {
+		return err
+	}
+	return fmt.Errorf(`poison.policy does not send rows to topic %s, so there are no dead letters in it unless `+
+		`"skip --dead-letter" or an earlier configuration has written some; %w`, topic, err)
 }
 
 // UsedPoisonTopics returns the topics of the dead_letter policies, and those of the others that exist.

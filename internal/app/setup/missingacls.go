@@ -51,6 +51,20 @@ func WithDeadLetterACLs(ctx context.Context, cfg *config.Config, topic string, e
 	return problem.Wrap(err, grants...)
 }
 
+// SplitGrants separates the text of err from the steps that grant the missing ACLs, if Kafka has denied a request and
+// err has no other steps. Otherwise it returns text unchanged.
+func SplitGrants(text string, err error) (rest string, grants problem.Steps) {
+	steps := problem.From("", err).Steps
+
+	// The broad step is "outbox-relay check --acls", which would need the flags of the failed command.
+	grants = slices.DeleteFunc(slices.Clone(steps), func(s problem.Step) bool { return s.Broad })
+	isOther := func(s problem.Step) bool { return s.Command == "" || strings.HasPrefix(s.Command, "outbox-relay ") }
+	if !permission.Lacked(err) || len(grants) == 0 || slices.ContainsFunc(grants, isOther) {
+		return text, nil
+	}
+	return strings.ReplaceAll(text, "; "+steps.Line(), ""), grants
+}
+
 // missingACLs asks a broker about writing to topics, and about reading them in a group unless that is empty. After an
 // error, nothing is known to be denied.
 func missingACLs(
