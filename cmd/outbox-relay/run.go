@@ -224,7 +224,7 @@ func (r advisingRunner) Run(ctx context.Context) error {
 	return completeHint(r.Runner.Run(ctx), r.flags)
 }
 
-// journaled lets the HTTP server report the repairs of a source to its journal.
+// journaled lets the HTTP server report the repairs and dismissals of a source to its journal.
 type journaled struct {
 	*fleet.Member
 
@@ -232,6 +232,14 @@ type journaled struct {
 }
 
 func (j journaled) BeginRepair(id string) func(*report.Repair) { return j.journal.BeginRepair(id) }
+
+func (j journaled) Dismiss(ctx context.Context, id string) (string, error) {
+	outcome, err := j.Member.Dismiss(ctx, id)
+	if err == nil {
+		j.journal.Dismissed(id)
+	}
+	return outcome, err
+}
 
 // sourceLog adds the name of a source to the log, if the configuration has several.
 func sourceLog(cfg, one *config.Config, log *slog.Logger) *slog.Logger {

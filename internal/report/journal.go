@@ -44,6 +44,7 @@ type incident struct {
 	absentSince time.Time // zero unless the problem seems to be resolved
 	ofActive    bool      // it was last listed by the active instance
 	repairing   bool      // fix is working on it
+	dismissed   bool      // an operator has dismissed it under its present id
 }
 
 // Repair is the result of the work of fix on one problem.
@@ -103,6 +104,21 @@ func (j *Journal) BeginRepair(id string) (end func(*Repair)) {
 	}
 }
 
+// Dismissed notes that the problem with that id has been dismissed, so that its end does not look like a repair.
+func (j *Journal) Dismissed(id string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+
+	// fix also dismisses problems, but only after it has dealt with their rows.
+	if in := j.find(func(in *incident) bool { return in.ID == id }); in != nil && !j.duringRepair() {
+		in.dismissed = true
+	}
+}
+
+func (j *Journal) duringRepair() bool {
+	return j.find(func(in *incident) bool { return in.repairing }) != nil
+}
+
 // update logs what has changed since the previous call. mu is held.
 func (j *Journal) update() {
 	st := j.status()
@@ -128,9 +144,8 @@ func (j *Journal) noteListed(p problem.Problem, list []problem.Problem, active b
 	}
 
 	aboutMissingRows := problem.TraitsOf(p.Code).Lack != 0 && !p.Blocks
-	duringRepair := j.find(func(in *incident) bool { return in.repairing }) != nil
 	switch {
-	case in != nil && in.repairing, in == nil && duringRepair && aboutMissingRows:
+	case in != nil && in.repairing, in == nil && j.duringRepair() && aboutMissingRows:
 		return
 	case in == nil:
 		in = &incident{Problem: p, opened: time.Now()}
@@ -138,7 +153,7 @@ func (j *Journal) noteListed(p problem.Problem, list []problem.Problem, active b
 		j.log.Warn("problem opened", append(in.attrs(), "what", p.What, "next", seeStatus)...)
 	case in.ID != p.ID || in.Code != p.Code:
 		previous := in.ID
-		in.Problem = p
+		in.Problem, in.dismissed = p, false
 		j.log.Warn("problem changed", append(in.attrs(), "previous", previous, "what", p.What, "next", seeStatus)...)
 	}
 	in.Problem, in.ofActive, in.absentSince = p, active, time.Time{}
@@ -160,6 +175,8 @@ func (j *Journal) noteUnlisted(in *incident, st *relay.Status, list []problem.Pr
 		j.forget(in)
 		j.log.Info("no longer following a problem, because another instance is active now",
 			"problem", in.ID, "code", string(in.Code))
+	case in.dismissed:
+		j.resolve(in, "dismissed", true)
 	default:
 		j.resolve(in)
 	}

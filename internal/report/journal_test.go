@@ -61,6 +61,20 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			"problem opened problem=c code=kafka_unavailable\n" + stallOpened +
 				"problem resolved problem=c code=kafka_unavailable\n",
 		},
+		"an operator dismisses a problem": {
+			func(s *story) { s.publishes(skipped); s.journal.Dismissed("b"); s.publishes() },
+			skippedOpened + "problem resolved problem=b code=rows_skipped dismissed=true\n",
+		},
+		"fix dismisses a problem beside the one that it repairs": {
+			func(s *story) {
+				s.publishes(skipped, pending)
+				s.journal.BeginRepair("d")
+				s.journal.Dismissed("b")
+				s.publishes(pending)
+			},
+			skippedOpened + "problem opened problem=d code=rows_pending\nrepair started problem=d code=rows_pending\n" +
+				"problem resolved problem=b code=rows_skipped\n",
+		},
 		"a problem gains rows": {
 			func(s *story) { s.publishes(skipped); s.publishes(listed("grown", problem.RowsSkipped)) },
 			skippedOpened + "problem changed problem=grown code=rows_skipped previous=b\n",
