@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"outbox-relay/binlog"
@@ -120,10 +122,15 @@ func (p *prober) storesOnSource() bool {
 }
 
 func (p *prober) logInToSource(ctx context.Context) error {
-	if err := setup.OnSource(ctx, p.cfg, func(*binlog.Conn, binlog.Login) error { return nil }); err != nil {
-		return problem.Coded{Code: problem.MySQLUnavailable, Err: err}
+	err := setup.OnSource(ctx, p.cfg, func(*binlog.Conn, binlog.Login) error { return nil })
+	if err == nil {
+		return nil
 	}
-	return nil
+
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // err says only "context deadline exceeded"
+		err = fmt.Errorf("MySQL at %s does not answer in time", strings.Join(p.cfg.Source.Addresses, ", "))
+	}
+	return problem.Coded{Code: problem.MySQLUnavailable, Err: err}
 }
 
 // logIn tries the source and Schema Registry, to which no connection is kept.

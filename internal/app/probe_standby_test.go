@@ -1,9 +1,11 @@
 package app
 
 import (
+	"context"
 	"strings"
 	"testing"
 
+	"outbox-relay/config"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay"
 	"outbox-relay/relay/preflight"
@@ -35,5 +37,18 @@ func TestAFailedCheckIsDescribedWithItsCommands(t *testing.T) {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q lacks %q", got, want)
 		}
+	}
+}
+
+func TestAStandbySaysWhichServerHasTimedOut(t *testing.T) {
+	t.Parallel()
+	expired, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	p := &prober{cfg: &config.Config{}}
+	p.cfg.Source.Addresses = []string{"127.0.0.1:1"}
+
+	const want = "MySQL at 127.0.0.1:1 does not answer in time"
+	if err := p.logInToSource(expired); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }
