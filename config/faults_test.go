@@ -145,7 +145,7 @@ func TestFaults(t *testing.T) {
 		{"SASL user alone", "kafka: {brokers: ['k1:9092'], sasl: {user: a}}", nil, nil,
 			[]string{"kafka.sasl: has a user or password but no mechanism (line 3) - set kafka.sasl.mechanism"}},
 		{"SASL without password", "kafka: {brokers: ['k1:9092'], sasl: {mechanism: plain, user: a}}", nil, nil,
-			[]string{"kafka.sasl.password: missing (line 3) - set password, password_file or password_command; " +
+			[]string{"kafka.sasl.password: missing (line 3) - set kafka.sasl.password, password_file or password_command; " +
 				"with oauthbearer, the password is the token"}},
 		{"SASL without user", "kafka: {brokers: ['k1:9092'], sasl: {mechanism: plain, password: a}}", nil, nil,
 			[]string{"kafka.sasl.user: missing (line 3) - the mechanism plain needs a user"}},

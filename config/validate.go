@@ -113,7 +113,7 @@ func (c *collector) kafka(k *Kafka) {
 	case m == MechanismMSKIAM, m == mechanismGSSAPI:
 	case k.SASL.Password.Empty():
 		c.missing("kafka.sasl.password",
-			"set password, password_file or password_command; with oauthbearer, the password is the token")
+			"set kafka.sasl.password, password_file or password_command; with oauthbearer, the password is the token")
 	case k.SASL.User == "" && m != "oauthbearer":
 		c.missing("kafka.sasl.user", "the mechanism "+m+" needs a user")
 	}

@@ -87,6 +87,10 @@ func TestAFirstMistakeLeadsToTheNextStep(t *testing.T) {
 			"a pasted command without its variable", "", "check a.b" + servers + " --set kafka.sasl.mechanism=plain " +
 				`--set kafka.sasl.user=u --set kafka.sasl.password="$KAFKA_SASL_PASSWORD"`, 78, "export KAFKA_SASL_PASSWORD",
 		},
+		{
+			"no SASL password", "", "check a.b" + servers + " --set kafka.sasl.mechanism=plain --set kafka.sasl.user=u",
+			78, "export OUTBOX_RELAY__KAFKA__SASL__PASSWORD",
+		},
 		{"no server", "", "run a.b", 78, "pass --mysql mysql://USER@HOST"},
 		{"no brokers, beside another relay's file", valid, "run a.b --mysql mysql://u@127.0.0.1:1", 78, "pass --brokers"},
 		{"no start position", "", "run a.b" + servers, 78, "--set source.start=snapshot"},

@@ -110,6 +110,8 @@ func (a *cli) referToFlags(err error) error {
 			f.Hint = "name the outbox table, as in " + a.command.CommandPath() + " shop.outbox_events --mysql ..."
 		case f.Path == "kafka.sasl.password" && slices.Contains(a.sets, f.Path+"="): // pasted from status
 			f.Hint = "export KAFKA_SASL_PASSWORD, and run the command again"
+		case f.Path == "kafka.sasl.password" && faults.File == noFile:
+			f.Hint = "export " + config.EnvPrefix + "KAFKA__SASL__PASSWORD, or pass --set kafka.sasl.password_file=FILE"
 		case notGiven && f.Path == "" && !slices.Contains([]string{"run", "check", "status"}, a.command.Name()):
 			f.Hint += `; if your relay runs without a file, "outbox-relay status" prints commands with its settings`
 		case notGiven && f.Path == "kafka.brokers":
