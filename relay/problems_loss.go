@@ -213,8 +213,8 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 		}
 	}
 	if !losses.dismiss(id) {
-		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; the id changes when the problem "+
-			"gains rows, so see outbox-relay status", id)
+		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; a halt, a stall or an outage "+
+			"cannot be dismissed, and an id changes when its problem gains rows, so see outbox-relay status", id)
 	}
 	r.saveSoon()
 	for {

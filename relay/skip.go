@@ -96,7 +96,7 @@ func (p skipPlan) kind() problem.Kind {
 func planSkip(h *HaltError) skipPlan {
 	row := func(position, table, id string) skipPlan {
 		skip := &checkpoint.Skip{Position: position, Table: table, ID: []byte(id), CommitMicros: h.commitMicros}
-		return skipPlan{position: position, effect: "drop only this row", row: skip}
+		return skipPlan{position: position, effect: "permanently discard only this row", row: skip}
 	}
 	var (
 		source  *binlog.SourceError
@@ -126,10 +126,10 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 		plan.effect = "remove these GTIDs from the checkpoint and publish whatever this server has under them"
 	case e.Missing != nil && !e.Missing.IsEmpty():
 		plan.position, plan.add = e.Missing.String(), e.Missing
-		plan.effect = "drop the outbox rows of these transactions"
+		plan.effect = "discard the outbox rows of these transactions"
 	case e.At != "":
 		plan.position = e.At
-		plan.effect = "drop the outbox rows of the transactions that have no GTID"
+		plan.effect = "discard the outbox rows of the transactions that have no GTID"
 	default:
 		set, err := gtid.ParseSet(e.GTID)                     // two GTIDs for an XA transaction
 		if one, notOne := gtid.Parse(e.GTID); notOne == nil { // as a set, "0-1-42" would include all before it
@@ -140,7 +140,7 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 			return skipPlan{}
 		}
 		return skipPlan{
-			position: e.GTID, effect: "drop the outbox rows of this transaction", add: set,
+			position: e.GTID, effect: "discard the outbox rows of this transaction", add: set,
 			forgetColumns: !slices.Contains(dmlReasons, e.Reason),
 		}
 	}

@@ -373,7 +373,7 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		holds(t, c.last(), []string{"outbox-relay: halted at transaction ", ": row ", " of " + db +
 			".o can never be published (null_key): tables[0].key: column aggregate_id: the key column is NULL",
 			"; set tables[0].null_key to allow (such rows are not ordered), or give the column a fallback ",
-			", and reload; to drop only this row", ", run: outbox-relay skip "})
+			", and reload; to permanently discard only this row", ", run: outbox-relay skip "})
 	})
 
 	t.Run("unknown topic", func(t *testing.T) {
@@ -382,8 +382,9 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		c := s.start("run")
 		s.awaitReadyz(c, 200, "active")
 		mysqlExec(t, m, insert)
-		sentence := "topic " + topic + " does not exist; create it with: kafka-topics.sh --bootstrap-server " +
-			k.Addrs()[0] + " --create --topic " + topic + " --partitions 6 --replication-factor 1"
+		sentence := "topic " + topic + " does not exist; if the topic's name is correct, create it with: " +
+			"kafka-topics.sh --bootstrap-server " + k.Addrs()[0] +
+			" --create --topic " + topic + " --partitions 6 --replication-factor 1"
 		s.awaitReadyz(c, 503, sentence)
 		c.awaitLog("code=topic_stalled topic=" + topic)
 		c.awaitLog("topic " + topic + ` does not exist"`) // the log leaves the steps to status

@@ -36,7 +36,10 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		} else if i := slices.IndexFunc(p.Steps, publishes); i >= 0 && p.fixCanPublishRow() {
 			p.Steps[i].ByHand = true // fix takes its place
 		}
-		if step, ok := p.FixRow(complete); ok {
+		if step, ok := p.FixRow(complete); ok && p.hasWrongValue() {
+			step.Text = "correct the row in its table, and run"
+			p.Steps = slices.Concat(Steps{step}, p.Steps.After("or, if your application writes such rows on purpose, "))
+		} else if ok {
 			p.Steps = p.Steps.beforeGivingUp(step)
 		}
 	case p.Code == TopicStalled && skips && p.Countable:
@@ -78,6 +81,13 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 }
 
 func publishes(s Step) bool { return s.Kind == Publish }
+
+// hasWrongValue reports whether a poison row has a value that the application has most likely written by mistake.
+// Correcting such a row is a better first step than changing the rules so that they accept it.
+func (p Problem) hasWrongValue() bool {
+	reasons := []string{"null_key", "null_value", "null_topic", "null_in_template", "invalid_topic", "invalid_headers"}
+	return slices.Contains(reasons, p.Reason) && p.Steps[0].Kind == Fix && !p.Steps.Has(Publish)
+}
 
 // fixCanPublishRow reports whether fix can resolve a halt by publishing the row from its table. fix needs the row's id
 // to find the row. If the relay has halted because too many keys are parked, the row is valid and fix cannot help.

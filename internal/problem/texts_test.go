@@ -132,3 +132,23 @@ func TestAHaltAtTooManyParkedKeysShowsItsRemedyFirst(t *testing.T) {
 		t.Errorf("the screen shows %q, want %q", shown, want)
 	}
 }
+
+func TestAWrongValueIsCorrectedBeforeTheRulesAreChanged(t *testing.T) {
+	t.Parallel()
+	const correctRow, changeRules = "outbox-relay fix id", "change"
+	for reason, first := range map[string]string{
+		"null_key": correctRow, "null_value": correctRow, "null_topic": correctRow, "null_in_template": correctRow,
+		"invalid_topic": correctRow, "invalid_headers": correctRow,
+		"unmatched": changeRules, "row_too_large": changeRules, "too_large": changeRules,
+	} {
+		p := problem.Problem{ID: "id", Code: problem.PoisonRow, Reason: reason, Steps: problem.Steps{
+			problem.Run(problem.Fix, "run", changeRules), problem.Run(problem.GiveUp, "run", "skip"),
+		}}
+		p.Rows.FirstIDs = []string{"2"}
+
+		shown := p.WithFix(func(command string) string { return command }).Steps.Shown()
+		if len(shown) != 3 || shown[0].Command != first || strings.HasPrefix(shown[0].Text, "or") {
+			t.Errorf("%s: the screen shows %s", reason, shown.Line())
+		}
+	}
+}

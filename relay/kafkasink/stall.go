@@ -51,6 +51,7 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 	}
 	switch stall.Reason {
 	case kafka.StallMissing:
+		create.Text = "if the topic's name is correct, create it with" // nobody would read a misspelled topic
 		if o.CreateTopics.ByBroker && !o.CreateTopics.Enabled {
 			return stalled("does not exist and the broker has not created it (auto.create.topics.enable)", create)
 		}

@@ -27,7 +27,7 @@ func (in *incident) sayCount(count *badrows.Count, first int, trouble string) {
 	}
 	in.say("%s %s:", total, trouble)
 	in.sayRows("corrected", rows.In(badrows.Corrected, badrows.Sent))
-	in.sayRows("still bad", rows.In(badrows.StillBad))
+	in.sayRows("not corrected", rows.In(badrows.StillBad))
 	in.sayRows("deleted", rows.In(badrows.Gone))
 }
 

@@ -28,7 +28,7 @@ func (in *incident) fixStall(ctx context.Context) error {
 	case !in.topicSkippable(), in.status.Snapshot != nil:
 		return in.needsOperator()
 	case !in.named():
-		return staysOpen("fix cannot tell whether the topic or the rows need to be corrected", in.problem.Steps.Shown()...)
+		return staysOpen("fix works on a stalled topic only if you give it the problem's id", in.problem.Steps.Shown()...)
 	case in.status.Halt != nil && !in.haltAwaitsStall(), !in.status.PausedSince.IsZero():
 		return staysOpen("the relay cannot reread the waiting rows while it is halted or paused",
 			in.againAfter("resolve the halt or resume the relay first")...)

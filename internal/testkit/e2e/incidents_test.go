@@ -63,7 +63,7 @@ func (s *incidentSite) end(code problem.Code, givingUp string) {
 	s.exec("UPDATE events SET typo = '', v = 'corrected', h = NULL WHERE n % 2 = 0 AND n % 20 <> 10")
 
 	began := time.Now()
-	s.fix(exitOpen, "still bad", id, "--yes")
+	s.fix(exitOpen, "not corrected, in ", id, "--yes")
 	s.fix(0, "is resolved", shownCommand(s.t, onlyProblem(s.t, s.relay, code), givingUp)[1:]...)
 	s.t.Logf("%s has ended in %v", code, time.Since(began))
 

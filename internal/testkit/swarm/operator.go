@@ -328,7 +328,7 @@ var (
 	printedSQL     = regexp.MustCompile(`SET (?:PERSIST|GLOBAL) \w+ = '?\w+'?`)
 	printedColumns = regexp.MustCompile(`--assume-columns '([^']*)'`)
 	// warnsOfRows matches a halt that says that rows may be left out.
-	warnsOfRows = regexp.MustCompile(`drop the outbox rows|unread rows|possible loss|outbox-relay verify|still in the`)
+	warnsOfRows = regexp.MustCompile(`discard the outbox rows|unread rows|possible loss|outbox-relay verify|still in the`)
 )
 
 // follow does what a halt says, and reports whether it says anything that can be done.
