@@ -96,7 +96,7 @@ func (p skipPlan) kind() problem.Kind {
 func planSkip(h *HaltError) skipPlan {
 	row := func(position, table, id string) skipPlan {
 		skip := &checkpoint.Skip{Position: position, Table: table, ID: []byte(id), CommitMicros: h.commitMicros}
-		return skipPlan{position: position, effect: "permanently discard only this row", row: skip}
+		return skipPlan{position: position, effect: "discard only this row", row: skip}
 	}
 	var (
 		source  *binlog.SourceError

@@ -34,8 +34,8 @@ func (e usageError) Error() string { return e.err.Error() }
 // errReported ends a command with exit 1 that has said already what is wrong.
 var errReported = errors.New("reported")
 
-// message returns what the user reads when a command fails. Only configuration errors and the commands
-// that grant ACLs take several lines, so that each command can be copied.
+// message returns what the user reads when a command fails. Only configuration errors and the commands that grant
+// ACLs take several lines, so that each command can be copied.
 func message(err error) string {
 	var faults *config.Faults
 	if errors.As(err, &faults) {

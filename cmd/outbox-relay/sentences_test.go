@@ -373,7 +373,7 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 		holds(t, c.last(), []string{"outbox-relay: halted at transaction ", ": row ", " of " + db +
 			".o can never be published (null_key): tables[0].key: column aggregate_id: the key column is NULL",
 			"; set tables[0].null_key to allow (such rows are not ordered), or give the column a fallback ",
-			", and reload; to permanently discard only this row", ", run: outbox-relay skip "})
+			", and reload; to discard only this row", ", run: outbox-relay skip "})
 	})
 
 	t.Run("unknown topic", func(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 // giveUpRow implements --give-up at a poison row. As with --all, a row that was corrected is published instead.
 func (c *corrections) giveUpRow(ctx context.Context) error {
 	halt := *c.status.Halt
-	plan := halt.Effect
+	plan := "permanently " + halt.Effect // unlike skip, fix does not leave the row listed for a later repair
 
 	corrected, err := c.isCorrected(ctx, &halt)
 	switch {

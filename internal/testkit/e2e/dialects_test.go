@@ -37,7 +37,7 @@ func snapshotSkipAndFailOver(t *testing.T, s *e2e.Site) {
 	expectCommand(t, active, 0, "columns fit the rules", "check")
 
 	insert(t, s, goodRow("before"), poisonRow("skipped"))
-	expectCommand(t, active, 0, "permanently discard only this row", awaitPrintedSkip(t, active, "poison")...)
+	expectCommand(t, active, 0, "discard only this row", awaitPrintedSkip(t, active, "poison")...)
 	sandbox.Require(t, s.ExecMany(testContext(t), "DELETE FROM orders_outbox WHERE aggregate_id = 'skipped'"))
 	waitAllSaved(t, s, active)
 

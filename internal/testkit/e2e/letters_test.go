@@ -553,7 +553,7 @@ func TestEveryKindOfPoisonHaltsAndGoesOn(t *testing.T) {
 		for _, part := range []string{
 			"halted at transaction ", l.site.Database() + ".letters_outbox", fmt.Sprintf("row %d of", row.id), "(" + bad.reason + ")", bad.sentence,
 			poisonRemedies[bad.reason],
-			"; to permanently discard only this row and list it as skipped (or, with --dead-letter, send it to poison.topic), " +
+			"; to discard only this row and list it as skipped (or, with --dead-letter, send it to poison.topic), " +
 				"run: outbox-relay skip ",
 		} {
 			if !strings.Contains(st.Halted, part) {

@@ -72,7 +72,7 @@ func TestSkipKeepsTheRestOfTheTransaction(t *testing.T) {
 			expectCommand(t, r, 1, "halted", "resume")
 			transaction, _, _ := strings.Cut(first[1], "#")
 			expectCommand(t, r, 1, "not the halted position", "skip", transaction)
-			expectCommand(t, r, 0, "permanently discard only this row", first...)
+			expectCommand(t, r, 0, "discard only this row", first...)
 			second := awaitPrintedSkip(t, r, "poison")
 			expectCommand(t, r, 1, "not the halted position", first...)
 			expectCommand(t, r, 0, "dead-letter topic", append(second, "--dead-letter")...)
