@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -19,7 +20,7 @@ var (
 
 // printQuestions prints each answer as a whole command, on a line of its own.
 func (a *cli) printQuestions(p operate.Proposed) {
-	command, hidden := repeatedInit(a.command.Flags())
+	command, hidden := a.repeatedInit()
 	for _, q := range p.Questions {
 		printWrapped(a.err, "not ready: "+q.Text)
 		for _, answer := range q.Answers {
@@ -37,7 +38,8 @@ func (a *cli) printQuestions(p operate.Proposed) {
 }
 
 // repeatedInit returns the present command without its secrets, and the environment variables that must have those.
-func repeatedInit(flags *pflag.FlagSet) (command string, variables []string) {
+func (a *cli) repeatedInit() (command string, variables []string) {
+	flags := a.command.Flags()
 	words := []string{"outbox-relay init"}
 	for _, table := range flags.Args() {
 		words = append(words, quote.Shell(table))
@@ -49,6 +51,10 @@ func repeatedInit(flags *pflag.FlagSet) (command string, variables []string) {
 			values = list.GetSlice()
 		}
 		for _, value := range values {
+			if f.Name == "set" && slices.Contains(a.serverSettings(), value) { // the user typed --mysql or --brokers
+				continue
+			}
+
 			word, variable := withoutSecret(f.Name, value)
 			if word == f.NoOptDefVal {
 				words = append(words, "--"+f.Name)

@@ -1,6 +1,9 @@
 package main
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestARepeatedCommandShowsNoSecret(t *testing.T) {
 	for _, c := range []struct{ flag, value, word, variable string }{
@@ -18,6 +21,30 @@ func TestARepeatedCommandShowsNoSecret(t *testing.T) {
 	} {
 		if word, variable := withoutSecret(c.flag, c.value); word != c.word || variable != c.variable {
 			t.Errorf("--%s %s: got %s and %q", c.flag, c.value, word, variable)
+		}
+	}
+}
+
+func TestInitRepeatsOnlyTheFlagsThatWereTyped(t *testing.T) {
+	t.Parallel()
+	for _, flags := range []string{
+		"--mysql=mysql://u@db",
+		"--brokers=k:9092 --mysql=mysql://u@db --set=source.mode=poll",
+		"--mysql=mysql://u@db --set=kafka.brokers=k:9092",
+	} {
+		a := &cli{}
+		root := a.rootCommand()
+		command, args, err := root.Find(strings.Fields("init a.b " + flags))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := command.ParseFlags(args); err != nil {
+			t.Fatal(err)
+		}
+		root.PersistentPreRun(command, nil)
+
+		if got, variables := a.repeatedInit(); got != "outbox-relay init a.b "+flags || len(variables) > 0 {
+			t.Errorf("%s is repeated as %s, with the variables %v", flags, got, variables)
 		}
 	}
 }

@@ -49,13 +49,17 @@ func (a *cli) tableArgs(c *cobra.Command, args []string) error {
 }
 
 // expandServerFlags turns --mysql and --brokers into settings. An explicit --set comes later, and so it wins.
-func (a *cli) expandServerFlags() {
-	if a.brokers != "" {
-		a.sets = slices.Insert(a.sets, 0, "kafka.brokers="+a.brokers)
-	}
+func (a *cli) expandServerFlags() { a.sets = append(a.serverSettings(), a.sets...) }
+
+// serverSettings returns the settings that --mysql and --brokers stand for.
+func (a *cli) serverSettings() (sets []string) {
 	if a.mysql != "" {
-		a.sets = slices.Insert(a.sets, 0, "source.address="+a.mysql)
+		sets = append(sets, "source.address="+a.mysql)
 	}
+	if a.brokers != "" {
+		sets = append(sets, "kafka.brokers="+a.brokers)
+	}
+	return sets
 }
 
 // namesFile reports whether the configuration file was chosen explicitly.
