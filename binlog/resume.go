@@ -404,7 +404,7 @@ func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 			"the missing transactions are %s",
 			s.Address, gap),
 		Unread: &loss.Loss{Reason: loss.Purged,
-			Detail: fmt.Sprintf("the server at %s purged %s before the relay had read them", s.Address, gap)},
+			Detail: fmt.Sprintf("the server at %s purged %s, which the relay had not read", s.Address, gap)},
 	}
 	steps := append(gapRemedy(textArchive, gap), stepsGapTables...)
 	if files != "" {
