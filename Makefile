@@ -250,13 +250,14 @@ fuzz: ## Run each fuzz target for a while [FUZZTIME=20s]
 ##@ Long runs
 
 .PHONY: crash
-crash: ## Kill the relay at random under load [KILLS=200 SEED=1 DELIVERY=exactly-once PAUSES=20]
-	$(CAMPAIGN) crash -kills $(or $(KILLS),200) -seed $(SEED) -delivery $(DELIVERY) -pauses $(or $(PAUSES),0)
+crash: ## Kill the relay at random under load [KILLS=200 SEED=1 DELIVERY=exactly-once PAUSES=20 DISTANCE=10ms]
+	$(CAMPAIGN) crash -kills $(or $(KILLS),200) -seed $(SEED) -delivery $(DELIVERY) -pauses $(or $(PAUSES),0) \
+	  -distance $(or $(DISTANCE),0)
 
 .PHONY: chaos
-chaos: ## Inject random faults everywhere, on three brokers [MINUTES=30 SEED=1 DELIVERY=exactly-once STANDBY=1 AUDIT=1]
+chaos: ## Inject random faults everywhere [MINUTES=30 SEED=1 DELIVERY=exactly-once STANDBY=1 AUDIT=1 DISTANCE=10ms]
 	$(CAMPAIGN) chaos -minutes $(or $(MINUTES),30) -seed $(SEED) -delivery $(DELIVERY) $(if $(STANDBY),-standby) \
-	  $(if $(AUDIT),-audit)
+	  $(if $(AUDIT),-audit) -distance $(or $(DISTANCE),0)
 
 .PHONY: failover
 failover: ## Move the MySQL primary, planned and by kill -9 [PROMOTIONS=50 SEED=1 MYSQL=8.0 READ_FROM=any]

@@ -38,6 +38,8 @@ type ChaosOptions struct {
 	// Audit turns the audit on, with rows that could mislead it, and reloads of the rules among the faults. It also
 	// turns the delayed delete on, truncates a table, and in the end replaces MySQL by a replica.
 	Audit bool
+	// Distance is the round trip between the relay and every broker. A fault that slows a link adds to it.
+	Distance time.Duration
 	// Only are the names of the faults to choose from; empty means all.
 	Only []string
 	// Progress gets a line for each round.
@@ -78,6 +80,9 @@ type chaosCount struct{ made, refused int }
 func Chaos(ctx context.Context, o ChaosOptions) (*ChaosResult, error) {
 	r, err := newChaos(o)
 	if err != nil {
+		return nil, err
+	}
+	if err := setDistance(o.Kafka, o.Distance); err != nil {
 		return nil, err
 	}
 	if r.source, err = sandbox.NewProxy(o.MySQL.Addr()); err != nil {

@@ -235,7 +235,10 @@ func linksFor(from, to time.Duration, do, undo func(*sandbox.Proxy)) func(contex
 
 func linksSlow(ctx context.Context, r *chaosRun, random *rand.Rand) error {
 	delay := within(random, 5*time.Millisecond, 400*time.Millisecond)
-	return linksFor(2*time.Second, 8*time.Second, func(p *sandbox.Proxy) { p.Delay(delay) }, func(p *sandbox.Proxy) { p.Delay(0) })(ctx, r, random)
+	oneWay := r.o.Distance / 2
+	slow := func(p *sandbox.Proxy) { p.Delay(oneWay + delay) }
+	restore := func(p *sandbox.Proxy) { p.Delay(oneWay) }
+	return linksFor(2*time.Second, 8*time.Second, slow, restore)(ctx, r, random)
 }
 
 // answersLost has brokers take requests and nobody hear of it, again and again.

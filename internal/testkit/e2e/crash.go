@@ -30,6 +30,8 @@ type CrashOptions struct {
 	// Pauses is how many of the relays are frozen for longer than the transaction time-out, go on, and are killed
 	// later. Only with ExactlyOnce; the cluster has to be [ExactlyOnceKafka].
 	Pauses int
+	// Distance is the round trip between the relay and every broker. Unless it is zero, the brokers need proxies.
+	Distance time.Duration
 	// Progress gets a line now and then.
 	Progress Progress
 }
@@ -46,6 +48,10 @@ var ExactlyOnceKafka = sandbox.KafkaOptions{
 // Crash kills the relay with SIGKILL at random moments under load, starts it again at once each time, and judges the
 // whole. The same seed gives the same moments, as far as time can be had twice.
 func Crash(ctx context.Context, o CrashOptions) (*Outcome, error) {
+	if err := setDistance(o.Kafka, o.Distance); err != nil {
+		return nil, err
+	}
+
 	site := SiteOptions{MySQL: o.MySQL, Kafka: o.Kafka, Label: "crash", ExactlyOnce: o.ExactlyOnce}
 	if o.Pauses > 0 {
 		site.TransactionTimeout = crashTimeout

@@ -73,6 +73,7 @@ func run(ctx context.Context, args []string) error {
 	audit := flags.Bool("audit", false, "turn the audit on, and fail on a false alarm (chaos)")
 	store := flags.String("store", "mysql", "where the checkpoint is: mysql or kafka (handover)")
 	mysqlStore := flags.Bool("mysql-store", false, "keep the checkpoint on the source (chaos)")
+	distance := flags.Duration("distance", 0, "round trip between the relay and every broker, such as 10ms (crash, chaos)")
 	rate := flags.Int("rate", 600, "transactions per second")
 	rows := flags.Int("max-rows", 1, "outbox rows of a transaction at most")
 	existing := flags.Int("rows", 5_000_000, "rows that exist before the first start (snapshot)")
@@ -93,6 +94,9 @@ func run(ctx context.Context, args []string) error {
 	if args[0] == "crash" && exactly {
 		kafka = e2e.ExactlyOnceKafka
 		kafka.Progress = say
+	}
+	if args[0] == "crash" && *distance > 0 {
+		kafka.Proxied = true
 	}
 	if args[0] == "chaos" {
 		kafka = e2e.ChaosKafka
@@ -116,7 +120,7 @@ func run(ctx context.Context, args []string) error {
 	case "crash":
 		result, err = e2e.Crash(ctx, e2e.CrashOptions{
 			MySQL: m, Kafka: k, Build: build, Kills: *kills, Servers: *servers, ExactlyOnce: exactly, Pauses: *pauses,
-			Seed: *seed, Load: load, Progress: say,
+			Distance: *distance, Seed: *seed, Load: load, Progress: say,
 		})
 	case "faults":
 		result, err = e2e.Faults(ctx, e2e.FaultsOptions{
@@ -125,7 +129,7 @@ func run(ctx context.Context, args []string) error {
 	case "chaos":
 		o := e2e.ChaosOptions{
 			MySQL: m, Kafka: k, Build: build, Duration: time.Duration(*minutes * float64(time.Minute)), Seed: *seed,
-			ExactlyOnce: exactly, Standby: *standby, MySQLStore: *mysqlStore, Audit: *audit, Progress: say,
+			ExactlyOnce: exactly, Standby: *standby, MySQLStore: *mysqlStore, Audit: *audit, Distance: *distance, Progress: say,
 		}
 		if *only != "" {
 			o.Only = strings.Split(*only, ",")
