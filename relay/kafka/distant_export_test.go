@@ -1,0 +1,34 @@
+package kafka
+
+// RequestsInFlight returns the number of produce requests that await a response on a broker's first connection.
+func (p *Publisher) RequestsInFlight(broker int32) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if n := p.nodes[broker]; n != nil && n.lanes[laneNormal] != nil {
+		return len(n.lanes[laneNormal].requests)
+	}
+	return 0
+}
+
+// MostBatchesInFlight returns the largest number of batches that one partition has in flight, on all connections.
+func (p *Publisher) MostBatchesInFlight() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	most, batches := 0, map[*partition]int{}
+	for _, n := range p.nodes {
+		for _, s := range n.lanes {
+			if s == nil {
+				continue
+			}
+			for _, r := range s.requests {
+				for _, part := range r.parts {
+					batches[part]++
+					most = max(most, batches[part])
+				}
+			}
+		}
+	}
+	return most
+}
