@@ -37,6 +37,9 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 	if resp != nil {
 		p.respondedAt = time.Now()
 		s.responded, s.late = p.respondedAt, 0
+		if r.link == s.link {
+			s.responseTime.record(p.respondedAt.Sub(r.sentAt))
+		}
 		if resp.ThrottleTime > 0 {
 			p.throttle(s, r.link, resp.ThrottleTime)
 		}

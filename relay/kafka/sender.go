@@ -34,14 +34,10 @@ const (
 	// eventHubsTimeout replaces produceTimeout for Azure Event Hubs, which asks for more than 20 s.
 	eventHubsTimeout = 30 * time.Second
 
-	// openTimeout bounds the ApiVersions request on a new connection.
+	// openTimeout bounds each ApiVersions request on a new connection.
 	openTimeout = 2500 * time.Millisecond
 
-	maxInFlight = 3 // requests per connection; the broker handles one while the rest wait in its socket
-	// minPipelined is the minimum uncompressed size of a request while another is in flight. The broker reads it only
-	// after responding to that one, and more records may arrive until then.
-	minPipelined = wakePending
-	produceKey   = 0 // Produce's API key
+	produceKey = 0 // Produce's API key
 
 	allowedPoll = 20 * time.Millisecond // while Options.Allowed returns false
 )
@@ -58,6 +54,8 @@ type node struct {
 type sender struct {
 	node *node
 	wake chan struct{}
+
+	earlyTimer *time.Timer // wakes the sender when an early request is due
 
 	extraTimeout time.Duration // settings.extraTimeout
 
@@ -77,6 +75,8 @@ type sender struct {
 	pausedUntil time.Time  // nothing is sent before this time
 	muted       *conn.Link // a connection that the broker throttles for even longer
 
+	responseTime responseTime // of link
+
 	pipe    *produce.Pipe // of link
 	encoder produce.Encoder
 }
@@ -93,7 +93,8 @@ type request struct {
 	version int16
 	seqs    []uint64 // of the records
 	sentAt  time.Time
-	late    bool // its connection was cut because a response was overdue
+	timeout time.Duration // how long the broker may wait for replicas
+	late    bool          // its connection was cut because a response was overdue
 }
 
 // senderOf returns the sender for one of a node's lanes, starting it on first use.
@@ -104,6 +105,8 @@ func (p *Publisher) senderOf(n *node, aside bool) *sender {
 	}
 	if n.lanes[lane] == nil {
 		s := &sender{node: n, wake: make(chan struct{}, 1), extraTimeout: p.o.extraTimeout, p: p}
+		s.earlyTimer = time.AfterFunc(time.Hour, s.notify)
+		s.earlyTimer.Stop()
 		n.lanes[lane] = s
 		if !p.closed {
 			p.start(s.run)
@@ -187,30 +190,6 @@ func (s *sender) permitted(ctx context.Context, r *request) bool {
 	return true
 }
 
-// pending reports whether to send a request now. That needs a ready partition, a free slot and, while another request
-// is in flight, minPipelined bytes.
-func (s *sender) pending() bool {
-	s.p.mu.Lock()
-	defer s.p.mu.Unlock()
-	if len(s.requests) >= maxInFlight {
-		return false
-	}
-	have := 0
-	for _, part := range s.ready {
-		if part.sender != s {
-			continue
-		}
-		if len(s.requests) == 0 {
-			return true
-		}
-		have += part.pending
-		if have >= minPipelined {
-			return true
-		}
-	}
-	return false
-}
-
 // connect returns a usable connection, dialing if needed.
 func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	p := s.p
@@ -227,8 +206,9 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 		p.startWatch(s.openingAt)
 		p.mu.Unlock()
 	})
+	var measured responseTime
 	if err == nil {
-		err = s.open(l, openTimeout<<doublings)
+		measured, err = s.open(l, openTimeout<<doublings)
 	}
 	p.mu.Lock()
 	defer p.unlock()
@@ -239,17 +219,22 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	if s.lastErr != nil {
 		p.o.Logger.Info("connected to broker again", "broker", addr)
 	}
-	s.link = l
+	s.link, s.responseTime = l, measured
 	s.failures = 0
 	s.lastErr = nil
 	return l, nil
 }
 
-// open creates the pipe for a new connection.
-func (s *sender) open(l *conn.Link, timeout time.Duration) error {
+// open creates the pipe for a new connection, and measures its round trip.
+func (s *sender) open(l *conn.Link, timeout time.Duration) (responseTime, error) {
 	limit := time.AfterFunc(timeout, l.Cut)
 	defer limit.Stop()
-	newest, err := l.Newest(produceKey)
+	var newest int16
+	measured, err := measureResponseTime(func() (err error) {
+		limit.Reset(timeout)
+		newest, err = l.Newest(produceKey)
+		return err
+	}, time.Now)
 	version, ok := produce.VersionFor(min(newest, s.p.o.produceVersion()))
 	if s.p.o.byTopicID && newest >= produce.VersionByID {
 		version = produce.VersionByID
@@ -263,11 +248,11 @@ func (s *sender) open(l *conn.Link, timeout time.Duration) error {
 	}
 	if err != nil {
 		s.p.start(func(context.Context) { l.Close() }) // ends with the last call on the broker
-		return s.p.o.conn.Explain(l, s.node.addr, err)
+		return responseTime{}, s.p.o.conn.Explain(l, s.node.addr, err)
 	}
 	s.pipe = pipe
 	s.p.start(func(context.Context) { pipe.Run() }) // ends with the connection
-	return nil
+	return measured, nil
 }
 
 // disconnect drops the connection, which fails its requests.
@@ -344,6 +329,7 @@ func (s *sender) collect(l *conn.Link) *request {
 		return nil
 	}
 	r.nameTopics()
+	r.timeout = s.responseTime.timeoutFor(r.size)
 	if n := len(s.seqs); n > 0 {
 		r.seqs, s.seqs = s.seqs[n-1], s.seqs[:n-1]
 	}
@@ -399,7 +385,7 @@ func (s *sender) encode(r *request) []byte {
 	order, topics := r.byTopic()
 	head := produce.Head{
 		Version: r.version, ClientID: s.p.o.ClientID, Topics: topics,
-		TimeoutMillis: int32((produceTimeout + s.extraTimeout).Milliseconds()),
+		TimeoutMillis: int32((r.timeout + s.extraTimeout).Milliseconds()),
 	}
 	if t := s.p.txn; t != nil {
 		head.TransactionalID = &t.id
