@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"time"
 
@@ -347,6 +348,9 @@ func (p *Publisher) waitRoom(ctx context.Context, n int) error {
 		var err error
 		select {
 		case <-p.room:
+			// The response that made room has also woken a sender. On a single processor, the caller would first refill
+			// the buffer, while the connection to the broker stood idle.
+			runtime.Gosched()
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-p.ended: // closed is set
@@ -359,8 +363,8 @@ func (p *Publisher) waitRoom(ctx context.Context, n int) error {
 	}
 }
 
-// wakePublish wakes a waiting Publish if its record fits, and either an eighth of the buffer is free or no request in
-// flight will free more.
+// wakePublish wakes a waiting Publish if its record fits, and either 1/32 of the buffer is free or no request in flight
+// will free more. With a larger share, each refill would take long enough to keep the next responses waiting.
 func (p *Publisher) wakePublish() {
 	if p.waiting == 0 {
 		return
@@ -369,7 +373,7 @@ func (p *Publisher) wakePublish() {
 	if p.chunks.used > 0 && free < int64(p.waiting) {
 		return
 	}
-	if free < p.o.Window/8 && p.inFlight() {
+	if free < p.o.Window/32 && p.inFlight() {
 		return
 	}
 	async.Notify(p.room)
