@@ -23,7 +23,7 @@ var tunings = map[string]tuning{
 
 	// Large requests. Longer queues and compression were slower.
 	debeziumBacklog: {
-		settings: []string{"poll.interval.ms=10", "producer.override.batch.size=262144"},
+		settings: append([]string{"poll.interval.ms=10", "producer.override.batch.size=262144"}, fiveInFlight...),
 		java:     parallelGC,
 	},
 
@@ -36,7 +36,10 @@ var tunings = map[string]tuning{
 	},
 
 	// It waits as little as Debezium allows.
-	debeziumLatency: {settings: []string{"poll.interval.ms=1", "producer.override.linger.ms=0"}, java: parallelGC},
+	debeziumLatency: {
+		settings: append([]string{"poll.interval.ms=1", "producer.override.linger.ms=0"}, fiveInFlight...),
+		java:     parallelGC,
+	},
 
 	// Short queues, and the collector and the compiler that take least. A heap of 96 MB runs out.
 	debeziumSmall: {
@@ -49,6 +52,11 @@ var tunings = map[string]tuning{
 			"-XX:+ExitOnOutOfMemoryError",
 		},
 	},
+}
+
+// fiveInFlight replaces Kafka Connect's single request in flight. Idempotence keeps the records in order.
+var fiveInFlight = []string{
+	"producer.override.enable.idempotence=true", "producer.override.max.in.flight.requests.per.connection=5",
 }
 
 // parallelGC is the collector with the best throughput, on a heap that need not grow.

@@ -135,7 +135,8 @@ type drainFlags struct {
 	noVerify    bool
 	program     string
 	sets        list
-	releases    list  // NAME=PROGRAM
+	releases    list // NAME=PROGRAM
+	distance    time.Duration
 	id          int64 // keeps the topics of races on the same servers apart; see prefix
 }
 
@@ -162,8 +163,15 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 	flags.BoolVar(&f.noVerify, "no-verify", false, "do not consume and compare what was published")
 	flags.StringVar(&f.program, "relay", "", "the relay's program (default: built from the working tree)")
 	flags.Var(&f.sets, "set", "configuration of the relay, as in -set kafka.linger=5ms; may be repeated")
+	defineDistance(flags, &f.distance)
 	if err := flags.Parse(args); err != nil {
 		return nil, err
+	}
+	if f.distance > 0 && f.state != "" {
+		return nil, errors.New("with -state, pass -distance to serve instead")
+	}
+	if f.distance > 0 && f.only == "" { // the others have no TLS, so they would not pass the proxy
+		f.only = "tls,production," + debeziumBacklog
 	}
 	if f.workload == headline && f.only == "" {
 		f.only = "tls,production,debezium-tuned," + debeziumSmall
@@ -226,7 +234,12 @@ func (f *drainFlags) drain(ctx context.Context, s *servers) (*table, error) {
 	if err != nil {
 		return nil, err
 	}
-	return drainTable(s.Workload, namesOf(contestants), results, !f.noVerify), nil
+	t := drainTable(s.Workload, namesOf(contestants), results, !f.noVerify)
+	if f.distance > 0 { // the other targets are for one machine
+		t.Name, t.RoundTrips, t.Checks = atDistance(t.Name, f.distance), s.roundTrips, nil
+		t.judge(figureRate+", tls", t.ratioOf("tls", figureRate, "production", 1, false))
+	}
+	return t, nil
 }
 
 func (f *drainFlags) servers(ctx context.Context, b *broker) (*servers, error) {
@@ -243,6 +256,9 @@ func (f *drainFlags) servers(ctx context.Context, b *broker) (*servers, error) {
 	s, err := startServers(ctx, b)
 	if err != nil {
 		return nil, err
+	}
+	if err := s.moveAway(b, f.distance); err != nil {
+		return nil, errors.Join(err, s.Close())
 	}
 	if err := s.backlog(ctx, w, f.storeStarts); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -354,7 +370,11 @@ func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant,
 		if _, err := exec.LookPath(program); err != nil {
 			return nil, fmt.Errorf("-release %s: want NAME=PROGRAM: %w", release, err)
 		}
-		all = slices.Insert(all, 1+i, theRelay(program, "", sets).named(name))
+		earlier := theRelay(program, "", sets)
+		if all[0].name == "tls" { // a release is configured like the contestant that it is compared with
+			earlier = thePart("tls", program, "", sets)
+		}
+		all = slices.Insert(all, 1+i, earlier.named(name))
 	}
 	return all, nil
 }
@@ -590,6 +610,7 @@ func serveCommand(ctx context.Context, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("serve", flag.ContinueOnError)
 	flags.StringVar(&f.workload, "workload", "mixed", "one of "+workloadNames())
 	flags.IntVar(&f.rows, "rows", 0, "outbox rows (default: the workload's own)")
+	defineDistance(flags, &f.distance)
 	path := flags.String("state", "", "file to write for drain -state (required)")
 	if err := flags.Parse(args); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -26,6 +27,14 @@ const (
 	wantLinger = 20.0    // ms, p99 with that linger
 
 	wantTLSLinger = 1.5 // p50 with a linger, against the same without TLS
+)
+
+// Targets of the production configuration at a distance: its latency as a part of Debezium's.
+const (
+	nearbyZone, wantInNearbyZone     = 2 * time.Millisecond, 1 / 1.25 // for the median and the p99
+	nearbyRegion, wantInNearbyRegion = 10 * time.Millisecond, 1.0     // for the median, with manyPartitions
+
+	defaultPartitions, manyPartitions = 4, 24
 )
 
 // rareCollections is the GOGC of the load and its consumer, whose collector would otherwise add to every tail.
@@ -97,8 +106,15 @@ func latencyCommand(ctx context.Context, o global, args []string) ([]*table, err
 	flags.StringVar(&f.only, "only", "", "contestants, with commas between them (default: all)")
 	flags.StringVar(&f.program, "relay", "", "the relay's program (default: built from the working tree)")
 	flags.Var(&f.sets, "set", "configuration of the relay, as in -set kafka.linger=5ms; may be repeated")
+	flags.Var(&f.releases, "release", "an earlier release in the production configuration, as in 0.9.0=PROGRAM")
+	flags.IntVar(&f.partitions, "partitions", defaultPartitions, "of the topic")
+	flags.DurationVar(&o.broker.replication, "replication", 0, "use three brokers whose followers fetch this often")
+	defineDistance(flags, &f.distance)
 	if err := flags.Parse(args); err != nil {
 		return nil, err
+	}
+	if f.distance > 0 && f.only == "" { // the others have no TLS, so they would not pass the proxy
+		f.only = "tls,production,direct," + debeziumLatency
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(rareCollections))
 
@@ -107,6 +123,9 @@ func latencyCommand(ctx context.Context, o global, args []string) ([]*table, err
 		return nil, err
 	}
 	defer s.Close()
+	if err := s.moveAway(o.broker, f.distance); err != nil {
+		return nil, err
+	}
 	t, err := f.measure(ctx, s)
 	if err != nil {
 		return nil, err
@@ -121,6 +140,9 @@ type latencyFlags struct {
 	only    string
 	program string
 	sets    list
+
+	releases list // NAME=PROGRAM
+	distance time.Duration
 }
 
 // follower is a program that publishes what is written from now on. Without a start it is the load itself that publishes.
@@ -134,11 +156,10 @@ type follower struct {
 
 // followers are all that can publish a steady load.
 func followers(self, program string, sets []string) []follower {
-	audit := append([]string{"audit.enabled=true", "audit.delay=" + shortDelay.String()}, sets...)
 	return []follower{
 		{name: "relay", start: relayFollows(program, sets...)},
-		{name: "audited", start: partsFollow(program, audit)},
-		{name: "production", cleansUp: true, start: partsFollow(program, audit, setupParts...)},
+		{name: "audited", start: partsFollow(program, withAudit(sets))},
+		productionFollows("production", program, sets),
 		{name: "relay-linger", start: relayFollows(program, append([]string{"kafka.linger=" + linger}, sets...)...)},
 		{name: "tls-linger", start: partsFollow(program, append([]string{"kafka.linger=" + linger}, sets...), "tls")},
 		{name: "baseline", start: func(ctx context.Context, s *servers, topic string) (*child, error) {
@@ -150,6 +171,14 @@ func followers(self, program string, sets []string) []follower {
 		}},
 		{name: "direct"},
 	}
+}
+
+func withAudit(sets []string) []string {
+	return append([]string{"audit.enabled=true", "audit.delay=" + shortDelay.String()}, sets...)
+}
+
+func productionFollows(name, program string, sets []string) follower {
+	return follower{name: name, cleansUp: true, start: partsFollow(program, withAudit(sets), setupParts...)}
 }
 
 func relayFollows(program string, sets ...string) func(context.Context, *servers, string) (*child, error) {
@@ -198,7 +227,10 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 	if err != nil {
 		return nil, err
 	}
-	t := &table{Name: fmt.Sprintf("latency-%d", f.rate)}
+	t := &table{Name: atDistance(fmt.Sprintf("latency-%d", f.rate), f.distance), RoundTrips: s.roundTrips}
+	if f.partitions != defaultPartitions {
+		t.Name += fmt.Sprintf("-%d-partitions", f.partitions)
+	}
 	t.About = fmt.Sprintf("%d single-row transactions per second for %v, from the end of COMMIT to a consumer; every row was received once", f.rate, f.length)
 	runs := map[string][]latencyRun{}
 	for round := 1; round <= f.rounds; round++ {
@@ -218,6 +250,27 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 		t.Contestants = append(t.Contestants, w.name)
 	}
 	latencyFigures(t, runs)
+	f.judge(t)
+	return t, nil
+}
+
+// judge adds the targets that apply to the run.
+func (f *latencyFlags) judge(t *table) {
+	against := func(figure string, want float64) {
+		t.judge(figure+", production", t.ratioOf("production", figure, debeziumLatency, want, true))
+	}
+	switch {
+	case f.distance == 0 && f.broker.replication == 0:
+		f.judgeOnOneMachine(t)
+	case f.distance == nearbyZone:
+		against(figureP50, wantInNearbyZone)
+		against(figureP99, wantInNearbyZone)
+	case f.distance == nearbyRegion && f.partitions >= manyPartitions:
+		against(figureP50, wantInNearbyRegion)
+	}
+}
+
+func (f *latencyFlags) judgeOnOneMachine(t *table) {
 	t.judge(figureP50, t.ratio(figureP50, "direct", wantDirect, true))
 	for _, ours := range []string{"relay", "tls", "production"} {
 		t.judge(figureP50+", "+ours, t.ratioOf(ours, figureP50, debeziumLatency, wantP50, true))
@@ -230,7 +283,6 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 		l.judge("with a linger of "+linger+", "+figureP99, l.limit(figureP99, "ms", wantLinger))
 		t.Checks = append(t.Checks, l.Checks...)
 	}
-	return t, nil
 }
 
 func latencyFigures(t *table, runs map[string][]latencyRun) {
@@ -273,6 +325,10 @@ func (f *latencyFlags) followers(ctx context.Context, s *servers) ([]follower, e
 		wanted := strings.Split(f.only, ",")
 		all = slices.DeleteFunc(all, func(w follower) bool { return !slices.Contains(wanted, w.name) })
 	}
+	for _, release := range f.releases {
+		name, program, _ := strings.Cut(release, "=")
+		all = append(all, productionFollows(name, program, f.sets))
+	}
 	if len(all) == 0 {
 		return nil, fmt.Errorf("-only %s: nobody of that name", f.only)
 	}
@@ -283,7 +339,7 @@ func (f *latencyFlags) followers(ctx context.Context, s *servers) ([]follower, e
 func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRun, err error) {
 	prefix := fmt.Sprintf("latency-%s-%d.", w.name, time.Now().UnixMilli())
 	topic := prefix + aggregateType
-	if err := s.createTopic(topic, 4); err != nil {
+	if err := s.createTopic(topic, cmp.Or(p.partitions, defaultPartitions)); err != nil {
 		return r, err
 	}
 	if err := s.mysql.Exec(ctx, "TRUNCATE "+outboxOfBench); err != nil { // of the previous contestant's rows
@@ -293,14 +349,11 @@ func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRu
 	measure := func() {}
 	output := func() string { return "" }
 	if w.start == nil {
-		if l.direct, err = newBaselineProducer(s.Brokers, "none"); err != nil {
+		l.direct, err = s.newDirectWriter()
+		defer l.direct.close()
+		if err != nil {
 			return r, err
 		}
-		go func() { // ends with the producer
-			for range l.direct.Successes() {
-			}
-		}()
-		defer l.direct.Close()
 	} else {
 		c, err := w.start(ctx, s, prefix)
 		if err != nil {

@@ -21,7 +21,7 @@ type steadyLoad struct {
 	s      *servers
 	prefix string
 	// direct publishes each row right after its commit, in the place of a relay. May be nil.
-	direct   sarama.AsyncProducer
+	direct   directWriter
 	follower *child // nil with direct
 	commits  commitLog
 
@@ -59,6 +59,8 @@ type phases struct {
 	rate   int // transactions per second
 	warm   time.Duration
 	length time.Duration
+
+	partitions int // of the topic; 0 means defaultPartitions
 }
 
 // run inserts until a relay is there, then at the rate, and waits until all that counts was received. measure is called at the beginning and at the
@@ -195,10 +197,10 @@ func (in *inserter) insert(ctx context.Context, counts bool) error {
 		in.l.mu.Unlock()
 	}
 	if in.l.direct != nil {
-		in.l.direct.Input() <- &sarama.ProducerMessage{
+		in.l.direct.send(n, &sarama.ProducerMessage{
 			Topic: in.l.prefix + aggregateType, Key: sarama.StringEncoder(fmt.Sprint(n % aggregates)), Value: sarama.StringEncoder(payload.String()),
 			Headers: []sarama.RecordHeader{{Key: []byte("id"), Value: fmt.Append(nil, id)}},
-		}
+		})
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,6 +29,9 @@ type servers struct {
 	peers []*servers     // further MySQL servers, see join
 	first int            // id of the first outbox row, less 1
 	dir   string
+
+	mysqlProxy *sandbox.Proxy // nil without a distance
+	roundTrips *roundTrips    // likewise
 
 	records string // topic with all records of the backlog, for the limit of publishing
 	history string // topic with the columns that Debezium knows
@@ -64,11 +68,14 @@ func say(text string) { fmt.Fprintln(os.Stderr, "bench: "+text) }
 type broker struct {
 	kafka *sandbox.Kafka
 	dir   string // of its certificate
+	// replication, if not zero, makes it three brokers whose followers fetch only this often.
+	replication time.Duration
 }
 
 const (
-	tlsListener = "TLS"
-	brokerPEM   = "broker.pem"
+	tlsListener     = "TLS"
+	distantListener = "DISTANT" // also has TLS, and is behind a proxy
+	brokerPEM       = "broker.pem"
 )
 
 // start starts it the first time.
@@ -83,10 +90,19 @@ func (b *broker) start(ctx context.Context) (err error) {
 	if err := writeCertificate(certificate.Bundle); err != nil {
 		return err
 	}
-	b.kafka, err = sandbox.StartKafka(ctx, sandbox.KafkaOptions{
-		Benchmark: true, Properties: brokerProperties, Progress: say,
-		Listeners: map[string]sandbox.KafkaListener{tlsListener: {Certificate: certificate}},
-	})
+	o := sandbox.KafkaOptions{
+		Benchmark: true, Properties: maps.Clone(brokerProperties), Progress: say,
+		Listeners: map[string]sandbox.KafkaListener{
+			tlsListener:     {Certificate: certificate},
+			distantListener: {Certificate: certificate, Proxied: true},
+		},
+	}
+	if b.replication > 0 {
+		o.Brokers = 3
+		o.Properties["replica.fetch.min.bytes"] = "1000000" // never reached, so each fetch waits for its whole time
+		o.Properties["replica.fetch.wait.max.ms"] = fmt.Sprint(b.replication.Milliseconds())
+	}
+	b.kafka, err = sandbox.StartKafka(ctx, o)
 	return err
 }
 
@@ -126,7 +142,10 @@ func startServersWith(ctx context.Context, b *broker, o sandbox.MySQLOptions) (*
 	if err := b.start(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
-	s.Brokers, s.Pids = b.kafka.Addrs(), append(s.Pids, b.kafka.Broker(1).Pid())
+	s.Brokers = b.kafka.Addrs()
+	for id := range s.Brokers {
+		s.Pids = append(s.Pids, b.kafka.Broker(id+1).Pid())
+	}
 	s.TLSBroker, s.BrokerPEM = b.kafka.ListenerAddrs(tlsListener)[0], filepath.Join(b.dir, brokerPEM)
 	return s, nil
 }
@@ -244,6 +263,9 @@ func (s *servers) Close() error {
 	for _, p := range s.peers {
 		all = append(all, p.Close())
 	}
+	if s.mysqlProxy != nil {
+		all = append(all, s.mysqlProxy.Close())
+	}
 	if s.mysql != nil {
 		all = append(all, s.mysql.Close())
 	}
@@ -251,10 +273,16 @@ func (s *servers) Close() error {
 }
 
 // open gives a pool of the account with all rights whose texts may hold several statements.
-func (s *servers) open() (*sql.DB, error) {
+func (s *servers) open() (*sql.DB, error) { return s.openAt("") }
+
+// openAt is open through another address, such as a proxy's. Without an address it connects directly.
+func (s *servers) openAt(address string) (*sql.DB, error) {
 	c, err := mysql.ParseDSN(s.RootDSN)
 	if err != nil {
 		return nil, err
+	}
+	if address != "" {
+		c.Net, c.Addr = "tcp", address
 	}
 	c.MultiStatements, c.Logger = true, &mysql.NopLogger{}
 	connector, err := mysql.NewConnector(c)

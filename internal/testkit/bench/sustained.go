@@ -11,13 +11,12 @@ import (
 	"time"
 )
 
-// sustainedTargets are the least rates against Debezium with a job.
+// sustainedTargets are the least rates against Debezium with a job, when both programs are tuned for a high rate.
 var sustainedTargets = []struct {
 	ours, theirs string
 	want         float64
 }{
-	{"tls", debeziumSteady, 1.1},
-	{"production", debeziumSteady, 1.0},
+	{"tls" + forHighRate, debeziumSteady + forHighRate, 1.2},
 	{"production" + forHighRate, debeziumSteady + forHighRate, 1.1},
 }
 
@@ -43,7 +42,7 @@ func (f *sustainedFlags) define(flags *flag.FlagSet, contestants string) {
 func sustainedCommand(ctx context.Context, g global, args []string) (_ []*table, err error) {
 	var f sustainedFlags
 	flags := flag.NewFlagSet("sustained", flag.ContinueOnError)
-	f.define(flags, "tls,debezium-steady,production,debezium-steady-high,production-high")
+	f.define(flags, "job-high,tls-high,debezium-steady-high,production-high")
 	flags.IntVar(&f.limit, "rate", unlimited, "the most rows per second, to compare the CPU at one rate")
 	flags.IntVar(&f.rounds, "rounds", g.rounds(3), "measurements of each contestant")
 	flags.DurationVar(&f.length, "length", shortestCount, "of the part of each attempt that counts")

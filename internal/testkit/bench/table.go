@@ -18,6 +18,8 @@ type table struct {
 	Figures     []figure `json:"figures"`
 	Checks      []check  `json:"checks,omitempty"`
 
+	RoundTrips *roundTrips `json:"roundTrips,omitempty"` // nil without a distance
+
 	Series map[string]series `json:"series,omitempty"` // by contestant
 }
 
@@ -156,6 +158,9 @@ func (t *table) met() bool {
 // print writes the table for people.
 func (t *table) print(out io.Writer) {
 	fmt.Fprintf(out, "\n%s: %s\n", t.Name, t.About)
+	if t.RoundTrips != nil {
+		fmt.Fprintln(out, t.RoundTrips)
+	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintf(w, "\t%s\t\n", strings.Join(t.Contestants, "\t"))
 	for _, f := range t.Figures {

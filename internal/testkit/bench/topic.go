@@ -39,7 +39,8 @@ func (s *servers) createOne(name string, partitions int) error {
 		return fmt.Errorf("connecting to Kafka: %w", err)
 	}
 	defer admin.Close()
-	if err := admin.CreateTopic(name, &sarama.TopicDetail{NumPartitions: int32(partitions), ReplicationFactor: 1}, false); err != nil {
+	detail := &sarama.TopicDetail{NumPartitions: int32(partitions), ReplicationFactor: int16(len(s.Brokers))}
+	if err := admin.CreateTopic(name, detail, false); err != nil {
 		return fmt.Errorf("creating topic %s: %w", name, err)
 	}
 	// The broker answers a moment before it knows the topic.

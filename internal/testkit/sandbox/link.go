@@ -30,6 +30,8 @@ type chunk struct {
 const (
 	chunkSize  = 32 << 10
 	chunkQueue = 8
+
+	distantQueue = 256 // replaces chunkQueue after Proxy.Distance
 )
 
 // serve connects to the target and copies until both directions have ended.
@@ -74,13 +76,27 @@ func (l *link) close() {
 // copy carries one direction. The end of src is handed on as an end of writing to dst; a
 // fault of either ends the whole link.
 func (l *link) copy(dst, src net.Conn, count *atomic.Int64, toClient bool) {
-	queue := make(chan chunk, chunkQueue)
+	capacity, wait := chunkQueue, l.wait
+	if l.proxy.distant.Load() {
+		timer, err := newPreciseTimer()
+		if err != nil {
+			l.close()
+			return
+		}
+		defer timer.close()
+		capacity, wait = distantQueue, func(until time.Time) bool {
+			d := time.Until(until)
+			return d <= 0 || timer.sleep(d) == nil
+		}
+	}
+
+	queue := make(chan chunk, capacity)
 	var reader sync.WaitGroup
 	reader.Go(func() { l.read(src, queue) }) // ends when src does or the link is closed
 	defer reader.Wait()
 	holed := false
 	for c := range queue {
-		if !l.wait(c.due) || !l.proxy.gate.wait(l.ended) {
+		if !wait(c.due) || !l.proxy.gate.wait(l.ended) {
 			l.close()
 			return
 		}
@@ -118,11 +134,11 @@ func (l *link) copy(dst, src net.Conn, count *atomic.Int64, toClient bool) {
 // read fills the queue; an empty chunk stands for the orderly end of src.
 func (l *link) read(src net.Conn, queue chan<- chunk) {
 	defer close(queue)
+	b := make([]byte, chunkSize)
 	for {
-		b := make([]byte, chunkSize)
 		n, err := src.Read(b)
 		due := time.Now().Add(time.Duration(l.proxy.delay.Load()))
-		if n > 0 && !l.put(queue, chunk{b[:n], due}) {
+		if n > 0 && !l.put(queue, chunk{bytes.Clone(b[:n]), due}) {
 			return
 		}
 		if err != nil {

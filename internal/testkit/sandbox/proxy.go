@@ -14,6 +14,7 @@ type Proxy struct {
 	listener net.Listener
 	gate     gate
 	delay    atomic.Int64 // nanoseconds
+	distant  atomic.Bool  // see Distance
 	mute     atomic.Bool
 	replace  atomic.Pointer[[2]string]
 
@@ -104,9 +105,16 @@ func (p *Proxy) Unmute() {
 	p.Cut()
 }
 
-// Delay makes each byte arrive d later, in both directions, without lowering throughput: a
-// round trip takes 2d longer. It holds for bytes that the proxy reads from now on.
+// Delay makes each byte arrive d later, in both directions, so a round trip takes 2d longer. At most 256 KiB are on
+// their way at a time. It holds for bytes that the proxy reads from now on.
 func (p *Proxy) Delay(d time.Duration) { p.delay.Store(int64(d)) }
+
+// Distance is Delay for benchmarks, and must be called before clients connect. The proxy keeps time precisely and
+// holds enough bytes to leave the throughput alone, as a fast network does.
+func (p *Proxy) Distance(roundTrip time.Duration) {
+	p.distant.Store(true)
+	p.Delay(roundTrip / 2)
+}
 
 // Refuse makes the proxy close new connections at once (true), or take them again
 // (false). Existing ones stay.
