@@ -80,7 +80,7 @@ func TestGuidesRunAsPrinted(t *testing.T) {
 
 // The worker leaves a row in each of its states, and the application writes another before each step.
 func followWorkerGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
-	guide := readPage(t, "docs/adopt/worker.md")
+	guide := readPage(t, "docs/adopt/existing-table.md")
 	insert := func(state, payload string) string {
 		return fmt.Sprintf("INSERT INTO shop.outbox (aggregate_type, aggregate_id, event_type, payload, state) "+
 			"VALUES ('invoice', '7', 'Changed', JSON_QUOTE('%s'), '%s')", payload, state)

@@ -48,7 +48,7 @@ const deleteRow = "DELETE"
 // manySent are enough rows to prove a partitioner.
 var manySent = strings.Repeat(string(sentEvent), 30)
 
-// manualsWorker has the table of docs/adopt/worker.md.
+// manualsWorker has the table of docs/adopt/existing-table.md.
 func manualsWorker(history string, polls bool) worker {
 	return worker{
 		columns: `id BIGINT AUTO_INCREMENT PRIMARY KEY, aggregate_type VARCHAR(64) NOT NULL,
