@@ -330,7 +330,7 @@ func (w *world) isParked(rec *router.Record) bool {
 	})
 }
 
-// addLetter writes the format of docs/reference/dead-letters.md.
+// addLetter writes the format of docs/fix/poison-rows.md.
 func (w *world) addLetter(rec *router.Record, reason string, row *lifeRow) {
 	out := &router.Record{Topic: "dead", Key: rec.Key, Value: rec.Value, TimestampMillis: row.written.UnixMilli()}
 	out.Headers = slices.DeleteFunc(rec.Headers, func(h router.Header) bool { return h.Key == router.PositionHeader })
