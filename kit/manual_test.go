@@ -24,7 +24,7 @@ import (
 // codeBlocks returns the manual's code in one language.
 func codeBlocks(t *testing.T, language string) []string {
 	var blocks []string
-	for _, name := range []string{"README.md", "../docs/build/sagas.md", "../docs/build/languages.md"} {
+	for _, name := range []string{"README.md", "saga/README.md", "../docs/build/languages.md"} {
 		page, err := os.ReadFile(name)
 		kittest.Must(t, err)
 		for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(page, -1) {

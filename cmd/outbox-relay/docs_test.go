@@ -48,7 +48,7 @@ func pages(t *testing.T) []string {
 		t.Fatalf("no pages: %v", err)
 	}
 	return append(names, "README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ARCHITECTURE.md",
-		"docs/README.md", "docs/runbook.md", "docs/performance.md", "kit/README.md")
+		"docs/README.md", "docs/runbook.md", "docs/performance.md", "kit/README.md", "kit/saga/README.md")
 }
 
 // The README's shell blocks run unchanged, with the vendors' own clients, on servers at their defaults.

@@ -65,7 +65,7 @@ func (o *Orchestrator) Cancel(ctx context.Context, correlationID, reason string)
 // succeed, so call Resolve before you do the work by hand. If a participant that shares the orchestrator's database has
 // already succeeded, Resolve returns ErrWrongState. If the participant has its own database, Resolve returns nil, and
 // Progress.LastError shows the success once the reply arrives. Wait for such a participant to handle the notice, as
-// docs/build/sagas.md#resolving-a-stuck-step describes.
+// kit/saga/README.md#resolving-a-stuck-step describes.
 //
 // Like Cancel, Resolve commits its own transaction and must not be called from inside another one.
 func (o *Orchestrator) Resolve(ctx context.Context, correlationID, action string) error {

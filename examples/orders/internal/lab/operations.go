@@ -67,7 +67,7 @@ func (s *System) Cancel(ctx context.Context, id string) error { return s.operate
 
 // ResolveRefund plays an operator, who makes and books an order's stuck refund by hand, and then resolves its step.
 // The refund comes first because the lab expects it before the release of the stock. That order is safe only while the
-// provider refuses every retry. Otherwise call Resolve first, as docs/build/sagas.md#resolving-a-stuck-step describes.
+// provider refuses every retry. Otherwise call Resolve first, as kit/saga/README.md#resolving-a-stuck-step describes.
 func (s *System) ResolveRefund(ctx context.Context, id string) error {
 	result, err := s.db.ExecContext(ctx, `UPDATE shop_provider.charges SET state = 'REFUNDED'
 		WHERE order_id = ? AND state = 'CHARGED' AND order_id IN
