@@ -41,7 +41,7 @@ source:
   # See docs/reference/checkpoints.md.
   # position: gtid
   # Where to start when there is no checkpoint: snapshot (existing rows first), earliest, a position, a time, or latest
-  # (which leaves out existing rows, also after a lost checkpoint). See docs/run/starts.md.
+  # (which leaves out existing rows, also after a lost checkpoint). See docs/reference/checkpoints.md.
   start: snapshot
   # Which servers to read: any, or primary (only a writable server).
   # read_from: any
@@ -319,7 +319,7 @@ log:
   # text or json
   format: text
 
-# A span for each row whose trace is sampled. See docs/run/tracing.md.
+# A span for each row whose trace is sampled. See docs/run/monitor.md.
 # tracing:
 #   endpoint: http://collector:4318   # an OTLP/HTTP receiver
 #   enabled: true                     # the default with an endpoint; without one, the OTEL_ variables name it

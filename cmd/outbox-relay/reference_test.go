@@ -56,7 +56,7 @@ func TestConfigurationReference(t *testing.T) {
 // The page states the shared flags and exit codes once, and leaves the examples to --help.
 func TestCommandReference(t *testing.T) {
 	t.Parallel()
-	sharedCodes := regexp.MustCompile(`,\s(64 usage|78 configuration)`)
+	sharedCodes := regexp.MustCompile(`,\s(64\susage|78\sconfiguration)(\serror)?`)
 	sharedFlags := regexp.MustCompile(`(?m)^ +--(source|since|until|where|table|time-column|ids|key) .*\n(?: {20,}.*\n)*`)
 	var b strings.Builder
 	each((&cli{out: io.Discard, err: io.Discard}).rootCommand(), func(c *cobra.Command) {
