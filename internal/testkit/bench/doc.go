@@ -4,19 +4,20 @@
 //	drain         drains a backlog with the relay, with a simple relay built on go-mysql and sarama, and with Debezium,
 //	              default and tuned; the upper limits are a packet counter and a producer of prepared records.
 //	              -only adds audited, production (the audit, TLS, the MySQL store and a delayed delete), tls, store,
-//	              cleanup and two-processors, and -release an earlier release
+//	              cleanup and two-processors, -release an earlier release, and -distance a network to the servers
 //	cleanup       publishes a backlog and empties its table: with the production relay, also beside 40 running threads,
 //	              and with a DELETE job beside a plain relay
 //	cleanup-tables
 //	              deletes a backlog from 100 tables of a distant server; -release adds an earlier release
 //	sustained     finds the highest rate at which the lag and the table stay level: for a plain relay and for Debezium,
 //	              each with a DELETE job, and for the production relay. All use TLS, and they take turns. Those that
-//	              end in -high have the settings for a high rate. -only adds job, which deletes alone
+//	              end in -high have the settings for a high rate. The upper limit is job, which only deletes
 //	sustained-disk
 //	              counts MySQL's pages and CPU at one rate, with synced logs and a table of ten times the buffer pool:
 //	              for the kit's idempotency keys, and for random ones
 //	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
-//	              publishes right after its commit. A job deletes the rows of all who have no cleanup
+//	              publishes right after its commit. A job deletes the rows of all who have no cleanup.
+//	              -distance adds a network to the servers, and -replication uses three brokers that replicate slowly
 //	idle          measures the cost of following an idle server
 //	memory        reports peak memory for a huge transaction on an unwatched table and one on an outbox table
 //	skip          compares the reader on unwatched rows with a packet counter, with and without checksums

@@ -12,14 +12,15 @@ import (
 	"unicode/utf8"
 )
 
-// runFiles have the runs that the documentation shows, below the root of the repository. It describes the first.
-// The runs of one benchmark count together, whichever file has them.
+// runFiles have the runs that the documentation shows, in runFolder. The documentation names the machine of the first.
 var runFiles = []string{
-	"docs/performance/figures.json", "docs/performance/latency.json", "docs/performance/sustained.json",
-	"docs/performance/sustained-disk.json", "docs/performance/cleanup.json",
+	"backlog.json", "backlog-10ms.json", "latency.json", "latency-2ms.json", "latency-10ms.json",
+	"latency-10ms-24.json", "sustained.json", "cleanup.json",
 }
 
-const plotFile = "docs/performance/sustained.svg"
+const runFolder = "docs/performance"
+
+const plotFile = runFolder + "/sustained.svg"
 
 // docPages are the pages with figures in them.
 var docPages = []string{"README.md", "docs/performance.md", "internal/testkit/RESULTS.md"}
@@ -46,12 +47,12 @@ func docsCommand(_ context.Context, args []string, out io.Writer) error {
 
 // documentation returns the pages with their figures filled in, and the plot, by path below the root.
 func documentation(root string) (map[string]string, error) {
-	r, err := readReport(filepath.Join(root, runFiles[0]))
+	r, err := readReport(filepath.Join(root, runFolder, runFiles[0]))
 	if err != nil {
 		return nil, err
 	}
 	for _, file := range runFiles[1:] {
-		more, err := readReport(filepath.Join(root, file))
+		more, err := readReport(filepath.Join(root, runFolder, file))
 		if err != nil {
 			return nil, err
 		}
@@ -116,15 +117,19 @@ func (r *report) block(name string) (string, error) {
 			r.Date, quick, r.Host.Cores, r.Host.Processor, digits(r.Host.MemoryGiB), r.Host.Kernel,
 			strings.Join(r.Versions, ", "))), nil
 	case "headline":
-		return r.comparison(false)
-	case "summary":
-		return r.comparison(true)
+		return r.comparison("Figure", headlineLines)
+	case "latency":
+		return r.comparison("Round trip to Kafka", latencyLines(), "Direct writer")
+	case "cpu":
+		return r.comparison("CPU time for each row", cpuLines)
+	case "backlog":
+		return r.comparison("Clearing a backlog", backlogLines)
+	case "sustained":
+		return r.comparison("Sustained load", sustainedLines(), "No publisher")
+	case "round-trips":
+		return r.roundTrips()
 	case "cleanup":
 		return r.cleanup()
-	case "sustained":
-		return r.sustained(), nil
-	case "disk":
-		return r.disk()
 	}
 	return "", fmt.Errorf("unknown block of figures: %s", name)
 }

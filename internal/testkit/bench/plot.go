@@ -19,9 +19,9 @@ type labelled struct{ contestant, label, color string }
 
 // plotted are the contestants of the benchmark sustained.
 var plotted = []labelled{
-	{debeziumSteady, "Debezium and a job", "#d55e00"},
-	{"tls", "Plain relay and a job", "#777777"},
-	{"production", "Recommended setup", "#0072b2"},
+	{debeziumSteady + forHighRate, "Debezium", "#d55e00"},
+	{"tls" + forHighRate, publishingOnly, "#777777"},
+	{"production" + forHighRate, productionConfiguration, "#0072b2"},
 }
 
 // plot returns the series of a table as SVG.
@@ -38,7 +38,7 @@ func (t *table) plot() string {
 	}
 
 	t.panel(&b, 70, "Rows in the table", func(s series) []int64 { return s.Rows })
-	t.panel(&b, 285, "Age of the oldest row that Kafka lacks, ms", func(s series) []int64 { return s.LagMillis })
+	t.panel(&b, 285, "Age of the oldest unpublished row, ms", func(s series) []int64 { return s.LagMillis })
 	return b.String() + "</svg>\n"
 }
 
