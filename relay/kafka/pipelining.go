@@ -69,12 +69,22 @@ func (t *responseTime) record(took time.Duration) {
 // distant reports whether the network is slow enough for early requests, and takes longer than the broker does.
 func (t *responseTime) distant() bool { return t.network >= distantRoundTrip && t.broker < t.network }
 
-// timeoutFor returns how long the broker may wait for replicas before it responds to a request of that size.
-func (t *responseTime) timeoutFor(size int) time.Duration {
-	if t.distant() && size < minPipelined {
+// timeoutFor returns how long the broker may wait for replicas before it responds to r. The partitions on the second
+// connection have already timed out once, and hold up no healthy partition, so they get the ordinary timeout.
+func (t *responseTime) timeoutFor(r *request) time.Duration {
+	if t.distant() && r.size < minPipelined && !r.parts[0].aside {
 		return shortTimeout
 	}
 	return produceTimeout
+}
+
+// retryAfterShortTimeout resends a head on the second connection. It reports no error, because a follower's ordinary
+// pause is enough to exceed shortTimeout.
+func (p *Publisher) retryAfterShortTimeout(part *partition) {
+	part.queue[0].unknown = true // the leader has appended it
+	part.aside = true
+	p.retryLater(part, classTransient)
+	p.assignSender(part)
 }
 
 // earlyAt returns the time from which a small request may follow the requests in flight, of which there must be at

@@ -5,6 +5,10 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/conn"
 )
 
 func millis(n float64) time.Duration { return time.Duration(n * float64(time.Millisecond)) }
@@ -146,14 +150,43 @@ func TestRequestsThatMayQueueUpShareOneTimeout(t *testing.T) {
 	for name, c := range map[string]struct {
 		responseTime responseTime
 		size         int
+		aside        bool
 		want         time.Duration
 	}{
-		"small and distant": {distant, minPipelined - 1, produceTimeout / maxEarly},
-		"large and distant": {distant, minPipelined, produceTimeout},
-		"small and near":    {near, 100, produceTimeout},
+		"small and distant": {distant, minPipelined - 1, false, produceTimeout / maxEarly},
+		"large and distant": {distant, minPipelined, false, produceTimeout},
+		"small and near":    {near, 100, false, produceTimeout},
+		"a resend":          {distant, 100, true, produceTimeout},
 	} {
-		if got := c.responseTime.timeoutFor(c.size); got != c.want {
+		r := &request{size: c.size, parts: []*partition{{aside: c.aside}}}
+		if got := c.responseTime.timeoutFor(r); got != c.want {
 			t.Errorf("%s: the timeout is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyAnOrdinaryTimeoutIsReported(t *testing.T) {
+	t.Parallel()
+	for timeout, reported := range map[time.Duration]bool{shortTimeout: false, produceTimeout: true} {
+		j := newJudgedTopic(t, Judgement{})
+		j.publish(t, []byte("k"))
+		head := j.part.queue[0]
+		head.openedAt = time.Now().Add(-2 * stallAfter)
+		r := &request{
+			sender: &sender{p: j.Publisher}, link: &conn.Link{}, timeout: timeout,
+			parts: []*partition{j.part}, batches: []*batch{head},
+		}
+		j.part.inFlight = r
+
+		j.complete(r, &sarama.ProduceResponse{Blocks: map[string]map[int32]*sarama.ProduceResponseBlock{
+			"t": {0: {Err: sarama.ErrRequestTimedOut}},
+		}}, nil)
+
+		if (j.lastErr != nil) != reported || (j.part.stall != "") != reported {
+			t.Errorf("after %v, the last error is %v and the stall is %q", timeout, j.lastErr, j.part.stall)
+		}
+		if !head.unknown || !j.part.aside || j.part.notBefore.IsZero() || len(j.events) > 0 {
+			t.Errorf("after %v, the head is not kept for a resend on the second connection: %+v", timeout, j.part)
 		}
 	}
 }

@@ -58,9 +58,12 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 		if resp != nil {
 			result = resp.Blocks[r.topicKey(i)][part.index]
 		}
-		if result == nil {
+		switch {
+		case result == nil:
 			p.retryUnknown(part, err)
-		} else if p.handleResult(part, result, resp) {
+		case result.Err == sarama.ErrRequestTimedOut && r.timeout == shortTimeout:
+			p.retryAfterShortTimeout(part)
+		case p.handleResult(part, result, resp):
 			acked = append(acked, r.batches[i])
 		}
 		p.kick(part)

@@ -329,7 +329,7 @@ func (s *sender) collect(l *conn.Link) *request {
 		return nil
 	}
 	r.nameTopics()
-	r.timeout = s.responseTime.timeoutFor(r.size)
+	r.timeout = s.responseTime.timeoutFor(r)
 	if n := len(s.seqs); n > 0 {
 		r.seqs, s.seqs = s.seqs[n-1], s.seqs[:n-1]
 	}
