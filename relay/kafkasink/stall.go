@@ -72,7 +72,8 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 	case kafka.StallNoLeader:
 		return stalled("has no leader", problem.Do("start the brokers that hold its replicas"))
 	case kafka.StallReplicas:
-		return stalled("has fewer in-sync replicas than min.insync.replicas", problem.Do("start the missing brokers"))
+		return stalled("cannot be replicated, because a replica is slow or too few replicas are in sync",
+			problem.Do("start any missing brokers, and check those that are slow or frozen"))
 	case kafka.StallProducerID:
 		return because("is waiting for a producer id")
 	case kafka.StallPoison:
