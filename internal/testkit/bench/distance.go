@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -101,8 +100,7 @@ func medianMillis(request func() error) (float64, error) {
 		}
 		took[i] = float64(time.Since(began).Microseconds()) / 1000
 	}
-	slices.Sort(took)
-	return quantile(took, 0.5), nil
+	return median(took), nil
 }
 
 // withTLS turns TLS on. The certificate of the benchmark's broker names no host, so it is not verified.
