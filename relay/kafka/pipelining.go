@@ -21,7 +21,7 @@ const (
 	// maxEarly is the number of requests in flight at which no more early requests are sent.
 	maxEarly = 8
 	// shortTimeout replaces produceTimeout for the small requests to a distant broker. When a replica dies, the broker
-	// lets each request that needs the replica time out in turn. All of them then take no longer than one ordinary one.
+	// lets each request that needs the replica time out in turn. Together, those timeouts add up to produceTimeout.
 	shortTimeout = produceTimeout / maxEarly
 
 	// distantRoundTrip is the shortest round trip at which early requests are sent.
