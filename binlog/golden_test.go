@@ -35,7 +35,7 @@ func TestStatusGolden(t *testing.T) {
 			{binlog.ReasonGTIDOrder, "binlog", "checkJump"},
 			{binlog.ReasonTableNames, "binlog", "checkCase"},
 			{binlog.ReasonSnapshot, "snapshot", "refuse"},
-			{binlog.ReasonPoll, "internal/table/poll", "haltAt"},
+			{binlog.ReasonPoll, "internal/table/pendingrows", "haltAt"},
 		} {
 			s.Sample("A halt that needs a server", func(tr *golden.Trouble) {
 				tr.SourceErr = &binlog.SourceError{Reason: c.reason, Detail: golden.Unavailable, Hint: golden.Unavailable}

@@ -7,7 +7,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 // Begun is a partially published transaction.
@@ -111,11 +111,11 @@ type Checkpoint struct {
 	// empty.
 	RuleHistory string
 	// Updated lists the rows whose event was written with an UPDATE, until they are published or dismissed.
-	Updated updated.List
+	Updated rowlist.List
 	// Skipped lists the rows that the poison policy or an operator has skipped, until they are dismissed.
-	Skipped updated.List
+	Skipped rowlist.List
 	// Filled lists the young rows whose record a later transaction has changed, until they are published or dismissed.
-	Filled updated.List
+	Filled rowlist.List
 	// Incidents name a lost checkpoint or a restored server, until they are dismissed.
 	Incidents problem.Stored
 	// TopicIDs identifies the topics that have acknowledged records, in the relay's own encoding. It may be empty.

@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 // Version is the newest version of the encoding. A new field or meaning needs a new version, because an older relay
@@ -35,12 +35,12 @@ type envelope struct {
 	Origin       string       `json:"origin,omitempty"`
 	Retired      []string     `json:"retired_tables,omitempty"`
 	RuleHistory  string       `json:"rule_history,omitempty"`
-	Updated      updated.List `json:"updated_rows,omitempty"`
-	Skipped      updated.List `json:"skipped_rows,omitempty"`
+	Updated      rowlist.List `json:"updated_rows,omitempty"`
+	Skipped      rowlist.List `json:"skipped_rows,omitempty"`
 
 	LossRows map[string][]loss.Rows `json:"possible_loss_rows,omitempty"` // by the id of their loss
 
-	Filled    updated.List   `json:"filled_rows,omitempty"`
+	Filled    rowlist.List   `json:"filled_rows,omitempty"`
 	Incidents problem.Stored `json:"incidents,omitempty"`
 	TopicIDs  string         `json:"topic_ids,omitempty"`
 
@@ -77,9 +77,9 @@ type content struct {
 	Origin         string            `json:"-"`
 	Retired        []string          `json:"-"`
 	RuleHistory    string            `json:"-"`
-	Updated        updated.List      `json:"-"`
-	Skipped        updated.List      `json:"-"`
-	Filled         updated.List      `json:"-"`
+	Updated        rowlist.List      `json:"-"`
+	Skipped        rowlist.List      `json:"-"`
+	Filled         rowlist.List      `json:"-"`
 	Incidents      problem.Stored    `json:"-"`
 	TopicIDs       string            `json:"-"`
 	EarlyDeletes   loss.EarlyDeletes `json:"-"`

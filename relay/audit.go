@@ -12,10 +12,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
@@ -105,7 +105,7 @@ type AuditTable struct {
 // Auditor reads the rows of one session back from Kafka. Only Run blocks, and all methods are safe for concurrent use.
 type Auditor interface {
 	prometheus.Collector
-	mark.ReadBack
+	afterpublish.ReadBack
 
 	Run(ctx context.Context)
 	// State returns the value of Checkpoint.Audit.
@@ -128,7 +128,7 @@ type AuditHooks struct {
 	// Settled removes a possible loss whose rows are all in Kafka.
 	Settled func(id string)
 	// Updated returns the rows that the relay names because of an UPDATE. It may be nil.
-	Updated func() updated.List
+	Updated func() rowlist.List
 	// Save asks for a checkpoint, because State has changed.
 	Save func()
 	// RuleHistory is that of the session's first checkpoint.
@@ -156,7 +156,7 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 		Forgotten:    forgotten,
 		Servers:      s.knownServers,
 		Renames:      s.saver.rules.Renames,
-		Updated:      func() updated.List { return s.saver.problems.Updated() },
+		Updated:      func() rowlist.List { return s.saver.problems.Updated() },
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
 		Settled:      func(id string) { losses.dismiss(id); save() },
 		Losses: func() loss.List {

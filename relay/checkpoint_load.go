@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/rulehistory"
@@ -58,7 +58,7 @@ type loader struct {
 	claimed    bool                // one of those saves has succeeded
 	fencedTerm uint64              // lease term in which this instance was fenced; 0 if it was not
 	known      *knownPoison        // where the next session halts
-	permit     *badrows.Permit     // from the request that has ended the last halt, or nil
+	permit     *poisonrows.Permit  // from the request that has ended the last halt, or nil
 	purged     *binlog.SourceError // if set, the next session begins with a snapshot
 	gap        uint64              // number of purged transactions that the next session gives up
 	topicSkip  *topicSkipRequest   // what the next session gives up, if it is open
@@ -232,7 +232,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 }
 
 // planPermit returns the permit for a session that continues from c, or nil. c gets only its range, for verify.
-func (l *loader) planPermit(c *checkpoint.Checkpoint) *badrows.Pass {
+func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.Pass {
 	read := l.relay.o.Wiring.StandIns
 	if l.permit == nil || read == nil || c.GTIDSet.ContainsSet(l.permit.Through) {
 		l.permit = nil
@@ -244,7 +244,7 @@ func (l *loader) planPermit(c *checkpoint.Checkpoint) *badrows.Pass {
 		Transactions: gtid.Minus(l.permit.Through, c.GTIDSet), Limits: l.permit.Limits,
 		Since: rows[0].CommitMicros / 1000, Until: rows[len(rows)-1].CommitMicros / 1000, At: time.Now().UnixMilli(),
 	})
-	return badrows.NewPass(l.permit, read)
+	return poisonrows.NewPass(l.permit, read)
 }
 
 // load returns the checkpoint to continue from. The caller may change it.

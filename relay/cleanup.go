@@ -11,7 +11,7 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
@@ -28,19 +28,19 @@ const (
 
 // marking connects a session to the marker of after_publish. It is the session's follower.
 type marking struct {
-	*mark.Marker
+	*afterpublish.Marker
 
 	s      *session
 	server *binlog.Server // of the connection that the marker knows
 }
 
 // attachMarking attaches the retention and the marker of after_publish. It completes o and keeps it.
-func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error {
+func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoint) error {
 	if o.ReadHistory != nil {
 		o.Earlier = o.ReadHistory(c)
 	}
 	o.Process = s.cleanupFacts
-	cleaner := mark.NewCleaner(o)
+	cleaner := afterpublish.NewCleaner(o)
 	if cleaner.HasWork() {
 		s.cleanups = append(s.cleanups, cleaner)
 	}
@@ -61,7 +61,9 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 		return nil
 	}
 	if i := s.o.Isolation; i != nil && i.Router != nil {
-		o.Evident = func(skips []checkpoint.TopicSkip) mark.Classifier { return s.stalls.evidentFailures(skips, o.Renames) }
+		o.Evident = func(skips []checkpoint.TopicSkip) afterpublish.Classifier {
+			return s.stalls.evidentFailures(skips, o.Renames)
+		}
 		o.Fingerprint = i.Rules
 		if build, ok := debug.ReadBuildInfo(); ok { // another version may reject other rows
 			o.Fingerprint += " " + build.Main.Version
@@ -69,7 +71,7 @@ func (s *session) attachMarking(o *mark.Options, c *checkpoint.Checkpoint) error
 	}
 	o.CatchUps = s.saver.rules.Renames().CatchUps(true)
 	o.Renames = sessionRenames{s}
-	marker, err := mark.New(o, c)
+	marker, err := afterpublish.New(o, c)
 	m := &marking{Marker: marker, s: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
 	s.follower = m
@@ -97,7 +99,7 @@ var retentionWaits = problem.New(problem.RetentionFailing,
 	problem.Do("resolve the possible loss first; the relay then resumes deleting"),
 ).Following([]problem.Code{problem.PossibleLoss}, "the retention deletes no rows until this is resolved")
 
-// cleanupFacts implements mark.Options.Process.
+// cleanupFacts implements afterpublish.Options.Process.
 func (s *session) cleanupFacts() cleanup.Process {
 	open, _ := s.saver.history.losses.lists()
 	return cleanup.Process{

@@ -17,12 +17,12 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/wiring"
 	"outbox-relay/router"
 )
@@ -237,7 +237,7 @@ func TestTheAuditPassesOnlyStoredTransactions(t *testing.T) {
 
 func TestTheMarkerLearnsOfPurgedAndLostTransactions(t *testing.T) {
 	s := newIdleSession(t)
-	marker, err := mark.New(&mark.Options{}, &checkpoint.Checkpoint{GTIDSet: readThrough(10)})
+	marker, err := afterpublish.New(&afterpublish.Options{}, &checkpoint.Checkpoint{GTIDSet: readThrough(10)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -331,7 +331,7 @@ func TestTheRulesFindAnUnlistedFailureAgain(t *testing.T) {
 }
 
 func TestAPolledRowKeepsItsFirstFailureAndRemovesOnlyItsOwnSkip(t *testing.T) {
-	in := pollInput{claims: map[uint64]*poll.Claim{1: {Position: []byte("a")}}, failures: map[string]string{}}
+	in := pollInput{claims: map[uint64]*pendingrows.Claim{1: {Position: []byte("a")}}, failures: map[string]string{}}
 	in.failed("a#0", "refused", "first")
 	in.failed("a#0", "refused", "second")
 	if _, failure := in.take(1); failure != "first" {

@@ -16,8 +16,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/table/trouble"
@@ -138,18 +138,18 @@ func outageSamples(s *golden.Section) {
 }
 
 func storedSamples(s *golden.Section) {
-	rows := func(reason updated.Reason) (list updated.List) {
+	rows := func(reason rowlist.Reason) (list rowlist.List) {
 		for _, id := range []string{"1042", "1043"} {
-			found := updated.Finding{Table: golden.Table, Reason: reason, Key: []string{"id"}, ID: loss.ID(id), Rows: 1}
-			list = list.With([]updated.Finding{found}, golden.Began)
+			found := rowlist.Finding{Table: golden.Table, Reason: reason, Key: []string{"id"}, ID: loss.ID(id), Rows: 1}
+			list = list.With([]rowlist.Finding{found}, golden.Began)
 		}
 		return list
 	}
 	s.Sample("Rows were skipped", func(tr *golden.Trouble) { tr.Stored.Skipped = rows("null_key") })
 	s.Sample("Events were written with UPDATE", func(tr *golden.Trouble) {
-		tr.Stored.Updated = rows(updated.PendingAgain)
+		tr.Stored.Updated = rows(rowlist.PendingAgain)
 	})
-	s.Sample("Rows were changed later", func(tr *golden.Trouble) { tr.Stored.Filled = rows(updated.FilledLater) })
+	s.Sample("Rows were changed later", func(tr *golden.Trouble) { tr.Stored.Filled = rows(rowlist.FilledLater) })
 
 	s.Problems("A table was renamed", func() []problem.Problem {
 		return []problem.Problem{stored.OfStrays(rulehistory.Strays{{
@@ -170,7 +170,7 @@ func warningSamples(s *golden.Section) {
 		tables.Failed(catalog.TableName{Schema: "shop", Name: "outbox"}, fmt.Errorf("table %s: %w", golden.Table, denied))
 		return tables.Problems("<the work that failed>", "<its effect>")
 	})
-	s.Wording("internal/cleanup/mark", "Problems")
+	s.Wording("internal/cleanup/afterpublish", "Problems")
 
 	s.Problems("The cleanup fails", func() []problem.Problem {
 		return []problem.Problem{problem.From(problem.MarkingFailing, io.ErrUnexpectedEOF).After(golden.Unavailable + ": ")}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -20,7 +20,7 @@ func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was tried: %w", err)
 	}
-	req, err := r.halts.requestRetry(position, badrows.PermitOf(ctx))
+	req, err := r.halts.requestRetry(position, poisonrows.PermitOf(ctx))
 	if err != nil {
 		return "", err
 	}
@@ -34,7 +34,7 @@ func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
 }
 
 // requestRetry ends the halted session as a skip does. Without a permit, its plan leaves nothing out.
-func (s *haltState) requestRetry(position string, permit *badrows.Permit) (*skipRequest, error) {
+func (s *haltState) requestRetry(position string, permit *poisonrows.Permit) (*skipRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch h := s.current; {

@@ -8,27 +8,27 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/hold"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 )
 
 // pollInput reads the rows that a poller claims, and reports their outcomes to it. Each row is a tracker entry of its
 // own, so a stalled partition does not keep the rows of others from being marked.
 type pollInput struct {
 	*pump
-	*poll.Poller
+	*pendingrows.Poller
 
-	holding  *holding     // may be nil
-	avoiding *hold.Report // what the poller was last told
-	claim    *poll.Claim  // of the current row
+	holding  *holding           // may be nil
+	avoiding *hold.Report       // what the poller was last told
+	claim    *pendingrows.Claim // of the current row
 
-	mu       sync.Mutex             // the sink's goroutines report outcomes too
-	claims   map[uint64]*poll.Claim // by sequence number
-	failures map[string]string      // by position: why a row is being skipped or dead-lettered
+	mu       sync.Mutex                    // the sink's goroutines report outcomes too
+	claims   map[uint64]*pendingrows.Claim // by sequence number
+	failures map[string]string             // by position: why a row is being skipped or dead-lettered
 }
 
 // openPolling creates the input of poll mode.
 func (s *session) openPolling() error {
-	hooks := poll.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}
+	hooks := pendingrows.Hooks{Allowed: s.allowed, Failed: s.forgetSkip}
 	if s.saver.rules != nil {
 		hooks.Strays = polledStrays{s}
 	}
@@ -36,7 +36,7 @@ func (s *session) openPolling() error {
 	if err != nil {
 		return err
 	}
-	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*poll.Claim{}, failures: map[string]string{}}
+	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*pendingrows.Claim{}, failures: map[string]string{}}
 	s.input = in
 	s.onAck = in.acked
 	s.poison.failed = in.failed
@@ -77,7 +77,7 @@ func (p *pollInput) forgetHeld(ctx context.Context) error {
 	if len(seqs) == 0 {
 		return err
 	}
-	claims := make([]*poll.Claim, len(seqs))
+	claims := make([]*pendingrows.Claim, len(seqs))
 	for i, seq := range seqs {
 		claims[i], _ = p.take(hold.ID(seq))
 	}
@@ -98,7 +98,7 @@ func (p *pollInput) moved(from, to uint64) {
 }
 
 // isPolled reports whether a position is that of a polled row.
-func isPolled(position string) bool { return strings.HasPrefix(position, poll.PositionPrefix) }
+func isPolled(position string) bool { return strings.HasPrefix(position, pendingrows.PositionPrefix) }
 
 // forgetSkip removes the operator's skip of a row once the table records the failure.
 func (s *session) forgetSkip(position []byte) {
@@ -203,7 +203,7 @@ func (p *pollInput) dropped(seq uint64) {
 	}
 }
 
-func (p *pollInput) take(seq uint64) (claim *poll.Claim, failure string) {
+func (p *pollInput) take(seq uint64) (claim *pendingrows.Claim, failure string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	claim = p.claims[seq]

@@ -12,10 +12,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rowdiff"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/internal/wiring"
@@ -86,9 +86,9 @@ type Options struct {
 	// standby without a checkpoint is not ready, and halts at a takeover instead of calling FirstPosition.
 	PeekCheckpoint func(ctx context.Context) error
 	// AfterPublish marks or deletes published rows. It is built from a configuration, and nil leaves the rows alone.
-	AfterPublish *mark.Options
+	AfterPublish *afterpublish.Options
 	// OpenPoller, which is built from a configuration, replaces OpenSource in poll mode.
-	OpenPoller func(hooks poll.Hooks, reg prometheus.Registerer) (*poll.Poller, error)
+	OpenPoller func(hooks pendingrows.Hooks, reg prometheus.Registerer) (*pendingrows.Poller, error)
 	// Monitor runs while the relay is active, and returns when ctx ends. It may be nil.
 	Monitor func(ctx context.Context)
 	// SinkType names the sink in the status.

@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
@@ -29,7 +29,7 @@ type Poison struct {
 	Hint     string // a remedy that loses nothing; if empty, one is derived from Reason and Err
 
 	kept problem.Kept
-	name badrows.Name // identifies a row that has no ID; unset if Kafka rejected the record after the pump had moved on
+	name poisonrows.Name // identifies a row that has no ID; unset if Kafka rejected the record after the pump had moved on
 }
 
 // Advise sets Hint from steps, whose commands then stay apart from their text.
@@ -70,7 +70,7 @@ func (p *Poison) idText() string {
 // countable reports whether fix can foresee this row, and all like it, from the binlog.
 func (p *Poison) countable() bool {
 	_, _, logged := parseRow(p.Position)
-	return logged && (p.Reason == string(badrows.TooLarge) || errors.As(p.Err, new(*router.Poison)))
+	return logged && (p.Reason == string(poisonrows.TooLarge) || errors.As(p.Err, new(*router.Poison)))
 }
 
 // cutPosition splits name#n. The name of a snapshot row may itself contain a #.

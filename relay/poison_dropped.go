@@ -3,15 +3,15 @@ package relay
 import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/problem/updated"
 )
 
 // This file lists the rows that the poison policy or an operator has skipped, or whose dead letters have expired.
 
 // noteDropped records a skipped row by its id, or by its primary key if the table has no id column.
 func (s *saver) noteDropped(bad *Poison) {
-	found := updated.Finding{Table: bad.Table, Reason: updated.Reason(bad.Reason), Rows: 1}
+	found := rowlist.Finding{Table: bad.Table, Reason: rowlist.Reason(bad.Reason), Rows: 1}
 	if bad.ID != "" {
 		found.ID = loss.ID(bad.idText())
 	} else if bad.name.Key != "" {
@@ -21,4 +21,4 @@ func (s *saver) noteDropped(bad *Poison) {
 }
 
 // DescribeSkipped returns an entry of Checkpoint.Skipped as a problem, without the flags of a run.
-func DescribeSkipped(n *updated.Notice) problem.Problem { return stored.OfSkipped(n) }
+func DescribeSkipped(n *rowlist.Notice) problem.Problem { return stored.OfSkipped(n) }

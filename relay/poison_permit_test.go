@@ -8,15 +8,15 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/router"
 )
 
 func TestWhatAPermitDoesWithARow(t *testing.T) {
 	const server = "3e11fa47-71ca-11e1-9e33-c80aa9429562:"
 	for name, c := range map[string]struct {
-		state  badrows.State
+		state  poisonrows.State
 		topic  string // of the corrected row
 		policy PoisonAction
 		skip   string
@@ -24,11 +24,11 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		want         permitted
 		forgetsStall bool
 	}{
-		"corrected":                  {state: badrows.Corrected, topic: "orders", want: replaced},
-		"corrected to another topic": {state: badrows.Corrected, topic: "other", want: replaced, forgetsStall: true},
-		"given up":                   {state: badrows.Gone, want: leftOut},
-		"a stored skip":              {state: badrows.Corrected, topic: "orders", skip: server + "2#0"},
-		"the policy dead_letter":     {state: badrows.Gone, policy: DeadLetterPoison},
+		"corrected":                  {state: poisonrows.Corrected, topic: "orders", want: replaced},
+		"corrected to another topic": {state: poisonrows.Corrected, topic: "other", want: replaced, forgetsStall: true},
+		"given up":                   {state: poisonrows.Gone, want: leftOut},
+		"a stored skip":              {state: poisonrows.Corrected, topic: "orders", skip: server + "2#0"},
+		"the policy dead_letter":     {state: poisonrows.Gone, policy: DeadLetterPoison},
 	} {
 		id, _ := gtid.Parse(server + "2")
 		published, _ := gtid.ParseSet(server + "1")
@@ -47,14 +47,14 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		}
 		current.row.Table = &event.Table{Schema: "app", Name: "o"}
 
-		row := badrows.Row{Insert: badrows.Insert{Name: badrows.NameOf(&current.row), GTID: server + "2"}, State: c.state}
-		read := func(context.Context, badrows.Rows) ([]badrows.Version, error) {
+		row := poisonrows.Row{Insert: poisonrows.Insert{Name: poisonrows.NameOf(&current.row), GTID: server + "2"}, State: c.state}
+		read := func(context.Context, poisonrows.Rows) ([]poisonrows.Version, error) {
 			if c.topic == "" {
-				return []badrows.Version{{}}, nil
+				return []poisonrows.Version{{}}, nil
 			}
-			return []badrows.Version{{Record: &router.Record{Topic: c.topic}}}, nil
+			return []poisonrows.Version{{Record: &router.Record{Topic: c.topic}}}, nil
 		}
-		p.permit = badrows.NewPass(&badrows.Permit{Rows: badrows.Rows{row}}, read)
+		p.permit = poisonrows.NewPass(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
 
 		got := p.applyPermit(t.Context(), current, &router.Poison{Position: server + "2#0", Topic: "orders"})
 		if got != c.want || (told == "the marker, the audit") != (got != notPermitted) {

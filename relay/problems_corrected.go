@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 // An operator corrects an unpublished row with an UPDATE, which looks like a placeholder that is filled in. Such a row
@@ -37,7 +37,7 @@ func (o *Options) withoutCorrections(c *checkpoint.Checkpoint, st *Status) *chec
 }
 
 func (st *Status) haltsAtLargeRowOf(table string) bool {
-	return st.Halt != nil && st.Halt.PoisonReason == string(badrows.TooLarge) && st.Halt.Table == table
+	return st.Halt != nil && st.Halt.PoisonReason == string(poisonrows.TooLarge) && st.Halt.Table == table
 }
 
 // listsAllRowsOf reports whether a topic has never taken a record, and a problem lists rows that have waited for one.
@@ -58,7 +58,7 @@ func (o *Options) listsAllRowsOf(topic, table string, c *checkpoint.Checkpoint, 
 }
 
 // listsRow reports whether the halt, the skipped rows or a waiting dead letter have the id of one of n's rows.
-func (o *Options) listsRow(n *updated.Notice, id string, c *checkpoint.Checkpoint, st *Status) bool {
+func (o *Options) listsRow(n *rowlist.Notice, id string, c *checkpoint.Checkpoint, st *Status) bool {
 	if n.Key != nil { // they name rows by the column id, which need not be unique then
 		return false
 	}

@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/conn"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/wiring"
 )
 
@@ -24,15 +24,15 @@ func (l namedLetters) MayWait(_, id string) bool { return l.ids == nil || slices
 func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 	t.Parallel()
 	stalled := func(topic string) Status { return Status{Stall: &StallStatus{Topics: []StalledTopic{{Topic: topic}}}} }
-	skipped := func(reason updated.Reason, id string) updated.List {
-		return updated.List{{Table: "t", Reasons: []updated.Reason{reason}, IDs: map[string]int64{id: 1}, Unlisted: 9000}}
+	skipped := func(reason rowlist.Reason, id string) rowlist.List {
+		return rowlist.List{{Table: "t", Reasons: []rowlist.Reason{reason}, IDs: map[string]int64{id: 1}, Unlisted: 9000}}
 	}
 	typo, written, both := []string{"oder"}, []string{"order"}, []string{"oder", "order"}
 
 	for name, c := range map[string]struct {
 		topics  []string
 		status  Status
-		skipped updated.List
+		skipped rowlist.List
 		letters wiring.DeadLetters
 		want    int64
 	}{
@@ -53,7 +53,7 @@ func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 		topics := new(conn.TopicIDs)
 		topics.Wrote("cluster", "order", "id")
 		o := Options{Wiring: wiring.Relay{Topics: topics, DeadLetters: c.letters}}
-		filled := updated.List{{Table: "t", IDs: map[string]int64{"1": 1, "2": 2}, Unlisted: 4998, Topics: c.topics}}
+		filled := rowlist.List{{Table: "t", IDs: map[string]int64{"1": 1, "2": 2}, Unlisted: 4998, Topics: c.topics}}
 		last := &checkpoint.Checkpoint{TopicIDs: topics.State(), Skipped: c.skipped, Filled: filled}
 
 		var got int64

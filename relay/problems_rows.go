@@ -13,8 +13,8 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowid"
 	"outbox-relay/router"
@@ -35,7 +35,7 @@ type UpdatedRows struct {
 }
 
 // DescribeUpdated returns n with its commands. complete adds flags to them.
-func DescribeUpdated(n *updated.Notice, complete func(string) string) UpdatedRows {
+func DescribeUpdated(n *rowlist.Notice, complete func(string) string) UpdatedRows {
 	c := stored.UpdatedCommands(n).Completed(complete)
 	return UpdatedRows{
 		ID: n.ID(), Table: n.Table, Rows: n.Count(), FirstIDs: n.FirstIDs(), Since: n.Since, Message: n.Message(),
@@ -72,16 +72,16 @@ func (o *Options) ignoresUpdates(table string) bool {
 }
 
 // add records the findings of a transaction, before any checkpoint can pass it.
-func (u *updatedRows) add(id gtid.GTID, all []updated.Finding) {
+func (u *updatedRows) add(id gtid.GTID, all []rowlist.Finding) {
 	readBeforeHalt := u.read != nil && u.read.Contains(id)
 	if readBeforeHalt || u.pump.exceptions.readBefore(id) { // rows without a stored id would be counted twice
-		all = slices.DeleteFunc(all, func(f updated.Finding) bool { return f.Reason == updated.FilledLater })
+		all = slices.DeleteFunc(all, func(f rowlist.Finding) bool { return f.Reason == rowlist.FilledLater })
 	}
 
 	u.problems.NoteUpdated(all...)
-	var found []updated.Finding
+	var found []rowlist.Finding
 	for _, f := range all {
-		if f.Reason == updated.FilledLater { // only a guess, so no metric or log warns of it
+		if f.Reason == rowlist.FilledLater { // only a guess, so no metric or log warns of it
 			continue
 		}
 		found = append(found, f)
@@ -108,7 +108,7 @@ func (u *updatedRows) advise(err error, row *binlog.Row) {
 	if n := u.problems.Updated().Of(table); n != nil && n.IDs[named.IDs.String()] > 0 {
 		halt.Poison.Advise(problem.Run(problem.Publish,
 			"an UPDATE has changed this row since its INSERT; to publish its final values, skip it and then run",
-			updated.PublishCommand(table)))
+			rowlist.PublishCommand(table)))
 	}
 }
 

@@ -30,7 +30,7 @@ func (s *session) noteRenames(change binlog.SchemaChange) {
 	}
 }
 
-// sessionRenames implements mark.Renames.
+// sessionRenames implements afterpublish.Renames.
 type sessionRenames struct{ s *session }
 
 func (r sessionRenames) RenamedTo(table binlog.TableName) (now binlog.TableName, awaited bool) {
@@ -161,7 +161,7 @@ func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
 	}
 }
 
-// polledStrays implements poll.Strays.
+// polledStrays implements pendingrows.Strays.
 type polledStrays struct{ s *session }
 
 func (p polledStrays) Renamed(from, to binlog.TableName, foldCase bool) {

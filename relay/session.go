@@ -14,10 +14,10 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/support/async"
@@ -40,10 +40,10 @@ type session struct {
 	poison   *poisonHandler
 	stalls   *stalls
 	keeps    *keptState
-	known    *knownPoison  // where the pump must halt, or nil
-	permit   *badrows.Pass // may be nil
-	read     *gtid.Set     // as in skipRequest; may be nil
-	gap      uint64        // for SourceHooks.Gap
+	known    *knownPoison     // where the pump must halt, or nil
+	permit   *poisonrows.Pass // may be nil
+	read     *gtid.Set        // as in skipRequest; may be nil
+	gap      uint64           // for SourceHooks.Gap
 
 	established bool // see loader.isEstablished
 
@@ -147,7 +147,7 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 		s.tasks = append(s.tasks, func(ctx context.Context) { s.retireTopics(ctx, eras) })
 	}
 	if s.o.AfterPublish == nil {
-		if mark.Delayed(c.Marking) {
+		if afterpublish.Delayed(c.Marking) {
 			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
 		}
 		return nil

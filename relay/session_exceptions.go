@@ -8,8 +8,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/router"
 )
 
@@ -50,7 +50,7 @@ type exceptions struct {
 	known     *knownPoison // may be nil
 	rereading *rereading   // nil unless rows are to be left out after a stall
 	skips     *topicSkips
-	permit    *badrows.Pass // nil unless rows that fix has counted are ahead
+	permit    *poisonrows.Pass // nil unless rows that fix has counted are ahead
 
 	encoder *retryingEncoder // nil without Options.Encoder
 	poison  *poisonHandler
@@ -140,7 +140,7 @@ const (
 )
 
 // applyPermit takes the error of a row's routing or framing, or nil. A stored skip and any policy but halt go first.
-// See internal/badrows/DESIGN.md.
+// See internal/poisonrows/DESIGN.md.
 func (e *exceptions) applyPermit(ctx context.Context, c *currentRow, cause error) permitted {
 	bad := e.foreseenPoison(c, cause)
 	if bad == nil {
@@ -150,8 +150,8 @@ func (e *exceptions) applyPermit(ctx context.Context, c *currentRow, cause error
 		return notPermitted
 	}
 
-	insert := badrows.Insert{
-		Name: badrows.NameOf(&c.row), GTID: string(c.from.name), Number: c.row.Number,
+	insert := poisonrows.Insert{
+		Name: poisonrows.NameOf(&c.row), GTID: string(c.from.name), Number: c.row.Number,
 		CommitMicros: c.from.readMicros, Reason: router.Reason(bad.Reason),
 	}
 	log := e.log.With("reason", bad.Reason, "position", bad.Position, "table", bad.Table, "id", bad.idText())
@@ -198,7 +198,7 @@ func (e *exceptions) foreseenPoison(c *currentRow, cause error) *Poison {
 		return nil
 	}
 	return &Poison{
-		Reason: string(badrows.TooLarge), Err: errOversized,
+		Reason: string(poisonrows.TooLarge), Err: errOversized,
 		Position: c.position(), Table: c.rec.Table, ID: string(c.rec.ID), Topic: c.rec.Topic,
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/router"
 )
 
@@ -252,15 +252,15 @@ func (r *rowTrial) topicSkips() topicSkips {
 	return topicSkips{stored: []checkpoint.TopicSkip{skip}, sink: digitSink{}}
 }
 
-func (r *rowTrial) permit() *badrows.Pass {
-	insert := badrows.Insert{Name: badrows.Name{Table: "app.o"}, GTID: trialGTID.String(), Reason: router.ReasonNullKey}
+func (r *rowTrial) permit() *poisonrows.Pass {
+	insert := poisonrows.Insert{Name: poisonrows.Name{Table: "app.o"}, GTID: trialGTID.String(), Reason: router.ReasonNullKey}
 	if r.has("misfit") {
 		insert.Reason = router.ReasonSchemaMismatch
 	} else if r.has("large") {
-		insert.Reason = badrows.TooLarge
+		insert.Reason = poisonrows.TooLarge
 	}
 
-	row, version := badrows.Row{Insert: insert, State: badrows.Corrected}, badrows.Version{}
+	row, version := poisonrows.Row{Insert: insert, State: poisonrows.Corrected}, poisonrows.Version{}
 	switch {
 	case r.has("uncounted"):
 		return nil
@@ -269,9 +269,11 @@ func (r *rowTrial) permit() *badrows.Pass {
 	case r.has("moved"):
 		version.Record = &router.Record{Topic: "other"}
 	default:
-		row.State = badrows.Gone
+		row.State = poisonrows.Gone
 	}
 
-	read := func(context.Context, badrows.Rows) ([]badrows.Version, error) { return []badrows.Version{version}, nil }
-	return badrows.NewPass(&badrows.Permit{Rows: badrows.Rows{row}}, read)
+	read := func(context.Context, poisonrows.Rows) ([]poisonrows.Version, error) {
+		return []poisonrows.Version{version}, nil
+	}
+	return poisonrows.NewPass(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
 }

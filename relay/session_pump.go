@@ -10,8 +10,8 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/router"
 )
@@ -236,7 +236,7 @@ func (p *pump) countUnmatched() {
 func (p *pump) applyPolicy(bad *Poison, rec *router.Record) (*router.Record, error) {
 	bad.GTID = string(p.from.name)
 	if bad.ID == "" {
-		bad.name = badrows.NameOf(&p.row)
+		bad.name = poisonrows.NameOf(&p.row)
 	}
 
 	instead, drop := p.poison.apply(bad, rec)

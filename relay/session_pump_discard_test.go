@@ -14,23 +14,23 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/testkit/fakemysql"
 	"outbox-relay/router"
 )
 
 func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 	s := newIdleSession(t)
-	var rows badrows.Rows
+	var rows poisonrows.Rows
 	for _, n := range []int{1, 3} {
-		insert := badrows.Insert{GTID: trialGTID.String(), Number: n, Reason: badrows.TooLarge}
+		insert := poisonrows.Insert{GTID: trialGTID.String(), Number: n, Reason: poisonrows.TooLarge}
 		insert.Table = "app.o"
-		rows = append(rows, badrows.Row{Insert: insert, State: badrows.Gone})
+		rows = append(rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
 	}
 	e := &s.pump.exceptions
-	e.permit = badrows.NewPass(&badrows.Permit{Rows: rows},
-		func(_ context.Context, asked badrows.Rows) ([]badrows.Version, error) {
-			return make([]badrows.Version, len(asked)), nil
+	e.permit = poisonrows.NewPass(&poisonrows.Permit{Rows: rows},
+		func(_ context.Context, asked poisonrows.Rows) ([]poisonrows.Version, error) {
+			return make([]poisonrows.Version, len(asked)), nil
 		})
 
 	for _, c := range []struct {

@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
@@ -38,7 +38,7 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 			return "", err
 		}
 	}
-	repair := badrows.IsRepair(ctx)
+	repair := poisonrows.IsRepair(ctx)
 	if h, _ := r.halts.get(); repair && h != nil && h.Poison != nil {
 		r.history.corrected.Store(position, true)
 	}
@@ -80,7 +80,7 @@ type skipPlan struct {
 	forgetFile bool
 	// retry is set if the halted row is only to be tried again, perhaps with a permit.
 	retry  bool
-	permit *badrows.Permit
+	permit *poisonrows.Permit
 	// repair is set if fix publishes the rows from their table, so that the skip does not drop them.
 	repair bool
 }

@@ -10,9 +10,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 )
 
 func poisonHalt() *HaltError {
@@ -92,7 +92,7 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 }
 
 func TestOnlyTheSameRequestJoinsAPendingOne(t *testing.T) {
-	permit := new(badrows.Permit)
+	permit := new(poisonrows.Permit)
 	requests := map[string]func(*haltState) (*skipRequest, error){
 		"a skip":        func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, false, false) },
 		"a dead letter": func(h *haltState) (*skipRequest, error) { return h.requestSkip(trialRow, true, false) },
@@ -193,7 +193,7 @@ func TestASkipOfARowLastsUntilTheRowIsPassed(t *testing.T) {
 	}{
 		"the row is next": {checkpoint.Skip{Position: trialRow}, 10, nil, 1},
 		"it is passed":    {checkpoint.Skip{Position: trialRow}, 11, &checkpoint.Snapshot{}, 0},
-		"it is polled":    {checkpoint.Skip{Position: poll.PositionPrefix + "app.o:1#0", CommitMicros: 1}, 11, nil, 1},
+		"it is polled":    {checkpoint.Skip{Position: pendingrows.PositionPrefix + "app.o:1#0", CommitMicros: 1}, 11, nil, 1},
 	} {
 		skips := newRowSkips([]checkpoint.Skip{c.skip})
 		skips.dropStale([]byte(trialGTID.String()), 100)
@@ -205,14 +205,14 @@ func TestASkipOfARowLastsUntilTheRowIsPassed(t *testing.T) {
 
 func TestAPermitEndsWithItsLastTransaction(t *testing.T) {
 	l := loader{relay: newIdleSession(t).relay}
-	permit := &badrows.Permit{Through: readThrough(11), Rows: make(badrows.Rows, 1)}
+	permit := &poisonrows.Permit{Through: readThrough(11), Rows: make(poisonrows.Rows, 1)}
 	applies := func(at int64) bool { return l.planPermit(&checkpoint.Checkpoint{GTIDSet: readThrough(at)}) != nil }
 	if l.permit = permit; applies(10) {
 		t.Error("a permit applies although its rows cannot be read")
 	}
 
 	l.permit = permit
-	l.relay.o.Wiring.StandIns = func(context.Context, badrows.Rows) ([]badrows.Version, error) { return nil, nil }
+	l.relay.o.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.Version, error) { return nil, nil }
 	got := []bool{applies(10), applies(10), applies(11), applies(10)}
 	if want := []bool{true, true, false, false}; !slices.Equal(got, want) {
 		t.Errorf("the permit applies to the sessions %v, want %v", got, want)

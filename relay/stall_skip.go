@@ -11,8 +11,8 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/router"
 )
@@ -50,7 +50,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 			return "", err
 		}
 	}
-	req := &topicSkipRequest{done: make(chan struct{}), counted: badrows.PermitOf(ctx)}
+	req := &topicSkipRequest{done: make(chan struct{}), counted: poisonrows.PermitOf(ctx)}
 	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.fingerprint()
 	if !s.stalls.request.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")
@@ -115,7 +115,7 @@ func (s *stalls) skippable(t hold.TopicReport) error {
 type topicSkipRequest struct {
 	checkpoint.TopicSkip
 
-	counted    *badrows.Permit // the rows that fix has counted; may be nil
+	counted    *poisonrows.Permit // the rows that fix has counted; may be nil
 	rows       atomic.Int64
 	unfinished string // the transaction that was being read, or ""
 
@@ -266,7 +266,7 @@ func (l *loader) topicSkipStored(s *session) {
 	}
 	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
 	if r.counted != nil {
-		for _, row := range r.counted.Rows.In(badrows.Corrected, badrows.Sent) {
+		for _, row := range r.counted.Rows.In(poisonrows.Corrected, poisonrows.Sent) {
 			l.relay.history.corrected.Store(row.Position(), true)
 		}
 	}

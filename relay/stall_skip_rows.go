@@ -11,7 +11,7 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/support/quote"
@@ -140,8 +140,8 @@ func widenSkip(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
 	skip.Listed = gtid.Minus(skip.Listed, repeated)
 }
 
-// evidentFailures implements mark.Options.Evident. It classifies a row as pump.publish does.
-func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip, renames mark.Renames) mark.Classifier {
+// evidentFailures implements afterpublish.Options.Evident. It classifies a row as pump.publish does.
+func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip, renames afterpublish.Renames) afterpublish.Classifier {
 	routes, skips := s.o.Isolation.Router, topicSkips{stored: stored, sink: s.sink}
 	var rec router.Record
 	var table *event.Table

@@ -13,8 +13,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/router"
 )
 
@@ -58,10 +58,10 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 				sink.topics = nil
 			}
 			if c.polls {
-				s.o.OpenPoller = func(poll.Hooks, prometheus.Registerer) (*poll.Poller, error) { return nil, nil }
+				s.o.OpenPoller = func(pendingrows.Hooks, prometheus.Registerer) (*pendingrows.Poller, error) { return nil, nil }
 			}
 			if c.counted > 0 {
-				request.counted = &badrows.Permit{Through: readThrough(c.counted), Rows: make(badrows.Rows, 1)}
+				request.counted = &poisonrows.Permit{Through: readThrough(c.counted), Rows: make(poisonrows.Rows, 1)}
 			}
 			var unfinished checkpoint.Begun
 			if c.unfinished > 0 {

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/labels"
 )
 
@@ -25,7 +25,7 @@ type rowProblemCollector struct {
 func (*rowProblemCollector) Describe(ch chan<- *prometheus.Desc) { ch <- rowProblemsDesc }
 
 func (c *rowProblemCollector) Collect(ch chan<- prometheus.Metric) {
-	var skipped updated.List
+	var skipped rowlist.List
 	if last := c.relay.history.last.Load(); last != nil {
 		skipped = last.Skipped
 	}
@@ -48,7 +48,7 @@ type rowProblem struct {
 
 // series returns those of the listed problems. ofLetters are the reasons of the waiting dead letters.
 func (c *rowProblemCollector) series(
-	listed []problem.Problem, skipped updated.List, ofLetters []string,
+	listed []problem.Problem, skipped rowlist.List, ofLetters []string,
 ) map[rowProblem]bool {
 	all := map[rowProblem]bool{}
 	for _, p := range listed {

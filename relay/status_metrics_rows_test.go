@@ -5,13 +5,13 @@ import (
 	"testing"
 
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/labels"
 )
 
 func TestOnlyListedProblemsLabelTheAlerts(t *testing.T) {
 	t.Parallel()
-	skipped := updated.List{{Table: "a.b", Reasons: []updated.Reason{"null_key", "too_large"}}}
+	skipped := rowlist.List{{Table: "a.b", Reasons: []rowlist.Reason{"null_key", "too_large"}}}
 	ofLetters := []string{"parked", "\xff", "third", "fourth"}
 
 	for code, want := range map[problem.Code][]rowProblem{

@@ -14,8 +14,8 @@ import (
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -66,7 +66,7 @@ func (a *cli) dismiss(ctx context.Context, id, source string) error {
 
 // lists reports whether a relay has a problem that id would dismiss. A possible loss may be listed under another.
 func lists(s *relay.Status, id string) bool {
-	named := func(p problem.Problem) bool { return p.ID == id || updated.SameNotice(p.ID, id) }
+	named := func(p problem.Problem) bool { return p.ID == id || rowlist.SameNotice(p.ID, id) }
 	return slices.ContainsFunc(report.List(s), named) ||
 		slices.ContainsFunc(s.PossibleLosses, func(l relay.PossibleLoss) bool { return l.ID == id })
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/async"
@@ -123,7 +123,7 @@ func (h *historyCommand) parseIDs() (*outboxread.Named, error) {
 }
 
 // each calls do for every selected source, also after one has failed.
-func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *history.History) error) error {
+func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *inspect.History) error) error {
 	if err := h.parseSelection(c); err != nil {
 		return usageError{err}
 	}
@@ -146,9 +146,9 @@ func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *histor
 		if h.debezium { // it uses no stored position, so a server without GTIDs needs no setting
 			one.Source.Position = config.PositionFile
 		} else if h.removedTables {
-			one = history.WithRemovedTables(ctx, one)
+			one = inspect.WithRemovedTables(ctx, one)
 		}
-		source, err := history.Open(ctx, one, &h.progress)
+		source, err := inspect.Open(ctx, one, &h.progress)
 		if err == nil {
 			// The tables of a source may all be dropped, or hidden from the account, while its binlog has their rows.
 			if found := source.Covers(h.selection); found || h.table == "" && len(relays) > 1 {
@@ -207,7 +207,7 @@ func (h *historyCommand) printProgress(line string) {
 }
 
 // relayOf returns the relay of a source that each has opened.
-func (h *historyCommand) relayOf(source *history.History) relayClient {
+func (h *historyCommand) relayOf(source *inspect.History) relayClient {
 	i := slices.IndexFunc(h.sources, func(cfg *config.Config) bool { return cfg.Name == source.Name() })
 	return relayClient{whole: h.whole, source: h.sources[i]}
 }
@@ -232,7 +232,7 @@ type shownRange struct {
 	Until  time.Time `json:"until,omitzero"`
 }
 
-func (h *historyCommand) shownRange(source *history.History) shownRange {
+func (h *historyCommand) shownRange(source *inspect.History) shownRange {
 	return shownRange{source.Name(), h.selection.Since, h.selection.Until}
 }
 

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 	"outbox-relay/relay/httpd"
@@ -139,8 +139,8 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 	for _, command := range []string{"status", "dead-letter list", "dead-letter redrive", "config grants --kafka"} {
 		parsePrinted(t, advisedRun.CompleteAdvice("outbox-relay "+command))
 	}
-	found := []updated.Finding{{Table: hostile, ID: loss.ID(hostile), Rows: 1}, {Table: hostile, Rows: 2}}
-	notice := &updated.List{}.With(found, time.Now())[0]
+	found := []rowlist.Finding{{Table: hostile, ID: loss.ID(hostile), Rows: 1}, {Table: hostile, Rows: 2}}
+	notice := &rowlist.List{}.With(found, time.Now())[0]
 	rows := []loss.Rows{notice.Rows()}
 	for _, p := range []problem.Problem{
 		relay.DescribeUpdated(notice, advisedRun.CompleteAdvice).Problem(),
@@ -160,7 +160,7 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 
 func TestThePageOffersToPublishUpdatedRowsBeforeItOffersToDismissThem(t *testing.T) {
 	t.Parallel()
-	notice := &updated.List{}.With([]updated.Finding{{Table: "shop.o", ID: "2", Rows: 1}}, time.Now())[0]
+	notice := &rowlist.List{}.With([]rowlist.Finding{{Table: "shop.o", ID: "2", Rows: 1}}, time.Now())[0]
 	u := relay.DescribeUpdated(notice, strings.Clone)
 	_, page := render(t, relay.Status{UpdatedRows: []relay.UpdatedRows{u}, Warnings: []string{u.Warning()}})
 	holds(t, page, []string{"<pre>" + u.Publish + "</pre>", `<pre class="minor">` + u.Dismiss + "</pre>"})

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/repair/replay"
 	"outbox-relay/internal/support/quote"
@@ -105,13 +105,13 @@ type shownReplay struct {
 	DryRun bool `json:"dry_run"`
 }
 
-func (r *replaying) replay(ctx context.Context, source *history.History) error {
+func (r *replaying) replay(ctx context.Context, source *inspect.History) error {
 	r.request.Selection = r.selection
 	replayer, err := source.Replayer(r.request.Topic)
 	if err != nil {
 		return err
 	}
-	var updated *history.UpdatedRows
+	var updated *inspect.UpdatedRows
 	if r.updated {
 		if updated, err = source.UpdatedRows(ctx, r.selection); err != nil {
 			return err
@@ -174,7 +174,7 @@ func (r *replaying) unsentError(result replay.Result) error {
 // shownUnsent is how many ids precede a command that has them all.
 const shownUnsent = 5
 
-func (r *replaying) printUnsent(w io.Writer, source *history.History, unsent []*replay.Unsent) {
+func (r *replaying) printUnsent(w io.Writer, source *inspect.History, unsent []*replay.Unsent) {
 	advice := r.adviceFor(r.whole, source.Config())
 	for _, u := range unsent {
 		step := "correct the cause, and insert the rows again"

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/repair/fix"
 )
 
 // settleUpdated follows replay --updated once Kafka has its records. leftOut says why some rows have none, or is nil.
 func (r *replaying) settleUpdated(
-	ctx context.Context, running fix.Relay, rows *history.UpdatedRows, leftOut error,
+	ctx context.Context, running fix.Relay, rows *inspect.UpdatedRows, leftOut error,
 ) error {
 	const advice = `status will keep showing the warning; clear it with the dismiss command that "outbox-relay ` +
 		`status" prints`

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/repair/fix"
 )
@@ -20,6 +20,6 @@ func (a *cli) settleRows(ctx context.Context, running fix.Relay, source *operate
 }
 
 // settlePublished follows a replay or a repair that began at some time.
-func (h *historyCommand) settlePublished(ctx context.Context, source *history.History, began time.Time) {
+func (h *historyCommand) settlePublished(ctx context.Context, source *inspect.History, began time.Time) {
 	h.settleRows(ctx, h.relayOf(source), operate.FixSourceOf(source, h.sources), fix.Published{Since: began})
 }

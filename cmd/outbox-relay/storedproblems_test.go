@@ -13,15 +13,15 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/app/edit"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/testkit/sandbox"
 	"outbox-relay/relay"
 )
 
 // withEveryList returns a checkpoint with a problem in each list of rows, and an incident.
 func withEveryList(name string) *checkpoint.Checkpoint {
-	list := func(table string) updated.List {
-		return updated.List{}.With([]updated.Finding{{Table: table, ID: "7", Rows: 1}}, time.Now())
+	list := func(table string) rowlist.List {
+		return rowlist.List{}.With([]rowlist.Finding{{Table: table, ID: "7", Rows: 1}}, time.Now())
 	}
 	return &checkpoint.Checkpoint{
 		Name: name, GTIDSet: new(gtid.Set), Time: time.Now(),

@@ -13,7 +13,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/mysql/lease"
 	"outbox-relay/internal/problem"
@@ -40,7 +40,7 @@ type Runner struct {
 	mu       sync.Mutex
 	cfg      *config.Config
 	fallback *config.Config   // the one before the last reload, or nil
-	awaited  history.NewNames // the tables that relay reads under their old names
+	awaited  inspect.NewNames // the tables that relay reads under their old names
 	relay    *relay.Relay
 	opened   *config.Config          // of relay
 	stop     context.CancelCauseFunc // ends the running relay; nil if none runs

@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/table/rulehistory"
@@ -22,7 +22,7 @@ func (r *Runner) wireRenames(o *relay.Options) {
 	}
 	cfg, awaited := r.cfg, r.awaited
 	o.RuleHistory.FollowRenames = func(ctx context.Context, c *checkpoint.Checkpoint) error {
-		plan := history.PlanRenames(ctx, cfg, c, awaited)
+		plan := inspect.PlanRenames(ctx, cfg, c, awaited)
 		if ctx.Err() == nil && !maps.Equal(plan.Awaited(), awaited) {
 			r.await(cfg, plan.Awaited())
 			<-ctx.Done()
@@ -52,10 +52,10 @@ func (r *Runner) wireRenames(o *relay.Options) {
 }
 
 // pollForRename replaces the relay once a table has its new name.
-func (r *Runner) pollForRename(ctx context.Context, cfg *config.Config, awaited history.NewNames) {
-	for backoff.Sleep(ctx, history.RenameInterval) == nil {
+func (r *Runner) pollForRename(ctx context.Context, cfg *config.Config, awaited inspect.NewNames) {
+	for backoff.Sleep(ctx, inspect.RenameInterval) == nil {
 		for _, to := range awaited {
-			if !history.IsUnreadable(ctx, cfg, to) {
+			if !inspect.IsUnreadable(ctx, cfg, to) {
 				r.await(cfg, nil)
 			}
 		}
@@ -63,7 +63,7 @@ func (r *Runner) pollForRename(ctx context.Context, cfg *config.Config, awaited 
 }
 
 // await begins to replace the relay of cfg by one that reads some tables under their old names. It does not block.
-func (r *Runner) await(cfg *config.Config, awaited history.NewNames) {
+func (r *Runner) await(cfg *config.Config, awaited inspect.NewNames) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.cfg == cfg && r.stop != nil { // otherwise a reload is replacing it

@@ -17,7 +17,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/checkpoint/kafkastore"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/cleanup"
@@ -68,7 +68,7 @@ func RelayOptions(
 		ExitOnHalt:    cfg.OnHalt == config.OnHaltExit || f.DryRun,
 		Logger:        log,
 		Registerer:    reg,
-		Updates:       history.UpdateOptions(cfg),
+		Updates:       inspect.UpdateOptions(cfg),
 		Points:        setup.Points,
 	}
 	o.SkipCommand = skipCommand(f, o.ExitOnHalt || o.UntilCaughtUp)
@@ -141,11 +141,11 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	o.Wiring.DeadLetterACLs = func(ctx context.Context, rule int) (problem.Steps, bool) {
 		return setup.DeadLetterACLs(ctx, cfg, rule)
 	}
-	o.Wiring.StandIns = history.StandIns(cfg)
+	o.Wiring.StandIns = inspect.StandIns(cfg)
 	o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg) }
 	wireMarking(o, cfg)
 	o.Isolation = isolation(cfg)
-	o.RuleHistory = history.RuleHistory(cfg)
+	o.RuleHistory = inspect.RuleHistory(cfg)
 	o.OpenStore = func() (_ checkpoint.Store, err error) {
 		*store, err = setup.OpenStore(cfg, log)
 		return *store, err

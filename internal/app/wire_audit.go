@@ -10,7 +10,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/audit"
@@ -28,7 +28,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	if !cfg.Audit.Enabled {
 		return
 	}
-	own := history.Identity(cfg)
+	own := inspect.Identity(cfg)
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip // such rows are unknown
 	options := &audit.Options{
 		Delay: cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,
@@ -37,15 +37,15 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 			return r.Policy.Retention > 0 || r.Policy.Action == outbox.Delete && !cfg.Source.Polls()
 		}),
 		OpenRows: func(ctx context.Context, retired rulehistory.Rules) (*outboxread.Reader, error) {
-			wider, reader := history.WithRetiredTables(ctx, cfg, retired), *own
+			wider, reader := inspect.WithRetiredTables(ctx, cfg, retired), *own
 			reader.Tables = wider.Tables
-			return history.AuditRows(ctx, wider, reader)
+			return inspect.AuditRows(ctx, wider, reader)
 		},
 		OpenKafka: func(ctx context.Context) (*kafkaread.Cluster, error) {
 			return kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(cfg))
 		},
 		NewVerifier: func(rows *outboxread.Reader, cluster *kafkaread.Cluster) *verify.Verifier {
-			v := history.AuditVerifier(cfg, own, rows, cluster)
+			v := inspect.AuditVerifier(cfg, own, rows, cluster)
 			if f.Source != "" { // any GTID that this server lacks is another source's
 				v.SharedIDs, v.OtherSources = true, func(context.Context) *gtid.Set { return nil }
 			}
@@ -77,7 +77,7 @@ func fingerprints(cfg *config.Config) map[string]audit.Fingerprint {
 		route.TimeZone = ""
 		route.Subject = ""
 		route.Headers = slices.DeleteFunc(slices.Clone(r.Headers), func(h router.HeaderRule) bool {
-			return !history.CarriesID(h.Name, h.Value)
+			return !inspect.CarriesID(h.Name, h.Value)
 		})
 		if len(route.Headers) == 0 {
 			route.Headers = nil

@@ -12,14 +12,14 @@ import (
 	"outbox-relay/internal/deadletter/backlog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay"
 	"outbox-relay/router"
 )
 
 // pendingRows implements relay.Options.PendingRows. The sweeper lists the rows of its tables, the backlog the others.
 type pendingRows struct {
-	backlog *poll.Backlog
+	backlog *pendingrows.Backlog
 	sweeper *sweep.Sweeper // nil if no table has one
 	rules   outbox.Rules
 	age     time.Duration
@@ -55,7 +55,7 @@ func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
 	if sweeper != nil {
 		options.Overdue = sweeper.Left
 	}
-	backlog := poll.NewBacklog(options)
+	backlog := pendingrows.NewBacklog(options)
 	o.Registerer.MustRegister(backlog)
 	o.Monitor = func(ctx context.Context) { backlog.Run(ctx, cfg.Source.Heartbeat) }
 	if !cfg.Source.Polls() {

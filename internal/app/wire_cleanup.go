@@ -7,9 +7,9 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/cleanup/sweep"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -22,9 +22,9 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 	if !setup.WritesRows(rules) {
 		return
 	}
-	o.AfterPublish = &mark.Options{
+	o.AfterPublish = &afterpublish.Options{
 		Rules: rules, Primary: setup.PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: mark.NewMetrics(o.Registerer), Logger: o.Logger,
+		Metrics: afterpublish.NewMetrics(o.Registerer), Logger: o.Logger,
 		ReadHistory: setup.EarlierMarkRules, Routes: new(setup.Routes(cfg)),
 		Grants: setup.DeniedGrants(cfg), Topics: &setup.ClusterOf(cfg).Topics,
 	}
@@ -44,16 +44,16 @@ func wireMarking(o *relay.Options, cfg *config.Config) {
 	}
 }
 
-// wireSweeper sets mark.Options.Sweep if a table needs it, and returns the sweeper or nil.
+// wireSweeper sets afterpublish.Options.Sweep if a table needs it, and returns the sweeper or nil.
 func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *sweep.Sweeper {
 	if o.AfterPublish == nil || !setup.Sweeps(o.AfterPublish.Rules) {
 		return nil
 	}
 	sweeper := sweep.New(sweep.Options{
 		Wait:     max(o.AfterPublish.Rules.Delay(), setup.AuditWait(cfg)),
-		OpenRows: func(ctx context.Context) (*outboxread.Reader, error) { return history.OutboxReader(ctx, cfg) },
+		OpenRows: func(ctx context.Context) (*outboxread.Reader, error) { return inspect.OutboxReader(ctx, cfg) },
 		OpenVerifier: func(ctx context.Context) (*verify.Verifier, func(), error) {
-			h, err := history.Open(ctx, cfg, new(outboxread.Progress))
+			h, err := inspect.Open(ctx, cfg, new(outboxread.Progress))
 			if err != nil {
 				return nil, nil, err
 			}

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 // Relay is the type of relay.Options.Wiring. Each field may be nil.
@@ -36,7 +36,7 @@ type Relay struct {
 	// they cannot even be published. It blocks for the network.
 	DeadLetterACLs func(ctx context.Context, rule int) (grants problem.Steps, unwritable bool)
 	// StandIns reads the rows of a permit from their tables.
-	StandIns badrows.Read
+	StandIns poisonrows.Read
 }
 
 // Topics are the topics that a relay has written.
@@ -71,7 +71,7 @@ type DeadLetters interface {
 	// MayWait reports whether a row may have one. It does not block.
 	MayWait(table, id string) bool
 	// OnExpired sets the function that gets the rows of dead letters which Kafka deletes while they wait.
-	OnExpired(note func(...updated.Finding))
+	OnExpired(note func(...rowlist.Finding))
 }
 
 // UnknownRows is an audit's warning about rows that it could not verify.

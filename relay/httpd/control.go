@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -67,7 +67,7 @@ func serveSkip(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 		return
 	}
 	if r.URL.Query().Get("by") == "fix" { // without --give-up
-		r = r.WithContext(badrows.WithRepair(r.Context()))
+		r = r.WithContext(poisonrows.WithRepair(r.Context()))
 	}
 	serveStored(w, r, func(ctx context.Context) (string, error) { return skipper.Skip(ctx, position, deadLetter) })
 }
@@ -91,12 +91,12 @@ func serveRetry(w http.ResponseWriter, r *http.Request, chosen []Relay) {
 // servePermitted is serveStored for a request whose body may be a permit of fix.
 func servePermitted(w http.ResponseWriter, r *http.Request, do func(context.Context) (string, error)) {
 	if r.URL.Query().Has("permit") {
-		permit, err := badrows.ReadPermit(r.Body)
+		permit, err := poisonrows.ReadPermit(r.Body)
 		if err != nil {
 			plain(w, http.StatusBadRequest, quote.Terminal(err.Error()))
 			return
 		}
-		r = r.WithContext(badrows.WithPermit(r.Context(), permit))
+		r = r.WithContext(poisonrows.WithPermit(r.Context(), permit))
 	}
 	serveStored(w, r, do)
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/kafkaread"
@@ -28,7 +28,7 @@ func checkAudit(ctx context.Context, cfg *config.Config, earlier []preflight.Ite
 		return nil
 	}
 	var results []checks.Result
-	rows, err := history.AuditRows(ctx, cfg, *cfg)
+	rows, err := inspect.AuditRows(ctx, cfg, *cfg)
 	if err == nil {
 		rows.Conn.Close()
 		results, err = audit.Check(ctx, rows)

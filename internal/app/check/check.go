@@ -10,12 +10,12 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/app/start"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
@@ -93,7 +93,7 @@ func checkRenamed(
 	if stored == nil || !slices.ContainsFunc(report.Items, ComparesTable) { // the search would wait for the source
 		return cfg, report, nil
 	}
-	plan := history.PlanRenames(ctx, cfg, stored, nil)
+	plan := inspect.PlanRenames(ctx, cfg, stored, nil)
 	renamed := plan.AsChecked(cfg)
 	if renamed != cfg {
 		var err error
@@ -155,7 +155,7 @@ func requirements(
 		ContinueDiverged: cfg.Source.OnDivergence == config.PolicyContinue, Origin: setup.OriginOf(cfg),
 		Audit: cfg.Audit.Enabled, SampleTopics: runs == once,
 		Polling: polling, DelayColumn: func(t router.TableName) string { return delayColumn(cfg, t) },
-		BindRenamed: history.BindRenamed,
+		BindRenamed: inspect.BindRenamed,
 	})
 	if err != nil {
 		return nil, nil, err
@@ -214,7 +214,7 @@ func withItem(items []preflight.Item, item preflight.Item) []preflight.Item {
 
 // checkPolling returns the items of the source in poll mode.
 func checkPolling(ctx context.Context, cfg *config.Config) []preflight.Item {
-	server, results, err := poll.Check(ctx, setup.PollOptions(cfg, nil))
+	server, results, err := pendingrows.Check(ctx, setup.PollOptions(cfg, nil))
 	if err != nil {
 		return []preflight.Item{areaSource.unreachable(checks.Login, err)}
 	}
@@ -232,5 +232,5 @@ func checkBacklog(ctx context.Context, cfg *config.Config) []preflight.Item {
 	if cfg.Source.Polls() || !setup.WritesRows(setup.MarkRules(cfg)) {
 		return nil
 	}
-	return areaBacklog.items(poll.CheckBacklog(ctx, setup.PollOptions(cfg, nil)))
+	return areaBacklog.items(pendingrows.CheckBacklog(ctx, setup.PollOptions(cfg, nil)))
 }

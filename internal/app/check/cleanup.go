@@ -11,7 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
@@ -19,7 +19,7 @@ import (
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
@@ -31,7 +31,7 @@ func checkMarking(ctx context.Context, cfg *config.Config) (items []preflight.It
 	if !setup.WritesRows(rules) {
 		return nil
 	}
-	results, err := mark.Check(ctx, rules, setup.PrimaryOf(cfg))
+	results, err := afterpublish.Check(ctx, rules, setup.PrimaryOf(cfg))
 	if err != nil {
 		items = append(items, areaMarking.unreachable("primary", err))
 	}
@@ -44,7 +44,7 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 		return nil
 	}
 	c, err := setup.ReadCheckpoint(ctx, cfg)
-	if err != nil || c.Polling || c.Snapshot != nil || mark.Delayed(c.Marking) { // the relay lists what a delay leaves
+	if err != nil || c.Polling || c.Snapshot != nil || afterpublish.Delayed(c.Marking) { // the relay lists what a delay leaves
 		return nil
 	}
 	var age time.Duration // every row counts while after_publish is about to be turned on
@@ -58,7 +58,7 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 	passed := *cfg
 	passed.Tables = slices.DeleteFunc(slices.Clone(cfg.Tables), func(t config.Table) bool { return awaitsSnapshot(t, c) })
 	pendingFor := func(least time.Duration) []checks.Result {
-		return poll.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), max(age, least))
+		return pendingrows.CheckLeftovers(ctx, setup.PollOptions(&passed, nil), max(age, least))
 	}
 	return areaMarking.items(withoutDiscarded(pendingFor, setup.MarkRules(cfg), c))
 }
@@ -117,7 +117,7 @@ func checkUnmatched(ctx context.Context, cfg *config.Config, stored *checkpoint.
 	if stored != nil {
 		o.Earlier = setup.EarlierMarkRules(stored)
 	}
-	found, _ := mark.FindUnmatched(ctx, o) // other checks report a table that cannot be read
+	found, _ := afterpublish.FindUnmatched(ctx, o) // other checks report a table that cannot be read
 	return areaMarking.items(found)
 }
 
@@ -131,7 +131,7 @@ func checkDeleting(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 	if delay := o.Rules.Delay(); delay > 0 {
 		results = append(results, checkBinlogOutlasts(ctx, cfg, delay)...)
 	}
-	if stored != nil && mark.Delayed(stored.Marking) && !setup.WritesRows(o.Rules) {
+	if stored != nil && afterpublish.Delayed(stored.Marking) && !setup.WritesRows(o.Rules) {
 		results = append(results, checks.New(checks.Warning, "waiting rows", "",
 			"some published rows are still waiting for a delayed delete; without after_publish, they will stay "+
 				"in their tables",

@@ -11,7 +11,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
@@ -23,7 +23,7 @@ import (
 // variablePart matches a topic's template from its first reference on.
 var variablePart = regexp.MustCompile(`[{$].*`)
 
-// markedRows is mark.FindMarked with a comparison before each DELETE, since a mark does not prove a record. watch
+// markedRows is afterpublish.FindMarked with a comparison before each DELETE, since a mark does not prove a record. watch
 // needs no id in the records, as verify does. A table that cannot be read is left to other checks.
 func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []checks.Result {
 	routes := setup.Routes(cfg)
@@ -32,7 +32,7 @@ func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Chec
 		return nil
 	}
 
-	found, _ := mark.FindMarked(ctx, setup.CommandMarking(cfg), cfg.Source.Polls())
+	found, _ := afterpublish.FindMarked(ctx, setup.CommandMarking(cfg), cfg.Source.Polls())
 	found = slices.DeleteFunc(found, func(r checks.Result) bool {
 		table, _ := router.ParseTableName(r.Subject)
 		return mayNeedMarkedRows(cfg, table, stored)

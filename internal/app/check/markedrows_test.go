@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/router"
 )
 
@@ -32,7 +32,7 @@ func TestThePrintedWatchLeavesOutTheTopicsOfOtherTeams(t *testing.T) {
 func TestWhenMarkedRowsMayStillBeNeeded(t *testing.T) {
 	ended := &checkpoint.Checkpoint{Tables: []string{"a.o"}}
 	other := &checkpoint.Checkpoint{Tables: []string{"a.other"}}
-	skipped := &checkpoint.Checkpoint{Tables: ended.Tables, Skipped: updated.List{{Table: "a.o"}}}
+	skipped := &checkpoint.Checkpoint{Tables: ended.Tables, Skipped: rowlist.List{{Table: "a.o"}}}
 	reading := &checkpoint.Checkpoint{
 		Tables: ended.Tables, Snapshot: &checkpoint.Snapshot{Tables: []checkpoint.SnapshotTable{{Table: "a.o"}}},
 	}

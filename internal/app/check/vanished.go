@@ -12,7 +12,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
@@ -45,14 +45,14 @@ func checkVanishedRows(ctx context.Context, cfg *config.Config) []preflight.Item
 // only during the first part.
 func FindVanished(
 	ctx context.Context, cfg *config.Config, since time.Time, patience time.Duration, lasting func(*event.Table) bool,
-) (poll.Vanished, error) {
+) (pendingrows.Vanished, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	rules, err := router.New(setup.Routes(cfg))
 	if err != nil {
-		return poll.Vanished{}, err
+		return pendingrows.Vanished{}, err
 	}
-	search := &poll.VanishedSearch{Router: rules, Lasting: lasting}
+	search := &pendingrows.VanishedSearch{Router: rules, Lasting: lasting}
 	const firstPart, growth = time.Minute, 60
 	const clockAhead = 7 * 24 * time.Hour
 	now := time.Now()
@@ -76,7 +76,7 @@ func FindVanished(
 
 // searchBinlog reads from a time on. It reports whether that was before the oldest binlog.
 func searchBinlog(
-	ctx context.Context, cfg *config.Config, search *poll.VanishedSearch, from, since, until time.Time,
+	ctx context.Context, cfg *config.Config, search *pendingrows.VanishedSearch, from, since, until time.Time,
 ) (oldest bool, _ error) {
 	log := slog.New(slog.DiscardHandler)
 	cfg = setup.ForDryRun(cfg)

@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/readback/audit"
@@ -79,7 +79,7 @@ func (r Relocation) changeCluster(ctx context.Context, c *checkpoint.Checkpoint)
 	}
 	c.KafkaCluster = to
 	// First, so that finishAudit sees all rows before it.
-	c.RuleHistory = history.RuleHistory(r.From).Moved(ctx, c, time.Now())
+	c.RuleHistory = inspect.RuleHistory(r.From).Moved(ctx, c, time.Now())
 	if r.From.Audit.Enabled {
 		if err := r.finishAudit(ctx, c); err != nil {
 			return nil, err
@@ -91,7 +91,7 @@ func (r Relocation) changeCluster(ctx context.Context, c *checkpoint.Checkpoint)
 
 // finishAudit looks for the unaudited rows in the old cluster, which the audit will not read again.
 func (r Relocation) finishAudit(ctx context.Context, c *checkpoint.Checkpoint) error {
-	h, err := history.Open(ctx, r.From, new(outboxread.Progress))
+	h, err := inspect.Open(ctx, r.From, new(outboxread.Progress))
 	if err != nil {
 		return err
 	}

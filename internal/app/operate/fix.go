@@ -10,16 +10,16 @@ import (
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
 	"outbox-relay/internal/repair/replay"
 	"outbox-relay/internal/table/outbox"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/router"
 )
 
@@ -35,7 +35,7 @@ type FixSource struct {
 }
 
 // FixSourceOf returns the source of h, for fix.Job.Settle.
-func FixSourceOf(h *history.History, sources []*config.Config) *FixSource {
+func FixSourceOf(h *inspect.History, sources []*config.Config) *FixSource {
 	return &FixSource{Config: h.Config(), Sources: sources, Progress: h.Progress()}
 }
 
@@ -49,9 +49,9 @@ func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparis
 	q.Brief = true // fix counts no duplicates
 	cfg := s.Config
 	if q.Loss != nil {
-		cfg = history.WithRemovedTables(ctx, cfg)
+		cfg = inspect.WithRemovedTables(ctx, cfg)
 	}
-	h, err := history.Open(ctx, cfg, s.Progress)
+	h, err := inspect.Open(ctx, cfg, s.Progress)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparis
 type comparison struct {
 	*verify.Report
 
-	history *history.History
+	history *inspect.History
 }
 
 func (c comparison) Totals() *verify.Report { return c.Report }
@@ -82,7 +82,7 @@ func (c comparison) Close() {
 
 // PublishUpdated implements fix.Source.
 func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) (int64, bool, error) {
-	h, err := history.Open(ctx, s.Config, s.Progress)
+	h, err := inspect.Open(ctx, s.Config, s.Progress)
 	if err != nil {
 		return 0, false, err
 	}
@@ -116,7 +116,7 @@ func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (nam
 	if s.Config.Source.Polls() || !slices.ContainsFunc(setup.MarkRules(s.Config), prompt) {
 		return nil, nil
 	}
-	tables, err := poll.FindPassed(ctx, setup.PollOptions(s.Config, nil), stays)
+	tables, err := pendingrows.FindPassed(ctx, setup.PollOptions(s.Config, nil), stays)
 	for _, table := range tables {
 		names = append(names, router.TableName(table).String())
 	}
@@ -124,13 +124,13 @@ func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (nam
 }
 
 // CountBadRows implements fix.Source.
-func (s *FixSource) CountBadRows(ctx context.Context) (*badrows.Count, error) {
-	return history.CountBadRows(ctx, s.Config)
+func (s *FixSource) CountBadRows(ctx context.Context) (*poisonrows.Count, error) {
+	return inspect.CountBadRows(ctx, s.Config)
 }
 
 // CountStalled implements fix.Source.
-func (s *FixSource) CountStalled(ctx context.Context, topic string) (*badrows.Count, error) {
-	return history.CountStalled(ctx, s.Config, topic)
+func (s *FixSource) CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error) {
+	return inspect.CountStalled(ctx, s.Config, topic)
 }
 
 // AllowSize implements fix.Source.

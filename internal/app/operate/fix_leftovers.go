@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/cleanup"
 	"outbox-relay/internal/readback/outboxread"
@@ -25,7 +25,7 @@ func (s *FixSource) CompareLeftovers(
 func (s *FixSource) compareLeftovers(
 	ctx context.Context, table router.TableName, skip func(*outboxread.Row) bool,
 ) (fix.Comparison, error) {
-	h, err := history.Open(ctx, s.Config, s.Progress)
+	h, err := inspect.Open(ctx, s.Config, s.Progress)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 	"outbox-relay/internal/adopt/takeover"
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app/check"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/mysql/mysqlconn"
@@ -88,7 +88,7 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 	if err != nil {
 		return nil, err
 	}
-	h, err := history.Open(ctx, cfg, s.Progress)
+	h, err := inspect.Open(ctx, cfg, s.Progress)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 		IsDebezium: func(rule int) bool { return cfg.Tables[rule].Preset == config.PresetDebezium },
 		HasOthers:  slices.ContainsFunc(cfg.Tables, func(t config.Table) bool { return t.Table != cfg.Tables[0].Table }),
 	}
-	o.Rows, o.Progress = history.WithBinlog(h.Rows(), own), s.Progress
+	o.Rows, o.Progress = inspect.WithBinlog(h.Rows(), own), s.Progress
 	c, withRows := &senderComparison{since: recent.Since()}, 0
 	for i, t := range o.Rows.Tables {
 		if withRows == maxCompared || i == 5*maxCompared {

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/scaffold"
 	"outbox-relay/internal/adopt/watch"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/readback/outboxread"
@@ -48,7 +48,7 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 	cfg.Tables = []config.Table{{
 		Table: config.TableName{Schema: t.Name.Schema, Table: t.Name.Name}, Preset: config.PresetOutbox,
 	}}
-	rows, err := history.OutboxReader(ctx, &cfg)
+	rows, err := inspect.OutboxReader(ctx, &cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -61,9 +61,9 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 	if t.Pending != "" {
 		table.Pending, table.UnclearStatus = t.Pending, false
 	}
-	own := history.Identity(&cfg)
+	own := inspect.Identity(&cfg)
 	return watch.Open(ctx, watch.Options{
-		Request: q, Rows: history.WithBinlog(rows, *own), TempDir: setup.SpoolDir(own), Table: table,
+		Request: q, Rows: inspect.WithBinlog(rows, *own), TempDir: setup.SpoolDir(own), Table: table,
 		Connect: func(ctx context.Context) (*kafkaread.Cluster, error) {
 			return kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(&cfg))
 		},

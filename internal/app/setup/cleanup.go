@@ -10,7 +10,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/mysql/primary"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rulehistory"
@@ -44,7 +44,7 @@ func MarkRules(cfg *config.Config) outbox.Rules {
 
 // EarlierMarkRules returns the rules with action: mark that a checkpoint remembers. Its last ones count until it was
 // saved, because a command may have been given newer ones.
-func EarlierMarkRules(c *checkpoint.Checkpoint) (earlier []mark.EarlierRules) {
+func EarlierMarkRules(c *checkpoint.Checkpoint) (earlier []afterpublish.EarlierRules) {
 	history := rulehistory.Decode(c.RuleHistory)
 	if history == nil {
 		return nil
@@ -57,7 +57,7 @@ func EarlierMarkRules(c *checkpoint.Checkpoint) (earlier []mark.EarlierRules) {
 		}
 		rules := MarkRules(&config.Config{Tables: RestoredRules(period.Rules)})
 		rules = slices.DeleteFunc(rules, func(r outbox.Rule) bool { return r.Policy.Action != outbox.Mark })
-		earlier = append(earlier, mark.EarlierRules{Rules: rules, Since: since, Until: until})
+		earlier = append(earlier, afterpublish.EarlierRules{Rules: rules, Since: since, Until: until})
 		since = until
 	}
 	return earlier
@@ -105,10 +105,10 @@ func PrimaryOf(cfg *config.Config) primary.Finder {
 }
 
 // CommandMarking returns the options for work outside the relay's own marking. It is neither counted nor logged.
-func CommandMarking(cfg *config.Config) *mark.Options {
-	return &mark.Options{
+func CommandMarking(cfg *config.Config) *afterpublish.Options {
+	return &afterpublish.Options{
 		Rules: MarkRules(cfg), Primary: PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
-		Metrics: mark.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler), Grants: DeniedGrants(cfg),
+		Metrics: afterpublish.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler), Grants: DeniedGrants(cfg),
 		Process: func() cleanup.Process { return cleanup.Command(cleanup.Losses{}) },
 	}
 }

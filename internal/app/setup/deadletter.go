@@ -11,11 +11,11 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/permission"
 	"outbox-relay/internal/repair/redrive"
-	"outbox-relay/internal/table/poll"
+	"outbox-relay/internal/table/pendingrows"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -40,7 +40,7 @@ func ParkingOf(cfg *config.Config) *kafka.Parking {
 			return info.Topic, ok
 		},
 		Retryable: func(message *router.Record) (position string, publishable bool) {
-			if info, _ := relay.ReadDeadLetter(message); strings.HasPrefix(info.Position, poll.PositionPrefix) {
+			if info, _ := relay.ReadDeadLetter(message); strings.HasPrefix(info.Position, pendingrows.PositionPrefix) {
 				position = info.Position
 			}
 			_, err := relay.Redrive(message)
@@ -156,7 +156,7 @@ func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (re
 	if !WritesRows(rules) {
 		return redrive.Marked{}, nil
 	}
-	rows := mark.NewFailedRows(CommandMarking(cfg), cfg.Source.Polls())
+	rows := afterpublish.NewFailedRows(CommandMarking(cfg), cfg.Source.Polls())
 	defer rows.Close()
 	o := redrive.Outbox{
 		Rows: rows, Routes: Routes(cfg), Encoder: Encoder(cfg),

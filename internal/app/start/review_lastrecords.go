@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/router"
@@ -40,7 +40,7 @@ func readLastRecords(ctx context.Context, cfg *config.Config, depth int64, visit
 	}
 	defer cluster.Close()
 	topics, err := cluster.Topics()
-	uses, reserved, ids := rules.Topics(), setup.Routes(cfg).Reserved, history.IDHeaders(cfg)
+	uses, reserved, ids := rules.Topics(), setup.Routes(cfg).Reserved, inspect.IDHeaders(cfg)
 	for _, topic := range topics {
 		_, own := reserved[topic]
 		if own || ctx.Err() != nil || !slices.ContainsFunc(uses, func(u router.TopicUse) bool { return u.Matches(topic) }) {

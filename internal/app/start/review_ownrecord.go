@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/readback/outboxread"
 )
 
@@ -19,13 +19,13 @@ var errOwnRow = errors.New("the transaction has an outbox row")
 func ownRecord(
 	ctx context.Context, cfg *config.Config, executed *gtid.Set, records []lastRecord,
 ) (own *lastRecord, failed error) {
-	rows, err := history.OutboxReader(ctx, cfg)
+	rows, err := inspect.OutboxReader(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	identity := history.Identity(cfg)
+	identity := inspect.Identity(cfg)
 	identity.Source.Addresses = []string{rows.Login.Address}
-	reader := history.WithBinlog(rows, *identity)
+	reader := inspect.WithBinlog(rows, *identity)
 	return newestOwn(ctx, records, func(g gtid.GTID) error { return findRow(ctx, reader, executed, g) })
 }
 

@@ -20,6 +20,6 @@ func TestStatusGolden(t *testing.T) {
 		s.Problems("Rows that are due to be deleted are missing from Kafka", sweeper.Problems)
 		sweeper.tables[name] = table{left: verify.Left{Rows: 400, First: "id 1042 (missing)", AbsentTopic: golden.Topic}}
 		s.Problems("Their topic no longer exists", sweeper.Problems)
-		s.Wording("internal/table/poll", "Stale")
+		s.Wording("internal/table/pendingrows", "Stale")
 	})
 }

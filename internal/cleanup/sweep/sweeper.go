@@ -1,4 +1,4 @@
-// Package sweep deletes the rows that action: delete leaves behind, inside the active relay. Package mark deletes
+// Package sweep deletes the rows that action: delete leaves behind, inside the active relay. Package afterpublish deletes
 // only what it finds in the binlog. That leaves the rows of a snapshot, a redrive, a repair, or a purged binlog.
 //
 // A Sweeper looks for rows that should be gone. Package verify reads them back from Kafka, and deletes those that it
@@ -16,7 +16,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/backoff"
@@ -62,7 +62,7 @@ type Sweeper struct {
 	recounts atomic.Int64 // calls of Recount
 }
 
-// settledFunc is mark.Marker.Settled.
+// settledFunc is afterpublish.Marker.Settled.
 type settledFunc = func(binlog.TableName) time.Time
 
 // New starts nothing.
@@ -70,8 +70,8 @@ func New(o Options) *Sweeper {
 	return &Sweeper{o: o, interval: min(max(o.Wait/2, minInterval), maxInterval), tables: map[binlog.TableName]table{}}
 }
 
-// Run implements mark.Options.Sweep. It retries every error, and may be called again after it has returned.
-func (s *Sweeper) Run(ctx context.Context, marking *mark.Options, settled settledFunc) {
+// Run implements afterpublish.Options.Sweep. It retries every error, and may be called again after it has returned.
+func (s *Sweeper) Run(ctx context.Context, marking *afterpublish.Options, settled settledFunc) {
 	s.setSettled(settled)
 	defer s.setSettled(nil)
 	for rest := time.Duration(0); backoff.Sleep(ctx, rest) == nil; {
@@ -119,7 +119,7 @@ func (s *Sweeper) setSettled(settled settledFunc) {
 }
 
 // round looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
-func (s *Sweeper) round(ctx context.Context, marking *mark.Options) (done effort, _ error) {
+func (s *Sweeper) round(ctx context.Context, marking *afterpublish.Options) (done effort, _ error) {
 	err := s.eachTable(ctx, func(name binlog.TableName, t *table, before time.Time) error {
 		if t.left.Rows > 0 {
 			marking.WatchTopics(t.left.AbsentTopic)
@@ -228,7 +228,7 @@ func (s *Sweeper) store(name binlog.TableName, t table, recounts int64) bool {
 
 // sweep deletes the rows of a table that Kafka has, and notes the others in t.
 func (s *Sweeper) sweep(
-	ctx context.Context, marking *mark.Options, name binlog.TableName, t *table, before time.Time,
+	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *table, before time.Time,
 ) (deleted int64, err error) {
 	v, done, err := s.o.OpenVerifier(ctx)
 	if err != nil {

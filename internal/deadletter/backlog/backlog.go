@@ -18,7 +18,7 @@ import (
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/permission"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay/kafka"
 )
@@ -115,7 +115,7 @@ type Backlog struct {
 	added   atomic.Int64
 	addedTo atomic.Pointer[string] // its topic
 
-	expired atomic.Pointer[func(...updated.Finding)]
+	expired atomic.Pointer[func(...rowlist.Finding)]
 }
 
 // Describe implements prometheus.Collector.

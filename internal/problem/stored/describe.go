@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 )
@@ -78,10 +78,10 @@ func OfLoss(l loss.Loss, c Commands) problem.Problem {
 }
 
 // UpdatedCommands returns the commands of an entry of Checkpoint.Updated.
-func UpdatedCommands(n *updated.Notice) Commands {
+func UpdatedCommands(n *rowlist.Notice) Commands {
 	c := Commands{Find: n.VerifyCommand(), Dismiss: dismissCommand(n.ID())}
 	if len(n.IDs) > 0 {
-		c.Publish = updated.PublishCommand(n.Table)
+		c.Publish = rowlist.PublishCommand(n.Table)
 	}
 	return c
 }
@@ -98,19 +98,19 @@ func (c Commands) UpdatedSteps() (steps problem.Steps) {
 		"to leave the updates unpublished, set the rule's on_update to ignore, or run", c.Dismiss))
 }
 
-func ofNotice(n *updated.Notice, code problem.Code, what string, steps problem.Steps) problem.Problem {
+func ofNotice(n *rowlist.Notice, code problem.Code, what string, steps problem.Steps) problem.Problem {
 	return problem.Problem{
 		ID: n.ID(), Code: code, Since: n.Since, What: what, Steps: steps,
 		Rows: problem.Rows{Count: n.Count(), Table: n.Table, FirstIDs: n.FirstIDs()},
 	}
 }
 
-func ofUpdated(n *updated.Notice) problem.Problem {
+func ofUpdated(n *rowlist.Notice) problem.Problem {
 	return ofNotice(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
 }
 
 // OfSkipped returns an entry of Checkpoint.Skipped as a problem.
-func OfSkipped(n *updated.Notice) problem.Problem {
+func OfSkipped(n *rowlist.Notice) problem.Problem {
 	reasons := make([]string, len(n.Reasons))
 	for i, reason := range n.Reasons {
 		reasons[i] = string(reason)
@@ -131,7 +131,7 @@ func OfSkipped(n *updated.Notice) problem.Problem {
 	return ofNotice(n, problem.RowsSkipped, what, steps)
 }
 
-func ofFilled(n *updated.Notice) problem.Problem {
+func ofFilled(n *rowlist.Notice) problem.Problem {
 	what := quote.Terminal(fmt.Sprintf("a later transaction changed %s within a day of the INSERT; "+
 		"only the inserted values are published, and they may be placeholders", n.Named()))
 	var steps problem.Steps

@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 // maxSkippedIDs is low, because a policy may skip rows every day and each save stores the ids.
@@ -23,14 +23,14 @@ type Session struct {
 
 // batch collects findings for one list, because adding to a list copies it.
 type batch struct {
-	list   *updated.List
+	list   *rowlist.List
 	maxIDs int
-	recent []updated.Finding
+	recent []rowlist.Finding
 }
 
-func (b *batch) add(found ...updated.Finding) {
+func (b *batch) add(found ...rowlist.Finding) {
 	b.recent = append(b.recent, found...)
-	if len(b.recent) >= updated.MaxRows {
+	if len(b.recent) >= rowlist.MaxRows {
 		b.flush()
 	}
 }
@@ -48,21 +48,21 @@ func NewSession(c *checkpoint.Checkpoint, ignoresUpdates func(table string) bool
 	for _, k := range ofSession {
 		k.carry(c, &s.open)
 	}
-	s.updated = batch{list: &s.open.Updated, maxIDs: updated.MaxRows}
-	s.filled = batch{list: &s.open.Filled, maxIDs: updated.MaxRows}
+	s.updated = batch{list: &s.open.Updated, maxIDs: rowlist.MaxRows}
+	s.filled = batch{list: &s.open.Filled, maxIDs: rowlist.MaxRows}
 	s.skipped = batch{list: &s.open.Skipped, maxIDs: maxSkippedIDs}
-	for _, list := range []*updated.List{s.updated.list, s.filled.list} {
-		*list = slices.DeleteFunc(slices.Clone(*list), func(n updated.Notice) bool { return ignoresUpdates(n.Table) })
+	for _, list := range []*rowlist.List{s.updated.list, s.filled.list} {
+		*list = slices.DeleteFunc(slices.Clone(*list), func(n rowlist.Notice) bool { return ignoresUpdates(n.Table) })
 	}
 	return s
 }
 
 // NoteUpdated records updated rows. Call it before any checkpoint can pass them.
-func (s *Session) NoteUpdated(found ...updated.Finding) {
+func (s *Session) NoteUpdated(found ...rowlist.Finding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range found {
-		if f.Reason == updated.FilledLater {
+		if f.Reason == rowlist.FilledLater {
 			s.filled.add(f)
 		} else {
 			s.updated.add(f)
@@ -71,7 +71,7 @@ func (s *Session) NoteUpdated(found ...updated.Finding) {
 }
 
 // NoteSkipped records skipped rows. Call it before any checkpoint can pass them.
-func (s *Session) NoteSkipped(found ...updated.Finding) {
+func (s *Session) NoteSkipped(found ...rowlist.Finding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.skipped.add(found...)
@@ -102,7 +102,7 @@ func (s *Session) AddIncident(p problem.Problem) bool {
 }
 
 // Updated returns the next checkpoint's Updated.
-func (s *Session) Updated() updated.List {
+func (s *Session) Updated() rowlist.List {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.updated.flush()

@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/rulehistory"
 )
 
@@ -26,8 +26,8 @@ type kind struct {
 }
 
 var (
-	updatedRows = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Updated }, ofUpdated)
-	skippedRows = notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Skipped }, OfSkipped)
+	updatedRows = notices(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Updated }, ofUpdated)
+	skippedRows = notices(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Skipped }, OfSkipped)
 	filledRows  = filledNotices()
 
 	// A running relay has other owners for the possible losses, which outlive a session, and for the renames.
@@ -92,7 +92,7 @@ var losses = kind{
 }
 
 // notices returns the kind of one list of rows.
-func notices(field func(*checkpoint.Checkpoint) *updated.List, of func(*updated.Notice) problem.Problem) kind {
+func notices(field func(*checkpoint.Checkpoint) *rowlist.List, of func(*rowlist.Notice) problem.Problem) kind {
 	return kind{
 		describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
 			for _, n := range *field(c) {
@@ -112,7 +112,7 @@ func notices(field func(*checkpoint.Checkpoint) *updated.List, of func(*updated.
 // filledNotices leaves out a notice whose rows are all listed as skipped. Kafka has no placeholders of those, and the
 // operator was told to correct them.
 func filledNotices() kind {
-	k := notices(func(c *checkpoint.Checkpoint) *updated.List { return &c.Filled }, ofFilled)
+	k := notices(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Filled }, ofFilled)
 	k.describe = func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
 		for _, n := range c.Filled {
 			if !slices.ContainsFunc(c.Skipped, n.Within) {

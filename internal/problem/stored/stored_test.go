@@ -8,12 +8,12 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 func withEveryList() *checkpoint.Checkpoint {
-	list := func(table string) updated.List {
-		return updated.List{}.With([]updated.Finding{{Table: table, ID: "7", Rows: 1}}, time.Now())
+	list := func(table string) rowlist.List {
+		return rowlist.List{}.With([]rowlist.Finding{{Table: table, ID: "7", Rows: 1}}, time.Now())
 	}
 	return &checkpoint.Checkpoint{
 		Losses:  loss.List{}.Add(loss.Loss{Reason: loss.Purged}, time.Now()),
@@ -28,7 +28,7 @@ func TestCarryCopiesEveryList(t *testing.T) {
 	Carry(withEveryList(), to)
 	for field, value := range reflect.ValueOf(*to).Fields() {
 		switch value.Interface().(type) {
-		case loss.List, updated.List, problem.Stored:
+		case loss.List, rowlist.List, problem.Stored:
 			if value.Len() != 1 {
 				t.Errorf("%s has %d entries", field.Name, value.Len())
 			}
@@ -57,9 +57,9 @@ func TestASessionAsksForASaveAfterEachChange(t *testing.T) {
 	last := withEveryList()
 	s := NewSession(last, func(string) bool { return false })
 	changes := []func(){
-		func() { s.NoteSkipped(updated.Finding{Table: "app.skipped", ID: "8"}) },
-		func() { s.NoteUpdated(updated.Finding{Table: "app.other", ID: "8", Reason: updated.NewKey}) },
-		func() { s.NoteUpdated(updated.Finding{Table: "app.other", ID: "8", Reason: updated.FilledLater}) },
+		func() { s.NoteSkipped(rowlist.Finding{Table: "app.skipped", ID: "8"}) },
+		func() { s.NoteUpdated(rowlist.Finding{Table: "app.other", ID: "8", Reason: rowlist.NewKey}) },
+		func() { s.NoteUpdated(rowlist.Finding{Table: "app.other", ID: "8", Reason: rowlist.FilledLater}) },
 	}
 	for _, p := range OfSession(last) {
 		changes = append(changes, func() { s.Dismiss(p.ID) })

@@ -259,7 +259,7 @@ func (a *Auditor) noteHistory() time.Time {
 	return a.replaced
 }
 
-// Releases implements mark.ReadBack.
+// Releases implements afterpublish.ReadBack.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
 	position, through, again := a.state.Position, a.state.Through, a.state.CatchUp
@@ -270,7 +270,7 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 	return position != nil && position.Contains(id) && !a.noteHistory().After(through)
 }
 
-// ReleasedThrough implements mark.ReadBack.
+// ReleasedThrough implements afterpublish.ReadBack.
 func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
@@ -286,7 +286,7 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	return through
 }
 
-// Unread implements mark.ReadBack.
+// Unread implements afterpublish.ReadBack.
 func (a *Auditor) Unread(table binlog.TableName) string {
 	a.mu.Lock()
 	c := a.cursorOf(table)

@@ -16,7 +16,7 @@ import (
 	"outbox-relay/binlog/value"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/readback/sieve"
+	"outbox-relay/internal/readback/prefilter"
 	"outbox-relay/internal/table/rowscan"
 )
 
@@ -38,8 +38,8 @@ var errSampled = errors.New("the sample is complete")
 // sample is what a pass knows about the rows that it has skimmed. A nil sample has none.
 type sample struct {
 	skims []*skim
-	keys  *sieve.Sieve // pairs the skimmed keys with the INSERTs
-	rows  int64        // that were never read whole
+	keys  *prefilter.Sieve // pairs the skimmed keys with the INSERTs
+	rows  int64            // that were never read whole
 
 	printer value.Printer
 	layout  *event.Table // of the previous INSERT
@@ -66,7 +66,7 @@ func (p *pass) newSample(tempDir string) *sample {
 	if !p.comparesInserts() || p.last.Position == nil || p.last.CatchUp != nil || skipsAreCut {
 		return nil
 	}
-	return &sample{keys: sieve.New(tempDir, skimMemory)}
+	return &sample{keys: prefilter.New(tempDir, skimMemory)}
 }
 
 func (s *sample) close() {
@@ -160,7 +160,7 @@ func (p *pass) skimRest(ctx context.Context, w *walk, after string) error {
 				}
 			}
 			data = append(data[:2], cells[0]...)
-			if err := s.keys.Add(sieve.Row, k.digest(cells), data); err != nil {
+			if err := s.keys.Add(prefilter.Row, k.digest(cells), data); err != nil {
 				return rowError{err}
 			}
 		}
@@ -173,7 +173,7 @@ func (k *skim) rest() []string {
 	return []string{column + " > " + literal(k.after) + " AND " + column + " <= " + literal(k.last)}
 }
 
-func (k *skim) digest(key [][]byte) (d sieve.Digest) {
+func (k *skim) digest(key [][]byte) (d prefilter.Digest) {
 	for _, text := range key {
 		d.Group = 31*d.Group + maphash.Bytes(k.seed, text)
 	}
@@ -198,7 +198,7 @@ func (p *pass) matchInsert(row *outboxread.Row) (skimmed bool, _ error) {
 	if compareValues(string(s.texts[0]), s.skim.after) <= 0 {
 		return false, nil
 	}
-	return true, s.keys.Add(sieve.Record, s.skim.digest(s.texts), nil)
+	return true, s.keys.Add(prefilter.Record, s.skim.digest(s.texts), nil)
 }
 
 // useLayout prepares for the INSERTs of a table. skim is its index in skims, or -1.
@@ -236,7 +236,7 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 	if s == nil || len(s.skims) == 0 {
 		return false, nil
 	}
-	s.rows, err = s.keys.Sift(ctx, func(_ sieve.Digest, data []byte) error {
+	s.rows, err = s.keys.Sift(ctx, func(_ prefilter.Digest, data []byte) error {
 		if len(data) == 0 { // an INSERT whose key was listed twice, after a time-out
 			return nil
 		}

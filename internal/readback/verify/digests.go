@@ -3,7 +3,7 @@ package verify
 import (
 	"context"
 
-	"outbox-relay/internal/readback/sieve"
+	"outbox-relay/internal/readback/prefilter"
 )
 
 // A Window's first look compares digests, and joins only the rows that those do not clear. A row is cleared only if
@@ -24,7 +24,7 @@ type digests struct {
 	*question
 	topics *topicSet
 
-	sieve     *sieve.Sieve
+	sieve     *prefilter.Sieve
 	used      bool           // it has a row
 	tableRows map[int32]bool // the tables of which a row was added
 	forms     []entry
@@ -32,7 +32,7 @@ type digests struct {
 }
 
 func newDigests(q *question, topics *topicSet) *digests {
-	return &digests{question: q, topics: topics, sieve: sieve.New(q.TempDir, smallMemory()), tableRows: map[int32]bool{}}
+	return &digests{question: q, topics: topics, sieve: prefilter.New(q.TempDir, smallMemory()), tableRows: map[int32]bool{}}
 }
 
 // takeRow reports whether d keeps a row. pair is what it shares with its other origin. d may be nil.
@@ -40,13 +40,13 @@ func (d *digests) takeRow(e *entry, pair uint64) (taken bool, err error) {
 	if d == nil {
 		return false, nil
 	}
-	side := sieve.Row
+	side := prefilter.Row
 	switch {
 	case d.Rows.Binlog == nil:
 	case e.kind == kindTableRow:
-		side, d.tableRows[e.table] = sieve.TableRow, true
+		side, d.tableRows[e.table] = prefilter.TableRow, true
 	case d.tableRows[e.table] && !d.window.alone: // otherwise its rows are deleted at once, or are not read
-		side = sieve.Insert
+		side = prefilter.Insert
 	}
 	if e.ids.has(hasID) && e.pack()&^clearable == 0 && len(e.forms) == 0 && !d.topics.list[e.topic].Compacted {
 		if taken, err = d.add(side, e, pair); taken || err != nil {
@@ -74,23 +74,23 @@ func (d *digests) takeRecord(e *entry) (taken bool, err error) {
 		grouped = e.owner != 0 || e.ids.has(uniqueID) || d.window.unplaced
 	}
 	if e.kind == kindRecord && e.ids.has(hasID) && grouped && !d.topics.list[e.topic].Compacted {
-		if taken, err = d.add(sieve.Record, e, 0); taken || err != nil {
+		if taken, err = d.add(prefilter.Record, e, 0); taken || err != nil {
 			return taken, err
 		}
 	}
 	return false, d.obstruct(e)
 }
 
-func (d *digests) add(side sieve.Side, e *entry, pair uint64) (taken bool, err error) {
-	if d.buf = e.encode(d.buf[:0]); len(d.buf) > sieve.MaxData {
+func (d *digests) add(side prefilter.Side, e *entry, pair uint64) (taken bool, err error) {
+	if d.buf = e.encode(d.buf[:0]); len(d.buf) > prefilter.MaxData {
 		return false, nil
 	}
-	return true, d.sieve.Add(side, sieve.Digest{Group: e.identity, Content: e.content, Row: pair}, d.buf)
+	return true, d.sieve.Add(side, prefilter.Digest{Group: e.identity, Content: e.content, Row: pair}, d.buf)
 }
 
 // obstruct leaves to the joins all that has the identity of e.
 func (d *digests) obstruct(e *entry) error {
-	return d.sieve.Add(sieve.Obstacle, sieve.Digest{Group: e.identity}, nil)
+	return d.sieve.Add(prefilter.Obstacle, prefilter.Digest{Group: e.identity}, nil)
 }
 
 // sift passes on what it cannot clear, and returns the number of the other rows. d may be nil.
@@ -99,7 +99,7 @@ func (d *digests) sift(ctx context.Context, to *ledger) (cleared int64, err erro
 		return 0, nil
 	}
 	var e entry
-	return d.sieve.Sift(ctx, func(digest sieve.Digest, data []byte) error {
+	return d.sieve.Sift(ctx, func(digest prefilter.Digest, data []byte) error {
 		if e.decode(data); e.isRow() {
 			return to.joinRow(ctx, &e, digest.Row)
 		}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/cleanup"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/readback/outboxread"
 )
 
@@ -25,7 +25,7 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 	}
 
 	marking, lossesErr := run.withLosses(ctx)
-	rows := mark.NewDeleter(marking, run.Rows.FoldCase, evidence, run.began)
+	rows := afterpublish.NewDeleter(marking, run.Rows.FoldCase, evidence, run.began)
 	defer rows.Close()
 	var d description
 	var tried int64
@@ -61,7 +61,7 @@ const lossesLife = 10 * time.Second
 
 // withLosses returns Marking with the open losses among its facts. The relay knows its own, and a command reads them
 // from the checkpoint. readErr returns why that has failed; the losses are then unknown.
-func (v *Verifier) withLosses(ctx context.Context) (_ *mark.Options, readErr func() error) {
+func (v *Verifier) withLosses(ctx context.Context) (_ *afterpublish.Options, readErr func() error) {
 	var err error
 	o := *v.Marking
 

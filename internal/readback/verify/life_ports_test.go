@@ -8,15 +8,15 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/recordsize"
+	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/poisonrows/poisonread"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/repair/fix"
-	"outbox-relay/internal/repair/standin"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -121,7 +121,7 @@ func (w *world) Skip(string) error {
 	return err
 }
 
-func (w *world) SkipTopic(string, *badrows.Permit) error {
+func (w *world) SkipTopic(string, *poisonrows.Permit) error {
 	err := w.change()
 	for _, row := range w.rows {
 		if err == nil && row.stalled {
@@ -138,10 +138,10 @@ func (w *world) Retry(string) error {
 	return nil
 }
 
-func (w *world) Permit(_ string, p *badrows.Permit) error {
+func (w *world) Permit(_ string, p *poisonrows.Permit) error {
 	err := w.change()
 	if err == nil {
-		w.permit = badrows.NewPass(p, w.standIns().Versions)
+		w.permit = poisonrows.NewPass(p, w.standIns().Versions)
 		w.runRelay()
 	}
 	return err
@@ -159,12 +159,12 @@ func (w *world) Dismiss(_ context.Context, id string) error {
 	return err
 }
 
-func (w *world) standIns() standin.Reader {
+func (w *world) standIns() poisonread.Reader {
 	limitOf := func(context.Context, string) recordsize.Limit { return recordsize.Limit{Bytes: w.limit} }
-	return standin.Reader{Rules: w.reader, Server: w, IDHeaders: []string{"id", "ce_id"}, LimitOf: limitOf}
+	return poisonread.Reader{Rules: w.reader, Server: w, IDHeaders: []string{"id", "ce_id"}, LimitOf: limitOf}
 }
 
-// These implement standin.Server.
+// These implement poisonread.Server.
 
 func (w *world) ReadAfter(
 	_ context.Context, _ *checkpoint.Checkpoint, _ outboxread.Selection, visit func(*outboxread.Row) error,
@@ -202,7 +202,7 @@ func (lifeSource) DeadLetterTopics(context.Context) ([]string, error) { return [
 
 func (lifeSource) AllowSize(string, int) string { return "kafka-configs.sh" }
 
-func (s lifeSource) CountBadRows(ctx context.Context) (*badrows.Count, error) {
+func (s lifeSource) CountBadRows(ctx context.Context) (*poisonrows.Count, error) {
 	w := s.w
 	count, err := w.standIns().Count(ctx, w.checkpoint(), func(int) bool { return true })
 	if err == nil {
@@ -211,7 +211,7 @@ func (s lifeSource) CountBadRows(ctx context.Context) (*badrows.Count, error) {
 	return count, err
 }
 
-func (s lifeSource) CountStalled(ctx context.Context, topic string) (*badrows.Count, error) {
+func (s lifeSource) CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error) {
 	return s.w.standIns().CountStalled(ctx, s.w.checkpoint(), topic)
 }
 

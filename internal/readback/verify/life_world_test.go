@@ -17,11 +17,11 @@ import (
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
@@ -88,7 +88,7 @@ type world struct {
 	passed int // rows
 	halt   *relay.HaltStatus
 	stored checkpoint.Checkpoint
-	permit *badrows.Pass // may be nil
+	permit *poisonrows.Pass // may be nil
 	// crashesAfter is how many rows of permits the relay takes before it is killed; negative for no limit.
 	crashesAfter int
 
@@ -255,8 +255,8 @@ func (w *world) runRelay() {
 }
 
 func (w *world) listAsSkipped(row *lifeRow, reason string) {
-	found := updated.Finding{Table: lifeTable, Reason: updated.Reason(reason), ID: loss.ID(row.id), Rows: 1}
-	w.stored.Skipped = w.stored.Skipped.WithAtMost(w.maxIDs, []updated.Finding{found}, time.Now())
+	found := rowlist.Finding{Table: lifeTable, Reason: rowlist.Reason(reason), ID: loss.ID(row.id), Rows: 1}
+	w.stored.Skipped = w.stored.Skipped.WithAtMost(w.maxIDs, []rowlist.Finding{found}, time.Now())
 	row.unlisted = w.stored.Skipped.Of(lifeTable).IDs[found.ID] == 0
 }
 
@@ -306,8 +306,8 @@ func (w *world) passes(row *lifeRow, reason router.Reason) bool {
 		return false
 	}
 	inserted := row.read(true)
-	state, rec, _ := w.permit.Take(context.Background(), badrows.Insert{
-		Name: badrows.NameOf(&inserted.Row), GTID: string(inserted.Position), CommitMicros: inserted.Micros,
+	state, rec, _ := w.permit.Take(context.Background(), poisonrows.Insert{
+		Name: poisonrows.NameOf(&inserted.Row), GTID: string(inserted.Position), CommitMicros: inserted.Micros,
 		Reason: reason,
 	})
 	if state == "" || rec != nil && !w.produce(rec) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"outbox-relay/config"
-	"outbox-relay/internal/app/history"
+	"outbox-relay/internal/app/inspect"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 )
@@ -34,7 +34,7 @@ func TestARoundContinuesAfterTheRowsThatStay(t *testing.T) {
 			args := s.command().Args
 			cfg, err := config.Load(config.Options{File: args[len(args)-1]})
 			s.must(err)
-			source, err := history.Open(t.Context(), cfg, new(outboxread.Progress))
+			source, err := inspect.Open(t.Context(), cfg, new(outboxread.Progress))
 			s.must(err)
 			defer source.Close()
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"outbox-relay/binlog"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/table/outbox"
 )
@@ -103,7 +103,7 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 		return 0, nil
 	}
 	run, u := r.run, &r.unmarked
-	rows := mark.NewRepaired(run.Marking, run.Rows.FoldCase)
+	rows := afterpublish.NewRepaired(run.Marking, run.Rows.FoldCase)
 	defer rows.Close()
 	err := run.source.eachTableRow(ctx, outboxread.Scan{}, func(row *outboxread.Row) error {
 		run.Progress.Count()

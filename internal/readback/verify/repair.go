@@ -11,7 +11,7 @@ import (
 	"github.com/IBM/sarama"
 	"golang.org/x/time/rate"
 
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
@@ -90,7 +90,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	}
 	defer p.Close()
 	guard.publisher, p.SkipsRejected = p, true
-	sent := mark.NewRepaired(r.run.Marking, r.run.Rows.FoldCase)
+	sent := afterpublish.NewRepaired(r.run.Marking, r.run.Rows.FoldCase)
 	defer sent.Close()
 	markSent := func() error {
 		err := p.Drain()

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/kafka/republish"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
@@ -31,7 +31,7 @@ func (r *Report) MarkRepaired(ctx context.Context, acked func(table, id string) 
 	if run.Marking == nil {
 		return 0, nil
 	}
-	rows := mark.NewRepaired(run.Marking, run.Rows.FoldCase)
+	rows := afterpublish.NewRepaired(run.Marking, run.Rows.FoldCase)
 	defer rows.Close()
 
 	err := r.eachRepairable(ctx, func(table string, row *outboxread.Row, d *description) error {

@@ -16,7 +16,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/problem/loss"
@@ -36,7 +36,7 @@ type Verifier struct {
 	// PolledTables are Rows.Tables as poll mode treats them. They replace those if the checkpoint is a polling relay's.
 	PolledTables []outboxread.Table
 	// Marking is for the rows that a repair publishes. It may be nil.
-	Marking *mark.Options
+	Marking *afterpublish.Options
 	// DeadLetterTopics need not exist.
 	DeadLetterTopics []string
 	// DeadLetterProgress reads the stored states of one of them. It may be nil.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
@@ -26,14 +26,14 @@ const (
 
 // counting is the part of a run that uses permits.
 type counting struct {
-	count     *badrows.Count // nil before the first, and after a permit
+	count     *poisonrows.Count // nil before the first, and after a permit
 	countErr  error
 	unused    int  // permits
 	resumes   bool // an earlier permit has published rows of this incident
 	uncounted int  // halts
 
-	published          map[badrows.Insert]bool // by the relay, during this run
-	delivered, dropped badrows.Rows
+	published          map[poisonrows.Insert]bool // by the relay, during this run
+	delivered, dropped poisonrows.Rows
 }
 
 // countedAt returns the index of a halt's row in c.count, or -1 if no permit can end that halt. Kafka's other refusals
@@ -97,12 +97,12 @@ func (c *corrections) passCounted(ctx context.Context, halt *relay.HaltStatus) (
 }
 
 // stillTooLarge returns the first row that keeps a permit from ending a halt at an oversized row, or nil.
-func (c *corrections) stillTooLarge(halt *relay.HaltStatus) *badrows.Row {
+func (c *corrections) stillTooLarge(halt *relay.HaltStatus) *poisonrows.Row {
 	if c.count == nil {
 		return nil
 	}
 	at := c.count.Rows.Index(halt.Position)
-	if at < 0 || c.count.Rows[at].Reason != badrows.TooLarge {
+	if at < 0 || c.count.Rows[at].Reason != poisonrows.TooLarge {
 		return nil
 	}
 
@@ -119,21 +119,21 @@ func (c *corrections) stillTooLarge(halt *relay.HaltStatus) *badrows.Row {
 // has to repeat that one too.
 func (c *corrections) consultKafka(ctx context.Context, at int) error {
 	rows := c.count.Rows
-	found, _ := c.compareCounted(ctx, rows[at:].In(badrows.Corrected), false) // a permit needs no Read on the topics
+	found, _ := c.compareCounted(ctx, rows[at:].In(poisonrows.Corrected), false) // a permit needs no Read on the topics
 
 	for i := at; i < len(rows); i++ {
 		switch f, compared := found[rows[i].Insert]; {
 		case f.NoTopic:
 			return lacksTopic(&rows[i], &f, c.halt().Steps)
 		case compared && byCommand(&f) && !c.count.Resumes:
-			rows[i].State = badrows.Sent
+			rows[i].State = poisonrows.Sent
 		}
 	}
 	return ctx.Err()
 }
 
 // follow waits until the relay is done with the rows of a permit, and settles those that it has passed.
-func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows badrows.Rows) error {
+func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows poisonrows.Rows) error {
 	stopped := c.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID})
 	if stopped == nil {
 		stopped = c.awaitEarlierRows(ctx)
@@ -148,7 +148,7 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows b
 	c.haltedSince(time.UnixMicro(rows[0].CommitMicros))
 	c.resumes = c.resumes || c.count.Resumes
 
-	found, err := c.compareCounted(ctx, rows.In(badrows.Corrected, badrows.Sent), !c.rereadsAll(ctx))
+	found, err := c.compareCounted(ctx, rows.In(poisonrows.Corrected, poisonrows.Sent), !c.rereadsAll(ctx))
 	if err != nil && ctx.Err() == nil {
 		c.say("Warning: could not verify the delivery of the corrected rows, or could not mark them: %v.", err)
 	}
@@ -157,12 +157,12 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows b
 		return err
 	}
 
-	var published badrows.Rows
+	var published poisonrows.Rows
 	passed := c.passedOf(rows)
 	for i, r := range rows {
 		f, compared := found[r.Insert]
 		delivered := i < passed || compared && f.Status == verify.Delivered
-		if r.State == badrows.Corrected && delivered && !c.published[r.Insert] {
+		if r.State == poisonrows.Corrected && delivered && !c.published[r.Insert] {
 			c.published[r.Insert] = true
 			published = append(published, r)
 		}
@@ -173,22 +173,22 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows b
 	c.dropped = append(c.dropped, rows[:passed].Lost()...)
 	c.result.Published += int64(len(published))
 	c.noteDiscarded(int64(len(rows[:passed].Lost())))
-	c.delivered = slices.Concat(c.delivered, published, rows.In(badrows.Sent))
+	c.delivered = slices.Concat(c.delivered, published, rows.In(poisonrows.Sent))
 	c.only = outboxread.NewNamed(c.delivered.ByTable()...)
-	if len(published) == len(rows.In(badrows.Corrected)) && isOpen(stopped) {
+	if len(published) == len(rows.In(poisonrows.Corrected)) && isOpen(stopped) {
 		return nil // another topic's stall keeps the checkpoint back
 	}
 	return stopped
 }
 
 // isUnused reports whether the relay has halted without using a permit. Kafka may then refuse any of its rows first.
-func (c *corrections) isUnused(from *relay.HaltStatus, rows badrows.Rows) bool {
+func (c *corrections) isUnused(from *relay.HaltStatus, rows poisonrows.Rows) bool {
 	halt := c.status.Halt
 	if halt == nil {
 		return false
 	}
 	at := rows.Index(halt.Position)
-	refused := at >= 0 && rows[at].Reason == badrows.TooLarge
+	refused := at >= 0 && rows[at].Reason == poisonrows.TooLarge
 	return refused || halt.Position == from.Position
 }
 
@@ -206,7 +206,7 @@ func (c *corrections) awaitOtherPartitions(ctx context.Context, transaction stri
 }
 
 // withDropped adds those of a list's ids that this run has given up. A correction that was not enough has listed them.
-func (c *corrections) withDropped(n *updated.Notice, ids []string) []string {
+func (c *corrections) withDropped(n *rowlist.Notice, ids []string) []string {
 	for _, r := range c.dropped {
 		if r.Table == n.Table && n.IDs[r.ID] > 0 && !slices.Contains(ids, r.ID) {
 			ids = append(ids, r.ID)
@@ -216,7 +216,7 @@ func (c *corrections) withDropped(n *updated.Notice, ids []string) []string {
 }
 
 // passedOf returns how many of some rows the relay is known to have passed.
-func (c *corrections) passedOf(rows badrows.Rows) (n int) {
+func (c *corrections) passedOf(rows poisonrows.Rows) (n int) {
 	if halt := c.status.Halt; halt != nil && c.status.Stall == nil {
 		if at := c.count.Rows.Index(halt.Position); at >= 0 {
 			return min(max(at-c.count.Rows.Index(rows[0].Position()), 0), len(rows))

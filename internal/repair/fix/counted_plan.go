@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
@@ -15,9 +15,9 @@ import (
 // This file has what fix says about many bad rows.
 
 // sayCount describes the counted rows from the first on, unless the problem says it all.
-func (in *incident) sayCount(count *badrows.Count, first int, trouble string) {
+func (in *incident) sayCount(count *poisonrows.Count, first int, trouble string) {
 	rows := count.Rows[first:]
-	if len(rows) == 1 && rows[0].State != badrows.Gone {
+	if len(rows) == 1 && rows[0].State != poisonrows.Gone {
 		return
 	}
 
@@ -26,13 +26,13 @@ func (in *incident) sayCount(count *badrows.Count, first int, trouble string) {
 		total = "More than " + total
 	}
 	in.say("%s %s:", total, trouble)
-	in.sayRows("corrected", rows.In(badrows.Corrected, badrows.Sent))
-	in.sayRows("not corrected", rows.In(badrows.StillBad))
-	in.sayRows("deleted", rows.In(badrows.Gone))
+	in.sayRows("corrected", rows.In(poisonrows.Corrected, poisonrows.Sent))
+	in.sayRows("not corrected", rows.In(poisonrows.StillBad))
+	in.sayRows("deleted", rows.In(poisonrows.Gone))
 }
 
 // sayRows prints a line for each table and reason, with the first ids.
-func (in *incident) sayRows(state string, rows badrows.Rows) {
+func (in *incident) sayRows(state string, rows poisonrows.Rows) {
 	var groups []string
 	ids := map[string][]string{}
 	for _, r := range rows {
@@ -55,7 +55,7 @@ func (in *incident) sayRows(state string, rows badrows.Rows) {
 	}
 }
 
-func (in *incident) sayPassed(published, dropped badrows.Rows) {
+func (in *incident) sayPassed(published, dropped poisonrows.Rows) {
 	switch len(published) {
 	case 0:
 	case 1:
@@ -66,19 +66,19 @@ func (in *incident) sayPassed(published, dropped badrows.Rows) {
 	if len(dropped) > 0 {
 		in.say("Discarded %s. The relay's log lists the ids.", quote.Count(len(dropped), "row"))
 	}
-	if len(dropped.In(badrows.StillBad)) > 0 {
+	if len(dropped.In(poisonrows.StillBad)) > 0 {
 		in.say("The discarded rows that you did not correct stay in their tables until you delete them.")
 	}
 }
 
-func whyTooLarge(r *badrows.Row) string {
-	if r.State == badrows.Gone {
+func whyTooLarge(r *poisonrows.Row) string {
+	if r.State == poisonrows.Gone {
 		return fmt.Sprintf("row %s of %s was too large for its topic, and has since been deleted", labelOf(r), r.Table)
 	}
 	return fmt.Sprintf("row %s of %s still cannot be published", labelOf(r), r.Table)
 }
 
-func labelOf(r *badrows.Row) string {
+func labelOf(r *poisonrows.Row) string {
 	if r.ID == "" {
 		return r.Position()
 	}
@@ -86,12 +86,12 @@ func labelOf(r *badrows.Row) string {
 }
 
 // planOf describes a permit for some rows, which the others follow.
-func planOf(rows, others badrows.Rows) string {
+func planOf(rows, others poisonrows.Rows) string {
 	var parts []string
-	if n := len(rows.In(badrows.Corrected)); n > 0 {
+	if n := len(rows.In(poisonrows.Corrected)); n > 0 {
 		parts = append(parts, "have the relay publish "+quote.Count(n, "corrected row")+" in place of the inserted values")
 	}
-	if n := len(rows.In(badrows.Sent)); n > 0 {
+	if n := len(rows.In(poisonrows.Sent)); n > 0 {
 		parts = append(parts, "skip "+quote.Count(n, "corrected row")+" already in Kafka")
 	}
 	if n := len(rows.Lost()); n > 0 {
@@ -159,10 +159,10 @@ func (c *corrections) stepsForAll(halt *relay.HaltStatus) (steps problem.Steps) 
 
 // limitForAll returns the step with which the topic of a halt takes its largest waiting row, if size is the cause.
 func (c *corrections) limitForAll(halt *relay.HaltStatus) (_ problem.Step, large bool) {
-	if halt.PoisonReason != string(badrows.TooLarge) || c.count == nil {
+	if halt.PoisonReason != string(poisonrows.TooLarge) || c.count == nil {
 		return problem.Step{}, false
 	}
-	if at := c.count.Rows.Index(halt.Position); at >= 0 && c.count.Rows[at].Reason != badrows.TooLarge {
+	if at := c.count.Rows.Index(halt.Position); at >= 0 && c.count.Rows[at].Reason != poisonrows.TooLarge {
 		return problem.Step{}, false // only its correction is too large
 	}
 

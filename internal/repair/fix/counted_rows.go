@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
@@ -15,7 +15,7 @@ import (
 // This file compares the counted rows of a halt or a stall with Kafka.
 
 // countedRequest compares the corrections of some rows, at least one. Kafka has none from before the first INSERT.
-func countedRequest(rows badrows.Rows) verify.Request {
+func countedRequest(rows poisonrows.Rows) verify.Request {
 	q := namedRequest(rows.ByTable()...)
 	q.PastInserts, q.Halted.Since = true, time.UnixMicro(rows[0].CommitMicros)
 	return q
@@ -24,11 +24,11 @@ func countedRequest(rows badrows.Rows) verify.Request {
 // compareCounted returns what Kafka has of some corrected rows, also with an error. It may mark them, but never
 // publishes one.
 func (in *incident) compareCounted(
-	ctx context.Context, rows badrows.Rows, marks bool,
-) (map[badrows.Insert]verify.Finding, error) {
-	found := map[badrows.Insert]verify.Finding{}
+	ctx context.Context, rows poisonrows.Rows, marks bool,
+) (map[poisonrows.Insert]verify.Finding, error) {
+	found := map[poisonrows.Insert]verify.Finding{}
 	for some := range slices.Chunk(rows, maxCompared) {
-		inserts := map[rowID]badrows.Insert{}
+		inserts := map[rowID]poisonrows.Insert{}
 		for _, r := range some {
 			inserts[newRowID(r.Table, r.ID)] = r.Insert
 		}
@@ -58,7 +58,7 @@ func (in *incident) compareCounted(
 }
 
 // lacksTopic leaves a problem open because of a corrected row whose finding has NoTopic. then are further steps.
-func lacksTopic(row *badrows.Row, f *verify.Finding, then problem.Steps) error {
+func lacksTopic(row *poisonrows.Row, f *verify.Finding, then problem.Steps) error {
 	return &openError{
 		why: fmt.Sprintf("the corrected row %s of %s would go to topic %s, which does not exist", f.ID, f.Table,
 			f.Topic),
@@ -68,7 +68,7 @@ func lacksTopic(row *badrows.Row, f *verify.Finding, then problem.Steps) error {
 }
 
 // noteStoodIn remembers published rows, since the cleanup may delete them before their corrections are unlisted.
-func (j *Job) noteStoodIn(rows badrows.Rows) {
+func (j *Job) noteStoodIn(rows poisonrows.Rows) {
 	for _, r := range rows {
 		j.stoodIn[listedRow(r.Table, r.Key, r.ID)] = true
 	}

@@ -11,7 +11,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
@@ -21,7 +21,7 @@ const countedServer = "3e11fa47-71ca-11e1-9e33-c80aa9429562"
 
 // deploy is the part of a world that counts bad rows.
 type deploy struct {
-	counted        badrows.Rows
+	counted        poisonrows.Rows
 	countErr       error
 	resumes        bool
 	ignoresPermits bool // as release 0.7.0 does
@@ -42,9 +42,9 @@ func deployed(letters string) *world {
 		if letter == 'l' {
 			h.PoisonReason = "too_large"
 		} else {
-			insert := badrows.Insert{Name: badrows.Name{Table: h.Table, ID: h.ID}, GTID: h.GTID, Reason: "null_key"}
-			state := map[rune]badrows.State{'c': badrows.Corrected, 'b': badrows.StillBad, 'g': badrows.Gone}[letter]
-			w.counted = append(w.counted, badrows.Row{Insert: insert, State: state})
+			insert := poisonrows.Insert{Name: poisonrows.Name{Table: h.Table, ID: h.ID}, GTID: h.GTID, Reason: "null_key"}
+			state := map[rune]poisonrows.State{'c': poisonrows.Corrected, 'b': poisonrows.StillBad, 'g': poisonrows.Gone}[letter]
+			w.counted = append(w.counted, poisonrows.Row{Insert: insert, State: state})
 		}
 		w.halts = append(w.halts, h)
 	}
@@ -53,17 +53,17 @@ func deployed(letters string) *world {
 
 func (w *world) AllowSize(_ string, size int) string { return fmt.Sprint("allow ", size) }
 
-func (w *world) CountBadRows(context.Context) (*badrows.Count, error) {
+func (w *world) CountBadRows(context.Context) (*poisonrows.Count, error) {
 	if w.countErr != nil {
 		return nil, w.countErr
 	}
 	through, err := gtid.ParseSet(countedServer + ":1-9")
-	return &badrows.Count{
+	return &poisonrows.Count{
 		Rows: slices.Clone(w.counted), Through: through, Resumes: w.resumes, Largest: map[string]int{"": 77},
 	}, err
 }
 
-func (w *world) Permit(_ string, p *badrows.Permit) error {
+func (w *world) Permit(_ string, p *poisonrows.Permit) error {
 	var passed []string
 	for len(w.halts) > 0 && !w.ignoresPermits {
 		i := p.Rows.Index(w.halts[0].Position)
@@ -169,7 +169,7 @@ func TestASlowRetryIsNotTakenForAnOutage(t *testing.T) {
 func oversized(letters string) *world {
 	w := deployed(letters)
 	for i := range w.counted {
-		w.counted[i].Reason, w.halts[i].PoisonReason = badrows.TooLarge, "too_large"
+		w.counted[i].Reason, w.halts[i].PoisonReason = poisonrows.TooLarge, "too_large"
 	}
 	return w
 }

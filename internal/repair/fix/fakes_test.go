@@ -16,8 +16,8 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/problem/stored"
-	"outbox-relay/internal/problem/updated"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
@@ -74,9 +74,9 @@ func relayed(id string) verify.Finding {
 	return verify.Finding{Table: "app.o", ID: id, Status: verify.Delivered, Relayed: true}
 }
 
-func listOf(ids ...string) (list updated.List) {
+func listOf(ids ...string) (list rowlist.List) {
 	for _, id := range ids {
-		list = list.With([]updated.Finding{{Table: "app.o", ID: id, Rows: 1}}, time.Now())
+		list = list.With([]rowlist.Finding{{Table: "app.o", ID: id, Rows: 1}}, time.Now())
 	}
 	return list
 }
@@ -138,7 +138,7 @@ func (w *world) Skip(position string) error {
 	if h.Loss != "" {
 		w.addLoss(loss.Reason(h.Loss))
 	} else {
-		w.stored.Skipped = w.stored.Skipped.With([]updated.Finding{{Table: h.Table, ID: h.ID, Rows: 1}}, time.Now())
+		w.stored.Skipped = w.stored.Skipped.With([]rowlist.Finding{{Table: h.Table, ID: h.ID, Rows: 1}}, time.Now())
 	}
 	return nil
 }

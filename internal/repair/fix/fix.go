@@ -12,7 +12,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
@@ -179,6 +179,6 @@ func findAgain(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
 	}
 	return findProblem(st, func(p problem.Problem) bool {
 		unknown := old.Code == problem.AuditUnknown && old.Reason == ""
-		return p.Code == old.Code && p.Reason == old.Reason && (unknown || updated.SameNotice(p.ID, old.ID))
+		return p.Code == old.Code && p.Reason == old.Reason && (unknown || rowlist.SameNotice(p.ID, old.ID))
 	})
 }

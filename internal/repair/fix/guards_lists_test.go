@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
 )
@@ -109,8 +109,8 @@ func (r agreeingRelay) Dismiss(context.Context, string) error {
 }
 
 func TestWhichListedRowsEndWithAHalt(t *testing.T) {
-	row := func(table, key string) badrows.Rows {
-		return badrows.Rows{{Insert: badrows.Insert{Name: badrows.Name{Table: table, Key: key, ID: "7"}}}}
+	row := func(table, key string) poisonrows.Rows {
+		return poisonrows.Rows{{Insert: poisonrows.Insert{Name: poisonrows.Name{Table: table, Key: key, ID: "7"}}}}
 	}
 	otherKey := func(w *trial) { w.stored.Skipped[0].Key = []string{"n"} }
 	elsewhere := listOf("7")
@@ -118,9 +118,9 @@ func TestWhichListedRowsEndWithAHalt(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		given            given
-		before           updated.List
+		before           rowlist.List
 		skipped          []string
-		stoodIn, dropped badrows.Rows
+		stoodIn, dropped poisonrows.Rows
 		ends             bool
 	}{
 		"published and deleted":    {stoodIn: row("app.o", ""), ends: true},

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
 )
@@ -322,7 +322,7 @@ func TestWhatEndsAfterAnotherCommandHasPublished(t *testing.T) {
 
 func TestGuardsOfAListThatHasChanged(t *testing.T) {
 	grows := func(w *trial) {
-		w.stored.Skipped = w.stored.Skipped.With([]updated.Finding{{Table: "app.o", ID: "8", Rows: 1}}, time.Now())
+		w.stored.Skipped = w.stored.Skipped.With([]rowlist.Finding{{Table: "app.o", ID: "8", Rows: 1}}, time.Now())
 	}
 	later := func(*trial) { time.Sleep(time.Minute) } // so that the lists have different ids
 	moves := func(w *trial) { w.stored.Skipped[0].Table = "app.other" }

@@ -8,7 +8,7 @@ import (
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/internal/support/quote"
@@ -20,7 +20,7 @@ import (
 
 // listing is one of the checkpoint's lists of rows.
 type listing struct {
-	of func(*checkpoint.Checkpoint) updated.List
+	of func(*checkpoint.Checkpoint) rowlist.List
 	// given completes "give up", and needsID says why a fix of all problems leaves the rows alone.
 	given, needsID string
 	// inserted is set if the INSERT has the values that Kafka lacks, and not an UPDATE.
@@ -29,28 +29,28 @@ type listing struct {
 
 var (
 	skippedRows = listing{
-		of:      func(c *checkpoint.Checkpoint) updated.List { return c.Skipped },
+		of:      func(c *checkpoint.Checkpoint) rowlist.List { return c.Skipped },
 		needsID: leftOutOnPurpose, inserted: true,
 	}
 	filledRows = listing{
-		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Filled },
+		of:    func(c *checkpoint.Checkpoint) rowlist.List { return c.Filled },
 		given: "the changed rows will not be published", needsID: "the rows may have been erased or backfilled on purpose",
 	}
 	updatedRows = listing{
-		of:    func(c *checkpoint.Checkpoint) updated.List { return c.Updated },
+		of:    func(c *checkpoint.Checkpoint) rowlist.List { return c.Updated },
 		given: "the updates will not be published", needsID: "consumers may already have received these rows with " +
 			"different values",
 	}
 )
 
 // notice returns the problem's entry in a list, or nil.
-func (in *incident) notice(ctx context.Context, l listing) (*updated.Notice, error) {
+func (in *incident) notice(ctx context.Context, l listing) (*rowlist.Notice, error) {
 	c, err := in.Source.Checkpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, n := range l.of(c) {
-		if updated.SameNotice(n.ID(), in.problem.ID) {
+		if rowlist.SameNotice(n.ID(), in.problem.ID) {
 			return &n, nil
 		}
 	}
@@ -109,7 +109,7 @@ func (in *incident) givenUp(l listing) doubt {
 	return doubt{why: l.given + "; the problem lists " + quote.Count(in.problem.Rows.Count, "row")}
 }
 
-func (in *incident) repairListed(ctx context.Context, l listing, n *updated.Notice) (doubt, error) {
+func (in *incident) repairListed(ctx context.Context, l listing, n *rowlist.Notice) (doubt, error) {
 	q := namedRequest(n.Rows())
 	q.PastInserts = l.inserted
 	found, err := in.repair(ctx, q)
@@ -131,7 +131,7 @@ func (in *incident) repairListed(ctx context.Context, l listing, n *updated.Noti
 }
 
 // doubtOfUpdated looks for a second INSERT with the id of a row whose current values the relay has published.
-func (in *incident) doubtOfUpdated(ctx context.Context, n *updated.Notice, relayed []verify.Finding) (doubt, error) {
+func (in *incident) doubtOfUpdated(ctx context.Context, n *rowlist.Notice, relayed []verify.Finding) (doubt, error) {
 	if in.Config.Source.Polls() {
 		return in.doubtOfReuse(ctx, relayed)
 	}

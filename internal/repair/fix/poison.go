@@ -8,7 +8,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
@@ -145,7 +145,7 @@ type corrections struct {
 
 func newCorrections(in *incident) *corrections {
 	c := &corrections{incident: in, ids: map[string][]string{}}
-	c.published = map[badrows.Insert]bool{}
+	c.published = map[poisonrows.Insert]bool{}
 	return c
 }
 

@@ -6,8 +6,8 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/deadletter"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -25,9 +25,9 @@ type Relay interface {
 	Retry(position string) error
 	// SkipTopic drops the rows that wait for a stalled topic. The relay lists them once it has read them again.
 	// If through is not nil, it also drops the topic's unread rows up to the last one of that.
-	SkipTopic(topic string, through *badrows.Permit) error
+	SkipTopic(topic string, through *poisonrows.Permit) error
 	// Permit is Retry with a permit for that row and later ones.
-	Permit(position string, p *badrows.Permit) error
+	Permit(position string, p *poisonrows.Permit) error
 	// Dismiss closes a problem, or a part of it. It works on a stopped relay too.
 	Dismiss(ctx context.Context, id string) error
 }
@@ -51,9 +51,9 @@ type Source interface {
 	// PassedPending returns the tables with outbox.Policy.Prompt whose first pending row stays pending for some time.
 	PassedPending(ctx context.Context, stays time.Duration) ([]string, error)
 	// CountBadRows counts the rows after the checkpoint at which a rule, a schema or their size would halt the relay.
-	CountBadRows(ctx context.Context) (*badrows.Count, error)
+	CountBadRows(ctx context.Context) (*poisonrows.Count, error)
 	// CountStalled counts those that wait for a topic.
-	CountStalled(ctx context.Context, topic string) (*badrows.Count, error)
+	CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error)
 	// AllowSize returns the command that lets a topic take a record of so many bytes.
 	AllowSize(topic string, size int) string
 	// Executed returns the transactions that the server has committed.

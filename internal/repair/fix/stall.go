@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
@@ -54,7 +54,7 @@ func (in *incident) fixStall(ctx context.Context) error {
 		return err
 	}
 
-	counted := &badrows.Permit{Rows: count.Rows, Through: count.Through}
+	counted := &poisonrows.Permit{Rows: count.Rows, Through: count.Through}
 	if err := in.Relay.SkipTopic(in.problem.Topic, counted); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (in *incident) fixStall(ctx context.Context) error {
 		return err
 	}
 
-	corrected := count.Rows.In(badrows.Corrected)
+	corrected := count.Rows.In(poisonrows.Corrected)
 	in.only = outboxread.NewNamed(slices.Concat(corrected, deferred).ByTable()...)
 	left, err := in.repairStalled(ctx, corrected)
 	if err == nil && left.none() {
@@ -105,7 +105,7 @@ func (in *incident) giveUpPolled(ctx context.Context) error {
 	}
 	planned := skippedCount(c)-skippedCount(before) <= waiting
 	for _, n := range c.Skipped {
-		if planned && before.Skipped.Of(n.Table) == nil && slices.Equal(n.Reasons, []updated.Reason{"topic_skipped"}) {
+		if planned && before.Skipped.Of(n.Table) == nil && slices.Equal(n.Reasons, []rowlist.Reason{"topic_skipped"}) {
 			err = errors.Join(err, in.Relay.Dismiss(ctx, n.ID()))
 			in.noteDiscarded(n.Count())
 		}
@@ -122,7 +122,7 @@ func (in *incident) topicSkippable() bool {
 }
 
 // countStalled returns the waiting rows, if a skip would lose none that the operator has not given up.
-func (in *incident) countStalled(ctx context.Context) (*badrows.Count, error) {
+func (in *incident) countStalled(ctx context.Context) (*poisonrows.Count, error) {
 	done := in.Operator.ShowProgress("counting the waiting rows")
 	count, err := in.Source.CountStalled(ctx, in.problem.Topic)
 	done()
@@ -134,7 +134,7 @@ func (in *incident) countStalled(ctx context.Context) (*badrows.Count, error) {
 	switch {
 	case len(count.Rows) == 0: // they are a snapshot's, or the file has other rules than the relay
 		return nil, in.needsOperator()
-	case len(count.Rows.In(badrows.Corrected)) == 0 && !in.GiveUp:
+	case len(count.Rows.In(poisonrows.Corrected)) == 0 && !in.GiveUp:
 		return nil, staysOpen("none of the waiting rows has been corrected to use another topic",
 			in.problem.Steps.Shown()...)
 	}
@@ -146,7 +146,7 @@ func (in *incident) countStalled(ctx context.Context) (*badrows.Count, error) {
 		return nil, staysOpen(why, in.problem.Steps.Shown()...)
 	}
 
-	corrected := count.Rows.In(badrows.Corrected)
+	corrected := count.Rows.In(poisonrows.Corrected)
 	found, err := in.compareCounted(ctx, corrected, false)
 	for _, row := range corrected {
 		if f := found[row.Insert]; f.NoTopic {
@@ -157,8 +157,8 @@ func (in *incident) countStalled(ctx context.Context) (*badrows.Count, error) {
 }
 
 // takeLateCorrections spares the rows that were corrected while the plan waited for consent.
-func (in *incident) takeLateCorrections(ctx context.Context, rows badrows.Rows) error {
-	if len(rows.In(badrows.StillBad)) == 0 {
+func (in *incident) takeLateCorrections(ctx context.Context, rows poisonrows.Rows) error {
+	if len(rows.In(poisonrows.StillBad)) == 0 {
 		return nil
 	}
 	now, err := in.Source.CountStalled(ctx, in.problem.Topic)
@@ -167,7 +167,7 @@ func (in *incident) takeLateCorrections(ctx context.Context, rows badrows.Rows) 
 	}
 
 	for i, r := range now.Rows[:min(len(now.Rows), len(rows))] {
-		if r.Insert == rows[i].Insert && r.State == badrows.Corrected {
+		if r.Insert == rows[i].Insert && r.State == poisonrows.Corrected {
 			rows[i] = r
 		}
 	}
@@ -179,9 +179,9 @@ func (in *incident) keepsGainingRows() error {
 		in.againAfter("stop the application from writing such rows, and correct the existing ones")...)
 }
 
-func planOfStall(count *badrows.Count) string {
+func planOfStall(count *poisonrows.Count) string {
 	parts := []string{"stop waiting for that topic"}
-	if n := len(count.Rows.In(badrows.Corrected)); n > 0 {
+	if n := len(count.Rows.In(poisonrows.Corrected)); n > 0 {
 		parts = append(parts, "publish "+quote.Count(n, "corrected row")+
 			", which will arrive after any newer rows with the same keys")
 	}
@@ -195,7 +195,7 @@ func planOfStall(count *badrows.Count) string {
 }
 
 // repairStalled publishes the corrected rows that Kafka lacks.
-func (in *incident) repairStalled(ctx context.Context, rows badrows.Rows) (left doubt, _ error) {
+func (in *incident) repairStalled(ctx context.Context, rows poisonrows.Rows) (left doubt, _ error) {
 	for some := range slices.Chunk(rows, maxCompared) {
 		found, err := in.repair(ctx, countedRequest(some))
 		if err != nil {

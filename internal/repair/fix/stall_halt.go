@@ -5,7 +5,7 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/config"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/relay"
 )
 
@@ -39,7 +39,7 @@ func (in *incident) haltAwaitsStall() bool {
 	return in.Config.Kafka.Delivery == config.DeliveryExactlyOnce
 }
 
-func (in *incident) isAfterHalt(r badrows.Row) bool {
+func (in *incident) isAfterHalt(r poisonrows.Row) bool {
 	if in.status.Halt == nil {
 		return false
 	}
@@ -77,7 +77,7 @@ func (in *incident) rereadsAll(ctx context.Context) bool {
 }
 
 // deferredCorrections returns the rows that the fix of a halt has not marked or deleted, because of rereadsAll.
-func (in *incident) deferredCorrections(ctx context.Context) badrows.Rows {
+func (in *incident) deferredCorrections(ctx context.Context) poisonrows.Rows {
 	if !in.rereadsAll(ctx) {
 		return nil
 	}
@@ -85,11 +85,11 @@ func (in *incident) deferredCorrections(ctx context.Context) badrows.Rows {
 	if err != nil || !count.Resumes { // after an error, they are listed as pending later
 		return nil
 	}
-	return count.Rows.In(badrows.Corrected)
+	return count.Rows.In(poisonrows.Corrected)
 }
 
 // markDeferred marks those rows once the relay has read them again.
-func (in *incident) markDeferred(ctx context.Context, rows badrows.Rows) error {
+func (in *incident) markDeferred(ctx context.Context, rows poisonrows.Rows) error {
 	if err := in.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID}); err != nil {
 		return err
 	}

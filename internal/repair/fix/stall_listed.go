@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 // This file follows the skip of a topic into the lists of skipped rows, and closes those that it may.
@@ -47,15 +47,15 @@ func (in *incident) awaitListed(ctx context.Context, rows int64) error {
 }
 
 // unlistStalled closes each list of skipped rows that has only counted ones. Those are published or given up.
-func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkpoint, rows badrows.Rows) error {
+func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkpoint, rows poisonrows.Rows) error {
 	c, err := in.Source.Checkpoint(ctx)
 	if err != nil {
 		return err
 	}
 
-	var dropped badrows.Rows
+	var dropped poisonrows.Rows
 	for _, n := range c.Skipped {
-		ofOther := func(r badrows.Row) bool { return !strings.EqualFold(r.Table, n.Table) }
+		ofOther := func(r poisonrows.Row) bool { return !strings.EqualFold(r.Table, n.Table) }
 		own := slices.DeleteFunc(slices.Clone(rows), ofOther)
 		var ids []string
 		for _, r := range own {
@@ -80,7 +80,7 @@ func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkp
 
 // listsOnly reports whether a new list has only rows with the given ids, which are in the order of their skipping. The
 // list may end early, because release 0.8.0 skips only the rows that it has read.
-func listsOnly(n *updated.Notice, ids []string) bool {
+func listsOnly(n *rowlist.Notice, ids []string) bool {
 	if n.Count() > int64(len(ids)) {
 		return false
 	}

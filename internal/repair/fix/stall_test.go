@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"outbox-relay/internal/badrows"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
 	"outbox-relay/relay"
 )
@@ -23,11 +23,11 @@ func stalled(letters string) func(*trial) {
 	}
 }
 
-func (w *world) CountStalled(ctx context.Context, _ string) (*badrows.Count, error) {
+func (w *world) CountStalled(ctx context.Context, _ string) (*poisonrows.Count, error) {
 	return w.CountBadRows(ctx)
 }
 
-func (w *world) SkipTopic(topic string, _ *badrows.Permit) error {
+func (w *world) SkipTopic(topic string, _ *poisonrows.Permit) error {
 	w.note("skip %s", topic)
 	w.stall = nil
 	w.listSkipped(w.waiting...)
@@ -36,8 +36,8 @@ func (w *world) SkipTopic(topic string, _ *badrows.Permit) error {
 
 func (w *world) listSkipped(ids ...string) {
 	for _, id := range ids {
-		found := updated.Finding{Table: "app.o", Reason: "topic_skipped", ID: id, Rows: 1}
-		w.stored.Skipped = w.stored.Skipped.WithAtMost(2, []updated.Finding{found}, time.Now())
+		found := rowlist.Finding{Table: "app.o", Reason: "topic_skipped", ID: id, Rows: 1}
+		w.stored.Skipped = w.stored.Skipped.WithAtMost(2, []rowlist.Finding{found}, time.Now())
 	}
 }
 
@@ -77,11 +77,11 @@ func TestWhatEndsAStall(t *testing.T) {
 
 func TestAStallThatChangesDuringItsFix(t *testing.T) {
 	corrects := afterFirst("CountStalled", func(w *trial) {
-		w.counted[0].State = badrows.Corrected
+		w.counted[0].State = poisonrows.Corrected
 		hasRow("1", verify.Missing)(w)
 	})
 	reuses := afterFirst("SkipTopic", func(w *trial) { w.rows[0] = relayed("1") })
-	grows := afterFirst("Checkpoint", func(w *trial) { w.counted = append(w.counted, badrows.Row{}) })
+	grows := afterFirst("Checkpoint", func(w *trial) { w.counted = append(w.counted, poisonrows.Row{}) })
 	sharesID := func(w *trial) { w.counted[1].ID, w.waiting = "1", []string{"1", "1", "9"} }
 	listsLate := func(w *trial) { w.waiting = nil }
 	stays := outcome{did: "skip oders"}

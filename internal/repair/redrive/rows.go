@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay"
@@ -25,7 +25,7 @@ import (
 // A dead letter does not hold its row's primary key. So each failed row is routed again, and counts as published if its
 // record is that of a published dead letter. That also proves that the row has not been rewritten since.
 type Outbox struct {
-	Rows    *mark.FailedRows
+	Rows    *afterpublish.FailedRows
 	Routes  router.Options
 	Encoder relay.Encoder // may be nil
 	// Delay is how long the relay may take to mark the row of a dead letter as failed.
@@ -108,7 +108,7 @@ func headerNames(rec *router.Record) (names []string) {
 
 // candidate is a failed row with the headers that its dead letter must have.
 type candidate struct {
-	version   mark.RowVersion
+	version   afterpublish.RowVersion
 	headers   headerSet
 	names     []string // of the headers that its dead letter may have
 	timestamp int64    // -1 if it depends on the transaction
@@ -172,7 +172,7 @@ func prove(equal []letter, rows int) bool {
 //
 // An anonymous dead letter would fit every later row with the same record too. So it counts only once: in the run that
 // has published it, and until its position is matched.
-func pair(equal []letter, rows []candidate, matched map[string]bool) (proven []mark.RowVersion, used []letter) {
+func pair(equal []letter, rows []candidate, matched map[string]bool) (proven []afterpublish.RowVersion, used []letter) {
 	if !prove(equal, len(rows)) {
 		return nil, nil
 	}
@@ -227,7 +227,7 @@ func (q *Queue) markRows(ctx context.Context, o Outbox, matched map[string]bool)
 	if err != nil {
 		return result, err
 	}
-	var proven []mark.RowVersion
+	var proven []afterpublish.RowVersion
 	for f, equal := range rows {
 		versions, used := pair(all[f], equal, matched)
 		if slices.ContainsFunc(all[f], func(l letter) bool { return l.anonymous && l.published }) {
@@ -282,7 +282,7 @@ func (o *Outbox) candidates(
 		}
 		searched[name] = true
 		r := rerouter{Outbox: o}
-		if err := o.Rows.Each(ctx, table, func(row *mark.FailedRow) error {
+		if err := o.Rows.Each(ctx, table, func(row *afterpublish.FailedRow) error {
 			prints, err := r.fingerprints(ctx, row)
 			if i := slices.IndexFunc(prints, func(f fingerprint) bool { return all[f] != nil }); i >= 0 {
 				rows[prints[i]] = append(rows[prints[i]], r.candidate(row))
@@ -306,7 +306,7 @@ type rerouter struct {
 }
 
 // fingerprints returns those that the dead letter of a row can have.
-func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (prints []fingerprint, err error) {
+func (r *rerouter) fingerprints(ctx context.Context, row *afterpublish.FailedRow) (prints []fingerprint, err error) {
 	if r.binding == nil {
 		routes := r.Routes
 		routes.FoldCase = routes.FoldCase || row.Table.FoldCase
@@ -358,7 +358,7 @@ func (r *rerouter) fingerprints(ctx context.Context, row *mark.FailedRow) (print
 
 // candidate requires those of the row's headers that do not depend on its transaction. One that needs a marked
 // column is left out of the record, so no dead letter with it fits. It must follow fingerprints.
-func (r *rerouter) candidate(row *mark.FailedRow) candidate {
+func (r *rerouter) candidate(row *afterpublish.FailedRow) candidate {
 	_, _ = r.router.Route(r.binding, r.cells, router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.other)
 	timestamp := r.rec.TimestampMillis
 	if timestamp != r.other.TimestampMillis {

@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -152,12 +152,12 @@ func TestNoTableIsSearchedWithoutAPublishedDeadLetterAndTheWholeTopic(t *testing
 	}
 }
 
-func textRow(payload string) *mark.FailedRow {
+func textRow(payload string) *afterpublish.FailedRow {
 	const utf8mb4 = 255
 	column := event.Column{Name: "payload", Type: event.ColumnVarchar, Meta: 200, Collation: utf8mb4}
 	table := &event.Table{Schema: "app", Name: "o", HasNames: true, Columns: []event.Column{column}}
 	cells := []event.Cell{{State: event.CellValue, Raw: []byte(payload)}}
-	return &mark.FailedRow{Row: &binlog.Row{Table: table, Cells: cells}}
+	return &afterpublish.FailedRow{Row: &binlog.Row{Table: table, Cells: cells}}
 }
 
 func TestOnlyAnUnchangedRowFindsItsDeadLetterWithoutItsCommitTime(t *testing.T) {

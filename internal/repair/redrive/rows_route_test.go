@@ -7,7 +7,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
-	"outbox-relay/internal/cleanup/mark"
+	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/relay"
 	"outbox-relay/router"
@@ -25,14 +25,14 @@ func TestWhichDeadLettersAFailedRowCanHave(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		rule       router.Rule
-		row        mark.FailedRow
+		row        afterpublish.FailedRow
 		encoder    relay.Encoder
 		identities []string
 		fails      bool
 	}{
 		"failed":         {rule: router.Rule{Topic: "t"}, identities: both},
-		"only pending":   {rule: router.Rule{Topic: "t"}, row: mark.FailedRow{Pending: true}, identities: both[:1]},
-		"a marked value": {rule: router.Rule{Topic: "t"}, row: mark.FailedRow{Marked: []int{0}}},
+		"only pending":   {rule: router.Rule{Topic: "t"}, row: afterpublish.FailedRow{Pending: true}, identities: both[:1]},
+		"a marked value": {rule: router.Rule{Topic: "t"}, row: afterpublish.FailedRow{Marked: []int{0}}},
 		"left out":       {rule: router.Rule{Topic: "t", When: map[string][]string{"state": {"new"}}}},
 		"ignored":        {rule: router.Rule{Topic: "t", When: map[string][]string{"state": {"new"}}, Otherwise: "ignore"}},
 		"a bad topic":    {rule: router.Rule{Topic: "{state}"}},

@@ -16,9 +16,9 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/poisonrows/poisonread"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/repair/standin"
 	"outbox-relay/relay"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
@@ -65,7 +65,7 @@ type Replayer struct {
 	// Publishing, if not nil, sees each row that Run publishes, before Kafka has it. Kafka has them all only if Run
 	// returns no error.
 	Publishing func(*outboxread.Row)
-	// IDHeaders are as in standin.Reader.
+	// IDHeaders are as in poisonread.Reader.
 	IDHeaders []string
 
 	standIns *standIns // of the last Plan
@@ -106,7 +106,7 @@ func (r *Result) leaveOut(warning string) {
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	q.Rate = 0
 	r.standIns = &standIns{
-		reader: standin.Reader{Rules: r.Rows, Server: r.Rows, IDHeaders: r.IDHeaders}, indexes: map[position]int{},
+		reader: poisonread.Reader{Rules: r.Rows, Server: r.Rows, IDHeaders: r.IDHeaders}, indexes: map[position]int{},
 	}
 	plan, err := r.count(ctx, q)
 	if err == nil && len(r.standIns.rows) > 0 {

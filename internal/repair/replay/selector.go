@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 
-	"outbox-relay/internal/badrows"
 	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/quote"
@@ -99,7 +99,7 @@ func (s *selector) take(row *outboxread.Row, rec *router.Record, routed bool, er
 }
 
 func (s *selector) nameOf(row *outboxread.Row) rowName {
-	if s.standIns.is(row, badrows.Gone) {
+	if s.standIns.is(row, poisonrows.Gone) {
 		return deletedMark + nameOf(row)
 	}
 	return nameOf(row)

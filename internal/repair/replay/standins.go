@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 
-	"outbox-relay/internal/badrows"
+	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/poisonrows/poisonread"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/repair/standin"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/router"
 )
@@ -16,11 +16,11 @@ import (
 // standIns finds the tables' rows for the INSERTs that cannot be published. A first pass adds those INSERTs, survey
 // looks them up, and later passes ask for their records in the same order.
 type standIns struct {
-	reader   standin.Reader
-	rows     badrows.Rows
+	reader   poisonread.Reader
+	rows     poisonrows.Rows
 	indexes  map[position]int // in rows
 	surveyed bool
-	pass     *badrows.Pass // once they are surveyed
+	pass     *poisonrows.Pass // once they are surveyed
 }
 
 type position struct {
@@ -31,8 +31,8 @@ type position struct {
 func positionOf(row *outboxread.Row) position { return position{string(row.Position), row.Number} }
 
 // nameNow follows the renames of a row's table.
-func (s *standIns) nameNow(row *outboxread.Row) badrows.Name {
-	name := badrows.NameOf(&row.Row)
+func (s *standIns) nameNow(row *outboxread.Row) poisonrows.Name {
+	name := poisonrows.NameOf(&row.Row)
 	name.Table = router.TableName(s.reader.Rules.TableOf(row)).String()
 	return name
 }
@@ -40,22 +40,22 @@ func (s *standIns) nameNow(row *outboxread.Row) badrows.Name {
 // add notes an INSERT that cannot be published.
 func (s *standIns) add(row *outboxread.Row) {
 	name, at := s.nameNow(row), positionOf(row)
-	if s.surveyed || name.ID == "" || len(s.rows) == badrows.MaxRows {
+	if s.surveyed || name.ID == "" || len(s.rows) == poisonrows.MaxRows {
 		return
 	}
 
-	insert := badrows.Insert{Name: name, GTID: at.gtid, Number: at.number, CommitMicros: row.Micros}
+	insert := poisonrows.Insert{Name: name, GTID: at.gtid, Number: at.number, CommitMicros: row.Micros}
 	s.indexes[at] = len(s.rows)
-	s.rows = append(s.rows, badrows.Row{Insert: insert, State: badrows.Gone})
+	s.rows = append(s.rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
 }
 
 // survey finds out what has become of the rows. After an error, none has a stand-in or counts as deleted.
 func (s *standIns) survey(ctx context.Context, selected outboxread.Selection) error {
 	err := s.reader.Survey(ctx, s.rows)
-	if err == nil && len(s.rows.In(badrows.Gone)) < len(s.rows) {
+	if err == nil && len(s.rows.In(poisonrows.Gone)) < len(s.rows) {
 		err = s.dropReused(ctx, selected)
 	}
-	s.surveyed, s.pass = err == nil, badrows.NewPass(&badrows.Permit{Rows: s.rows}, s.reader.Versions)
+	s.surveyed, s.pass = err == nil, poisonrows.NewPass(&poisonrows.Permit{Rows: s.rows}, s.reader.Versions)
 	return err
 }
 
@@ -71,12 +71,12 @@ func (s *standIns) dropReused(ctx context.Context, selected outboxread.Selection
 	source.Unread = func(l loss.Loss) { unread = errors.New("their ids may have been used again: " + l.Detail) }
 	defer func() { source.Unread = nil }()
 
-	passed := map[badrows.Name]int{}
+	passed := map[poisonrows.Name]int{}
 	toTheEnd := outboxread.Selection{Since: selected.Since, Table: selected.Table}
 	err := source.ReadBinlog(ctx, toTheEnd, func(row *outboxread.Row) error {
 		name := s.nameNow(row)
 		if i, reused := passed[name]; reused {
-			s.rows[i].State = badrows.Gone
+			s.rows[i].State = poisonrows.Gone
 		}
 		if i, noted := s.indexes[positionOf(row)]; noted {
 			passed[name] = i
@@ -87,7 +87,7 @@ func (s *standIns) dropReused(ctx context.Context, selected outboxread.Selection
 }
 
 // is reports whether the survey has found an INSERT's row in a state. s may be nil.
-func (s *standIns) is(row *outboxread.Row, state badrows.State) bool {
+func (s *standIns) is(row *outboxread.Row, state poisonrows.State) bool {
 	if s == nil || !s.surveyed {
 		return false
 	}
@@ -97,12 +97,12 @@ func (s *standIns) is(row *outboxread.Row, state badrows.State) bool {
 
 // record returns the unframed record of an INSERT's row, or nil unless that is corrected and as it was surveyed.
 func (s *standIns) record(ctx context.Context, row *outboxread.Row) (*router.Record, error) {
-	if !s.is(row, badrows.Corrected) {
+	if !s.is(row, poisonrows.Corrected) {
 		return nil, nil
 	}
 
 	_, rec, err := s.pass.Take(ctx, s.rows[s.indexes[positionOf(row)]].Insert)
-	if errors.Is(err, badrows.ErrChanged) {
+	if errors.Is(err, poisonrows.ErrChanged) {
 		return nil, nil
 	}
 	return rec, err

@@ -6,7 +6,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/value"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 )
 
 // youngAge is the age below which a changed record may be a placeholder. A change of an older row is taken for an
@@ -17,7 +17,7 @@ const youngAge = 24 * time.Hour
 func (w *watch) At(t time.Time) { w.now = t }
 
 // filledLater returns the finding for an update that changes the record of a young row, or nil.
-func (w *watch) filledLater(t *table, before, after []event.Cell) *updated.Finding {
+func (w *watch) filledLater(t *table, before, after []event.Cell) *rowlist.Finding {
 	if !t.changesContent(before, after) {
 		return nil
 	}
@@ -30,7 +30,7 @@ func (w *watch) filledLater(t *table, before, after []event.Cell) *updated.Findi
 	if w.d.route(t, before, &w.d.inserted) != "" { // Kafka has no placeholder, and the operator was told to correct it
 		return nil
 	}
-	found := w.finding(t, updated.FilledLater, after)
+	found := w.finding(t, rowlist.FilledLater, after)
 	if found != nil {
 		found.Topic = w.d.inserted.Topic
 	}

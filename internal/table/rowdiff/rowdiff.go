@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
@@ -46,14 +46,14 @@ type Detector struct {
 
 	o      Options
 	routes *router.Router
-	report func(gtid.GTID, []updated.Finding)
+	report func(gtid.GTID, []rowlist.Finding)
 	tables map[*event.Table]*table
 
 	inserted, final router.Record
 }
 
 // New returns a Detector that calls report for each committed transaction with findings.
-func New(o Options, routes *router.Router, report func(gtid.GTID, []updated.Finding)) *Detector {
+func New(o Options, routes *router.Router, report func(gtid.GTID, []rowlist.Finding)) *Detector {
 	return &Detector{o: o, routes: routes, report: report, tables: map[*event.Table]*table{}}
 }
 

@@ -10,7 +10,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/router"
 )
@@ -31,7 +31,7 @@ const (
 )
 
 // newDetector publishes the rows 1 and 2, and warns only of the first.
-func newDetector(tb testing.TB, report func(gtid.GTID, []updated.Finding)) *Detector {
+func newDetector(tb testing.TB, report func(gtid.GTID, []rowlist.Finding)) *Detector {
 	var rules []router.Rule
 	for _, id := range []string{"1", "2"} {
 		rules = append(rules, router.Rule{
@@ -48,8 +48,8 @@ func newDetector(tb testing.TB, report func(gtid.GTID, []updated.Finding)) *Dete
 
 func TestOnlyRowsOfRulesThatWarnAreNamed(t *testing.T) {
 	table := outboxWith(event.Column{Name: "published_at", Type: event.ColumnTimestamp, Nullable: true})
-	var found []updated.Finding
-	w := newDetector(t, func(_ gtid.GTID, f []updated.Finding) { found = f }).Watch()
+	var found []rowlist.Finding
+	w := newDetector(t, func(_ gtid.GTID, f []rowlist.Finding) { found = f }).Watch()
 	var u event.Updates
 	for _, id := range []string{"\x01", "\x02", "\x03"} {
 		pending, marked := "\x06"+id, "\x02"+id+"\x70\x00\x00\x00"
@@ -59,7 +59,7 @@ func TestOnlyRowsOfRulesThatWarnAreNamed(t *testing.T) {
 		}
 	}
 	w.Commit(gtid.GTID{})
-	if len(found) != 1 || found[0].ID != "1" || found[0].Reason != updated.PendingAgain {
+	if len(found) != 1 || found[0].ID != "1" || found[0].Reason != rowlist.PendingAgain {
 		t.Errorf("found %+v", found)
 	}
 }

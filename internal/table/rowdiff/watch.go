@@ -9,7 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/rowid"
 )
 
@@ -26,7 +26,7 @@ const (
 // watch implements binlog.UpdateWatch.
 type watch struct {
 	d     *Detector
-	found []updated.Finding
+	found []rowlist.Finding
 	now   time.Time // of the latest statement
 
 	changes    []*change
@@ -41,7 +41,7 @@ type watch struct {
 type change struct {
 	cells []event.Cell // the new values; the others are absent
 	// ifOlder applies if the row turns out to be from an earlier transaction. It may be nil.
-	ifOlder *updated.Finding
+	ifOlder *rowlist.Finding
 }
 
 func (w *watch) Add(source *event.Table, before, after []event.Cell, inserts bool) (full bool) {
@@ -50,12 +50,12 @@ func (w *watch) Add(source *event.Table, before, after []event.Cell, inserts boo
 		return false
 	}
 	if t.changesKey(before, after) && !w.onlyMoves(t, before, after) {
-		w.note(w.finding(t, updated.NewKey, complete(after, before)))
+		w.note(w.finding(t, rowlist.NewKey, complete(after, before)))
 		return false
 	}
-	var ifOlder *updated.Finding
+	var ifOlder *rowlist.Finding
 	if t.returnsToPending(before, after) {
-		ifOlder = w.finding(t, updated.PendingAgain, complete(after, before))
+		ifOlder = w.finding(t, rowlist.PendingAgain, complete(after, before))
 	} else {
 		ifOlder = w.filledLater(t, before, after)
 	}
@@ -64,7 +64,7 @@ func (w *watch) Add(source *event.Table, before, after []event.Cell, inserts boo
 		return false
 	}
 	c := w.changeOf(t, before)
-	if ifOlder != nil && (c.ifOlder == nil || ifOlder.Reason == updated.PendingAgain) {
+	if ifOlder != nil && (c.ifOlder == nil || ifOlder.Reason == rowlist.PendingAgain) {
 		c.ifOlder = ifOlder
 	}
 	for i, cell := range after {
@@ -135,30 +135,30 @@ func (w *watch) compareRow(row *binlog.Row) {
 	final := complete(c.cells, row.Cells)
 	*c = change{}
 	if !w.d.sameRecord(t, row.Cells, final) {
-		w.note(w.finding(t, updated.Placeholder, final))
+		w.note(w.finding(t, rowlist.Placeholder, final))
 	}
 }
 
 // finding returns nil if the rules ignore the row or its updates.
-func (w *watch) finding(t *table, reason updated.Reason, cells []event.Cell) *updated.Finding {
+func (w *watch) finding(t *table, reason rowlist.Reason, cells []event.Cell) *rowlist.Finding {
 	if !w.d.wanted(t, cells) {
 		return nil
 	}
 	row, _ := rowid.Of(t.name, t.Columns, cells)
-	return &updated.Finding{Table: t.name, Reason: reason, Key: row.Key, ID: row.IDs.String(), Rows: 1}
+	return &rowlist.Finding{Table: t.name, Reason: reason, Key: row.Key, ID: row.IDs.String(), Rows: 1}
 }
 
 // note keeps a finding, unless it is nil. Findings that no list could hold are merged, to bound the memory.
-func (w *watch) note(f *updated.Finding) {
+func (w *watch) note(f *rowlist.Finding) {
 	if f == nil {
 		return
 	}
-	if len(w.found) >= updated.MaxRows {
-		counts := w.found[updated.MaxRows:]
+	if len(w.found) >= rowlist.MaxRows {
+		counts := w.found[rowlist.MaxRows:]
 		if len(counts) >= maxCountsByTopic {
 			f.Topic = ""
 		}
-		i := slices.IndexFunc(counts, func(c updated.Finding) bool {
+		i := slices.IndexFunc(counts, func(c rowlist.Finding) bool {
 			return c.Table == f.Table && c.Reason == f.Reason && c.Topic == f.Topic
 		})
 		if i >= 0 {

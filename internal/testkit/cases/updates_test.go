@@ -9,7 +9,7 @@ import (
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
-	"outbox-relay/internal/problem/updated"
+	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowdiff"
 )
@@ -58,21 +58,21 @@ var updateCases = []struct{ name, sql, want string }{
 }
 
 // watchUpdates starts a relay on a marked table. The result returns the findings since its last call.
-func (s *site) watchUpdates() func() []updated.Finding {
-	var found []updated.Finding
+func (s *site) watchUpdates() func() []rowlist.Finding {
+	var found []rowlist.Finding
 	rules := outbox.Rules{{Table: binlog.TableName{Schema: s.db, Name: "o"}, Policy: outbox.Policy{Action: outbox.Mark}}}
 	s.begin(nil, func(o *binlog.Options) {
-		report := func(_ gtid.GTID, more []updated.Finding) { found = append(found, more...) }
+		report := func(_ gtid.GTID, more []rowlist.Finding) { found = append(found, more...) }
 		o.WatchUpdates = rowdiff.New(rowdiff.Options{Rules: rules}, s.router, report).Watch
 	})
-	return func() []updated.Finding {
+	return func() []rowlist.Finding {
 		found = nil
 		s.records()
 		return found
 	}
 }
 
-func (s *site) wantFindings(name string, found []updated.Finding, want string) {
+func (s *site) wantFindings(name string, found []rowlist.Finding, want string) {
 	s.Helper()
 	var got []string
 	for _, f := range found {
@@ -141,10 +141,10 @@ func TestUpdatesAreFoundBeforeAnyInsertAndInASpooledTransaction(t *testing.T) {
 		"WITH RECURSIVE n (i) AS (SELECT 2 UNION SELECT i + 1 FROM n WHERE i <= %[1]d) "+
 		"SELECT i, i, JSON_QUOTE(REPEAT('x', 999)) FROM n; UPDATE o SET payload = JSON_QUOTE(REPEAT('y', 6000));", rows)))
 	found := findings()
-	if len(found) != updated.MaxRows+1 {
+	if len(found) != rowlist.MaxRows+1 {
 		t.Fatalf("%d findings are kept", len(found))
 	}
-	if rest := found[updated.MaxRows].Rows; found[0].ID != "2" || rest != rows-updated.MaxRows || len(s.got) != rows {
+	if rest := found[rowlist.MaxRows].Rows; found[0].ID != "2" || rest != rows-rowlist.MaxRows || len(s.got) != rows {
 		t.Errorf("the first is %+v, and %d are only counted; %d rows are published", found[0], rest, len(s.got))
 	}
 }

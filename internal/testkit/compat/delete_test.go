@@ -155,7 +155,7 @@ func (s *site) rows(condition string) string {
 	return kittest.Query(s.t, db, "SELECT CONCAT(id, '=', status) FROM outbox WHERE "+condition+" ORDER BY id")
 }
 
-// ledgerOf returns the fields of a checkpoint's ledger, without the help of package mark.
+// ledgerOf returns the fields of a checkpoint's ledger, without the help of package afterpublish.
 func ledgerOf(t *testing.T, c *checkpoint.Checkpoint) (fields map[string]any) {
 	t.Helper()
 	must(t, json.Unmarshal(c.Marking, &fields))

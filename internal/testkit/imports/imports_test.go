@@ -58,9 +58,9 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/mysqlsession",
 	}},
 	{name: "relay", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/cleanup/mark", "internal/table/poll",
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/cleanup/afterpublish", "internal/table/pendingrows",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
-		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/badrows",
+		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/poisonrows",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
 	}},
 	{name: "relay/kafka", imports: []string{
@@ -75,7 +75,7 @@ var rules = []rule{
 	}},
 	{name: "relay/stdout", imports: []string{"router"}},
 	{name: "relay/fleet", imports: []string{"relay"}},
-	{name: "relay/httpd", imports: []string{"relay", "internal/report", "internal/badrows"}},
+	{name: "relay/httpd", imports: []string{"relay", "internal/report", "internal/poisonrows"}},
 	{name: "internal/problem/stored", imports: []string{
 		"binlog", "checkpoint", "internal/table/rulehistory",
 	}, pure: true},
@@ -101,7 +101,7 @@ var rules = []rule{
 		"relay/httpd", "relay/preflight", "internal/app", "internal/repair/redrive", "internal/readback/outboxread",
 		"internal/repair/replay", "internal/readback/verify", "internal/report",
 		"internal/adopt/watch", "internal/repair/fix", "internal/problem/stored", "internal/app/*",
-		"internal/deadletter", "internal/badrows", "internal/mysql/mysqlconn",
+		"internal/deadletter", "internal/poisonrows", "internal/mysql/mysqlconn",
 	}},
 	{name: "internal/app/authtoken", imports: []string{
 		"config", "internal/kafka/conn", "internal/mysql/mysqlsession",
@@ -109,16 +109,16 @@ var rules = []rule{
 	{name: "internal/app/systemd", imports: []string{"relay"}},
 	{name: "internal/app/setup", imports: componentsAnd("authtoken")},
 	{name: "internal/app/failpoints", imports: componentsAnd("setup")},
-	{name: "internal/app/history", imports: componentsAnd("setup")},
-	{name: "internal/app/start", imports: componentsAnd("setup", "history")},
-	{name: "internal/app/check", imports: componentsAnd("setup", "history", "start")},
-	{name: "internal/app/edit", imports: componentsAnd("setup", "history", "start", "check")},
-	{name: "internal/app/operate", imports: componentsAnd("setup", "history", "start", "check", "edit")},
+	{name: "internal/app/inspect", imports: componentsAnd("setup")},
+	{name: "internal/app/start", imports: componentsAnd("setup", "inspect")},
+	{name: "internal/app/check", imports: componentsAnd("setup", "inspect", "start")},
+	{name: "internal/app/edit", imports: componentsAnd("setup", "inspect", "start", "check")},
+	{name: "internal/app/operate", imports: componentsAnd("setup", "inspect", "start", "check", "edit")},
 	{name: "internal/app", imports: componentsAnd("*")},
-	{name: "internal/wiring", imports: []string{"checkpoint", "internal/badrows"}, pure: true},
-	{name: "internal/badrows", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
-	{name: "internal/repair/standin", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "internal/badrows", "internal/mysql/mysqlconn",
+	{name: "internal/wiring", imports: []string{"checkpoint", "internal/poisonrows"}, pure: true},
+	{name: "internal/poisonrows", imports: []string{"binlog", "binlog/gtid", "router"}, pure: true},
+	{name: "internal/poisonrows/poisonread", imports: []string{
+		"binlog", "binlog/*", "router", "checkpoint", "internal/poisonrows", "internal/mysql/mysqlconn",
 		"internal/readback/outboxread", "internal/readback/verify", "internal/kafka/republish",
 	}},
 	{name: "internal/resume", imports: []string{"binlog", "binlog/gtid", "checkpoint"}, pure: true},
@@ -132,9 +132,9 @@ var rules = []rule{
 	}},
 	{name: "internal/repair/redrive", imports: []string{
 		"internal/deadletter",
-		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/cleanup/mark",
+		"binlog", "binlog/*", "router", "relay", "relay/kafka", "relay/kafkasink", "internal/cleanup/afterpublish",
 	}},
-	{name: "internal/cleanup/mark", imports: []string{
+	{name: "internal/cleanup/afterpublish", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "internal/table/rowscan", "internal/mysql/servercheck",
 		"internal/mysql/ddl", "internal/table/outbox",
 		"internal/mysql/mysqlsession",
@@ -149,8 +149,8 @@ var rules = []rule{
 	{name: "internal/table/rowtopics", imports: []string{
 		"binlog/event", "router", "router/debezium", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
-	{name: "internal/table/poll", imports: []string{
-		"binlog", "binlog/*", "router", "internal/cleanup/mark", "internal/mysql/mysqlsession", "internal/table/rowscan",
+	{name: "internal/table/pendingrows", imports: []string{
+		"binlog", "binlog/*", "router", "internal/cleanup/afterpublish", "internal/mysql/mysqlsession", "internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog", "internal/table/outbox",
 	}},
 	{name: "internal/readback/outboxread", imports: []string{
@@ -162,26 +162,26 @@ var rules = []rule{
 	{name: "internal/repair/replay", imports: []string{
 		"binlog", "router", "relay", "relay/kafka", "internal/kafka/republish", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/table/outbox", "internal/table/rowid",
-		"internal/badrows", "internal/kafka/recordsize", "internal/repair/standin",
+		"internal/poisonrows", "internal/kafka/recordsize", "internal/poisonrows/poisonread",
 	}},
 	{name: "internal/readback/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/deadletter", "internal/kafka/republish",
-		"internal/mysql/jsonpath", "internal/cleanup/mark", "internal/table/rulehistory", "internal/readback/sieve",
+		"internal/mysql/jsonpath", "internal/cleanup/afterpublish", "internal/table/rulehistory", "internal/readback/prefilter",
 		"internal/table/outbox", "snapshot",
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
-		"internal/deadletter", "internal/readback/verify", "internal/problem/stored", "internal/badrows",
+		"internal/deadletter", "internal/readback/verify", "internal/problem/stored", "internal/poisonrows",
 	}, pure: true},
 	{name: "internal/readback/audit", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay", "internal/readback/outboxread", "internal/readback/verify",
 		"internal/table/outbox", "internal/table/rowscan", "internal/mysql/mysqlsession",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog",
-		"internal/kafka/kafkaread", "internal/table/rulehistory", "internal/readback/sieve",
+		"internal/kafka/kafkaread", "internal/table/rulehistory", "internal/readback/prefilter",
 	}},
 	{name: "internal/cleanup/sweep", imports: []string{
-		"binlog", "router", "internal/readback/outboxread", "internal/readback/verify", "internal/cleanup/mark",
+		"binlog", "router", "internal/readback/outboxread", "internal/readback/verify", "internal/cleanup/afterpublish",
 	}},
 	{name: "internal/adopt/watch", imports: []string{
 		"binlog", "binlog/*", "internal/support/extsort", "internal/readback/outboxread", "internal/kafka/kafkaread",
@@ -201,7 +201,7 @@ var rules = []rule{
 	{name: "internal/kafka/schemaregistry", imports: []string{"router", "internal/mysql/jsonpath"}},
 	{name: "internal/kafka/tracing", imports: []string{"binlog", "binlog/*", "config", "router", "relay/kafka"}},
 	{name: "internal/mysql/jsonpath", imports: []string{"binlog/*"}, pure: true},
-	{name: "internal/readback/sieve", imports: []string{"internal/support/spool"}},
+	{name: "internal/readback/prefilter", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/extsort", imports: []string{"internal/support/spool"}},
 	{name: "internal/support/certexpiry"},
 	{name: "internal/support/textfile"},
@@ -256,7 +256,7 @@ var rules = []rule{
 	{name: "internal/support/redact", pure: true},
 	{name: "internal/support/labels", pure: true},
 	{name: "internal/problem/loss", pure: true},
-	{name: "internal/problem/updated", pure: true},
+	{name: "internal/problem/rowlist", pure: true},
 	{name: "internal/testkit/imports"},
 	{name: "internal/testkit/sandbox"},
 	{name: "internal/testkit/fakemysql", imports: []string{"binlog/*"}},
@@ -269,7 +269,7 @@ func componentsAnd(layers ...string) []string {
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
 		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
-		"internal/wiring", "internal/resume", "internal/deadletter", "internal/deadletter/backlog", "internal/badrows",
+		"internal/wiring", "internal/resume", "internal/deadletter", "internal/deadletter/backlog", "internal/poisonrows",
 	}
 	for _, layer := range layers {
 		imports = append(imports, "internal/app/"+layer)
@@ -279,7 +279,7 @@ func componentsAnd(layers ...string) []string {
 
 // utilities are small packages that any package of the daemon may import.
 var utilities = []string{
-	"internal/problem", "internal/problem/checks", "internal/problem/display", "internal/problem/updated",
+	"internal/problem", "internal/problem/checks", "internal/problem/display", "internal/problem/rowlist",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
 	"internal/support/tracetext",
@@ -344,10 +344,10 @@ func TestFaultsAreFound(t *testing.T) {
 		"tests in the wiring":         {"outbox-relay/internal/app", []string{"outbox-relay/internal/testkit/e2e"}},
 		"records in cmd":              {"outbox-relay/cmd/outbox-relay", []string{"outbox-relay/relay/kafkasink"}},
 		"a second publisher":          {"outbox-relay/relay", []string{"github.com/IBM/sarama"}},
-		"a second MySQL client":       {"outbox-relay/internal/table/poll", []string{goMySQL + "mysql"}},
+		"a second MySQL client":       {"outbox-relay/internal/table/pendingrows", []string{goMySQL + "mysql"}},
 		"upwards in the wiring":       {"outbox-relay/internal/app/setup", []string{"outbox-relay/internal/app/check"}},
 		"the deleter in a reader": {
-			"outbox-relay/internal/readback/outboxread", []string{"outbox-relay/internal/cleanup/mark"},
+			"outbox-relay/internal/readback/outboxread", []string{"outbox-relay/internal/cleanup/afterpublish"},
 		},
 		"a repair in a reader":   {"outbox-relay/internal/readback/verify", []string{"outbox-relay/internal/repair/replay"}},
 		"above the ground floor": {"outbox-relay/internal/support/spool", []string{"outbox-relay/internal/problem"}},

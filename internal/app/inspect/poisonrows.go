@@ -1,0 +1,84 @@
+package inspect
+
+import (
+	"context"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/kafka/recordsize"
+	"outbox-relay/internal/poisonrows"
+	"outbox-relay/internal/poisonrows/poisonread"
+	"outbox-relay/internal/table/rulehistory"
+)
+
+// standInLockWait bounds how long a locked table keeps the relay from its halt.
+const standInLockWait = 10 * time.Second
+
+// CountBadRows counts the rows after the stored checkpoint at which the relay would halt.
+func CountBadRows(ctx context.Context, cfg *config.Config) (*poisonrows.Count, error) {
+	halts := func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt }
+	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*poisonrows.Count, error) {
+		return r.Count(ctx, from, halts)
+	})
+}
+
+// CountStalled counts the rows after the stored checkpoint that wait for a topic.
+func CountStalled(ctx context.Context, cfg *config.Config, topic string) (*poisonrows.Count, error) {
+	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*poisonrows.Count, error) {
+		return r.CountStalled(ctx, from, topic)
+	})
+}
+
+func countWith(
+	ctx context.Context, cfg *config.Config, read func(poisonread.Reader, *checkpoint.Checkpoint) (*poisonrows.Count, error),
+) (*poisonrows.Count, error) {
+	c, err := setup.ReadCheckpoint(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := OutboxReader(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	own := Identity(cfg)
+	own.Source.Addresses = []string{rows.Login.Address}
+	rows = WithBinlog(rows, *own)
+	past := rulehistory.Decode(c.RuleHistory)
+	rows.Renames = rulehistory.RenamesOf(past)
+
+	// A limit that cannot be read makes no row too large.
+	reader := poisonread.Reader{Rules: rows, Server: rows}
+	if cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(cfg)); err == nil {
+		defer cluster.Close()
+		reader.LimitOf = func(ctx context.Context, name string) recordsize.Limit {
+			topic, _ := cluster.Describe(ctx, name)
+			return recordsize.LimitOf(topic.MaxMessage, int(cfg.Kafka.MaxRequestSize), cfg.Kafka.Compression)
+		}
+	}
+
+	count, err := read(reader, c)
+	if err != nil {
+		return nil, err
+	}
+	count.Resumes = past.PermitsAfter(c.GTIDSet)
+	if count.Through, err = rows.Executed(ctx); err != nil {
+		return nil, err
+	}
+	return count, nil
+}
+
+// StandIns returns the relay's reader of counted rows. It keeps no connection between two calls.
+func StandIns(cfg *config.Config) poisonrows.Read {
+	return func(ctx context.Context, counted poisonrows.Rows) ([]poisonrows.Version, error) {
+		rows, err := OutboxReader(ctx, cfg)
+		if err != nil {
+			return nil, err
+		}
+		rows.LockWait = standInLockWait
+		return poisonread.Reader{Rules: rows, Server: rows, IDHeaders: IDHeaders(cfg)}.Versions(ctx, counted)
+	}
+}

@@ -1,0 +1,111 @@
+package afterpublish
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/table/outbox"
+)
+
+// Check tests, without changing a row, whether the policy of each existing table can be carried out.
+func Check(ctx context.Context, rules outbox.Rules, finder primary.Finder) (results []checks.Result, err error) {
+	w := newWriter(&Options{Rules: rules, Primary: finder})
+	defer w.close()
+	if err := w.connect(ctx); err != nil {
+		return nil, err
+	}
+	tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
+	for i, name := range tables {
+		t, err := Describe(ctx, rules, w.session.Conn, name, w.session.FoldCase)
+		if mysqlconn.TableMissing(err) {
+			continue
+		}
+		var warnings []string
+		if err == nil {
+			warnings, err = t.Check(ctx, w.session)
+		}
+		if err != nil {
+			results = append(results, checks.Failure(checks.Table, name.String(), err))
+			continue
+		}
+		effect := t.effect()
+		if i < costedTables {
+			effect += t.binlogCost(ctx, w.session.Conn)
+		}
+		results = append(results, checks.New(checks.OK, checks.Table, name.String(), effect))
+		for _, warning := range warnings {
+			results = append(results, checks.New(checks.Warning, checks.Table, name.String(), warning))
+		}
+	}
+	return results, err
+}
+
+func (t *Table) effect() string {
+	fate := "deleted"
+	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
+		fate = "moved to " + archive.String()
+		if t.Policy.ArchiveRetention > 0 {
+			fate += " (until they are " + ageText(t.Policy.ArchiveRetention) + " old)"
+		}
+	}
+	switch age := t.Policy.Retention; {
+	case t.Policy.Delay > 0:
+		fate += " " + ageText(t.Policy.Delay) + " after their commit"
+	case t.Policy.Action == outbox.Delete:
+	case age == 0:
+		fate = "marked and kept"
+	default:
+		fate = fmt.Sprintf("marked, and %s after %s", fate, ageText(age))
+	}
+	if !t.RecordsFailure() {
+		return "published rows are " + fate + "; failed rows stay as they are, since no column can record a failure"
+	}
+	return "published rows are " + fate + "; failed rows are marked and kept"
+}
+
+func ageText(age time.Duration) string {
+	if age%(24*time.Hour) == 0 {
+		return fmt.Sprintf("%dd", age/(24*time.Hour))
+	}
+	return age.String()
+}
+
+// Check is the function Check for one table.
+func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []string, err error) {
+	var statements []string
+	if t.Policy.Action == outbox.Mark {
+		statements = append(statements, t.update(t.SetPublished(), t.Published()+" AND "+outbox.Never))
+	}
+	if t.RecordsFailure() {
+		statements = append(statements, t.update(t.SetFailed("check"), t.Failed()+" AND "+outbox.Never))
+	}
+	if t.Policy.Deletes() {
+		statements = append(statements, t.deleteNothing("TRUE")...)
+	}
+	for _, statement := range statements {
+		if _, err := s.Rows(ctx, statementTimeout, "EXPLAIN "+statement); err != nil {
+			return nil, t.advise(err)
+		}
+	}
+	if err := t.checkArchiveRetention(ctx, s.Conn); err != nil {
+		return nil, err
+	}
+	if t.Policy.Deletes() && t.AutoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
+		warnings = append(warnings, "after a restart, MySQL 5.7 reuses the ids of the newest deleted rows, "+
+			"so consumers and an archive can see the same id twice; identify events by another column and drop the "+
+			"archive's primary key, or choose a retention that never empties the table")
+	}
+	if t.Policy.MinimalRowImage {
+		if err := s.UseImage(ctx, true); err != nil {
+			return nil, t.advise(err)
+		}
+		warnings = append(warnings, "with minimal_row_image, other binlog readers see only the key and the changed "+
+			"columns of the relay's UPDATEs and DELETEs; unset it if one of them needs whole rows")
+	}
+	return warnings, nil
+}

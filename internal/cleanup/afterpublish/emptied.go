@@ -1,0 +1,61 @@
+package afterpublish
+
+import (
+	"maps"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
+	"outbox-relay/internal/mysql/ddl"
+)
+
+// After a TRUNCATE or a DROP, new rows get the ids of those that wait for the delay, and can equal them in every
+// column. The follower would read that statement only afterwards, so the relay's own reader reports it.
+
+// emptied has, by table, the transactions before the table was last emptied. The follower passes their rows.
+type emptied map[string]*gtid.Set
+
+func emptiedKey(table binlog.TableName, foldCase bool) string {
+	if foldCase {
+		return strings.ToLower(table.String())
+	}
+	return table.String()
+}
+
+// SchemaChanged reports a DDL statement that the relay has read, before a checkpoint can pass it.
+func (m *Marker) SchemaChanged(change binlog.SchemaChange) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range change.Effects {
+		table := binlog.TableName(e.Table)
+		if e.Kind != ddl.Truncate && e.Kind != ddl.Drop || m.o.policyOf(table, change.FoldCase).Delay == 0 {
+			continue
+		}
+		if m.ledger.Emptied == nil {
+			m.ledger.Emptied = emptied{}
+		}
+		m.ledger.Emptied[emptiedKey(table, change.FoldCase)] = change.Read
+		m.dirty = true
+	}
+}
+
+// removed reports whether a row of a transaction has left its table with all others.
+func (e emptied) removed(id gtid.GTID, row *binlog.Row) bool {
+	if len(e) == 0 {
+		return false
+	}
+	before := e[emptiedKey(nameOf(row.Table), row.Table.FoldCase)]
+	return before != nil && before.Contains(id)
+}
+
+// forget removes transactions whose GTIDs may come again.
+func (e emptied) forget(lost *gtid.Set) {
+	for table, before := range e {
+		e[table] = gtid.Minus(before, lost)
+	}
+}
+
+// dropPassed removes the tables for which the follower has nothing left to pass.
+func (e emptied) dropPassed(marked *gtid.Set) {
+	maps.DeleteFunc(e, func(_ string, before *gtid.Set) bool { return marked.ContainsSet(before) })
+}

@@ -1,0 +1,92 @@
+package afterpublish
+
+import (
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/support/labels"
+)
+
+// maxTableLabels bounds the label table. Further tables are combined.
+const maxTableLabels = 1000
+
+var (
+	retentionLag = prometheus.NewDesc("outbox_relay_retention_lag_seconds",
+		"How long ago the rows that retention is deleting expired; 0 once it has caught up.", []string{"table"}, nil)
+	retentionKept = prometheus.NewDesc("outbox_relay_retention_kept_rows",
+		"Published rows that retention steps over.", []string{"table", "reason"}, nil)
+)
+
+// retentionGauges collects the state of the tables that are being cleaned. It is safe for concurrent use.
+type retentionGauges struct {
+	labels labels.Bounded
+
+	mu     sync.Mutex
+	tables map[binlog.TableName]tableGauges
+}
+
+type tableGauges struct {
+	lag                                    time.Duration
+	refused, undated, unmatched, topicless int
+}
+
+func newRetentionGauges() *retentionGauges {
+	return &retentionGauges{labels: labels.Bounded{Limit: maxTableLabels}, tables: map[binlog.TableName]tableGauges{}}
+}
+
+func (g *retentionGauges) setLag(table binlog.TableName, lag time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	t := g.tables[table]
+	t.lag = lag
+	g.tables[table] = t
+}
+
+func (g *retentionGauges) setKept(table binlog.TableName, k *keptRows) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.tables[table] = tableGauges{g.tables[table].lag, k.refused.rows, k.undated.rows, k.unmatched, k.topicless.rows}
+}
+
+func (g *retentionGauges) forget(table binlog.TableName) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.tables, table)
+}
+
+// Describe implements prometheus.Collector.
+func (*retentionGauges) Describe(ch chan<- *prometheus.Desc) {
+	ch <- retentionLag
+	ch <- retentionKept
+}
+
+// Collect implements prometheus.Collector.
+func (g *retentionGauges) Collect(ch chan<- prometheus.Metric) {
+	for table, t := range g.byLabel() {
+		ch <- prometheus.MustNewConstMetric(retentionLag, prometheus.GaugeValue, t.lag.Seconds(), table)
+		for reason, rows := range map[string]int{
+			reasonRefused: t.refused, "undated": t.undated, "unmatched": t.unmatched, string(cleanup.TopicAbsent): t.topicless,
+		} {
+			ch <- prometheus.MustNewConstMetric(retentionKept, prometheus.GaugeValue, float64(rows), table, reason)
+		}
+	}
+}
+
+func (g *retentionGauges) byLabel() map[string]tableGauges {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	out := map[string]tableGauges{}
+	for name, t := range g.tables {
+		label := g.labels.Of(name.String())
+		o := out[label]
+		out[label] = tableGauges{
+			max(o.lag, t.lag), o.refused + t.refused, o.undated + t.undated, o.unmatched + t.unmatched,
+			o.topicless + t.topicless,
+		}
+	}
+	return out
+}

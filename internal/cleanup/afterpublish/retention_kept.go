@@ -1,0 +1,51 @@
+package afterpublish
+
+import (
+	"fmt"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/support/quote"
+)
+
+// keptRows are the published rows of a table that retention has stepped over.
+type keptRows struct {
+	refused   tally // the server does not let them be read, deleted or archived
+	cause     error // of the first refused row
+	undated   tally // without a valid published_at
+	unmatched int   // by any rule
+	topicless topicless
+}
+
+// tally counts rows, and describes the first of them.
+type tally struct {
+	rows  int
+	first string
+}
+
+func (t *tally) add(rows int, describe func() string) {
+	if t.rows == 0 {
+		t.first = describe()
+	}
+	t.rows += rows
+}
+
+func (k *keptRows) total() int {
+	return k.refused.rows + k.undated.rows + k.unmatched + k.topicless.rows
+}
+
+func (k *keptRows) refusal(table binlog.TableName) error {
+	if k.refused.rows == 0 {
+		return nil
+	}
+	return fmt.Errorf("table %s: could not delete %s, the first with %s: %w", table,
+		quote.Count(k.refused.rows, "expired row"), k.refused.first, k.cause)
+}
+
+func (k *keptRows) undatedWarning(table binlog.TableName) string {
+	if k.undated.rows == 0 {
+		return ""
+	}
+	return fmt.Sprintf("table %s: keeping %s whose time of publishing is NULL, zero, in the future, "+
+		"or long before the time of creation; the first is the row with %s", table, quote.Count(k.undated.rows, "row"),
+		k.undated.first)
+}

@@ -1,0 +1,165 @@
+// Package prefilter clears the rows that plainly have their records, by comparing digests. It hands the other rows and
+// their records back, for a comparison that can explain them. It sorts nothing, and its memory is bounded.
+//
+// The caller puts all rows and records that can affect each other into one group. A group is cleared only if it is one
+// row with at least one record, and all of their digests are equal. So nothing can cancel out, as it could in a sum.
+package prefilter
+
+import (
+	"context"
+	"fmt"
+)
+
+// Side says what an item is.
+type Side uint8
+
+const (
+	// Row is a row that has only one origin.
+	Row Side = iota
+	// TableRow and Insert are the two origins of one row. Each needs the other.
+	TableRow
+	Insert
+	// Record is a record in Kafka.
+	Record
+	// Obstacle keeps its group from being cleared. It has no data, and is not handed back.
+	Obstacle
+)
+
+// Digest describes an item by hashes that are evenly distributed.
+type Digest struct {
+	Group   uint64
+	Content uint64
+	// Row must be equal for a TableRow and its Insert. A Record has none.
+	Row uint64
+}
+
+// MaxData is the most that an item can carry.
+const MaxData = 1<<sizeBits - 1
+
+// groupMemory is roughly what one group takes while it is judged.
+const groupMemory = 64
+
+// Sieve collects items. One goroutine uses it, and calls Close.
+type Sieve struct {
+	items     partitions
+	data      log
+	maxGroups int
+}
+
+// New returns a Sieve that holds about memory bytes, and writes the rest to unlinked files in dir.
+func New(dir string, memory int) *Sieve {
+	return &Sieve{
+		items:     partitions{file: file{dir: dir}, limit: min(max(memory/2/itemBytes, 1), maxRun)},
+		data:      log{file: file{dir: dir}},
+		maxGroups: max(memory/groupMemory, 1),
+	}
+}
+
+// Close drops all items.
+func (s *Sieve) Close() {
+	s.items.close()
+	s.data.close()
+}
+
+// Add adds an item with a copy of its data, which may have up to MaxData bytes.
+func (s *Sieve) Add(side Side, d Digest, data []byte) error {
+	offset, err := s.data.add(data)
+	if err == nil {
+		err = s.items.add(item{Digest: d, place: placeOf(side, offset, len(data))})
+	}
+	if err != nil {
+		return fmt.Errorf("writing a temporary file: %w", err)
+	}
+	return nil
+}
+
+// Rest receives an item that was not cleared. data is valid during the call.
+type Rest func(d Digest, data []byte) error
+
+// Sift returns how many rows it has cleared, and passes the items of the other groups to rest. It drops the groups that
+// have only records.
+func (s *Sieve) Sift(ctx context.Context, rest Rest) (cleared int64, err error) {
+	if err := s.items.finish(); err != nil {
+		return 0, fmt.Errorf("writing a temporary file: %w", err)
+	}
+	groups := map[uint64]group{}
+	for part := range s.items.count() {
+		rounds := uint64(s.items.size(part)/(3*s.maxGroups) + 1) // most groups have three items
+		for round := range rounds {
+			if err := ctx.Err(); err != nil {
+				return 0, err
+			}
+			clear(groups)
+			n, err := s.siftShare(share{part: part, round: round, rounds: rounds}, groups, rest)
+			if err != nil {
+				return 0, err
+			}
+			cleared += n
+		}
+	}
+	return cleared, nil
+}
+
+// share selects as many groups as fit in memory.
+type share struct {
+	part          int
+	round, rounds uint64
+}
+
+func (h share) has(it *item) bool { return h.rounds == 1 || it.Group%h.rounds == h.round }
+
+func (s *Sieve) siftShare(h share, groups map[uint64]group, rest Rest) (cleared int64, err error) {
+	err = s.items.each(h.part, func(it *item) error {
+		if h.has(it) {
+			groups[it.Group] = groups[it.Group].with(it)
+		}
+		return nil
+	})
+	for key, g := range groups {
+		if g.isClear() {
+			cleared++
+		}
+		if g.isClear() || g.sides == 1<<Record {
+			delete(groups, key)
+		}
+	}
+	if err != nil || len(groups) == 0 {
+		return cleared, err
+	}
+	return cleared, s.items.each(h.part, func(it *item) error {
+		if _, left := groups[it.Group]; !left || it.place.side() == Obstacle {
+			return nil
+		}
+		data, err := s.data.read(it.place.offset(), it.place.size())
+		if err != nil {
+			return err
+		}
+		return rest(it.Digest, data)
+	})
+}
+
+// group sums up the items that have one Digest.Group.
+type group struct {
+	content, row uint64
+	sides        uint8 // a bit for each Side
+	mixed        bool  // it has unequal items, or several rows
+}
+
+func (g group) with(it *item) group {
+	const rowSides = 1<<Row | 1<<TableRow | 1<<Insert
+	side := it.place.side()
+	if g.sides != 0 && g.content != it.Content {
+		g.mixed = true
+	}
+	if side != Record {
+		g.mixed = g.mixed || g.sides&(1<<side) != 0 || g.sides&rowSides != 0 && g.row != it.Row
+		g.row = it.Row
+	}
+	g.content = it.Content
+	g.sides |= 1 << side
+	return g
+}
+
+func (g group) isClear() bool {
+	return !g.mixed && (g.sides == 1<<Row|1<<Record || g.sides == 1<<TableRow|1<<Insert|1<<Record)
+}

@@ -1,0 +1,252 @@
+package pendingrows
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/labels"
+	"outbox-relay/internal/table/rowscan"
+)
+
+const (
+	// countLimit is where counting stops, so that its cost does not grow with the table.
+	countLimit = 100_000
+	// backlogRest is how many times as long as a measurement took the next one waits.
+	backlogRest = 20
+	// steadyRest is how many intervals a measurement waits once that many in a row have found no change.
+	steadyRest = 3
+	// maxLayouts is the number of tables beyond which the idle ones are described again at each turn, to save memory.
+	maxLayouts = 50
+	// backlogConnLife is how long a connection is used. The address may lead to another server by then.
+	backlogConnLife = 5 * time.Minute
+)
+
+var (
+	pendingDesc = tableDesc("outbox_relay_pending_rows",
+		"Rows due to be marked or deleted; counted up to 100,000."+seeLag)
+	failedDesc  = tableDesc("outbox_relay_failed_rows", "Rows marked as failed; counted up to 100,000.")
+	unknownDesc = tableDesc("outbox_relay_unknown_rows", "Rows in no state that the relay knows; counted up to 100,000.")
+	oldestDesc  = tableDesc("outbox_relay_oldest_pending_seconds",
+		"Age of the first due pending row; 0 without one."+seeLag)
+)
+
+const seeLag = " Under a delayed delete an outage does not raise it; see outbox_relay_lag_seconds."
+
+func tableDesc(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc(name, help, []string{"table"}, nil)
+}
+
+type series struct {
+	desc  *prometheus.Desc
+	table string
+}
+
+// Backlog exports the backlog of the tables whose rows are marked or deleted. What it cannot measure is absent.
+type Backlog struct {
+	o      Options
+	labels labels.Bounded
+	values atomic.Pointer[map[series]float64]
+
+	mu     sync.Mutex
+	first  map[string]firstPending // by table
+	behind time.Time               // when the relay was last known not to be caught up
+
+	conn   *conn
+	opened time.Time // when conn was
+	tables map[binlog.TableName]*measured
+	rota   afterpublish.Rota
+}
+
+// NewBacklog returns a collector that is empty until Run.
+func NewBacklog(o Options) *Backlog { return &Backlog{o: o, labels: labels.Bounded{Limit: 1000}} }
+
+// Describe implements prometheus.Collector.
+func (*Backlog) Describe(ch chan<- *prometheus.Desc) {
+	ch <- pendingDesc
+	ch <- failedDesc
+	ch <- unknownDesc
+	ch <- oldestDesc
+}
+
+// Collect implements prometheus.Collector. It does no I/O.
+func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
+	if values := b.values.Load(); values != nil {
+		for s, v := range *values {
+			ch <- prometheus.MustNewConstMetric(s.desc, prometheus.GaugeValue, v, s.table)
+		}
+	}
+}
+
+// Run measures at most once per interval until ctx ends. It may then be called again.
+func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
+	defer b.values.Store(nil)
+	defer func() { b.noteFirst(nil, time.Now()) }()
+	defer b.disconnect()
+	unchanged := 0
+	for failing := false; ctx.Err() == nil; {
+		started, values := time.Now(), map[series]float64{}
+		err := b.measure(ctx, values)
+		before := b.values.Swap(&values)
+		b.noteFirst(values, time.Now())
+		unchanged++
+		if before == nil || err != nil || !maps.Equal(*before, values) {
+			unchanged = 0
+		}
+		rest := max(interval, min(backlogRest*time.Since(started), 12*interval))
+		if unchanged >= steadyRest {
+			rest = max(rest, steadyRest*interval)
+		}
+		if err != nil {
+			b.disconnect()
+			if !failing && ctx.Err() == nil {
+				b.o.Logger.Warn("cannot measure the backlog; retrying", "err", err.Error())
+			}
+		}
+		failing = err != nil
+		_ = backoff.Sleep(ctx, rest)
+	}
+}
+
+func (b *Backlog) disconnect() {
+	b.conn.close()
+	b.conn = nil
+}
+
+func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err error) {
+	if b.conn != nil && time.Since(b.opened) > backlogConnLife {
+		b.disconnect()
+	}
+	if b.conn == nil {
+		if b.conn, err = b.o.connectReader(ctx); err != nil {
+			return err
+		}
+		b.opened = time.Now()
+	}
+	if err := b.conn.Confirm(ctx); err != nil {
+		return err
+	}
+	names, err := b.o.tables(ctx, b.conn)
+	known, resting := b.tables, b.rota.Resting(names)
+	b.tables = map[binlog.TableName]*measured{}
+	for _, name := range names {
+		m := cmp.Or(known[name], &measured{})
+		if !resting[name] {
+			failed := b.measureTable(ctx, name, m)
+			b.rota.Visited(name, failed == nil && m.values[pendingDesc] == 0)
+			if failed != nil {
+				if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); mysqlconn.Broken(failed) {
+					break
+				}
+			}
+		}
+		if len(names) > maxLayouts && m.values[pendingDesc] == 0 {
+			m.layout = nil
+		}
+		b.tables[name] = m
+		m.addTo(values, b.labels.Of(name.Schema+"."+name.Name))
+	}
+	return err
+}
+
+// measured is what was last seen of a table.
+type measured struct {
+	layout *layout // may be nil
+	values map[*prometheus.Desc]float64
+}
+
+func (m *measured) addTo(values map[series]float64, label string) {
+	for desc, value := range m.values {
+		if s := (series{desc, label}); desc == oldestDesc {
+			values[s] = max(values[s], value)
+		} else {
+			values[s] += value
+		}
+	}
+}
+
+// measureTable replaces the values of m.
+func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *measured) (err error) {
+	m.values = map[*prometheus.Desc]float64{}
+	if m.layout == nil || m.layout.verify(ctx, b.conn) != nil {
+		if m.layout, err = b.o.describe(ctx, b.conn, name); err != nil {
+			return err
+		}
+	}
+	l := m.layout
+	if l.beginsSent {
+		m.layout = nil // to notice when those rows are gone
+		return nil
+	}
+
+	l.index = l.backlogIndex()
+	counted := map[*prometheus.Desc]struct{ condition, among string }{
+		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
+		unknownDesc: {"TRUE", l.isUnknown()},
+	}
+	if l.Policy.Delay > 0 {
+		delete(counted, pendingDesc)
+		delete(counted, unknownDesc)
+		b.addOverdue(l, m)
+	}
+	if l.index.name == "" {
+		return nil
+	}
+	for desc, rows := range counted {
+		n, err := l.count(ctx, b.conn, rows.condition, rows.among)
+		if err != nil {
+			return err
+		}
+		m.values[desc] = float64(n)
+	}
+	if l.Policy.Delay > 0 {
+		m.values[unknownDesc] = 0 // see uncountedFinding
+		return nil
+	}
+	age, known, err := b.o.oldestAge(ctx, b.conn, l)
+	if known {
+		m.values[oldestDesc] = age.Seconds()
+	}
+	return err
+}
+
+// addOverdue measures the pending rows of a table with a delay. Their age counts from its end.
+func (b *Backlog) addOverdue(l *layout, m *measured) {
+	if b.o.Overdue == nil {
+		return
+	}
+	rows, oldest, known := b.o.Overdue(l.Name)
+	if known {
+		m.values[pendingDesc] = float64(min(rows, countLimit))
+	}
+	if known && rows == 0 {
+		m.values[oldestDesc] = 0
+	} else if !oldest.IsZero() {
+		m.values[oldestDesc] = max(time.Since(oldest)-l.Policy.Delay, 0).Seconds()
+	}
+}
+
+// count returns the number of rows that meet a condition, among the first countLimit rows with a status.
+// Without an index it looks among all rows, and stops at countLimit.
+func (l *layout) count(ctx context.Context, c *conn, condition, among string) (int, error) {
+	if l.index.name == "" {
+		return rowscan.Count(ctx, c.Conn, l.Described, l.filtered(among, "("+condition+")"), countLimit, nil)
+	}
+	text, err := c.Query(ctx, statementTimeout, fmt.Sprintf(
+		"SELECT COALESCE(SUM(met), 0) FROM (SELECT (%s) AS met%s LIMIT %d) counted", condition, l.search(among), countLimit))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(text)
+}

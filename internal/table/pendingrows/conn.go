@@ -1,0 +1,112 @@
+package pendingrows
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/mysql/primary"
+	"outbox-relay/internal/table/rowscan"
+)
+
+const statementTimeout = 30 * time.Second
+
+// conn is a session on the primary. It is closed when the context of connect ends.
+type conn struct {
+	*primary.Session
+
+	skipLocked bool
+	shared     bool // see shareAmong
+	types      rowscan.TypeConn
+}
+
+// connect opens a session for writing.
+func (o *Options) connect(ctx context.Context) (*conn, error) { return connectTo(ctx, o.Primary) }
+
+func connectTo(ctx context.Context, primary primary.Finder) (*conn, error) {
+	s, err := primary.Open(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// Keys arrive in their columns' character sets, as rowscan expects.
+	err = s.Exec(ctx, fmt.Sprintf("SET lock_wait_timeout = %d, net_write_timeout = 10, character_set_results = NULL",
+		mysqlsession.LockWait/time.Second))
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return &conn{Session: s, skipLocked: !mysqlsession.IsMySQL57(s.GetServerVersion())}, nil
+}
+
+// connectReader opens a session that can also read whole rows.
+func (o *Options) connectReader(ctx context.Context) (*conn, error) {
+	c, err := o.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := rowscan.Prepare(ctx, c.Conn); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// close may be called on nil.
+func (c *conn) close() {
+	if c == nil {
+		return
+	}
+	c.Close()
+	c.types.Close()
+}
+
+// pause is Session.Pause, and may be called on nil.
+func (c *conn) pause(ctx context.Context) {
+	if c != nil {
+		c.Pause(ctx)
+	}
+}
+
+// resume is Session.Resume, and may be called on nil.
+func (c *conn) resume() {
+	if c != nil {
+		c.Resume()
+	}
+}
+
+// each visits the rows of a query. The values are valid during the call.
+func (c *conn) each(ctx context.Context, query string, visit func(values [][]byte) error) error {
+	result, err := c.Select(ctx, statementTimeout, statementTimeout, query)
+	if err != nil {
+		return c.abandon(err)
+	}
+	values := make([][]byte, result.Columns())
+	for {
+		ok, err := result.Next(values)
+		if ok {
+			err = visit(values)
+		}
+		if !ok || err != nil {
+			return c.abandon(err)
+		}
+	}
+}
+
+// abandon closes the connection if err may have left a result half read. It returns err.
+func (c *conn) abandon(err error) error {
+	if err != nil && !mysqlconn.Refused(err) {
+		c.close()
+	}
+	return err
+}
+
+// shareAmong shortens the wait for a locked table if the connection serves several. The others wait as long.
+func (c *conn) shareAmong(ctx context.Context, tables int) error {
+	if c.shared || tables < 2 {
+		return nil
+	}
+	c.shared = true
+	return c.LimitLockWaits(ctx, time.Second)
+}

@@ -1,0 +1,128 @@
+package pendingrows
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
+)
+
+const (
+	// writePatience is how long marking may fail before the relay is not ready.
+	writePatience = 10 * time.Second
+	maxWarnings   = 10
+)
+
+// health is what a Poller reports about itself. Safe for concurrent use.
+type health struct {
+	polls prometheus.Counter
+	held  prometheus.Gauge
+
+	mu         sync.Mutex
+	reader     binlog.Status
+	avoided    map[string]int // see Poller.Avoided
+	writeErr   error
+	writeSince time.Time // of the first failure in a row
+}
+
+func newHealth(reg prometheus.Registerer) *health {
+	f := promauto.With(reg)
+	return &health{
+		avoided: map[string]int{},
+		reader:  binlog.Status{Since: time.Now()},
+		polls: f.NewCounter(prometheus.CounterOpts{
+			Name: "outbox_relay_polls_total", Help: "Searches of a table for pending rows.",
+		}),
+		held: f.NewGauge(prometheus.GaugeOpts{
+			Name: "outbox_relay_held_rows",
+			Help: "Pending rows that are delayed or claimed elsewhere, or that follow such a row of their key.",
+		}),
+	}
+}
+
+func (h *health) connected(l mysqlconn.Login) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reader.Connected, h.reader.Address, h.reader.Login, h.reader.Since = true, l.At(), l, time.Now()
+}
+
+func (h *health) disconnected() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.reader.Connected {
+		h.reader.Connected, h.reader.Since = false, time.Now()
+	}
+}
+
+func (h *health) readFailed(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reader.LastError = err
+	h.reader.FailingSince = cmp.Or(h.reader.FailingSince, time.Now())
+}
+
+// polled records a successful poll and the state of the tables. serverWarning may be empty, and loginErr nil.
+func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarning string, loginErr error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s, held := &h.reader, 0
+	s.LastError = nil
+	s.FailingSince = time.Time{}
+	s.Stale = ""
+	s.Problems = troubles
+	clear(h.avoided)
+	for _, t := range tables {
+		for topic, n := range t.avoided {
+			h.avoided[topic] += n
+		}
+		s.Stale, held = cmp.Or(s.Stale, t.stall()), held+t.held
+		for _, warning := range [...]*problem.Problem{t.unknown, t.warning} {
+			if warning != nil && len(s.Problems) < maxWarnings {
+				s.Problems = append(s.Problems, *warning)
+			}
+		}
+	}
+	if len(tables) == 0 {
+		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, "no table matches the rules",
+			problem.Do("check the table patterns in the rules, and the privileges of the relay's user")))
+	}
+	if serverWarning != "" {
+		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, serverWarning))
+	}
+	if loginErr != nil {
+		failing := problem.From(problem.SourceWarning, loginErr)
+		s.Problems = append(s.Problems, failing.Following([]problem.Code{problem.MySQLUnavailable}, problem.Implied))
+	}
+	s.Warnings = problem.Lines(s.Problems)
+	h.held.Set(float64(held))
+}
+
+func (h *health) wrote(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.writeErr == nil {
+		h.writeSince = time.Now()
+	}
+	h.writeErr = err
+}
+
+func (h *health) status() binlog.Status {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s := h.reader
+	s.LastError = cmp.Or(s.LastError, h.writeErr)
+	if h.writeErr != nil && time.Since(h.writeSince) > writePatience {
+		unmarked := problem.From(problem.SourceStale, h.writeErr).
+			After(fmt.Sprintf("rows cannot be marked since %s: ", h.writeSince.UTC().Format(time.RFC3339)))
+		s.Stale, s.Problems = unmarked.Line(), append(slices.Clip(s.Problems), unmarked)
+	}
+	return s
+}

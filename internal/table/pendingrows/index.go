@@ -1,0 +1,100 @@
+package pendingrows
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+)
+
+// index is the one that leads to a table's pending rows in order.
+type index struct {
+	name     string // empty if there is none
+	filtered bool   // it also leaves out the rows that the rules ignore
+	// byTime, if not nil, is the column by which it sorts them instead. Such an index serves only the backlog metrics.
+	byTime *event.Column
+}
+
+// stateColumn returns the column that tells pending rows from published ones, or nil.
+func (l *layout) stateColumn() *event.Column { return cmp.Or(l.Status, l.PublishedAt) }
+
+func (l *layout) stateColumns() []string {
+	if c := l.stateColumn(); c != nil {
+		return []string{c.Name}
+	}
+	return nil
+}
+
+func (l *layout) findIndex() index {
+	indexes := map[string][]string{}
+	for _, x := range l.Described.Indexes {
+		if x.Visible && x.BTree {
+			indexes[x.Name] = x.Columns
+		}
+	}
+	state := l.stateColumns()
+	tested := slices.Concat(state, l.filter.columns)
+	best, most := index{}, -1
+	for _, name := range slices.Sorted(maps.Keys(indexes)) {
+		columns := slices.Concat(indexes[name], l.byID.KeyNames()) // InnoDB appends the primary key
+		n := slices.Index(columns, l.ordered.KeyNames()[0])
+		if n > most && containsAll(tested, columns[:n]) && containsAll(columns[:n], state) {
+			best, most = index{name: name, filtered: n > len(state)}, n
+		}
+	}
+	return best
+}
+
+// backlogIndex returns the index from which the backlog is measured.
+func (l *layout) backlogIndex() index {
+	if l.index.name != "" {
+		return l.index
+	}
+	for _, c := range []*event.Column{l.createdAt, l.availableAt} {
+		if c == nil {
+			continue
+		}
+		leading := append(l.stateColumns(), c.Name)
+		for _, x := range l.Described.Indexes {
+			if x.Visible && x.BTree && slices.Equal(x.Columns[:min(len(leading), len(x.Columns))], leading) {
+				return index{name: x.Name, byTime: c}
+			}
+		}
+	}
+	return index{}
+}
+
+func containsAll(set, items []string) bool {
+	return !slices.ContainsFunc(items, func(item string) bool { return !slices.Contains(set, item) })
+}
+
+// indexWarning returns what a missing index costs, or nil.
+func (l *layout) indexWarning() *checks.Result {
+	f := l.result(checks.Warning, "index", "", "")
+	switch {
+	case l.index.name == "":
+		f.What = "no index returns its pending rows in order, so a poll may read the whole table"
+		if l.backlogIndex().name == "" {
+			f.What += " and there are no backlog metrics"
+		}
+	case len(l.filter.columns) > 0 && !l.index.filtered:
+		f.What = "no index excludes the rows that the rules ignore, so each search for pending rows reads them"
+	default:
+		return nil
+	}
+	var columns []string
+	for _, name := range slices.Concat(l.stateColumns(), l.filter.columns, l.ordered.KeyNames()) {
+		name = sqlname.Quote(name)
+		if !slices.Contains(columns, name) {
+			columns = append(columns, name)
+		}
+	}
+	command := "ALTER TABLE " + sqlname.QuoteTable(l.Name) + " ADD INDEX (" + strings.Join(columns, ", ") + ");"
+	f.Steps = problem.Steps{problem.Run(problem.Fix, "add an index with", command)}
+	return f
+}

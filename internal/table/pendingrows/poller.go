@@ -1,0 +1,413 @@
+package pendingrows
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/trouble"
+)
+
+const (
+	// refreshInterval is how often patterns are expanded and the server's role is checked.
+	refreshInterval = 5 * time.Second
+	// reportInterval is how often a table is searched for rows in an unknown state.
+	reportInterval = 15 * time.Second
+	minRetry       = 50 * time.Millisecond
+	maxRetry       = 2 * time.Second
+)
+
+// Hooks connect a Poller to its session. They must be safe for concurrent use.
+type Hooks struct {
+	Allowed func() bool           // reports whether this instance is the leader
+	Failed  func(position []byte) // a row has been marked as failed
+	Strays  Strays                // may be nil
+}
+
+// Poller claims the pending rows of a relay's tables. One goroutine calls Next, CaughtUp, Held and Close.
+type Poller struct {
+	*writer
+
+	hooks  Hooks
+	keys   *keyFinder
+	health *health
+
+	moveInterval time.Duration
+
+	conn      *conn
+	address   *mysqlconn.AddressWatch // of conn; nil without one
+	refreshed time.Time
+	tables    []*table
+	unpolled  trouble.Tables
+	strays    strayWatch
+	turn      int  // the table to try first
+	idle      bool // the caller knows that there is nothing to do
+	failures  int  // in a row
+}
+
+// New registers the metrics and starts nothing. Rows are marked only while Run is running.
+func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
+	keys, err := newKeyFinder(&o)
+	if err != nil {
+		return nil, err
+	}
+	h := newHealth(reg)
+	return &Poller{
+		writer: newWriter(&o, hooks.Failed, h), hooks: hooks, keys: keys, health: h, moveInterval: mysqlconn.MoveInterval,
+	}, nil
+}
+
+// Run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
+func (p *Poller) Run(ctx context.Context) { p.run(ctx) }
+
+// Next blocks until it has claimed rows, which the caller must publish in order and then Settle. It returns no rows
+// each time that it runs out of work. A table that cannot be polled waits. If none can be, that is a retryable
+// *binlog.SourceError; other errors are retried until ctx ends. The end of ctx also closes the connection.
+func (p *Poller) Next(ctx context.Context) ([]Row, error) {
+	for {
+		rows, err := p.next(ctx)
+		if err == nil {
+			p.failures = 0
+			p.health.polled(p.tables, p.troubles(), p.conn.Warning(), mysqlconn.LoginFailure(p.address))
+			p.conn.pause(ctx)
+			return rows, nil
+		}
+		p.Close()
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		p.health.readFailed(err)
+		p.failures++
+		if errors.As(err, new(*binlog.SourceError)) {
+			return nil, err
+		}
+		if p.failures%30 == firstWarning(err) {
+			p.o.Logger.Warn("cannot poll; retrying", "err", err.Error(), "attempts", p.failures)
+		}
+		_ = backoff.Sleep(ctx, backoff.Delay(p.failures, minRetry, maxRetry)) // the next attempt sees ctx end
+	}
+}
+
+// firstWarning returns after how many failures in a row err is logged. Migrations routinely cause one or two.
+func firstWarning(err error) int {
+	if outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeDeadlock) {
+		return 5
+	}
+	return 1
+}
+
+var errNotLeader = errors.New("the leader lease is not held")
+
+func (p *Poller) next(ctx context.Context) ([]Row, error) {
+	for started := time.Now(); ; {
+		if err := p.prepare(ctx); err != nil {
+			return nil, err
+		}
+		t, wait := p.nextTable()
+		if !p.idle && (t == nil || time.Since(started) > time.Second) {
+			p.idle = true
+			return nil, nil
+		}
+		p.idle = false
+		if t == nil {
+			p.conn.pause(ctx)
+			if err := backoff.Sleep(ctx, wait); err != nil {
+				return nil, err
+			}
+			started = time.Now()
+			continue
+		}
+		fresh := t.layout == nil
+		rows, err := p.poll(ctx, t)
+		if err != nil {
+			if err := p.classify(ctx, t, err, fresh); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		t.unfit, t.halt, t.vacant = nil, nil, false
+		if p.unpolled.Recovered(t.name) {
+			p.o.Logger.Info("polling a table again", "table", t.name.String())
+		}
+		p.turn++
+		if len(rows) > 0 {
+			return rows, nil
+		}
+	}
+}
+
+// prepare waits for room in flight, and brings the connection and the list of tables up to date.
+func (p *Poller) prepare(ctx context.Context) (err error) {
+	p.conn.pause(ctx)
+	err = p.awaitInFlight(ctx, maxInFlight-batchRows)
+	p.conn.resume()
+	if err != nil {
+		return err
+	}
+	if !p.hooks.Allowed() {
+		return errNotLeader
+	}
+	if p.address != nil && p.address.Moved() {
+		p.o.Logger.Warn("the address now leads to another server; reconnecting", "address", p.conn.Login.Address)
+		p.Close()
+	}
+	if p.moved.Swap(false) && p.conn != nil {
+		p.Close()
+	}
+	if p.conn == nil {
+		if err := p.reconnect(ctx); err != nil {
+			return err
+		}
+	}
+	if time.Since(p.refreshed) < refreshInterval {
+		return nil
+	}
+	if err := p.conn.Confirm(ctx); err != nil {
+		return err
+	}
+	names, visible, err := p.o.listTables(ctx, p.conn)
+	if err != nil {
+		return err
+	}
+	if err := p.reviewStrays(ctx, visible); err != nil {
+		return err
+	}
+	known := map[binlog.TableName]*table{}
+	for _, t := range p.tables {
+		known[t.name] = t
+	}
+	p.tables, p.refreshed = nil, time.Now()
+	p.tableCount.Store(int64(len(names)))
+	p.unpolled.Keep(func(name binlog.TableName) bool { return slices.Contains(names, name) })
+	for _, name := range names {
+		if known[name] == nil {
+			known[name] = newTable(name)
+		}
+		p.tables = append(p.tables, known[name])
+	}
+	return p.conn.shareAmong(ctx, len(names))
+}
+
+func (p *Poller) reconnect(ctx context.Context) (err error) {
+	if p.conn, err = p.o.connectReader(ctx); err != nil {
+		return err
+	}
+	instance, err := p.conn.Instance(ctx)
+	if err != nil {
+		return err
+	}
+	p.address = mysqlconn.WatchAddress(ctx, p.conn.Login, instance, p.moveInterval)
+	p.health.connected(p.conn.Login)
+	if p.failures == 0 {
+		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
+	}
+	if warning := p.conn.Warning(); warning != "" && p.failures%30 == 0 {
+		p.o.Logger.Warn("polling a server that may be a replica", "reason", warning)
+	}
+	// After a failover or a restart, the IDs that are queued, remembered or in flight may belong to other rows.
+	p.refreshed = time.Time{}
+	p.keys.forget()
+	for _, t := range p.tables {
+		t.queue, t.surveyed = nil, time.Time{}
+	}
+	err = p.awaitInFlight(ctx, 0)
+	p.disownAside()
+	return err
+}
+
+// nextTable returns the next table in turn that has work, or else how long to wait.
+func (p *Poller) nextTable() (*table, time.Duration) {
+	now, wait := time.Now(), refreshInterval
+	for range p.tables {
+		p.turn %= len(p.tables)
+		t := p.tables[p.turn]
+		if !t.nextScan.After(now) && p.unmarked.Has(t.name) {
+			t.nextScan, t.caughtUp = now.Add(p.o.Interval), false
+		}
+		wait = min(wait, t.nextScan.Sub(now))
+		if wait <= 0 {
+			return t, 0
+		}
+		p.turn++
+	}
+	return nil, wait
+}
+
+// poll claims at most one batch, after a scan if the table's queue is empty.
+func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
+	if t.outdated.Swap(false) || t.layout == nil {
+		if err := p.open(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	if len(t.queue) == 0 {
+		if err := p.survey(ctx, t); err != nil {
+			return nil, err
+		}
+		if err := p.scan(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	if len(t.queue) > 0 {
+		if rows, err = p.claim(ctx, t); err != nil {
+			return nil, err
+		}
+	}
+	for _, row := range rows {
+		t.claimed[row.Claim.id] = row.Claim
+	}
+	p.track(rows)
+	if len(t.queue) == 0 {
+		t.finishQueue()
+	}
+	return rows, nil
+}
+
+func (p *Poller) open(ctx context.Context, t *table) error {
+	warned := t.warning != nil
+	if err := t.open(ctx, p.o, p.conn, p.keys.router); err != nil {
+		return err
+	}
+	if t.warning != nil && !warned {
+		p.o.Logger.Warn("a polled table lacks an index", "reason", t.warning.What, "see", "outbox-relay status")
+	}
+	if !t.started.IsZero() {
+		return nil
+	}
+	age, _, err := p.o.oldestAge(ctx, p.conn, t.layout) // so that a restart does not reset the lag
+	t.caughtUpAt = time.Now().Add(-age)
+	return err
+}
+
+// survey looks, from time to time, for rows that this Poller would not see: those that another one takes, and those in
+// an unknown state.
+func (p *Poller) survey(ctx context.Context, t *table) error {
+	if !p.o.ReadOnly && t.announced != p.conn && time.Since(t.surveyed) > refreshInterval {
+		alone, err := t.layout.announce(ctx, p.o, p.conn)
+		if err != nil {
+			return err
+		}
+		r, err := t.layout.findRival(ctx, p.o, p.conn)
+		if err != nil {
+			return err
+		}
+		if r.shares() || t.rival.shares() {
+			if err := t.layout.announceSharing(ctx, p.conn, r.shares()); err != nil {
+				return err
+			}
+		}
+		if detail, remedy := r.describe(); r.splits() {
+			return errors.New(detail + "; " + remedy)
+		}
+		if r != t.rival {
+			r.warn(p.o, t.name)
+		}
+		t.rival, t.surveyed = r, time.Now()
+		if alone && !r.shares() {
+			t.announced = p.conn
+		}
+	}
+	began := time.Now()
+	if began.Before(t.nextReport) {
+		return nil
+	}
+	f, err := t.layout.unknownFinding(ctx, p.conn)
+	if err != nil && !mysqlconn.TimedOut(err) {
+		return err
+	}
+	warned := t.unknown != nil
+	t.unknown, t.nextReport = nil, began.Add(max(reportInterval, backlogRest*time.Since(began)))
+	if f != nil {
+		t.unknown = new(tableWarning(f))
+		if !warned {
+			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown.What,
+				"see", "outbox-relay status")
+		}
+	}
+	return nil
+}
+
+func (p *Poller) scan(ctx context.Context, t *table) error {
+	repeating := p.endRepeats(t)
+	t.forgetMarked()
+	if p.o.ReadOnly && len(t.claimed) >= scanRows {
+		t.floor = t.end
+		clear(t.claimed)
+	}
+	s := scanner{
+		conn: p.conn, table: t, keys: p.keys,
+		availability: t.layout.availability(p.token), want: max(scanRows/len(p.tables), 100),
+	}
+	s.repeating = repeating
+	s.aside, s.disowned = p.asideOf(t)
+	result, err := s.run(ctx)
+	if err != nil {
+		return err
+	}
+	t.scanned(result, p.o.Interval)
+	p.health.polls.Inc()
+	return nil
+}
+
+// CaughtUp returns a time by which every row that was due has been claimed, and whether each table has been polled to
+// its end at least once. It leaves out the tables that fail; see WaitingSince.
+func (p *Poller) CaughtUp() (at time.Time, once bool) {
+	at, once = time.Now(), true
+	anyWaits := p.unpolled.Len()+p.unmarked.Len() > 0
+	for _, t := range p.tables {
+		if anyWaits && p.waits(t) {
+			continue
+		}
+		once = once && t.caughtUp
+		if claimed := cmp.Or(t.avoidedSince, t.caughtUpAt); claimed.Before(at) {
+			at = claimed
+		}
+	}
+	return at, once
+}
+
+// Finish waits until every claimed row is marked. It returns false if rows must be published again, are avoided, or
+// wait for a lock. For a table that cannot be polled it returns a *binlog.SourceError.
+func (p *Poller) Finish(ctx context.Context) (bool, error) {
+	err := p.Drain(ctx)
+	if waiting := p.waiting(); len(waiting) > 0 {
+		return false, cmp.Or(err, waiting[0].halt)
+	}
+	// A table whose marks have just succeeded may have further rows.
+	if _, caughtUp := p.CaughtUp(); !caughtUp {
+		return false, err
+	}
+	repeats := slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.repeatingKeys(t)) > 0 })
+	return !repeats && p.keys.avoid == nil, err
+}
+
+// Held returns the number of rows that the last scans held back. Rows that have become due count until their table
+// has caught up again.
+func (p *Poller) Held() (n int) {
+	for _, t := range p.tables {
+		n += max(t.held, t.heldThen)
+	}
+	return n
+}
+
+// Status returns the state of polling and marking. Safe for concurrent use.
+func (p *Poller) Status() binlog.Status { return p.health.status() }
+
+// Close closes the connection of Next. It never fails.
+func (p *Poller) Close() error {
+	if p.address != nil {
+		p.address.Stop()
+	}
+	p.conn.close()
+	p.conn, p.address = nil, nil
+	p.health.disconnected()
+	return nil
+}

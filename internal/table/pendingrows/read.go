@@ -1,0 +1,54 @@
+package pendingrows
+
+import (
+	"context"
+	"errors"
+
+	"outbox-relay/binlog"
+	"outbox-relay/binlog/value"
+	"outbox-relay/internal/table/rowscan"
+)
+
+// batchRows bounds the rows of one statement. From 1,000 values on, MariaDB turns an IN list into a join.
+const batchRows = 500
+
+// read visits those of the rows that exist, one at a time. It then returns errAltered if what it decoded may be wrong.
+// q has the row limit, and may add conditions, an expression and a lock.
+func (l *layout) read(
+	ctx context.Context, c *conn, ids []rowscan.RowID, q rowscan.Query,
+	visit func(rowscan.RowID, *binlog.Row, *rowscan.Rows),
+) error {
+	q.Conditions = append([]string{l.byID.Among(ids)}, q.Conditions...)
+	q.Limit = len(ids)
+	q.Timeout = statementTimeout
+	if l.settings.LookUpTypes {
+		q.TypeConn = &c.types
+	}
+	rows, err := l.byID.Select(ctx, c.Conn, q)
+	if err != nil {
+		return c.abandon(err)
+	}
+	var row binlog.Row
+	for {
+		var id rowscan.RowID
+		ok, err := rows.Next(&row)
+		if ok {
+			id, err = rows.RowID()
+		}
+		if err != nil {
+			if !rows.Ended() {
+				c.close()
+			}
+			return err
+		}
+		if !ok {
+			return l.verify(ctx, c)
+		}
+		visit(id, &row, rows)
+	}
+}
+
+// undecodable reports whether read failed at a value.
+func undecodable(err error) bool {
+	return errors.Is(err, value.ErrMalformed) || errors.As(err, new(*value.UnsupportedError))
+}

@@ -1,0 +1,187 @@
+package pendingrows
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"outbox-relay/binlog/event"
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/quote"
+)
+
+// The names of the checks that say whether the relay reads a table as its application means it.
+const (
+	topicStatuses = "statuses"
+	topicFailed   = "failed rows"
+	topicZone     = "time zone"
+	topicOrder    = "order"
+)
+
+const (
+	// sampleRows is how many of a table's last rows a review reads.
+	sampleRows = 100
+	// zoneSlack is less than the smallest difference between two time zones, and zoneSpan more than the largest.
+	zoneSlack = 10 * time.Minute
+	zoneSpan  = 27 * time.Hour
+)
+
+// sample returns a derived table of expressions over the last rows, by primary key.
+func (l *layout) sample(expressions ...string) string {
+	return fmt.Sprintf("(SELECT %s FROM %s ORDER BY %s DESC LIMIT %d) sample", strings.Join(expressions, ", "), l.byKey(),
+		strings.Join(l.byID.KeyExpressions(), " DESC, "), sampleRows)
+}
+
+// defaultFinding warns of a status that a row gets if its INSERT names none. It is nil if that is the pending one.
+func (l *layout) defaultFinding() *checks.Result {
+	if l.Status == nil {
+		return nil
+	}
+	initial := l.Default(l.Status)
+	if members := l.Status.Members; initial == "" && !l.Status.Nullable && len(members) > 0 &&
+		strings.EqualFold(members[0], l.Values.Published) { // the implicit default of an ENUM
+		initial = members[0]
+	}
+	if initial == "" || l.isPending(initial) {
+		return nil
+	}
+	return l.result(checks.Warning, topicStatuses,
+		fmt.Sprintf("a row that is inserted without %q gets %q, and is not polled", l.Status.Name, initial),
+		fmt.Sprintf("make %q the column's DEFAULT", l.Values.Pending))
+}
+
+// failedFinding counts the failed rows. It is nil without any, or without an index that finds them.
+func (l *layout) failedFinding(ctx context.Context, c *conn) (*checks.Result, error) {
+	if !l.RecordsFailure() || l.index.name == "" {
+		return nil, nil
+	}
+	n, err := l.count(ctx, c, l.Failed(), l.MayHaveFailed())
+	if n == 0 {
+		return nil, err
+	}
+	count, reset := strconv.Itoa(n), fmt.Sprintf("set it to %q", l.Values.Pending)
+	if n == countLimit {
+		count += " or more"
+	}
+	if l.Values.Failed == "" {
+		reset = "clear its " + l.LastError.Name
+	}
+	return l.result(checks.Warning, topicFailed,
+		"some rows are marked as failed, and the relay never retries them: "+count,
+		"to publish such a row, fix the cause and redrive its dead letter; if it has no dead letter, "+reset+
+			" in poll mode, or insert it again in binlog mode; see docs/fix/halts.md"), nil
+}
+
+// orderFinding says why rows may not be polled in the order in which they were written. It is nil without a reason.
+func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, error) {
+	keys := l.ordered.KeyNames()
+	column := findColumn(l.byID.Layout().Columns, keys[0])
+	is := func(other *event.Column) bool { return other != nil && other.Name == column.Name }
+	f := l.result(checks.Warning, topicOrder, "",
+		"set poll.order_by to an AUTO_INCREMENT column, or to a time with six fractional digits that never changes")
+	switch {
+	case l.Touches(column.Name):
+		f.What = column.Name + " has ON UPDATE, so any UPDATE moves a row after the later rows of its key"
+	case slices.ContainsFunc([]*event.Column{
+		l.Status, l.PublishedAt, l.Attempts, l.LastError, l.lockedBy, l.lockedUntil,
+	}, is):
+		f.What = "the relay writes " + column.Name + ", so it does not show the order in which rows were written"
+	case l.byID.AutoIncrement(): // the key breaks ties rightly
+		return nil, nil
+	case l.settings.OrderBy == "":
+		f.What = strings.Join(keys, ", ") +
+			" is not AUTO_INCREMENT, so its order may not be the one in which rows were written"
+	default:
+		coarse, err := l.isCoarseTime(ctx, c, column, is(l.createdAt) || is(l.availableAt))
+		if !coarse {
+			return nil, err
+		}
+		f.What = fmt.Sprintf("%s is too coarse: rows with the same time are polled in the order of %s, "+
+			"which may not be the one in which they were written", column.Name, strings.Join(l.byID.KeyNames(), ", "))
+	}
+	return f, nil
+}
+
+// isCoarseTime reports whether a column holds times in a larger unit than microseconds. An integer does if it is known
+// to be a time, or if its values are those of Unix seconds or milliseconds.
+func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column, knownTime bool) (bool, error) {
+	switch column.Type {
+	case event.ColumnDatetime, event.ColumnTimestamp, event.ColumnTime:
+		return column.Meta < 6, nil
+	case event.ColumnDate, event.ColumnYear:
+		return true, nil
+	case event.ColumnLong, event.ColumnLongLong:
+		if l.ordered.AutoIncrement() {
+			return false, nil
+		}
+		recent, err := c.Query(ctx, statementTimeout, "SELECT MAX(v) / UNIX_TIMESTAMP() BETWEEN 0.8 AND 1.1 OR "+
+			"MAX(v) / UNIX_TIMESTAMP() BETWEEN 800 AND 1100 FROM "+l.sample(quoted(column)+" AS v"))
+		return knownTime || recent == "1", err
+	}
+	return false, nil
+}
+
+// zoneFinding compares the times of the last rows with the table's time zone. It is nil if no DATETIME matters.
+func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, error) {
+	columns := []*event.Column{l.createdAt, l.PublishedAt, l.availableAt, l.lockedUntil}
+	at := slices.IndexFunc(columns, func(c *event.Column) bool { return c != nil && c.Type == event.ColumnDatetime })
+	if at < 0 {
+		return nil, nil
+	}
+	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
+		"SELECT TIMESTAMPDIFF(SECOND, NOW(6), %s), MIN(created), MIN(published), MAX(published - created) FROM %s",
+		l.Now(columns[at]), l.sample(l.age(l.createdAt)+" AS created", l.age(l.PublishedAt)+" AS published")))
+	if err != nil {
+		return nil, err
+	}
+	var times [4]time.Duration
+	for i, text := range rows[0] {
+		seconds, _ := strconv.ParseFloat(text, 64) // NULL is 0
+		times[i] = time.Duration(max(min(seconds, 1e9), -1e9)) * time.Second
+	}
+	offset, created, published, early := times[0], times[1], times[2], times[3]
+	sampled, newest := rows[0][1]+rows[0][2] != "", created
+	if rows[0][1] == "" || rows[0][2] != "" && published < created {
+		newest = published
+	}
+	zone := "the server's time zone"
+	if l.Policy.Zone != nil {
+		zone = l.Policy.Zone.String()
+	}
+	what := fmt.Sprintf("DATETIME values are read and written in %s (UTC%s)",
+		zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00"))
+	f := l.result(checks.Warning, topicZone, what, "set poll.time_zone to the zone in which the application writes them")
+	switch stamped := l.stampedInUTC(); {
+	case newest < -zoneSlack && newest > -zoneSpan:
+		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-newest.Round(time.Minute)))
+	case early > zoneSlack && early < zoneSpan:
+		f.What += fmt.Sprintf(", but a row was published %s before it was created", quote.Span(early.Round(time.Minute)))
+	case offset != 0 && l.Policy.Zone == nil && sampled && newest > zoneSlack:
+		f.What += ", and no recent row confirms that the application uses the same zone"
+	case offset != 0 && l.Policy.Zone != nil && stamped != "":
+		f.What += ", but the records' timestamps take " + stamped + " for UTC"
+		f.Steps = problem.Hint("set the rule's time_zone too")
+	default:
+		f.State, f.Steps = checks.OK, nil
+		if sampled {
+			f.What += fmt.Sprintf("; in that zone, the last row is %s old", quote.Span(newest))
+		}
+	}
+	return f, nil
+}
+
+// stampedInUTC returns a DATETIME column that a rule without a time_zone takes its timestamp from, or "".
+func (l *layout) stampedInUTC() (name string) {
+	for _, rule := range l.settings.Rules {
+		c := findColumn(l.byID.Layout().Columns, strings.Trim(rule.Timestamp, "{}"))
+		if c != nil && c.Type == event.ColumnDatetime && rule.TimeZone == "" {
+			name = cmp.Or(name, c.Name)
+		}
+	}
+	return name
+}

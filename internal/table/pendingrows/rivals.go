@@ -1,0 +1,170 @@
+package pendingrows
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"outbox-relay/binlog"
+	"outbox-relay/router"
+)
+
+// Pollers of one table notice each other by user-level locks. A scope stands for a part of the table's rows. Whoever
+// polls it asks for three locks: that of the scope, and those of the scope with its name and with its destination.
+const (
+	allRows  = "all"
+	someRows = "some" // held besides the scope of the conditions themselves
+)
+
+// The risk and the remedy for relays that share a table's rows.
+const (
+	sharingRisk   = "for the same destination, which can duplicate or reorder them"
+	sharingRemedy = "give both relays the same name, so that one becomes the standby"
+)
+
+// rival is another session that polls the table.
+type rival struct {
+	connection                string // its ID on the server; empty if there is no rival
+	sameName, sameDestination bool
+	overlaps                  bool // otherwise both have conditions, and they differ
+}
+
+// splits reports whether polling beside the rival would leave each destination with a part of the rows. A rival of the
+// same name is a former leader, or the one that a standby waits for.
+func (r rival) splits() bool { return r.overlaps && !r.sameName && !r.sameDestination }
+
+// shares reports whether the rival is another relay that takes some of the same rows to the same destination.
+func (r rival) shares() bool { return r.overlaps && !r.sameName && r.sameDestination }
+
+// describe returns what the operator should know of the rival, or two empty strings.
+func (r rival) describe() (detail, remedy string) {
+	who := "another relay (MySQL connection " + r.connection + ")"
+	switch {
+	case r.connection == "", r.sameName && r.sameDestination:
+		return "", ""
+	case r.splits():
+		return who + " polls these rows for a different destination, so each would get only a part of them",
+			"stop one of the two, or use binlog mode, in which every relay gets every row"
+	case r.sameName:
+		return who + " of the same name polls it for a different destination, and they would take turns",
+			"unless this configuration replaces that relay's, give this relay a table of its own or use binlog mode"
+	case r.shares():
+		return who + " of another name polls these rows " + sharingRisk, sharingRemedy
+	}
+	return who + " polls it with other conditions",
+		"make sure that no row matches the conditions of both relays, because only one relay would publish it"
+}
+
+// WarnOfOtherLeader logs the tables that the relay's leader polls for another destination than o has. It is for a
+// standby, which would divert the rows when it takes over. It reports whether it has seen the leader.
+func WarnOfOtherLeader(ctx context.Context, o Options) (seen bool) {
+	_ = o.eachLayout(ctx, func(c *conn, l *layout) error { // the standby's lease reports an unreachable source
+		r, err := l.findRival(ctx, &o, c)
+		seen = seen || r.sameName
+		if r.sameName {
+			r.warn(&o, l.Name)
+		}
+		return err
+	})
+	return seen
+}
+
+func (r rival) warn(o *Options, table binlog.TableName) {
+	if detail, remedy := r.describe(); detail != "" {
+		o.Logger.Warn("a table has two pollers", "table", table.String(), "reason", detail+"; "+remedy)
+	}
+}
+
+// scope names the rows that the rules take.
+func (s *Settings) scope() string {
+	if !s.Ignores {
+		return allRows
+	}
+	return s.describeRules(func(r router.Rule) any { return []any{r.When, r.WhenNot} })
+}
+
+func (s *Settings) describeRules(part func(router.Rule) any) string {
+	var parts []string
+	for _, r := range s.Rules {
+		text, _ := json.Marshal(part(r)) // plain data
+		parts = append(parts, string(text))
+	}
+	slices.Sort(parts)
+	return strings.Join(slices.Compact(parts), "")
+}
+
+// locks returns the SQL names of a scope's locks: with the relay's name, with its destination, and alone.
+func (l *layout) locks(o *Options, scope string) []string {
+	topics := l.settings.describeRules(func(r router.Rule) any { return []any{r.Preset, r.Topic, r.Debezium} })
+	var names []string
+	for _, with := range []string{"name " + o.Name, "to " + o.Cluster + topics, ""} {
+		names = append(names, l.lockName(scope, with))
+	}
+	return names
+}
+
+// sharingLock is held by a poller that has found a rival which shares its rows. The other locks cannot show that to a
+// check, because the checked relay holds some of them itself.
+func (l *layout) sharingLock() string { return l.lockName(allRows, "shared") }
+
+func (l *layout) lockName(scope, with string) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", l.Name, scope, with))
+	return fmt.Sprintf("'outbox-poll/%x'", sum[:20])
+}
+
+// takeLock returns the SQL that takes a lock if it is free. It takes none twice, so one release frees it.
+func takeLock(name string) string {
+	return fmt.Sprintf("IF(IS_USED_LOCK(%s) = CONNECTION_ID(), 1, GET_LOCK(%[1]s, 0))", name)
+}
+
+// announce takes the table's locks that are free, for as long as c lives. It reports whether it has them all.
+func (l *layout) announce(ctx context.Context, o *Options, c *conn) (bool, error) {
+	locks := l.locks(o, l.settings.scope())
+	if l.settings.Ignores {
+		locks = append(locks, l.locks(o, someRows)...)
+	}
+	for i, lock := range locks {
+		locks[i] = takeLock(lock)
+	}
+	rows, err := c.Rows(ctx, statementTimeout, "SELECT "+strings.Join(locks, ", "))
+	return err == nil && !slices.Contains(rows[0], "0"), err
+}
+
+// announceSharing takes or releases the sharing lock.
+func (l *layout) announceSharing(ctx context.Context, c *conn, shares bool) error {
+	change := "RELEASE_LOCK(" + l.sharingLock() + ")"
+	if shares {
+		change = takeLock(l.sharingLock())
+	}
+	_, err := c.Rows(ctx, statementTimeout, "SELECT "+change)
+	return err
+}
+
+// isShared reports whether a poller holds the sharing lock.
+func (l *layout) isShared(ctx context.Context, c *conn) (bool, error) {
+	holder, err := c.Query(ctx, statementTimeout, "SELECT IS_USED_LOCK("+l.sharingLock()+")")
+	return holder != "", err
+}
+
+// findRival returns the other poller of the table that matters most. It takes no lock.
+func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found rival, _ error) {
+	for _, scope := range slices.Compact([]string{l.settings.scope(), allRows, someRows}) {
+		holders := l.locks(o, scope)
+		for i, lock := range holders {
+			holders[i] = "NULLIF(IS_USED_LOCK(" + lock + "), CONNECTION_ID())"
+		}
+		rows, err := c.Rows(ctx, statementTimeout, "SELECT "+strings.Join(holders, ", "))
+		if err != nil {
+			return rival{}, err
+		}
+		r := rival{connection: rows[0][2], sameName: rows[0][0] != "", sameDestination: rows[0][1] != ""}
+		r.overlaps = scope != someRows || !l.settings.Ignores
+		if r.connection != "" && (found.connection == "" || r.splits()) {
+			found = r
+		}
+	}
+	return found, nil
+}

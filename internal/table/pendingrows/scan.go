@@ -1,0 +1,189 @@
+package pendingrows
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/table/rowscan"
+)
+
+const (
+	// scanRows is how many IDs the queues of all tables hold together. A scan starts at the head of the index, where
+	// InnoDB has yet to purge the entries of marked rows, so one scan must serve many claims.
+	scanRows = 20_000
+	// idBytes is the size per ID at which a page ends early.
+	idBytes = 200
+)
+
+// listed is an unpublished row that is not in flight, or is set aside.
+type listed struct {
+	id           rowscan.RowID
+	availability availability
+	key          recordKey
+}
+
+// scanResult is what a table held at one moment.
+type scanResult struct {
+	started  time.Time
+	queue    []rowscan.RowID // may be published in this order
+	end      json.RawMessage // the sort key of the last row seen
+	more     bool            // there may be rows after end
+	held     int             // rows that are not due, or follow such a row of their key
+	blocker  rowscan.RowID   // the first row that another worker has, or that could not be read
+	overflow bool            // the scan ended because too many keys are blocked
+	early    bool            // some rows wait for disowned claims
+
+	repeating map[recordKey]bool // keys that wait for their rows in flight
+	avoided   map[string]int     // due rows of stalled topics
+}
+
+// scanner makes one scanResult.
+type scanner struct {
+	scanResult
+
+	conn         *conn
+	table        *table
+	keys         *keyFinder
+	availability string // SQL
+	want         int    // rows
+	blocked      map[recordKey]struct{}
+	aside        map[rowscan.RowID]*Claim // see writer.asideOf
+	disowned     map[recordKey]bool
+	samples      map[recordKey]rowscan.RowID // the first row of each avoided topic
+}
+
+// run scans, and does so again if the waiting rows of a topic were corrected or replaced. By their remembered keys they
+// would go on waiting, and later rows of their new keys would overtake them.
+func (s *scanner) run(ctx context.Context) (scanResult, error) {
+	if err := s.pages(ctx); err != nil {
+		return s.scanResult, err
+	}
+	same, err := s.keys.unchanged(ctx, s.conn, s.table, s.samples)
+	if err == nil && !same {
+		s.keys.forget()
+		err = s.pages(ctx)
+	}
+	return s.scanResult, err
+}
+
+// pages scans with one statement if it can. Otherwise they must share a read view: a transaction that commits between
+// two of them could have rows of one key in both.
+func (s *scanner) pages(ctx context.Context) error {
+	s.keys.expire()
+	s.reset()
+	if err := s.page(ctx); err != nil || !s.more || len(s.queue) >= s.want/2 {
+		return err
+	}
+	s.reset()
+	return s.conn.Transaction(ctx, func() (err error) {
+		for err == nil && s.more && !s.overflow && len(s.queue) < s.want/2 {
+			err = s.page(ctx)
+		}
+		return err
+	}, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+}
+
+func (s *scanner) reset() {
+	s.scanResult = scanResult{started: time.Now(), end: slices.Clone(s.table.floor), more: true, repeating: s.repeating}
+	s.blocked = map[recordKey]struct{}{}
+	s.avoided = map[string]int{}
+	s.samples = map[recordKey]rowscan.RowID{}
+	for key := range s.repeating {
+		s.blocked[key] = struct{}{}
+	}
+}
+
+// page queues or holds back the next rows.
+func (s *scanner) page(ctx context.Context) error {
+	all, err := s.list(ctx)
+	if err != nil {
+		return err
+	}
+	for rows := range slices.Chunk(all, batchRows) {
+		waits := func(row listed) bool { return row.availability != due }
+		if len(s.blocked)+len(s.aside) == 0 && !s.table.layout.settings.Ignores && s.keys.avoid == nil &&
+			!slices.ContainsFunc(rows, waits) {
+			for _, row := range rows {
+				s.queue = append(s.queue, row.id)
+			}
+			continue
+		}
+		if len(s.blocked) >= s.keys.capacity {
+			s.overflow, s.more = true, true
+			break
+		}
+		if err := s.keys.fill(ctx, s.conn, s.table, rows); err != nil {
+			return err
+		}
+		for i := range rows {
+			s.place(&rows[i])
+		}
+	}
+	return nil
+}
+
+func (s *scanner) place(row *listed) {
+	waiting := s.aside[row.id]
+	switch _, blocked := s.blocked[row.key]; {
+	case row.key == unknownKey: // if it was deleted, the next scan does not list it
+		s.blocker = cmp.Or(s.blocker, row.id)
+		return
+	case row.key == ignoredRow:
+	case row.key >= firstAvoided && row.key < firstHash:
+		s.samples[row.key] = cmp.Or(s.samples[row.key], row.id)
+		if row.availability == due && waiting == nil {
+			s.avoided[s.keys.avoided[row.key-firstAvoided]]++
+		}
+	case waiting != nil && waiting.key == row.key: // its claim still stands for it
+	case s.disowned[row.key]:
+		s.early = true
+	case row.availability == due && !blocked:
+		s.queue = append(s.queue, row.id)
+		return
+	default:
+		s.held++
+		if row.key != nullKey {
+			s.blocked[row.key] = struct{}{}
+		}
+		if row.availability == elsewhere {
+			s.blocker = cmp.Or(s.blocker, row.id)
+		}
+	}
+	s.keys.remember(s.table, row)
+}
+
+// list selects the rows after s.end, and moves it.
+func (s *scanner) list(ctx context.Context) (rows []listed, err error) {
+	t, l := s.table, s.table.layout
+	after, err := l.ordered.Between(s.end, nil)
+	if err != nil {
+		return nil, err
+	}
+	values, idAt := []string{s.availability}, 0
+	if l.ordered != l.byID {
+		values, idAt = append(l.byID.KeyExpressions(), values...), len(l.ordered.KeyNames())
+	}
+	limit, room := s.want+len(t.claimed), s.want*idBytes
+	err = s.conn.each(ctx, l.firstUnpublished(values, after, limit), func(values [][]byte) error {
+		limit--
+		if room <= 0 {
+			return nil
+		}
+		s.end = l.ordered.KeyOf(s.end[:0], values)
+		id, err := l.byID.IDOf(values[idAt:])
+		if c := t.claimed[id]; err != nil || c != nil && c != s.aside[id] {
+			return err
+		}
+		row := listed{id: id, availability: availability(values[len(values)-1][0])}
+		if t.contended[id] {
+			row.availability = elsewhere
+		}
+		rows, room = append(rows, row), room-len(id)
+		return nil
+	})
+	s.more = limit == 0 || room <= 0
+	return rows, err
+}

@@ -1,0 +1,76 @@
+package pendingrows
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"outbox-relay/internal/problem"
+	"outbox-relay/internal/support/quote"
+)
+
+// This file lists the rows that stay pending in binlog mode, which marks only the rows that it publishes.
+
+// firstPending is when the first pending row of a table was written.
+type firstPending struct {
+	written time.Time
+	// seen is when a measurement first found that row there, and stays is set once another has.
+	seen  time.Time
+	stays bool
+}
+
+// noteFirst keeps the first pending rows of a measurement.
+func (b *Backlog) noteFirst(values map[series]float64, now time.Time) {
+	const jitter = 5 * time.Second
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	before := b.first
+	b.first = map[string]firstPending{}
+	for s, seconds := range values {
+		if s.desc != oldestDesc || seconds == 0 {
+			continue
+		}
+		f := firstPending{written: now.Add(-time.Duration(seconds * float64(time.Second))), seen: now}
+		if old, ok := before[s.table]; ok && f.written.Sub(old.written).Abs() < jitter && old.seen.After(b.behind) {
+			f, f.stays = old, true
+		}
+		b.first[s.table] = f
+	}
+}
+
+// Recount measures at once. Safe beside Run.
+func (b *Backlog) Recount(ctx context.Context) {
+	once, values := NewBacklog(b.o), map[series]float64{}
+	defer once.disconnect()
+	if once.measure(ctx, values) == nil {
+		b.noteFirst(values, time.Now())
+	}
+}
+
+// Stale returns a problem for each table whose first pending row is older than age, and has stayed while the relay
+// was caught up.
+func (b *Backlog) Stale(age time.Duration, caughtUp bool) (problems []problem.Problem) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !caughtUp {
+		b.behind = time.Now()
+	}
+	for _, table := range slices.Sorted(maps.Keys(b.first)) {
+		f := b.first[table]
+		if !f.stays || !f.seen.After(b.behind) || time.Since(f.written) < age {
+			continue
+		}
+		problems = append(problems, problem.Problem{
+			Code: problem.RowsPending, Subject: table, Rows: problem.Rows{Table: table},
+			What: fmt.Sprintf("table %s has leftover rows, which the relay has already read but which are still pending, "+
+				"the oldest for %s; nothing deletes them", table, quote.Span(time.Since(f.written))),
+			Follows: []problem.Code{
+				problem.PossibleLoss, problem.DeadLetters, problem.RowsSkipped, problem.RowsUpdated, problem.MarkingFailing,
+			},
+			AsEffect: "rows of " + table + " stay pending",
+		})
+	}
+	return problems
+}

@@ -1,0 +1,135 @@
+package pendingrows
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/rowscan"
+)
+
+// This file notices the tables that a rename takes away from a pattern. No binlog shows that to a poller. So it takes
+// a table for a renamed one if it appears just as a polled table with the same columns disappears.
+
+// Strays keeps the tables that a rename has left without a rule. Its methods do not block.
+type Strays interface {
+	// Renamed reports a rename, whether or not the new name has a rule.
+	Renamed(from, to binlog.TableName, foldCase bool)
+	// Among returns the strays among all tables that exist, and forgets the others.
+	Among(tables []binlog.TableName, foldCase bool) []binlog.TableName
+	// Pending reports whether one of those has unpublished rows.
+	Pending(table binlog.TableName, pending bool)
+}
+
+const (
+	// straysAtOnce is how many strays are searched between two polls.
+	straysAtOnce = 20
+	// maxStrayPause is the longest time between two searches of a stray, unless searching it is slow.
+	maxStrayPause = time.Minute
+)
+
+// strayWatch belongs to the goroutine that calls Next.
+type strayWatch struct {
+	visible  []binlog.TableName // at the last refresh; nil before the first
+	searches map[binlog.TableName]straySearch
+}
+
+type straySearch struct {
+	count int
+	due   time.Time
+}
+
+// reviewStrays compares the tables that the account can see with those of the last call. Call it before p.tables
+// changes. An error of the server leaves its table for later.
+func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) error {
+	if p.hooks.Strays == nil || visible == nil {
+		return nil
+	}
+	if err := p.findRenames(ctx, visible); err != nil && !mysqlconn.Refused(err) {
+		return err
+	}
+	p.strays.visible = visible
+	before, searched := p.strays.searches, 0
+	p.strays.searches = map[binlog.TableName]straySearch{}
+	for _, name := range p.hooks.Strays.Among(visible, p.conn.FoldCase) {
+		s := before[name]
+		if began := time.Now(); searched < straysAtOnce && began.After(s.due) {
+			searched++
+			pending, err := p.hasPendingRows(ctx, name)
+			if err != nil && !mysqlconn.Refused(err) {
+				return err
+			}
+			if err == nil {
+				p.hooks.Strays.Pending(name, pending)
+			}
+			s.count++
+			s.due = began.Add(max(backoff.Delay(s.count, time.Second, maxStrayPause), backlogRest*time.Since(began)))
+		}
+		p.strays.searches[name] = s
+	}
+	return nil
+}
+
+func (p *Poller) findRenames(ctx context.Context, visible []binlog.TableName) error {
+	exists := setOf(visible)
+	gone := slices.DeleteFunc(slices.Clone(p.tables), func(t *table) bool { return exists[t.name] || t.described == nil })
+	if len(gone) == 0 || p.strays.visible == nil {
+		return nil
+	}
+	existed := setOf(p.strays.visible)
+	for _, name := range visible {
+		if existed[name] {
+			continue
+		}
+		described, err := catalog.Find(ctx, p.conn.Conn, statementTimeout, name)
+		if err != nil {
+			return err
+		}
+		if i := formerTable(gone, described); i >= 0 {
+			p.hooks.Strays.Renamed(gone[i].name, name, p.conn.FoldCase)
+			gone = slices.Delete(gone, i, i+1)
+		}
+	}
+	return nil
+}
+
+// formerTable returns which of the tables that are gone a new one probably was, or -1. now may be nil.
+func formerTable(gone []*table, now *catalog.Table) int {
+	fits := func(t *table) bool {
+		return now != nil && slices.EqualFunc(t.described.Columns, now.Columns, func(a, b catalog.Column) bool {
+			return a.Name == b.Name && a.FullType == b.FullType
+		})
+	}
+	if i := slices.IndexFunc(gone, func(t *table) bool { return fits(t) && t.name.Schema == now.Name.Schema }); i >= 0 {
+		return i
+	}
+	return slices.IndexFunc(gone, fits)
+}
+
+func setOf(names []binlog.TableName) map[binlog.TableName]bool {
+	set := make(map[binlog.TableName]bool, len(names))
+	for _, name := range names {
+		set[name] = true
+	}
+	return set
+}
+
+// hasPendingRows reads a table without a rule as the first pattern would whose marks fit its columns.
+func (p *Poller) hasPendingRows(ctx context.Context, name binlog.TableName) (bool, error) {
+	described, err := catalog.Find(ctx, p.conn.Conn, statementTimeout, name)
+	if described == nil {
+		return false, err
+	}
+	for _, rule := range p.o.Marking {
+		if l, err := outbox.NewLayout(rule.Policy, described.EventColumns()); err == nil && rule.Table.IsPattern() {
+			n, err := rowscan.Count(ctx, p.conn.Conn, described, l.Pending(), 1, nil)
+			return n > 0, err
+		}
+	}
+	return false, nil
+}
