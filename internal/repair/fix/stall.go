@@ -12,7 +12,6 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
 )
@@ -42,11 +41,9 @@ func (in *incident) fixStall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	before, err := in.Source.Checkpoint(ctx)
+
+	before, err := in.confirmTopicSkip(ctx, planOfStall(count))
 	if err != nil {
-		return err
-	}
-	if err := in.agree(ctx, "%s", planOfStall(count)); err != nil {
 		return err
 	}
 	deferred := in.deferredCorrections(ctx)
@@ -54,11 +51,7 @@ func (in *incident) fixStall(ctx context.Context) error {
 		return err
 	}
 
-	counted := &poisonrows.Permit{Rows: count.Rows, Through: count.Through}
-	if err := in.Relay.SkipTopic(in.problem.Topic, counted); err != nil {
-		return err
-	}
-	if err := in.awaitListed(ctx, skippedCount(before)+int64(len(count.Rows))); err != nil {
+	if err := in.skipTopic(ctx, before, &poisonrows.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
 		return err
 	}
 
@@ -77,13 +70,11 @@ func (in *incident) fixStall(ctx context.Context) error {
 
 // giveUpPolled has a polling relay read the waiting rows again. It publishes the corrected ones, and skips the others.
 func (in *incident) giveUpPolled(ctx context.Context) error {
-	before, err := in.Source.Checkpoint(ctx)
-	if err != nil {
-		return err
-	}
 	waiting := in.problem.Rows.Count
-	if err := in.agree(ctx, "permanently discard %s, except any that you have corrected", quote.Count(waiting,
-		"waiting row")); err != nil {
+	plan := "permanently discard " + quote.Count(waiting, "waiting row") + ", except any that you have corrected"
+
+	before, err := in.confirmTopicSkip(ctx, plan)
+	if err != nil {
 		return err
 	}
 	if err := in.refresh(ctx); err != nil {
@@ -92,20 +83,18 @@ func (in *incident) giveUpPolled(ctx context.Context) error {
 	if now, _ := findAgain(in.status, in.problem); now.Rows.Count > waiting {
 		return in.keepsGainingRows()
 	}
-	if err := in.Relay.SkipTopic(in.problem.Topic, nil); err != nil {
+
+	if err := in.skipTopic(ctx, before, nil); err != nil {
 		return err
 	}
 
-	if err := backoff.Sleep(ctx, in.settling()); err != nil { // it has listed them, and stores that with its next save
-		return err
-	}
 	c, err := in.Source.Checkpoint(ctx)
 	if err != nil {
 		return err
 	}
 	planned := skippedCount(c)-skippedCount(before) <= waiting
-	for _, n := range c.Skipped {
-		if planned && before.Skipped.Of(n.Table) == nil && slices.Equal(n.Reasons, []rowlist.Reason{"topic_skipped"}) {
+	for _, n := range newSkippedLists(before, c) {
+		if planned && slices.Equal(n.Reasons, []rowlist.Reason{"topic_skipped"}) {
 			err = errors.Join(err, in.Relay.Dismiss(ctx, n.ID()))
 			in.noteDiscarded(n.Count())
 		}

@@ -12,6 +12,7 @@ import (
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
+	"outbox-relay/internal/support/backoff"
 )
 
 // This file follows the skip of a topic into the lists of skipped rows, and closes those that it may.
@@ -23,10 +24,33 @@ func skippedCount(c *checkpoint.Checkpoint) (rows int64) {
 	return rows
 }
 
-// awaitListed returns once the lists of skipped rows have so many, or the relay gets no further. The skip itself stays
-// in the checkpoint for as long as another stall keeps that back.
-func (in *incident) awaitListed(ctx context.Context, rows int64) error {
+// newSkippedLists returns the lists of skipped rows whose tables had no such list before.
+func newSkippedLists(before, after *checkpoint.Checkpoint) rowlist.List {
+	existed := func(n rowlist.Notice) bool { return before.Skipped.Of(n.Table) != nil }
+	return slices.DeleteFunc(slices.Clone(after.Skipped), existed)
+}
+
+// confirmTopicSkip asks the operator to confirm the plan, and returns the checkpoint from before the skip.
+func (in *incident) confirmTopicSkip(ctx context.Context, plan string) (*checkpoint.Checkpoint, error) {
+	before, err := in.Source.Checkpoint(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return before, in.agree(ctx, "%s", plan)
+}
+
+// skipTopic skips the stalled topic, and returns once the relay has listed the rows or gets no further. counted is nil
+// in poll mode. The skip itself stays in the checkpoint for as long as another stall keeps that back.
+func (in *incident) skipTopic(ctx context.Context, before *checkpoint.Checkpoint, counted *poisonrows.Permit) error {
+	if err := in.Relay.SkipTopic(in.problem.Topic, counted); err != nil {
+		return err
+	}
+	if counted == nil { // the relay has listed the rows, and stores the list with its next checkpoint
+		return backoff.Sleep(ctx, in.settling())
+	}
+
 	defer in.Operator.ShowProgress(waitingForRelay)()
+	rows := skippedCount(before) + int64(len(counted.Rows))
 	ofTopic := func(s checkpoint.TopicSkip) bool { return s.Topic == in.problem.Topic }
 
 	for busy := time.Now(); time.Since(busy) < earlierRowsWait+in.settling(); {
@@ -54,7 +78,7 @@ func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkp
 	}
 
 	var dropped poisonrows.Rows
-	for _, n := range c.Skipped {
+	for _, n := range newSkippedLists(before, c) {
 		ofOther := func(r poisonrows.Row) bool { return !strings.EqualFold(r.Table, n.Table) }
 		own := slices.DeleteFunc(slices.Clone(rows), ofOther)
 		var ids []string
@@ -64,7 +88,7 @@ func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkp
 
 		// Rows without any key cannot be compared with the list, and get here only with --give-up.
 		discardsAll := slices.Contains(ids, "") && n.Count() == int64(len(ids))
-		if before.Skipped.Of(n.Table) != nil || !listsOnly(&n, ids) && !discardsAll {
+		if !listsOnly(&n, ids) && !discardsAll {
 			continue
 		}
 		if err := in.Relay.Dismiss(ctx, n.ID()); err != nil {
