@@ -29,20 +29,20 @@ type fixer func(*incident, context.Context) error
 
 // fixers implements the codes that are problem.Traits.Fixable.
 var fixers = map[problem.Code]fixer{
-	problem.PoisonRow:      (*incident).fixHalt,
-	problem.ServerCopied:   (*incident).fixCopy,
-	problem.ServerRestored: (*incident).fixNotice,
-	problem.CheckpointLost: (*incident).fixNotice,
+	problem.PoisonRow:      (*incident).fixPoisonRow,
 	problem.Halted:         (*incident).fixHalt,
 	problem.BinlogPurged:   (*incident).fixPurge,
+	problem.ServerCopied:   (*incident).fixCopy,
 	problem.TopicStalled:   (*incident).fixStall,
 	problem.PossibleLoss:   (*incident).fixLoss,
+	problem.AuditUnknown:   (*incident).fixUnknown,
 	problem.DeadLetters:    (*incident).fixDeadLetters,
 	problem.RowsSkipped:    (*incident).fixSkipped,
 	problem.RowsUpdated:    (*incident).fixUpdated,
 	problem.RowsFilled:     (*incident).fixFilled,
 	problem.RowsPending:    (*incident).fixPending,
-	problem.AuditUnknown:   (*incident).fixUnknown,
+	problem.ServerRestored: (*incident).fixNotice,
+	problem.CheckpointLost: (*incident).fixNotice,
 }
 
 func fixable(p problem.Problem) bool { return problem.TraitsOf(p.Code).Fixable }

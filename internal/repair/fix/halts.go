@@ -14,19 +14,11 @@ import (
 
 const waitingForRelay = "waiting for the relay to continue"
 
-// fixHalt publishes a poison row that can now be published, continues on a restored server, or skips a halt under
-// --give-up. Every other way out needs a restart.
+// fixHalt continues on a restored server, or skips a halt under --give-up. Every other way out needs a restart.
 func (in *incident) fixHalt(ctx context.Context) error {
-	switch {
-	case !in.skippable():
-		return in.needsOperator()
-	case in.haltAwaitsStall() && in.deniedRows() > 0:
-		return staysOpen("Kafka has not yet acknowledged the rows that precede the halt",
-			in.againAfter("resolve the stall first")...)
-	case in.problem.Code == problem.PoisonRow && in.GiveUp && !in.All:
-		return newCorrections(in).giveUpRow(ctx)
-	case in.problem.Code == problem.PoisonRow:
-		return newCorrections(in).fixPoison(ctx)
+	switch err := in.checkHaltSkippable(); {
+	case err != nil:
+		return err
 	case in.status.Halt.Loss == string(loss.BinlogReset):
 		return in.fixRestore(ctx)
 	case !in.GiveUp:
@@ -37,9 +29,18 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	if err := in.giveUpHalt(ctx, before.Halt.Effect); err != nil {
 		return err
 	}
-	if p, found := in.newLoss(before); found {
-		in.problem = p
-		return in.repairLoss(ctx)
+
+	return in.repairNewLoss(ctx, before)
+}
+
+// checkHaltSkippable returns the reason why the problem stays open if its halt cannot be skipped now.
+func (in *incident) checkHaltSkippable() error {
+	switch {
+	case !in.skippable():
+		return in.needsOperator()
+	case in.haltAwaitsStall() && in.deniedRows() > 0:
+		return staysOpen("Kafka has not yet acknowledged the rows that precede the halt",
+			in.againAfter("resolve the stall first")...)
 	}
 	return nil
 }
@@ -66,6 +67,7 @@ func (in *incident) fixPurge(ctx context.Context) error {
 	if !in.skippable() {
 		return in.needsOperator()
 	}
+
 	in.say("If you have a backup of the purged binlogs, use that instead (see source.binlog_dir): " +
 		"it also contains the rows that have since been deleted.")
 	return in.continueAndRepair(ctx,
@@ -87,6 +89,7 @@ func (in *incident) continueAndRepair(ctx context.Context, plan string) error {
 	if err := in.agree(ctx, "%s", plan); err != nil {
 		return err
 	}
+
 	before := in.status
 	if err := in.skipHalt(ctx); err != nil {
 		return err
@@ -95,12 +98,8 @@ func (in *incident) continueAndRepair(ctx context.Context, plan string) error {
 	if p, found := findProblem(in.status, restored); found {
 		in.next = &sequel{problem: p}
 	}
-	p, found := in.newLoss(before)
-	if !found {
-		return nil
-	}
-	in.problem = p
-	return in.repairLoss(ctx)
+
+	return in.repairNewLoss(ctx, before)
 }
 
 // fixCopy takes another server for the replacement of the original. Only the operator knows that it is not a copy.
@@ -108,6 +107,7 @@ func (in *incident) fixCopy(ctx context.Context) error {
 	if !in.named() {
 		return in.needsOperator()
 	}
+
 	in.say("Continue only if this server replaces the original server. A copy must not publish to the same Kafka "+
 		"cluster as the original; kafka.brokers is %s.", strings.Join(in.Config.Kafka.Brokers, ","))
 	return in.fixPurge(ctx)
@@ -154,13 +154,14 @@ func (in *incident) refresh(ctx context.Context) error {
 	return err
 }
 
-// newLoss returns the possible loss that a skip has recorded.
-func (in *incident) newLoss(before *relay.Status) (problem.Problem, bool) {
+// repairNewLoss continues with the possible loss that a skip has recorded, if there is one.
+func (in *incident) repairNewLoss(ctx context.Context, before *relay.Status) error {
 	for _, l := range in.status.PossibleLosses {
 		known := slices.ContainsFunc(before.PossibleLosses, func(old relay.PossibleLoss) bool { return old.ID == l.ID })
 		if !known && l.Reason != loss.Audit && l.Reason != loss.Unaudited {
-			return l.Problem(), true
+			in.problem = l.Problem()
+			return in.repairLoss(ctx)
 		}
 	}
-	return problem.Problem{}, false
+	return nil
 }

@@ -86,6 +86,7 @@ func (in *incident) fix(ctx context.Context) error {
 	in.Operator.ShowProblem(in.problem)
 	began := time.Now()
 	err := in.work(ctx)
+
 	// A row that was corrected in its table is listed as changed too. A halt and a stall have settled their own.
 	if in.result.Published > 0 && in.problem.Code != problem.PoisonRow && in.problem.Code != problem.TopicStalled {
 		in.settleOthers(ctx, began)
@@ -94,6 +95,7 @@ func (in *incident) fix(ctx context.Context) error {
 		in.cleanUp(ctx)
 		Recount(ctx, in.Relay, problem.RowsPending) // rows that it has marked or deleted may have been listed under it
 	}
+
 	err = in.report(err)
 	if in.endRepair != nil {
 		in.endRepair(report.Repair{
@@ -101,6 +103,7 @@ func (in *incident) fix(ctx context.Context) error {
 			Discarded: in.discarded, Uncounted: in.result.GaveUp && in.discarded == 0,
 		})
 	}
+
 	if in.next == nil {
 		return err
 	}
@@ -207,14 +210,17 @@ func (in *incident) fixNotice(ctx context.Context) error {
 	if !in.named() {
 		return in.needsOperator()
 	}
+
 	for _, step := range in.problem.Steps {
 		if step.Kind != problem.Finish {
 			in.say("Do this first: %s", step.Line())
 		}
 	}
+
 	if err := in.agree(ctx, "resolve the problem, assuming that you have completed the steps above"); err != nil {
 		return err
 	}
+
 	return in.dismiss(ctx, in.problem.ID)
 }
 

@@ -30,6 +30,7 @@ func (in *incident) fixDeadLetters(ctx context.Context) error {
 	for _, topic := range topics {
 		errs = append(errs, in.fixLettersOf(ctx, topic))
 	}
+
 	if !in.DryRun {
 		Recount(ctx, in.Relay, problem.DeadLetters)
 	}

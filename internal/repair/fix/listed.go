@@ -77,6 +77,7 @@ func (in *incident) fixListed(ctx context.Context, l listing) error {
 	if in.GiveUp && !l.inserted {
 		return in.conclude(ctx, in.givenUp(l))
 	}
+
 	n, err := in.notice(ctx, l)
 	if n == nil {
 		return err
@@ -102,6 +103,7 @@ func (in *incident) fixListed(ctx context.Context, l listing) error {
 			return err
 		}
 	}
+
 	return in.conclude(ctx, listed.and(unlisted))
 }
 
@@ -182,6 +184,7 @@ func (in *incident) fixUpdated(ctx context.Context) error {
 	case !in.named():
 		return in.needsID(updatedRows.needsID)
 	}
+
 	n, err := in.notice(ctx, updatedRows)
 	if n == nil {
 		return err
@@ -195,25 +198,30 @@ func (in *incident) fixUpdated(ctx context.Context) error {
 	if err == nil && len(found.relayed) > 0 {
 		d, err = in.doubtOfUpdated(ctx, n, found.relayed)
 	}
-	if err == nil && !d.none() && d.ifDeleted == nil && len(found.relayed) == len(n.IDs) { // only newer rows are left
-		return in.conclude(ctx, d.and(doubtOfUnlisted(n)))
-	}
-	if err == nil {
-		err = in.agree(ctx, "publish the current values of %s", quote.Count(len(n.IDs), "row"))
-	}
 	if err != nil {
 		return err
 	}
+	if onlyNewerRowsLeft := !d.none() && d.ifDeleted == nil && len(found.relayed) == len(n.IDs); onlyNewerRowsLeft {
+		return in.conclude(ctx, d.and(doubtOfUnlisted(n)))
+	}
+
+	if err := in.agree(ctx, "publish the current values of %s", quote.Count(len(n.IDs), "row")); err != nil {
+		return err
+	}
+
 	done := in.Operator.ShowProgress("")
 	published, whole, err := in.Source.PublishUpdated(ctx, table)
 	done()
 	in.notePublished(published, "row")
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case !whole:
+	}
+
+	if !whole {
 		d = d.and(doubt{why: "some of the rows could not be published from their table", poison: true})
-	case d.none() && n.Unlisted > 0:
+	}
+
+	if d.none() && n.Unlisted > 0 {
 		if err := in.dismiss(ctx, n.ListedID()); err != nil {
 			return err
 		}

@@ -30,6 +30,7 @@ func (in *incident) repairLoss(ctx context.Context) error {
 	if err != nil {
 		return staleID{err}
 	}
+
 	compared := time.Now()
 	q := verify.RequestOf(l)
 	found, err := in.repair(ctx, q)
@@ -78,10 +79,12 @@ func (in *incident) fixUnknown(ctx context.Context) error {
 	if in.problem.Reason != "" { // a table that the audit does not cover
 		return in.needsOperator()
 	}
+
 	unknown := loss.Loss{Reason: loss.Unaudited, From: in.problem.Rows.From, To: time.Now(), Open: true}
 	found, err := in.repair(ctx, verify.RequestOf(unknown))
 	if err != nil {
 		return err
 	}
+
 	return in.conclude(ctx, found.doubt)
 }

@@ -47,10 +47,10 @@ func (in *incident) fixPending(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	found, err := in.repair(ctx, verify.Request{
-		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, OnlyUnmarked: true,
-		Strict: !in.onlyCleans(),
-	})
+	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable}
+	q.OnlyUnmarked, q.Strict = true, !in.onlyCleans()
+
+	found, err := in.repair(ctx, q)
 	if err != nil {
 		return err
 	}

@@ -26,6 +26,17 @@ const earlierRowsWait = 30 * time.Second
 // repeatsOthers is the price of a new session after Kafka has refused a row.
 const repeatsOthers = "later rows that already reached other partitions will be duplicated"
 
+// fixPoisonRow publishes a poison row that can now be published, or discards the row with --give-up.
+func (in *incident) fixPoisonRow(ctx context.Context) error {
+	if err := in.checkHaltSkippable(); err != nil {
+		return err
+	}
+	if in.GiveUp && !in.All {
+		return newCorrections(in).giveUpRow(ctx)
+	}
+	return newCorrections(in).fixPoison(ctx)
+}
+
 // fixPoison ends the halt, and the following ones at rows that were corrected too.
 func (c *corrections) fixPoison(ctx context.Context) error {
 	before, err := c.Source.Checkpoint(ctx)
@@ -51,6 +62,7 @@ func (c *corrections) fixPoison(ctx context.Context) error {
 	case c.status.Halt != nil:
 		c.next = &sequel{p, "the relay has halted again"}
 	}
+
 	return c.settle(ctx, before)
 }
 
@@ -222,6 +234,7 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 			}
 		}
 	}
+
 	if !sent {
 		n, rejected, err := c.send(ctx, r)
 		c.result.Published += n
@@ -236,6 +249,7 @@ func (c *corrections) passCorrected(ctx context.Context, halt *relay.HaltStatus)
 		}
 		c.say("Published the corrected row %s of %s.", halt.ID, halt.Table)
 	}
+
 	c.haltedSince(r.Totals().HaltedSince)
 	c.ids[halt.Table] = append(c.ids[halt.Table], loss.ID(halt.ID))
 	return true, c.skipHalt(ctx)
@@ -269,6 +283,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	done := c.Operator.ShowProgress("")
 	c.unlist(ctx, before, after)
 	done()
+
 	var rows []loss.Rows
 	for _, table := range slices.Sorted(maps.Keys(c.ids)) {
 		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(c.ids[table]...)})
@@ -281,6 +296,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	if len(rows) == 0 {
 		return nil
 	}
+
 	q := namedRequest(rows...)
 	q.Halted, c.only = c.halted, q.Named
 	found, err := c.repair(ctx, q)

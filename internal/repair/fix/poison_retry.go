@@ -19,9 +19,11 @@ func (c *corrections) retryRow(ctx context.Context, halt *relay.HaltStatus) erro
 	if problem.TopicCanHelp(halt.PoisonReason) {
 		plan += "; " + repeatsOthers
 	}
+
 	if err := c.agree(ctx, "%s", plan); err != nil {
 		return err
 	}
+
 	if passed, err := c.retry(ctx, halt); err != nil || passed {
 		return err
 	}

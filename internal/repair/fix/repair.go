@@ -75,6 +75,7 @@ func (in *incident) repair(ctx context.Context, q verify.Request) (found finding
 		return found, err
 	}
 	defer r.Close()
+
 	if err := in.mark(ctx, r); err != nil {
 		return found, err
 	}
@@ -150,6 +151,7 @@ func (in *incident) publish(ctx context.Context, r Comparison, first []verify.Fi
 	if err := r.CheckRepair(); err != nil {
 		return nil, err
 	}
+
 	if in.problem.Code != problem.TopicStalled { // whose plan has these rows already
 		if err := in.agreeToRepair(ctx, r, first); err != nil {
 			return nil, err

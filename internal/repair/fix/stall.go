@@ -58,6 +58,7 @@ func (in *incident) fixStall(ctx context.Context) error {
 	corrected := count.Rows.In(poisonrows.Corrected)
 	in.only = outboxread.NewNamed(slices.Concat(corrected, deferred).ByTable()...)
 	left, err := in.repairStalled(ctx, corrected)
+
 	if err == nil && left.none() {
 		err = in.unlistStalled(ctx, before, count.Rows)
 	}
