@@ -88,7 +88,8 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	if err != nil {
 		return o, err
 	}
-	if j.ID == "" && st.Role != relay.RoleActive && st.Halt == nil && st.Ready {
+	isStandby := st.Role != relay.RoleActive && st.Halt == nil && st.Ready
+	if j.ID == "" && isStandby {
 		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active instance", j.Config.Name)
 	}
 	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }

@@ -47,7 +47,8 @@ func (t tableRows) addRecord(table, id string, rec *router.Record) {
 func (t tableRows) addFinding(f verify.Finding) error {
 	row := t.of(newRowID(f.Table, f.ID))
 	row.findings++
-	if row.findings == 1 || f.Status != verify.Delivered || f.Relayed && row.finding.Status == verify.Delivered {
+	provesLess := f.Status != verify.Delivered || f.Relayed && row.finding.Status == verify.Delivered
+	if row.findings == 1 || provesLess {
 		row.finding = f
 	}
 	if row.findings > 1 { // the record may be another row's

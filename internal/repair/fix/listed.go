@@ -116,10 +116,11 @@ func (in *incident) repairListed(ctx context.Context, l listing, n *rowlist.Noti
 	q.PastInserts = l.inserted
 	found, err := in.repair(ctx, q)
 	gone := found.totals.Rows < int64(len(n.IDs))
+	goneOrReused := gone || len(found.relayed) > 0
 	switch {
-	case err != nil, found.poison && !gone && len(found.relayed) == 0:
+	case err != nil, found.poison && !goneOrReused:
 		return found.doubt, err
-	case l.inserted && (gone || len(found.relayed) > 0) && !in.Config.Source.Polls():
+	case l.inserted && goneOrReused && !in.Config.Source.Polls():
 		relayed := found.relayed
 		q.From = verify.FromAuto // only the binlog has a deleted row
 		if found, err = in.repair(ctx, q); err != nil || !found.none() || found.readBinlogSince(n.Since) {

@@ -289,7 +289,8 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(c.ids[table]...)})
 		// A long list stores only a checksum of its later ids, so those rows can only be closed together.
 		n := after.Skipped.Of(table)
-		if n != nil && n.Unlisted > 0 && before.Skipped.Of(table) == nil && listsOnly(n, c.ids[table]) {
+		isNewLongList := n != nil && n.Unlisted > 0 && before.Skipped.Of(table) == nil
+		if isNewLongList && listsOnly(n, c.ids[table]) {
 			_ = c.dismiss(ctx, n.ID())
 		}
 	}
@@ -340,8 +341,9 @@ func (in *incident) awaitBacklog(ctx context.Context) error {
 		st := in.status
 		stored, err := gtid.ParseSet(st.Checkpoint.GTIDSet)
 		_, blocked := findProblem(st, func(p problem.Problem) bool { return p.Blocks })
+		storedAll := err == nil && committed != nil && stored.ContainsSet(committed)
 		switch {
-		case st.Halt != nil, err == nil && committed != nil && stored.ContainsSet(committed):
+		case st.Halt != nil, storedAll:
 			return nil
 		case !blocked && (!st.CaughtUp || st.Sink.InFlightRecords > 0):
 			idle = time.Time{}

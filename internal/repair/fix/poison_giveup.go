@@ -89,14 +89,17 @@ func (in *incident) unlistSkipped(ctx context.Context, before *relay.Status) err
 			return mayBeListed(err.Error())
 		}
 
-		switch n := c.Skipped.Of(halt.Table); {
-		case n == nil:
-		case n.IDs[id] > 0:
-			return in.dismissBy(ctx, n.RowID(id), deadline)
-		case n.Count() == 1 && (n.Unlisted == 1 || n.Key != nil) && !n.Since.Before(halt.Since): // it has no id
-			return in.dismissBy(ctx, n.ID(), deadline)
-		case (n.LastUnlisted == n.Last || n.Key != nil) && !lists(before, n.ID()):
-			return mayBeListed("fix cannot distinguish it from the other skipped rows")
+		if n := c.Skipped.Of(halt.Table); n != nil {
+			hasOneRowWithoutID := n.Count() == 1 && (n.Unlisted == 1 || n.Key != nil)
+			mayHideRow := n.LastUnlisted == n.Last || n.Key != nil
+			switch {
+			case n.IDs[id] > 0:
+				return in.dismissBy(ctx, n.RowID(id), deadline)
+			case hasOneRowWithoutID && !n.Since.Before(halt.Since):
+				return in.dismissBy(ctx, n.ID(), deadline)
+			case mayHideRow && !lists(before, n.ID()):
+				return mayBeListed("fix cannot distinguish it from the other skipped rows")
+			}
 		}
 
 		if !in.status.CaughtUp || in.status.Sink.InFlightRecords > 0 {

@@ -67,7 +67,8 @@ func (in *incident) look(ctx context.Context, q verify.Request) (finding, error)
 // repair publishes the rows of q that Kafka lacks, reads them back, and marks those that it has.
 func (in *incident) repair(ctx context.Context, q verify.Request) (found finding, err error) {
 	q.List, q.Marks = in.unsettled(), true
-	if q.Named != nil && (q.Loss == nil || !slices.ContainsFunc(q.Loss.Rows, func(r loss.Rows) bool { return r.Wide })) {
+	hasWideRange := q.Loss != nil && slices.ContainsFunc(q.Loss.Rows, func(r loss.Rows) bool { return r.Wide })
+	if q.Named != nil && !hasWideRange {
 		q.List = append(q.List, verify.Delivered)
 	}
 	r, rejected, err := in.publishAll(ctx, q)
@@ -113,8 +114,9 @@ func (in *incident) publishAll(ctx context.Context, q verify.Request) (last Comp
 		}
 		first, err := in.firstLacking(ctx, r)
 		if err == nil {
-			stays := len(first) == 0 || first[0].Table == sent.Table && first[0].ID == sent.ID
-			if r.Totals().Repairable == 0 || in.onlyCleans() || stays || rejected != nil || round == maxRounds {
+			nothingToPublish := r.Totals().Repairable == 0 || in.onlyCleans() || len(first) == 0
+			sameRowIsMissing := len(first) > 0 && first[0].Table == sent.Table && first[0].ID == sent.ID
+			if nothingToPublish || sameRowIsMissing || rejected != nil || round == maxRounds {
 				return r, rejected, nil
 			}
 			sent = first[0]

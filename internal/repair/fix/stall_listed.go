@@ -63,7 +63,7 @@ func (in *incident) skipTopic(ctx context.Context, before *checkpoint.Checkpoint
 		}
 
 		st := in.status
-		if st.Source.Connected && !st.CaughtUp && st.Halt == nil && st.Stall == nil {
+		if isCatchingUp := st.Source.Connected && !st.CaughtUp && st.Halt == nil && st.Stall == nil; isCatchingUp {
 			busy = time.Now()
 		}
 	}

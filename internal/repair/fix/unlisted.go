@@ -42,7 +42,8 @@ type search struct {
 // repairUnlisted publishes the skipped or changed rows whose ids are not stored.
 func (in *incident) repairUnlisted(ctx context.Context, n *rowlist.Notice) (doubt, error) {
 	skipped := in.problem.Code == problem.RowsSkipped
-	if !skipped && n.Trail.Sum == 0 || n.Table == "" {
+	changedWithoutChecksum := !skipped && n.Trail.Sum == 0
+	if changedWithoutChecksum || n.Table == "" {
 		return doubtOfUnlisted(n), nil
 	}
 
