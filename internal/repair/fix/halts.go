@@ -26,9 +26,10 @@ func (in *incident) fixHalt(ctx context.Context) error {
 	}
 
 	before := in.status
-	if err := in.giveUpHalt(ctx, before.Halt.Effect); err != nil {
+	if err := in.confirmAndSkipHalt(ctx, before.Halt.Effect); err != nil {
 		return err
 	}
+	in.result.GaveUp = true
 
 	return in.repairNewLoss(ctx, before)
 }
@@ -45,18 +46,11 @@ func (in *incident) checkHaltSkippable() error {
 	return nil
 }
 
-func (in *incident) giveUpHalt(ctx context.Context, plan string) error {
+func (in *incident) confirmAndSkipHalt(ctx context.Context, plan string) error {
 	if err := in.agree(ctx, "%s", plan); err != nil {
 		return err
 	}
-	if err := in.skipHalt(ctx); err != nil {
-		return err
-	}
-	in.result.GaveUp = true
-	if in.problem.Code == problem.PoisonRow {
-		in.noteDiscarded(1)
-	}
-	return nil
+	return in.skipHalt(ctx)
 }
 
 // settling is how long the relay may take to store what it has just done.
@@ -86,12 +80,8 @@ func (in *incident) fixRestore(ctx context.Context) error {
 
 // continueAndRepair skips the halt, and works on the possible loss that this records.
 func (in *incident) continueAndRepair(ctx context.Context, plan string) error {
-	if err := in.agree(ctx, "%s", plan); err != nil {
-		return err
-	}
-
 	before := in.status
-	if err := in.skipHalt(ctx); err != nil {
+	if err := in.confirmAndSkipHalt(ctx, plan); err != nil {
 		return err
 	}
 	restored := func(p problem.Problem) bool { return p.Code == problem.ServerRestored }

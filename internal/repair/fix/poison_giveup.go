@@ -44,9 +44,10 @@ func (c *corrections) giveUpRow(ctx context.Context) error {
 		return staysOpen("no rows were discarded, because the halt has changed",
 			c.statusStep("to see the current halt, run"))
 	}
-	if err := c.giveUpHalt(ctx, plan+c.repeatsInStall()); err != nil {
+	if err := c.confirmAndSkipHalt(ctx, plan+c.repeatsInStall()); err != nil {
 		return err
 	}
+	c.noteDiscarded(1)
 	if halt.ID != "" {
 		c.say("Discarded row %s of %s.", halt.ID, halt.Table)
 	}
