@@ -31,25 +31,20 @@ var ErrChanged = errors.New("the row has changed since it was counted")
 type Pass struct {
 	rows      Rows
 	indexes   map[Insert]int
-	oversized map[position]bool
+	oversized map[RowPosition]bool
 	read      Read
 
 	first    int       // the index of versions[0]
 	versions []Version // of the next rows
 }
 
-type position struct {
-	gtid   string
-	number int
-}
-
 // NewPass reads nothing yet.
 func NewPass(permit *Permit, read Read) *Pass {
-	p := &Pass{rows: permit.Rows, indexes: map[Insert]int{}, oversized: map[position]bool{}, read: read}
+	p := &Pass{rows: permit.Rows, indexes: map[Insert]int{}, oversized: map[RowPosition]bool{}, read: read}
 	for i, r := range permit.Rows {
 		p.indexes[r.Insert] = i
 		if r.Reason == TooLarge {
-			p.oversized[position{r.GTID, r.Number}] = true
+			p.oversized[RowPosition{r.GTID, r.Number}] = true
 		}
 	}
 	return p
@@ -57,7 +52,7 @@ func NewPass(permit *Permit, read Read) *Pass {
 
 // IsOversized reports whether a row of a transaction was counted as TooLarge. It allocates nothing.
 func (p *Pass) IsOversized(gtid []byte, number int) bool {
-	return p.oversized[position{string(gtid), number}]
+	return p.oversized[RowPosition{string(gtid), number}]
 }
 
 // Take returns the state in which the permit has an INSERT, or "" if the relay must halt at it. For a corrected row it

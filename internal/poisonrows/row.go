@@ -37,6 +37,12 @@ const (
 	Stalled  router.Reason = "stalled"   // it waits for its topic
 )
 
+// RowPosition locates a row in the binlog. It is comparable, so it can be the key of a map.
+type RowPosition struct {
+	GTID   string
+	Number int // of the row within its transaction
+}
+
 // Insert identifies a rejected row in the binlog.
 type Insert struct {
 	Name

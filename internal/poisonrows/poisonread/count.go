@@ -60,11 +60,8 @@ func (c *counter) run(
 		return nil, err
 	}
 
-	for rows := range slices.Chunk(c.count.Rows, poisonrows.BatchRows) {
-		classify := func(i int, version *outboxread.Row) error { return c.classify(ctx, &rows[i], version) }
-		if err := c.eachVersion(ctx, rows, classify); err != nil {
-			return nil, err
-		}
+	if err := c.classifyInBatches(ctx, c.count.Rows, c.classify); err != nil {
+		return nil, err
 	}
 	return c.count, nil
 }
@@ -147,7 +144,6 @@ func (c *counter) add(row *outboxread.Row, reason router.Reason) {
 
 // classify takes what a table has under the key of a counted row. After a TRUNCATE, that can be a newer row.
 func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *outboxread.Row) error {
-	row.Sum, row.Size = sumOf(version.Cells), version.Size
 	if c.newest[row.Name] != row.Insert {
 		return nil
 	}

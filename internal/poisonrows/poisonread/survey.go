@@ -13,14 +13,24 @@ import (
 // route it. The caller must still ask its schema and its topic, and rule out that its key was used again.
 func (r Reader) Survey(ctx context.Context, all poisonrows.Rows) error {
 	var rec router.Record
+	return r.classifyInBatches(ctx, all, func(_ context.Context, row *poisonrows.Row, version *outboxread.Row) error {
+		row.State = poisonrows.StillBad
+		if outcome, _ := r.Rules.Route(version, row.CommitMicros, &rec); outcome == router.Routed {
+			row.State = poisonrows.Corrected
+		}
+		return nil
+	})
+}
+
+// classifyInBatches reads the table's version of each row, stores its checksum and size in the row, and calls classify
+// to set the row's state. A row that its table does not have is left unchanged.
+func (r Reader) classifyInBatches(
+	ctx context.Context, all poisonrows.Rows, classify func(context.Context, *poisonrows.Row, *outboxread.Row) error,
+) error {
 	for rows := range slices.Chunk(all, poisonrows.BatchRows) {
 		err := r.eachVersion(ctx, rows, func(i int, version *outboxread.Row) error {
-			row := &rows[i]
-			row.State, row.Sum, row.Size = poisonrows.StillBad, sumOf(version.Cells), version.Size
-			if outcome, _ := r.Rules.Route(version, row.CommitMicros, &rec); outcome == router.Routed {
-				row.State = poisonrows.Corrected
-			}
-			return nil
+			rows[i].Sum, rows[i].Size = sumOf(version.Cells), version.Size
+			return classify(ctx, &rows[i], version)
 		})
 		if err != nil {
 			return err

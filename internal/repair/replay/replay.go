@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/internal/kafka/recordsize"
 	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/poisonrows/poisonread"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/readback/outboxread"
@@ -106,7 +107,8 @@ func (r *Result) leaveOut(warning string) {
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	q.Rate = 0
 	r.standIns = &standIns{
-		reader: poisonread.Reader{Rules: r.Rows, Server: r.Rows, IDHeaders: r.IDHeaders}, indexes: map[position]int{},
+		reader:  poisonread.Reader{Rules: r.Rows, Server: r.Rows, IDHeaders: r.IDHeaders},
+		indexes: map[poisonrows.RowPosition]int{},
 	}
 	plan, err := r.count(ctx, q)
 	if err == nil && len(r.standIns.rows) > 0 {

@@ -18,17 +18,14 @@ import (
 type standIns struct {
 	reader   poisonread.Reader
 	rows     poisonrows.Rows
-	indexes  map[position]int // in rows
+	indexes  map[poisonrows.RowPosition]int // in rows
 	surveyed bool
 	pass     *poisonrows.Pass // once they are surveyed
 }
 
-type position struct {
-	gtid   string
-	number int
+func positionOf(row *outboxread.Row) poisonrows.RowPosition {
+	return poisonrows.RowPosition{GTID: string(row.Position), Number: row.Number}
 }
-
-func positionOf(row *outboxread.Row) position { return position{string(row.Position), row.Number} }
 
 // nameNow follows the renames of a row's table.
 func (s *standIns) nameNow(row *outboxread.Row) poisonrows.Name {
@@ -44,7 +41,7 @@ func (s *standIns) add(row *outboxread.Row) {
 		return
 	}
 
-	insert := poisonrows.Insert{Name: name, GTID: at.gtid, Number: at.number, CommitMicros: row.Micros}
+	insert := poisonrows.Insert{Name: name, GTID: at.GTID, Number: at.Number, CommitMicros: row.Micros}
 	s.indexes[at] = len(s.rows)
 	s.rows = append(s.rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
 }
