@@ -31,7 +31,8 @@ func (q *Queue) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.R
 
 	pass := q.NewPass(s, plan)
 	err = pass.Run(ctx, kafka.Reading{All: true})
-	if err == nil && q.o.ParksKeys && !plan.DryRun && q.ReachedEnd() {
+	releasesKeys := q.o.ParksKeys && !plan.DryRun
+	if err == nil && releasesKeys && q.ReachedEnd() {
 		err = q.catchUp(ctx, pass)
 	}
 

@@ -115,9 +115,10 @@ type candidate struct {
 }
 
 func (c candidate) fits(l letter) bool {
-	return (c.timestamp == l.timestamp || c.timestamp < 0 || l.timestamp < 0) &&
-		!slices.ContainsFunc(c.headers, l.headers.lacks) &&
-		!slices.ContainsFunc(l.names, func(name string) bool { return !slices.Contains(c.names, name) })
+	timestampFits := c.timestamp == l.timestamp || c.timestamp < 0 || l.timestamp < 0
+	isUnexpected := func(name string) bool { return !slices.Contains(c.names, name) }
+	return timestampFits && !slices.ContainsFunc(c.headers, l.headers.lacks) &&
+		!slices.ContainsFunc(l.names, isUnexpected)
 }
 
 // letters are the dead letters that have a complete record, in order.
@@ -184,8 +185,9 @@ func pair(equal []letter, rows []candidate, matched map[string]bool) (proven []a
 	for _, group := range groups {
 		var own []letter
 		for _, l := range equal {
-			spent := l.spent || l.anonymous && (!l.fresh || matched[l.position])
-			if l.published && !spent && group[0].fits(l) {
+			mayBeOfEarlierRow := l.anonymous && (!l.fresh || matched[l.position])
+			isAvailable := l.published && !l.spent && !mayBeOfEarlierRow
+			if isAvailable && group[0].fits(l) {
 				own = append(own, l)
 			}
 		}
@@ -324,7 +326,8 @@ func (r *rerouter) fingerprints(ctx context.Context, row *afterpublish.FailedRow
 	}
 	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
 	bad, _ := errors.AsType[*router.Poison](problem)
-	if outcome != router.Routed && (bad == nil || bad.Reason != router.ReasonMissingColumn) {
+	columnIsMissing := bad != nil && bad.Reason == router.ReasonMissingColumn
+	if outcome != router.Routed && !columnIsMissing {
 		return nil, nil
 	}
 	if bad != nil && r.rec.Value == nil { // not a tombstone: the value needs such a column
