@@ -40,6 +40,7 @@ type selector struct {
 
 func newSelector(q Request, polls bool) (*selector, error) {
 	s := &selector{Request: q, polls: polls, result: Result{From: "binlog", Topics: map[string]int64{}}}
+	suitsBinlog := q.Where == "" && !q.Since.IsZero() && !polls
 	switch {
 	case q.From == FromBinlog && polls:
 		return nil, errors.New("poll mode does not read the binlog; add --set source.mode=binlog, or leave out --from")
@@ -48,7 +49,7 @@ func newSelector(q Request, polls bool) (*selector, error) {
 		if s.IDColumn, s.ID, ok = outboxread.Equality(q.Where); !ok {
 			return nil, errors.New(`--from binlog needs a --where of the form "column = 'value'"`)
 		}
-	case q.From == FromTable, q.From == FromAuto && (q.Where != "" || q.Since.IsZero() || polls):
+	case q.From == FromTable, q.From == FromAuto && !suitsBinlog:
 		s.result.From = "table"
 	}
 	return s, nil
@@ -176,7 +177,8 @@ func (s *selector) wayToDeleted() string {
 
 // inRange reports whether a row of a table is certain to be in the time range.
 func (s *selector) inRange(t *outboxread.Table, row *outboxread.Row) bool {
-	if s.polls && row.Doubt == outboxread.Undated && row.State != outboxread.Published && t.MarksTimeIn(s.TimeColumn) {
+	isUndatedAndUnpublished := row.Doubt == outboxread.Undated && row.State != outboxread.Published
+	if s.polls && isUndatedAndUnpublished && t.MarksTimeIn(s.TimeColumn) {
 		return false // polling has not published it, so it is in no range
 	}
 	s.doubts[row.Doubt]++
