@@ -74,7 +74,8 @@ func ReadPermit(r io.Reader) (*Permit, error) {
 	}
 
 	known := len(p.Rows.In(Corrected, Sent, StillBad, Gone))
-	if p.Through == nil || known == 0 || known < len(p.Rows) || known > MaxRows {
+	rowsAreValid := known == len(p.Rows) && known > 0 && known <= MaxRows
+	if p.Through == nil || !rowsAreValid {
 		return nil, fmt.Errorf("the permit needs a position, and 1 to %d rows with known states", MaxRows)
 	}
 	return &p, nil
