@@ -59,7 +59,8 @@ func (p *Progress) Classify(message kafka.Letter) *Entry {
 
 	at := p.places[message.Partition]
 	e.State = at.stateOf(itemOf(e))
-	e.Parks = p.o.ParksKeys && e.order != orderKey{} && e.State.Waits() && message.Offset >= at.offset
+	keyCanBeParked := p.o.ParksKeys && e.order != orderKey{}
+	e.Parks = keyCanBeParked && e.State.Waits() && message.Offset >= at.offset
 	return e
 }
 
