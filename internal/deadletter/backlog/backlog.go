@@ -193,14 +193,16 @@ func (b *Backlog) Run(ctx context.Context, soon, interval time.Duration) {
 			b.Logger.Warn("cannot count the waiting dead letters; retrying", "err", err.Error())
 		}
 		failing = err != nil
-		if tallies != nil && !failing {
+		countedAll := tallies != nil && !failing
+		if countedAll {
 			b.counted.Store(true)
 		}
 		// A dead letter is added before Kafka has it. Without one, it may have been redriven already.
-		if count > 0 || tallies != nil && err == nil && started.Sub(time.Unix(0, added)) > interval {
+		if count > 0 || countedAll && started.Sub(time.Unix(0, added)) > interval {
 			b.added.CompareAndSwap(added, 0)
 		}
-		if wait = interval; count > 0 || b.added.Load() != 0 || !b.Counted() || b.denied.Load() {
+		mayHavePending := count > 0 || b.added.Load() != 0 || !b.Counted()
+		if wait = interval; mayHavePending || b.denied.Load() {
 			wait = soon
 		}
 		if first { // it has read whole topics, so its duration says nothing of the next
