@@ -72,10 +72,11 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	// A row whose time is in an eastern zone looks newer than the oldest record, even if its own has expired.
 	cut := e.committed == 0 && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.start > 0 })
 	e.joined |= when(explained, status != Missing || cut)
+	maybeExpiredButRepairable := status != Missing && !t.Compacted && !e.shape.has(poison)
 	switch {
-	case status != Missing && !t.Compacted && !e.shape.has(poison) && j.insists():
+	case maybeExpiredButRepairable && j.insists():
 		return Missing, "the row is not in Kafka; Kafka has deleted old records, so the row's record may have expired"
-	case status != Missing && !t.Compacted && !e.shape.has(poison) && slices.ContainsFunc(j.losses, bounded):
+	case maybeExpiredButRepairable && slices.ContainsFunc(j.losses, bounded):
 		return Missing, "the row is part of a possible loss; Kafka has deleted old records, " +
 			"so the row's record may also have expired"
 	case status != Missing && j.tables.nearLoss(e):

@@ -79,7 +79,8 @@ func (e *entry) stream() recordFacts {
 
 // compareAge is positive if a was written after b, negative if before, and 0 if that is not known.
 func (j *joiner) compareAge(a, b *entry) int {
-	if a.timing.has(ordered) && a.stream() == b.stream() && (a.table == b.table || a.stream() == ofBinlogRow) {
+	readInOneSequence := a.stream() == b.stream() && (a.table == b.table || a.stream() == ofBinlogRow)
+	if a.timing.has(ordered) && readInOneSequence {
 		if a.stream() == ofTableRow && a.serial == 0 && a.millis != 0 && a.millis == b.millis {
 			return 0 // a table in order of time breaks ties by its key, which may be random
 		}

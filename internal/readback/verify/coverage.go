@@ -83,8 +83,9 @@ func (src *rowSource) checkReach(ctx context.Context) error {
 		if l.Reason == loss.BinlogReset { // it has whole seconds, and the reset may have taken rows of its first one
 			begin = begin.Add(time.Second)
 		}
-		unread := l.Reason == loss.Purged && !archived || src.unreadable || src.binlogBegin.IsZero() ||
-			l.From.Before(begin) && q.Since.Before(begin)
+		purged := l.Reason == loss.Purged && !archived
+		precedesBinlog := l.From.Before(begin) && q.Since.Before(begin)
+		unread := purged || precedesBinlog || src.unreadable || src.binlogBegin.IsZero()
 		switch tables := src.withoutRule(l); {
 		case l.ID == "": // only the request has it
 		case src.named: // checkNamed notices those that were out of reach
@@ -125,8 +126,9 @@ func (src *rowSource) checkReach(ctx context.Context) error {
 // checkHistory notes that the binlog is too short if a record is older than it. A restored server has purged nothing.
 func (src *rowSource) checkHistory(row *entry, recordMillis int64) {
 	since, begin := src.request.Since, src.binlogBegin
-	if row.kind == kindTableRow && !row.joined.has(logged) && recordMillis > 0 && recordMillis < begin.UnixMilli() &&
-		!since.IsZero() && since.Before(begin) && !src.tables.list[row.table].ruleSetsTime {
+	onlyInTable := row.kind == kindTableRow && !row.joined.has(logged)
+	predatesBinlog := onlyInTable && recordMillis > 0 && recordMillis < begin.UnixMilli()
+	if predatesBinlog && !since.IsZero() && since.Before(begin) && !src.tables.list[row.table].ruleSetsTime {
 		src.binlogTooShort()
 	}
 }

@@ -101,16 +101,17 @@ func (v *Verifier) exceedsLimit(rec *router.Record, t *topic) bool {
 
 // isEarlierForm reports whether a record with a row's id differs only as forgotten rules or a migration explain.
 func (j *joiner) isEarlierForm(e, record *entry) bool {
-	sameValue := record.value == e.value
+	sameKey, sameValue := record.key == e.key, record.value == e.value
 	switch {
 	case j.tables.mayBeLost(e, false):
 		return false
-	case e.rulesUnknown() && (sameValue && record.key == e.key || j.window != nil):
+	case e.rulesUnknown() && (sameValue && sameKey || j.window != nil):
 		return true
-	case !sameValue && record.key == e.key:
+	case !sameValue && sameKey:
 		j.report.valuesDiffer = j.report.valuesDiffer || !e.loose.has(looseValue) && e.schema == 0
 		return j.builder.normalizes && record.normalized != 0 && record.normalized == e.normalized
 	}
 	polled := j.window != nil && j.polls() && e.loose.has(looseValue) && e.ids.has(uniqueID)
-	return sameValue && record.key != e.key && e.kind == kindTableRow && (polled || e.shape.has(emptyKey))
+	keyMayHaveChanged := e.kind == kindTableRow && (polled || e.shape.has(emptyKey))
+	return sameValue && !sameKey && keyMayHaveChanged
 }

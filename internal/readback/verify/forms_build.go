@@ -131,8 +131,8 @@ func (b *formBuilder) looseParts(row *outboxread.Row, d *form) looseFacts {
 	}
 	// Polling accepts a condition on the status only if marking cannot change its result.
 	lasting := b.polls() && row.StatusColumn != "" && bad.Column == row.StatusColumn
-	routing := strings.HasPrefix(bad.Field, "when") && !lasting || d.stable.Topic != d.rec.Topic ||
-		!bytes.Equal(d.stable.Key, d.rec.Key)
+	ruleMayDiffer := strings.HasPrefix(bad.Field, "when") && !lasting
+	routing := ruleMayDiffer || d.stable.Topic != d.rec.Topic || !bytes.Equal(d.stable.Key, d.rec.Key)
 	value := d.stable.Value == nil || d.rec.Value != nil && !bytes.Equal(d.stable.Value, d.rec.Value)
 	return looseHeaders | when(looseRoute, routing) | when(looseValue, value)
 }

@@ -152,12 +152,13 @@ func (j *joiner) joinContents() error {
 }
 
 func (j *joiner) matchContent(g *group, e *entry) error {
+	completesPair := g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half
 	switch {
 	case e.shape.has(ignored) && e.shape.has(earlierRules):
 		return j.settle(e, Ignored, `no rule matched the row at the time, and "otherwise" was set to ignore`)
 	case e.shape.has(ignored):
 		return j.settle(e, Ignored, `no rule matches the row, and "otherwise" is set to ignore`)
-	case g.unpaired != 0 && e.origin == g.unpaired && e.kind != g.half && e.ids.has(hasID) && !e.joined.has(logged):
+	case completesPair && e.ids.has(hasID) && !e.joined.has(logged):
 		g.unpaired = 0 // only its primary key has changed
 		return nil
 	case !j.useRecord(g, e):

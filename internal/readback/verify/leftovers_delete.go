@@ -27,6 +27,7 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 	marking, lossesErr := run.withLosses(ctx)
 	rows := afterpublish.NewDeleter(marking, run.Rows.FoldCase, evidence, run.began)
 	defer rows.Close()
+
 	var d description
 	var tried int64
 	err := run.source.eachLeftover(ctx, func(row *outboxread.Row) error {
@@ -34,12 +35,15 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 		if err := run.builder.describe(ctx, row, &d); err != nil {
 			return err
 		}
+
 		table := run.Rows.TableOf(row)
 		id := rowHash(run.tables.numberOf(table), row.ID)
 		found := func(f form) bool { return r.leftovers.deletable.take(combine(id, f.content)) }
-		if !found(d.form) && !slices.ContainsFunc(d.others, found) {
+		isDeletableAndUnchanged := found(d.form) || slices.ContainsFunc(d.others, found)
+		if !isDeletableAndUnchanged {
 			return nil
 		}
+
 		tried++
 		if rows.Add(ctx, table, &row.Row) < markBatch {
 			return nil
@@ -49,6 +53,7 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 	if err == nil {
 		err = rows.Delete(ctx)
 	}
+
 	if left := &r.leftovers.left; err == nil && tried > rows.Deleted() {
 		left.Rows += tried - rows.Deleted()
 		left.First = cmp.Or(left.First, "a row that MySQL refuses to delete")

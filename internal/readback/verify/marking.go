@@ -5,10 +5,8 @@ import (
 	"hash/maphash"
 	"slices"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/readback/outboxread"
-	"outbox-relay/internal/table/outbox"
 )
 
 // markBatch is how many rows wait in memory to be marked.
@@ -77,9 +75,9 @@ func (j *joiner) noteUnmarked(e *entry, status Status) {
 	if !e.state.has(markable) {
 		return
 	}
-	policy, _ := j.Marking.Rules.PolicyOf(binlog.TableName(j.tables.list[e.table].parsed), j.Rows.FoldCase)
+	atLimit := len(u.delivered.list)+len(u.anonymous.list) >= maxRepair
 	switch hash := rowHash(e.table, e.id); {
-	case policy.Action != outbox.Mark, len(u.delivered.list)+len(u.anonymous.list) >= maxRepair && status == Delivered:
+	case !j.tables.marksRows(e), atLimit && status == Delivered:
 	case status != Delivered:
 		u.others.add(hash)
 	case e.ids.has(hasID):
@@ -112,7 +110,10 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 		}
 		table := run.Rows.TableOf(row)
 		hash := rowHash(run.tables.numberOf(table), row.ID)
-		if _, doubted := u.others.find(hash); doubted || !u.delivered.take(hash) && (u.short || !u.anonymous.take(hash)) {
+		if _, idHasUndeliveredRow := u.others.find(hash); idHasUndeliveredRow {
+			return nil
+		}
+		if delivered := u.delivered.take(hash) || !u.short && u.anonymous.take(hash); !delivered {
 			return nil
 		}
 		rows.Add(ctx, table, &row.Row)

@@ -37,8 +37,8 @@ func (j *joiner) isOfFormerRelay(e, record *entry) bool {
 		return true
 	}
 	// A trace only follows the record, so it asks for less.
-	return j.request.ID != "" && e.mayPrecedeStart() && (foreign || e.era != rulehistory.AroundStart) &&
-		(sameKey || sameValue)
+	precedesRelay := e.mayPrecedeStart() && (foreign || e.era != rulehistory.AroundStart)
+	return j.request.ID != "" && precedesRelay && (sameKey || sameValue)
 }
 
 // mayBeAnonymous reports whether a row may be from before the relay, and have a record that its id does not find.

@@ -92,7 +92,8 @@ func (p *pairing) mergePast(insert *entry) {
 		row.history |= insert.history & skippedByHand
 	}
 	migrated := row.columns != insert.columns || row.shape.has(emptyKey) && !insert.shape.has(emptyKey)
-	if row.history.has(unbuilt) || migrated && row.value == insert.value && row.content != insert.content {
+	onlyValueIsEqual := row.value == insert.value && row.content != insert.content
+	if row.history.has(unbuilt) || migrated && onlyValueIsEqual {
 		row.forms = append(appendForm(row.forms, insert), insert.forms...)
 		row.history &^= unbuilt
 		p.past.varied = true

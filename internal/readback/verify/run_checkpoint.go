@@ -87,7 +87,8 @@ func (r *run) assumePolling(ctx context.Context) error {
 
 // loadCheckpoint returns nil if there is none to read, or no need for it.
 func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
-	if r.Rows.Binlog == nil || r.request.Debezium || r.ledger.rows == 0 && (!r.readsBinlog() || r.request.ID != "") {
+	nothingToCheck := r.ledger.rows == 0 && (!r.readsBinlog() || r.request.ID != "")
+	if r.Rows.Binlog == nil || r.request.Debezium || nothingToCheck {
 		return nil
 	}
 	if r.polled != nil {

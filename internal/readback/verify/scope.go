@@ -108,7 +108,8 @@ func (j *joiner) outsideLoss(e *entry) bool {
 	}
 	// The binlog has the rows of such a loss, apart from any that bypassed it. Those lack a mark, or have its time.
 	written := time.UnixMilli(e.written)
-	bypassed := e.state.has(unmarked) && j.tables.marksRows(e) || !written.Before(l.From) && !written.After(l.To)
+	writtenDuringLoss := !written.Before(l.From) && !written.After(l.To)
+	bypassed := e.state.has(unmarked) && j.tables.marksRows(e) || writtenDuringLoss
 	return unaudited && j.source.hasWholeBinlog() && !bypassed
 }
 

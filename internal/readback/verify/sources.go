@@ -52,8 +52,8 @@ func (o *origins) ofOtherSource(rec *router.Record) bool {
 	if text := transactionOf(rec); !bytes.Equal(text, o.last) {
 		g, err := gtid.Parse(string(text))
 		o.last = append(o.last[:0], text...)
-		o.foreign = err == nil && g.UUID.Kind() != gtid.KindFile && !o.own.Contains(g) &&
-			(o.others == nil || o.others[g.UUID])
+		isGTID := err == nil && g.UUID.Kind() != gtid.KindFile
+		o.foreign = isGTID && !o.own.Contains(g) && (o.others == nil || o.others[g.UUID])
 	}
 	return o.foreign
 }
