@@ -58,7 +58,8 @@ func (a *Auditor) dismissedPeriod(from, to time.Time) bool {
 func (a *Auditor) dismiss(from time.Time) {
 	a.update(func() {
 		now := time.Now()
-		if a.undismissed(a.state.Unknown, now).Rows == 0 && a.state.Unknown.From.Before(from) && a.state.Unknown.Rows > 0 {
+		isAlreadyHidden := a.state.Unknown.Rows > 0 && a.undismissed(a.state.Unknown, now).Rows == 0
+		if isAlreadyHidden && a.state.Unknown.From.Before(from) {
 			from = a.state.Unknown.From // an earlier dismissal still holds
 		}
 		a.dismissed.Store(&dismissal{from, now})

@@ -128,15 +128,16 @@ func (p *pass) chooseGoal(ctx context.Context) error {
 // isOutdated reports whether a goal is of other tables or another binlog than the present ones, which p has chosen.
 func (p *pass) isOutdated(g goal) bool {
 	otherKey := func(w *walk) bool { return !w.continues(g.Ends[w.table.Name.String()]) }
+	tablesChanged := len(g.Ends) != len(p.walks) || slices.ContainsFunc(p.walks, otherKey) || len(p.appeared) > 0
 	switch {
-	case len(g.Ends) != len(p.walks), slices.ContainsFunc(p.walks, otherKey), len(p.appeared) > 0,
-		p.noteHistory().After(g.Through):
+	case tablesChanged, p.noteHistory().After(g.Through):
 		return true
 	case p.position == nil:
 		return g.Position != nil
+	case g.Position == nil, g.Executed == nil, p.last.Position == nil:
+		return true
 	}
-	return g.Position == nil || g.Executed == nil || p.last.Position == nil ||
-		!g.Position.ContainsSet(p.last.Position) || !p.executed.ContainsSet(g.Executed)
+	return !g.Position.ContainsSet(p.last.Position) || !p.executed.ContainsSet(g.Executed)
 }
 
 // dropGoals forgets the goals up to that of the pass. The caller holds mu.

@@ -45,7 +45,9 @@ func (p *pass) followRename(ctx context.Context, w *walk) error {
 	for name, c := range p.last.Cursors {
 		after, _ := strconv.ParseUint(c.After, 10, 64)
 		reached, last := w.bounds()
-		if c.Stamp == "" || c.Key != w.key || !w.continues(*c) || after <= reached || after > last || p.exists(name) {
+		hasSameKeys := c.Key == w.key && w.continues(*c)
+		isInUnreadRange := reached < after && after <= last
+		if c.Stamp == "" || !hasSameKeys || !isInUnreadRange || p.exists(name) {
 			continue
 		}
 		stamp, err := w.stampAt(ctx, p.conn, c.After)

@@ -223,6 +223,7 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 		delete(j.later, id)
 	}
 	later := f.Unlogged && j.later[id] // the next pass reads the row again, to compare it with its INSERT
+	isPending := later || f.Status == verify.InFlight
 	switch {
 	case j.skipped[id], j.isDelivered(id):
 		return nil
@@ -230,7 +231,7 @@ func (j *judgement) classify(f verify.Finding, skipsAreCut bool) error {
 		o.checked--
 		o.failed[f.Table] = addFailed(o.failed[f.Table], f.Serial)
 		return nil
-	case (later || f.Status == verify.InFlight) && f.Serial > 0 && len(o.pending[f.Table]) < maxHoles:
+	case isPending && f.Serial > 0 && len(o.pending[f.Table]) < maxHoles:
 		o.checked--
 		o.pending[f.Table] = addPending(o.pending[f.Table], f.Serial)
 		return nil
@@ -287,7 +288,7 @@ func (j *judgement) namedAsUpdated(f verify.Finding) bool {
 	if notice == nil || notice.Table != f.Table {
 		return false
 	}
-	key, values := newNaming(f.Table, j.keys).split(f.ID)
+	key, values := splitCompositeID(f.ID, extraKeyColumnsOf(f.Table, j.keys))
 	return slices.Equal(key, notice.Key) && notice.IDs[loss.ID(values...)] > 0
 }
 
@@ -300,7 +301,8 @@ func (o *outcome) addMissing(f verify.Finding) {
 			why = "different in Kafka: " + f.Detail
 		}
 		i = len(o.byTable)
-		o.byTable = append(o.byTable, tableLoss{table: f.Table, why: why, naming: newNaming(f.Table, o.keys)})
+		collector := newNaming(f.Table, extraKeyColumnsOf(f.Table, o.keys))
+		o.byTable = append(o.byTable, tableLoss{table: f.Table, why: why, naming: collector})
 	}
 	t := &o.byTable[i]
 	t.rows++

@@ -2,12 +2,9 @@ package audit
 
 import (
 	"slices"
-	"strings"
 
-	"outbox-relay/binlog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
-	"outbox-relay/router"
 )
 
 // namingBatch is how many ids are gathered before they are compacted.
@@ -21,36 +18,18 @@ type naming struct {
 	ids    []string
 }
 
-func newNaming(table string, keys map[binlog.TableName]walkKey) *naming {
-	n := &naming{batch: loss.Rows{Table: table}}
-	for name, key := range keys {
-		if router.TableName(name).String() == table {
-			n.others = key.others
-		}
-	}
-	return n
+func newNaming(table string, others []string) *naming {
+	return &naming{others: others, batch: loss.Rows{Table: table}}
 }
 
 func (n *naming) add(f verify.Finding) {
-	key, values := n.split(f.ID)
+	key, values := splitCompositeID(f.ID, n.others)
 	if len(n.ids) == namingBatch || !slices.Equal(key, n.batch.Key) {
 		n.flush()
 	}
 	n.batch.Key = key
 	n.batch.Undated = n.batch.Undated || f.Written.Unix() <= 0
 	n.ids = append(n.ids, loss.ID(values...))
-}
-
-// split returns the columns and values of an id that pass.keyed has built.
-func (n *naming) split(id string) (key, values []string) {
-	if len(n.others) == 0 {
-		return nil, []string{id}
-	}
-	if first, rest, hasID := strings.Cut(id, keySeparator); hasID {
-		key, values = []string{"id"}, []string{first}
-		id = rest
-	}
-	return append(key, n.others...), append(values, strings.SplitN(id, valueSeparator, len(n.others))...)
 }
 
 func (n *naming) flush() {

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"outbox-relay/binlog"
@@ -29,8 +27,6 @@ const (
 	// keysMemory is how long the audit relies on the indexes that it has looked up.
 	keysMemory   = 10 * time.Minute
 	visibleDelay = 100 * time.Millisecond
-	// In the result of keyed, keySeparator follows the id, and valueSeparator is between the other values.
-	keySeparator, valueSeparator = "\x00", "\x1f"
 	// columnsTimeout is how long noteColumns may hold a pass up.
 	columnsTimeout = 15 * time.Second
 )
@@ -68,46 +64,6 @@ type pass struct {
 	unbuilt map[rowID]error   // rows whose schema cannot be loaded, which is harmless only if they were skipped
 	failed  map[string][]hole // such rows of polled tables, by table
 	doubts  doubts
-}
-
-type rowID struct{ table, id string }
-
-// keyed returns a row with the rest of its table's key in its id, because an id column may be absent or repeat. That
-// pairs the row with its INSERT even after an update.
-func (p *pass) keyed(row *outboxread.Row) *outboxread.Row {
-	names := p.keys[p.rows.TableOf(row)].others
-	if len(names) == 0 {
-		return row
-	}
-	named := *row
-	named.ID, named.KeyAsID = nil, false
-	if row.Column("id") >= 0 {
-		named.ID = slices.Concat(row.ID, []byte(keySeparator))
-	}
-	for _, name := range names {
-		named.ID = append(row.AppendText(named.ID, row.Column(name)), valueSeparator...)
-	}
-	named.ID = named.ID[:len(named.ID)-1]
-	return &named
-}
-
-// shownID returns the id of a row without what keyed has added to it.
-func shownID(f verify.Finding) string {
-	id, _, _ := strings.Cut(f.ID, keySeparator)
-	return fmt.Sprintf("%.64s", strings.ReplaceAll(id, valueSeparator, ","))
-}
-
-func (p *pass) idOf(row *outboxread.Row) rowID {
-	row = p.keyed(row)
-	table := router.TableName(p.rows.TableOf(row))
-	if len(row.ID) == 0 {
-		return rowID{table.String(), positionOf(row)}
-	}
-	return rowID{table.String(), string(row.ID)}
-}
-
-func positionOf(row *outboxread.Row) string {
-	return string(row.Position) + "#" + strconv.Itoa(row.Number)
 }
 
 func (a *Auditor) pass(tailCtx context.Context) (err error) {
@@ -317,8 +273,8 @@ func (p *pass) add(row *outboxread.Row) error {
 	name := p.rows.TableOf(row)
 	// Nothing shows what was published of a polled row that was updated. But if the ids may have begun again, a record
 	// with another value may be that of an earlier row.
-	maybeUpdated := (p.rows.Binlog == nil || p.last.Switched || p.isReturned(row)) &&
-		(len(p.appeared) == 0 || !p.appeared[router.TableName(name).String()])
+	mayHaveNoInsert := p.rows.Binlog == nil || p.last.Switched || p.isReturned(row)
+	maybeUpdated := mayHaveNoInsert && (len(p.appeared) == 0 || !p.appeared[router.TableName(name).String()])
 	if p.rows.Binlog != nil {
 		p.notePair(row)
 	}

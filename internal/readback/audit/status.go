@@ -45,8 +45,8 @@ func (a *Auditor) Status() relay.AuditStatus {
 	unread := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
 	read := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered || t.BinlogOnly })
 	st.Tables = slices.Concat(blind, unread, read)[:min(len(tables), maxShownTables)]
-	st.Clean = s.Passes > 0 && len(tables) > 0 && len(blind) == 0 && st.Unknown == 0 && len(holds) == 0 &&
-		a.failing.Len() == 0
+	coversAllTables := len(tables) > 0 && len(blind) == 0 && a.failing.Len() == 0
+	st.Clean = s.Passes > 0 && coversAllTables && st.Unknown == 0 && len(holds) == 0
 	st.Verified = st.Clean && len(unread) == 0
 	st.Summary = summary(&st, st.Verified, len(blind), len(unread), now, !st.Through.IsZero() || st.Missing > 0)
 	st.Qualified = summary(&st, false, len(blind), len(unread), now, st.Missing > 0)
