@@ -105,13 +105,14 @@ func (r *Reader) advance(
 
 		at := time.UnixMicro(tx.CommitMicros)
 		begun := !at.Before(s.Since) || at.Equal(s.Since.Truncate(time.Second)) // some servers log whole seconds
-		if tx.HasRows && begun && (s.Until.IsZero() || at.Before(s.Until)) {
+		ended := !s.Until.IsZero() && !at.Before(s.Until)
+		if tx.HasRows && begun && !ended {
 			if err := r.visitRows(tx, &s, &row, visit); err != nil {
 				return err
 			}
 		}
 		// A prepared XA transaction stays out of the ranges, so they alone may never reach the end.
-		if tx.CaughtUp || !s.Until.IsZero() && at.Sub(s.Until) > clockSlack {
+		if tx.CaughtUp || ended && at.Sub(s.Until) > clockSlack {
 			break
 		}
 		for _, passed := range tx.Ranges {

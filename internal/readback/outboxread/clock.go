@@ -175,13 +175,17 @@ func (c *timeColumn) condition(s *Selection) string {
 
 // doubt classifies a row that meets the condition. c may be nil.
 func (c *timeColumn) doubt(micros int64) Doubt {
-	switch {
-	case micros == 0:
+	if micros == 0 {
 		return Undated
-	case micros < c.from && !c.backdated && (c.local || c.shifted) && c.from-micros <= zoneSpan.Microseconds(),
-		c.local && micros >= c.to:
+	}
+
+	isBefore := micros < c.from
+	isShortlyBefore := isBefore && c.from-micros <= zoneSpan.Microseconds()
+	zoneMayDiffer := c.local || c.shifted
+	switch {
+	case isShortlyBefore && zoneMayDiffer && !c.backdated, c.local && micros >= c.to:
 		return OtherZone
-	case micros < c.from && (c.backdated || c.reached):
+	case isBefore && (c.backdated || c.reached):
 		return Backdated
 	}
 	return Certain
@@ -189,9 +193,11 @@ func (c *timeColumn) doubt(micros int64) Doubt {
 
 // excludes reports whether a time is outside the range, beyond all doubt. c may be nil.
 func (c *timeColumn) excludes(micros int64) bool {
-	doubt := c.doubt(micros)
-	return doubt == Certain && (micros < c.from || micros >= c.to) ||
-		doubt == OtherZone && micros-zoneSpan.Microseconds() >= c.to
+	match := c.doubt(micros)
+	if match == Certain {
+		return micros < c.from || micros >= c.to
+	}
+	return match == OtherZone && micros-zoneSpan.Microseconds() >= c.to
 }
 
 // dating describes c, which may be nil.

@@ -97,8 +97,10 @@ func (t *namedRows) has(row *Row) bool {
 		binary = binary && field.isBinary(row.Table.Columns)
 	}
 	id := loss.ID(values...)
-	return t.IDs.Has(id) || binary && t.digits[hexDigits(id)] ||
-		row.FromBinlog && t.IDs.Has(loss.ID(string(row.Position)+"#"+strconv.Itoa(row.Number)))
+	if t.IDs.Has(id) || binary && t.digits[hexDigits(id)] {
+		return true
+	}
+	return row.FromBinlog && t.IDs.Has(loss.ID(string(row.Position)+"#"+strconv.Itoa(row.Number)))
 }
 
 // key returns the arguments for findIDField.

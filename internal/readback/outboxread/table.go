@@ -153,7 +153,8 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		}
 	}
 	s.plan = s.plan.InPartition(how.Partition)
-	s.widens = how.Backdated && counts && s.orderBy == "" && !s.selection.Since.IsZero() && s.selection.ID == ""
+	inAutoIncrementOrder := counts && s.orderBy == ""
+	s.widens = how.Backdated && inAutoIncrementOrder && !s.selection.Since.IsZero() && s.selection.ID == ""
 	s.row.Ordered, s.id = counts || polledByNumber || s.orderBy != "", idColumn(columns, "")
 	s.row.AssumedZone = s.time != nil && s.time.local
 	s.row.KeyAsID = s.id < 0
