@@ -152,7 +152,9 @@ func (g group) with(it *item) group {
 		g.mixed = true
 	}
 	if side != Record {
-		g.mixed = g.mixed || g.sides&(1<<side) != 0 || g.sides&rowSides != 0 && g.row != it.Row
+		hasSideAlready := g.sides&(1<<side) != 0
+		hasOtherRow := g.sides&rowSides != 0 && g.row != it.Row
+		g.mixed = g.mixed || hasSideAlready || hasOtherRow
 		g.row = it.Row
 	}
 	g.content = it.Content
