@@ -19,6 +19,7 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/table/outbox"
+	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
 
@@ -283,6 +284,7 @@ func TestRowsAreDeletedFromTheTableThatHasThemAfterARename(t *testing.T) {
 }
 
 func TestARangeCoversOnlyTheKeysOfItsBatch(t *testing.T) {
+	const minRun = rowscan.MinRun
 	for name, c := range map[string]struct {
 		run           int // the keys begin with 1, 2 and so on up to this number
 		then          string

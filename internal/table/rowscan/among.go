@@ -9,9 +9,9 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
-// minRun is the least number of consecutive integers that become a range. The server searches its index once for a
+// MinRun is the least number of consecutive integers that become a range. The server searches its index once for a
 // range, and once for each value of a list.
-const minRun = 32
+const MinRun = 32
 
 // Among returns the condition for the given rows, of which there must be at least one.
 func (p *Plan) Among(ids []RowID) string {
@@ -27,22 +27,28 @@ func (p *Plan) Among(ids []RowID) string {
 	}
 }
 
-// amongIntegers leaves the last id of each run out of its range. A locking read also locks the row after a range, and
-// that must not be a row that the application is inserting.
 func amongIntegers(column string, ids []RowID) string {
-	var ranges strings.Builder
-	var listed []RowID
+	ranges, listed := SplitRanges(column, ids)
+	return "(" + strings.Join(append(ranges, column+" IN ("+join(listed, ",")+")"), " OR ") + ")"
+}
+
+// SplitRanges returns a BETWEEN condition for each long run of consecutive, non-negative integers in ids, and the ids
+// that those conditions do not cover.
+//
+// It leaves the last id of each run out of its range. A locking read also locks the row after a range, and that must
+// not be a row that the application is inserting.
+func SplitRanges(column string, ids []RowID) (ranges []string, listed []RowID) {
 	for len(ids) > 0 {
 		run := ids[:runLength(ids)]
 		ids = ids[len(run):]
-		if len(run) >= minRun {
+		if len(run) >= MinRun {
 			last := len(run) - 1
-			fmt.Fprintf(&ranges, "%s BETWEEN %s AND %s OR ", column, run[0], run[last-1])
+			ranges = append(ranges, fmt.Sprintf("%s BETWEEN %s AND %s", column, run[0], run[last-1]))
 			run = run[last:]
 		}
 		listed = append(listed, run...)
 	}
-	return "(" + ranges.String() + column + " IN (" + join(listed, ",") + "))"
+	return ranges, listed
 }
 
 // runLength returns how many of the first ids are consecutive integers, and at least 1.
