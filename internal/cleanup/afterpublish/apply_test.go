@@ -198,15 +198,15 @@ func TestARepairNeverDeletesAndADeleterNeverMarks(t *testing.T) {
 	} {
 		simulate(t, name, func(t *testing.T) {
 			o := options(outbox.Rule{Table: orders, Policy: c.policy})
-			db, rows := scripted(o), NewRepaired(o, false)
+			db, rows := scripted(o), NewMarkQueue(o, false)
 			db.results["SELECT COUNT(*)"] = "0"
 			if c.deleter {
-				rows = NewDeleter(o, false, cleanup.ReadBack, time.Now()).rows
+				rows = NewDeleteQueue(o, false, cleanup.ReadBack, time.Now())
 			}
 			defer rows.Close()
 
 			rows.Add(t.Context(), orders, insertedRow(1, 7))
-			if err := rows.markOrDelete(t.Context()); err != nil {
+			if err := rows.Flush(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			db.expectWrites(t, c.want)

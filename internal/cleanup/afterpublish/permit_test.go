@@ -108,7 +108,7 @@ func TestNoPathDeletesWithoutAPermit(t *testing.T) {
 			m, table, rows := c.world.marker(c.policy), tableWith(c.policy), []*row{{Key: []string{"1"}}}
 			w := m.following.writer(c.evidence)
 			if c.evidence == cleanup.ReadBack {
-				w = NewDeleter(m.o, false, c.evidence, time.Now()).rows.finisher.w
+				w = NewDeleteQueue(m.o, false, c.evidence, time.Now()).finisher.w
 			}
 
 			var err error

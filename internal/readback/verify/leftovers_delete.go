@@ -25,7 +25,7 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 	}
 
 	marking, lossesErr := run.withLosses(ctx)
-	rows := afterpublish.NewDeleter(marking, run.Rows.FoldCase, evidence, run.began)
+	rows := afterpublish.NewDeleteQueue(marking, run.Rows.FoldCase, evidence, run.began)
 	defer rows.Close()
 
 	var d description
@@ -45,20 +45,21 @@ func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 		}
 
 		tried++
-		if rows.Add(ctx, table, &row.Row) < markBatch {
+		rows.Add(ctx, table, &row.Row)
+		if rows.Waiting() < markBatch {
 			return nil
 		}
-		return rows.Delete(ctx)
+		return rows.Flush(ctx)
 	})
 	if err == nil {
-		err = rows.Delete(ctx)
+		err = rows.Flush(ctx)
 	}
 
-	if left := &r.leftovers.left; err == nil && tried > rows.Deleted() {
-		left.Rows += tried - rows.Deleted()
+	if left := &r.leftovers.left; err == nil && tried > rows.Written() {
+		left.Rows += tried - rows.Written()
 		left.First = cmp.Or(left.First, "a row that MySQL refuses to delete")
 	}
-	return rows.Deleted(), cmp.Or(lossesErr(), err)
+	return rows.Written(), cmp.Or(lossesErr(), err)
 }
 
 // lossesLife is how long a command trusts the possible losses that it has read.

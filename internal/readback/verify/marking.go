@@ -101,7 +101,7 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 		return 0, nil
 	}
 	run, u := r.run, &r.unmarked
-	rows := afterpublish.NewRepaired(run.Marking, run.Rows.FoldCase)
+	rows := afterpublish.NewMarkQueue(run.Marking, run.Rows.FoldCase)
 	defer rows.Close()
 	err := run.source.eachTableRow(ctx, outboxread.Scan{}, func(row *outboxread.Row) error {
 		run.Progress.Count()
@@ -120,12 +120,12 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 		if rows.Waiting() < markBatch {
 			return nil
 		}
-		return rows.Mark(ctx)
+		return rows.Flush(ctx)
 	})
 	if err == nil {
-		err = rows.Mark(ctx)
+		err = rows.Flush(ctx)
 	}
-	return rows.Marked(), err
+	return rows.Written(), err
 }
 
 // RepairKeys returns how many keys get a record from Repair. Request.List must include Missing and Different.

@@ -90,15 +90,15 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 	}
 	defer p.Close()
 	guard.publisher, p.SkipsRejected = p, true
-	sent := afterpublish.NewRepaired(r.run.Marking, r.run.Rows.FoldCase)
+	sent := afterpublish.NewMarkQueue(r.run.Marking, r.run.Rows.FoldCase)
 	defer sent.Close()
 	markSent := func() error {
 		err := p.Drain()
 		if err == nil && p.Rejected() == nil && r.MarkErr == nil {
-			r.MarkErr = sent.Mark(ctx)
+			r.MarkErr = sent.Flush(ctx)
 		}
 		sent.Forget()
-		r.Marked = sent.Marked()
+		r.Marked = sent.Written()
 		return err
 	}
 	var d description

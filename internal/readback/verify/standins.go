@@ -31,7 +31,7 @@ func (r *Report) MarkRepaired(ctx context.Context, acked func(table, id string) 
 	if run.Marking == nil {
 		return 0, nil
 	}
-	rows := afterpublish.NewRepaired(run.Marking, run.Rows.FoldCase)
+	rows := afterpublish.NewMarkQueue(run.Marking, run.Rows.FoldCase)
 	defer rows.Close()
 
 	err := r.eachRepairable(ctx, func(table string, row *outboxread.Row, d *description) error {
@@ -41,9 +41,9 @@ func (r *Report) MarkRepaired(ctx context.Context, acked func(table, id string) 
 		return nil
 	})
 	if err == nil {
-		err = rows.Mark(ctx)
+		err = rows.Flush(ctx)
 	}
-	return rows.Marked(), err
+	return rows.Written(), err
 }
 
 // eachRepairable reads the repairable rows again, and visits those that are unchanged.
