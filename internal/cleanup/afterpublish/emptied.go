@@ -28,7 +28,8 @@ func (m *Marker) SchemaChanged(change binlog.SchemaChange) {
 	defer m.mu.Unlock()
 	for _, e := range change.Effects {
 		table := binlog.TableName(e.Table)
-		if e.Kind != ddl.Truncate && e.Kind != ddl.Drop || m.o.policyOf(table, change.FoldCase).Delay == 0 {
+		emptiesTable := e.Kind == ddl.Truncate || e.Kind == ddl.Drop
+		if !emptiesTable || m.o.policyOf(table, change.FoldCase).Delay == 0 {
 			continue
 		}
 		if m.ledger.Emptied == nil {

@@ -228,8 +228,9 @@ func (f *follower) run(ctx context.Context) error {
 		f.m.mu.Lock()
 		reached := f.span.doneAt(f.read)
 		f.m.mu.Unlock()
+		nothingToWrite := f.rows == 0 && f.writing == nil
 		// tx.CaughtUp is no reason to write: under TLS it is set while more transactions wait in the socket.
-		if reached || f.rows == 0 && f.writing == nil || time.Since(f.began) > maxBatchAge {
+		if reached || nothingToWrite || time.Since(f.began) > maxBatchAge {
 			if err := f.flush(ctx); err != nil {
 				return err
 			}
@@ -271,8 +272,11 @@ func (f *follower) published(id gtid.GTID, commitMicros int64) bool {
 	f.m.mu.Lock()
 	defer f.m.mu.Unlock()
 	s := f.span
-	return s.Published.Contains(id) && s.Excluded.Contains(id) ||
-		(s.Published.Contains(id) || begunRows(s.Begun, id) > 0) && commitMicros <= s.Latest
+	reusesGTID := commitMicros > s.Latest
+	if s.Published.Contains(id) {
+		return s.Excluded.Contains(id) || !reusesGTID
+	}
+	return begunRows(s.Begun, id) > 0 && !reusesGTID
 }
 
 // awaitPublished is like published, but waits if the span can still grow.

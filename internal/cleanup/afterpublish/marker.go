@@ -242,14 +242,21 @@ func (m *Marker) Stored(position *gtid.Set) {
 func (m *Marker) Crowded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.delay == 0 && m.ledger.failures() >= maxFailures/2 && m.following.err(1) == nil && len(m.waiting) == 0 &&
-		m.behind() && !m.isHeld()
+	if m.delay != 0 || m.ledger.failures() < maxFailures/2 {
+		return false
+	}
+	markingWorks := m.following.err(1) == nil && len(m.waiting) == 0
+	return markingWorks && m.behind() && !m.isHeld()
 }
 
 // behind reports whether the stored checkpoint has binlog rows that the follower has yet to pass. mu must be held.
 func (m *Marker) behind() bool {
 	s := m.ledger.open()
-	return m.nextSpan() != s || !s.doneAt(s.Marked) && (m.cursor == nil || !s.doneAt(m.cursor.done))
+	if m.nextSpan() != s {
+		return true
+	}
+	isDone := s.doneAt(s.Marked) || m.cursor != nil && s.doneAt(m.cursor.done)
+	return !isDone
 }
 
 // Drain waits until all rows of the stored checkpoint are marked. It leaves those that may not be deleted

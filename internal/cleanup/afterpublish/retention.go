@@ -159,10 +159,12 @@ func (c *Cleaner) round(ctx context.Context, rules outbox.Rules, first bool) (un
 			k = &walk{}
 			c.walks[to.name] = k
 		}
-		if !resting[to.name] && (first || k.after != "" || time.Since(k.ended) >= c.interval) {
+		isDue := first || k.after != "" || time.Since(k.ended) >= c.interval
+		if isDue && !resting[to.name] {
 			k.deleted = 0
 			c.takeTurn(ctx, w, to, k)
-			c.rota.Visited(to.name, k.deleted == 0 && k.after == "" && k.err == nil && !c.failing.Has(to.name))
+			foundNoWork := k.deleted == 0 && k.after == ""
+			c.rota.Visited(to.name, foundNoWork && k.err == nil && !c.failing.Has(to.name))
 		}
 		if ctx.Err() != nil {
 			return false, ctx.Err()

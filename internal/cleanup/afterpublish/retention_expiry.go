@@ -27,7 +27,8 @@ func (t *Table) dated() string {
 	at := outbox.Quoted(t.PublishedAt)
 	condition := at + " > '1970-01-02'"
 	i := outbox.ColumnIndex(t.Columns, cmp.Or(t.Policy.CreatedAt, "created_at"))
-	if t.Status != nil || t.Policy.CreatedAt == outbox.Unused || i < 0 || slices.Contains(t.Touched, &t.Columns[i]) {
+	hasCreationTime := t.Policy.CreatedAt != outbox.Unused && i >= 0 && !slices.Contains(t.Touched, &t.Columns[i])
+	if t.Status != nil || !hasCreationTime {
 		return condition
 	}
 	c := &t.Columns[i]

@@ -48,7 +48,8 @@ type batchLoad struct {
 
 // adjust shortens the rests while rows pile up and all is calm, and otherwise lengthens them.
 func (p *pace) adjust(b batchLoad) {
-	slow := p.usual > 0 && b.took > max(slowFactor*p.usual, minSlow) || b.took >= maxSlow
+	slowerThanUsual := p.usual > 0 && b.took > max(slowFactor*p.usual, minSlow)
+	slow := slowerThanUsual || b.took >= maxSlow
 	switch {
 	case !b.behind: // a few rows say nothing about the time of many
 	case p.usual == 0:

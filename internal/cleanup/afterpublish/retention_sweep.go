@@ -221,7 +221,8 @@ func (s *sweep) scan(ctx context.Context) (b scannedBatch, err error) {
 			b.expired = append(b.expired, s.t.scanned(values))
 			lags = append(lags, overdue)
 		}
-		if rate := s.t.Policy.RetentionRate; i == scanRows-1 || rate > 0 && len(b.expired) == rate {
+		reachedRateLimit := s.t.Policy.RetentionRate > 0 && len(b.expired) == s.t.Policy.RetentionRate
+		if i == scanRows-1 || reachedRateLimit {
 			b.last = s.t.scanned(values)
 			break
 		}

@@ -59,14 +59,19 @@ func (s *sweep) topiclessChanged(ctx context.Context) bool {
 	}
 
 	first, _ := s.w.query(ctx, "SELECT 1 FROM "+s.t.ByKey()+" WHERE "+kept.first) // the walk meets any error again
-	return len(first) == 0 || kept.topic != "" && !s.c.o.Topics.Absent(kept.topic)
+	if len(first) == 0 {
+		return true
+	}
+	topicIsBack := kept.topic != "" && !s.c.o.Topics.Absent(kept.topic)
+	return topicIsBack
 }
 
 // sameRoute returns the condition for the rows that the rules of an era send where they send r. It is empty if SQL
 // cannot say that, as for a topic from a payload.
 func (r *topicRules) sameRoute(of *binlog.Row, era *cleanup.Era) string {
 	own := slices.DeleteFunc(slices.Clone(r.rules), func(rule topicRule) bool { return rule.era != era })
-	if len(own) == 0 || slices.ContainsFunc(own, func(rule topicRule) bool { return rule.binding == nil || rule.whole }) {
+	hasUnknownTopicColumns := func(rule topicRule) bool { return rule.binding == nil || rule.whole }
+	if len(own) == 0 || slices.ContainsFunc(own, hasUnknownTopicColumns) {
 		return ""
 	}
 
