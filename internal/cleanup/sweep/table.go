@@ -127,10 +127,11 @@ func (t *table) probed(found map[uint64]candidate) {
 // needsComparison reports whether a row is due that was not compared yet, or not lately.
 func (t *table) needsComparison(now time.Time) bool {
 	retries := now.After(t.retryAt)
+	listMayBeStale := retries && t.left.Rows != 0
 	switch {
 	case t.pass.after != nil:
 		return true
-	case now.Before(t.nextAt) && (!retries || t.left.Rows == 0): // only a list that may be stale cannot wait
+	case now.Before(t.nextAt) && !listMayBeStale: // only a list that may be stale cannot wait
 		return false
 	}
 	return t.hasDue(retries)
@@ -140,7 +141,8 @@ func (t *table) needsComparison(now time.Time) bool {
 func (t *table) hasDue(again bool) bool {
 	hidesOthers := len(t.rows) >= probedRows
 	for _, c := range t.rows {
-		if c.due && (!c.idle || hidesOthers) && (again || !c.compared) {
+		isWorthComparing := c.due && (!c.idle || hidesOthers)
+		if isWorthComparing && (again || !c.compared) {
 			return true
 		}
 	}
