@@ -19,26 +19,39 @@ type deletion struct {
 	identity []byte
 }
 
+// isConfirmed reports whether the row is known to have been deleted early.
+func (d deletion) isConfirmed() bool { return d.identity == nil }
+
 // WantsDeletes reports whether Delete should receive the rows of an event. inserts is as in Add.
 func (w *watch) WantsDeletes(source *event.Table, inserts bool) bool {
 	t := w.d.tableOf(source)
-	return w.d.DeletedEarly != nil && t != nil && (inserts || t.marksRows) &&
-		w.now.Sub(t.deletedEarly) >= loss.DeletesInterval
+	if w.d.DeletedEarly == nil || t == nil {
+		return false
+	}
+
+	mayBeEarly := inserts || t.marksRows
+	return mayBeEarly && w.now.Sub(t.deletedEarly) >= loss.DeletesInterval
 }
 
 // Delete receives a deleted row. The relay's own retention deletes only marked rows, and inserts nothing.
 func (w *watch) Delete(source *event.Table, cells []event.Cell, inserts bool) {
 	t := w.d.tableOf(source)
-	pending := t.marksRows && t.isPending(cells)
-	i := slices.IndexFunc(w.deletions, func(d deletion) bool { return d.table == t })
-	if !pending && !inserts || i >= 0 && w.deletions[i].identity == nil || w.d.ignores(t, cells) {
+	wasPending := t.marksRows && t.isPending(cells)
+	if mayBeEarly := wasPending || inserts; !mayBeEarly {
 		return
 	}
+
+	i := slices.IndexFunc(w.deletions, func(d deletion) bool { return d.table == t })
+	alreadyConfirmed := i >= 0 && w.deletions[i].isConfirmed()
+	if alreadyConfirmed || w.d.ignores(t, cells) {
+		return
+	}
+
 	if i < 0 {
 		i = len(w.deletions)
 		w.deletions = append(w.deletions, deletion{table: t})
 	}
-	if d := &w.deletions[i]; pending {
+	if d := &w.deletions[i]; wasPending {
 		d.identity = nil
 	} else { // the last one is enough, since a statement deletes the newest rows last
 		d.identity = t.appendIdentity(d.identity[:0], cells)
@@ -47,7 +60,7 @@ func (w *watch) Delete(source *event.Table, cells []event.Cell, inserts bool) {
 
 // awaitsInserts reports whether a deletion depends on the rows that the transaction has inserted.
 func (w *watch) awaitsInserts() bool {
-	return slices.ContainsFunc(w.deletions, func(d deletion) bool { return d.identity != nil })
+	return slices.ContainsFunc(w.deletions, func(d deletion) bool { return !d.isConfirmed() })
 }
 
 // noteInserted takes the identity of an inserted row.
@@ -61,7 +74,7 @@ func (w *watch) noteInserted(identity []byte) {
 
 func (w *watch) reportDeletions() {
 	for _, d := range w.deletions {
-		if d.identity == nil {
+		if d.isConfirmed() {
 			d.table.deletedEarly = w.now
 			w.d.DeletedEarly(d.table.name, w.now)
 		}

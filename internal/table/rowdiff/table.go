@@ -85,7 +85,8 @@ func (t *table) changesKey(before, after []event.Cell) bool {
 func (t *table) returnsToPending(before, after []event.Cell) bool {
 	if i := t.publishedAt; i >= 0 {
 		was := before[i].State
-		return after[i].State == event.CellNull && (was == event.CellValue || was == event.CellAbsent && t.marked)
+		wasMarked := was == event.CellValue || was == event.CellAbsent && t.marked
+		return wasMarked && after[i].State == event.CellNull
 	}
 	if t.status < 0 || !t.hasStatus(after, t.values.Pending) {
 		return false
