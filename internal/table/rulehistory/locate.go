@@ -125,12 +125,14 @@ func (s *Start) locate(table string, row *Row) (_ side, proved bool) {
 	case serial > 0 && s.Passed == s.At: // it existed, and the binlog had no backlog
 		found = before
 	}
-	mayHaveWaited := s.Polled && (!known || content.Pending && (serial == 0 || serial >= content.FirstPending))
+	amongPendingRows := content.Pending && (serial == 0 || serial >= content.FirstPending)
+	mayHaveWaited := s.Polled && (!known || amongPendingRows)
 	if !mayHaveWaited {
 		return found, serial > 0
 	}
 	marked := row.Values.MarkedMillis()
-	if marked == 0 && known && !row.Logged && !row.Sent { // an INSERT cannot show the mark that its row got later
+	isUnmarked := marked == 0 && !row.Logged && !row.Sent // an INSERT cannot show the mark that its row got later
+	if known && isUnmarked {
 		return after, false
 	}
 	return s.sideAt(marked), false
@@ -214,7 +216,8 @@ func (t *Table) eraOf(row *Row, watched bool) (_ Era, proved bool) {
 	}
 	if move := t.history.Move; move != nil {
 		found, proved := move.locate(t.name, row)
-		if found == before || found == either && move.Planned && row.Written != 0 {
+		checkedAtMove := found == either && move.Planned && row.Written != 0
+		if found == before || checkedAtMove {
 			return BeforeMove, proved
 		}
 		if found == either {

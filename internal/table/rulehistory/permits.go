@@ -37,7 +37,7 @@ func WithPermit(encoded string, p Permit) string {
 	if len(p.Limits) == 0 { // nothing reads it then, and the permit stays as release 0.8.0 stores it
 		p.Until = 0
 	}
-	h.Permits = append(h.Permits[max(len(h.Permits)+1-keptSkips, 0):], p)
+	h.Permits = append(newest(h.Permits, keptSkips-1), p)
 	return h.encode()
 }
 

@@ -44,6 +44,9 @@ func (r *Recorder) KeepPolled(exists func(router.TableName) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.renamed = r.renames.drop(func(t TableRename) bool {
-		return t.Polled && t.Read != nil && (!exists(t.To) || !t.LeftBehind() && exists(t.From))
+		if waitsForRule := t.Polled && t.Read != nil; !waitsForRule {
+			return false
+		}
+		return !exists(t.To) || !t.LeftBehind() && exists(t.From)
 	}) || r.renamed
 }

@@ -117,7 +117,8 @@ func (o *Options) start(ctx context.Context, here Boundary, tables []string) Sta
 func (h *History) forget(audited time.Time) {
 	for len(h.Periods) > keptChanges+1 {
 		end := h.Periods[0].End
-		if !audited.IsZero() && end.At >= audited.UnixMilli() && len(h.Periods) <= maxPeriods {
+		auditNeedsPeriod := !audited.IsZero() && end.At >= audited.UnixMilli()
+		if auditNeedsPeriod && len(h.Periods) <= maxPeriods {
 			break
 		}
 		h.Horizon, h.Periods = end, h.Periods[1:]
@@ -157,7 +158,7 @@ func (h *History) addSkips(c *checkpoint.Checkpoint, now int64) {
 			h.Skips = append(h.Skips, Skip{Topic: s.Topic, Transactions: waiting, At: now})
 		}
 	}
-	h.Skips = h.Skips[max(len(h.Skips)-keptSkips, 0):]
+	h.Skips = newest(h.Skips, keptSkips)
 }
 
 // Recorder keeps a history up to date during a session. A nil Recorder keeps none.

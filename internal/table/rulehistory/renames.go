@@ -170,7 +170,8 @@ func (t *TableRename) Within(position *gtid.Set) bool {
 // NameNow returns today's name of the table that had a name at a commit time.
 func (r Renames) NameNow(table router.TableName, micros int64) router.TableName {
 	for _, t := range r.Tables {
-		if !t.Replaced && !t.LeftBehind() && micros <= t.Micros && t.names(t.From, table) {
+		changedName := !t.Replaced && !t.LeftBehind()
+		if changedName && micros <= t.Micros && t.names(t.From, table) {
 			table, micros = t.To, t.Micros
 		}
 	}

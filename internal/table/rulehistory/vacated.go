@@ -29,8 +29,9 @@ func (o *Options) vacated(ctx context.Context, c *checkpoint.Checkpoint, known R
 		if err != nil || !pattern.IsPattern() || hasRule(pattern) || slices.Contains(patterns, pattern) {
 			continue
 		}
+		canReadAhead := !o.Polls && o.Unread != nil
 		if known.leadsAway(pattern, rules) ||
-			!o.Polls && o.Unread != nil && o.Unread(ctx, c.GTIDSet, c.Tables).leadsAway(pattern, rules) {
+			canReadAhead && o.Unread(ctx, c.GTIDSet, c.Tables).leadsAway(pattern, rules) {
 			patterns = append(patterns, pattern)
 		}
 	}
