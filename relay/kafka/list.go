@@ -33,23 +33,17 @@ func ListTopics(ctx context.Context, o Options) ([]string, error) {
 
 // metadata returns the first response from a bootstrap address that lists brokers.
 func (s *settings) metadata(ctx context.Context, req *sarama.MetadataRequest) (*sarama.MetadataResponse, error) {
-	var failures []error
-	for _, addr := range s.Brokers {
-		l, err := conn.Dial(ctx, &s.conn, addr, controlRead, nil)
-		if err != nil {
-			failures = append(failures, err)
-			continue
-		}
-		meta, err := l.Broker.GetMetadata(req)
+	var meta *sarama.MetadataResponse
+	link, failures := conn.DialFirst(ctx, &s.conn, controlRead, func(l *conn.Link) (err error) {
+		meta, err = l.Broker.GetMetadata(req)
 		if err == nil && len(meta.Brokers) == 0 {
-			err = errNoBrokers
+			return errNoBrokers
 		}
-		if err == nil {
-			l.Close()
-			return meta, nil
-		}
-		failures = append(failures, s.conn.Explain(l, addr, err))
-		l.Close()
+		return err
+	})
+	if link == nil {
+		return nil, errors.Join(failures...)
 	}
-	return nil, errors.Join(failures...)
+	link.Close()
+	return meta, nil
 }

@@ -119,14 +119,12 @@ func (r Relocation) finishAudit(ctx context.Context, c *checkpoint.Checkpoint) e
 func clusterID(ctx context.Context, cfg *config.Config) (string, error) {
 	o := setup.KafkaConn(cfg)
 	o.Cluster = new(conn.Identity)
-	var last error
-	for _, address := range cfg.Kafka.Brokers {
-		link, err := conn.Dial(ctx, &o, address, setup.ReadTimeout, nil)
-		if err == nil {
-			link.Close()
-			return o.Cluster.ID(), nil
-		}
-		last = err
+	link, failures := conn.DialFirst(ctx, &o, setup.ReadTimeout, nil)
+	if len(failures) > 0 {
+		return "", failures[len(failures)-1]
 	}
-	return "", last
+	if link != nil { // nil if no brokers are configured
+		link.Close()
+	}
+	return o.Cluster.ID(), nil
 }

@@ -51,15 +51,11 @@ type Asker struct {
 
 // Connect uses the first of o.Bootstrap that responds. The connection ends with ctx.
 func Connect(ctx context.Context, o conn.Options) (*Asker, error) {
-	var failures []error
-	for _, addr := range o.Bootstrap {
-		link, err := conn.Dial(ctx, &o, addr, timeout, nil)
-		if err == nil {
-			return &Asker{link}, nil
-		}
-		failures = append(failures, err)
+	link, failures := conn.DialFirst(ctx, &o, timeout, nil)
+	if link == nil {
+		return nil, errors.Join(failures...)
 	}
-	return nil, errors.Join(failures...)
+	return &Asker{link}, nil
 }
 
 // Close closes the connection.
