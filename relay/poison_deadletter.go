@@ -38,13 +38,16 @@ const (
 
 // deadLetter makes the dead letter of a record, which shares its bytes: a sink copies what it takes. Key, value and headers are the record's; what could not be made of it is missing.
 func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Time) *router.Record {
-	out := &router.Record{Topic: topic, Key: rec.Key, Value: rec.Value, TimestampMillis: rec.TimestampMillis, Partition: router.AnyPartition, Table: rec.Table, Rule: rec.Rule, ID: rec.ID, Position: rec.Position}
-	out.Trace = rec.Trace
-	var incomplete *router.Poison
-	invalid := bad.Reason == string(router.ReasonInvalidTimestamp)
-	if invalid {
+	out := &router.Record{
+		Topic: topic, Partition: router.AnyPartition, PartitionKey: rec.PartitionKey,
+		Key: rec.Key, Value: rec.Value, TimestampMillis: rec.TimestampMillis,
+		Table: rec.Table, Rule: rec.Rule, ID: rec.ID, Position: rec.Position, Trace: rec.Trace,
+	}
+	timestampIsInvalid := bad.Reason == string(router.ReasonInvalidTimestamp)
+	if timestampIsInvalid {
 		out.TimestampMillis = now.UnixMilli()
 	}
+
 	add := func(key string, value []byte) {
 		out.Headers = append(out.Headers, router.Header{Key: key, Value: value, Null: value == nil})
 	}
@@ -56,6 +59,7 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 		}
 		add(h.Key, h.Value)
 	}
+
 	add(headerReason, []byte(bad.Reason))
 	text := bad.Reason
 	if bad.Err != nil {
@@ -72,20 +76,22 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 	}
 	add(headerHash, hash)
 	add(headerRelay, []byte(name))
-	if invalid && !errors.As(bad.Err, &incomplete) {
+
+	routerErr, rejectedByRouter := errors.AsType[*router.Poison](bad.Err)
+	if timestampIsInvalid && !rejectedByRouter {
 		add(headerTimestamp, strconv.AppendInt(nil, rec.TimestampMillis, 10))
 	}
 	if rec.Partition != router.AnyPartition {
 		add(headerPartition, strconv.AppendInt(nil, int64(rec.Partition), 10))
 	}
-	out.PartitionKey = rec.PartitionKey
 	if rec.PartitionKey != nil {
 		add(router.PartitionKeyHeader, rec.PartitionKey)
 	}
-	if errors.As(bad.Err, &incomplete) && incomplete.Subject != "" {
-		add(headerSubject, []byte(incomplete.Subject))
-		add(headerRule, []byte(strconv.Itoa(incomplete.Rule)))
+	if rejectedByRouter && routerErr.Subject != "" {
+		add(headerSubject, []byte(routerErr.Subject))
+		add(headerRule, []byte(strconv.Itoa(routerErr.Rule)))
 	}
+
 	if rec.Position != nil {
 		add(headerPosition, rec.Position)
 	} else {
@@ -98,8 +104,8 @@ func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Ti
 // nameRow adds the id to a dead letter that only its row can end, unless a header has it already.
 func nameRow(letter *router.Record) {
 	hasID := func(h router.Header) bool {
-		names := h.Key == "id" || h.Key == headerID
-		return names && bytes.Equal(h.Value, letter.ID)
+		isIDHeader := h.Key == "id" || h.Key == headerID
+		return isIDHeader && bytes.Equal(h.Value, letter.ID)
 	}
 	if len(letter.ID) == 0 || slices.ContainsFunc(letter.Headers, hasID) {
 		return

@@ -71,11 +71,12 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 // If the result has a Subject, its value is not framed yet and must pass through the [Encoder].
 func Redrive(rec *router.Record) (*router.Record, error) {
 	d, ok := ReadDeadLetter(rec)
+	partitionUnknown := d.Reason == string(router.ReasonInvalidPartition) && d.Partition == router.AnyPartition
+	timestampUnknown := d.Reason == string(router.ReasonInvalidTimestamp) && d.Timestamp < 0
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("not a dead letter: it lacks the headers %s and %s", headerReason, headerTopic)
-	case !redrivable[d.Reason], d.Reason == string(router.ReasonInvalidPartition) && d.Partition == router.AnyPartition, // the row names none
-		d.Reason == string(router.ReasonInvalidTimestamp) && d.Timestamp < 0:
+	case !redrivable[d.Reason], partitionUnknown, timestampUnknown:
 		return nil, fmt.Errorf("the row produced no complete record (%s)", d.Reason)
 	case d.Timestamp > maxTimestamp:
 		return nil, fmt.Errorf("its timestamp of %d ms is out of range", d.Timestamp)
@@ -92,7 +93,8 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 	}
 	for _, h := range rec.Headers {
 		switch h.Key {
-		case headerReason, headerError, headerTopic, headerTable, headerSize, headerHash, headerRelay, headerTimestamp, headerPosition, headerPartition:
+		case headerReason, headerError, headerTopic, headerTable, headerSize, headerHash, headerRelay, headerTimestamp,
+			headerPosition, headerPartition:
 		case router.PartitionKeyHeader:
 			out.PartitionKey = h.Value
 		case headerSubject:

@@ -112,7 +112,8 @@ func (s *lossState) dismiss(id string) bool {
 		return true
 	}
 
-	found := s.open.Has(id) || s.stored.Has(id) && s.unsaved == nil // the latter: a dismissal is being stored
+	dismissalIsBeingStored := s.stored.Has(id) && s.unsaved == nil
+	found := s.open.Has(id) || dismissalIsBeingStored
 	s.open = s.open.Without(id)
 	return found
 }

@@ -58,8 +58,11 @@ func (s *rowSkips) remove(match func(checkpoint.Skip) bool) bool {
 func (s *rowSkips) after(p checkpoint.Position) (out []checkpoint.Skip) {
 	for _, skip := range *s.list.Load() {
 		name, _ := cutPosition(skip.Position)
-		selecting := p.Snapshot.Reading() || isPolled(name)
-		if id, err := gtid.Parse(name); err == nil && !p.Set.Contains(id) || err != nil && selecting {
+		stillNeeded := p.Snapshot.Reading() || isPolled(name)
+		if id, err := gtid.Parse(name); err == nil { // a row from the binlog
+			stillNeeded = !p.Set.Contains(id)
+		}
+		if stillNeeded {
 			out = append(out, skip)
 		}
 	}

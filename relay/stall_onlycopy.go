@@ -56,7 +56,9 @@ func (s *stalls) askPurged(ctx context.Context) {
 	if login.Address == "" { // halted since the start
 		login = src.Login
 	}
-	if _, holds := s.held.Oldest(); !holds && !s.flightWaits() || login.Address == "" {
+	_, hasHeldRows := s.held.Oldest()
+	rowsWait := hasHeldRows || s.flightWaits()
+	if !rowsWait || login.Address == "" {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, purgeTimeout)
@@ -77,7 +79,8 @@ func (s *stalls) nextStart() *gtid.Set {
 // spool, under exactly-once and while no broker responds.
 func (s *stalls) flightWaits() bool {
 	p := s.tracker.Position()
-	return (s.exactlyOnce || p.InFlight > 0 && !p.Snapshot.Reading()) && len(s.waitingTopics()) > 0
+	binlogRowsInFlight := p.InFlight > 0 && !p.Snapshot.Reading()
+	return (s.exactlyOnce || binlogRowsInFlight) && len(s.waitingTopics()) > 0
 }
 
 // onlyCopy returns an error if the source has purged a transaction that a stall keeps the checkpoint from passing.
@@ -87,10 +90,12 @@ func (s *stalls) onlyCopy() error {
 		return nil
 	}
 	gap := gtid.Minus(purged, s.nextStart())
-	switch read := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap); {
-	case read && s.holding != nil && s.holding.gate.closed():
+	gapWasRead := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap)
+	heldRowsPurged := gapWasRead && s.holding != nil
+	switch {
+	case heldRowsPurged && s.holding.gate.closed():
 		return errOnlyCopyHalted
-	case read && s.holding != nil, !gap.IsEmpty() && s.flightWaits():
+	case heldRowsPurged, !gap.IsEmpty() && s.flightWaits():
 		return errOnlyCopy
 	}
 	return nil

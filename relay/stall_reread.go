@@ -35,7 +35,13 @@ type rereading struct {
 
 // keepStalled drops what c says about stalled topics, unless this instance would route the rows as its writer did.
 func (l *loader) keepStalled(c *checkpoint.Checkpoint) {
-	if o := l.relay.o.Isolation; c.Stalled != nil && (o == nil || o.Rules != c.Stalled.Rules || c.Snapshot.Reading()) {
+	if c.Stalled == nil {
+		return
+	}
+
+	o := l.relay.o.Isolation
+	sameRules := o != nil && o.Rules == c.Stalled.Rules
+	if !sameRules || c.Snapshot.Reading() {
 		l.relay.log.Warn("this run's rules differ from those of the stall; the other topics' rows since then are repeated")
 		c.Stalled = nil
 	}

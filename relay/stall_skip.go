@@ -160,9 +160,6 @@ func (r *topicSkipRequest) addCounted() {
 
 func (r *topicSkipRequest) outcome() string {
 	text := fmt.Sprintf("skipped %s of topic %s", quote.Count(r.rows.Load(), "waiting row"), r.Topic)
-	if r.rows.Load() == 1 {
-		text = "skipped 1 waiting row of topic " + r.Topic
-	}
 	if r.Snapshot {
 		text += ", and any that the running snapshot has yet to read"
 	}

@@ -66,7 +66,8 @@ func (s *topicSkips) waited(skip *checkpoint.TopicSkip, rec *router.Record, id g
 func (s *topicSkips) after(p checkpoint.Position) (out []checkpoint.TopicSkip) {
 	for _, skip := range s.stored {
 		skip.Snapshot = skip.Snapshot && p.Snapshot.Reading()
-		if skip.Snapshot || !p.Set.ContainsSet(skip.Through) && p.LastCommitMicros <= skip.LatestMicros {
+		coversLaterRows := skip.Snapshot || !p.Set.ContainsSet(skip.Through) && p.LastCommitMicros <= skip.LatestMicros
+		if coversLaterRows {
 			out = append(out, skip)
 		}
 	}
@@ -89,7 +90,8 @@ func parseRow(position string) (id gtid.GTID, n int, ok bool) {
 func reaches(positions []string, id gtid.GTID, n int) bool {
 	return slices.ContainsFunc(positions, func(position string) bool {
 		first, row, _ := parseRow(position)
-		return first.UUID == id.UUID && first.Tag == id.Tag && first.Number <= id.Number && (first != id || row <= n)
+		sameSequence := first.UUID == id.UUID && first.Tag == id.Tag
+		return sameSequence && first.Number <= id.Number && (first != id || row <= n)
 	})
 }
 
