@@ -91,7 +91,8 @@ func binlogName(base string, number uint64) string { return fmt.Sprintf("%s.%06d
 func (a *archive) firstAfter(read *gtid.Set) *archivedFile {
 	number := resumeNumber(read)
 	for _, f := range slices.Backward(a.files) {
-		if f.usable() && (a.kind == gtid.KindFile && f.Number > number || !read.ContainsSet(f.needs)) {
+		hasLaterNumber := a.kind == gtid.KindFile && f.Number > number
+		if f.usable() && (hasLaterNumber || !read.ContainsSet(f.needs)) {
 			return f
 		}
 	}
@@ -117,13 +118,16 @@ func (a *archive) explain(g *gtidState, after *archivedFile) string {
 			first++
 		}
 	}
+
 	last := first
-	if after != nil && after.Number > 1 && (reached == nil || after.ServerID == reached.ServerID) {
+	sameServer := func(id uint32) bool { return reached == nil || id == reached.ServerID }
+	if after != nil && after.Number > 1 && sameServer(after.ServerID) {
 		base, first = after.Base, cmp.Or(first, after.Number-1)
 		last = max(first, after.Number-1)
-	} else if after == nil && a.oldest.Number > first && (reached == nil || a.oldest.ServerID == reached.ServerID) {
+	} else if after == nil && a.oldest.Number > first && sameServer(a.oldest.ServerID) {
 		last = a.oldest.Number - 1
 	}
+
 	notes := a.unusable(first)
 	present := func(f *archivedFile) bool { return f.Number == first && (!f.usable() || f.end == nil) }
 	switch {

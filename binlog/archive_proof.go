@@ -164,7 +164,9 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 	}
 	// A former primary's file may end before the next begins. If they overlap, checkCommitTime compares precise times.
 	overlaps := !next.needs.ContainsSet(gtid.Intersect(&f.contents.gtids, a.server.Executed))
-	if !own && !generated && (!overlaps || f.contents.precise && next.File != &a.oldest) {
+	overlapIsComparedLater := f.contents.precise && next.File != &a.oldest
+	isOtherServers := !own && !generated
+	if isOtherServers && (!overlaps || overlapIsComparedLater) {
 		return nil
 	}
 	return a.checkReaches(ctx, f, next, have)

@@ -32,8 +32,8 @@ func (a *archive) noteReset(ctx context.Context) error {
 	begun := map[uint64]uint32{} // for each number, when its newest file was begun
 	for _, f := range a.files {
 		f.stale = false
-		if f.Err != nil || f.ServerID != a.oldest.ServerID || f.Created >= a.oldest.Created ||
-			!strings.HasSuffix(f.Base, base) {
+		matchesServer := f.Err == nil && f.ServerID == a.oldest.ServerID && strings.HasSuffix(f.Base, base)
+		if !matchesServer || f.Created >= a.oldest.Created {
 			continue
 		}
 		earlier = append(earlier, f)
@@ -54,7 +54,8 @@ func (a *archive) noteReset(ctx context.Context) error {
 	}
 	var before uint32 // the reset came after this time
 	for _, f := range own {
-		if f.Number != 0 && f.Created < begun[f.Number] || a.contradictsServer(f) {
+		numberWasReused := f.Number != 0 && f.Created < begun[f.Number]
+		if numberWasReused || a.contradictsServer(f) {
 			before = max(before, f.Created)
 		}
 	}
@@ -111,8 +112,9 @@ func (a *archive) noteBackup(ctx context.Context, s *Server) error {
 		}
 	}
 	for f, start := range starts {
-		if !gtid.Intersect(start, restored).IsEmpty() ||
-			start.IsEmpty() && (f.ServerID != a.oldest.ServerID || donors[f.ServerID]) {
+		listsBackup := !gtid.Intersect(start, restored).IsEmpty()
+		mayBeOtherServers := f.ServerID != a.oldest.ServerID || donors[f.ServerID]
+		if listsBackup || start.IsEmpty() && mayBeOtherServers {
 			continue
 		}
 		newest := newestBySource(start)

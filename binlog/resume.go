@@ -258,6 +258,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		s.Executed = executed
 		s.Executed = s.withPredecessors(set)
 		missing := gtid.Minus(set, s.Executed)
+		inCluster := report.Group != "" || report.Galera()
 		switch behind, stopped := report.MayCatchUp(executed); {
 		case missing.IsEmpty():
 			return nil
@@ -272,7 +273,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		case committing.ContainsSet(missing):
 			return fmt.Errorf("the server at %s is still committing %s, which the relay has read; "+
 				"check whether it is waiting for a semi-synchronous replica", s.Address, missing)
-		case report.Group == "" && !report.Galera() || waited > groupLackLimit:
+		case !inCluster || waited > groupLackLimit:
 			e := divergedError(s, report, set, missing)
 			e.Retry = !mayReassign(s, report, missing)
 			return e

@@ -51,7 +51,10 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
 	stream.Timeout = firstReadTimeout
 	for ev := new(wire.Event); err == nil; {
-		if err = stream.Next(ev); err == nil && !visit(ev) || errors.Is(err, io.EOF) && !stream.Failed {
+		err = stream.Next(ev)
+		visitorIsDone := err == nil && !visit(ev)
+		binlogEnded := errors.Is(err, io.EOF) && !stream.Failed
+		if visitorIsDone || binlogEnded {
 			return nil
 		}
 		if err == nil {

@@ -31,8 +31,13 @@ func (g *gtidState) hasSample() bool { return g.place.Micros != 0 && g.seen.Cont
 // sampleOn returns the place whose Last the dump should send again, or the zero Place.
 func (r *Reader) sampleOn(s *Server) Place {
 	p := r.gtids.place
-	if r.searching || !r.gtids.hasSample() || s.UUID.Kind() != gtid.KindMySQL ||
-		p.Last.UUID != s.UUID || !s.Executed.Contains(p.Last) || s.Purged.Contains(p.Last) {
+	if r.searching || !r.gtids.hasSample() {
+		return Place{}
+	}
+
+	generatedHere := s.UUID.Kind() == gtid.KindMySQL && p.Last.UUID == s.UUID
+	stillInBinlog := generatedHere && s.Executed.Contains(p.Last) && !s.Purged.Contains(p.Last)
+	if !stillInBinlog {
 		return Place{}
 	}
 	return p
@@ -190,7 +195,9 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 	stream.Timeout = firstReadTimeout
 	micros, err := readCommitTime(stream, id, padding, id.UUID == p.server.UUID)
 	var refused *wire.ServerError
-	if err == nil || errors.Is(err, io.EOF) && !stream.Failed || errors.As(err, &refused) && refused.Says(textAnonymous) {
+	binlogEnded := errors.Is(err, io.EOF) && !stream.Failed
+	reachedAnonymous := errors.As(err, &refused) && refused.Says(textAnonymous)
+	if err == nil || binlogEnded || reachedAnonymous {
 		return micros, nil
 	}
 	return 0, fmt.Errorf("verifying transaction %s at %s: %w", id, p.server.Address, err)

@@ -27,7 +27,8 @@ func (r *Reader) restartedBinlog(ctx context.Context, c *Conn, s *Server, report
 		// This is newer than a sample: after a reset, the checkpoint keeps the old one until a transaction is read.
 		restarted = c.wentBack(ctx, s, timed.File, 0, time.UnixMicro(timed.Micros))
 	case r.gtids.hasSample():
-		restarted = place.Server == s.UUID && s.generates(place.Last.UUID) && s.Purged.Contains(place.Last) &&
+		ownSampleWasPurged := place.Server == s.UUID && s.generates(place.Last.UUID) && s.Purged.Contains(place.Last)
+		restarted = ownSampleWasPurged &&
 			(c.wentBack(ctx, s, place.File, place.Position, time.Time{}) || r.unreadBeforePlace(ctx, c))
 	}
 	if !restarted {
@@ -112,7 +113,9 @@ func (r *Reader) keptOwn(ctx context.Context, c *Conn, s *Server, read *gtid.Set
 		}
 		probe := commitProbe{ctx: ctx, login: c.login(), server: s, span: span, inSpan: true}
 		micros, err := probe.commitTime(span.Last)
-		if err != nil || micros == 0 || micros >= sample.Micros && last != sample.Last {
+		timeUnknown := err != nil || micros == 0
+		committedAfterSample := micros >= sample.Micros && last != sample.Last
+		if timeUnknown || committedAfterSample {
 			return false
 		}
 	}

@@ -31,8 +31,10 @@ func (c *Conn) ReadClock(ctx context.Context, s *Server) {
 // timeOf returns the time of a position that s has executed, or nil if it could prove nothing. File offsets need none,
 // because they name the file's creation time.
 func (s *Server) timeOf(position *gtid.Set) *positionTime {
-	if s == nil || s.clock == 0 || position.Kind() == gtid.KindFile ||
-		!position.IsEmpty() && len(s.ownSpans(position, position)) == 0 {
+	if s == nil || s.clock == 0 || position.Kind() == gtid.KindFile {
+		return nil
+	}
+	if hasOnlyForeignGTIDs := !position.IsEmpty() && len(s.ownSpans(position, position)) == 0; hasOnlyForeignGTIDs {
 		return nil
 	}
 	return &positionTime{Position: position.Clone(), Server: s.UUID.String(), Micros: s.clock, File: s.clockFile}
