@@ -129,7 +129,8 @@ var unreadReasons = []loss.Reason{loss.Purged, loss.BinlogReset, loss.OtherServe
 // whether unpublished rows are deleted.
 func (p Problem) WithAnswer(complete func(command string) string) Problem {
 	halted := p.Code == BinlogPurged && p.Steps.Has(GiveUp)
-	if !halted && (p.Code != PossibleLoss || !slices.Contains(unreadReasons, loss.Reason(p.Reason))) {
+	lostUnreadRows := p.Code == PossibleLoss && slices.Contains(unreadReasons, loss.Reason(p.Reason))
+	if !halted && !lostUnreadRows {
 		return p
 	}
 	step := Run(Fix, "if you are sure that nothing deletes rows before they are published, "+

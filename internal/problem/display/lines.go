@@ -48,7 +48,8 @@ func LineEnd(text string) int {
 	ends := clauseEnds(text)
 	for _, mark := range []byte(".;:,") {
 		for _, end := range slices.Backward(ends) {
-			if end <= Width && text[end-1] == mark && (mark == '.' || mark == ';' || end > Width/4) {
+			worthBreaking := mark == '.' || mark == ';' || end > Width/4
+			if end <= Width && text[end-1] == mark && worthBreaking {
 				return end
 			}
 		}

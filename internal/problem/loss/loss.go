@@ -85,7 +85,8 @@ func (s List) Add(l Loss, now time.Time) List {
 	out := append(slices.Clone(s), merge(l, l))
 	for {
 		i, j, gap := out.closest()
-		if i == j || gap > mergeGap && len(out) <= maxLosses {
+		shouldMerge := i != j && (gap <= mergeGap || len(out) > maxLosses)
+		if !shouldMerge {
 			out.boundRows()
 			return out
 		}

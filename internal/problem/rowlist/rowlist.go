@@ -237,7 +237,9 @@ func (n *Notice) add(f Finding, room bool) bool {
 		n.Reasons = append(n.Reasons, f.Reason)
 	}
 	_, listed := n.IDs[f.ID]
-	if f.ID == "" || !slices.Equal(f.Key, n.Key) || !listed && !room {
+	hasUsableID := f.ID != "" && slices.Equal(f.Key, n.Key)
+	fits := listed || room
+	if !hasUsableID || !fits {
 		n.extendTrail(f)
 		n.Unlisted += f.Rows
 		n.LastUnlisted = n.Last
