@@ -72,17 +72,17 @@ type SourceError struct {
 
 	writable bool          // the server takes writes, so waiting for another one may be in vain
 	unlogged *unloggedRows // what the server leaves out of its binlog, or nil
-	kept     problem.Kept
+	kept     problem.HintSteps
 }
 
 // advise sets Hint from steps, and returns e.
 func (e *SourceError) advise(steps ...problem.Steps) *SourceError {
-	e.kept = problem.Keep(&e.Hint, slices.Concat(steps...))
+	e.kept = problem.SetHint(&e.Hint, slices.Concat(steps...))
 	return e
 }
 
 // Advice returns Hint as steps.
-func (e *SourceError) Advice() problem.Steps { return e.kept.Or(e.Hint) }
+func (e *SourceError) Advice() problem.Steps { return e.kept.StepsFor(e.Hint) }
 
 func (e *SourceError) Unwrap() error { return e.Err }
 

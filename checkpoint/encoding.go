@@ -253,7 +253,7 @@ func openEnvelope(data []byte) (envelope, error) {
 }
 
 func damaged(format string, args ...any) error {
-	return refuse(ErrDamaged, "", format, args...).Advise(problem.Republish("restore it from a backup, or "))
+	return refuse(ErrDamaged, "", format, args...).Advise(problem.RepublishStep("restore it from a backup, or "))
 }
 
 func refuse(reason error, hint, format string, args ...any) *Error {

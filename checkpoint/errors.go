@@ -49,17 +49,17 @@ type Error struct {
 	// Hint says what an operator can do; may be empty. It is left out of the message, so that it can be shown separately.
 	Hint string
 
-	kept problem.Kept
+	kept problem.HintSteps
 }
 
 // Advise sets Hint from steps, whose commands then stay apart from their text. It returns e.
 func (e *Error) Advise(steps ...problem.Step) *Error {
-	e.kept = problem.Keep(&e.Hint, steps)
+	e.kept = problem.SetHint(&e.Hint, steps)
 	return e
 }
 
 // Advice returns Hint as steps.
-func (e *Error) Advice() problem.Steps { return e.kept.Or(e.Hint) }
+func (e *Error) Advice() problem.Steps { return e.kept.StepsFor(e.Hint) }
 
 // Error returns the message, without the hint.
 func (e *Error) Error() string {

@@ -61,9 +61,9 @@ func (a *AuditStatus) qualify(list []problem.Problem) {
 	var doubted, waiting bool
 	for _, p := range list {
 		switch traits := problem.TraitsOf(p.Code); {
-		case traits.Lack == problem.LacksUpdates:
+		case traits.Missing == problem.UpdatesMissing:
 			updates += p.Rows.Count
-		case traits.Lack == problem.MayLackRows:
+		case traits.Missing == problem.RowsMayBeMissing:
 			doubted = doubted || p.Reason != string(loss.Audit) // the summary counts the audit's own findings
 		case traits.Stop != 0: // the problem itself says how many rows wait
 			waiting = waiting || p.Rows.Count > 0
@@ -202,7 +202,7 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 func (s *session) describeAudit(st *Status, found *findings) {
 	if s.auditor != nil {
 		st.Audit = new(s.auditor.Status())
-		found.warn(st, problem.OfLines(st.Audit.Warnings, st.Audit.Problems, problem.AuditFailing)...)
+		found.warn(st, problem.FromLines(st.Audit.Warnings, st.Audit.Problems, problem.AuditFailing)...)
 	}
 }
 

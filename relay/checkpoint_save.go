@@ -150,7 +150,7 @@ func (s *saver) build(
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
 	}
 	losses, storedLosses := s.history.losses.lists()                       // after p, so that it has every earlier loss
-	listed, changed := s.problems.Next(s.history.last.Load())              // likewise
+	listed, changed := s.problems.NextCheckpoint(s.history.last.Load())    // likewise
 	force = force || changed || topics.ids != s.history.storedTopics().ids // offsets alone are not worth a save
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
@@ -169,7 +169,7 @@ func (s *saver) build(
 		Origin: s.origin, Retired: retired, TopicIDs: topics.ids, TopicOffsets: topics.offsets,
 	}
 	listed.Losses = losses
-	stored.Carry(listed, c)
+	stored.CopyProblems(listed, c)
 	if p.Done {
 		c.BinlogFile = p.BinlogFile
 		c.BinlogPosition = p.BinlogPosition

@@ -52,7 +52,7 @@ func (r *Relay) loadTopics(c *checkpoint.Checkpoint) {
 
 	// The offsets may be older than an open truncation, and would show it again after its repair.
 	open, _ := r.history.losses.lists()
-	if !slices.ContainsFunc(slices.Concat(open, c.Losses), loss.OfAnyPartition) {
+	if !slices.ContainsFunc(slices.Concat(open, c.Losses), loss.IsTruncationOfAnyTopic) {
 		topics.LoadOffsets(c.TopicOffsets)
 	}
 }

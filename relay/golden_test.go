@@ -140,8 +140,8 @@ func outageSamples(s *golden.Section) {
 func storedSamples(s *golden.Section) {
 	rows := func(reason rowlist.Reason) (list rowlist.List) {
 		for _, id := range []string{"1042", "1043"} {
-			found := rowlist.Finding{Table: golden.Table, Reason: reason, Key: []string{"id"}, ID: loss.ID(id), Rows: 1}
-			list = list.With([]rowlist.Finding{found}, golden.Began)
+			found := rowlist.Entry{Table: golden.Table, Reason: reason, Key: []string{"id"}, ID: loss.ID(id), Rows: 1}
+			list = list.With([]rowlist.Entry{found}, golden.Began)
 		}
 		return list
 	}
@@ -152,7 +152,7 @@ func storedSamples(s *golden.Section) {
 	s.Sample("Rows were changed later", func(tr *golden.Trouble) { tr.Stored.Filled = rows(rowlist.FilledLater) })
 
 	s.Problems("A table was renamed", func() []problem.Problem {
-		return []problem.Problem{stored.OfStrays(rulehistory.Strays{{
+		return []problem.Problem{stored.OfUnwatchedRenames(rulehistory.UnwatchedRenames{{
 			From: router.TableName{Schema: "shop", Name: "outbox"}, To: router.TableName{Schema: "shop", Name: "events"},
 			GTID: golden.Transaction, Micros: golden.Began.UnixMicro(), Written: true,
 		}}, []string{golden.Table})}

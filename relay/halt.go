@@ -202,7 +202,7 @@ func (h *HaltError) fixSteps() (steps problem.Steps) {
 	if step, ok := listed.FixRow(o.advice); ok {
 		steps = append(steps, step)
 	}
-	return append(steps, problem.GiveUpRow(listed.ID, o.advice))
+	return append(steps, problem.GiveUpRowStep(listed.ID, o.advice))
 }
 
 // skipStep returns the step with the command that ends the halt.

@@ -30,7 +30,7 @@ type binlogInput struct {
 func (s *session) openBinlog() error {
 	updates := &updatedRows{problems: s.saver.problems, log: s.log, metrics: s.metrics, pump: s.pump, read: s.read}
 	detector := rowdiff.New(s.o.Updates, s.o.Router, updates.add)
-	detector.DeletedEarly = s.saver.problems.NoteEarlyDelete
+	detector.OnEarlyDelete = s.saver.problems.RecordEarlyDelete
 	start := s.tracker.Position()
 	source, err := s.o.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,

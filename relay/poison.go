@@ -28,12 +28,12 @@ type Poison struct {
 	Err      error
 	Hint     string // a remedy that loses nothing; if empty, one is derived from Reason and Err
 
-	kept problem.Kept
+	kept problem.HintSteps
 	name poisonrows.Name // identifies a row that has no ID; unset if Kafka rejected the record after the pump had moved on
 }
 
 // Advise sets Hint from steps, whose commands then stay apart from their text.
-func (p *Poison) Advise(steps ...problem.Step) { p.kept = problem.Keep(&p.Hint, steps) }
+func (p *Poison) Advise(steps ...problem.Step) { p.kept = problem.SetHint(&p.Hint, steps) }
 
 // reasonParked marks a good record that follows a dead letter of its key.
 const reasonParked = "parked"

@@ -11,14 +11,14 @@ import (
 
 // noteDropped records a skipped row by its id, or by its primary key if the table has no id column.
 func (s *saver) noteDropped(bad *Poison) {
-	found := rowlist.Finding{Table: bad.Table, Reason: rowlist.Reason(bad.Reason), Rows: 1}
+	found := rowlist.Entry{Table: bad.Table, Reason: rowlist.Reason(bad.Reason), Rows: 1}
 	if bad.ID != "" {
 		found.ID = loss.ID(bad.idText())
 	} else if bad.name.Key != "" {
-		found.Key, found.ID = loss.Values(bad.name.Key), bad.name.ID
+		found.Key, found.ID = loss.SplitID(bad.name.Key), bad.name.ID
 	}
-	s.problems.NoteSkipped(found)
+	s.problems.RecordSkipped(found)
 }
 
 // DescribeSkipped returns an entry of Checkpoint.Skipped as a problem, without the flags of a run.
-func DescribeSkipped(n *rowlist.Notice) problem.Problem { return stored.OfSkipped(n) }
+func DescribeSkipped(n *rowlist.TableRows) problem.Problem { return stored.OfSkipped(n) }

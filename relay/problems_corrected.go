@@ -58,7 +58,7 @@ func (o *Options) listsAllRowsOf(topic, table string, c *checkpoint.Checkpoint, 
 }
 
 // listsRow reports whether the halt, the skipped rows or a waiting dead letter have the id of one of n's rows.
-func (o *Options) listsRow(n *rowlist.Notice, id string, c *checkpoint.Checkpoint, st *Status) bool {
+func (o *Options) listsRow(n *rowlist.TableRows, id string, c *checkpoint.Checkpoint, st *Status) bool {
 	if n.Key != nil { // they name rows by the column id, which need not be unique then
 		return false
 	}
@@ -71,5 +71,5 @@ func (o *Options) listsRow(n *rowlist.Notice, id string, c *checkpoint.Checkpoin
 	}
 	letters := o.Wiring.DeadLetters
 	allNamed := letters != nil && !letters.MayWait(n.Table, "") // otherwise any row may have one
-	return allNamed && letters.MayWait(n.Table, loss.Values(id)[0])
+	return allNamed && letters.MayWait(n.Table, loss.SplitID(id)[0])
 }

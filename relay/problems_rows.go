@@ -35,7 +35,7 @@ type UpdatedRows struct {
 }
 
 // DescribeUpdated returns n with its commands. complete adds flags to them.
-func DescribeUpdated(n *rowlist.Notice, complete func(string) string) UpdatedRows {
+func DescribeUpdated(n *rowlist.TableRows, complete func(string) string) UpdatedRows {
 	c := stored.UpdatedCommands(n).Completed(complete)
 	return UpdatedRows{
 		ID: n.ID(), Table: n.Table, Rows: n.Count(), FirstIDs: n.FirstIDs(), Since: n.Since, Message: n.Message(),
@@ -72,14 +72,14 @@ func (o *Options) ignoresUpdates(table string) bool {
 }
 
 // add records the findings of a transaction, before any checkpoint can pass it.
-func (u *updatedRows) add(id gtid.GTID, all []rowlist.Finding) {
+func (u *updatedRows) add(id gtid.GTID, all []rowlist.Entry) {
 	readBeforeHalt := u.read != nil && u.read.Contains(id)
 	if readBeforeHalt || u.pump.exceptions.readBefore(id) { // rows without a stored id would be counted twice
-		all = slices.DeleteFunc(all, func(f rowlist.Finding) bool { return f.Reason == rowlist.FilledLater })
+		all = slices.DeleteFunc(all, func(f rowlist.Entry) bool { return f.Reason == rowlist.FilledLater })
 	}
 
-	u.problems.NoteUpdated(all...)
-	var found []rowlist.Finding
+	u.problems.RecordUpdated(all...)
+	var found []rowlist.Entry
 	for _, f := range all {
 		if f.Reason == rowlist.FilledLater { // only a guess, so no metric or log warns of it
 			continue
@@ -143,7 +143,7 @@ func (w *repeatWatch) published(ctx context.Context, tx *binlog.Transaction, tab
 	}
 	if tx.FromMySQL57() && id > 0 && w.o.ReviewIDs != nil {
 		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
-		if before, wentBack := w.problems.NoteID(table, row); wentBack {
+		if before, wentBack := w.problems.RecordHighestID(table, row); wentBack {
 			w.list(w.o.ReviewIDs(ctx, table, before, row))
 		}
 	}
@@ -178,12 +178,12 @@ func (w *repeatWatch) loaded(table string, tx *binlog.Transaction, highest uint6
 	if highest > 0 && w.o.RaiseIDs != nil {
 		raise = w.o.RaiseIDs(table, highest+1)
 	}
-	w.list(stored.NewIncident(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
+	w.list(stored.NewProblem(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
 		raise, problem.Do("tell the owners of the consumers that these rows are duplicates")))
 }
 
 func (w *repeatWatch) list(p *problem.Problem) {
-	if p != nil && w.problems.AddIncident(*p) {
+	if p != nil && w.problems.AddProblem(*p) {
 		w.log.Warn("consumers get events or ids again; see outbox-relay status",
 			"code", string(p.Code), "detail", p.What)
 	}

@@ -21,7 +21,7 @@ func (l *loader) review(ctx context.Context, c *checkpoint.Checkpoint, first boo
 	if r.o.Review == nil {
 		return
 	}
-	if found := r.o.Review(ctx, c, first); found != nil && stored.AddIncident(c, *found) {
+	if found := r.o.Review(ctx, c, first); found != nil && stored.AddProblem(c, *found) {
 		r.log.Warn("the checkpoint is behind Kafka; see outbox-relay status",
 			"code", string(found.Code), "detail", found.What)
 	}
@@ -29,7 +29,7 @@ func (l *loader) review(ctx context.Context, c *checkpoint.Checkpoint, first boo
 
 // DescribeIncidents returns the problems of c.Incidents and c.Filled. Their commands lack the flags of a run. c may be
 // nil.
-func DescribeIncidents(c *checkpoint.Checkpoint) []problem.Problem { return stored.Quiet(c) }
+func DescribeIncidents(c *checkpoint.Checkpoint) []problem.Problem { return stored.NonAlerting(c) }
 
 // describeStored adds the problems that commands find in the checkpoint, apart from the possible losses. It must follow
 // describeAudit, which never passes the checkpoint.
@@ -38,7 +38,7 @@ func (r *Relay) describeStored(st *Status, found *findings) {
 	if c == nil {
 		return
 	}
-	found.add(stored.OfSession(r.o.withoutCorrections(c, st))...)
+	found.add(stored.SessionProblems(r.o.withoutCorrections(c, st))...)
 	for _, n := range c.Updated {
 		u := DescribeUpdated(&n, r.o.advice)
 		st.UpdatedRows = append(st.UpdatedRows, u)

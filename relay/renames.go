@@ -193,11 +193,11 @@ func (p polledStrays) Pending(table binlog.TableName, pending bool) {
 // describeStrays adds one problem for all of them.
 func (s *session) describeStrays(found *findings) {
 	if strays := s.strays(); len(strays) > 0 {
-		found.add(stored.OfStrays(strays, s.o.Tables))
+		found.add(stored.OfUnwatchedRenames(strays, s.o.Tables))
 	}
 }
 
 // strays returns the renamed tables that the next checkpoint lists.
-func (s *session) strays() rulehistory.Strays {
+func (s *session) strays() rulehistory.UnwatchedRenames {
 	return s.saver.rules.Renames().Strays(s.o.Tables).WithRows()
 }

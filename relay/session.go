@@ -121,7 +121,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	r.loadTopics(c)
 	s.poison.dropped = s.saver.noteDropped
 	if letters := r.o.Wiring.DeadLetters; letters != nil {
-		letters.OnExpired(s.saver.problems.NoteSkipped)
+		letters.OnExpired(s.saver.problems.RecordSkipped)
 	}
 	tracker.Snapshot(c.Snapshot)
 	tracker.Observe(func(commitMicros int64) {

@@ -187,13 +187,13 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 	caughtUp := s.progress.atEnd(3 * s.o.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role = RoleActive
-	for _, w := range problem.OfLines(src.Warnings, src.Problems, problem.SourceWarning) {
+	for _, w := range problem.FromLines(src.Warnings, src.Problems, problem.SourceWarning) {
 		if quote.Terminal(w.Line()) == src.Stale {
 			w = w.Following([]problem.Code{problem.SourceStale, problem.MySQLUnavailable}, problem.Implied)
 		}
 		found.warn(st, w)
 	}
-	found.warn(st, problem.OfLines(sink.Warnings, sink.Problems, problem.Other)...)
+	found.warn(st, problem.FromLines(sink.Warnings, sink.Problems, problem.Other)...)
 	found.warn(st, s.doubts.certain()...)
 	st.Source = SourceStatus{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,

@@ -91,7 +91,7 @@ func idleBlockers(st *Status, lease LeaseState, waiting bool, e evidence) []bloc
 }
 
 func probeBlockers(err error) []blocker {
-	switch coded, _ := errors.AsType[problem.Coded](err); {
+	switch coded, _ := errors.AsType[problem.CodedError](err); {
 	case coded.Code == problem.MySQLUnavailable:
 		return []blocker{blocking(CauseSource, problem.From(coded.Code, err))}
 	case coded.Code != "": // Schema Registry
@@ -170,7 +170,7 @@ func sourceBlockers(patience time.Duration, e evidence, leaseLost bool) []blocke
 	case !src.Connected && src.Address == "":
 		return []blocker{starting("starting: connecting to the source")}
 	case src.Stale != "":
-		stale := problem.OfLines([]string{src.Stale}, src.Problems, problem.SourceStale)[0]
+		stale := problem.FromLines([]string{src.Stale}, src.Problems, problem.SourceStale)[0]
 		stale.Code = problem.SourceStale
 		return []blocker{blocking(CauseSource, stale)}
 	case !src.Connected && src.LastError != nil:
@@ -184,7 +184,7 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 	if p, down := kafkaOutage(patience, st, sink); down {
 		found = append(found, blocking(CauseKafka, p))
 	}
-	for _, p := range problem.OfLines(sink.Stalled, sink.Problems, problem.TopicStalled) {
+	for _, p := range problem.FromLines(sink.Stalled, sink.Problems, problem.TopicStalled) {
 		if p.Follows == nil {
 			p = p.Following([]problem.Code{problem.KafkaUnavailable}, problem.Implied)
 		}
@@ -207,7 +207,7 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 	lastError := func(otherwise string) problem.Problem {
 		p := failure(problem.KafkaUnavailable, sink.LastErr, cmp.Or(sink.LastError, otherwise))
 		if len(p.Steps) == 0 {
-			p.Steps = problem.Steps{problem.TraitsOf(p.Code).Advice} // Status.Reason has it too
+			p.Steps = problem.Steps{problem.TraitsOf(p.Code).DefaultStep} // Status.Reason has it too
 		}
 		p.Since = sink.LastAnswer.UTC()
 		return p

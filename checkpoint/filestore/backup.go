@@ -31,7 +31,7 @@ func (s *Store) explainMissing() error {
 		return err
 	}
 	lost := &checkpoint.Error{Err: checkpoint.ErrLost, Detail: "its backup exists, so this is not a first start"}
-	return s.adviseRestore(lost.Advise(problem.Republish("restore it from a backup, or ")))
+	return s.adviseRestore(lost.Advise(problem.RepublishStep("restore it from a backup, or ")))
 }
 
 // adviseRestore replaces the advice of e with the command that restores the backup, if this relay has an intact one.

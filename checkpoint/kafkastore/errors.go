@@ -32,13 +32,13 @@ func lost(detail string, steps ...problem.Step) error {
 func otherCluster(before, now string) error {
 	return lost(fmt.Sprintf("it is in Kafka cluster %q, but the address now leads to cluster %q", before, now),
 		problem.Do("point kafka.brokers at the original cluster"),
-		problem.Republish("to move to the new cluster instead, stop the relay and, before starting it again, "))
+		problem.RepublishStep("to move to the new cluster instead, stop the relay and, before starting it again, "))
 }
 
 func truncated(o *Options, start int64) error {
 	return lost(fmt.Sprintf("the topic starts at offset %d, so records were deleted, probably by retention", start),
 		problem.Run(problem.Fix, "enable compaction for the topic with", o.commands().AlterTopic(o.Topic, compacted)),
-		problem.Republish("then stop the relay and "))
+		problem.RepublishStep("then stop the relay and "))
 }
 
 // transient reports whether repeating a request soon may succeed.

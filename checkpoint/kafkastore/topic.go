@@ -64,7 +64,7 @@ func (c *cluster) lookUp(ctx context.Context) (leader, error) {
 		return leader{}, unfit(fmt.Sprintf("the topic has %d partitions, but a checkpoint topic must have exactly one", n),
 			problem.Run(problem.Fix, "set checkpoint.topic to a new topic, which you can create with",
 				createCommand(c.o.commands(), c.o.Topic+".new")),
-			problem.Republish("if this relay has run before, "))
+			problem.RepublishStep("if this relay has run before, "))
 	}
 	operations := int32(unknownOperations)
 	if meta.Version >= 8 {
@@ -143,7 +143,7 @@ func (c *cluster) checkPolicy(ctx context.Context, l leader) error {
 			default:
 				return unfit("the topic has cleanup.policy="+quote.Terminal(e.Value)+", so the checkpoint can expire",
 					problem.Run(problem.Fix, "run", c.o.commands().AlterTopic(c.o.Topic, compacted)),
-					problem.Republish("if the cluster cannot change that setting, "+
+					problem.RepublishStep("if the cluster cannot change that setting, "+
 						"set checkpoint.topic to a new topic and, if this relay has run before, "))
 			}
 		}

@@ -112,9 +112,9 @@ func (h *historyCommand) parseIDs() (*outboxread.Named, error) {
 	}
 	rows := loss.Rows{IDs: ids}
 	if h.key != "" {
-		rows.Key = loss.Values(strings.ReplaceAll(h.key, ",", "/"))
+		rows.Key = loss.SplitID(strings.ReplaceAll(h.key, ",", "/"))
 	}
-	misfits := func(id string) bool { return len(loss.Values(id)) != max(len(rows.Key), 1) }
+	misfits := func(id string) bool { return len(loss.SplitID(id)) != max(len(rows.Key), 1) }
 	if slices.ContainsFunc(ids.Texts, misfits) || len(ids.Spans) > 0 && len(rows.Key) > 1 {
 		return nil, errors.New("--ids needs one value for each column of --key, as in --key region/seq --ids eu/17; " +
 			"write a slash within a value as %2F")

@@ -123,7 +123,7 @@ func TestEveryCodeIsRenderedAndHasARunbookSection(t *testing.T) {
 
 func TestTheTableOfVerbsMatchesTheCommands(t *testing.T) {
 	t.Parallel()
-	for name, verb := range problem.Verbs {
+	for name, verb := range problem.FlagsByCommand {
 		c, _, err := (&cli{}).rootCommand().Find(strings.Fields(name))
 		if err != nil || c.CommandPath() != "outbox-relay "+name {
 			t.Fatalf("%s is no command: %v", name, err)
@@ -139,7 +139,7 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 	for _, command := range []string{"status", "dead-letter list", "dead-letter redrive", "config grants --kafka"} {
 		parsePrinted(t, advisedRun.CompleteAdvice("outbox-relay "+command))
 	}
-	found := []rowlist.Finding{{Table: hostile, ID: loss.ID(hostile), Rows: 1}, {Table: hostile, Rows: 2}}
+	found := []rowlist.Entry{{Table: hostile, ID: loss.ID(hostile), Rows: 1}, {Table: hostile, Rows: 2}}
 	notice := &rowlist.List{}.With(found, time.Now())[0]
 	rows := []loss.Rows{notice.Rows()}
 	for _, p := range []problem.Problem{
@@ -147,7 +147,7 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 		relay.DescribeSkipped(notice).Completed(advisedRun.CompleteAdvice),
 		relay.DescribeLoss(loss.Loss{ID: "1", Reason: loss.Audit, Rows: rows}, advisedRun.CompleteAdvice).Problem(),
 		relay.DescribeLoss(loss.Loss{ID: "2", Rewind: time.Now()}, advisedRun.CompleteAdvice).Problem(),
-		problem.New("", "", problem.Republish(""), problem.Grants()).Completed(advisedRun.CompleteAdvice),
+		problem.New("", "", problem.RepublishStep(""), problem.GrantsStep()).Completed(advisedRun.CompleteAdvice),
 	} {
 		for _, step := range p.Steps {
 			args := parsePrinted(t, step.Command)
@@ -160,7 +160,7 @@ func TestPrintedCommandsLeadToTheirRelay(t *testing.T) {
 
 func TestThePageOffersToPublishUpdatedRowsBeforeItOffersToDismissThem(t *testing.T) {
 	t.Parallel()
-	notice := &rowlist.List{}.With([]rowlist.Finding{{Table: "shop.o", ID: "2", Rows: 1}}, time.Now())[0]
+	notice := &rowlist.List{}.With([]rowlist.Entry{{Table: "shop.o", ID: "2", Rows: 1}}, time.Now())[0]
 	u := relay.DescribeUpdated(notice, strings.Clone)
 	_, page := render(t, relay.Status{UpdatedRows: []relay.UpdatedRows{u}, Warnings: []string{u.Warning()}})
 	holds(t, page, []string{"<pre>" + u.Publish + "</pre>", `<pre class="minor">` + u.Dismiss + "</pre>"})

@@ -39,7 +39,7 @@ func TestThePrintedCommandsOfARelayWithoutAFileKeepItsSettingsButNoPassword(t *t
 			sandbox.Require(t, err)
 			complete := a.adviceFor(cfg, cfg).CompleteAdvice
 
-			for verb := range problem.Verbs {
+			for verb := range problem.FlagsByCommand {
 				wantCount(t, complete("outbox-relay "+verb), "hunter2", 0)
 			}
 			wantCount(t, complete("outbox-relay init shop.a"), "tables", 0)

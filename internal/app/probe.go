@@ -130,7 +130,7 @@ func (p *prober) logInToSource(ctx context.Context) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) { // err says only "context deadline exceeded"
 		err = fmt.Errorf("MySQL at %s does not answer in time", strings.Join(p.cfg.Source.Addresses, ", "))
 	}
-	return problem.Coded{Code: problem.MySQLUnavailable, Err: err}
+	return problem.CodedError{Code: problem.MySQLUnavailable, Err: err}
 }
 
 // logIn tries the source and Schema Registry, to which no connection is kept.
@@ -142,7 +142,7 @@ func (p *prober) logIn(ctx context.Context) error {
 	}
 	if slices.ContainsFunc(p.cfg.Tables, setup.HasSchema) {
 		if err := setup.RegistryClient(p.cfg).Ping(ctx); err != nil {
-			return problem.Coded{Code: problem.StandbyUnfit, Err: err}
+			return problem.CodedError{Code: problem.StandbyUnfit, Err: err}
 		}
 	}
 	return nil

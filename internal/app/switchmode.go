@@ -259,6 +259,6 @@ func (s ModeSwitch) save(ctx context.Context, position *gtid.Set) error {
 		Audit: audit.SwitchMode(old.Audit, position), TopicIDs: old.TopicIDs, TopicOffsets: old.TopicOffsets,
 		FencingToken: old.FencingToken + 1, Instance: "switch-mode", Time: time.Now(), KafkaCluster: old.KafkaCluster,
 	}
-	stored.Carry(old, c)
+	stored.CopyProblems(old, c)
 	return editor.Save(ctx, c)
 }

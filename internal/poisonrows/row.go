@@ -115,7 +115,7 @@ func (rows Rows) ByTable() []loss.Rows {
 	for table, list := range ids {
 		named := loss.Rows{Table: table.Table, IDs: loss.NewIDs(list...)}
 		if table.Key != "" {
-			named.Key = loss.Values(table.Key)
+			named.Key = loss.SplitID(table.Key)
 		}
 		all = append(all, named)
 	}

@@ -62,29 +62,29 @@ func From(code Code, err error) Problem {
 	return p
 }
 
-// Kept has the steps from which the released Hint field of an error was written. It keeps that error comparable.
-type Kept struct{ steps *Steps }
+// HintSteps has the steps from which the released Hint field of an error was written. It keeps that error comparable.
+type HintSteps struct{ steps *Steps }
 
-// Keep writes the steps to hint.
-func Keep(hint *string, steps Steps) Kept {
+// SetHint writes the steps to hint.
+func SetHint(hint *string, steps Steps) HintSteps {
 	*hint = steps.Line()
-	return Kept{&steps}
+	return HintSteps{&steps}
 }
 
-// Or returns the kept steps, or hint as a step if it was not written from them.
-func (k Kept) Or(hint string) Steps {
+// StepsFor returns the kept steps, or hint as a step if it was not written from them.
+func (k HintSteps) StepsFor(hint string) Steps {
 	if k.steps == nil || k.steps.Line() != hint {
 		return Hint(hint)
 	}
 	return *k.steps
 }
 
-// Coded is an error whose source knows the code of its problem.
-type Coded struct {
+// CodedError is an error whose source knows the code of its problem.
+type CodedError struct {
 	Code Code
 	Err  error
 }
 
-func (e Coded) Error() string { return e.Err.Error() }
+func (e CodedError) Error() string { return e.Err.Error() }
 
-func (e Coded) Unwrap() error { return e.Err }
+func (e CodedError) Unwrap() error { return e.Err }

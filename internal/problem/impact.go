@@ -17,7 +17,7 @@ const (
 func (p Problem) Impact(list []Problem) []string {
 	traits := TraitsOf(p.Code)
 
-	flow := traits.flow
+	flow := traits.publishingText
 	switch {
 	case p.Code == TopicStalled && p.Reason == "poison": // the relay is about to halt
 		flow = allRowsWait
@@ -27,7 +27,7 @@ func (p Problem) Impact(list []Problem) []string {
 		flow = "This problem does not stop publishing."
 	}
 
-	risk := cmp.Or(traits.riskByReason[p.Reason], traits.risk)
+	risk := cmp.Or(traits.riskByReason[p.Reason], traits.riskText)
 	binlogsAreGone := slices.ContainsFunc(list, func(other Problem) bool {
 		return other.Code == OnlyCopy || other.Code == BinlogPurged
 	})

@@ -15,23 +15,23 @@ import (
 // step. A problem that another explains becomes an effect of that one, and so do its rows. The result is never nil.
 func List(relay string, found []Problem) []Problem {
 	found = slices.Clone(found)
-	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(rank(a.Code), rank(b.Code)) })
+	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(urgencyRank(a.Code), urgencyRank(b.Code)) })
 	list := []Problem{}
-	first := map[Code]int{}    // where the first problem of a code went in list
-	tables := map[string]int{} // likewise for a failing table, on which several kinds of work usually fail for one cause
+	firstByCode := map[Code]int{} // where the first problem of a code went in list
+	tables := map[string]int{}    // likewise for a failing table, on which several kinds of work usually fail for one cause
 
 	otherTopics := map[int][]string{} // by index in list, the further topics that are stalled for the same reason
 	for _, p := range found {
-		at, explained := causeOf(p, first)
-		lock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
-		remedy := slices.IndexFunc(list, p.hasSameRemedy)
-		login := slices.IndexFunc(list, p.hasSameLogin)
+		at, explained := indexOfCause(p, firstByCode)
+		sameLock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
+		sameFix := slices.IndexFunc(list, p.hasSameFix)
+		sameLogin := slices.IndexFunc(list, p.hasSameLogin)
 		switch same, listed := tables[p.Subject]; {
 		case explained:
-			list[at].absorb(p)
-		case login >= 0:
-			at = login
-			list[at].absorb(p)
+			list[at].addEffect(p)
+		case sameLogin >= 0:
+			at = sameLogin
+			list[at].addEffect(p)
 		case p.Login != nil:
 			at, list = len(list), append(list, p.asFailedLogin())
 		case listed && p.Code == TableFailing:
@@ -39,52 +39,52 @@ func List(relay string, found []Problem) []Problem {
 			list[at].Includes = append(slices.Clip(list[at].Includes), p.Code)
 			list[at].Blocks = list[at].Blocks || p.Blocks
 			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
-		case lock >= 0: // a backup locks all tables, and stops several kinds of work on each
-			at = lock
-			list[at].absorb(p.asEffectOfLock())
-		case remedy >= 0: // one missing ACL stalls each topic, and fails the audit
-			at, p.AsEffect = remedy, ""
+		case sameLock >= 0: // a backup locks all tables, and stops several kinds of work on each
+			at = sameLock
+			list[at].addEffect(p.asEffectOfLock())
+		case sameFix >= 0: // one missing ACL stalls each topic, and fails the audit
+			at, p.AsEffect = sameFix, ""
 			if p.stallsLike(list[at]) {
 				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
 			}
 			if p.stallsLike(list[at]) || p.Steps[0].Command != list[at].Steps[0].Command {
 				list[at].Steps = list[at].Steps.broadFirst()
 			}
-			list[at].absorb(p)
+			list[at].addEffect(p)
 		default:
 			at, list = len(list), append(list, p)
 			if p.Code == TableFailing || p.Code == TableRenamed {
 				tables[p.Subject] = at
 			}
 		}
-		if _, seen := first[p.Code]; !seen {
-			first[p.Code] = at
+		if _, seen := firstByCode[p.Code]; !seen {
+			firstByCode[p.Code] = at
 		}
 	}
 	for at, topics := range otherTopics {
-		list[at].What += "; the same applies to " + nameTopics(topics)
+		list[at].What += "; the same applies to " + formatTopics(topics)
 	}
 
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
-	_, onlyCopy := first[OnlyCopy]
+	_, onlyCopy := firstByCode[OnlyCopy]
 	for i := range list {
 		list[i].dropErrorNumbers()
-		list[i].advise(onlyCopy)
+		list[i].addDefaultStep(onlyCopy)
 	}
-	identify(relay, list)
+	assignIDs(relay, list)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(a.urgency(), b.urgency()) })
 	return list
 }
 
-// advise gives p the advice of its code if it has no step. onlyCopy says that a restart would lose rows.
-func (p *Problem) advise(onlyCopy bool) {
+// addDefaultStep gives p the advice of its code if it has no step. onlyCopy says that a restart would lose rows.
+func (p *Problem) addDefaultStep(onlyCopy bool) {
 	if len(p.Steps) > 0 {
 		return
 	}
 
-	advice := TraitsOf(p.Code).Advice
+	advice := TraitsOf(p.Code).DefaultStep
 	if onlyCopy && advice.Restarts {
-		advice = endStall
+		advice = resolveStallFirst
 	}
 	p.Steps = Steps{advice}
 }
@@ -99,7 +99,7 @@ func (p Problem) asFailedLogin() Problem {
 	if !p.Blocks && p.Code != MySQLUnavailable {
 		effect := p
 		p = Problem{Code: SourceWarning, Reason: "login", What: p.Login.What, Steps: p.Login.Steps, Login: p.Login}
-		p.absorb(effect)
+		p.addEffect(effect)
 	}
 
 	if p.Login.BacksOff {
@@ -109,8 +109,8 @@ func (p Problem) asFailedLogin() Problem {
 	return p
 }
 
-// hasSameRemedy reports whether one command on a server ends both problems.
-func (p Problem) hasSameRemedy(other Problem) bool {
+// hasSameFix reports whether one command on a server ends both problems.
+func (p Problem) hasSameFix(other Problem) bool {
 	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" { // a stored one is closed by its id
 		return false
 	}
@@ -119,8 +119,8 @@ func (p Problem) hasSameRemedy(other Problem) bool {
 	}
 
 	step := p.Steps[0]
-	_, own := verbOf(step.Command)
-	return step.Kind == Fix && step.Command != "" && !own && step.Command == other.Steps[0].Command
+	_, isRelayCommand := commandName(step.Command)
+	return step.Kind == Fix && step.Command != "" && !isRelayCommand && step.Command == other.Steps[0].Command
 }
 
 func isBroad(step Step) bool { return step.Broad }
@@ -146,12 +146,12 @@ func (p Problem) stallsLike(other Problem) bool {
 	return p.Code == TopicStalled && other.Code == TopicStalled && p.Reason == other.Reason && p.Topic != other.Topic
 }
 
-// nameTopics lists the first few topics, and counts the rest.
-func nameTopics(topics []string) string {
-	const most = 5
+// formatTopics lists the first few topics, and counts the rest.
+func formatTopics(topics []string) string {
+	const maxShown = 5
 
-	names := strings.Join(topics[:min(len(topics), most)], ", ")
-	if more := len(topics) - most; more > 0 {
+	names := strings.Join(topics[:min(len(topics), maxShown)], ", ")
+	if more := len(topics) - maxShown; more > 0 {
 		names += fmt.Sprintf(" and %d more", more)
 	}
 	return quote.Plural(len(topics), "topic ", "topics ") + names
@@ -175,10 +175,10 @@ func (p *Problem) urgency() int {
 	return 1
 }
 
-// causeOf returns the index of the most urgent problem that explains p. A cause is more urgent than its effects.
-func causeOf(p Problem, first map[Code]int) (at int, found bool) {
+// indexOfCause returns the index of the most urgent problem that explains p. A cause is more urgent than its effects.
+func indexOfCause(p Problem, firstByCode map[Code]int) (at int, found bool) {
 	for _, code := range p.Follows {
-		if i, ok := first[code]; ok && (!found || i < at) {
+		if i, ok := firstByCode[code]; ok && (!found || i < at) {
 			at, found = i, true
 		}
 	}
@@ -193,7 +193,7 @@ func (p Problem) asEffectOfLock() Problem {
 	return p
 }
 
-func (p *Problem) absorb(effect Problem) {
+func (p *Problem) addEffect(effect Problem) {
 	if effect.Latent {
 		return
 	}
@@ -207,8 +207,8 @@ func (p *Problem) absorb(effect Problem) {
 	}
 }
 
-// identify gives an id to each problem that has none of its own.
-func identify(relay string, list []Problem) {
+// assignIDs gives an id to each problem that has none of its own.
+func assignIDs(relay string, list []Problem) {
 	seen := map[string]int{}
 	for i := range list {
 		p := &list[i]

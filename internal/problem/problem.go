@@ -85,9 +85,9 @@ func Lines(problems []Problem) []string {
 	return lines
 }
 
-// OfLines returns for each line the problem that it was written from, or else one without steps. Such lines come from
+// FromLines returns for each line the problem that it was written from, or else one without steps. Such lines come from
 // sources and sinks that know only the released text fields.
-func OfLines(lines []string, known []Problem, code Code) []Problem {
+func FromLines(lines []string, known []Problem, code Code) []Problem {
 	byLine := make(map[string]Problem, len(known))
 	for _, p := range known {
 		byLine[quote.Terminal(p.Line())] = p
@@ -234,9 +234,9 @@ func (s Steps) Has(kind Kind) bool {
 // Shown returns the steps for a screen: none by hand, and of those that give up only the first and those of fix.
 func (s Steps) Shown() (shown Steps) {
 	for _, step := range s {
-		verb, _ := verbOf(step.Command)
-		further := step.Kind == GiveUp && shown.Has(GiveUp) && verb != "fix"
-		if !step.ByHand && !further {
+		name, _ := commandName(step.Command)
+		isExtraDiscard := step.Kind == GiveUp && shown.Has(GiveUp) && name != "fix"
+		if !step.ByHand && !isExtraDiscard {
 			shown = append(shown, step)
 		}
 	}

@@ -143,7 +143,7 @@ func (j *Journal) noteListed(p problem.Problem, list []problem.Problem, active b
 		in = j.find(func(in *incident) bool { return !in.isIn(list) && in.continuesAs(p) })
 	}
 
-	aboutMissingRows := problem.TraitsOf(p.Code).Lack != 0 && !p.Blocks
+	aboutMissingRows := problem.TraitsOf(p.Code).Missing != 0 && !p.Blocks
 	switch {
 	case in != nil && in.repairing, in == nil && j.duringRepair() && aboutMissingRows:
 		return
@@ -212,7 +212,7 @@ func (in *incident) isIn(list []problem.Problem) bool {
 // changes when a problem gains rows. And skipping a halt or a stall leaves a problem about the rows that were skipped.
 func (in *incident) continuesAs(p problem.Problem) bool {
 	wasSkippable := in.Blocks && problem.TraitsOf(in.Code).Fixable
-	return p.Code == in.Code || wasSkippable && problem.TraitsOf(p.Code).Lack != 0
+	return p.Code == in.Code || wasSkippable && problem.TraitsOf(p.Code).Missing != 0
 }
 
 func (in *incident) attrs() []any {

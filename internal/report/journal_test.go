@@ -86,7 +86,7 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		"a problem is listed under another": {
 			func(s *story) {
 				s.publishes(pending)
-				s.publishes(problem.List("", []problem.Problem{skipped, pending.Following(problem.Keepers, "")})...)
+				s.publishes(problem.List("", []problem.Problem{skipped, pending.Following(problem.KeepingRowsPending, "")})...)
 			},
 			"problem opened problem=d code=rows_pending\n" + skippedOpened,
 		},

@@ -63,7 +63,7 @@ func countRows(list []problem.Problem) (waiting, absent, updated int64, exact bo
 		case isHalt(p):
 		case p.RowsWait():
 			waiting += p.Rows.Count
-		case problem.TraitsOf(p.Code).Lack == problem.LacksUpdates:
+		case problem.TraitsOf(p.Code).Missing == problem.UpdatesMissing:
 			updated += p.Rows.Count
 		default:
 			absent += p.Rows.Count
@@ -81,7 +81,9 @@ func isHalt(p problem.Problem) bool { return slices.Contains(problem.Halts, p.Co
 
 func isOutage(p problem.Problem) bool { return slices.Contains(problem.Outages, p.Code) }
 
-func mayLackRows(p problem.Problem) bool { return problem.TraitsOf(p.Code).Lack == problem.MayLackRows }
+func mayLackRows(p problem.Problem) bool {
+	return problem.TraitsOf(p.Code).Missing == problem.RowsMayBeMissing
+}
 
 func activity(s *relay.Status, list []problem.Problem) string {
 	switch {

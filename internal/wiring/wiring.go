@@ -71,7 +71,7 @@ type DeadLetters interface {
 	// MayWait reports whether a row may have one. It does not block.
 	MayWait(table, id string) bool
 	// OnExpired sets the function that gets the rows of dead letters which Kafka deletes while they wait.
-	OnExpired(note func(...rowlist.Finding))
+	OnExpired(note func(...rowlist.Entry))
 }
 
 // UnknownRows is an audit's warning about rows that it could not verify.

@@ -29,7 +29,7 @@ func (p shownProblem) Tone() tone {
 	switch {
 	case p.Code == problem.Paused:
 		return warn
-	case p.Blocks, problem.TraitsOf(p.Code).Grave:
+	case p.Blocks, problem.TraitsOf(p.Code).RowsAtRisk:
 		return bad
 	}
 	return warn

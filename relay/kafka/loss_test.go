@@ -195,7 +195,7 @@ func TestRecreatedTopicDoesNotSplitAKey(t *testing.T) {
 				}
 				if version < 13 { // by name, an offset goes back before metadata shows why
 					h.mu.Lock()
-					h.losses = slices.DeleteFunc(h.losses, loss.OfAnyPartition)
+					h.losses = slices.DeleteFunc(h.losses, loss.IsTruncationOfAnyTopic)
 					h.mu.Unlock()
 				}
 				h.wantLoss(loss.KafkaTruncated, "t")

@@ -39,7 +39,7 @@ func (q *source) hiddenPattern(id checks.ID, name router.TableName, visible int)
 		return true
 	}
 	item := q.addFor(id, state, "%s", detail).with(Tolerated)
-	item.advise(problem.Run(problem.Fix, "grant access", tableGrant(name).SQL(q.report.Account)), problem.Grants())
+	item.advise(problem.Run(problem.Fix, "grant access", tableGrant(name).SQL(q.report.Account)), problem.GrantsStep())
 	return true
 }
 

@@ -145,7 +145,7 @@ func (p *plan) newTables(s *section) {
 			s.add(Failed, "new table", "table %s is new to this relay, whose checkpoint already exists", name).
 				do(rename + fmt.Sprintf("set from on tables[%d]: snapshot publishes all of the table's rows; latest omits "+
 					"the rows that were written before the checkpoint, for example while the table's name was misspelled", i) +
-					checks.RenamedInto(name.IsPattern()))
+					checks.PatternRenameAdvice(name.IsPattern()))
 		}
 	}
 }

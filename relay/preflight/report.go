@@ -83,7 +83,7 @@ func (s *section) addFor(id checks.ID, state State, format string, args ...any) 
 // advise sets the remedy of an item from steps.
 func (i *Item) advise(steps ...problem.Step) {
 	i.Steps = steps
-	i.Remedy, i.Commands = checks.Advice(steps)
+	i.Remedy, i.Commands = checks.RemedyAndCommands(steps)
 }
 
 // do sets a remedy that is one instruction, and its SQL statements or Kafka commands.

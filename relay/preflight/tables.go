@@ -179,7 +179,7 @@ func (q *source) misfit(id checks.ID, name router.TableName, err error) {
 	if len(missing) == 0 {
 		return
 	}
-	steps := problem.Steps{checks.Init(name.String())}
+	steps := problem.Steps{checks.InitStep(name.String())}
 	if slices.Contains(present, "aggregatetype") && slices.Contains(present, "aggregateid") {
 		steps = steps.After("this is Debezium's layout: set preset: debezium on the rule, or ")
 	}

@@ -25,7 +25,7 @@ func spellOutGrants(ctx context.Context, cfg *config.Config, items []preflight.I
 	inspect := sync.OnceValue(func() *servercheck.Report { return inspectSource(ctx, cfg) })
 	for i := range items {
 		item := &items[i]
-		at := slices.Index(item.Steps, problem.Grants())
+		at := slices.Index(item.Steps, problem.GrantsStep())
 		table, err := router.ParseTableName(item.ID.Subject)
 		ofTables := item.ID.Name == checks.Table || item.ID.Name == checks.Tables
 		if at < 0 || !ofTables || err != nil || inspect() == nil {

@@ -39,7 +39,7 @@ func withMissingCopies(ctx context.Context, items []preflight.Item, cfg *config.
 			what := "the server at " + login.Address + " has no copy of the checkpoint that the relay can read, " +
 				"so the relay will halt if that server becomes the primary"
 			items = withItem(items, areaCheckpoint.item(checks.New(state, "copy", "", what,
-				problem.Do("copy and replicate "+setup.StoreLocation(cfg)+" to that server"), problem.Grants())))
+				problem.Do("copy and replicate "+setup.StoreLocation(cfg)+" to that server"), problem.GrantsStep())))
 		case err != nil:
 			what := "cannot read the copy of the checkpoint at " + login.Address + ": " + err.Error()
 			items = withItem(items, areaCheckpoint.item(checks.New(checks.Warning, "copy", "", what,

@@ -127,7 +127,7 @@ func (m *Move) Checkpoint() *checkpoint.Checkpoint {
 		Audit: old.Audit, TopicIDs: old.TopicIDs, TopicOffsets: old.TopicOffsets,
 		FencingToken: old.FencingToken + 1, // an instance that was frozen during a save must not undo this
 	}
-	stored.Carry(old, c)
+	stored.CopyProblems(old, c)
 	if l := m.Loss(); l != nil {
 		c.Losses = c.Losses.Add(*l, c.Time)
 	}

@@ -64,7 +64,7 @@ func countWith(
 	if err != nil {
 		return nil, err
 	}
-	count.Resumes = past.PermitsAfter(c.GTIDSet)
+	count.Resumes = past.HasPermitAfter(c.GTIDSet)
 	if count.Through, err = rows.Executed(ctx); err != nil {
 		return nil, err
 	}

@@ -231,7 +231,7 @@ func (names NewNames) Follow(
 	}
 	if cfg.Source.Polls() {
 		for from, to := range names {
-			rulehistory.FollowPolled(c, from, to)
+			rulehistory.FollowPolledRename(c, from, to)
 			c.Audit = audit.Rename(c.Audit, from, to, nil)
 			log.Info("continuing a renamed table", "from", from.String(), "to", to.String())
 		}
@@ -241,7 +241,7 @@ func (names NewNames) Follow(
 	if err != nil {
 		return err
 	}
-	for _, t := range rulehistory.Follow(c, names, setup.NamesOf(cfg), oldest, time.Now()) {
+	for _, t := range rulehistory.FollowRenames(c, names, setup.NamesOf(cfg), oldest, time.Now()) {
 		if !t.Replaced {
 			c.Audit = audit.Rename(c.Audit, t.From, t.To, t.Unread)
 		}

@@ -59,12 +59,12 @@ func (e *earlierRules) of(ctx context.Context, row *outboxread.Row) *outboxread.
 
 	transaction, _ := gtid.Parse(string(row.Position)) // no position contains the zero value
 	place := e.history.Table(router.TableName(e.today.TableOf(row))).Locate(&rulehistory.Row{
-		Logged: true, Transaction: transaction, Number: row.Number, Written: row.Micros / 1000, Values: row,
+		FromBinlog: true, Transaction: transaction, Number: row.Number, WrittenMillis: row.Micros / 1000, Values: row,
 	})
-	if place.Due == 0 || place.Era == rulehistory.BeforeHorizon {
+	if place.ExpectedPeriods == 0 || place.Coverage == rulehistory.RulesForgotten {
 		return nil
 	}
-	return e.readers[bits.TrailingZeros64(uint64(place.Due))]
+	return e.readers[bits.TrailingZeros64(uint64(place.ExpectedPeriods))]
 }
 
 func (e *earlierRules) load(ctx context.Context) {

@@ -41,7 +41,7 @@ func (h *History) UpdatedRows(ctx context.Context, s outboxread.Selection) (*Upd
 	if err != nil {
 		return nil, fmt.Errorf("reading the updated rows: %w", err)
 	}
-	notices := slices.DeleteFunc(c.Updated, func(n rowlist.Notice) bool {
+	notices := slices.DeleteFunc(c.Updated, func(n rowlist.TableRows) bool {
 		table, err := router.ParseTableName(n.Table)
 		return err != nil || len(n.IDs) == 0 || !s.Covers(binlog.TableName(table))
 	})

@@ -19,7 +19,7 @@ func DeniedGrants(cfg *config.Config) trouble.Grants {
 	return func(c *mysqlconn.Conn, tables []binlog.TableName) (steps problem.Steps) {
 		server, err := servercheck.InspectAccount(servercheck.On(c))
 		if err != nil {
-			return problem.Steps{problem.Grants()}
+			return problem.Steps{problem.GrantsStep()}
 		}
 		for _, table := range tables {
 			for _, step := range GrantSteps(cfg, server, router.TableName(table)) {
@@ -28,7 +28,7 @@ func DeniedGrants(cfg *config.Config) trouble.Grants {
 				}
 			}
 		}
-		return append(steps, problem.Grants())
+		return append(steps, problem.GrantsStep())
 	}
 }
 

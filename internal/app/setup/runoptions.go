@@ -76,7 +76,7 @@ func (f RunOptions) CompleteItems(items []preflight.Item) {
 	for i := range items {
 		if item := &items[i]; len(item.Steps) > 0 {
 			item.Steps = item.Steps.Completed(f.CompleteAdvice)
-			item.Remedy, item.Commands = checks.Advice(item.Steps)
+			item.Remedy, item.Commands = checks.RemedyAndCommands(item.Steps)
 		}
 	}
 }

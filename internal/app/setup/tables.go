@@ -211,7 +211,7 @@ func AddedTables(ctx context.Context, cfg *config.Config, added []string) (read 
 			return nil, ConfigError(fmt.Sprintf("table %s is new to this relay, whose checkpoint already exists; "+
 				"set from on its rule: snapshot (recommended) publishes all its rows; latest omits the rows written before "+
 				"the checkpoint, for example while the rule misspelled the table's name", name) +
-				checks.RenamedInto(table.IsPattern()))
+				checks.PatternRenameAdvice(table.IsPattern()))
 		case config.StartSnapshot:
 			read = append(read, name)
 		}

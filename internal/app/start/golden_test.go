@@ -23,7 +23,7 @@ func TestStatusGolden(t *testing.T) {
 		s.Sample("MySQL was restored", func(tr *golden.Trouble) { tr.Stored.Incidents = problem.Stored{*restored} })
 
 		s.Sample("The checkpoint was lost", func(tr *golden.Trouble) {
-			lost := stored.NewIncident(problem.CheckpointLost, golden.Unavailable, "", problem.Do(golden.Unavailable))
+			lost := stored.NewProblem(problem.CheckpointLost, golden.Unavailable, "", problem.Do(golden.Unavailable))
 			tr.Stored.Incidents = problem.Stored{*lost}
 		})
 		s.Wording("internal/app/start", "lostCheckpoint")

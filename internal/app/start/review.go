@@ -122,7 +122,7 @@ func lostCheckpoint(
 			"published; the relay cannot tell whether it has lost its checkpoint or another publisher marked those rows",
 			evidence)
 	}
-	return stored.NewIncident(problem.CheckpointLost, what, time.Now().String(), step, move)
+	return stored.NewProblem(problem.CheckpointLost, what, time.Now().String(), step, move)
 }
 
 // markedRows returns a table of which a first start publishes rows that are marked as published, or "".

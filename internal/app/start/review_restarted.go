@@ -110,7 +110,7 @@ func ReviewIDs(
 	what := fmt.Sprintf("MySQL 5.7 restarted at %s and reset the AUTO_INCREMENT counter of %s, whose newest rows had "+
 		"been deleted, so the ids %d to %d are used again for new events; the next safe id is %d",
 		started.UTC().Format(time.RFC3339), table, row.ID, before.ID, before.ID+1)
-	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), table+row.File,
+	return stored.NewProblem(problem.ServerRestored, quote.Terminal(what), table+row.File,
 		RaiseStep(table, before.ID+1),
 		problem.Do("tell the owners of the consumers; to prevent this in future, always keep the table's newest row, "+
 			"or deduplicate by another column"))

@@ -185,7 +185,7 @@ func restoredServer(ctx context.Context, cfg *config.Config, u *undone) *problem
 		steps = raiseIDs(ctx, cfg, u.highestID+1)
 	}
 	steps = append(steps, problem.Do("tell the owners of the consumers that these events no longer exist in MySQL"))
-	return stored.NewIncident(problem.ServerRestored, quote.Terminal(what), newest, steps...)
+	return stored.NewProblem(problem.ServerRestored, quote.Terminal(what), newest, steps...)
 }
 
 func firstFew(names []string) string {

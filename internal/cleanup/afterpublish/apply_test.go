@@ -229,11 +229,11 @@ func TestUpdatedRowsAreLeftOutByTheirKey(t *testing.T) {
 		"the key was renamed":        {[]string{"gone"}, "5", " AND FALSE"},
 		"the key has another length": {nil, loss.ID("5", "6"), " AND FALSE"},
 	} {
-		if got := table.exceptListed(&rowlist.Notice{Key: c.key, IDs: map[string]int64{c.id: 1}}); got != c.want {
+		if got := table.exceptListed(&rowlist.TableRows{Key: c.key, IDs: map[string]int64{c.id: 1}}); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
-	if got := table.exceptListed(&rowlist.Notice{}); got != "" {
+	if got := table.exceptListed(&rowlist.TableRows{}); got != "" {
 		t.Errorf("without ids: got %q", got)
 	}
 }

@@ -90,7 +90,7 @@ func (t *Table) advise(err error) error {
 	archive, archived := t.Policy.ArchiveOf(t.Name)
 	switch {
 	case mysqlconn.Denied(err):
-		return problem.Wrap(err, problem.Grants())
+		return problem.Wrap(err, problem.GrantsStep())
 	case archived && mysqlconn.TableMissing(err):
 		create := "CREATE TABLE " + sqlname.QuoteTable(archive) + " LIKE " + sqlname.QuoteTable(t.Name) + ";"
 		return problem.Wrap(err, problem.Run(problem.Fix, "create the archive with", create))

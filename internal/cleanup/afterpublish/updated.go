@@ -14,7 +14,7 @@ import (
 )
 
 // updatedIn returns the notice of a table's rows that are the only copy of an event, or nil.
-func (o *Options) updatedIn(t *Table) *rowlist.Notice {
+func (o *Options) updatedIn(t *Table) *rowlist.TableRows {
 	if o.Updated == nil {
 		return nil
 	}
@@ -22,7 +22,7 @@ func (o *Options) updatedIn(t *Table) *rowlist.Notice {
 }
 
 // exceptListed continues a condition so that it leaves out the listed rows of n, which may be nil.
-func (t *Table) exceptListed(n *rowlist.Notice) string {
+func (t *Table) exceptListed(n *rowlist.TableRows) string {
 	if n == nil || len(n.IDs) == 0 {
 		return ""
 	}
@@ -32,7 +32,7 @@ func (t *Table) exceptListed(n *rowlist.Notice) string {
 	}
 	var rows []*row
 	for id := range n.IDs {
-		values := loss.Values(id)
+		values := loss.SplitID(id)
 		for k, name := range key {
 			i := outbox.ColumnIndex(t.Columns, name)
 			if i < 0 || len(values) != len(key) { // the key was renamed, so any row may be one of them

@@ -22,13 +22,13 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 	}
 	for _, name := range slices.SortedFunc(maps.Keys(s.tables), binlog.TableName.Compare) {
 		t, table := s.tables[name], router.TableName(name).String()
-		p := problem.Problem{Code: problem.RowsPending, Follows: problem.Keepers}
+		p := problem.Problem{Code: problem.RowsPending, Follows: problem.KeepingRowsPending}
 		switch {
 		case t.err != nil:
 			p = problem.From(problem.RowsPending, t.err).
 				After("table " + table +
 					" has rows that are due to be deleted, but the relay cannot verify that they are in Kafka: ")
-			p.Follows = slices.Concat(problem.Keepers, problem.Outages)
+			p.Follows = slices.Concat(problem.KeepingRowsPending, problem.Outages)
 		case t.left.Rows > 0:
 			p.What = fmt.Sprintf("table %s still has %s due to be deleted, such as %s",
 				table, quote.Counted(t.left.Rows, "row that is", "rows that are"), quote.Terminal(t.left.First))

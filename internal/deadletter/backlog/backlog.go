@@ -115,7 +115,7 @@ type Backlog struct {
 	added   atomic.Int64
 	addedTo atomic.Pointer[string] // its topic
 
-	expired atomic.Pointer[func(...rowlist.Finding)]
+	expired atomic.Pointer[func(...rowlist.Entry)]
 }
 
 // Describe implements prometheus.Collector.

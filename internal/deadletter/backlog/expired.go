@@ -75,20 +75,20 @@ func (p *pendingRows) mayInclude(table, id string) bool {
 }
 
 // without returns the rows that are not among those that are left.
-func (p *pendingRows) without(left pendingRows) (gone []rowlist.Finding) {
+func (p *pendingRows) without(left pendingRows) (gone []rowlist.Entry) {
 	unnamed := maps.Clone(p.counts)
 	for _, row := range p.first {
 		if unnamed[row.table] <= left.counts[row.table] || slices.Contains(left.first, row) {
 			continue
 		}
 		if row.id != "" && utf8.ValidString(row.id) {
-			gone = append(gone, rowlist.Finding{Table: row.table, Reason: reasonExpired, ID: loss.ID(row.id), Rows: 1})
+			gone = append(gone, rowlist.Entry{Table: row.table, Reason: reasonExpired, ID: loss.ID(row.id), Rows: 1})
 			unnamed[row.table]--
 		}
 	}
 	for _, table := range slices.Sorted(maps.Keys(unnamed)) {
 		if n := unnamed[table] - left.counts[table]; n > 0 {
-			gone = append(gone, rowlist.Finding{Table: table, Reason: reasonExpired, Rows: n})
+			gone = append(gone, rowlist.Entry{Table: table, Reason: reasonExpired, Rows: n})
 		}
 	}
 	return gone
@@ -96,9 +96,9 @@ func (p *pendingRows) without(left pendingRows) (gone []rowlist.Finding) {
 
 // OnExpired sets the function that gets the rows of dead letters which Kafka deletes while they are pending. Only those
 // that this call of Run has counted are noticed. note must not block.
-func (b *Backlog) OnExpired(note func(...rowlist.Finding)) { b.expired.Store(&note) }
+func (b *Backlog) OnExpired(note func(...rowlist.Entry)) { b.expired.Store(&note) }
 
-func (b *Backlog) reportExpired(rows []rowlist.Finding) {
+func (b *Backlog) reportExpired(rows []rowlist.Entry) {
 	if note := b.expired.Load(); note != nil && len(rows) > 0 {
 		(*note)(rows...)
 	}

@@ -84,9 +84,9 @@ func Failure(name, subject string, err error) Result {
 	return New(Failed, name, subject, p.What, p.Steps...)
 }
 
-// Advice returns steps as the released fields of an item. A command stays in the remedy too, unless it is the only one
+// RemedyAndCommands returns steps as the released fields of an item. A command stays in the remedy too, unless it is the only one
 // and comes last. One that gives up rows is only there, beside the text that says so.
-func Advice(steps problem.Steps) (remedy string, commands []string) {
+func RemedyAndCommands(steps problem.Steps) (remedy string, commands []string) {
 	for _, step := range steps {
 		if step.Command != "" && step.Kind != problem.GiveUp {
 			commands = append(commands, step.Command)
@@ -98,14 +98,14 @@ func Advice(steps problem.Steps) (remedy string, commands []string) {
 	return steps.Line(), commands
 }
 
-// Init returns the step for a table that does not fit its rule.
-func Init(table string) problem.Step {
+// InitStep returns the step for a table that does not fit its rule.
+func InitStep(table string) problem.Step {
 	return problem.Run(problem.Fix, "let init write a rule for these columns", "outbox-relay init "+quote.Shell(table))
 }
 
-// RenamedInto returns the end of the advice for a new rule without from. Only a pattern needs it, since the rule of a
+// PatternRenameAdvice returns the end of the advice for a new rule without from. Only a pattern needs it, since the rule of a
 // single table follows a rename by itself.
-func RenamedInto(pattern bool) string {
+func PatternRenameAdvice(pattern bool) string {
 	if !pattern {
 		return ""
 	}

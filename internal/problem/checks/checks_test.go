@@ -20,7 +20,7 @@ func TestAdviceKeepsEachCommandWithItsCondition(t *testing.T) {
 		{problem.Steps{fix, giveUp}, "mend it: a; to drop the rows: b", "a"},
 		{problem.Steps{giveUp}, "to drop the rows: b", ""},
 	} {
-		if remedy, commands := Advice(c.steps); remedy != c.remedy || strings.Join(commands, ",") != c.commands {
+		if remedy, commands := RemedyAndCommands(c.steps); remedy != c.remedy || strings.Join(commands, ",") != c.commands {
 			t.Errorf("%v: got %q and %q", c.steps, remedy, commands)
 		}
 	}

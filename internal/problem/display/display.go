@@ -9,13 +9,13 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// mostProblems is how many problems a command prints. /status has all.
-const mostProblems = 20
+// maxProblems is how many problems a command prints. /status has all.
+const maxProblems = 20
 
 // Problems prints each problem with its id, its effects and its steps, and an empty line after it.
 func Problems(b *strings.Builder, list []problem.Problem) {
 	line := Labelled(b, 0, 12)
-	for _, p := range list[:min(len(list), mostProblems)] {
+	for _, p := range list[:min(len(list), maxProblems)] {
 		Message(line, p.ID, Sentence(p.What))
 		label := "  effect"
 		for _, effect := range Effects(p, list) {
@@ -28,7 +28,7 @@ func Problems(b *strings.Builder, list []problem.Problem) {
 		line("  runbook", "%s", p.Code.Runbook())
 		b.WriteString("\n")
 	}
-	if more := len(list) - mostProblems; more > 0 {
+	if more := len(list) - maxProblems; more > 0 {
 		line("", "and %s; --json lists all", quote.Count(more, "more problem"))
 		b.WriteString("\n")
 	}

@@ -40,8 +40,8 @@ func ID(values ...string) string {
 	return string(id)
 }
 
-// Values is the inverse of ID. A percent sign without two hexadecimal digits stands for itself.
-func Values(id string) []string {
+// SplitID is the inverse of ID. A percent sign without two hexadecimal digits stands for itself.
+func SplitID(id string) []string {
 	values := strings.Split(id, "/")
 	for i, value := range values {
 		if value == emptyValue {
@@ -60,21 +60,21 @@ func Values(id string) []string {
 	return values
 }
 
-// Span is the whole numbers from First to Last.
-type Span struct{ First, Last uint64 }
+// IDRange is the whole numbers from First to Last.
+type IDRange struct{ First, Last uint64 }
 
 // IDs is an immutable set of results of ID. Its text is a list such as 4,7..9,eu/17.
 type IDs struct {
-	Spans []Span   // sorted and apart
-	Texts []string // the ids that are no whole numbers, sorted
+	Spans []IDRange // sorted and apart
+	Texts []string  // the ids that are no whole numbers, sorted
 }
 
 // NewIDs returns the set of some results of ID.
 func NewIDs(ids ...string) IDs {
 	var s IDs
 	for _, id := range ids {
-		if n, ok := number(id); ok {
-			s.Spans = append(s.Spans, Span{n, n})
+		if n, ok := parseNumericID(id); ok {
+			s.Spans = append(s.Spans, IDRange{n, n})
 		} else {
 			s.Texts = append(s.Texts, id)
 		}
@@ -82,22 +82,22 @@ func NewIDs(ids ...string) IDs {
 	return s.union(IDs{})
 }
 
-// NewSpans returns the set of some whole numbers. The spans may overlap and come in any order.
-func NewSpans(spans []Span) IDs { return IDs{Spans: spans}.union(IDs{}) }
+// NewIDRanges returns the set of some whole numbers. The spans may overlap and come in any order.
+func NewIDRanges(ranges []IDRange) IDs { return IDs{Spans: ranges}.union(IDs{}) }
 
 // Absent returns the numbers of a span that the set lacks.
-func (s IDs) Absent(of Span) (absent IDs) {
-	for _, span := range s.Spans {
-		if span.First > of.Last {
+func (s IDs) Absent(of IDRange) (absent IDs) {
+	for _, idRange := range s.Spans {
+		if idRange.First > of.Last {
 			break
 		}
-		if span.First > of.First {
-			absent.Spans = append(absent.Spans, Span{of.First, span.First - 1})
+		if idRange.First > of.First {
+			absent.Spans = append(absent.Spans, IDRange{of.First, idRange.First - 1})
 		}
-		if span.Last >= of.Last {
+		if idRange.Last >= of.Last {
 			return absent
 		}
-		of.First = max(of.First, span.Last+1)
+		of.First = max(of.First, idRange.Last+1)
 	}
 	if of.First <= of.Last {
 		absent.Spans = append(absent.Spans, of)
@@ -115,24 +115,24 @@ func ParseIDs(text string) (IDs, error) {
 	for item := range strings.SplitSeq(text, ",") {
 		item = strings.TrimSpace(item)
 		from, to, isRange := strings.Cut(item, "..")
-		first, firstOK := number(from)
-		last, lastOK := number(to)
+		first, firstOK := parseNumericID(from)
+		last, lastOK := parseNumericID(to)
 		switch {
 		case item == "":
 			return IDs{}, errors.New("the list has an empty id")
 		case !isRange:
-			single = append(single, ID(Values(item)...))
+			single = append(single, ID(SplitID(item)...))
 		case !firstOK || !lastOK || first > last:
 			return IDs{}, fmt.Errorf("%.64q is no range such as 7..9", item)
 		default:
-			ranges.Spans = append(ranges.Spans, Span{first, last})
+			ranges.Spans = append(ranges.Spans, IDRange{first, last})
 		}
 	}
 	return ranges.union(NewIDs(single...)), nil
 }
 
-// number refuses leading zeros, because 07 and 7 are different ids in a text column.
-func number(id string) (uint64, bool) {
+// parseNumericID refuses leading zeros, because 07 and 7 are different ids in a text column.
+func parseNumericID(id string) (uint64, bool) {
 	n, err := strconv.ParseUint(id, 10, 64)
 	return n, err == nil && (id[0] != '0' || id == "0")
 }
@@ -140,14 +140,14 @@ func number(id string) (uint64, bool) {
 func (s IDs) union(other IDs) IDs {
 	texts := slices.Concat(s.Texts, other.Texts)
 	slices.Sort(texts)
-	spans := slices.Concat(s.Spans, other.Spans)
-	slices.SortFunc(spans, func(a, b Span) int { return cmp.Compare(a.First, b.First) })
-	return IDs{Spans: joinSpans(spans, 1), Texts: slices.Compact(texts)}
+	ranges := slices.Concat(s.Spans, other.Spans)
+	slices.SortFunc(ranges, func(a, b IDRange) int { return cmp.Compare(a.First, b.First) })
+	return IDs{Spans: joinRanges(ranges, 1), Texts: slices.Compact(texts)}
 }
 
-// joinSpans joins each of the sorted spans with the next, if that begins at most step after it.
-func joinSpans(spans []Span, step uint64) (joined []Span) {
-	for _, next := range spans {
+// joinRanges joins each of the sorted spans with the next, if that begins at most step after it.
+func joinRanges(ranges []IDRange, step uint64) (joined []IDRange) {
+	for _, next := range ranges {
 		i := len(joined) - 1
 		if i >= 0 && (next.First <= joined[i].Last || next.First-joined[i].Last <= step) {
 			joined[i].Last = max(joined[i].Last, next.Last)
@@ -160,12 +160,12 @@ func joinSpans(spans []Span, step uint64) (joined []Span) {
 
 // Has reports whether the set has a result of ID.
 func (s IDs) Has(id string) bool {
-	n, ok := number(id)
+	n, ok := parseNumericID(id)
 	if !ok {
 		_, found := slices.BinarySearch(s.Texts, id)
 		return found
 	}
-	i, _ := slices.BinarySearchFunc(s.Spans, n, func(s Span, n uint64) int { return cmp.Compare(s.Last, n) })
+	i, _ := slices.BinarySearchFunc(s.Spans, n, func(s IDRange, n uint64) int { return cmp.Compare(s.Last, n) })
 	return i < len(s.Spans) && s.Spans[i].First <= n
 }
 
@@ -175,8 +175,8 @@ func (s IDs) IsZero() bool { return len(s.Spans)+len(s.Texts) == 0 }
 // Count returns the size of the set. A span counts for at most 2³² ids.
 func (s IDs) Count() int64 {
 	n := int64(len(s.Texts))
-	for _, span := range s.Spans {
-		n += int64(min(span.Last-span.First, math.MaxUint32)) + 1
+	for _, idRange := range s.Spans {
+		n += int64(min(idRange.Last-idRange.First, math.MaxUint32)) + 1
 	}
 	return n
 }
@@ -185,7 +185,7 @@ func (s IDs) Count() int64 {
 func (s IDs) Column(i int) []string {
 	distinct := map[string]bool{}
 	for _, id := range s.Texts {
-		if values := Values(id); i < len(values) {
+		if values := SplitID(id); i < len(values) {
 			distinct[values[i]] = true
 		}
 	}
@@ -194,10 +194,10 @@ func (s IDs) Column(i int) []string {
 
 func (s IDs) String() string {
 	var items []string
-	for _, span := range s.Spans {
-		item := strconv.FormatUint(span.First, 10)
-		if span.Last > span.First {
-			item += ".." + strconv.FormatUint(span.Last, 10)
+	for _, idRange := range s.Spans {
+		item := strconv.FormatUint(idRange.First, 10)
+		if idRange.Last > idRange.First {
+			item += ".." + strconv.FormatUint(idRange.Last, 10)
 		}
 		items = append(items, item)
 	}

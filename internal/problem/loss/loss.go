@@ -84,10 +84,10 @@ func (s List) Add(l Loss, now time.Time) List {
 	l.Detail = strings.ToValidUTF8(l.Detail, "?")
 	out := append(slices.Clone(s), merge(l, l))
 	for {
-		i, j, gap := out.closest()
+		i, j, gap := out.closestPair()
 		shouldMerge := i != j && (gap <= mergeGap || len(out) > maxLosses)
 		if !shouldMerge {
-			out.boundRows()
+			out.widenRowsToFit()
 			return out
 		}
 		out[i] = merge(out[i], out[j])
@@ -144,8 +144,8 @@ func (s List) Equal(other List) bool {
 	})
 }
 
-// closest returns the two losses of one reason with the least time between them, or i == j if there are none.
-func (s List) closest() (i, j int, gap time.Duration) {
+// closestPair returns the two losses of one reason with the least time between them, or i == j if there are none.
+func (s List) closestPair() (i, j int, gap time.Duration) {
 	for b := range s {
 		for a := range b {
 			between := max(s[a].From.Sub(s[b].To), s[b].From.Sub(s[a].To))
@@ -184,7 +184,7 @@ func merge(a, b Loss) Loss {
 	a.Rows = mergeRows(a.Rows, b.Rows)
 	text := fmt.Appendf(nil, "%s %d %d %q %q%s", a.Reason, a.From.Unix(), end, a.Tables, a.Topics, a.RewindCommand())
 	for _, rows := range a.Rows {
-		text = append(text, rows.flags()...)
+		text = append(text, rows.verifyFlags()...)
 	}
 	sum := sha256.Sum256(text)
 	a.ID = fmt.Sprintf("%x", sum[:4])
@@ -234,8 +234,8 @@ func (l Loss) VerifyCommand() string {
 	switch {
 	case len(l.Rows) == 0:
 		return command
-	case len(l.Rows) == 1 && !l.Rows[0].Wide && len(l.Rows[0].flags()) <= maxPrintedFlags:
-		return command + l.Rows[0].flags()
+	case len(l.Rows) == 1 && !l.Rows[0].Wide && len(l.Rows[0].verifyFlags()) <= maxPrintedFlagBytes:
+		return command + l.Rows[0].verifyFlags()
 	}
 	return "outbox-relay verify --loss " + l.ID
 }
@@ -261,8 +261,8 @@ func (l Loss) OfBinlogs() bool {
 	return l.Reason == Purged || l.Reason == BinlogReset || l.Reason == OtherServer
 }
 
-// OfAnyPartition reports whether l is a truncation that puts all topics in doubt.
-func OfAnyPartition(l Loss) bool { return l.Reason == KafkaTruncated && len(l.Topics) == 0 }
+// IsTruncationOfAnyTopic reports whether l is a truncation that puts all topics in doubt.
+func IsTruncationOfAnyTopic(l Loss) bool { return l.Reason == KafkaTruncated && len(l.Topics) == 0 }
 
 // OfPublishedRows reports whether the doubt is about what Kafka has kept, and not about what the relay has read.
 func (l Loss) OfPublishedRows() bool {

@@ -8,12 +8,12 @@ import (
 )
 
 const (
-	// maxStoredIDs bounds the ids of all losses in a checkpoint, in bytes.
-	maxStoredIDs = 64 << 10
+	// maxStoredIDBytes bounds the ids of all losses in a checkpoint, in bytes.
+	maxStoredIDBytes = 64 << 10
 	// maxNamedTables is how many tables' rows a loss can name.
 	maxNamedTables = 200
-	// maxPrintedFlags is the length in bytes up to which a command lists the ids of a loss.
-	maxPrintedFlags = 500
+	// maxPrintedFlagBytes is the length in bytes up to which a command lists the ids of a loss.
+	maxPrintedFlagBytes = 500
 )
 
 // Rows names rows of one table.
@@ -33,10 +33,10 @@ type Rows struct {
 // RepairCommand returns the command that publishes those of the rows that are missing or different in Kafka, even if
 // they were skipped. It is safe to run twice, and on compacted topics.
 func (r Rows) RepairCommand() string {
-	return "outbox-relay verify" + r.flags() + " --from table --strict --repair"
+	return "outbox-relay verify" + r.verifyFlags() + " --from table --strict --repair"
 }
 
-func (r Rows) flags() string {
+func (r Rows) verifyFlags() string {
 	flags := " --table " + quote.Shell(r.Table)
 	if len(r.Key) > 0 {
 		flags += " --key " + quote.Shell(ID(r.Key...))
@@ -72,11 +72,11 @@ func (r Rows) With(other Rows) Rows {
 	}
 	r.IDs = r.IDs.union(other.IDs)
 	r.Wide = r.Wide || other.Wide
-	return r.within(maxStoredIDs)
+	return r.widenToFit(maxStoredIDBytes)
 }
 
-// within widens r until its ids fit into some bytes, or are one span. The smallest gaps close first.
-func (r Rows) within(size int) Rows {
+// widenToFit widens r until its ids fit into some bytes, or are one span. The smallest gaps close first.
+func (r Rows) widenToFit(size int) Rows {
 	for step := uint64(2); len(r.IDs.String()) > size; step = min(step, math.MaxUint64/2)*2 + 1 {
 		if len(r.IDs.Texts) > 0 {
 			return Rows{Table: r.Table, Wide: true, Undated: r.Undated}
@@ -84,19 +84,19 @@ func (r Rows) within(size int) Rows {
 		if len(r.IDs.Spans) == 1 {
 			break
 		}
-		r.IDs.Spans = joinSpans(r.IDs.Spans, step)
+		r.IDs.Spans = joinRanges(r.IDs.Spans, step)
 		r.Wide = true
 	}
 	return r
 }
 
-// boundRows widens the rows that do not fit into a checkpoint. Those that a command can list are always kept.
-func (s List) boundRows() {
-	room := maxStoredIDs
+// widenRowsToFit widens the rows that do not fit into a checkpoint. Those that a command can list are always kept.
+func (s List) widenRowsToFit() {
+	room := maxStoredIDBytes
 	for i := range s {
 		rows := slices.Clone(s[i].Rows)
 		for n := range rows {
-			rows[n] = rows[n].within(max(room, maxPrintedFlags/len(rows)))
+			rows[n] = rows[n].widenToFit(max(room, maxPrintedFlagBytes/len(rows)))
 			room -= len(rows[n].IDs.String())
 		}
 		s[i].Rows = rows

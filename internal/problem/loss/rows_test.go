@@ -17,7 +17,7 @@ func TestAnyKeySurvivesAListOfIDs(t *testing.T) {
 	} {
 		id := ID(values...)
 		got, err := ParseIDs(NewIDs(id, "3").String())
-		if err != nil || !got.Has(id) || got.Count() != 2 || !slices.Equal(Values(id), values) {
+		if err != nil || !got.Has(id) || got.Count() != 2 || !slices.Equal(SplitID(id), values) {
 			t.Errorf("%q has the id %s, and is read as %v, %v", values, id, got, err)
 		}
 	}
@@ -64,7 +64,7 @@ func TestTooManyIDsAreWidenedAndNotDropped(t *testing.T) {
 		stored, err := json.Marshal(l.Rows)
 		rows := l.Rows[0]
 		dropped := !rows.IDs.IsZero() && slices.ContainsFunc(ids, func(id string) bool { return !rows.IDs.Has(id) })
-		if err != nil || len(stored) > maxStoredIDs+100 || dropped || !strings.HasSuffix(l.VerifyCommand(), l.ID) {
+		if err != nil || len(stored) > maxStoredIDBytes+100 || dropped || !strings.HasSuffix(l.VerifyCommand(), l.ID) {
 			t.Errorf("%s: %d bytes, dropped %t, %v; %.80s", format, len(stored), dropped, err, l.VerifyCommand())
 		}
 	}

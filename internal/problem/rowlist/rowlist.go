@@ -18,10 +18,10 @@ import (
 
 // The bounds of a List, which is part of every checkpoint.
 const (
-	MaxRows   = 1000
-	maxBytes  = 48 << 10 // of the ids
-	maxTables = 100
-	maxTopics = 8 // of one notice
+	MaxRows    = 1000
+	maxIDBytes = 48 << 10 // of the ids
+	maxTables  = 100
+	maxTopics  = 8 // of one notice
 )
 
 // Reason says why an UPDATE looks like an event.
@@ -42,19 +42,19 @@ var reasonTexts = map[Reason]string{
 	PendingAgain: "set a marked row back to pending",
 }
 
-// Finding is one updated row, or several whose ids are unknown.
-type Finding struct {
+// Entry is one updated row, or several whose ids are unknown.
+type Entry struct {
 	Table  string
 	Reason Reason
 	Key    []string // as in loss.Rows
 	ID     string   // a result of loss.ID, or empty
 	Rows   int64
-	Topic  string // of the record before the update; empty if it is unknown
-	Trail  Trail  // describes the ids of several rows; see Merge
+	Topic  string           // of the record before the update; empty if it is unknown
+	Trail  UnlistedChecksum // describes the ids of several rows; see Merge
 }
 
-// Notice is the updated rows of one table. Findings are numbered, so that a dismissal leaves the later ones.
-type Notice struct {
+// TableRows is the updated rows of one table. Findings are numbered, so that a dismissal leaves the later ones.
+type TableRows struct {
 	Table   string           `json:"table"` // empty for all tables beyond maxTables
 	Since   time.Time        `json:"since"`
 	Reasons []Reason         `json:"reasons"`
@@ -65,7 +65,7 @@ type Notice struct {
 	Unlisted     int64 `json:"unlisted,omitempty"`
 	LastUnlisted int64 `json:"last_unlisted,omitempty"`
 	// Trail is what is known of the unlisted rows' ids. Release 0.8.0 drops it.
-	Trail Trail `json:"trail,omitzero"`
+	Trail UnlistedChecksum `json:"trail,omitzero"`
 	// Topics are those of all findings so far. It is nil if any is unknown, or if they are too many.
 	Topics []string `json:"topics,omitempty"`
 }
@@ -75,51 +75,51 @@ const (
 	rowSuffix    = "-row"    // ends one that leaves all other rows
 )
 
-func (n *Notice) prefix() string {
-	return fmt.Sprintf("%08x-", crc32.ChecksumIEEE(fmt.Append(nil, n.Table, n.Since.UnixNano())))
+func (t *TableRows) idPrefix() string {
+	return fmt.Sprintf("%08x-", crc32.ChecksumIEEE(fmt.Append(nil, t.Table, t.Since.UnixNano())))
 }
 
 // ID returns the argument of List.Without for all the findings so far.
-func (n *Notice) ID() string { return n.prefix() + strconv.FormatInt(n.Last, 10) }
+func (t *TableRows) ID() string { return t.idPrefix() + strconv.FormatInt(t.Last, 10) }
 
 // ListedID is like ID for the findings of Rows.
-func (n *Notice) ListedID() string { return n.ID() + listedSuffix }
+func (t *TableRows) ListedID() string { return t.ID() + listedSuffix }
 
 // RowID is like ID for one of the listed rows.
-func (n *Notice) RowID(id string) string {
-	return n.prefix() + strconv.FormatInt(n.IDs[id], 10) + rowSuffix
+func (t *TableRows) RowID(id string) string {
+	return t.idPrefix() + strconv.FormatInt(t.IDs[id], 10) + rowSuffix
 }
 
-// SameNotice reports whether two ids are of one notice.
-func SameNotice(a, b string) bool {
+// SameTableRows reports whether two ids are of one notice.
+func SameTableRows(a, b string) bool {
 	prefix, _, _ := strings.Cut(a, "-")
 	return strings.HasPrefix(b, prefix+"-")
 }
 
 // Count returns the number of rows. An unlisted row counts once for each of its updates.
-func (n *Notice) Count() int64 { return int64(len(n.IDs)) + n.Unlisted }
+func (t *TableRows) Count() int64 { return int64(len(t.IDs)) + t.Unlisted }
 
 // Within reports whether another notice lists every row of n.
-func (n *Notice) Within(other Notice) bool {
-	for id := range n.IDs {
+func (t *TableRows) Within(other TableRows) bool {
+	for id := range t.IDs {
 		if _, listed := other.IDs[id]; !listed {
 			return false
 		}
 	}
-	return n.Unlisted == 0 && n.Table == other.Table && slices.Equal(n.Key, other.Key)
+	return t.Unlisted == 0 && t.Table == other.Table && slices.Equal(t.Key, other.Key)
 }
 
 // Rows returns the listed rows.
-func (n *Notice) Rows() loss.Rows {
-	return loss.Rows{Table: n.Table, Key: n.Key, IDs: loss.NewIDs(slices.Collect(maps.Keys(n.IDs))...)}
+func (t *TableRows) Rows() loss.Rows {
+	return loss.Rows{Table: t.Table, Key: t.Key, IDs: loss.NewIDs(slices.Collect(maps.Keys(t.IDs))...)}
 }
 
 // FirstIDs returns the few ids that a message shows.
-func (n *Notice) FirstIDs() []string {
+func (t *TableRows) FirstIDs() []string {
 	const shown = 5
 	var first []string
-	for id, number := range n.IDs {
-		at, _ := slices.BinarySearchFunc(first, number, func(id string, x int64) int { return cmp.Compare(n.IDs[id], x) })
+	for id, number := range t.IDs {
+		at, _ := slices.BinarySearchFunc(first, number, func(id string, x int64) int { return cmp.Compare(t.IDs[id], x) })
 		first = slices.Insert(first, at, id)
 		first = first[:min(len(first), shown)]
 	}
@@ -127,26 +127,26 @@ func (n *Notice) FirstIDs() []string {
 }
 
 // Named returns the count, the table and the first ids.
-func (n *Notice) Named() string {
-	rows := quote.Count(n.Count(), "row") + " of " + cmp.Or(n.Table, "other tables")
-	if ids := n.FirstIDs(); len(ids) > 0 {
-		if n.Count() > int64(len(ids)) {
+func (t *TableRows) Named() string {
+	rows := quote.Count(t.Count(), "row") + " of " + cmp.Or(t.Table, "other tables")
+	if ids := t.FirstIDs(); len(ids) > 0 {
+		if t.Count() > int64(len(ids)) {
 			ids = append(ids, "...")
 		}
-		rows += fmt.Sprintf(" (%s %s)", cmp.Or(strings.Join(n.Key, "/"), "id"), strings.Join(ids, ", "))
+		rows += fmt.Sprintf(" (%s %s)", cmp.Or(strings.Join(t.Key, "/"), "id"), strings.Join(ids, ", "))
 	}
 	return rows
 }
 
 // Message says what happened to updated rows, and to which.
-func (n *Notice) Message() string {
+func (t *TableRows) Message() string {
 	var reasons []string
-	for _, r := range n.Reasons {
+	for _, r := range t.Reasons {
 		reasons = append(reasons, cmp.Or(reasonTexts[r], string(r)))
 	}
-	text := fmt.Sprintf("an UPDATE of %s was not published; it %s", n.Named(), strings.Join(reasons, ", or "))
-	if n.Unlisted > 0 {
-		text += fmt.Sprintf("; the ids of %d are not stored, so the retention deletes no rows", n.Unlisted)
+	text := fmt.Sprintf("an UPDATE of %s was not published; it %s", t.Named(), strings.Join(reasons, ", or "))
+	if t.Unlisted > 0 {
+		text += fmt.Sprintf("; the ids of %d are not stored, so the retention deletes no rows", t.Unlisted)
 	}
 	return quote.Terminal(text)
 }
@@ -157,24 +157,24 @@ func PublishCommand(table string) string {
 }
 
 // VerifyCommand returns the command that finds the unlisted rows, or "" if there are none.
-func (n *Notice) VerifyCommand() string {
+func (t *TableRows) VerifyCommand() string {
 	switch {
-	case n.Unlisted == 0:
+	case t.Unlisted == 0:
 		return ""
-	case n.Table == "":
+	case t.Table == "":
 		return "outbox-relay verify --from table"
 	}
-	return "outbox-relay verify --from table --table " + quote.Shell(n.Table)
+	return "outbox-relay verify --from table --table " + quote.Shell(t.Table)
 }
 
 // List has at most one notice for each table. It is immutable.
-type List []Notice
+type List []TableRows
 
 // Of returns the notice that may cover rows of a table, or nil. A rule may spell the table in another case.
-func (l List) Of(table string) *Notice {
+func (l List) Of(table string) *TableRows {
 	i := l.index(table)
 	if i < 0 {
-		i = slices.IndexFunc(l, func(n Notice) bool { return strings.EqualFold(n.Table, table) })
+		i = slices.IndexFunc(l, func(t TableRows) bool { return strings.EqualFold(t.Table, table) })
 	}
 	if i < 0 {
 		i = l.index("")
@@ -186,7 +186,7 @@ func (l List) Of(table string) *Notice {
 }
 
 func (l List) index(table string) int {
-	return slices.IndexFunc(l, func(n Notice) bool { return n.Table == table })
+	return slices.IndexFunc(l, func(t TableRows) bool { return t.Table == table })
 }
 
 func (l List) clone() List {
@@ -201,90 +201,90 @@ func (l List) clone() List {
 }
 
 // With returns the list with more findings.
-func (l List) With(found []Finding, now time.Time) List { return l.WithAtMost(MaxRows, found, now) }
+func (l List) With(entries []Entry, now time.Time) List { return l.WithAtMost(MaxRows, entries, now) }
 
 // WithAtMost is With for a list that keeps fewer ids.
-func (l List) WithAtMost(maxIDs int, found []Finding, now time.Time) List {
+func (l List) WithAtMost(maxIDs int, entries []Entry, now time.Time) List {
 	l = l.clone()
 	var rows, size int
-	for _, n := range l {
-		rows += len(n.IDs)
-		for id := range n.IDs {
+	for _, t := range l {
+		rows += len(t.IDs)
+		for id := range t.IDs {
 			size += len(id)
 		}
 	}
-	for _, f := range found {
-		if len(l) >= maxTables && l.index(f.Table) < 0 {
-			f = Finding{Reason: f.Reason, Rows: f.Rows}
+	for _, e := range entries {
+		if len(l) >= maxTables && l.index(e.Table) < 0 {
+			e = Entry{Reason: e.Reason, Rows: e.Rows}
 		}
-		if l.index(f.Table) < 0 {
-			l = append(l, Notice{Table: f.Table, Since: now.UTC(), Key: f.Key, IDs: map[string]int64{}})
+		if l.index(e.Table) < 0 {
+			l = append(l, TableRows{Table: e.Table, Since: now.UTC(), Key: e.Key, IDs: map[string]int64{}})
 		}
-		n := &l[l.index(f.Table)]
-		if n.add(f, rows < maxIDs && size+len(f.ID) <= maxBytes) {
+		t := &l[l.index(e.Table)]
+		if t.add(e, rows < maxIDs && size+len(e.ID) <= maxIDBytes) {
 			rows++
-			size += len(f.ID)
+			size += len(e.ID)
 		}
 	}
 	return l
 }
 
 // add reports whether it has listed a new id, for which it needs room.
-func (n *Notice) add(f Finding, room bool) bool {
-	n.addTopic(f.Topic)
-	n.Last++
-	if !slices.Contains(n.Reasons, f.Reason) {
-		n.Reasons = append(n.Reasons, f.Reason)
+func (t *TableRows) add(e Entry, hasRoom bool) bool {
+	t.addTopic(e.Topic)
+	t.Last++
+	if !slices.Contains(t.Reasons, e.Reason) {
+		t.Reasons = append(t.Reasons, e.Reason)
 	}
-	_, listed := n.IDs[f.ID]
-	hasUsableID := f.ID != "" && slices.Equal(f.Key, n.Key)
-	fits := listed || room
+	_, listed := t.IDs[e.ID]
+	hasUsableID := e.ID != "" && slices.Equal(e.Key, t.Key)
+	fits := listed || hasRoom
 	if !hasUsableID || !fits {
-		n.extendTrail(f)
-		n.Unlisted += f.Rows
-		n.LastUnlisted = n.Last
+		t.addToChecksum(e)
+		t.Unlisted += e.Rows
+		t.LastUnlisted = t.Last
 		return false
 	}
-	n.IDs[f.ID] = n.Last
+	t.IDs[e.ID] = t.Last
 	return !listed
 }
 
-func (n *Notice) addTopic(topic string) {
-	unknown := n.Last > 0 && n.Topics == nil
+func (t *TableRows) addTopic(topic string) {
+	unknown := t.Last > 0 && t.Topics == nil
 	switch {
-	case unknown, slices.Contains(n.Topics, topic):
-	case topic == "", len(n.Topics) == maxTopics:
-		n.Topics = nil
+	case unknown, slices.Contains(t.Topics, topic):
+	case topic == "", len(t.Topics) == maxTopics:
+		t.Topics = nil
 	default:
-		n.Topics = append(slices.Clip(n.Topics), topic)
+		t.Topics = append(slices.Clip(t.Topics), topic)
 	}
 }
 
 // Without returns the list without the findings of an id, and whether it had any.
 func (l List) Without(id string) (List, bool) {
-	i := slices.IndexFunc(l, func(n Notice) bool { return strings.HasPrefix(id, n.prefix()) })
+	i := slices.IndexFunc(l, func(t TableRows) bool { return strings.HasPrefix(id, t.idPrefix()) })
 	if i < 0 {
 		return l, false
 	}
-	number, onlyListed := strings.CutSuffix(strings.TrimPrefix(id, l[i].prefix()), listedSuffix)
+	number, onlyListed := strings.CutSuffix(strings.TrimPrefix(id, l[i].idPrefix()), listedSuffix)
 	number, onlyOne := strings.CutSuffix(number, rowSuffix)
 	through, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || through > l[i].Last {
 		return l, false
 	}
-	rest := l.clone()
-	n := &rest[i]
-	maps.DeleteFunc(n.IDs, func(_ string, number int64) bool { return number == through || number < through && !onlyOne })
-	if !onlyListed && !onlyOne && n.LastUnlisted <= through {
-		n.Unlisted, n.Trail = 0, Trail{}
+	remaining := l.clone()
+	t := &remaining[i]
+	maps.DeleteFunc(t.IDs, func(_ string, number int64) bool { return number == through || number < through && !onlyOne })
+	if !onlyListed && !onlyOne && t.LastUnlisted <= through {
+		t.Unlisted, t.Trail = 0, UnlistedChecksum{}
 	}
-	if n.Count() == 0 {
-		return slices.Delete(rest, i, i+1), true
+	if t.Count() == 0 {
+		return slices.Delete(remaining, i, i+1), true
 	}
-	return rest, n.Count() < l[i].Count()
+	return remaining, t.Count() < l[i].Count()
 }
 
 // Equal reports whether two states of one list are the same.
 func (l List) Equal(other List) bool {
-	return slices.EqualFunc(l, other, func(a, b Notice) bool { return a.ID() == b.ID() && a.Count() == b.Count() })
+	return slices.EqualFunc(l, other, func(a, b TableRows) bool { return a.ID() == b.ID() && a.Count() == b.Count() })
 }

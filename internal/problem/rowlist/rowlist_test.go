@@ -11,7 +11,7 @@ import (
 
 func with(l List, ids ...string) List {
 	for _, id := range ids {
-		l = l.With([]Finding{{Table: "a.o", Reason: Placeholder, ID: id, Rows: 1}}, time.Now())
+		l = l.With([]Entry{{Table: "a.o", Reason: Placeholder, ID: id, Rows: 1}}, time.Now())
 	}
 	return l
 }
@@ -44,9 +44,9 @@ func TestPublishingTheListedRowsLeavesTheOthers(t *testing.T) {
 func TestAListIsBoundedAndCountsEveryRow(t *testing.T) {
 	const rows = 20_000
 	for _, prefix := range []string{"", strings.Repeat("x", 3000)} {
-		var found []Finding
+		var found []Entry
 		for i := range rows {
-			found = append(found, Finding{Table: fmt.Sprint("a.o", i%500), Reason: NewKey, ID: fmt.Sprint(prefix, i), Rows: 1})
+			found = append(found, Entry{Table: fmt.Sprint("a.o", i%500), Reason: NewKey, ID: fmt.Sprint(prefix, i), Rows: 1})
 		}
 		l := List{}.With(found, time.Now())
 		var count int64
@@ -63,8 +63,8 @@ func TestAListIsBoundedAndCountsEveryRow(t *testing.T) {
 func TestANoticeIsWithinOneThatListsAllItsRows(t *testing.T) {
 	t.Parallel()
 	one := map[string]int64{"1": 1}
-	other := Notice{Table: "t", IDs: map[string]int64{"1": 5, "2": 6}}
-	for name, n := range map[string]Notice{
+	other := TableRows{Table: "t", IDs: map[string]int64{"1": 5, "2": 6}}
+	for name, n := range map[string]TableRows{
 		"within":        {Table: "t", IDs: one},
 		"another row":   {Table: "t", IDs: map[string]int64{"1": 1, "3": 2}},
 		"unlisted rows": {Table: "t", IDs: one, Unlisted: 1},

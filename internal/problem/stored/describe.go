@@ -40,7 +40,7 @@ func LossCommands(l loss.Loss) Commands {
 }
 
 // LossSteps returns the steps of a possible loss. The repair that follows a search is left out unless all is set.
-func (c Commands) LossSteps(all bool) (steps problem.Steps) {
+func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 	if c.Rewind != "" {
 		steps = append(steps, problem.Run(problem.Publish,
 			"if this is a mirror that lags by less than an hour, stop the relay and publish the rows again in order with",
@@ -51,7 +51,7 @@ func (c Commands) LossSteps(all bool) (steps problem.Steps) {
 	} else {
 		steps = append(steps, problem.Run(problem.Find, "to find the missing rows, run", c.Find))
 	}
-	if c.Publish == "" && all {
+	if c.Publish == "" && includeRepair {
 		steps = append(steps, problem.Run(problem.Publish, "to publish them, out of order, run", c.Find+" --repair"))
 	}
 	return append(steps, problem.Run(problem.Finish, "when you are done, clear this problem with", c.Dismiss))
@@ -78,7 +78,7 @@ func OfLoss(l loss.Loss, c Commands) problem.Problem {
 }
 
 // UpdatedCommands returns the commands of an entry of Checkpoint.Updated.
-func UpdatedCommands(n *rowlist.Notice) Commands {
+func UpdatedCommands(n *rowlist.TableRows) Commands {
 	c := Commands{Find: n.VerifyCommand(), Dismiss: dismissCommand(n.ID())}
 	if len(n.IDs) > 0 {
 		c.Publish = rowlist.PublishCommand(n.Table)
@@ -98,19 +98,19 @@ func (c Commands) UpdatedSteps() (steps problem.Steps) {
 		"to leave the updates unpublished, set the rule's on_update to ignore, or run", c.Dismiss))
 }
 
-func ofNotice(n *rowlist.Notice, code problem.Code, what string, steps problem.Steps) problem.Problem {
+func ofTableRows(n *rowlist.TableRows, code problem.Code, what string, steps problem.Steps) problem.Problem {
 	return problem.Problem{
 		ID: n.ID(), Code: code, Since: n.Since, What: what, Steps: steps,
 		Rows: problem.Rows{Count: n.Count(), Table: n.Table, FirstIDs: n.FirstIDs()},
 	}
 }
 
-func ofUpdated(n *rowlist.Notice) problem.Problem {
-	return ofNotice(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
+func ofUpdated(n *rowlist.TableRows) problem.Problem {
+	return ofTableRows(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
 }
 
 // OfSkipped returns an entry of Checkpoint.Skipped as a problem.
-func OfSkipped(n *rowlist.Notice) problem.Problem {
+func OfSkipped(n *rowlist.TableRows) problem.Problem {
 	reasons := make([]string, len(n.Reasons))
 	for i, reason := range n.Reasons {
 		reasons[i] = string(reason)
@@ -128,10 +128,10 @@ func OfSkipped(n *rowlist.Notice) problem.Problem {
 	}
 	steps = append(steps,
 		problem.Run(problem.GiveUp, "to clear this problem without publishing the rows, run", dismissCommand(n.ID())))
-	return ofNotice(n, problem.RowsSkipped, what, steps)
+	return ofTableRows(n, problem.RowsSkipped, what, steps)
 }
 
-func ofFilled(n *rowlist.Notice) problem.Problem {
+func ofFilled(n *rowlist.TableRows) problem.Problem {
 	what := quote.Terminal(fmt.Sprintf("a later transaction changed %s within a day of the INSERT; "+
 		"only the inserted values are published, and they may be placeholders", n.Named()))
 	var steps problem.Steps
@@ -141,25 +141,25 @@ func ofFilled(n *rowlist.Notice) problem.Problem {
 	}
 	steps = append(steps, problem.Run(problem.GiveUp, "to leave the changes unpublished (action: delete then keeps "+
 		"the rows in their table), set the rule's on_update to ignore, or run", dismissCommand(n.ID())))
-	return ofNotice(n, problem.RowsFilled, what, steps)
+	return ofTableRows(n, problem.RowsFilled, what, steps)
 }
 
-func ofIncident(p problem.Problem) problem.Problem {
+func withFinishStep(p problem.Problem) problem.Problem {
 	p.Steps = append(slices.Clip(p.Steps),
 		problem.Run(problem.Finish, "when you are done, clear this problem with", "outbox-relay fix "+quote.Shell(p.ID)))
 	return p
 }
 
-// OfStrays returns one problem for some renamed tables, at least one. watched are the rules' tables and patterns.
-func OfStrays(strays rulehistory.Strays, watched []string) problem.Problem {
-	first := strays[0]
+// OfUnwatchedRenames returns one problem for some renamed tables, at least one. watched are the rules' tables and patterns.
+func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) problem.Problem {
+	first := renames[0]
 	since := time.UnixMicro(first.Micros).UTC()
 	p := problem.Problem{
-		ID: strays.ID(), Code: problem.TableRenamed, Blocks: true, Since: since,
-		What:    quote.Terminal(strayText(first)),
+		ID: renames.ID(), Code: problem.TableRenamed, Blocks: true, Since: since,
+		What:    quote.Terminal(describeRename(first)),
 		Subject: binlog.TableName(first.From).String(), Rows: problem.Rows{From: since},
 	}
-	if others := len(strays) - 1; others > 0 {
+	if others := len(renames) - 1; others > 0 {
 		p.Effects = []string{"the rows of " + quote.Count(others, "other renamed table") + " are waiting too"}
 	}
 	change := "add a rule for the new name, or a pattern with from: latest"
@@ -181,7 +181,7 @@ func OfStrays(strays rulehistory.Strays, watched []string) problem.Problem {
 	return p
 }
 
-func strayText(t rulehistory.TableRename) string {
+func describeRename(t rulehistory.TableRename) string {
 	where := "binlog"
 	if t.Polled {
 		where = "table"

@@ -17,88 +17,88 @@ const maxSkippedIDs = 100
 // finds again. Safe for concurrent use.
 type Session struct {
 	mu                       sync.Mutex
-	open                     checkpoint.Checkpoint // only its lists are used
-	updated, skipped, filled batch
+	unsaved                  checkpoint.Checkpoint // only its lists are used
+	updated, skipped, filled entryBatch
 }
 
-// batch collects findings for one list, because adding to a list copies it.
-type batch struct {
-	list   *rowlist.List
-	maxIDs int
-	recent []rowlist.Finding
+// entryBatch collects findings for one list, because adding to a list copies it.
+type entryBatch struct {
+	list     *rowlist.List
+	maxIDs   int
+	buffered []rowlist.Entry
 }
 
-func (b *batch) add(found ...rowlist.Finding) {
-	b.recent = append(b.recent, found...)
-	if len(b.recent) >= rowlist.MaxRows {
+func (b *entryBatch) add(entries ...rowlist.Entry) {
+	b.buffered = append(b.buffered, entries...)
+	if len(b.buffered) >= rowlist.MaxRows {
 		b.flush()
 	}
 }
 
-func (b *batch) flush() {
-	if len(b.recent) > 0 {
-		*b.list = b.list.WithAtMost(b.maxIDs, b.recent, time.Now())
-		b.recent = nil
+func (b *entryBatch) flush() {
+	if len(b.buffered) > 0 {
+		*b.list = b.list.WithAtMost(b.maxIDs, b.buffered, time.Now())
+		b.buffered = nil
 	}
 }
 
 // NewSession continues from c. It drops the updated rows of the tables whose rules now ignore updates.
 func NewSession(c *checkpoint.Checkpoint, ignoresUpdates func(table string) bool) *Session {
 	s := new(Session)
-	for _, k := range ofSession {
-		k.carry(c, &s.open)
+	for _, k := range sessionKinds {
+		k.copyTo(c, &s.unsaved)
 	}
-	s.updated = batch{list: &s.open.Updated, maxIDs: rowlist.MaxRows}
-	s.filled = batch{list: &s.open.Filled, maxIDs: rowlist.MaxRows}
-	s.skipped = batch{list: &s.open.Skipped, maxIDs: maxSkippedIDs}
+	s.updated = entryBatch{list: &s.unsaved.Updated, maxIDs: rowlist.MaxRows}
+	s.filled = entryBatch{list: &s.unsaved.Filled, maxIDs: rowlist.MaxRows}
+	s.skipped = entryBatch{list: &s.unsaved.Skipped, maxIDs: maxSkippedIDs}
 	for _, list := range []*rowlist.List{s.updated.list, s.filled.list} {
-		*list = slices.DeleteFunc(slices.Clone(*list), func(n rowlist.Notice) bool { return ignoresUpdates(n.Table) })
+		*list = slices.DeleteFunc(slices.Clone(*list), func(n rowlist.TableRows) bool { return ignoresUpdates(n.Table) })
 	}
 	return s
 }
 
-// NoteUpdated records updated rows. Call it before any checkpoint can pass them.
-func (s *Session) NoteUpdated(found ...rowlist.Finding) {
+// RecordUpdated records updated rows. Call it before any checkpoint can pass them.
+func (s *Session) RecordUpdated(entries ...rowlist.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, f := range found {
-		if f.Reason == rowlist.FilledLater {
-			s.filled.add(f)
+	for _, e := range entries {
+		if e.Reason == rowlist.FilledLater {
+			s.filled.add(e)
 		} else {
-			s.updated.add(f)
+			s.updated.add(e)
 		}
 	}
 }
 
-// NoteSkipped records skipped rows. Call it before any checkpoint can pass them.
-func (s *Session) NoteSkipped(found ...rowlist.Finding) {
+// RecordSkipped records skipped rows. Call it before any checkpoint can pass them.
+func (s *Session) RecordSkipped(entries ...rowlist.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.skipped.add(found...)
+	s.skipped.add(entries...)
 }
 
-// NoteEarlyDelete records that someone has deleted a row that may have been unpublished.
-func (s *Session) NoteEarlyDelete(table string, at time.Time) {
+// RecordEarlyDelete records that someone has deleted a row that may have been unpublished.
+func (s *Session) RecordEarlyDelete(table string, at time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.open.EarlyDeletes = s.open.EarlyDeletes.With(table, at)
+	s.unsaved.EarlyDeletes = s.unsaved.EarlyDeletes.With(table, at)
 }
 
-// NoteID is HighestIDs.Add for the next checkpoint.
-func (s *Session) NoteID(table string, row checkpoint.HighestID) (before checkpoint.HighestID, wentBack bool) {
+// RecordHighestID is HighestIDs.Add for the next checkpoint.
+func (s *Session) RecordHighestID(table string, row checkpoint.HighestID) (before checkpoint.HighestID, wentBack bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.open.HighestIDs == nil {
-		s.open.HighestIDs = checkpoint.HighestIDs{}
+	if s.unsaved.HighestIDs == nil {
+		s.unsaved.HighestIDs = checkpoint.HighestIDs{}
 	}
-	return s.open.HighestIDs.Add(table, row)
+	return s.unsaved.HighestIDs.Add(table, row)
 }
 
-// AddIncident adds p to the next checkpoint, and reports whether it is new.
-func (s *Session) AddIncident(p problem.Problem) bool {
+// AddProblem adds p to the next checkpoint, and reports whether it is new.
+func (s *Session) AddProblem(p problem.Problem) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return AddIncident(&s.open, p)
+	return AddProblem(&s.unsaved, p)
 }
 
 // Updated returns the next checkpoint's Updated.
@@ -106,19 +106,19 @@ func (s *Session) Updated() rowlist.List {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.updated.flush()
-	return s.open.Updated
+	return s.unsaved.Updated
 }
 
 // Dismiss removes a problem from the next checkpoint.
 func (s *Session) Dismiss(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	dismiss(&s.open, id, ofSession...)
+	dismiss(&s.unsaved, id, sessionKinds...)
 }
 
-// Next returns a new checkpoint that has only the session's lists. changed reports whether they differ from those of
+// NextCheckpoint returns a new checkpoint that has only the session's lists. changed reports whether they differ from those of
 // last, which may be nil.
-func (s *Session) Next(last *checkpoint.Checkpoint) (next *checkpoint.Checkpoint, changed bool) {
+func (s *Session) NextCheckpoint(last *checkpoint.Checkpoint) (next *checkpoint.Checkpoint, changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.updated.flush()
@@ -127,7 +127,7 @@ func (s *Session) Next(last *checkpoint.Checkpoint) (next *checkpoint.Checkpoint
 	if last == nil {
 		last = new(checkpoint.Checkpoint)
 	}
-	next = new(s.open)
-	highestIDs.carry(&s.open, next)
-	return next, slices.ContainsFunc(ofSession, func(k kind) bool { return !k.equal(next, last) })
+	next = new(s.unsaved)
+	highestIDs.copyTo(&s.unsaved, next)
+	return next, slices.ContainsFunc(sessionKinds, func(k kind) bool { return !k.equal(next, last) })
 }

@@ -20,29 +20,31 @@ import (
 type kind struct {
 	describe func(c *checkpoint.Checkpoint) []problem.Problem
 	dismiss  func(c *checkpoint.Checkpoint, id string) (found bool)
-	carry    func(from, to *checkpoint.Checkpoint)
+	copyTo   func(from, to *checkpoint.Checkpoint)
 	// equal is needed only for the kinds of a Session.
 	equal func(a, b *checkpoint.Checkpoint) bool
 }
 
 var (
-	updatedRows = notices(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Updated }, ofUpdated)
-	skippedRows = notices(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Skipped }, OfSkipped)
-	filledRows  = filledNotices()
+	updatedRows = rowListKind(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Updated }, ofUpdated)
+	skippedRows = rowListKind(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Skipped }, OfSkipped)
+	filledRows  = filledRowsKind()
 
 	// A running relay has other owners for the possible losses, which outlive a session, and for the renames.
-	ofSession = []kind{incidents, skippedRows, updatedRows, filledRows, earlyDeletes, highestIDs}
-	kinds     = slices.Concat([]kind{renamedTables, losses}, ofSession)
+	sessionKinds = []kind{generalProblems, skippedRows, updatedRows, filledRows, earlyDeletes, highestIDs}
+	allKinds     = slices.Concat([]kind{renamedTables, losses}, sessionKinds)
 )
 
 // Problems returns all problems of c. Their commands lack the flags of a run. c may be nil.
-func Problems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, kinds...) }
+func Problems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, allKinds...) }
 
-// OfSession is Problems for the kinds that a Session keeps. c may be nil.
-func OfSession(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, ofSession...) }
+// SessionProblems is Problems for the kinds that a Session keeps. c may be nil.
+func SessionProblems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, sessionKinds...) }
 
-// Quiet is Problems for the kinds that raise no alert and hold nothing back. c may be nil.
-func Quiet(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, incidents, filledRows) }
+// NonAlerting is Problems for the kinds that raise no alert and hold nothing back. c may be nil.
+func NonAlerting(c *checkpoint.Checkpoint) []problem.Problem {
+	return describe(c, generalProblems, filledRows)
+}
 
 func describe(c *checkpoint.Checkpoint, kinds ...kind) (problems []problem.Problem) {
 	if c == nil {
@@ -55,7 +57,7 @@ func describe(c *checkpoint.Checkpoint, kinds ...kind) (problems []problem.Probl
 }
 
 // Dismiss removes the problem with that id from c, and reports whether there was one.
-func Dismiss(c *checkpoint.Checkpoint, id string) bool { return dismiss(c, id, kinds...) }
+func Dismiss(c *checkpoint.Checkpoint, id string) bool { return dismiss(c, id, allKinds...) }
 
 func dismiss(c *checkpoint.Checkpoint, id string, kinds ...kind) (found bool) {
 	for _, k := range kinds {
@@ -69,10 +71,10 @@ func Has(c *checkpoint.Checkpoint, id string) bool {
 	return c != nil && Dismiss(new(*c), id)
 }
 
-// Carry copies all problems to another checkpoint. The renamed tables take the whole RuleHistory along.
-func Carry(from, to *checkpoint.Checkpoint) {
-	for _, k := range kinds {
-		k.carry(from, to)
+// CopyProblems copies all problems to another checkpoint. The renamed tables take the whole RuleHistory along.
+func CopyProblems(from, to *checkpoint.Checkpoint) {
+	for _, k := range allKinds {
+		k.copyTo(from, to)
 	}
 }
 
@@ -88,11 +90,11 @@ var losses = kind{
 		c.Losses = c.Losses.Without(id)
 		return found
 	},
-	carry: func(from, to *checkpoint.Checkpoint) { to.Losses = from.Losses },
+	copyTo: func(from, to *checkpoint.Checkpoint) { to.Losses = from.Losses },
 }
 
-// notices returns the kind of one list of rows.
-func notices(field func(*checkpoint.Checkpoint) *rowlist.List, of func(*rowlist.Notice) problem.Problem) kind {
+// rowListKind returns the kind of one list of rows.
+func rowListKind(field func(*checkpoint.Checkpoint) *rowlist.List, of func(*rowlist.TableRows) problem.Problem) kind {
 	return kind{
 		describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
 			for _, n := range *field(c) {
@@ -104,15 +106,15 @@ func notices(field func(*checkpoint.Checkpoint) *rowlist.List, of func(*rowlist.
 			*field(c), found = field(c).Without(id)
 			return found
 		},
-		carry: func(from, to *checkpoint.Checkpoint) { *field(to) = *field(from) },
-		equal: func(a, b *checkpoint.Checkpoint) bool { return field(a).Equal(*field(b)) },
+		copyTo: func(from, to *checkpoint.Checkpoint) { *field(to) = *field(from) },
+		equal:  func(a, b *checkpoint.Checkpoint) bool { return field(a).Equal(*field(b)) },
 	}
 }
 
-// filledNotices leaves out a notice whose rows are all listed as skipped. Kafka has no placeholders of those, and the
+// filledRowsKind leaves out a notice whose rows are all listed as skipped. Kafka has no placeholders of those, and the
 // operator was told to correct them.
-func filledNotices() kind {
-	k := notices(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Filled }, ofFilled)
+func filledRowsKind() kind {
+	k := rowListKind(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Filled }, ofFilled)
 	k.describe = func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
 		for _, n := range c.Filled {
 			if !slices.ContainsFunc(c.Skipped, n.Within) {
@@ -124,10 +126,10 @@ func filledNotices() kind {
 	return k
 }
 
-var incidents = kind{
+var generalProblems = kind{
 	describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
 		for _, p := range c.Incidents {
-			problems = append(problems, ofIncident(p))
+			problems = append(problems, withFinishStep(p))
 		}
 		return problems
 	},
@@ -136,7 +138,7 @@ var incidents = kind{
 		c.Incidents = c.Incidents.Without(id)
 		return found
 	},
-	carry: func(from, to *checkpoint.Checkpoint) { to.Incidents = from.Incidents },
+	copyTo: func(from, to *checkpoint.Checkpoint) { to.Incidents = from.Incidents },
 	equal: func(a, b *checkpoint.Checkpoint) bool {
 		return slices.EqualFunc(a.Incidents, b.Incidents, func(x, y problem.Problem) bool { return x.ID == y.ID })
 	},
@@ -146,7 +148,7 @@ var incidents = kind{
 var earlyDeletes = kind{
 	describe: func(*checkpoint.Checkpoint) []problem.Problem { return nil },
 	dismiss:  func(*checkpoint.Checkpoint, string) bool { return false },
-	carry:    func(from, to *checkpoint.Checkpoint) { to.EarlyDeletes = from.EarlyDeletes },
+	copyTo:   func(from, to *checkpoint.Checkpoint) { to.EarlyDeletes = from.EarlyDeletes },
 	equal:    func(a, b *checkpoint.Checkpoint) bool { return a.EarlyDeletes.Equal(b.EarlyDeletes) },
 }
 
@@ -154,49 +156,49 @@ var earlyDeletes = kind{
 var highestIDs = kind{
 	describe: func(*checkpoint.Checkpoint) []problem.Problem { return nil },
 	dismiss:  func(*checkpoint.Checkpoint, string) bool { return false },
-	carry:    func(from, to *checkpoint.Checkpoint) { to.HighestIDs = maps.Clone(from.HighestIDs) },
+	copyTo:   func(from, to *checkpoint.Checkpoint) { to.HighestIDs = maps.Clone(from.HighestIDs) },
 	equal:    func(_, _ *checkpoint.Checkpoint) bool { return true },
 }
 
-// maxIncidents bounds Checkpoint.Incidents.
-const maxIncidents = 4
+// maxGeneralProblems bounds Checkpoint.Incidents.
+const maxGeneralProblems = 4
 
-// NewIncident returns a problem for Checkpoint.Incidents. Its id follows from the code and the key.
-func NewIncident(code problem.Code, what, key string, steps ...problem.Step) *problem.Problem {
+// NewProblem returns a problem for Checkpoint.Incidents. Its id follows from the code and the key.
+func NewProblem(code problem.Code, what, key string, steps ...problem.Step) *problem.Problem {
 	p := problem.New(code, what, steps...)
 	sum := sha256.Sum256(fmt.Append(nil, code, key))
 	p.ID, p.Since = fmt.Sprintf("%x", sum[:4]), time.Now().UTC()
 	return &p
 }
 
-// AddIncident adds p to c, in place of the oldest incident if there is no room. It reports whether p is new.
-func AddIncident(c *checkpoint.Checkpoint, p problem.Problem) bool {
+// AddProblem adds p to c, in place of the oldest incident if there is no room. It reports whether p is new.
+func AddProblem(c *checkpoint.Checkpoint, p problem.Problem) bool {
 	if c.Incidents.Has(p.ID) {
 		return false
 	}
-	kept := c.Incidents[max(len(c.Incidents)+1-maxIncidents, 0):]
+	kept := c.Incidents[max(len(c.Incidents)+1-maxGeneralProblems, 0):]
 	c.Incidents = append(slices.Clone(kept), p)
 	return true
 }
 
 var renamedTables = kind{
 	describe: func(c *checkpoint.Checkpoint) []problem.Problem {
-		if strays := straysOf(c); len(strays) > 0 {
-			return []problem.Problem{OfStrays(strays, c.Tables)}
+		if renames := unwatchedRenamesOf(c); len(renames) > 0 {
+			return []problem.Problem{OfUnwatchedRenames(renames, c.Tables)}
 		}
 		return nil
 	},
 	dismiss: func(c *checkpoint.Checkpoint, id string) bool {
-		strays := straysOf(c)
-		if !strays.HaveID(id) {
+		renames := unwatchedRenamesOf(c)
+		if !renames.HaveID(id) {
 			return false
 		}
-		c.RuleHistory = strays.DismissedIn(c.RuleHistory)
+		c.RuleHistory = renames.DismissedIn(c.RuleHistory)
 		return true
 	},
-	carry: func(from, to *checkpoint.Checkpoint) { to.RuleHistory = from.RuleHistory },
+	copyTo: func(from, to *checkpoint.Checkpoint) { to.RuleHistory = from.RuleHistory },
 }
 
-func straysOf(c *checkpoint.Checkpoint) rulehistory.Strays {
+func unwatchedRenamesOf(c *checkpoint.Checkpoint) rulehistory.UnwatchedRenames {
 	return rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).Strays(c.Tables).WithRows()
 }

@@ -13,7 +13,7 @@ import (
 
 func withEveryList() *checkpoint.Checkpoint {
 	list := func(table string) rowlist.List {
-		return rowlist.List{}.With([]rowlist.Finding{{Table: table, ID: "7", Rows: 1}}, time.Now())
+		return rowlist.List{}.With([]rowlist.Entry{{Table: table, ID: "7", Rows: 1}}, time.Now())
 	}
 	return &checkpoint.Checkpoint{
 		Losses:  loss.List{}.Add(loss.Loss{Reason: loss.Purged}, time.Now()),
@@ -25,7 +25,7 @@ func withEveryList() *checkpoint.Checkpoint {
 // A field of one of these types that the table lacks would be dropped by checkpoint set.
 func TestCarryCopiesEveryList(t *testing.T) {
 	to := new(checkpoint.Checkpoint)
-	Carry(withEveryList(), to)
+	CopyProblems(withEveryList(), to)
 	for field, value := range reflect.ValueOf(*to).Fields() {
 		switch value.Interface().(type) {
 		case loss.List, rowlist.List, problem.Stored:
@@ -57,25 +57,25 @@ func TestASessionAsksForASaveAfterEachChange(t *testing.T) {
 	last := withEveryList()
 	s := NewSession(last, func(string) bool { return false })
 	changes := []func(){
-		func() { s.NoteSkipped(rowlist.Finding{Table: "app.skipped", ID: "8"}) },
-		func() { s.NoteUpdated(rowlist.Finding{Table: "app.other", ID: "8", Reason: rowlist.NewKey}) },
-		func() { s.NoteUpdated(rowlist.Finding{Table: "app.other", ID: "8", Reason: rowlist.FilledLater}) },
+		func() { s.RecordSkipped(rowlist.Entry{Table: "app.skipped", ID: "8"}) },
+		func() { s.RecordUpdated(rowlist.Entry{Table: "app.other", ID: "8", Reason: rowlist.NewKey}) },
+		func() { s.RecordUpdated(rowlist.Entry{Table: "app.other", ID: "8", Reason: rowlist.FilledLater}) },
 	}
-	for _, p := range OfSession(last) {
+	for _, p := range SessionProblems(last) {
 		changes = append(changes, func() { s.Dismiss(p.ID) })
 	}
 	for i, change := range changes {
-		if _, changed := s.Next(last); changed {
+		if _, changed := s.NextCheckpoint(last); changed {
 			t.Fatalf("a save is asked for before change %d", i)
 		}
 		change()
-		next, changed := s.Next(last)
+		next, changed := s.NextCheckpoint(last)
 		if !changed {
 			t.Fatalf("change %d asks for no save", i)
 		}
 		last = next
 	}
-	if left := OfSession(last); len(left) != 3 {
+	if left := SessionProblems(last); len(left) != 3 {
 		t.Errorf("three rows were noted after the others, and there are %+v", left)
 	}
 }

@@ -24,7 +24,7 @@ func (p *pass) retiredRules() rulehistory.Rules {
 	if failing || p.last.Through.IsZero() {
 		return nil
 	}
-	return p.history.RetiredSince(p.last.Through)
+	return p.history.RulesRemovedSince(p.last.Through)
 }
 
 // isRetired reports whether none of today's rules covers a table.

@@ -62,7 +62,7 @@ func (s *Selection) matchesID(row *Row) bool {
 // idParts returns the columns of IDColumn and their values. Several are written as for Named, such as region/seq.
 func (s *Selection) idParts(columns []event.Column) (names, values []string) {
 	if strings.Contains(s.IDColumn, "/") && findIDField(columns, s.IDColumn).column < 0 {
-		if names, values = loss.Values(s.IDColumn), loss.Values(s.ID); len(names) == len(values) {
+		if names, values = loss.SplitID(s.IDColumn), loss.SplitID(s.ID); len(names) == len(values) {
 			return names, values
 		}
 	}

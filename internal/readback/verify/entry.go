@@ -48,7 +48,7 @@ type entry struct {
 	keyID   string                // see Finding.KeyID
 	periods rulehistory.PeriodSet // whose rules yield this form
 	due     rulehistory.PeriodSet // as in rulehistory.Place
-	era     rulehistory.Era
+	era     rulehistory.Coverage
 	columns int32  // how many the row has
 	forms   []byte // its other forms; valid while the entry is visited
 	// inserted is the seq of the row's INSERT, and committed its time in milliseconds; 0 unless that was read.
@@ -116,7 +116,7 @@ func (e *entry) decode(b []byte) {
 	e.forms, e.keyID, e.match = nil, "", match{}
 	if e.isRow() {
 		e.periods, e.due = rulehistory.PeriodSet(next()), rulehistory.PeriodSet(next())
-		e.era, e.columns = rulehistory.Era(next()), int32(next())
+		e.era, e.columns = rulehistory.Coverage(next()), int32(next())
 		e.inserted, e.committed, e.recordOrigin = next(), next(), uint64(next())
 		packed, keySize := next(), next()
 		e.forms, b = b[:packed], b[packed:]

@@ -73,14 +73,14 @@ func (j *joiner) mayLackCorrection(e *entry, status Status) bool {
 }
 
 func (e *entry) rulesUnknown() bool {
-	return e.era == rulehistory.BeforeResuming || e.era == rulehistory.BeforeHorizon
+	return e.era == rulehistory.BeforeHistory || e.era == rulehistory.RulesForgotten
 }
 
 // ranBefore reports whether what looks like a first start after a row has only replaced a lost checkpoint: the row's
 // topic has an earlier record from the binlog.
 func (j *joiner) ranBefore(e *entry) bool {
 	since := j.topics.list[e.topic].streamedSince
-	return since > 0 && since <= e.millis && j.builder.past.byTable[j.tables.list[e.table].parsed].FromFirstStart()
+	return since > 0 && since <= e.millis && j.builder.past.byTable[j.tables.list[e.table].parsed].WatchedSinceFirstStart()
 }
 
 // noteStreamed keeps t.streamedSince.

@@ -40,7 +40,7 @@ type version struct {
 
 // tablePast is the history of a table, and its versions: today's, and then the newest first.
 type tablePast struct {
-	*rulehistory.Table
+	*rulehistory.TableHistory
 
 	versions []*version
 }
@@ -115,7 +115,7 @@ func (b *formBuilder) pastOf(row *outboxread.Row) *tablePast {
 	if row.Table != p.layout {
 		name := router.TableName(b.Rows.TableOf(row))
 		if p.byTable[name] == nil {
-			p.byTable[name] = &tablePast{Table: p.history.Table(name), versions: b.versionsOf(name)}
+			p.byTable[name] = &tablePast{TableHistory: p.history.Table(name), versions: b.versionsOf(name)}
 		}
 		p.layout, p.table = row.Table, p.byTable[name]
 	}
@@ -142,8 +142,8 @@ func (p *past) timeOf(row *outboxread.Row) rulehistory.Row {
 		p.transaction, _ = gtid.Parse(p.position) // no position contains the zero value
 	}
 	return rulehistory.Row{
-		Logged: row.FromBinlog, Transaction: p.transaction, Number: row.Number, Written: row.Micros / 1000, Values: row,
-		Sent: row.CalledSent,
+		FromBinlog: row.FromBinlog, Transaction: p.transaction, Number: row.Number, WrittenMillis: row.Micros / 1000, Values: row,
+		LooksSent: row.CalledSent,
 	}
 }
 
@@ -161,16 +161,16 @@ func (b *formBuilder) describe(ctx context.Context, row *outboxread.Row, d *desc
 	}
 	t, at := b.pastOf(row), b.past.timeOf(row)
 	place := t.Locate(&at)
-	if place.Due == 0 {
-		place.Due = configured
+	if place.ExpectedPeriods == 0 {
+		place.ExpectedPeriods = configured
 	}
-	unwatched := place.Era == rulehistory.BeforeStart || place.Era == rulehistory.BeforeSnapshot
+	unwatched := place.Coverage == rulehistory.BeforeStart || place.Coverage == rulehistory.BeforeSnapshot
 	if b.window != nil && unwatched {
 		if row.FromBinlog {
 			d.setUnbuilt(row, ignored)
 			return nil
 		}
-		place.Era = rulehistory.Recorded // the audit reads only new rows of a table, whatever their times say
+		place.Coverage = rulehistory.Recorded // the audit reads only new rows of a table, whatever their times say
 	}
 	switch {
 	case err == nil:
@@ -181,19 +181,19 @@ func (b *formBuilder) describe(ctx context.Context, row *outboxread.Row, d *desc
 	default:
 		return err
 	}
-	built := b.addEarlierForms(ctx, t, place.Possible|place.Due, row, d)
-	permitted := b.wasPermitted(ctx, t, &at, d, place.Due)
+	built := b.addEarlierForms(ctx, t, place.PossiblePeriods|place.ExpectedPeriods, row, d)
+	permitted := b.wasPermitted(ctx, t, &at, d, place.ExpectedPeriods)
 	named := t.Skipped(&at, row.Position, &d.rec) || b.wasSkippedWithTopic(ctx, t, &at, d)
 	skipped := permitted || named
-	if built&place.Due == 0 && place.Era == rulehistory.Recorded && !skipped {
+	if built&place.ExpectedPeriods == 0 && place.Coverage == rulehistory.Recorded && !skipped {
 		if err != nil {
 			return err
 		}
 		d.history |= unbuilt
 	}
-	b.past.beforeSnapshot = b.past.beforeSnapshot || place.Era == rulehistory.BeforeSnapshot
-	d.due, d.era = place.Due, place.Era
-	d.history |= when(eraProved, place.Proved) | when(skippedByHand, skipped) | when(inherited, place.Inherited)
+	b.past.beforeSnapshot = b.past.beforeSnapshot || place.Coverage == rulehistory.BeforeSnapshot
+	d.due, d.era = place.ExpectedPeriods, place.Coverage
+	d.history |= when(eraProved, place.CoverageIsCertain) | when(skippedByHand, skipped) | when(inherited, place.MayPredateStart)
 	d.history |= when(underPermit, permitted && !named)
 	return nil
 }
@@ -291,7 +291,7 @@ func (b *formBuilder) buildEarlier(ctx context.Context, v *version, row *outboxr
 // firstStart returns when the relay began to publish, or zero if its history does not go back that far.
 func (b *formBuilder) firstStart() time.Time {
 	h := b.past.history
-	if h == nil || h.Horizon != nil || len(h.RetiredSince(h.Began())) > 0 {
+	if h == nil || h.ForgottenUntil != nil || len(h.RulesRemovedSince(h.Began())) > 0 {
 		return time.Time{}
 	}
 	return h.Began()

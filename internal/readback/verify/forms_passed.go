@@ -15,14 +15,14 @@ func (b *formBuilder) wasPermitted(
 	ctx context.Context, t *tablePast, at *rulehistory.Row, d *description, due rulehistory.PeriodSet,
 ) bool {
 	if d.wasRejected(due) {
-		return t.Permitted(at)
+		return t.HasPermitFor(at)
 	}
 
 	exceeds := func(limit recordsize.Limit) bool { return b.meter.Exceeds(&d.rec, limit) }
 	today := func() recordsize.Limit {
 		return recordsize.LimitOf(b.topicOf(ctx, d).MaxMessage, b.Kafka.MaxRequestSize, b.Kafka.Compression)
 	}
-	return t.PermittedOversized(at, d.rec.Topic, exceeds, today)
+	return t.HasPermitForOversized(at, d.rec.Topic, exceeds, today)
 }
 
 // wasSkippedWithTopic reports whether a table's row is for a topic that was skipped, and that Kafka still lacks.

@@ -37,7 +37,7 @@ type Gap struct {
 type serials struct {
 	outboxread.Counter
 
-	spans    []loss.Span
+	spans    []loss.IDRange
 	overflow bool // there are too many gaps to keep
 
 	first       uint64 // the lowest in the table; 0 for none
@@ -81,9 +81,9 @@ func (s *serials) add(row *outboxread.Row) uint64 {
 		s.spans[n-1].Last = id
 		return id
 	}
-	s.spans = append(s.spans, loss.Span{First: id, Last: id})
+	s.spans = append(s.spans, loss.IDRange{First: id, Last: id})
 	if len(s.spans) >= 2*maxSpans {
-		s.spans = loss.NewSpans(s.spans).Spans
+		s.spans = loss.NewIDRanges(s.spans).Spans
 		s.overflow = len(s.spans) > maxSpans
 	}
 	return id
@@ -109,9 +109,9 @@ func (s *serials) lacking(from uint64) string {
 	if s.overflow {
 		return "is missing too many ids to list"
 	}
-	read := loss.NewSpans(s.spans)
-	earlier := read.Absent(loss.Span{First: from, Last: s.witness}).Count()
-	gaps := read.Absent(loss.Span{First: max(from, s.witness), Last: s.Next - 1})
+	read := loss.NewIDRanges(s.spans)
+	earlier := read.Absent(loss.IDRange{First: from, Last: s.witness}).Count()
+	gaps := read.Absent(loss.IDRange{First: max(from, s.witness), Last: s.Next - 1})
 	var parts []string
 	switch {
 	case len(gaps.Spans) > shownGaps:

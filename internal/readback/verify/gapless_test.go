@@ -17,8 +17,8 @@ func TestWhichIDsShowThatNoRowWasDeleted(t *testing.T) {
 	const unproved = "has no row that is known to be from before the loss"
 	since := time.Now()
 	ago := func(d time.Duration) int64 { return since.Add(-d).UnixMicro() }
-	all, late := []loss.Span{{First: 1, Last: 9}}, []loss.Span{{First: 5, Last: 9}}
-	holed := []loss.Span{{First: 1, Last: 3}, {First: 5, Last: 9}}
+	all, late := []loss.IDRange{{First: 1, Last: 9}}, []loss.IDRange{{First: 5, Last: 9}}
+	holed := []loss.IDRange{{First: 1, Last: 3}, {First: 5, Last: 9}}
 
 	for name, c := range map[string]struct {
 		read     serials
@@ -33,7 +33,7 @@ func TestWhichIDsShowThatNoRowWasDeleted(t *testing.T) {
 		"older in some zones": {read: serials{spans: all, firstMicros: ago(time.Hour)}, why: unproved, complete: true},
 		"a gap":               {read: serials{spans: holed, witness: 2}, why: "is missing the id 4"},
 		"a gap long before":   {read: serials{spans: holed, witness: 6, settled: 5}, complete: true},
-		"a gap at the end": {read: serials{spans: []loss.Span{{First: 1, Last: 8}}, witness: 2},
+		"a gap at the end": {read: serials{spans: []loss.IDRange{{First: 1, Last: 8}}, witness: 2},
 			why: "is missing the id 9"},
 		"too many gaps": {read: serials{spans: all, witness: 2, overflow: true},
 			why: "is missing too many ids to list"},

@@ -255,8 +255,8 @@ func (w *world) runRelay() {
 }
 
 func (w *world) listAsSkipped(row *lifeRow, reason string) {
-	found := rowlist.Finding{Table: lifeTable, Reason: rowlist.Reason(reason), ID: loss.ID(row.id), Rows: 1}
-	w.stored.Skipped = w.stored.Skipped.WithAtMost(w.maxIDs, []rowlist.Finding{found}, time.Now())
+	found := rowlist.Entry{Table: lifeTable, Reason: rowlist.Reason(reason), ID: loss.ID(row.id), Rows: 1}
+	w.stored.Skipped = w.stored.Skipped.WithAtMost(w.maxIDs, []rowlist.Entry{found}, time.Now())
 	row.unlisted = w.stored.Skipped.Of(lifeTable).IDs[found.ID] == 0
 }
 

@@ -167,7 +167,7 @@ func (fd *finder) auditMillis() int64 {
 	}
 
 	hasOtherLoss := slices.ContainsFunc(fd.losses, func(l loss.Loss) bool { return l.Reason != loss.Audit })
-	if hasOtherLoss || !loss.Divisible(*l) {
+	if hasOtherLoss || !loss.CanDismissPart(*l) {
 		return 0
 	}
 	return max(min(fd.ledger.oldest, l.From.UnixMilli(), fd.began.UnixMilli()), 0)

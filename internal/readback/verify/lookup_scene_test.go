@@ -37,7 +37,7 @@ type sceneRow struct {
 
 	// Only in the table:
 	failed bool
-	era    rulehistory.Era
+	era    rulehistory.Coverage
 
 	// Only in Kafka:
 	partitions                                int32 // of its topic then, if that had fewer
@@ -245,7 +245,7 @@ func (s *scene) newRun(q Request, rows ...int) *run {
 	name := r.tables.list[0].parsed
 	history := &rulehistory.History{Starts: []rulehistory.Start{{Tables: []string{name.String()}}}}
 	r.builder.past.beforeSnapshot = true
-	r.builder.past.byTable = map[router.TableName]*tablePast{name: {Table: history.Table(name)}}
+	r.builder.past.byTable = map[router.TableName]*tablePast{name: {TableHistory: history.Table(name)}}
 	return r
 }
 

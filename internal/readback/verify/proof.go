@@ -19,7 +19,7 @@ type match struct {
 type proof struct {
 	status  Status
 	record  match
-	era     rulehistory.Era
+	era     rulehistory.Coverage
 	dated   bool // the row has a time, so it is known to be due without a record
 	pending bool // it is not marked as failed
 	givenUp bool // see wasGivenUp

@@ -34,7 +34,7 @@ func TestOnlyTwoStatusesCanProveARow(t *testing.T) {
 
 func TestCompactionProvesNoRowThatTheRelayMayNotHavePublished(t *testing.T) {
 	t.Parallel()
-	for era := rulehistory.BeforeStart; era <= rulehistory.BeforeHorizon; era++ {
+	for era := rulehistory.BeforeStart; era <= rulehistory.RulesForgotten; era++ {
 		if got := (proof{status: Compacted, era: era, dated: true, pending: true}).decide(false); got != fateList {
 			t.Errorf("era %d: the fate is %d", era, got)
 		}

@@ -73,7 +73,7 @@ func (q *question) scopesLoss() bool { return q.request.Loss != nil && !q.named 
 
 // repairsTruncation reports whether the request is for the loss of the ends of partitions.
 func (q *question) repairsTruncation() bool {
-	return q.request.Loss != nil && loss.OfAnyPartition(*q.request.Loss)
+	return q.request.Loss != nil && loss.IsTruncationOfAnyTopic(*q.request.Loss)
 }
 
 // withoutRule returns the selected tables of a possible loss that no rule covers. The relay still passes their rows.

@@ -206,7 +206,7 @@ func (c *corrections) awaitOtherPartitions(ctx context.Context, transaction stri
 }
 
 // withDropped adds those of a list's ids that this run has given up. A correction that was not enough has listed them.
-func (c *corrections) withDropped(n *rowlist.Notice, ids []string) []string {
+func (c *corrections) withDropped(n *rowlist.TableRows, ids []string) []string {
 	for _, r := range c.dropped {
 		if r.Table == n.Table && n.IDs[r.ID] > 0 && !slices.Contains(ids, r.ID) {
 			ids = append(ids, r.ID)

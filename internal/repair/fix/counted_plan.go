@@ -116,7 +116,7 @@ func (c *corrections) stepsOfHalt() problem.Steps {
 		steps = slices.Insert(steps, 0, limit)
 	}
 	if c.count.Rows.Index(halt.Position) >= 0 && len(c.count.Rows) > 1 {
-		steps = append(steps, problem.GiveUpAll(p.ID, c.Complete))
+		steps = append(steps, problem.GiveUpAllStep(p.ID, c.Complete))
 	}
 	return steps
 }

@@ -77,7 +77,7 @@ func (j *Job) noteStoodIn(rows poisonrows.Rows) {
 // listedRow takes two results of loss.ID. key is empty for the column id, by which dead letters name their rows too.
 func listedRow(table, key, id string) rowID {
 	if key == "" {
-		return newRowID(table, loss.Values(id)[0])
+		return newRowID(table, loss.SplitID(id)[0])
 	}
 	return newRowID(table+" by "+key, id)
 }

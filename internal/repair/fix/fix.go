@@ -180,6 +180,6 @@ func findAgain(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
 	}
 	return findProblem(st, func(p problem.Problem) bool {
 		unknown := old.Code == problem.AuditUnknown && old.Reason == ""
-		return p.Code == old.Code && p.Reason == old.Reason && (unknown || rowlist.SameNotice(p.ID, old.ID))
+		return p.Code == old.Code && p.Reason == old.Reason && (unknown || rowlist.SameTableRows(p.ID, old.ID))
 	})
 }

@@ -44,13 +44,13 @@ var (
 )
 
 // notice returns the problem's entry in a list, or nil.
-func (in *incident) notice(ctx context.Context, l listing) (*rowlist.Notice, error) {
+func (in *incident) notice(ctx context.Context, l listing) (*rowlist.TableRows, error) {
 	c, err := in.Source.Checkpoint(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, n := range l.of(c) {
-		if rowlist.SameNotice(n.ID(), in.problem.ID) {
+		if rowlist.SameTableRows(n.ID(), in.problem.ID) {
 			return &n, nil
 		}
 	}
@@ -111,7 +111,7 @@ func (in *incident) givenUp(l listing) doubt {
 	return doubt{why: l.given + "; the problem lists " + quote.Count(in.problem.Rows.Count, "row")}
 }
 
-func (in *incident) repairListed(ctx context.Context, l listing, n *rowlist.Notice) (doubt, error) {
+func (in *incident) repairListed(ctx context.Context, l listing, n *rowlist.TableRows) (doubt, error) {
 	q := namedRequest(n.Rows())
 	q.PastInserts = l.inserted
 	found, err := in.repair(ctx, q)
@@ -134,7 +134,7 @@ func (in *incident) repairListed(ctx context.Context, l listing, n *rowlist.Noti
 }
 
 // doubtOfUpdated looks for a second INSERT with the id of a row whose current values the relay has published.
-func (in *incident) doubtOfUpdated(ctx context.Context, n *rowlist.Notice, relayed []verify.Finding) (doubt, error) {
+func (in *incident) doubtOfUpdated(ctx context.Context, n *rowlist.TableRows, relayed []verify.Finding) (doubt, error) {
 	if in.Config.Source.Polls() {
 		return in.doubtOfReuse(ctx, relayed)
 	}

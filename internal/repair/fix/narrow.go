@@ -11,7 +11,7 @@ import (
 // narrow takes the repaired rows off a possible loss that stays open, so that it counts and names only the others.
 // totals are those of a comparison of its rows. After an error the loss stays as it is.
 func (j *Job) narrow(ctx context.Context, l loss.Loss, totals *verify.Report) {
-	if j.DryRun || !loss.Divisible(l) || totals.Counts[verify.Delivered] == 0 {
+	if j.DryRun || !loss.CanDismissPart(l) || totals.Counts[verify.Delivered] == 0 {
 		return
 	}
 

@@ -156,12 +156,12 @@ func (j *Job) endListed(ctx context.Context) (rows []loss.Rows) {
 	return rows
 }
 
-func listedIn(c *checkpoint.Checkpoint) []rowlist.Notice {
+func listedIn(c *checkpoint.Checkpoint) []rowlist.TableRows {
 	return slices.Concat(skippedRows.of(c), filledRows.of(c))
 }
 
 // dismissRows takes some of a notice's rows off its list.
-func dismissRows(ctx context.Context, r Relay, n *rowlist.Notice, ids []string) {
+func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []string) {
 	if len(ids) > 0 && len(ids) == len(n.IDs) {
 		_ = r.Dismiss(ctx, n.ListedID())
 		return
@@ -172,7 +172,7 @@ func dismissRows(ctx context.Context, r Relay, n *rowlist.Notice, ids []string) 
 }
 
 // publishedByCommand returns the listed rows whose current values a repair or a replay has published.
-func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.Notice, h verify.Halted) (ids []string, _ error) {
+func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h verify.Halted) (ids []string, _ error) {
 	if len(n.IDs) == 0 {
 		return nil, nil
 	}

@@ -52,7 +52,7 @@ func (in *incident) settleUnlisted(ctx context.Context, c *checkpoint.Checkpoint
 // publishedUnlisted reports whether n has changed rows whose ids are not stored, and commands have published all of n's
 // rows. Unless the checksum of the trail identifies them, every row that could be one of them needs a proof. Deleted
 // rows cannot be compared, so commands must also have published at least as many rows as n counts.
-func (in *incident) publishedUnlisted(ctx context.Context, n *rowlist.Notice, kind subject) bool {
+func (in *incident) publishedUnlisted(ctx context.Context, n *rowlist.TableRows, kind subject) bool {
 	table, err := router.ParseTableName(n.Table)
 	if err != nil || n.Unlisted == 0 {
 		return false
@@ -90,7 +90,7 @@ func (in *incident) publishedUnlisted(ctx context.Context, n *rowlist.Notice, ki
 
 // publishedAndDeleted reports whether commands have published all of n's changed rows, although the cleanup has deleted
 // some since. The binlog still connects those with their records.
-func (in *incident) publishedAndDeleted(ctx context.Context, n *rowlist.Notice) bool {
+func (in *incident) publishedAndDeleted(ctx context.Context, n *rowlist.TableRows) bool {
 	if n.Unlisted > 0 || !in.deletesRows() {
 		return false
 	}

@@ -26,7 +26,7 @@ func skippedCount(c *checkpoint.Checkpoint) (rows int64) {
 
 // newSkippedLists returns the lists of skipped rows whose tables had no such list before.
 func newSkippedLists(before, after *checkpoint.Checkpoint) rowlist.List {
-	existed := func(n rowlist.Notice) bool { return before.Skipped.Of(n.Table) != nil }
+	existed := func(n rowlist.TableRows) bool { return before.Skipped.Of(n.Table) != nil }
 	return slices.DeleteFunc(slices.Clone(after.Skipped), existed)
 }
 
@@ -104,7 +104,7 @@ func (in *incident) unlistStalled(ctx context.Context, before *checkpoint.Checkp
 
 // listsOnly reports whether a new list has only rows with the given ids, which are in the order of their skipping. The
 // list may end early, because release 0.8.0 skips only the rows that it has read.
-func listsOnly(n *rowlist.Notice, ids []string) bool {
+func listsOnly(n *rowlist.TableRows, ids []string) bool {
 	if n.Count() > int64(len(ids)) {
 		return false
 	}

@@ -36,8 +36,8 @@ func (w *world) SkipTopic(topic string, _ *poisonrows.Permit) error {
 
 func (w *world) listSkipped(ids ...string) {
 	for _, id := range ids {
-		found := rowlist.Finding{Table: "app.o", Reason: "topic_skipped", ID: id, Rows: 1}
-		w.stored.Skipped = w.stored.Skipped.WithAtMost(2, []rowlist.Finding{found}, time.Now())
+		found := rowlist.Entry{Table: "app.o", Reason: "topic_skipped", ID: id, Rows: 1}
+		w.stored.Skipped = w.stored.Skipped.WithAtMost(2, []rowlist.Entry{found}, time.Now())
 	}
 }
 

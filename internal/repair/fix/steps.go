@@ -39,9 +39,9 @@ func (in *incident) nextSteps(open *openError) (steps problem.Steps) {
 
 // advice returns the step for a problem that has no other.
 func (in *incident) advice() problem.Step {
-	step := problem.TraitsOf(in.problem.Code).Advice
+	step := problem.TraitsOf(in.problem.Code).DefaultStep
 	if step.Restarts && in.holdsOnlyCopy() {
-		return problem.TraitsOf(problem.OnlyCopy).Advice
+		return problem.TraitsOf(problem.OnlyCopy).DefaultStep
 	}
 	return step
 }

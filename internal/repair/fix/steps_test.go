@@ -126,7 +126,7 @@ func TestWhenFixMayPrintItself(t *testing.T) {
 		request     Request
 		steps, want steps
 	}{
-		"alone":             {named, steps{again}, steps{problem.TraitsOf(problem.RowsSkipped).Advice}},
+		"alone":             {named, steps{again}, steps{problem.TraitsOf(problem.RowsSkipped).DefaultStep}},
 		"after a change":    {named, steps{change, again}, steps{change, again}},
 		"before a change":   {named, steps{again, change}, steps{change}},
 		"after a look":      {named, steps{look, again}, steps{look}},

@@ -40,7 +40,7 @@ type search struct {
 }
 
 // repairUnlisted publishes the skipped or changed rows whose ids are not stored.
-func (in *incident) repairUnlisted(ctx context.Context, n *rowlist.Notice) (doubt, error) {
+func (in *incident) repairUnlisted(ctx context.Context, n *rowlist.TableRows) (doubt, error) {
 	skipped := in.problem.Code == problem.RowsSkipped
 	changedWithoutChecksum := !skipped && n.Trail.Sum == 0
 	if changedWithoutChecksum || n.Table == "" {
@@ -86,13 +86,13 @@ func (in *incident) repairUnlisted(ctx context.Context, n *rowlist.Notice) (doub
 }
 
 // completes reports whether ids are exactly the unlisted rows of n, alone or together with the repaired rows.
-func (s *search) completes(n *rowlist.Notice, ids []string) bool {
+func (s *search) completes(n *rowlist.TableRows, ids []string) bool {
 	return n.Trail.IsOf(ids) || n.Trail.IsOf(ids, s.repaired)
 }
 
 // identifyUnlisted searches for the unlisted rows, and counts unsure rows as absent if the trail's sum identifies them.
 // The rows that a filtered snapshot has read lie between rows that it has left out, so the filter is tried too.
-func (in *incident) identifyUnlisted(ctx context.Context, n *rowlist.Notice) (*search, error) {
+func (in *incident) identifyUnlisted(ctx context.Context, n *rowlist.TableRows) (*search, error) {
 	heldBack := in.status.Stall != nil || in.status.Halt != nil
 	s, err := in.searchUnlisted(ctx, n, heldBack, "")
 	if err != nil || len(s.unsure) == 0 {
@@ -118,7 +118,7 @@ func (in *incident) identifyUnlisted(ctx context.Context, n *rowlist.Notice) (*s
 }
 
 // doubtOfSearch says why the skipped rows may be others than those that a search has found absent or repaired.
-func (in *incident) doubtOfSearch(ctx context.Context, n *rowlist.Notice, s *search) (doubt, error) {
+func (in *incident) doubtOfSearch(ctx context.Context, n *rowlist.TableRows, s *search) (doubt, error) {
 	d := s.open.doubt().and(s.unchecked)
 	if !d.none() {
 		d = d.and(doubtOfUnlisted(n))
@@ -134,7 +134,7 @@ func (in *incident) doubtOfSearch(ctx context.Context, n *rowlist.Notice, s *sea
 }
 
 // doubtOfUnlisted leaves a list's unlisted rows to the operator, if it has any.
-func doubtOfUnlisted(n *rowlist.Notice) doubt {
+func doubtOfUnlisted(n *rowlist.TableRows) doubt {
 	if n.Unlisted == 0 {
 		return doubt{}
 	}
@@ -145,7 +145,7 @@ func doubtOfUnlisted(n *rowlist.Notice) doubt {
 // searchUnlisted compares the span of a list of skipped rows, or else their table. It is not strict, which would take
 // erased rows and those from before the start for missing. heldBack says that the checkpoint may be before the rows.
 // where is an optional SQL condition.
-func (j *Job) searchUnlisted(ctx context.Context, n *rowlist.Notice, heldBack bool, where string) (*search, error) {
+func (j *Job) searchUnlisted(ctx context.Context, n *rowlist.TableRows, heldBack bool, where string) (*search, error) {
 	table, err := router.ParseTableName(n.Table)
 	if err != nil {
 		return nil, err
@@ -198,7 +198,7 @@ func (s *search) add(f *verify.Finding, p proof) {
 }
 
 // repairedUnlisted reports whether commands have published all the unlisted rows of a list. It reads only their span.
-func (j *Job) repairedUnlisted(ctx context.Context, n *rowlist.Notice) bool {
+func (j *Job) repairedUnlisted(ctx context.Context, n *rowlist.TableRows) bool {
 	if n.Trail.Span().IsZero() {
 		return false
 	}

@@ -44,7 +44,7 @@ func TestSkippedRowsBeyondTheList(t *testing.T) {
 		w.stored.Skipped[0].IDs = map[string]int64{"1": 1}
 		hasRow("1", verify.Skipped)(w)
 	}
-	rolledBack := func(w *trial) { w.stored.Skipped[0].Trail = rowlist.Trail{} }
+	rolledBack := func(w *trial) { w.stored.Skipped[0].Trail = rowlist.UnlistedChecksum{} }
 	eight := func(status verify.Status) func(*trial) { return hasRow("8", status) }
 	ninth, junk := hasRow("9", verify.Delivered), hasRow("junk", verify.Skipped)
 	sent, stays := closes("publish 7, dismiss"), outcome{did: "publish 7", says: "1 row may be missing from Kafka"}

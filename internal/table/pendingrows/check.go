@@ -81,11 +81,11 @@ func unpollable(name binlog.TableName, err error) checks.Result {
 	switch {
 	case len(r.Steps) > 0:
 	case errors.As(err, new(*router.ColumnError)):
-		r.Steps = problem.Steps{checks.Init(name.String())}.After("correct the rule, or ")
+		r.Steps = problem.Steps{checks.InitStep(name.String())}.After("correct the rule, or ")
 	case mysqlconn.TableMissing(err):
 		r.Steps = problem.Hint("correct the name in the configuration, or create the table")
 	case mysqlconn.Denied(err):
-		r.Steps = problem.Steps{problem.Do("check the table's name"), problem.Grants()}
+		r.Steps = problem.Steps{problem.Do("check the table's name"), problem.GrantsStep()}
 	}
 	return r
 }

@@ -75,7 +75,7 @@ func newTable(name binlog.TableName) *table {
 func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Router) error {
 	l, err := o.describe(ctx, c, t.name)
 	if mysqlconn.TableDenied(err) {
-		return problem.Wrap(err, problem.Do("check the table's name"), problem.Grants())
+		return problem.Wrap(err, problem.Do("check the table's name"), problem.GrantsStep())
 	}
 	if err != nil {
 		return err

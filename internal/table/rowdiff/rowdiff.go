@@ -15,8 +15,8 @@ import (
 	"outbox-relay/router"
 )
 
-// maxTables bounds the cache of tables.
-const maxTables = 2000
+// maxCachedTables bounds the cache of tables.
+const maxCachedTables = 2000
 
 // Options describe the rules, in the router's order. The zero value suits rules without after_publish and on_update.
 type Options struct {
@@ -41,56 +41,56 @@ func (o *Options) Silences(table router.TableName, foldCase bool) bool {
 
 // Detector classifies updates. It and its watches belong to the goroutine that uses the router.
 type Detector struct {
-	// DeletedEarly, if set, is called now and then for a table in which someone deletes rows that may be unpublished.
-	DeletedEarly func(table string, at time.Time)
+	// OnEarlyDelete, if set, is called now and then for a table in which someone deletes rows that may be unpublished.
+	OnEarlyDelete func(table string, at time.Time)
 
-	o      Options
-	routes *router.Router
-	report func(gtid.GTID, []rowlist.Finding)
-	tables map[*event.Table]*table
+	options Options
+	routes  *router.Router
+	report  func(gtid.GTID, []rowlist.Entry)
+	tables  map[*event.Table]*tableLayout
 
-	inserted, final router.Record
+	insertedRecord, finalRecord router.Record
 }
 
 // New returns a Detector that calls report for each committed transaction with findings.
-func New(o Options, routes *router.Router, report func(gtid.GTID, []rowlist.Finding)) *Detector {
-	return &Detector{o: o, routes: routes, report: report, tables: map[*event.Table]*table{}}
+func New(o Options, routes *router.Router, report func(gtid.GTID, []rowlist.Entry)) *Detector {
+	return &Detector{options: o, routes: routes, report: report, tables: map[*event.Table]*tableLayout{}}
 }
 
 // Watch implements binlog.Options.WatchUpdates.
-func (d *Detector) Watch() binlog.UpdateWatch { return &watch{d: d} }
+func (d *Detector) Watch() binlog.UpdateWatch { return &transactionWatch{detector: d} }
 
-// tableOf returns nil for a table whose columns do not fit the rules.
-func (d *Detector) tableOf(t *event.Table) *table {
+// layoutOf returns nil for a table whose columns do not fit the rules.
+func (d *Detector) layoutOf(t *event.Table) *tableLayout {
 	known, ok := d.tables[t]
 	if ok {
 		return known
 	}
-	if len(d.tables) >= maxTables {
+	if len(d.tables) >= maxCachedTables {
 		clear(d.tables)
 	}
 	name := router.TableName{Schema: t.Schema, Name: t.Name}
 	binding, err := d.routes.Bind(t)
 	if err == nil {
-		policy, _ := d.o.Rules.PolicyOf(binlog.TableName(name), t.FoldCase)
-		known = newTable(t, binding, policy)
-		known.silent = d.o.Silences(name, t.FoldCase)
+		policy, _ := d.options.Rules.PolicyOf(binlog.TableName(name), t.FoldCase)
+		known = newTableLayout(t, binding, policy)
+		known.ignoresUpdates = d.options.Silences(name, t.FoldCase)
 	}
 	d.tables[t] = known
 	return known
 }
 
-// wanted reports whether the rules may publish a row, and ask to be warned of its updates.
-func (d *Detector) wanted(t *table, cells []event.Cell) bool {
-	defer d.final.Release()
-	outcome, _ := d.routes.Route(t.binding, cells, router.Meta{}, 0, &d.final)
-	return outcome != router.Ignored && !d.o.Silent[int(d.final.Rule)]
+// reportsUpdatesOf reports whether the rules may publish a row, and ask to be warned of its updates.
+func (d *Detector) reportsUpdatesOf(t *tableLayout, cells []event.Cell) bool {
+	defer d.finalRecord.Release()
+	outcome, _ := d.routes.Route(t.binding, cells, router.Meta{}, 0, &d.finalRecord)
+	return outcome != router.Ignored && !d.options.Silent[int(d.finalRecord.Rule)]
 }
 
 // sameRecord reports whether two versions of a row are published alike. A changed value that the binlog does not have
 // whole makes the row poison if the rule needs it, which is a difference too.
-func (d *Detector) sameRecord(t *table, inserted, final []event.Cell) bool {
-	a, b := &d.inserted, &d.final
+func (d *Detector) sameRecord(t *tableLayout, inserted, final []event.Cell) bool {
+	a, b := &d.insertedRecord, &d.finalRecord
 	defer a.Release()
 	defer b.Release()
 	return d.route(t, inserted, a) == d.route(t, final, b) &&
@@ -103,7 +103,7 @@ func (d *Detector) sameRecord(t *table, inserted, final []event.Cell) bool {
 }
 
 // route fills rec, and returns why the row is poison, or "".
-func (d *Detector) route(t *table, cells []event.Cell, rec *router.Record) router.Reason {
+func (d *Detector) route(t *tableLayout, cells []event.Cell, rec *router.Record) router.Reason {
 	_, err := d.routes.Route(t.binding, cells, router.Meta{}, 0, rec)
 	if poison, ok := errors.AsType[*router.Poison](err); ok {
 		return poison.Reason

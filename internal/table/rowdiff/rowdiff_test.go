@@ -31,7 +31,7 @@ const (
 )
 
 // newDetector publishes the rows 1 and 2, and warns only of the first.
-func newDetector(tb testing.TB, report func(gtid.GTID, []rowlist.Finding)) *Detector {
+func newDetector(tb testing.TB, report func(gtid.GTID, []rowlist.Entry)) *Detector {
 	var rules []router.Rule
 	for _, id := range []string{"1", "2"} {
 		rules = append(rules, router.Rule{
@@ -48,8 +48,8 @@ func newDetector(tb testing.TB, report func(gtid.GTID, []rowlist.Finding)) *Dete
 
 func TestOnlyRowsOfRulesThatWarnAreNamed(t *testing.T) {
 	table := outboxWith(event.Column{Name: "published_at", Type: event.ColumnTimestamp, Nullable: true})
-	var found []rowlist.Finding
-	w := newDetector(t, func(_ gtid.GTID, f []rowlist.Finding) { found = f }).Watch()
+	var found []rowlist.Entry
+	w := newDetector(t, func(_ gtid.GTID, f []rowlist.Entry) { found = f }).Watch()
 	var u event.Updates
 	for _, id := range []string{"\x01", "\x02", "\x03"} {
 		pending, marked := "\x06"+id, "\x02"+id+"\x70\x00\x00\x00"
@@ -84,9 +84,9 @@ func TestWhichDeletionsAreEarly(t *testing.T) {
 		"an older row beside a new one":   {inserted: row(2, "PENDING"), deleted: row(1, "PENDING")},
 	} {
 		d, early := newDetector(t, nil), false
-		d.o.Rules = outbox.Rules{{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: outbox.Policy{Action: c.action}}}
-		d.DeletedEarly = func(string, time.Time) { early = true }
-		w, inserts := d.Watch().(*watch), c.inserted != nil
+		d.options.Rules = outbox.Rules{{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: outbox.Policy{Action: c.action}}}
+		d.OnEarlyDelete = func(string, time.Time) { early = true }
+		w, inserts := d.Watch().(*transactionWatch), c.inserted != nil
 		w.At(time.Now())
 		if w.WantsDeletes(withStatus, inserts) {
 			w.Delete(withStatus, c.deleted, inserts)

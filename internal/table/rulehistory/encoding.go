@@ -9,11 +9,11 @@ import (
 	"strings"
 )
 
-// maxDecoded bounds the JSON of a history.
-const maxDecoded = 32 << 20
+// maxDecodedBytes bounds the JSON of a history.
+const maxDecodedBytes = 32 << 20
 
-// stored is a History with each rule once.
-type stored struct {
+// storedHistory is a History with each rule once.
+type storedHistory struct {
 	History
 
 	Rules   Rules          `json:"rules"`
@@ -27,7 +27,7 @@ type storedPeriod struct {
 
 // encode returns compressed JSON in base64, because every save of the checkpoint repeats it.
 func (h *History) encode() string {
-	out := stored{History: *h}
+	out := storedHistory{History: *h}
 	indexes := map[[2]string]int{}
 	for _, p := range h.Periods {
 		period := storedPeriod{End: p.End}
@@ -54,8 +54,8 @@ func Decode(text string) *History {
 	if err != nil {
 		return nil
 	}
-	data, err := io.ReadAll(io.LimitReader(r, maxDecoded))
-	var in stored
+	data, err := io.ReadAll(io.LimitReader(r, maxDecodedBytes))
+	var in storedHistory
 	if err != nil || json.Unmarshal(data, &in) != nil || len(in.Periods) == 0 || len(in.Periods) > maxPeriods {
 		return nil
 	}

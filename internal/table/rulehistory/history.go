@@ -17,9 +17,9 @@ import (
 type History struct {
 	// Periods are in order, and the last is the present one. There is at least one.
 	Periods []Period `json:"-"`
-	// Horizon is the end of the newest period that was forgotten, or nil.
-	Horizon *Boundary `json:"horizon,omitempty"`
-	Starts  []Start   `json:"starts,omitempty"`
+	// ForgottenUntil is the end of the newest period that was forgotten, or nil.
+	ForgottenUntil *Boundary `json:"horizon,omitempty"`
+	Starts         []Start   `json:"starts,omitempty"`
 	// Move is the last change to another Kafka cluster, or nil. It applies to all tables.
 	Move    *Start   `json:"move,omitempty"`
 	Skips   []Skip   `json:"skips,omitempty"`
@@ -83,8 +83,8 @@ type Boundary struct {
 	Position *gtid.Set          `json:"position,omitempty"`
 	Begun    []checkpoint.Begun `json:"begun,omitempty"`
 	// The rows written by Passed are before it, and those written after At are not. Passed is 0 if it is unknown.
-	Passed int64 `json:"passed,omitempty"`
-	At     int64 `json:"at"`
+	EarliestAt int64 `json:"passed,omitempty"`
+	At         int64 `json:"at"`
 }
 
 // Start is where the history of some tables begins.
@@ -94,9 +94,9 @@ type Start struct {
 	Tables []string `json:"tables,omitempty"`
 	// Snapshots are those of Tables whose existing rows were all published.
 	Snapshots []string `json:"snapshots,omitempty"`
-	// Resumed is set if the relay had run before without keeping a history, as an earlier release does.
-	Resumed bool `json:"resumed,omitempty"`
-	Polled  bool `json:"polled,omitempty"`
+	// RanWithoutHistory is set if the relay had run before without keeping a history, as an earlier release does.
+	RanWithoutHistory bool `json:"resumed,omitempty"`
+	Polled            bool `json:"polled,omitempty"`
 	// Planned is set for a Move that an operator has announced. The audit's rows before it were checked then.
 	Planned bool `json:"planned,omitempty"`
 	// Contents describes the tables then, as far as they could be read.
@@ -137,8 +137,8 @@ func (h *History) Since(t time.Time) *History {
 	for recent.Periods[0].End != nil && recent.Periods[0].End.At < oldest {
 		recent.Periods = recent.Periods[1:]
 	}
-	if h.Horizon != nil && h.Horizon.At >= t.UnixMilli() {
-		recent.Horizon = h.Horizon
+	if h.ForgottenUntil != nil && h.ForgottenUntil.At >= t.UnixMilli() {
+		recent.ForgottenUntil = h.ForgottenUntil
 	}
 	if h.Move != nil && h.Move.Planned && h.Move.At >= oldest {
 		recent.Move = h.Move
@@ -157,16 +157,16 @@ func (h *History) Since(t time.Time) *History {
 // Began returns when the first of Periods began. It is zero if the relay had run before without keeping a history.
 func (h *History) Began() time.Time {
 	switch {
-	case h.Horizon != nil:
-		return time.UnixMilli(h.Horizon.At)
-	case len(h.Starts) == 0 || h.Starts[0].Resumed:
+	case h.ForgottenUntil != nil:
+		return time.UnixMilli(h.ForgottenUntil.At)
+	case len(h.Starts) == 0 || h.Starts[0].RanWithoutHistory:
 		return time.Time{}
 	}
 	return time.UnixMilli(h.Starts[0].At)
 }
 
-// RetiredSince returns the last rules of the tables and patterns that have lost them after a time. h may be nil.
-func (h *History) RetiredSince(t time.Time) (retired Rules) {
+// RulesRemovedSince returns the last rules of the tables and patterns that have lost them after a time. h may be nil.
+func (h *History) RulesRemovedSince(t time.Time) (removed Rules) {
 	if h == nil {
 		return nil
 	}
@@ -174,12 +174,12 @@ func (h *History) RetiredSince(t time.Time) (retired Rules) {
 	for _, p := range slices.Backward(h.Periods) {
 		for _, rule := range p.Rules {
 			if p.End != nil && p.End.At >= t.UnixMilli() && !slices.Contains(seen, rule.Table) {
-				retired = append(retired, rule)
+				removed = append(removed, rule)
 			}
 		}
 		seen = append(seen, p.Rules.tables()...)
 	}
-	return retired
+	return removed
 }
 
 // LastRules returns the newest rules that a table or pattern has had, if any. h may be nil.
@@ -209,8 +209,8 @@ func (h *History) ContentAtStart(table router.TableName) (_ Content, known bool)
 	return Content{}, false
 }
 
-// starts returns Starts and Move, for changing them.
-func (h *History) starts() (all []*Start) {
+// allStarts returns Starts and Move, for changing them.
+func (h *History) allStarts() (all []*Start) {
 	for i := range h.Starts {
 		all = append(all, &h.Starts[i])
 	}
@@ -220,16 +220,16 @@ func (h *History) starts() (all []*Start) {
 	return all
 }
 
-// boundaries returns all boundaries, for changing them.
-func (h *History) boundaries() (all []*Boundary) {
-	for _, s := range h.starts() {
+// allBoundaries returns all boundaries, for changing them.
+func (h *History) allBoundaries() (all []*Boundary) {
+	for _, s := range h.allStarts() {
 		all = append(all, &s.Boundary)
 	}
 	for _, p := range h.Periods[:len(h.Periods)-1] {
 		all = append(all, p.End)
 	}
-	if h.Horizon != nil {
-		all = append(all, h.Horizon)
+	if h.ForgottenUntil != nil {
+		all = append(all, h.ForgottenUntil)
 	}
 	return all
 }

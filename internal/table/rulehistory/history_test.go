@@ -24,11 +24,11 @@ type serial uint64
 func (s serial) Integer(string) uint64 { return uint64(s) }
 func (serial) MarkedMillis() int64     { return 0 }
 
-func selected(n int) *Row { return &Row{Written: minute(n).UnixMilli(), Values: serial(n)} }
+func selected(n int) *Row { return &Row{WrittenMillis: minute(n).UnixMilli(), Values: serial(n)} }
 
 func logged(n int) *Row {
 	row := selected(n)
-	row.Logged = true
+	row.FromBinlog = true
 	row.Transaction, _ = gtid.Parse(fmt.Sprint(server, ":", n))
 	return row
 }
@@ -63,11 +63,11 @@ func (r *relay) claim(now, transaction int, table, topic string) {
 
 func (r *relay) save() { r.RuleHistory = r.recorder.State(&r.Checkpoint) }
 
-func (r *relay) expect(row *Row, era Era, due PeriodSet) {
+func (r *relay) expect(row *Row, era Coverage, due PeriodSet) {
 	r.t.Helper()
 	got := Decode(r.RuleHistory).Table(router.TableName{Schema: "a", Name: "b"}).Locate(row)
-	if got.Era != era || got.Due != due {
-		r.t.Errorf("era %d and periods %b, want %d and %b", got.Era, got.Due, era, due)
+	if got.Coverage != era || got.ExpectedPeriods != due {
+		r.t.Errorf("era %d and periods %b, want %d and %b", got.Coverage, got.ExpectedPeriods, era, due)
 	}
 }
 
@@ -94,9 +94,9 @@ func TestOnlyRowsBeforeTheFirstPositionAreBeforeTheStart(t *testing.T) {
 	r.expect(selected(10), BeforeStart, 1)
 	r.expect(selected(12), Recorded, 1)
 	r.expect(&Row{Values: serial(12)}, AroundStart, 1)
-	r.expect(&Row{Written: minute(1).UnixMilli(), Values: serial(21)}, Recorded, 1)
+	r.expect(&Row{WrittenMillis: minute(1).UnixMilli(), Values: serial(21)}, Recorded, 1)
 	reused := logged(5)
-	reused.Written = minute(30).UnixMilli()
+	reused.WrittenMillis = minute(30).UnixMilli()
 	r.expect(reused, Recorded, 1)
 
 	r.claim(40, 5, "a.b", "topic") // a rewind
@@ -130,7 +130,7 @@ func TestAnAbsentOrDamagedHistoryIsNoFirstStart(t *testing.T) {
 		r.claim(10, 10, "a.b", "topic")
 		r.RuleHistory = r.RuleHistory[:kept]
 		r.claim(20, 20, "a.b", "topic")
-		r.expect(logged(15), BeforeResuming, 1)
+		r.expect(logged(15), BeforeHistory, 1)
 		r.expect(logged(21), Recorded, 1)
 	}
 }
@@ -160,6 +160,6 @@ func TestTheHistoryIsBoundedButWaitsForTheAudit(t *testing.T) {
 			t.Errorf("%d periods in %d bytes, want %d", got, len(r.RuleHistory), want)
 		}
 		r.expect(logged(5), BeforeStart, 1)
-		r.expect(logged(50), BeforeHorizon, 1)
+		r.expect(logged(50), RulesForgotten, 1)
 	}
 }

@@ -45,37 +45,37 @@ func (p *Permit) continues(earlier *Permit) bool {
 	return earlier.At >= p.Since && maps.Equal(p.Limits, earlier.Limits)
 }
 
-// PermitsAfter reports whether a permit has transactions that a position lacks. h may be nil.
-func (h *History) PermitsAfter(position *gtid.Set) bool {
+// HasPermitAfter reports whether a permit has transactions that a position lacks. h may be nil.
+func (h *History) HasPermitAfter(position *gtid.Set) bool {
 	return h != nil && slices.ContainsFunc(h.Permits, func(p Permit) bool { return !position.ContainsSet(p.Transactions) })
 }
 
-// Permitted reports whether an operator has let the relay pass a row, given that the rules reject it.
-func (t *Table) Permitted(row *Row) bool {
+// HasPermitFor reports whether an operator has let the relay pass a row, given that the rules reject it.
+func (t *TableHistory) HasPermitFor(row *Row) bool {
 	return slices.ContainsFunc(t.history.Permits, func(p Permit) bool { return p.mayCover(row) })
 }
 
 func (p *Permit) mayCover(row *Row) bool {
-	if row.Logged {
-		return row.Written <= p.At+reuseMillis && p.Transactions.Contains(row.Transaction)
+	if row.FromBinlog {
+		return row.WrittenMillis <= p.At+commitSlackMillis && p.Transactions.Contains(row.Transaction)
 	}
-	inRange := row.Written >= p.Since-zoneMillis && row.Written <= p.At+zoneMillis
-	return inRange || row.Written == 0
+	inRange := row.WrittenMillis >= p.Since-maxZoneDiffMillis && row.WrittenMillis <= p.At+maxZoneDiffMillis
+	return inRange || row.WrittenMillis == 0
 }
 
-// PermittedOversized reports whether an operator has let the relay pass a row because of its size. exceeds measures
+// HasPermitForOversized reports whether an operator has let the relay pass a row because of its size. exceeds measures
 // its record, and today returns the present limit of its topic.
 //
 // A limit is often raised after an incident, and Kafka must have the large rows since. So a row whose own time does
 // not place it among the permit's rows has to exceed today's limit too.
-func (t *Table) PermittedOversized(
-	row *Row, topic string, exceeds func(recordsize.Limit) bool, today func() recordsize.Limit,
+func (t *TableHistory) HasPermitForOversized(
+	row *Row, topic string, exceeds func(recordsize.Limit) bool, currentLimit func() recordsize.Limit,
 ) bool {
 	return slices.ContainsFunc(t.history.Permits, func(p Permit) bool {
 		if !p.mayCover(row) || !exceeds(p.Limits[topic]) {
 			return false
 		}
-		among := row.Written >= p.Since-clockSlack.Milliseconds() && row.Written <= p.Until+transactionMillis
-		return among || exceeds(today())
+		isInPermitTime := row.WrittenMillis >= p.Since-clockSlack.Milliseconds() && row.WrittenMillis <= p.Until+transactionMillis
+		return isInPermitTime || exceeds(currentLimit())
 	})
 }

@@ -37,14 +37,14 @@ func TestWhichRowsAPermitExplains(t *testing.T) {
 		"one from days ago":   {"", -48 * time.Hour, false},
 	} {
 		id, err := gtid.Parse(server + c.transaction)
-		row := Row{Logged: err == nil, Transaction: id, Written: since.Add(c.after).UnixMilli()}
-		if got := h.Table(router.TableName{}).Permitted(&row); got != c.want {
+		row := Row{FromBinlog: err == nil, Transaction: id, WrittenMillis: since.Add(c.after).UnixMilli()}
+		if got := h.Table(router.TableName{}).HasPermitFor(&row); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}
 
 	for position, want := range map[string]bool{"1-8": true, "1-9": false} {
-		if set, _ := gtid.ParseSet(server + position); h.PermitsAfter(set) != want {
+		if set, _ := gtid.ParseSet(server + position); h.HasPermitAfter(set) != want {
 			t.Errorf("a permit reaches beyond %s: want %t", position, want)
 		}
 	}
@@ -70,7 +70,7 @@ func TestAPermitExcusesNoLargeRowAfterItsLimitWasRaised(t *testing.T) {
 	} {
 		exceeds := func(l recordsize.Limit) bool { return c.size > l.Bytes }
 		today := func() recordsize.Limit { return recordsize.Limit{Bytes: c.today} }
-		got := h.Table(router.TableName{}).PermittedOversized(&Row{Written: c.written}, "orders", exceeds, today)
+		got := h.Table(router.TableName{}).HasPermitForOversized(&Row{WrittenMillis: c.written}, "orders", exceeds, today)
 		if got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}

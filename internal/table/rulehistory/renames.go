@@ -72,23 +72,23 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 		table, from := router.TableName(e.Table), router.TableName(e.From)
 		switch {
 		case e.Kind == ddl.Alter:
-			rule := ruleOf(watched, table, s.FoldCase)
-			changed = rule != "" && r.noteColumns(rule, e.Changes.Renamed()) || changed
+			rule := firstCoveringRule(watched, table, s.FoldCase)
+			changed = rule != "" && r.addColumns(rule, e.Changes.Renamed()) || changed
 		case e.Kind == ddl.Create, e.Kind == ddl.Copy:
-			changed = r.drop(func(t TableRename) bool { return t.names(t.From, table) }) || changed
+			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.From, table) }) || changed
 		case e.Kind == ddl.Drop:
-			changed = r.drop(func(t TableRename) bool { return t.names(t.To, table) }) || changed
+			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.To, table) }) || changed
 		case e.Kind == ddl.DropSchema:
-			changed = r.drop(func(t TableRename) bool {
-				return t.names(t.To, router.TableName{Schema: table.Schema, Name: t.To.Name})
+			changed = r.dropUnfollowed(func(t TableRename) bool {
+				return t.sameName(t.To, router.TableName{Schema: table.Schema, Name: t.To.Name})
 			}) || changed
 		case e.Kind == ddl.Rename:
-			changed = r.drop(func(t TableRename) bool { return t.names(t.From, table) || t.names(t.To, from) }) || changed
-			if ruleOf(watched, from, s.FoldCase) == "" {
+			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.From, table) || t.sameName(t.To, from) }) || changed
+			if firstCoveringRule(watched, from, s.FoldCase) == "" {
 				continue
 			}
 			t := TableRename{From: from, To: table, FoldCase: s.FoldCase, GTID: s.GTID.String(), Micros: s.CommitMicros}
-			if ruleOf(watched, table, s.FoldCase) == "" {
+			if firstCoveringRule(watched, table, s.FoldCase) == "" {
 				t.Read, t.Resume, t.Layout = s.Read.Clone(), resume, s.Renamed[binlog.TableName(table)]
 			}
 			changed = r.add(t) || changed
@@ -107,7 +107,7 @@ func (r *Renames) NoteReplacements(
 			Read: s.Read, Resume: resume,
 		}
 		appears := func(e ddl.Effect) bool {
-			return e.Kind != ddl.Drop && e.Kind != ddl.Truncate && t.names(router.TableName(e.Table), to)
+			return e.Kind != ddl.Drop && e.Kind != ddl.Truncate && t.sameName(router.TableName(e.Table), to)
 		}
 		if r.Waiting(from, to) < 0 && slices.ContainsFunc(s.Effects, appears) {
 			changed = r.add(t) || changed
@@ -116,8 +116,8 @@ func (r *Renames) NoteReplacements(
 	return changed
 }
 
-// ruleOf returns the first of the watched tables and patterns that covers a table, or "".
-func ruleOf(watched []string, table router.TableName, foldCase bool) string {
+// firstCoveringRule returns the first of the watched tables and patterns that covers a table, or "".
+func firstCoveringRule(watched []string, table router.TableName, foldCase bool) string {
 	for _, rule := range watched {
 		if name, err := router.ParseTableName(rule); err == nil && name.Covers(table, foldCase) {
 			return rule
@@ -126,8 +126,8 @@ func ruleOf(watched []string, table router.TableName, foldCase bool) string {
 	return ""
 }
 
-// names reports whether two names are the same on the server of the rename.
-func (t *TableRename) names(a, b router.TableName) bool {
+// sameName reports whether two names are the same on the server of the rename.
+func (t *TableRename) sameName(a, b router.TableName) bool {
 	return a == b || t.FoldCase && strings.EqualFold(a.Schema, b.Schema) && strings.EqualFold(a.Name, b.Name)
 }
 
@@ -147,8 +147,8 @@ func (r *Renames) add(t TableRename) (added bool) {
 
 func newest[T any](list []T, n int) []T { return list[max(len(list)-n, 0):] }
 
-// drop removes the matching renames that no rule has followed.
-func (r *Renames) drop(matches func(TableRename) bool) (dropped bool) {
+// dropUnfollowed removes the matching renames that no rule has followed.
+func (r *Renames) dropUnfollowed(matches func(TableRename) bool) (dropped bool) {
 	before := len(r.Tables)
 	r.Tables = slices.DeleteFunc(slices.Clone(r.Tables), func(t TableRename) bool { return !t.Followed && matches(t) })
 	return len(r.Tables) < before
@@ -157,7 +157,7 @@ func (r *Renames) drop(matches func(TableRename) bool) (dropped bool) {
 // Waiting returns the index of the rename that has left a table without a rule under the name to, or -1.
 func (r Renames) Waiting(from, to router.TableName) int {
 	return slices.IndexFunc(r.Tables, func(t TableRename) bool {
-		return t.Read != nil && t.names(t.From, from) && t.names(t.To, to)
+		return t.Read != nil && t.sameName(t.From, from) && t.sameName(t.To, to)
 	})
 }
 
@@ -171,7 +171,7 @@ func (t *TableRename) Within(position *gtid.Set) bool {
 func (r Renames) NameNow(table router.TableName, micros int64) router.TableName {
 	for _, t := range r.Tables {
 		changedName := !t.Replaced && !t.LeftBehind()
-		if changedName && micros <= t.Micros && t.names(t.From, table) {
+		if changedName && micros <= t.Micros && t.sameName(t.From, table) {
 			table, micros = t.To, t.Micros
 		}
 	}
@@ -203,8 +203,8 @@ func (r Renames) CatchUps(finished bool) (all []binlog.CatchUp) {
 	return all
 }
 
-// reach finishes the catch-ups that a position has completed, so that a later rewind reads all tables.
-func (r *Renames) reach(position *gtid.Set) (changed bool) {
+// finishCatchUps finishes the catch-ups that a position has completed, so that a later rewind reads all tables.
+func (r *Renames) finishCatchUps(position *gtid.Set) (changed bool) {
 	for i, t := range r.Tables {
 		if t.Passed != nil && !t.CaughtUp && position.ContainsSet(t.Passed) {
 			r.Tables = slices.Clone(r.Tables)

@@ -174,7 +174,7 @@ func LogAttrs(table catalog.TableName, err error) []any {
 
 func remedy(err error) problem.Steps {
 	if mysqlconn.TableDenied(err) {
-		return problem.Steps{problem.Grants()}
+		return problem.Steps{problem.GrantsStep()}
 	}
 	return problem.Steps{problem.Run(problem.Fix, "to find out what is wrong with the table, run", "outbox-relay check")}
 }

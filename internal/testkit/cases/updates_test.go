@@ -58,21 +58,21 @@ var updateCases = []struct{ name, sql, want string }{
 }
 
 // watchUpdates starts a relay on a marked table. The result returns the findings since its last call.
-func (s *site) watchUpdates() func() []rowlist.Finding {
-	var found []rowlist.Finding
+func (s *site) watchUpdates() func() []rowlist.Entry {
+	var found []rowlist.Entry
 	rules := outbox.Rules{{Table: binlog.TableName{Schema: s.db, Name: "o"}, Policy: outbox.Policy{Action: outbox.Mark}}}
 	s.begin(nil, func(o *binlog.Options) {
-		report := func(_ gtid.GTID, more []rowlist.Finding) { found = append(found, more...) }
+		report := func(_ gtid.GTID, more []rowlist.Entry) { found = append(found, more...) }
 		o.WatchUpdates = rowdiff.New(rowdiff.Options{Rules: rules}, s.router, report).Watch
 	})
-	return func() []rowlist.Finding {
+	return func() []rowlist.Entry {
 		found = nil
 		s.records()
 		return found
 	}
 }
 
-func (s *site) wantFindings(name string, found []rowlist.Finding, want string) {
+func (s *site) wantFindings(name string, found []rowlist.Entry, want string) {
 	s.Helper()
 	var got []string
 	for _, f := range found {

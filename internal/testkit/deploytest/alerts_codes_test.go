@@ -25,12 +25,12 @@ func TestTheAlertsAgreeWithTheTableOfCodes(t *testing.T) {
 	runbook := read(t, repository+"/docs/runbook.md")
 	for _, code := range problem.Codes {
 		traits := problem.TraitsOf(code)
-		if traits.Lack == problem.LacksRows && !selected[code] {
+		if traits.Missing == problem.RowsMissing && !selected[code] {
 			t.Errorf("Kafka lacks the rows of %s, but no alert follows that problem", code)
 		}
 
 		isGuess := code == problem.RowsFilled
-		needsAlert := (traits.Lack != 0 || traits.Stop != 0) && !isGuess
+		needsAlert := (traits.Missing != 0 || traits.Stop != 0) && !isGuess
 		row := regexp.MustCompile(`</a>(OutboxRelay\w+) \|.*\(#` + string(code) + `\)`).FindStringSubmatch(runbook)
 		if needsAlert && (row == nil || !strings.Contains(rules, "alert: "+row[1]+"\n")) {
 			t.Errorf("%s keeps rows from Kafka, but the runbook names no alert for it", code)

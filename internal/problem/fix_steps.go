@@ -23,64 +23,64 @@ func TopicCanHelp(reason string) bool {
 func (p Problem) WithFix(complete func(command string) string) Problem {
 	command := "outbox-relay fix " + quote.Shell(p.ID)
 	traits := TraitsOf(p.Code)
-	hasOwn := len(p.Steps) > 0 && p.Steps[0] != traits.Advice
+	hasOwnSteps := len(p.Steps) > 0 && p.Steps[0] != traits.DefaultStep
 
-	switch skips := p.Steps.Has(GiveUp); {
-	case p.Code == PoisonRow && skips:
-		p.Steps = append(p.Steps.byHand(GiveUp), GiveUpRow(p.ID, complete))
+	switch canDiscard := p.Steps.Has(GiveUp); {
+	case p.Code == PoisonRow && canDiscard:
+		p.Steps = append(p.Steps.withByHand(GiveUp), GiveUpRowStep(p.ID, complete))
 		if p.Countable {
-			p.Steps = append(p.Steps, GiveUpAll(p.ID, complete))
+			p.Steps = append(p.Steps, GiveUpAllStep(p.ID, complete))
 		}
 		if TopicCanHelp(p.Reason) {
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })
-		} else if i := slices.IndexFunc(p.Steps, publishes); i >= 0 && p.fixCanPublishRow() {
+		} else if i := slices.IndexFunc(p.Steps, isPublishStep); i >= 0 && p.fixCanPublishRow() {
 			p.Steps[i].ByHand = true // fix takes its place
 		}
 		if step, ok := p.FixRow(complete); ok && p.hasWrongValue() {
 			step.Text = "correct the row in its table, and run"
 			p.Steps = slices.Concat(Steps{step}, p.Steps.After("or, if your application writes such rows on purpose, "))
 		} else if ok {
-			p.Steps = p.Steps.beforeGivingUp(step)
+			p.Steps = p.Steps.insertBeforeGiveUp(step)
 		}
-	case p.Code == TopicStalled && skips && p.Countable:
+	case p.Code == TopicStalled && canDiscard && p.Countable:
 		if !p.Steps.Has(Publish) { // a polling relay has its own way
 			const correct = "if the rows name a wrong topic, correct them in their table, and run"
-			p.Steps = p.Steps.beforeGivingUp(Run(Publish, correct, complete(command)).Restarting())
+			p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish, correct, complete(command)).Restarting())
 		}
 		discard := "to permanently discard the rows that wait for topic " + p.Topic + " and are not corrected, run"
-		p.Steps = append(p.Steps.byHand(GiveUp), Run(GiveUp, discard, complete(command+" --give-up")).Restarting())
-	case p.Code == ServerCopied && skips:
-		p.Steps = p.Steps.beforeGivingUp(Run(Publish,
+		p.Steps = append(p.Steps.withByHand(GiveUp), Run(GiveUp, discard, complete(command+" --give-up")).Restarting())
+	case p.Code == ServerCopied && canDiscard:
+		p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish,
 			"if this server replaces the original, continue and publish the rows from their tables with",
 			complete(command)).Restarting())
-	case p.Restored && skips: // the other steps are for a relay that has exited
+	case p.Restored && canDiscard: // the other steps are for a relay that has exited
 		p.Steps = Steps{p.Steps[0], Run(Publish, "otherwise continue on this server, publish the missing rows "+
 			"and print the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
-	case p.Code == DeadLetters && hasOwn && p.Steps[0].Kind == Fix: // that removes a cause
+	case p.Code == DeadLetters && hasOwnSteps && p.Steps[0].Kind == Fix: // that removes a cause
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
-		p.Steps = slices.Insert(p.Steps.byHand(traits.fixTakes...), 1, step)
-	case p.Code == RowsPending && skips:
-		p.Steps = p.Steps.byHand(traits.fixTakes...).beforeGivingUp(Run(Fix, traits.fixText, complete(command)))
+		p.Steps = slices.Insert(p.Steps.withByHand(traits.kindsDoneByFix...), 1, step)
+	case p.Code == RowsPending && canDiscard:
+		p.Steps = p.Steps.withByHand(traits.kindsDoneByFix...).insertBeforeGiveUp(Run(Fix, traits.fixText, complete(command)))
 		if last := &p.Steps[len(p.Steps)-1]; last.Kind == GiveUp && last.Command == "" {
 			last.Command = complete(command + " --give-up")
 		}
-	case traits.fixText == "", p.Code == BinlogPurged && !skips, p.Code == AuditUnknown && p.Reason != "":
-	case !hasOwn:
+	case traits.fixText == "", p.Code == BinlogPurged && !canDiscard, p.Code == AuditUnknown && p.Reason != "":
+	case !hasOwnSteps:
 		p.Steps = Steps{Run(Fix, traits.fixText, complete(command))}
 	default:
 		step := Run(Fix, traits.fixText, complete(command))
 		step.Restarts = p.Code == BinlogPurged
-		p.Steps = slices.Concat(Steps{step}, p.Steps.byHand(traits.fixTakes...))
+		p.Steps = slices.Concat(Steps{step}, p.Steps.withByHand(traits.kindsDoneByFix...))
 	}
 
-	if p.Code == DeadLetters && hasOwn { // a discard would leave the refused and the parked ones
+	if p.Code == DeadLetters && hasOwnSteps { // a discard would leave the refused and the parked ones
 		step := Run(GiveUp, "to discard the dead letters that cannot be published, run", complete(command+" --give-up"))
-		p.Steps = append(p.Steps.byHand(GiveUp), step)
+		p.Steps = append(p.Steps.withByHand(GiveUp), step)
 	}
 	return p
 }
 
-func publishes(s Step) bool { return s.Kind == Publish }
+func isPublishStep(s Step) bool { return s.Kind == Publish }
 
 // hasWrongValue reports whether a poison row has a value that the application has most likely written by mistake.
 // Correcting such a row is a better first step than changing the rules so that they accept it.
@@ -109,14 +109,14 @@ func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) 
 	return Run(Fix, text, complete("outbox-relay fix "+quote.Shell(p.ID))).Restarting(), true
 }
 
-// GiveUpRow returns the step that ends the halt with that id without its poison row, and leaves no other problem.
-func GiveUpRow(id string, complete func(command string) string) Step {
+// GiveUpRowStep returns the step that ends the halt with that id without its poison row, and leaves no other problem.
+func GiveUpRowStep(id string, complete func(command string) string) Step {
 	command := complete("outbox-relay fix " + quote.Shell(id) + " --give-up")
 	return Run(GiveUp, "to permanently discard only this row, run", command).Restarting()
 }
 
-// GiveUpAll returns the step that ends the halt with that id together with the following ones.
-func GiveUpAll(id string, complete func(command string) string) Step {
+// GiveUpAllStep returns the step that ends the halt with that id together with the following ones.
+func GiveUpAllStep(id string, complete func(command string) string) Step {
 	command := complete("outbox-relay fix " + quote.Shell(id) + " --give-up --all")
 	const text = "to permanently discard all bad rows that are not corrected, and publish the others, run"
 	return Run(GiveUp, text, command).Restarting()
@@ -141,8 +141,8 @@ func (p Problem) WithAnswer(complete func(command string) string) Problem {
 	return p
 }
 
-// byHand returns the steps with ByHand set for some kinds.
-func (s Steps) byHand(kinds ...Kind) Steps {
+// withByHand returns the steps with ByHand set for some kinds.
+func (s Steps) withByHand(kinds ...Kind) Steps {
 	s = slices.Clone(s)
 	for i := range s {
 		fixCan := !s[i].Restarts || s[i].Kind == GiveUp // it can skip, but restarts no relay
@@ -153,7 +153,7 @@ func (s Steps) byHand(kinds ...Kind) Steps {
 	return s
 }
 
-// beforeGivingUp returns the steps with one more. They must have one that gives up.
-func (s Steps) beforeGivingUp(step Step) Steps {
+// insertBeforeGiveUp returns the steps with one more. They must have one that gives up.
+func (s Steps) insertBeforeGiveUp(step Step) Steps {
 	return slices.Insert(slices.Clone(s), slices.IndexFunc(s, func(s Step) bool { return s.Kind == GiveUp }), step)
 }

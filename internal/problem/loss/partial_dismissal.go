@@ -23,43 +23,43 @@ func WithoutPart(s List, partID string) (List, bool) {
 	table, list, _ := strings.Cut(rest, " ")
 	ids, err := ParseIDs(list)
 	at := slices.IndexFunc(s, func(l Loss) bool { return l.ID == lossID })
-	if err != nil || at < 0 || !Divisible(s[at]) {
+	if err != nil || at < 0 || !CanDismissPart(s[at]) {
 		return s, false
 	}
 
-	var left []Rows
+	var remaining []Rows
 	for _, rows := range s[at].Rows {
 		if ID(rows.Table) == table {
 			rows.IDs = rows.IDs.without(ids)
 		}
 		if !rows.IDs.IsZero() {
-			left = append(left, rows)
+			remaining = append(remaining, rows)
 		}
 	}
-	if len(left) == 0 || countRows(left) == countRows(s[at].Rows) {
+	if len(remaining) == 0 || countRows(remaining) == countRows(s[at].Rows) {
 		return s, false
 	}
 
 	out := slices.Clone(s)
-	out[at].Rows, out[at].Detail = left, describeLeft(left)
-	if out.storedIDs() > maxStoredIDs { // a range with holes is longer
+	out[at].Rows, out[at].Detail = remaining, describeRemaining(remaining)
+	if out.storedIDBytes() > maxStoredIDBytes { // a range with holes is longer
 		return s, false
 	}
 	return out, true
 }
 
-// Divisible reports whether l names exactly the rows that the audit has found missing.
-func Divisible(l Loss) bool {
-	vague := func(r Rows) bool { return r.Wide || r.IDs.IsZero() }
-	return l.Reason == Audit && len(l.Rows) > 0 && !slices.ContainsFunc(l.Rows, vague)
+// CanDismissPart reports whether l names exactly the rows that the audit has found missing.
+func CanDismissPart(l Loss) bool {
+	isInexact := func(r Rows) bool { return r.Wide || r.IDs.IsZero() }
+	return l.Reason == Audit && len(l.Rows) > 0 && !slices.ContainsFunc(l.Rows, isInexact)
 }
 
 func (s IDs) without(other IDs) IDs {
-	left := IDs{Texts: slices.DeleteFunc(slices.Clone(s.Texts), other.Has)}
-	for _, span := range s.Spans {
-		left.Spans = append(left.Spans, other.Absent(span).Spans...)
+	remaining := IDs{Texts: slices.DeleteFunc(slices.Clone(s.Texts), other.Has)}
+	for _, idRange := range s.Spans {
+		remaining.Spans = append(remaining.Spans, other.Absent(idRange).Spans...)
 	}
-	return left
+	return remaining
 }
 
 func countRows(named []Rows) (n int64) {
@@ -69,8 +69,8 @@ func countRows(named []Rows) (n int64) {
 	return n
 }
 
-// storedIDs returns how many bytes the ids of all losses take.
-func (s List) storedIDs() (size int) {
+// storedIDBytes returns how many bytes the ids of all losses take.
+func (s List) storedIDBytes() (size int) {
 	for _, l := range s {
 		for _, rows := range l.Rows {
 			size += len(rows.IDs.String())
@@ -79,14 +79,14 @@ func (s List) storedIDs() (size int) {
 	return size
 }
 
-// describeLeft returns the detail of a narrowed loss. The earlier one names rows that Kafka has now.
-func describeLeft(left []Rows) string {
-	items := strings.Split(left[0].IDs.String(), ",")
+// describeRemaining returns the detail of a narrowed loss. The earlier one names rows that Kafka has now.
+func describeRemaining(remaining []Rows) string {
+	items := strings.Split(remaining[0].IDs.String(), ",")
 	shown := strings.Join(items[:min(len(items), shownItems)], ", ")
-	if len(items) > shownItems || len(left) > 1 {
+	if len(items) > shownItems || len(remaining) > 1 {
 		shown += " and others"
 	}
 
 	return fmt.Sprintf("a repair has left %s that the audit found missing: %s id %.200s",
-		quote.Count(countRows(left), "row"), left[0].Table, shown)
+		quote.Count(countRows(remaining), "row"), remaining[0].Table, shown)
 }

@@ -16,18 +16,18 @@ type Flags struct {
 	DryRun bool
 }
 
-// Verb says which of the flags a command takes, besides --config and --set.
-type Verb struct {
+// CommandFlags says which of the flags a command takes, besides --config and --set.
+type CommandFlags struct {
 	Source, Sink bool
-	// Overrides is set if the command may have a --set of its own, which must come last to win.
-	Overrides bool
+	// MayHaveOwnSet is set if the command may have a --set of its own, which must come last to win.
+	MayHaveOwnSet bool
 }
 
-// Verbs has the commands that steps may contain. A test compares it with the real commands.
-var Verbs = map[string]Verb{
+// FlagsByCommand has the commands that steps may contain. A test compares it with the real commands.
+var FlagsByCommand = map[string]CommandFlags{
 	"check":               {Source: true},
 	"checkpoint move":     {Source: true},
-	"checkpoint reset":    {Source: true, Sink: true, Overrides: true},
+	"checkpoint reset":    {Source: true, Sink: true, MayHaveOwnSet: true},
 	"checkpoint set":      {Source: true, Sink: true},
 	"checkpoint show":     {Source: true, Sink: true},
 	"config grants":       {Source: true},
@@ -55,11 +55,11 @@ var ruleSetting = regexp.MustCompile(` --set (tables\S*|'tables('\\''|[^'])*')`)
 
 // Complete adds the flags to one whole command, if it is one of Verbs. Call it once for each command.
 func (f Flags) Complete(command string) string {
-	name, ok := verbOf(command)
+	name, ok := commandName(command)
 	if !ok {
 		return command
 	}
-	verb, flags := Verbs[name], f.Config
+	accepts, flags := FlagsByCommand[name], f.Config
 	if server, found := strings.CutPrefix(flags, " --mysql "); found && name == "config grants" {
 		flags = " --set source.address=" + server // there, --mysql selects the SQL statements
 	}
@@ -67,29 +67,29 @@ func (f Flags) Complete(command string) string {
 		flags = ruleSetting.ReplaceAllString(flags, "") // init writes the rules itself, and refuses these
 	}
 
-	if f.Source != "" && verb.Source {
+	if f.Source != "" && accepts.Source {
 		flags += " --source " + quote.Shell(f.Source)
 	}
 	switch {
 	case f.DryRun && name == "run":
 		flags += " --dry-run"
-	case f.Stdout && !f.DryRun && verb.Sink:
+	case f.Stdout && !f.DryRun && accepts.Sink:
 		flags += " --sink stdout"
 	}
-	if start := "outbox-relay " + name; verb.Overrides {
+	if start := "outbox-relay " + name; accepts.MayHaveOwnSet {
 		return start + flags + command[len(start):]
 	}
 	return command + flags
 }
 
-func verbOf(command string) (string, bool) {
+func commandName(command string) (string, bool) {
 	words := strings.SplitN(command, " ", 4)
 	if words[0] != "outbox-relay" {
 		return "", false
 	}
 	for end := min(len(words), 3); end > 1; end-- {
 		name := strings.Join(words[1:end], " ")
-		if _, ok := Verbs[name]; ok {
+		if _, ok := FlagsByCommand[name]; ok {
 			return name, true
 		}
 	}

@@ -11,12 +11,12 @@ import (
 	"outbox-relay/router"
 )
 
-// Follow changes c for rules that have followed their tables to new names, which are mapped from the old ones. Each
+// FollowRenames changes c for rules that have followed their tables to new names, which are mapped from the old ones. Each
 // table keeps its history. The position goes back to the first rename, and these tables alone catch up from there.
 //
 // c must have passed renames that Renames.Waiting finds. watched are the tables and patterns of the new rules, and
 // oldest is the position at which the binlog begins. Follow returns the renames.
-func Follow(
+func FollowRenames(
 	c *checkpoint.Checkpoint, names map[router.TableName]router.TableName, watched []string, oldest *gtid.Set,
 	now time.Time,
 ) (followed []TableRename) {
@@ -47,7 +47,7 @@ func Follow(
 		t.Read, t.Resume, t.Layout = nil, nil, nil
 		followed = append(followed, *t)
 		if slices.Contains(c.Tables, from.String()) && !router.Watches(watched, from.String()) {
-			c.Tables = replaced(c.Tables, from.String(), to.String())
+			c.Tables = replaceName(c.Tables, from.String(), to.String())
 			if !t.Replaced {
 				h.renameTable(from.String(), to.String())
 			}
@@ -63,16 +63,16 @@ func Follow(
 	return followed
 }
 
-// FollowPolled changes c for a rule that has followed a polled table to a new name. The table keeps its history.
-func FollowPolled(c *checkpoint.Checkpoint, from, to router.TableName) {
-	c.Tables = replaced(c.Tables, from.String(), to.String())
+// FollowPolledRename changes c for a rule that has followed a polled table to a new name. The table keeps its history.
+func FollowPolledRename(c *checkpoint.Checkpoint, from, to router.TableName) {
+	c.Tables = replaceName(c.Tables, from.String(), to.String())
 	if h := Decode(c.RuleHistory); h != nil {
 		h.renameTable(from.String(), to.String())
 		c.RuleHistory = h.encode()
 	}
 }
 
-func replaced(names []string, from, to string) []string {
+func replaceName(names []string, from, to string) []string {
 	names = slices.Clone(names)
 	if i := slices.Index(names, from); i >= 0 {
 		names[i] = to
@@ -89,8 +89,8 @@ func (h *History) renameTable(from, to string) {
 			}
 		}
 	}
-	for _, s := range h.starts() {
-		s.Tables, s.Snapshots = replaced(s.Tables, from, to), replaced(s.Snapshots, from, to)
+	for _, s := range h.allStarts() {
+		s.Tables, s.Snapshots = replaceName(s.Tables, from, to), replaceName(s.Snapshots, from, to)
 		if content, known := s.Contents[from]; known {
 			s.Contents[to] = content
 			delete(s.Contents, from)

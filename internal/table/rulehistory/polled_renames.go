@@ -16,12 +16,12 @@ func (r *Recorder) NotePolledRename(from, to router.TableName, watched []string,
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := TableRename{From: from, To: to, FoldCase: foldCase, Micros: now.UnixMicro(), Polled: true}
-	if ruleOf(watched, to, foldCase) == "" {
+	if firstCoveringRule(watched, to, foldCase) == "" {
 		t.Read = new(gtid.Set)
 	}
-	r.renames.drop(func(old TableRename) bool { return old.Polled && old.To == to })
+	r.renames.dropUnfollowed(func(old TableRename) bool { return old.Polled && old.To == to })
 	r.renames.add(t)
-	r.renamed = true
+	r.renamesChanged = true
 }
 
 // NotePending records whether a stray, or a table of a vacated pattern, has pending rows.
@@ -31,10 +31,10 @@ func (r *Recorder) NotePending(table router.TableName, pending bool, now time.Ti
 	i := slices.IndexFunc(r.renames.Tables, func(t TableRename) bool { return t.Polled && t.Read != nil && t.To == table })
 	switch {
 	case i >= 0 && r.renames.Tables[i].Written != pending:
-		r.edit(i).Written = pending
+		r.mutableRename(i).Written = pending
 	case i < 0 && pending:
 		t := TableRename{From: table, To: table, Micros: now.UnixMicro(), Polled: true, Read: new(gtid.Set), Written: true}
-		r.renamed = r.renames.add(t) || r.renamed
+		r.renamesChanged = r.renames.add(t) || r.renamesChanged
 	}
 }
 
@@ -43,10 +43,10 @@ func (r *Recorder) NotePending(table router.TableName, pending bool, now time.Ti
 func (r *Recorder) KeepPolled(exists func(router.TableName) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.renamed = r.renames.drop(func(t TableRename) bool {
+	r.renamesChanged = r.renames.dropUnfollowed(func(t TableRename) bool {
 		if waitsForRule := t.Polled && t.Read != nil; !waitsForRule {
 			return false
 		}
 		return !exists(t.To) || !t.LeftBehind() && exists(t.From)
-	}) || r.renamed
+	}) || r.renamesChanged
 }

@@ -15,9 +15,9 @@ import (
 // keptVacated bounds Renames.Vacated.
 const keptVacated = 16
 
-// vacated returns the Renames.Vacated of a session that is about to claim c. A pattern from which no table has moved to
+// vacatedPatterns returns the Renames.Vacated of a session that is about to claim c. A pattern from which no table has moved to
 // one of today's rules was retired, and is left out.
-func (o *Options) vacated(ctx context.Context, c *checkpoint.Checkpoint, known Renames) []router.TableName {
+func (o *Options) vacatedPatterns(ctx context.Context, c *checkpoint.Checkpoint, known Renames) []router.TableName {
 	rules := o.Rules.tables()
 	for _, to := range o.Awaited { // their rules run with the old names
 		rules = append(rules, to.String())
@@ -30,26 +30,26 @@ func (o *Options) vacated(ctx context.Context, c *checkpoint.Checkpoint, known R
 			continue
 		}
 		canReadAhead := !o.Polls && o.Unread != nil
-		if known.leadsAway(pattern, rules) ||
-			canReadAhead && o.Unread(ctx, c.GTIDSet, c.Tables).leadsAway(pattern, rules) {
+		if known.hasRenameOutOf(pattern, rules) ||
+			canReadAhead && o.Unread(ctx, c.GTIDSet, c.Tables).hasRenameOutOf(pattern, rules) {
 			patterns = append(patterns, pattern)
 		}
 	}
 	return newest(patterns, keptVacated)
 }
 
-// leadsAway reports whether a table was renamed out of a pattern, and into one of some rules.
-func (r Renames) leadsAway(pattern router.TableName, rules []string) bool {
+// hasRenameOutOf reports whether a table was renamed out of a pattern, and into one of some rules.
+func (r Renames) hasRenameOutOf(pattern router.TableName, rules []string) bool {
 	return slices.ContainsFunc(r.Tables, func(t TableRename) bool {
 		return pattern.Covers(t.From, t.FoldCase) && !pattern.Covers(t.To, t.FoldCase) &&
-			ruleOf(rules, t.To, t.FoldCase) != ""
+			firstCoveringRule(rules, t.To, t.FoldCase) != ""
 	})
 }
 
 // IsVacated reports whether a vacated pattern covers a table, and none of the watched tables and patterns does.
 func (r Renames) IsVacated(table router.TableName, watched []string, foldCase bool) bool {
 	covers := func(pattern router.TableName) bool { return pattern.Covers(table, foldCase) }
-	return slices.ContainsFunc(r.Vacated, covers) && ruleOf(watched, table, foldCase) == ""
+	return slices.ContainsFunc(r.Vacated, covers) && firstCoveringRule(watched, table, foldCase) == ""
 }
 
 // LeftBehind reports whether the table still has its name, and has lost the rule of a vacated pattern.
@@ -71,5 +71,5 @@ func (r *Recorder) NoteLeftBehind(table router.TableName, position *gtid.Set, mi
 		t.Read.AddSet(c.Passed)
 	}
 	t.Resume = t.Read
-	r.renamed = r.renames.add(t) || r.renamed
+	r.renamesChanged = r.renames.add(t) || r.renamesChanged
 }

@@ -17,7 +17,7 @@ type ColumnRename struct {
 	To    string `json:"to"`
 }
 
-func (r *Renames) noteColumns(rule string, renamed []ddl.RenamedColumn) (changed bool) {
+func (r *Renames) addColumns(rule string, renamed []ddl.RenamedColumn) (changed bool) {
 	for _, c := range renamed {
 		changed = r.addColumn(ColumnRename{Table: rule, From: c.From, To: c.To}) || changed
 	}
@@ -34,18 +34,18 @@ func (r *Renames) addColumn(c ColumnRename) (added bool) {
 
 // Bind is [router.Router.Bind], except that a column which the table lacks is also looked for under its other names.
 func (r Renames) Bind(rules *router.Router, t *event.Table) (*router.Binding, error) {
-	b, first := rules.Bind(t)
-	var respelled []int
-	for err := first; err != nil; b, err = rules.Bind(t) {
+	b, firstErr := rules.Bind(t)
+	var renamed []int
+	for err := firstErr; err != nil; b, err = rules.Bind(t) {
 		missing, ok := errors.AsType[*router.ColumnError](err)
 		if !ok {
 			return nil, err
 		}
-		i := r.otherName(t, missing.Column)
-		if i < 0 || slices.Contains(respelled, i) { // one column cannot serve under two names
-			return nil, first
+		i := r.indexByOtherName(t, missing.Column)
+		if i < 0 || slices.Contains(renamed, i) { // one column cannot serve under two names
+			return nil, firstErr
 		}
-		respelled = append(respelled, i)
+		renamed = append(renamed, i)
 		t = new(*t)
 		t.Columns = slices.Clone(t.Columns)
 		t.Columns[i].Name = missing.Column
@@ -53,9 +53,9 @@ func (r Renames) Bind(rules *router.Router, t *event.Table) (*router.Binding, er
 	return b, nil
 }
 
-// otherName returns the index of the column that had or will have a name, or -1. It follows the renames in one
+// indexByOtherName returns the index of the column that had or will have a name, or -1. It follows the renames in one
 // direction at a time, so two columns that have had the same name are not taken for each other.
-func (r Renames) otherName(t *event.Table, column string) int {
+func (r Renames) indexByOtherName(t *event.Table, column string) int {
 	table := router.TableName{Schema: t.Schema, Name: t.Name}
 	index := func(name string) int {
 		return slices.IndexFunc(t.Columns, func(c event.Column) bool { return strings.EqualFold(c.Name, name) })

@@ -15,16 +15,16 @@ func TestATrailHasAllUnlistedRowsOrNone(t *testing.T) {
 		{"4 rollback 7", "", ""},
 		{"a dismissal 7", "7", "7"},
 	} {
-		list := List{}.With([]Finding{{Table: "t", ID: "listed", Rows: 1}}, time.Now())
+		list := List{}.With([]Entry{{Table: "t", ID: "listed", Rows: 1}}, time.Now())
 		for _, event := range strings.Fields(c.events) {
 			switch event {
 			case "rollback":
-				list[0].Trail = Trail{}
+				list[0].Trail = UnlistedChecksum{}
 			case "dismissal":
 				seen := list[0].ID()
-				list, _ = list.With([]Finding{{Table: "t", ID: "later", Rows: 1}}, time.Now()).Without(seen)
+				list, _ = list.With([]Entry{{Table: "t", ID: "later", Rows: 1}}, time.Now()).Without(seen)
 			default:
-				list = list.WithAtMost(0, []Finding{{Table: "t", ID: strings.TrimPrefix(event, "none"), Rows: 1}}, time.Now())
+				list = list.WithAtMost(0, []Entry{{Table: "t", ID: strings.TrimPrefix(event, "none"), Rows: 1}}, time.Now())
 			}
 		}
 
@@ -46,12 +46,12 @@ func TestMergedFindingsKeepTheirTrail(t *testing.T) {
 		{[]string{"n", "tenant"}, "4/1 7/1", ""},
 	} {
 		ids := strings.Fields(c.ids)
-		merged := Finding{Table: "t", Key: c.key, ID: ids[0], Rows: 1}
+		merged := Entry{Table: "t", Key: c.key, ID: ids[0], Rows: 1}
 		for _, id := range ids[1:] {
-			merged.Merge(&Finding{Table: "t", Key: c.key, ID: id, Rows: 1})
+			merged.Merge(&Entry{Table: "t", Key: c.key, ID: id, Rows: 1})
 		}
 
-		n := List{}.With([]Finding{merged}, time.Now())[0]
+		n := List{}.With([]Entry{merged}, time.Now())[0]
 		if n.Unlisted != int64(len(ids)) || !n.Trail.IsOf(ids) || n.Trail.Span().String() != c.span {
 			t.Errorf("%s: got %+v", c.ids, n)
 		}

@@ -51,7 +51,7 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 	if o == nil {
 		return ""
 	}
-	here := o.boundary(c, now)
+	here := o.newBoundary(c, now)
 	firstStart := c.Time.IsZero()
 	var kept, added []string
 	for _, table := range o.Rules.tables() {
@@ -65,25 +65,25 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 	if h == nil {
 		h = &History{Periods: []Period{{Rules: o.Rules}}}
 		if len(kept) > 0 {
-			s := o.start(ctx, here, kept)
-			s.Resumed = true
+			s := o.newStart(ctx, here, kept)
+			s.RanWithoutHistory = true
 			h.Starts = append(h.Starts, s)
 		}
 	}
 	if len(added) > 0 {
-		s := o.start(ctx, here, added)
+		s := o.newStart(ctx, here, added)
 		s.Snapshots = slices.DeleteFunc(slices.Clone(added), func(t string) bool { return !o.Snapshots(t, firstStart) })
 		h.Starts = append(h.Starts, s)
 	}
 	if present := &h.Periods[len(h.Periods)-1]; !present.Rules.Equal(o.Rules) {
 		if c.Last != nil {
-			here.Passed = c.Last.CommitTime().UnixMilli()
+			here.EarliestAt = c.Last.CommitTime().UnixMilli()
 		}
 		present.End = &here
 		h.Periods = append(h.Periods, Period{Rules: o.Rules})
 	}
-	h.Renames.Vacated = o.vacated(ctx, c, h.Renames)
-	h.forget(o.Audited(c.Audit))
+	h.Renames.Vacated = o.vacatedPatterns(ctx, c, h.Renames)
+	h.dropOldPeriods(o.Audited(c.Audit))
 	if !o.Polls { // otherwise the table marks the row as failed
 		h.addSkips(c, here.At)
 	}
@@ -96,34 +96,34 @@ func (o *Options) Moved(ctx context.Context, c *checkpoint.Checkpoint, now time.
 	if h == nil {
 		h = Decode(o.Continue(ctx, c, now))
 	}
-	h.Move = new(o.start(ctx, o.boundary(c, now), o.Rules.tables()))
+	h.Move = new(o.newStart(ctx, o.newBoundary(c, now), o.Rules.tables()))
 	h.Move.Planned = true
 	return h.encode()
 }
 
-func (o *Options) boundary(c *checkpoint.Checkpoint, now time.Time) Boundary {
+func (o *Options) newBoundary(c *checkpoint.Checkpoint, now time.Time) Boundary {
 	if o.Polls {
 		return Boundary{At: now.UnixMilli()}
 	}
 	return Boundary{At: now.UnixMilli(), Position: c.GTIDSet, Begun: c.Begun}
 }
 
-func (o *Options) start(ctx context.Context, here Boundary, tables []string) Start {
-	here.Passed = here.At
+func (o *Options) newStart(ctx context.Context, here Boundary, tables []string) Start {
+	here.EarliestAt = here.At
 	return Start{Boundary: here, Tables: tables, Polled: o.Polls, Contents: o.Contents(ctx, tables)}
 }
 
-// forget drops the oldest periods, and the starts that only they needed.
-func (h *History) forget(audited time.Time) {
+// dropOldPeriods drops the oldest periods, and the starts that only they needed.
+func (h *History) dropOldPeriods(audited time.Time) {
 	for len(h.Periods) > keptChanges+1 {
 		end := h.Periods[0].End
 		auditNeedsPeriod := !audited.IsZero() && end.At >= audited.UnixMilli()
 		if auditNeedsPeriod && len(h.Periods) <= maxPeriods {
 			break
 		}
-		h.Horizon, h.Periods = end, h.Periods[1:]
+		h.ForgottenUntil, h.Periods = end, h.Periods[1:]
 	}
-	if h.Horizon == nil {
+	if h.ForgottenUntil == nil {
 		return
 	}
 	var begun []string
@@ -133,7 +133,7 @@ func (h *History) forget(audited time.Time) {
 	}
 	var kept []Start
 	for _, s := range h.Starts {
-		if s.At > h.Horizon.At || len(kept) == 0 || slices.ContainsFunc(s.Tables, isFirst) {
+		if s.At > h.ForgottenUntil.At || len(kept) == 0 || slices.ContainsFunc(s.Tables, isFirst) {
 			kept = append(kept, s)
 			begun = append(begun, s.Tables...)
 		}
@@ -167,16 +167,16 @@ type Recorder struct {
 	encoded string
 	polls   bool
 
-	cluster string       // of the previous checkpoint
-	reached Boundary     // likewise
-	oldest  atomic.Int64 // the earliest commit time that the session has published; 0 for none
+	previousCluster    string       // of the previous checkpoint
+	previousBoundary   Boundary     // likewise
+	oldestCommitMicros atomic.Int64 // the earliest commit time that the session has published; 0 for none
 
-	passed  func(Renames, *checkpoint.Checkpoint) // may be nil
-	awaited map[router.TableName]router.TableName
+	beforeSave     func(Renames, *checkpoint.Checkpoint) // may be nil
+	awaitedRenames map[router.TableName]router.TableName
 
-	mu      sync.Mutex
-	renames Renames
-	renamed bool // renames differs from history.Renames
+	mu             sync.Mutex
+	renames        Renames
+	renamesChanged bool // renames differs from history.Renames
 }
 
 // NewRecorder continues from a checkpoint that has the result of Continue.
@@ -186,17 +186,17 @@ func (o *Options) NewRecorder(c *checkpoint.Checkpoint) *Recorder {
 		return nil
 	}
 	r := &Recorder{
-		history: h, encoded: c.RuleHistory, polls: o.Polls, passed: o.Passed, awaited: o.Awaited, renames: h.Renames,
+		history: h, encoded: c.RuleHistory, polls: o.Polls, beforeSave: o.Passed, awaitedRenames: o.Awaited, renames: h.Renames,
 	}
-	r.remember(c)
+	r.rememberCheckpoint(c)
 	return r
 }
 
-func (r *Recorder) remember(c *checkpoint.Checkpoint) {
-	r.cluster = c.KafkaCluster
-	r.reached = Boundary{Passed: c.Time.UnixMilli(), At: c.Time.UnixMilli()}
+func (r *Recorder) rememberCheckpoint(c *checkpoint.Checkpoint) {
+	r.previousCluster = c.KafkaCluster
+	r.previousBoundary = Boundary{EarliestAt: c.Time.UnixMilli(), At: c.Time.UnixMilli()}
 	if !r.polls {
-		r.reached.Position = c.GTIDSet.Clone()
+		r.previousBoundary.Position = c.GTIDSet.Clone()
 	}
 }
 
@@ -206,8 +206,8 @@ func (r *Recorder) Published(commitMicros int64) {
 	if r == nil || commitMicros <= 0 {
 		return
 	}
-	if oldest := r.oldest.Load(); oldest == 0 || commitMicros < oldest {
-		r.oldest.Store(commitMicros)
+	if oldest := r.oldestCommitMicros.Load(); oldest == 0 || commitMicros < oldest {
+		r.oldestCommitMicros.Store(commitMicros)
 	}
 }
 
@@ -218,8 +218,8 @@ func (r *Recorder) Note(s binlog.SchemaChange, watched []string, resume *gtid.Se
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.renamed = r.renames.Note(s, watched, resume) || r.renamed
-	r.renamed = r.renames.NoteReplacements(s, r.awaited, resume) || r.renamed
+	r.renamesChanged = r.renames.Note(s, watched, resume) || r.renamesChanged
+	r.renamesChanged = r.renames.NoteReplacements(s, r.awaitedRenames, resume) || r.renamesChanged
 }
 
 // Foresee adds the renames of columns that are still unread. Safe for concurrent use.
@@ -227,7 +227,7 @@ func (r *Recorder) Foresee(columns []ColumnRename) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range columns {
-		r.renamed = r.renames.addColumn(c) || r.renamed
+		r.renamesChanged = r.renames.addColumn(c) || r.renamesChanged
 	}
 }
 
@@ -245,8 +245,8 @@ func (r *Recorder) Renames() Renames {
 func (r *Recorder) storeRenames(position *gtid.Set) (changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	changed = !r.polls && r.renames.reach(position) || r.renamed
-	r.history.Renames, r.renamed = r.renames, false
+	changed = !r.polls && r.renames.finishCatchUps(position) || r.renamesChanged
+	r.history.Renames, r.renamesChanged = r.renames, false
 	return changed
 }
 
@@ -255,18 +255,18 @@ func (r *Recorder) State(c *checkpoint.Checkpoint) string {
 	if r == nil {
 		return ""
 	}
-	changed := r.cluster != "" && c.KafkaCluster != r.cluster
+	changed := r.previousCluster != "" && c.KafkaCluster != r.previousCluster
 	if changed {
-		r.history.Move = &Start{Boundary: r.reached, Polled: r.polls}
+		r.history.Move = &Start{Boundary: r.previousBoundary, Polled: r.polls}
 	}
-	r.remember(c)
+	r.rememberCheckpoint(c)
 	if !r.polls {
 		changed = r.history.rewind(c.GTIDSet) || changed
-		changed = r.history.dateStarts(r.oldest.Load()/1000) || changed
+		changed = r.history.backdateStarts(r.oldestCommitMicros.Load()/1000) || changed
 	}
 	changed = r.storeRenames(c.GTIDSet) || changed
-	if r.passed != nil {
-		r.passed(r.history.Renames, c)
+	if r.beforeSave != nil {
+		r.beforeSave(r.history.Renames, c)
 	}
 	if changed {
 		r.encoded = r.history.encode()
@@ -276,7 +276,7 @@ func (r *Recorder) State(c *checkpoint.Checkpoint) string {
 
 // rewind moves the boundaries that are ahead of a position back to it, since the present rules apply from there.
 func (h *History) rewind(position *gtid.Set) (changed bool) {
-	for _, b := range h.boundaries() {
+	for _, b := range h.allBoundaries() {
 		if b.Position == nil || position.ContainsSet(b.Position) {
 			continue
 		}
@@ -290,12 +290,12 @@ func (h *History) rewind(position *gtid.Set) (changed bool) {
 	return changed
 }
 
-// dateStarts moves the times of the starts before a commit that was published. A position can be far older than the
+// backdateStarts moves the times of the starts before a commit that was published. A position can be far older than the
 // run that starts from it. A planned move has checked the rows up to its own time.
-func (h *History) dateStarts(commit int64) (changed bool) {
-	for _, s := range h.starts() {
+func (h *History) backdateStarts(commit int64) (changed bool) {
+	for _, s := range h.allStarts() {
 		if commit > 0 && commit < s.At && !s.Planned {
-			s.Passed, s.At = commit-transactionMillis, commit
+			s.EarliestAt, s.At = commit-transactionMillis, commit
 			changed = true
 		}
 	}
