@@ -232,7 +232,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 }
 
 // planPermit returns the permit for a session that continues from c, or nil. c gets only its range, for verify.
-func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.Pass {
+func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.PermitCursor {
 	read := l.relay.o.Wiring.StandIns
 	if l.permit == nil || read == nil || c.GTIDSet.ContainsSet(l.permit.Through) {
 		l.permit = nil
@@ -244,7 +244,7 @@ func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.Pass {
 		Transactions: gtid.Minus(l.permit.Through, c.GTIDSet), Limits: l.permit.Limits,
 		Since: rows[0].CommitMicros / 1000, Until: rows[len(rows)-1].CommitMicros / 1000, At: time.Now().UnixMilli(),
 	})
-	return poisonrows.NewPass(l.permit, read)
+	return poisonrows.NewPermitCursor(l.permit, read)
 }
 
 // load returns the checkpoint to continue from. The caller may change it.

@@ -20,7 +20,7 @@ func (r *Relay) Retry(ctx context.Context, position string) (string, error) {
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was tried: %w", err)
 	}
-	req, err := r.halts.requestRetry(position, poisonrows.PermitOf(ctx))
+	req, err := r.halts.requestRetry(position, poisonrows.PermitFromContext(ctx))
 	if err != nil {
 		return "", err
 	}

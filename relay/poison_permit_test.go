@@ -48,13 +48,13 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		current.row.Table = &event.Table{Schema: "app", Name: "o"}
 
 		row := poisonrows.Row{Insert: poisonrows.Insert{Name: poisonrows.NameOf(&current.row), GTID: server + "2"}, State: c.state}
-		read := func(context.Context, poisonrows.Rows) ([]poisonrows.Version, error) {
+		read := func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 			if c.topic == "" {
-				return []poisonrows.Version{{}}, nil
+				return []poisonrows.TableVersion{{}}, nil
 			}
-			return []poisonrows.Version{{Record: &router.Record{Topic: c.topic}}}, nil
+			return []poisonrows.TableVersion{{Record: &router.Record{Topic: c.topic}}}, nil
 		}
-		p.permit = poisonrows.NewPass(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
+		p.permit = poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
 
 		got := p.applyPermit(t.Context(), current, &router.Poison{Position: server + "2#0", Topic: "orders"})
 		if got != c.want || (told == "the marker, the audit") != (got != notPermitted) {

@@ -40,10 +40,10 @@ type session struct {
 	poison   *poisonHandler
 	stalls   *stalls
 	keeps    *keptState
-	known    *knownPoison     // where the pump must halt, or nil
-	permit   *poisonrows.Pass // may be nil
-	read     *gtid.Set        // as in skipRequest; may be nil
-	gap      uint64           // for SourceHooks.Gap
+	known    *knownPoison             // where the pump must halt, or nil
+	permit   *poisonrows.PermitCursor // may be nil
+	read     *gtid.Set                // as in skipRequest; may be nil
+	gap      uint64                   // for SourceHooks.Gap
 
 	established bool // see loader.isEstablished
 

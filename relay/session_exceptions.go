@@ -50,7 +50,7 @@ type exceptions struct {
 	known     *knownPoison // may be nil
 	rereading *rereading   // nil unless rows are to be left out after a stall
 	skips     *topicSkips
-	permit    *poisonrows.Pass // nil unless rows that fix has counted are ahead
+	permit    *poisonrows.PermitCursor // nil unless rows that fix has counted are ahead
 
 	encoder *retryingEncoder // nil without Options.Encoder
 	poison  *poisonHandler
@@ -156,7 +156,7 @@ func (e *exceptions) applyPermit(ctx context.Context, c *currentRow, cause error
 	}
 	log := e.log.With("reason", bad.Reason, "position", bad.Position, "table", bad.Table, "id", bad.idText())
 	e.pulse.enter(phaseWaiting)
-	state, rec, err := e.permit.Take(ctx, insert)
+	state, rec, err := e.permit.ConsumeRow(ctx, insert)
 	if err != nil {
 		log.Warn("cannot read the corrected version of a poison row", "err", err)
 	}

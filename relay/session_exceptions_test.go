@@ -252,7 +252,7 @@ func (r *rowTrial) topicSkips() topicSkips {
 	return topicSkips{stored: []checkpoint.TopicSkip{skip}, sink: digitSink{}}
 }
 
-func (r *rowTrial) permit() *poisonrows.Pass {
+func (r *rowTrial) permit() *poisonrows.PermitCursor {
 	insert := poisonrows.Insert{Name: poisonrows.Name{Table: "app.o"}, GTID: trialGTID.String(), Reason: router.ReasonNullKey}
 	if r.has("misfit") {
 		insert.Reason = router.ReasonSchemaMismatch
@@ -260,7 +260,7 @@ func (r *rowTrial) permit() *poisonrows.Pass {
 		insert.Reason = poisonrows.TooLarge
 	}
 
-	row, version := poisonrows.Row{Insert: insert, State: poisonrows.Corrected}, poisonrows.Version{}
+	row, version := poisonrows.Row{Insert: insert, State: poisonrows.Corrected}, poisonrows.TableVersion{}
 	switch {
 	case r.has("uncounted"):
 		return nil
@@ -272,8 +272,8 @@ func (r *rowTrial) permit() *poisonrows.Pass {
 		row.State = poisonrows.Gone
 	}
 
-	read := func(context.Context, poisonrows.Rows) ([]poisonrows.Version, error) {
-		return []poisonrows.Version{version}, nil
+	read := func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+		return []poisonrows.TableVersion{version}, nil
 	}
-	return poisonrows.NewPass(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
+	return poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
 }

@@ -28,9 +28,9 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 		rows = append(rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
 	}
 	e := &s.pump.exceptions
-	e.permit = poisonrows.NewPass(&poisonrows.Permit{Rows: rows},
-		func(_ context.Context, asked poisonrows.Rows) ([]poisonrows.Version, error) {
-			return make([]poisonrows.Version, len(asked)), nil
+	e.permit = poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: rows},
+		func(_ context.Context, asked poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+			return make([]poisonrows.TableVersion, len(asked)), nil
 		})
 
 	for _, c := range []struct {

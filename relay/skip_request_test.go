@@ -212,7 +212,7 @@ func TestAPermitEndsWithItsLastTransaction(t *testing.T) {
 	}
 
 	l.permit = permit
-	l.relay.o.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.Version, error) { return nil, nil }
+	l.relay.o.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) { return nil, nil }
 	got := []bool{applies(10), applies(10), applies(11), applies(10)}
 	if want := []bool{true, true, false, false}; !slices.Equal(got, want) {
 		t.Errorf("the permit applies to the sessions %v, want %v", got, want)

@@ -50,7 +50,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 			return "", err
 		}
 	}
-	req := &topicSkipRequest{done: make(chan struct{}), counted: poisonrows.PermitOf(ctx)}
+	req := &topicSkipRequest{done: make(chan struct{}), counted: poisonrows.PermitFromContext(ctx)}
 	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.fingerprint()
 	if !s.stalls.request.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")
@@ -263,7 +263,7 @@ func (l *loader) topicSkipStored(s *session) {
 	}
 	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
 	if r.counted != nil {
-		for _, row := range r.counted.Rows.In(poisonrows.Corrected, poisonrows.Sent) {
+		for _, row := range r.counted.Rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished) {
 			l.relay.history.corrected.Store(row.Position(), true)
 		}
 	}

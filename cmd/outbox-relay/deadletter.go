@@ -223,7 +223,7 @@ func (d *deadLetters) list(ctx context.Context, q deadLetterQueue) error {
 	table := tabwriter.NewWriter(d.out, 0, 0, 2, ' ', 0)
 	rows := 0
 	err := q.List(ctx, func(e *deadletter.Entry) error {
-		if !e.State.Waits() && !d.all {
+		if !e.State.IsPending() && !d.all {
 			return nil
 		}
 		if d.asJSON {
@@ -231,7 +231,7 @@ func (d *deadLetters) list(ctx context.Context, q deadLetterQueue) error {
 				Partition: e.Location.Partition, Offset: e.Location.Offset, Time: e.Time, DeadLetterTopic: q.topic,
 				Reason: e.Reason, Error: e.Error, Topic: e.Topic, Table: e.Table, ID: e.ID, Key: e.Key,
 				Position: e.Position, Size: e.Size, ValueKept: e.ValueKept, Relay: e.Relay,
-				Redriven: e.State == deadletter.Redriven, Discarded: e.State.Discarded(),
+				Redriven: e.State == deadletter.Redriven, Discarded: e.State.IsStoredAsDiscard(),
 				Repaired: e.State == deadletter.Repaired, Publishable: e.Unpublishable == nil,
 			})
 		}
@@ -256,7 +256,7 @@ func deadLetterState(e *deadletter.Entry) string {
 		return "published again"
 	case e.State == deadletter.Repaired:
 		return "repaired"
-	case e.State == deadletter.GivenUp:
+	case e.State == deadletter.Discarded:
 		return "discarded"
 	case e.Unpublishable == nil:
 		return "pending"
@@ -276,7 +276,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 	}
 	var reported []string
 	var first error
-	result, err := q.Publish(ctx, deadletter.Plan{DryRun: d.dryRun, Report: func(e *deadletter.Entry, why error) {
+	result, err := q.Publish(ctx, deadletter.Plan{DryRun: d.dryRun, OnFailure: func(e *deadletter.Entry, why error) {
 		if len(reported) < maxAdvisedDiscards {
 			reported = append(reported, e.Location.String())
 		}
@@ -286,9 +286,9 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 
 	failed := result.Unpublishable + result.Refused
 	fmt.Fprintf(d.out, "%s %s, %d cannot be published\n", quote.Count(result.Published, "dead letter"), verb, failed)
-	if result.Held > 0 {
+	if result.Blocked > 0 {
 		fmt.Fprintf(d.out, "%s for an earlier one, so that the order is preserved\n",
-			quote.Counted(result.Held, "dead letter waits", "dead letters wait"))
+			quote.Counted(result.Blocked, "dead letter waits", "dead letters wait"))
 	}
 	for _, warning := range q.SinkWarnings {
 		fmt.Fprintln(d.err, "warning:", warning)
@@ -330,12 +330,12 @@ func (a *cli) markRedriven(ctx context.Context, cfg *config.Config, q *redrive.Q
 			"so it may belong to another row\n",
 			quote.Counted(marked.Ambiguous, "row stays", "rows stay"))
 	}
-	if marked.Unproven > 0 {
+	if marked.Unconfirmed > 0 {
 		fmt.Fprintf(a.err, "warning: %s failed: the offset of group %s is past their dead letters, "+
 			"but that does not prove that they were published, because an older release or another tool moved it, "+
 			"or Kafka has removed dead letters; look for each row's record in its topic, insert the missing rows again, "+
 			"then delete the failed rows\n",
-			quote.Counted(marked.Unproven, "row stays", "rows stay"), quote.Terminal(setup.RedriveGroup(cfg)))
+			quote.Counted(marked.Unconfirmed, "row stays", "rows stay"), quote.Terminal(setup.RedriveGroup(cfg)))
 	}
 	return int64(marked.Rows)
 }
@@ -345,7 +345,7 @@ func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {
 	if d.dryRun {
 		verb = "would be discarded"
 	}
-	names, err := q.End(ctx, d.selection, deadletter.GivenUp, d.dryRun)
+	names, err := q.Resolve(ctx, d.selection, deadletter.Discarded, d.dryRun)
 	if !d.dryRun && len(names) > 0 {
 		fix.Recount(ctx, q.running, problem.DeadLetters)
 	}

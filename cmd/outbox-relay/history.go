@@ -123,7 +123,7 @@ func (h *historyCommand) parseIDs() (*outboxread.Named, error) {
 }
 
 // each calls do for every selected source, also after one has failed.
-func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *inspect.History) error) error {
+func (h *historyCommand) each(c *cobra.Command, do func(context.Context, *inspect.Inspector) error) error {
 	if err := h.parseSelection(c); err != nil {
 		return usageError{err}
 	}
@@ -207,7 +207,7 @@ func (h *historyCommand) printProgress(line string) {
 }
 
 // relayOf returns the relay of a source that each has opened.
-func (h *historyCommand) relayOf(source *inspect.History) relayClient {
+func (h *historyCommand) relayOf(source *inspect.Inspector) relayClient {
 	i := slices.IndexFunc(h.sources, func(cfg *config.Config) bool { return cfg.Name == source.Name() })
 	return relayClient{whole: h.whole, source: h.sources[i]}
 }
@@ -232,7 +232,7 @@ type shownRange struct {
 	Until  time.Time `json:"until,omitzero"`
 }
 
-func (h *historyCommand) shownRange(source *inspect.History) shownRange {
+func (h *historyCommand) shownRange(source *inspect.Inspector) shownRange {
 	return shownRange{source.Name(), h.selection.Since, h.selection.Until}
 }
 

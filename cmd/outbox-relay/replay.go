@@ -105,7 +105,7 @@ type shownReplay struct {
 	DryRun bool `json:"dry_run"`
 }
 
-func (r *replaying) replay(ctx context.Context, source *inspect.History) error {
+func (r *replaying) replay(ctx context.Context, source *inspect.Inspector) error {
 	r.request.Selection = r.selection
 	replayer, err := source.Replayer(r.request.Topic)
 	if err != nil {
@@ -117,7 +117,7 @@ func (r *replaying) replay(ctx context.Context, source *inspect.History) error {
 			return err
 		}
 		r.request.Named = updated.Named()
-		replayer.Publishing = updated.Add
+		replayer.OnPublish = updated.Add
 	}
 	plan, err := withProgress(&r.historyCommand, func() (replay.Result, error) { return replayer.Plan(ctx, r.request) })
 	if err != nil {
@@ -174,7 +174,7 @@ func (r *replaying) unsentError(result replay.Result) error {
 // shownUnsent is how many ids precede a command that has them all.
 const shownUnsent = 5
 
-func (r *replaying) printUnsent(w io.Writer, source *inspect.History, unsent []*replay.Unsent) {
+func (r *replaying) printUnsent(w io.Writer, source *inspect.Inspector, unsent []*replay.UnsentGroup) {
 	advice := r.adviceFor(r.whole, source.Config())
 	for _, u := range unsent {
 		step := "correct the cause, and insert the rows again"

@@ -21,7 +21,7 @@ func (r *replaying) settleUpdated(
 	if leftOut != nil {
 		return fmt.Errorf("%w; %s", leftOut, advice)
 	}
-	for _, n := range rows.Notices {
+	for _, n := range rows.RowLists {
 		if err := running.Dismiss(ctx, n.ListedID()); err != nil {
 			// Not an error: a job that is retried would publish the rows again.
 			printEscaped(r.err, fmt.Sprintf("warning: the rows are published, but %v; %s", err, advice))

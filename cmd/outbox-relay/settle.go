@@ -20,6 +20,6 @@ func (a *cli) settleRows(ctx context.Context, running fix.Relay, source *operate
 }
 
 // settlePublished follows a replay or a repair that began at some time.
-func (h *historyCommand) settlePublished(ctx context.Context, source *inspect.History, began time.Time) {
+func (h *historyCommand) settlePublished(ctx context.Context, source *inspect.Inspector, began time.Time) {
 	h.settleRows(ctx, h.relayOf(source), operate.FixSourceOf(source, h.sources), fix.Published{Since: began})
 }

@@ -67,7 +67,7 @@ Exit codes: 0 the row is in Kafka, 1 the row is not in Kafka or the command fail
 	return c
 }
 
-func (t *tracing) trace(ctx context.Context, source *inspect.History) error {
+func (t *tracing) trace(ctx context.Context, source *inspect.Inspector) error {
 	trace, err := withProgress(&t.historyCommand, func() (*verify.Trace, error) {
 		return source.Verifier(t.sources).Trace(ctx, t.selection, t.asJSON)
 	})
@@ -117,7 +117,7 @@ func linesWithoutRow(s outboxread.Selection, records []verify.TracedRecord) (lin
 }
 
 // aggregateLines are for those who meant the id of an aggregate, and not that of a row.
-func (t *tracing) aggregateLines(source *inspect.History) (lines []string) {
+func (t *tracing) aggregateLines(source *inspect.Inspector) (lines []string) {
 	if t.selection.IDColumn != "" {
 		return nil
 	}
@@ -154,7 +154,7 @@ func (t *tracing) aggregateLines(source *inspect.History) (lines []string) {
 
 // tablesToName returns the --table of each command that searches the tables of some rules. A table that lacks the
 // column would fail a command without one.
-func (t *tracing) tablesToName(source *inspect.History, rules []router.TableName) (flags []string) {
+func (t *tracing) tablesToName(source *inspect.Inspector, rules []router.TableName) (flags []string) {
 	if t.table != "" {
 		return []string{" --table " + quote.Shell(t.table)}
 	}

@@ -163,7 +163,7 @@ type shownReport struct {
 	AfterRepair *verify.Report `json:"after_repair,omitempty"`
 }
 
-func (v *verification) verify(ctx context.Context, source *inspect.History) error {
+func (v *verification) verify(ctx context.Context, source *inspect.Inspector) error {
 	q := verify.Request{
 		Selection: v.selection, From: verify.From(v.from), Partition: v.partition, Debezium: v.debezium,
 		List:   []verify.Status{verify.Missing, verify.Different, verify.Unknown, verify.BeforeHistory},
@@ -216,7 +216,7 @@ func (v *verification) verify(ctx context.Context, source *inspect.History) erro
 // settle follows a repair: it marks the delivered rows and ends the problems about them. published is nil if there was
 // nothing to publish, so that the operator was not asked.
 func (v *verification) settle(
-	ctx context.Context, source *inspect.History, r *verify.Report, published *int64, began time.Time,
+	ctx context.Context, source *inspect.Inspector, r *verify.Report, published *int64, began time.Time,
 ) {
 	if published == nil && !v.yes {
 		if r.Markable() == 0 || !stdinIsTerminal() {

@@ -33,7 +33,7 @@ func (r *Runner) wireRenames(o *relay.Options) {
 		for from, to := range awaited {
 			r.log.Info("publishing a table until it is renamed", "from", from.String(), "to", to.String())
 		}
-		return plan.Passed.Follow(ctx, cfg, c, r.log)
+		return plan.BeforeCheckpoint.Follow(ctx, cfg, c, r.log)
 	}
 	if len(awaited) == 0 {
 		return

@@ -141,7 +141,7 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	o.Wiring.DeadLetterACLs = func(ctx context.Context, rule int) (problem.Steps, bool) {
 		return setup.DeadLetterACLs(ctx, cfg, rule)
 	}
-	o.Wiring.StandIns = inspect.StandIns(cfg)
+	o.Wiring.StandIns = inspect.NewVersionReader(cfg)
 	o.Omitted = func(ctx context.Context) *loss.Loss { return start.Omitted(ctx, cfg) }
 	wireMarking(o, cfg)
 	o.Isolation = isolation(cfg)

@@ -28,7 +28,7 @@ func wireAudit(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 	if !cfg.Audit.Enabled {
 		return
 	}
-	own := inspect.Identity(cfg)
+	own := inspect.ReaderConfig(cfg)
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip // such rows are unknown
 	options := &audit.Options{
 		Delay: cmp.Or(cfg.Audit.Delay, setup.DefaultAuditDelay), Repair: cfg.Audit.OnMissing == config.OnMissingRepair,

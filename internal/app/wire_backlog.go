@@ -76,7 +76,7 @@ func wireDeadLetterBacklog(o *relay.Options, cfg *config.Config) {
 		Kafka: setup.KafkaOptions(cfg), Relay: cfg.Name, Logger: o.Logger, Commands: setup.KafkaCommands(cfg),
 		Topics:    func(ctx context.Context) ([]string, error) { return setup.UsedPoisonTopics(ctx, cfg) },
 		IDHeaders: setup.PlainIDHeaders(cfg),
-		Parks:     func(topic string) bool { return slices.Contains(setup.ParkingTopics(cfg), topic) },
+		ParksKeys: func(topic string) bool { return slices.Contains(setup.ParkingTopics(cfg), topic) },
 	}
 	o.Registerer.MustRegister(waiting)
 	o.DeadLetters, o.Wiring.DeadLetters = waiting, waiting

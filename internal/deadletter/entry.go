@@ -22,24 +22,24 @@ import (
 type State uint8
 
 const (
-	// Waiting is the first state. The dead letter is listed as a problem until it enters another.
-	Waiting State = iota
+	// Pending is the first state. The dead letter is listed as a problem until it enters another.
+	Pending State = iota
 	// Redriven is entered once Kafka has acknowledged the dead letter's own record. It is final.
 	Redriven
 	// Repaired is entered once Kafka has the row in another way, usually from its table after a correction. It is final.
 	Repaired
-	// GivenUp is entered only at an operator's request. It becomes Repaired if the row is published after all.
-	GivenUp
+	// Discarded is entered only at an operator's request. It becomes Repaired if the row is published after all.
+	Discarded
 )
 
-// Waits reports whether an operator has yet to see to the dead letter.
-func (s State) Waits() bool { return s == Waiting }
+// IsPending reports whether an operator has yet to see to the dead letter.
+func (s State) IsPending() bool { return s == Pending }
 
-// ExcusesRow reports whether the dead letter explains why Kafka lacks its row. Otherwise such a row is lost.
-func (s State) ExcusesRow() bool { return s == Waiting || s == GivenUp }
+// ExplainsMissingRow reports whether the dead letter explains why Kafka lacks its row. Otherwise such a row is lost.
+func (s State) ExplainsMissingRow() bool { return s == Pending || s == Discarded }
 
-// Discarded reports whether the dead letter has ended without its own record being sent.
-func (s State) Discarded() bool { return s == Repaired || s == GivenUp }
+// IsStoredAsDiscard reports whether the dead letter has ended without its own record being sent.
+func (s State) IsStoredAsDiscard() bool { return s == Repaired || s == Discarded }
 
 // Location identifies a message in the dead-letter topic.
 type Location struct {
@@ -73,25 +73,25 @@ type Entry struct {
 	IdempotencyKey string
 	// Unpublishable says why its own record can never be sent; nil if that is complete.
 	Unpublishable error
-	// Parks is set while later rows of its key follow it into the dead-letter topic.
-	Parks bool
+	// ParksKey is set while later rows of its key follow it into the dead-letter topic.
+	ParksKey bool
 
-	order orderKey // zero if its topic or key is unknown
+	orderKey orderKey // zero if its topic or key is unknown
 }
 
 // orderKey is what the rows have in common whose order is promised.
 type orderKey struct{ topic, key string }
 
-// Parked reports whether it is a dead letter only because an earlier row of its key is one.
-func (e *Entry) Parked() bool { return e.Reason == kafka.ReasonParked }
+// IsParked reports whether it is a dead letter only because an earlier row of its key is one.
+func (e *Entry) IsParked() bool { return e.Reason == kafka.ReasonParked }
 
 // String names the dead letter on one line that is safe to print.
 func (e *Entry) String() string {
 	return quote.Terminal(fmt.Sprintf("%s (row %q of %s at %s)", e.Location, e.ID, e.Table, e.Position))
 }
 
-// Row names its row, with the reason.
-func (e *Entry) Row() string {
+// DescribeRow names its row, with the reason.
+func (e *Entry) DescribeRow() string {
 	if e.ID == "" {
 		return fmt.Sprintf("%s (%s)", e.Table, e.Reason)
 	}
@@ -117,8 +117,8 @@ func Parse(relayName string, message *router.Record) (relay.DeadLetterInfo, bool
 	return info, ok && (info.Relay == "" || info.Relay == relayName)
 }
 
-// entryOf returns what a message says itself, or nil if it is not a dead letter of the relay.
-func (o *Options) entryOf(message kafka.Letter) *Entry {
+// parseEntry returns what a message says itself, or nil if it is not a dead letter of the relay.
+func (o *Options) parseEntry(message kafka.Letter) *Entry {
 	rec := message.Record
 	info, ok := Parse(o.Relay, rec)
 	if !ok {
@@ -131,18 +131,18 @@ func (o *Options) entryOf(message kafka.Letter) *Entry {
 	}
 	_, e.Unpublishable = relay.Redrive(rec)
 	if e.ID == "" {
-		e.ID = o.idIn(rec, e.Table)
+		e.ID = o.rowIDOf(rec, e.Table)
 	}
 
 	hasTopic := e.Topic != o.Topic && router.CheckTopic([]byte(e.Topic)) == nil
 	if hasTopic && rec.OrderingKey() != nil {
-		e.order = orderKey{e.Topic, string(rec.OrderingKey())}
+		e.orderKey = orderKey{e.Topic, string(rec.OrderingKey())}
 	}
 	return e
 }
 
-// idIn returns the id that a record gives its row, or "".
-func (o *Options) idIn(rec *router.Record, table string) string {
+// rowIDOf returns the id that a record gives its row, or "".
+func (o *Options) rowIDOf(rec *router.Record, table string) string {
 	id := headerOf(rec, "id")
 	if id != "" || o.IDHeaders == nil {
 		return id

@@ -12,50 +12,50 @@ import (
 )
 
 const (
-	// maxNote leaves room for the closing mark within the 4,096 bytes of offset metadata that brokers accept by default.
-	maxNote = 4080
-	// roomToPublish is the part of it that End leaves for the progress of a Pass.
-	roomToPublish = 400
+	// maxMetadataBytes leaves room for the closing mark within the 4,096 bytes of offset metadata that brokers accept by default.
+	maxMetadataBytes = 4080
+	// reservedForRedrive is the part of it that End leaves for the progress of a Pass.
+	reservedForRedrive = 400
 )
 
-// ErrFull means that Kafka has no room for the states of a partition. It has more once the oldest dead letters end.
-var ErrFull = errors.New("too many dead letters would be resolved while an earlier one is still pending")
+// ErrMetadataFull means that Kafka has no room for the states of a partition. It has more once the oldest dead letters end.
+var ErrMetadataFull = errors.New("too many dead letters would be resolved while an earlier one is still pending")
 
-// Log is a dead-letter topic with its consumer group. [kafka.Letters] implements it.
-type Log interface {
+// TopicStore is a dead-letter topic with its consumer group. [kafka.Letters] implements it.
+type TopicStore interface {
 	Read(ctx context.Context, what kafka.Reading, receive func(kafka.Letter) error) error
 	Places(ctx context.Context) (map[int32]kafka.Place, error)
-	Annotate(partition int32, offset int64, note string) error
+	Annotate(partition int32, offset int64, metadata string) error
 }
 
 // Queue reads and changes the states of one relay's dead letters in a topic. One goroutine uses it, and only one Queue
 // at a time may change them. Its methods block for the Log.
 type Queue struct {
-	progress *Progress
-	log      Log
-	items    map[int32][]item // by partition, as far as it was read
-	ends     map[int32]int64  // the offset after that
+	progress   *Progress
+	topic      TopicStore
+	summaries  map[int32][]entrySummary // by partition, as far as it was read
+	endOffsets map[int32]int64          // the offset after that
 
-	acked   map[digest]Ack
-	altered []int32 // partitions whose receipt does not fit, although none of its dead letters has expired
+	acked             map[digest]Ack
+	alteredPartitions []int32 // partitions whose receipt does not fit, although none of its dead letters has expired
 }
 
 // Open reads the stored state and the topic.
-func Open(ctx context.Context, o Options, log Log) (*Queue, error) {
-	places, err := log.Places(ctx)
+func Open(ctx context.Context, o Options, topic TopicStore) (*Queue, error) {
+	offsets, err := topic.Places(ctx)
 	if err != nil {
 		return nil, err
 	}
-	progress, err := NewProgress(o, places)
+	progress, err := NewProgress(o, offsets)
 	if err != nil {
 		return nil, err
 	}
 
-	q := &Queue{progress: progress, log: log, items: map[int32][]item{}, ends: map[int32]int64{}, acked: map[digest]Ack{}}
+	q := &Queue{progress: progress, topic: topic, summaries: map[int32][]entrySummary{}, endOffsets: map[int32]int64{}, acked: map[digest]Ack{}}
 	if err := q.List(ctx, func(*Entry) error { return nil }); err != nil {
 		return nil, err
 	}
-	q.checkReceipts()
+	q.verifyChecksums()
 	return q, nil
 }
 
@@ -66,19 +66,19 @@ func (q *Queue) List(ctx context.Context, visit func(*Entry) error) error {
 
 // Read is like List for a part of the topic, and with the messages.
 func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry, kafka.Letter) error) error {
-	return q.log.Read(ctx, what, func(message kafka.Letter) error {
+	return q.topic.Read(ctx, what, func(message kafka.Letter) error {
 		p := message.Partition
-		isNew := message.Offset >= q.ends[p]
-		q.ends[p] = max(q.ends[p], message.Offset+1)
+		isNew := message.Offset >= q.endOffsets[p]
+		q.endOffsets[p] = max(q.endOffsets[p], message.Offset+1)
 
 		e := q.progress.Classify(message)
 		if e == nil {
 			return nil
 		}
 		if isNew {
-			it := itemOf(e)
-			it.digest = digestOf(message)
-			q.items[p] = append(q.items[p], it)
+			summary := summaryOf(e)
+			summary.digest = digestOf(message)
+			q.summaries[p] = append(q.summaries[p], summary)
 		}
 		return visit(e, message)
 	})
@@ -90,28 +90,28 @@ type Selection struct {
 	Unpublishable bool // all without a complete record
 }
 
-// End lets dead letters enter Repaired or GivenUp, and returns their names, also with an error. Repeating it is
+// Resolve lets dead letters enter Repaired or Discarded, and returns their names, also with an error. Repeating it is
 // harmless. If a location holds no dead letter of the relay, or a redriven one, nothing changes.
-func (q *Queue) End(ctx context.Context, s Selection, as State, dryRun bool) (names []string, err error) {
-	selected, err := q.choose(ctx, s, as)
+func (q *Queue) Resolve(ctx context.Context, s Selection, newState State, dryRun bool) (names []string, err error) {
+	selected, err := q.selectEntries(ctx, s, newState)
 	if err != nil {
 		return nil, err
 	}
 
-	next := map[int32]place{}
+	next := map[int32]partitionState{}
 	for partition, entries := range selected {
-		ended := map[int64]State{}
+		resolved := map[int64]State{}
 		for _, e := range entries {
-			ended[e.Location.Offset] = as
+			resolved[e.Location.Offset] = newState
 		}
-		if next[partition], err = q.placeWith(partition, ended, maxNote-roomToPublish); err != nil {
+		if next[partition], err = q.nextPartitionState(partition, resolved, maxMetadataBytes-reservedForRedrive); err != nil {
 			return nil, fmt.Errorf("%w, so nothing was discarded; discard fewer at a time, or start with the oldest", err)
 		}
 	}
 
 	for _, partition := range slices.Sorted(maps.Keys(selected)) {
 		if !dryRun {
-			if err := q.store(partition, next[partition]); err != nil {
+			if err := q.commitState(partition, next[partition]); err != nil {
 				return names, err
 			}
 		}
@@ -122,8 +122,8 @@ func (q *Queue) End(ctx context.Context, s Selection, as State, dryRun bool) (na
 	return names, nil
 }
 
-// choose returns the selected dead letters that can enter a state, by partition.
-func (q *Queue) choose(ctx context.Context, s Selection, as State) (map[int32][]*Entry, error) {
+// selectEntries returns the selected dead letters that can enter a state, by partition.
+func (q *Queue) selectEntries(ctx context.Context, s Selection, newState State) (map[int32][]*Entry, error) {
 	unseen := map[Location]bool{}
 	for _, l := range s.Locations {
 		unseen[l] = true
@@ -133,7 +133,7 @@ func (q *Queue) choose(ctx context.Context, s Selection, as State) (map[int32][]
 	err := q.List(ctx, func(e *Entry) error {
 		byKind := s.Unpublishable && e.Unpublishable != nil
 		named := unseen[e.Location] || byKind
-		if named && e.State.ExcusesRow() && e.State != as {
+		if named && e.State.ExplainsMissingRow() && e.State != newState {
 			selected[e.Location.Partition] = append(selected[e.Location.Partition], e)
 		}
 		if e.State != Redriven {
@@ -146,7 +146,7 @@ func (q *Queue) choose(ctx context.Context, s Selection, as State) (map[int32][]
 	}
 
 	for _, l := range s.Locations {
-		if o := &q.progress.o; unseen[l] {
+		if o := &q.progress.options; unseen[l] {
 			return nil, fmt.Errorf("relay %s has no pending dead letter at %s of topic %s, so nothing was discarded; "+
 				`see "outbox-relay dead-letter list"`, o.Relay, l, o.Topic)
 		}
@@ -154,46 +154,46 @@ func (q *Queue) choose(ctx context.Context, s Selection, as State) (map[int32][]
 	return selected, nil
 }
 
-// placeWith returns the place of a partition after some dead letters have ended, with a note of at most room bytes.
-func (q *Queue) placeWith(partition int32, ended map[int64]State, room int) (place, error) {
-	now := q.progress.places[partition]
+// nextPartitionState returns the place of a partition after some dead letters have ended, with a note of at most room bytes.
+func (q *Queue) nextPartitionState(partition int32, resolved map[int64]State, maxBytes int) (partitionState, error) {
+	current := q.progress.partitions[partition]
 	for _, overflow := range []bool{false, true} {
-		next := now.with(ended, q.items[partition], q.ends[partition], overflow)
-		if note, err := json.Marshal(next); err != nil || len(note) <= room {
+		next := current.withResolved(resolved, q.summaries[partition], q.endOffsets[partition], overflow)
+		if metadata, err := json.Marshal(next); err != nil || len(metadata) <= maxBytes {
 			return next, err
 		}
 	}
-	return place{}, fmt.Errorf("in partition %d of topic %s, %w", partition, q.progress.o.Topic, ErrFull)
+	return partitionState{}, fmt.Errorf("in partition %d of topic %s, %w", partition, q.progress.options.Topic, ErrMetadataFull)
 }
 
-// store commits the place of a partition.
-func (q *Queue) store(partition int32, next place) error {
-	note, err := json.Marshal(next)
+// commitState commits the place of a partition.
+func (q *Queue) commitState(partition int32, next partitionState) error {
+	metadata, err := json.Marshal(next)
 	if err == nil {
-		err = q.log.Annotate(partition, next.offset, string(note))
+		err = q.topic.Annotate(partition, next.offset, string(metadata))
 	}
 	if err == nil {
-		q.progress.places[partition] = next
+		q.progress.partitions[partition] = next
 	}
 	return err
 }
 
-// save stores the new states of some dead letters of a partition, and moves its offset as far as it may go.
-func (q *Queue) save(partition int32, ended map[int64]State) error {
-	next, err := q.placeWith(partition, ended, maxNote)
+// saveProgress stores the new states of some dead letters of a partition, and moves its offset as far as it may go.
+func (q *Queue) saveProgress(partition int32, resolved map[int64]State) error {
+	next, err := q.nextPartitionState(partition, resolved, maxMetadataBytes)
 	if err != nil {
 		return err
 	}
-	if len(ended) == 0 && next.offset <= max(q.progress.places[partition].offset, 0) {
+	if len(resolved) == 0 && next.offset <= max(q.progress.partitions[partition].offset, 0) {
 		return nil
 	}
-	if err := q.store(partition, next); err != nil {
+	if err := q.commitState(partition, next); err != nil {
 		return err
 	}
 
-	for _, it := range q.items[partition] {
-		if ended[it.offset] == Redriven {
-			q.acked[it.digest] = AckedNow
+	for _, summary := range q.summaries[partition] {
+		if resolved[summary.offset] == Redriven {
+			q.acked[summary.digest] = AckedNow
 		}
 	}
 	return nil

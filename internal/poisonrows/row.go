@@ -62,14 +62,14 @@ type State string
 
 // The states of a row.
 const (
-	Corrected State = "corrected" // the table's version has a record that Kafka can take
-	Sent      State = "sent"      // likewise, and a command has already published that
-	StillBad  State = "still_bad" // it has none, or the row has no key
-	Gone      State = "gone"      // the row is deleted; a newer one may have its key
+	Corrected        State = "corrected" // the table's version has a record that Kafka can take
+	AlreadyPublished State = "sent"      // likewise, and a command has already published that
+	StillPoison      State = "still_bad" // it has none, or the row has no key
+	Gone             State = "gone"      // the row is deleted; a newer one may have its key
 )
 
 // IsLost reports whether passing such a row gives it up.
-func (s State) IsLost() bool { return s == StillBad || s == Gone }
+func (s State) IsLost() bool { return s == StillPoison || s == Gone }
 
 // Row is a rejected INSERT, with what its table had when it was counted.
 type Row struct {
@@ -94,7 +94,7 @@ func (rows Rows) In(states ...State) Rows {
 }
 
 // Lost returns the rows that passing gives up.
-func (rows Rows) Lost() Rows { return rows.In(StillBad, Gone) }
+func (rows Rows) Lost() Rows { return rows.In(StillPoison, Gone) }
 
 // Index returns the index of the row at a position, or -1.
 func (rows Rows) Index(position string) int {

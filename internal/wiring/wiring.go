@@ -36,7 +36,7 @@ type Relay struct {
 	// they cannot even be published. It blocks for the network.
 	DeadLetterACLs func(ctx context.Context, rule int) (grants problem.Steps, unwritable bool)
 	// StandIns reads the rows of a permit from their tables.
-	StandIns poisonrows.Read
+	StandIns poisonrows.VersionReader
 }
 
 // Topics are the topics that a relay has written.

@@ -79,7 +79,7 @@ func deadLettersMayWait(ctx context.Context, cfg *config.Config) bool {
 		defer q.Close()
 
 		err = q.List(ctx, func(e *deadletter.Entry) error {
-			waits = waits || e.State.Waits()
+			waits = waits || e.State.IsPending()
 			return nil
 		})
 		return waits || err != nil

@@ -28,8 +28,8 @@ func AuditRows(ctx context.Context, cfg *config.Config, own config.Config) (*out
 
 // AuditVerifier returns a verifier on the audit's own connections. rows is a result of AuditRows.
 func AuditVerifier(cfg, own *config.Config, rows *outboxread.Reader, cluster *kafkaread.Cluster) *verify.Verifier {
-	h := History{cfg: cfg, own: own, rows: rows, cluster: cluster, progress: new(outboxread.Progress)}
-	v := h.Verifier(nil)
-	v.Rows = h.withoutRetiredRules(rows)
+	in := Inspector{cfg: cfg, readerConfig: own, rows: rows, cluster: cluster, progress: new(outboxread.Progress)}
+	v := in.Verifier(nil)
+	v.Rows = in.withoutRetiredRules(rows)
 	return v
 }

@@ -14,21 +14,21 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// standInLockWait bounds how long a locked table keeps the relay from its halt.
-const standInLockWait = 10 * time.Second
+// versionLockWait bounds how long a locked table keeps the relay from its halt.
+const versionLockWait = 10 * time.Second
 
-// CountBadRows counts the rows after the stored checkpoint at which the relay would halt.
-func CountBadRows(ctx context.Context, cfg *config.Config) (*poisonrows.Count, error) {
+// CountPoisonRows counts the rows after the stored checkpoint at which the relay would halt.
+func CountPoisonRows(ctx context.Context, cfg *config.Config) (*poisonrows.Count, error) {
 	halts := func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt }
 	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*poisonrows.Count, error) {
-		return r.Count(ctx, from, halts)
+		return r.CountPoisonRows(ctx, from, halts)
 	})
 }
 
-// CountStalled counts the rows after the stored checkpoint that wait for a topic.
-func CountStalled(ctx context.Context, cfg *config.Config, topic string) (*poisonrows.Count, error) {
+// CountStalledRows counts the rows after the stored checkpoint that wait for a topic.
+func CountStalledRows(ctx context.Context, cfg *config.Config, topic string) (*poisonrows.Count, error) {
 	return countWith(ctx, cfg, func(r poisonread.Reader, from *checkpoint.Checkpoint) (*poisonrows.Count, error) {
-		return r.CountStalled(ctx, from, topic)
+		return r.CountStalledRows(ctx, from, topic)
 	})
 }
 
@@ -44,7 +44,7 @@ func countWith(
 		return nil, err
 	}
 
-	own := Identity(cfg)
+	own := ReaderConfig(cfg)
 	own.Source.Addresses = []string{rows.Login.Address}
 	rows = WithBinlog(rows, *own)
 	past := rulehistory.Decode(c.RuleHistory)
@@ -54,7 +54,7 @@ func countWith(
 	reader := poisonread.Reader{Rules: rows, Server: rows}
 	if cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(cfg)); err == nil {
 		defer cluster.Close()
-		reader.LimitOf = func(ctx context.Context, name string) recordsize.Limit {
+		reader.TopicLimit = func(ctx context.Context, name string) recordsize.Limit {
 			topic, _ := cluster.Describe(ctx, name)
 			return recordsize.LimitOf(topic.MaxMessage, int(cfg.Kafka.MaxRequestSize), cfg.Kafka.Compression)
 		}
@@ -64,21 +64,21 @@ func countWith(
 	if err != nil {
 		return nil, err
 	}
-	count.Resumes = past.HasPermitAfter(c.GTIDSet)
+	count.ResumesPermit = past.HasPermitAfter(c.GTIDSet)
 	if count.Through, err = rows.Executed(ctx); err != nil {
 		return nil, err
 	}
 	return count, nil
 }
 
-// StandIns returns the relay's reader of counted rows. It keeps no connection between two calls.
-func StandIns(cfg *config.Config) poisonrows.Read {
-	return func(ctx context.Context, counted poisonrows.Rows) ([]poisonrows.Version, error) {
+// NewVersionReader returns the relay's reader of counted rows. It keeps no connection between two calls.
+func NewVersionReader(cfg *config.Config) poisonrows.VersionReader {
+	return func(ctx context.Context, counted poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 		rows, err := OutboxReader(ctx, cfg)
 		if err != nil {
 			return nil, err
 		}
-		rows.LockWait = standInLockWait
-		return poisonread.Reader{Rules: rows, Server: rows, IDHeaders: IDHeaders(cfg)}.Versions(ctx, counted)
+		rows.LockWait = versionLockWait
+		return poisonread.Reader{Rules: rows, Server: rows, IDHeaders: IDHeaders(cfg)}.ReadVersions(ctx, counted)
 	}
 }

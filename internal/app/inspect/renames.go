@@ -35,9 +35,9 @@ func (names NewNames) leadTo(table router.TableName) bool {
 
 // RenamePlan says which changed rules are for the same table as before.
 type RenamePlan struct {
-	Passed  NewNames // the checkpoint is after the rename
-	unread  NewNames // the rename is later in the binlog
-	pending NewNames // the table has not been renamed yet
+	BeforeCheckpoint NewNames // the checkpoint is after the rename
+	unread           NewNames // the rename is later in the binlog
+	pending          NewNames // the table has not been renamed yet
 	// Next is the new name of a rule whose table still has the old one, or nil. It is pending only if the account can see
 	// that the name is free.
 	Next *router.TableName
@@ -54,7 +54,7 @@ func (p RenamePlan) Awaited() NewNames {
 // PlanRenames compares the rules with a checkpoint. It asks the source only if a table is new to the checkpoint, and
 // may have been renamed. awaited is from an earlier plan, and may be nil.
 func PlanRenames(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoint, awaited NewNames) RenamePlan {
-	p := RenamePlan{Passed: NewNames{}, unread: NewNames{}, pending: NewNames{}}
+	p := RenamePlan{BeforeCheckpoint: NewNames{}, unread: NewNames{}, pending: NewNames{}}
 	if c.Snapshot.Reading() {
 		return p
 	}
@@ -70,15 +70,15 @@ func PlanRenames(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 		})
 	}
 	known := rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory))
-	pair(p.Passed, func(from, to router.TableName) bool {
+	pair(p.BeforeCheckpoint, func(from, to router.TableName) bool {
 		i := known.Waiting(from, to)
 		return i >= 0 && known.Tables[i].Within(c.GTIDSet)
 	})
 	if cfg.Source.Polls() {
-		pair(p.Passed, func(from, to router.TableName) bool { return wasRenamed(ctx, cfg, c, from, to) })
+		pair(p.BeforeCheckpoint, func(from, to router.TableName) bool { return wasRenamed(ctx, cfg, c, from, to) })
 	} else {
-		p.addStrays(cfg, c, known)
-		added = slices.DeleteFunc(added, p.Passed.leadTo)
+		p.addUnwatchedRenamed(cfg, c, known)
+		added = slices.DeleteFunc(added, p.BeforeCheckpoint.leadTo)
 	}
 	// Before the binlog, so that a rename in between is not missed by both.
 	if len(removed) == 1 && len(added) == 1 && IsUnreadable(ctx, cfg, added[0]) && !IsUnreadable(ctx, cfg, removed[0]) {
@@ -88,26 +88,26 @@ func PlanRenames(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 	if !cfg.Source.Polls() && needsSearch(cfg, c.Tables, added) {
 		unread := unreadRenames(ctx, cfg, c.GTIDSet, c.Tables, awaited)
 		pair(p.unread, func(from, to router.TableName) bool { return unread.Waiting(from, to) >= 0 && mayAwait(from, to) })
-		p.addUnreadStrays(cfg, c.Tables, added, unread)
+		p.addUnreadUnwatchedRenamed(cfg, c.Tables, added, unread)
 	}
 	pair(p.pending, func(from, to router.TableName) bool { return waits && mayAwait(from, to) })
 	return p
 }
 
-// addStrays adds the other tables that a rename has taken from their rules, and that now have some again. A new pattern
+// addUnwatchedRenamed adds the other tables that a rename has taken from their rules, and that now have some again. A new pattern
 // with from: snapshot reads its tables whole instead.
-func (p RenamePlan) addStrays(cfg *config.Config, c *checkpoint.Checkpoint, known rulehistory.Renames) {
+func (p RenamePlan) addUnwatchedRenamed(cfg *config.Config, c *checkpoint.Checkpoint, known rulehistory.Renames) {
 	continues := func(rule config.Table) bool {
 		name := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
 		return !name.IsPattern() || rule.From != config.StartSnapshot
 	}
 	for _, t := range known.Strays(c.Tables) {
 		followed := func(to router.TableName) bool { return to.Covers(t.To, t.FoldCase) }
-		if t.Dismissed || !t.Within(c.GTIDSet) || slices.ContainsFunc(slices.Collect(maps.Values(p.Passed)), followed) {
+		if t.Dismissed || !t.Within(c.GTIDSet) || slices.ContainsFunc(slices.Collect(maps.Values(p.BeforeCheckpoint)), followed) {
 			continue
 		}
 		if slices.ContainsFunc(setup.RulesCovering(cfg, t.To, t.FoldCase), continues) {
-			p.Passed[t.From] = t.To
+			p.BeforeCheckpoint[t.From] = t.To
 		}
 	}
 }
@@ -125,9 +125,9 @@ func needsSearch(cfg *config.Config, watched []string, added []router.TableName)
 	return len(added) > 0 && (slices.ContainsFunc(watched, lostRule) || slices.ContainsFunc(added, refused))
 }
 
-// addUnreadStrays adds the tables that addStrays will find once the checkpoint has passed their renames. It leaves out
+// addUnreadUnwatchedRenamed adds the tables that addUnwatchedRenamed will find once the checkpoint has passed their renames. It leaves out
 // one that a new pattern covers too, since that table never waits for a rule.
-func (p RenamePlan) addUnreadStrays(
+func (p RenamePlan) addUnreadUnwatchedRenamed(
 	cfg *config.Config, watched []string, added []router.TableName, unread rulehistory.Renames,
 ) {
 	for _, t := range unread.Strays(watched) {
@@ -277,7 +277,7 @@ func (names NewNames) WithOldNames(cfg *config.Config) *config.Config {
 // AsChecked returns the configuration that check compares with the servers. A table that awaits its rename has its old
 // name, and a renamed one needs no from.
 func (p RenamePlan) AsChecked(cfg *config.Config) *config.Config {
-	if len(p.Passed)+len(p.unread)+len(p.pending) == 0 {
+	if len(p.BeforeCheckpoint)+len(p.unread)+len(p.pending) == 0 {
 		return cfg
 	}
 	checked := *p.pending.WithOldNames(cfg)
@@ -285,7 +285,7 @@ func (p RenamePlan) AsChecked(cfg *config.Config) *config.Config {
 	if cfg.Source.Polls() { // it needs no from anyway
 		return &checked
 	}
-	for _, to := range slices.Concat(slices.Collect(maps.Values(p.Passed)), slices.Collect(maps.Values(p.unread))) {
+	for _, to := range slices.Concat(slices.Collect(maps.Values(p.BeforeCheckpoint)), slices.Collect(maps.Values(p.unread))) {
 		for i, t := range checked.Tables {
 			if setup.NameOf(t.Table) == to.String() {
 				checked.Tables[i].From = config.StartLatest

@@ -60,7 +60,7 @@ func TestTheRulesThatRunUntilAnUnreadRenameIsPassed(t *testing.T) {
 		}}}
 
 		plan := RenamePlan{unread: NewNames{}}
-		plan.addUnreadStrays(cfg, watched, tablesOutside(setup.NamesOf(cfg), watched), unread)
+		plan.addUnreadUnwatchedRenamed(cfg, watched, tablesOutside(setup.NamesOf(cfg), watched), unread)
 
 		var got []string
 		for _, rule := range plan.Awaited().WithOldNames(cfg).Tables {

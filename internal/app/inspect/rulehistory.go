@@ -105,8 +105,8 @@ func dropEmpty(object map[string]any) {
 }
 
 // compileEarlier implements verify.Verifier.Compile. visible are the topics that the account can see.
-func (h *History) compileEarlier(rules rulehistory.Rules, visible []string) *verify.RuleSet {
-	cfg := *h.cfg
+func (in *Inspector) compileEarlier(rules rulehistory.Rules, visible []string) *verify.RuleSet {
+	cfg := *in.cfg
 	cfg.Tables = setup.RestoredRules(rules)
 	values, bare := cfg, cfg
 	values.Tables, bare.Tables = nil, nil
@@ -115,27 +115,27 @@ func (h *History) compileEarlier(rules rulehistory.Rules, visible []string) *ver
 		bare.Tables = append(bare.Tables, routingOf(t))
 	}
 	return &verify.RuleSet{
-		Whole: h.readerFor(&cfg), Values: h.readerFor(&values), Routing: h.readerFor(&bare), IDHeaders: IDHeaders(&cfg),
+		Whole: in.readerFor(&cfg), Values: in.readerFor(&values), Routing: in.readerFor(&bare), IDHeaders: IDHeaders(&cfg),
 		DeadLetterTopics: setup.PoisonTopics(&cfg, func(p config.Poison) bool { return slices.Contains(visible, p.Topic) }),
 		SkipsPoison:      func(rule int) bool { return setup.PoisonOfRule(&cfg, rule).Policy == config.PolicySkip },
 	}
 }
 
 // readerFor returns a reader that builds the records of other rules, or nil if they do not compile.
-func (h *History) readerFor(cfg *config.Config) *outboxread.Reader {
+func (in *Inspector) readerFor(cfg *config.Config) *outboxread.Reader {
 	rules, err := router.New(router.Options{
-		Rules: setup.Rules(cfg), FoldCase: h.rows.FoldCase || cfg.Source.IgnoreTableCase,
+		Rules: setup.Rules(cfg), FoldCase: in.rows.FoldCase || cfg.Source.IgnoreTableCase,
 	})
 	if err != nil {
 		return nil
 	}
-	return WithBinlog(h.rows, *h.own).WithRules(rules, setup.Encoder(cfg))
+	return WithBinlog(in.rows, *in.readerConfig).WithRules(rules, setup.Encoder(cfg))
 }
 
 // valueOf reduces a rule to routingOf and the value.
 func valueOf(t config.Table) config.Table {
-	t.Headers = slices.DeleteFunc(slices.Clone(t.Headers), func(h config.Header) bool {
-		return !CarriesID(h.Name, h.Value)
+	t.Headers = slices.DeleteFunc(slices.Clone(t.Headers), func(in config.Header) bool {
+		return !CarriesID(in.Name, in.Value)
 	})
 	t.Debezium.Additional = nil
 	t.CloudEvents.Extensions = nil
@@ -207,12 +207,12 @@ func WithRetiredTables(ctx context.Context, cfg *config.Config, retired rulehist
 }
 
 // withoutRetiredRules returns a reader of the same tables that builds records only with today's rules.
-func (h *History) withoutRetiredRules(rows *outboxread.Reader) *outboxread.Reader {
-	retired := func(table router.TableName) bool { return len(setup.RulesCovering(h.cfg, table, true)) == 0 }
+func (in *Inspector) withoutRetiredRules(rows *outboxread.Reader) *outboxread.Reader {
+	retired := func(table router.TableName) bool { return len(setup.RulesCovering(in.cfg, table, true)) == 0 }
 	if !slices.ContainsFunc(rows.Router.Tables(), retired) {
 		return rows
 	}
-	today := h.readerFor(h.cfg)
+	today := in.readerFor(in.cfg)
 	return rows.WithRules(today.Router, today.Encoder)
 }
 

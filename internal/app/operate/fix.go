@@ -35,7 +35,7 @@ type FixSource struct {
 }
 
 // FixSourceOf returns the source of h, for fix.Job.Settle.
-func FixSourceOf(h *inspect.History, sources []*config.Config) *FixSource {
+func FixSourceOf(h *inspect.Inspector, sources []*config.Config) *FixSource {
 	return &FixSource{Config: h.Config(), Sources: sources, Progress: h.Progress()}
 }
 
@@ -70,7 +70,7 @@ func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparis
 type comparison struct {
 	*verify.Report
 
-	history *inspect.History
+	history *inspect.Inspector
 }
 
 func (c comparison) Totals() *verify.Report { return c.Report }
@@ -96,7 +96,7 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 	if err != nil {
 		return 0, false, err
 	}
-	q.Named, replayer.Publishing = rows.Named(), rows.Add
+	q.Named, replayer.OnPublish = rows.Named(), rows.Add
 	if _, err := replayer.Plan(ctx, q); err != nil { // such as a missing topic, for which Run would wait
 		return 0, false, err
 	}
@@ -125,12 +125,12 @@ func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (nam
 
 // CountBadRows implements fix.Source.
 func (s *FixSource) CountBadRows(ctx context.Context) (*poisonrows.Count, error) {
-	return inspect.CountBadRows(ctx, s.Config)
+	return inspect.CountPoisonRows(ctx, s.Config)
 }
 
 // CountStalled implements fix.Source.
 func (s *FixSource) CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error) {
-	return inspect.CountStalled(ctx, s.Config, topic)
+	return inspect.CountStalledRows(ctx, s.Config, topic)
 }
 
 // AllowSize implements fix.Source.

@@ -104,7 +104,7 @@ func (s OldSender) compare(ctx context.Context, cfg *config.Config) (*senderComp
 		return nil, errors.New("these topics have no records; correct --topics, or let the existing publisher " +
 			"send some rows")
 	}
-	own := h.Own()
+	own := h.ReaderConfig()
 	own.Source.OnStatementWrite, own.Source.OnUnknownXA = config.PolicyIgnore, config.PolicySkip
 	o := takeover.Options{
 		Records: recent, Partitioner: cmp.Or(cfg.Kafka.Partitioner, config.Default().Kafka.Partitioner),

@@ -61,7 +61,7 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 	if t.Pending != "" {
 		table.Pending, table.UnclearStatus = t.Pending, false
 	}
-	own := inspect.Identity(&cfg)
+	own := inspect.ReaderConfig(&cfg)
 	return watch.Open(ctx, watch.Options{
 		Request: q, Rows: inspect.WithBinlog(rows, *own), TempDir: setup.SpoolDir(own), Table: table,
 		Connect: func(ctx context.Context) (*kafkaread.Cluster, error) {

@@ -151,16 +151,16 @@ const maxFailureDelay = 10 * time.Second
 
 // MarkRedriven applies after_publish to the rows of the published dead letters. Without that setting it does nothing.
 // It leaves some rows to DeleteReadBack.
-func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (redrive.Marked, error) {
+func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (redrive.MarkResult, error) {
 	rules := MarkRules(cfg)
 	if !WritesRows(rules) {
-		return redrive.Marked{}, nil
+		return redrive.MarkResult{}, nil
 	}
 	rows := afterpublish.NewFailedRows(CommandMarking(cfg), cfg.Source.Polls())
 	defer rows.Close()
 	o := redrive.Outbox{
 		Rows: rows, Routes: Routes(cfg), Encoder: Encoder(cfg),
-		Delay: min(cfg.Checkpoint.Interval+2*time.Second, maxFailureDelay),
+		MarkDelay: min(cfg.Checkpoint.Interval+2*time.Second, maxFailureDelay),
 	}
 	o.Routes.FoldCase = cfg.Source.IgnoreTableCase
 	return q.MarkRows(ctx, o)

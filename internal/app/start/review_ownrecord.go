@@ -23,7 +23,7 @@ func ownRecord(
 	if err != nil {
 		return nil, err
 	}
-	identity := inspect.Identity(cfg)
+	identity := inspect.ReaderConfig(cfg)
 	identity.Source.Addresses = []string{rows.Login.Address}
 	reader := inspect.WithBinlog(rows, *identity)
 	return newestOwn(ctx, records, func(g gtid.GTID) error { return findRow(ctx, reader, executed, g) })

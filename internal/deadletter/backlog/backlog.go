@@ -23,70 +23,70 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// backlogRest is how many times as long as a measurement took the next one waits, up to as many intervals.
-const backlogRest = 20
+// pauseFactor is how many times as long as a measurement took the next one waits, up to as many intervals.
+const pauseFactor = 20
 
 // maxReasons is more than the relay has reasons for a dead letter.
 const maxReasons = 50
 
 var (
-	waitingDesc = prometheus.NewDesc("outbox_relay_waiting_dead_letters",
+	pendingDesc = prometheus.NewDesc("outbox_relay_waiting_dead_letters",
 		"Dead letters that are not yet redriven, repaired or given up.", []string{"topic"}, nil)
 	oldestDesc = prometheus.NewDesc("outbox_relay_oldest_dead_letter_seconds",
 		"Age of the oldest waiting dead letter by its record timestamp; 0 without one.", []string{"topic"}, nil)
 )
 
-// waiting describes some pending dead letters.
-type waiting struct {
+// pendingSummary describes some pending dead letters.
+type pendingSummary struct {
 	count         int
 	unpublishable int
-	parks         bool // one of them
+	parksKeys     bool // one of them
 	oldest        time.Time
 	reasons       []string           // each once, and at most maxReasons
-	first         []deadletter.Entry // at most shownLetters
+	examples      []deadletter.Entry // at most maxExamples
 	largest       *deadletter.Entry  // of those that were too large for their topics; may be nil
 	rows          []pendingRows      // by partition; only for a whole topic
 }
 
-func (w *waiting) add(more waiting) {
-	if w.count == 0 || more.count > 0 && more.oldest.Before(w.oldest) {
-		w.oldest = more.oldest
+func (s *pendingSummary) merge(more pendingSummary) {
+	if s.count == 0 || more.count > 0 && more.oldest.Before(s.oldest) {
+		s.oldest = more.oldest
 	}
-	if w.largest == nil || more.largest != nil && more.largest.Size > w.largest.Size {
-		w.largest = more.largest
+	if s.largest == nil || more.largest != nil && more.largest.Size > s.largest.Size {
+		s.largest = more.largest
 	}
-	w.count += more.count
-	w.unpublishable += more.unpublishable
-	w.parks = w.parks || more.parks
-	w.first = append(slices.Clip(w.first), more.first[:min(len(more.first), shownLetters-len(w.first))]...)
+	s.count += more.count
+	s.unpublishable += more.unpublishable
+	s.parksKeys = s.parksKeys || more.parksKeys
+	s.examples = append(slices.Clip(s.examples), more.examples[:min(len(more.examples), maxExamples-len(s.examples))]...)
 
 	for _, reason := range more.reasons {
-		if len(w.reasons) < maxReasons && !slices.Contains(w.reasons, reason) {
-			w.reasons = append(slices.Clip(w.reasons), reason)
+		if len(s.reasons) < maxReasons && !slices.Contains(s.reasons, reason) {
+			s.reasons = append(slices.Clip(s.reasons), reason)
 		}
 	}
 }
 
-func waitingOf(e *deadletter.Entry) waiting {
-	w := waiting{count: 1, parks: e.Parks, oldest: e.Time, reasons: []string{e.Reason}, first: []deadletter.Entry{*e}}
+func summaryOf(e *deadletter.Entry) pendingSummary {
+	s := pendingSummary{count: 1, parksKeys: e.ParksKey, oldest: e.Time, reasons: []string{e.Reason}, examples: []deadletter.Entry{*e}}
 	if e.Unpublishable != nil {
-		w.unpublishable = 1
+		s.unpublishable = 1
 	}
 	if e.Reason == kafka.ReasonTooLarge && e.Hash != "" { // a row beyond limits.row has no hash
-		w.largest = e
+		s.largest = e
 	}
-	return w
+	return s
 }
 
-// tally is the pending dead letters of a partition, as far as it was read.
-type tally struct {
-	waiting
+// partitionCount is the pending dead letters of a partition, as far as it was read.
+type partitionCount struct {
+	pendingSummary
 
-	read  kafka.LetterCursor
-	place kafka.Place // at that time
-	rows  pendingRows
+	cursor    kafka.LetterCursor
+	committed kafka.Place // at that time
+	rows      pendingRows
 
-	renewed time.Time // when its renewal was last due; zero before the first
+	renewedAt time.Time // when its renewal was last due; zero before the first
 }
 
 // Backlog lists a relay's pending dead letters, and exports their number and age. A metric that it cannot measure is
@@ -98,52 +98,52 @@ type Backlog struct {
 	Commands admin.Commands
 	// Topics returns the topics to measure. Run calls it until it succeeds, and again for a dead letter if there was none.
 	Topics func(context.Context) ([]string, error)
-	// Parks reports whether later rows of a key follow its dead letter to that topic.
-	Parks func(topic string) bool
+	// ParksKeys reports whether later rows of a key follow its dead letter to that topic.
+	ParksKeys func(topic string) bool
 	// IDHeaders is that of deadletter.Options.
 	IDHeaders func(table string) []string
 	Logger    *slog.Logger
 
-	counting sync.Mutex   // keeps an older count from replacing a newer one
-	counted  atomic.Bool  // all topics, since Run began
-	denied   atomic.Bool  // the last count lacked an ACL
-	renewal  atomic.Int64 // how often the progress of redrive is stored again, as a time.Duration
+	countMu       sync.Mutex   // keeps an older count from replacing a newer one
+	counted       atomic.Bool  // all topics, since Run began
+	accessDenied  atomic.Bool  // the last count lacked an ACL
+	renewInterval atomic.Int64 // how often the progress of redrive is stored again, as a time.Duration
 
-	shown atomic.Pointer[map[string]waiting]
-	known atomic.Pointer[map[string]waiting] // like shown, but with the last count of a topic that cannot be read
-	// added is when the relay last made a dead letter that no count may have seen, in Unix nanoseconds; or 0.
-	added   atomic.Int64
-	addedTo atomic.Pointer[string] // its topic
+	forMetrics atomic.Pointer[map[string]pendingSummary]
+	lastKnown  atomic.Pointer[map[string]pendingSummary] // like shown, but with the last count of a topic that cannot be read
+	// lastAddedAt is when the relay last made a dead letter that no count may have seen, in Unix nanoseconds; or 0.
+	lastAddedAt    atomic.Int64
+	lastAddedTopic atomic.Pointer[string] // its topic
 
-	expired atomic.Pointer[func(...rowlist.Entry)]
+	onExpired atomic.Pointer[func(...rowlist.Entry)]
 }
 
 // Describe implements prometheus.Collector.
 func (*Backlog) Describe(ch chan<- *prometheus.Desc) {
-	ch <- waitingDesc
+	ch <- pendingDesc
 	ch <- oldestDesc
 }
 
 // Collect implements prometheus.Collector. It does no I/O.
 func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
-	shown := b.shown.Load()
-	if shown == nil {
+	forMetrics := b.forMetrics.Load()
+	if forMetrics == nil {
 		return
 	}
-	for topic, w := range *shown {
+	for topic, s := range *forMetrics {
 		var age time.Duration
-		if w.count > 0 {
-			age = max(time.Since(w.oldest), 0)
+		if s.count > 0 {
+			age = max(time.Since(s.oldest), 0)
 		}
-		ch <- prometheus.MustNewConstMetric(waitingDesc, prometheus.GaugeValue, float64(w.count), topic)
+		ch <- prometheus.MustNewConstMetric(pendingDesc, prometheus.GaugeValue, float64(s.count), topic)
 		ch <- prometheus.MustNewConstMetric(oldestDesc, prometheus.GaugeValue, age.Seconds(), topic)
 	}
 }
 
 // Added implements relay.DeadLetterBacklog.
 func (b *Backlog) Added(topic string) {
-	b.addedTo.Store(&topic)
-	b.added.Store(time.Now().UnixNano())
+	b.lastAddedTopic.Store(&topic)
+	b.lastAddedAt.Store(time.Now().UnixNano())
 }
 
 // Counted reports whether Problems includes the dead letters from before this call of Run.
@@ -151,8 +151,8 @@ func (b *Backlog) Counted() bool { return b.counted.Load() }
 
 // Reasons returns those of the dead letters that were last counted.
 func (b *Backlog) Reasons() (reasons []string) {
-	if known := b.known.Load(); known != nil {
-		for _, topic := range *known {
+	if lastKnown := b.lastKnown.Load(); lastKnown != nil {
+		for _, topic := range *lastKnown {
 			reasons = append(reasons, topic.reasons...)
 		}
 	}
@@ -165,8 +165,8 @@ func (b *Backlog) MayWait(table, id string) bool {
 		return true
 	}
 
-	for _, topic := range *b.known.Load() {
-		if slices.ContainsFunc(topic.rows, func(p pendingRows) bool { return p.mayInclude(table, id) }) {
+	for _, topic := range *b.lastKnown.Load() {
+		if slices.ContainsFunc(topic.rows, func(p pendingRows) bool { return p.mayIncludeRow(table, id) }) {
 			return true
 		}
 	}
@@ -176,62 +176,62 @@ func (b *Backlog) MayWait(table, id string) bool {
 // Run measures until ctx ends, and may then be called again. It measures at once and then once per interval, or once
 // per soon until it first succeeds, after a dead letter, and while some are waiting. It also keeps Kafka from
 // forgetting the progress of redrive.
-func (b *Backlog) Run(ctx context.Context, soon, interval time.Duration) {
+func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration) {
 	defer b.counted.Store(false)
-	defer b.denied.Store(false)
-	defer b.shown.Store(nil)
-	b.renewal.Store(int64(renewalIntervals * interval))
-	var tallies map[string]map[int32]*tally
+	defer b.accessDenied.Store(false)
+	defer b.forMetrics.Store(nil)
+	b.renewInterval.Store(int64(renewalIntervals * interval))
+	var counts map[string]map[int32]*partitionCount
 	first := true
-	for failing, wait := false, time.Duration(0); b.sleep(ctx, wait) == nil; {
-		started, added := time.Now(), b.added.Load()
-		if tallies == nil || len(tallies) == 0 && added != 0 {
-			tallies = b.findTopics(ctx)
+	for failing, wait := false, time.Duration(0); b.sleepUntilAdded(ctx, wait) == nil; {
+		started, added := time.Now(), b.lastAddedAt.Load()
+		if counts == nil || len(counts) == 0 && added != 0 {
+			counts = b.findTopics(ctx)
 		}
-		count, err := b.measure(ctx, tallies)
+		count, err := b.countAllTopics(ctx, counts)
 		if err != nil && !failing && ctx.Err() == nil {
 			b.Logger.Warn("cannot count the waiting dead letters; retrying", "err", err.Error())
 		}
 		failing = err != nil
-		countedAll := tallies != nil && !failing
+		countedAll := counts != nil && !failing
 		if countedAll {
 			b.counted.Store(true)
 		}
 		// A dead letter is added before Kafka has it. Without one, it may have been redriven already.
 		if count > 0 || countedAll && started.Sub(time.Unix(0, added)) > interval {
-			b.added.CompareAndSwap(added, 0)
+			b.lastAddedAt.CompareAndSwap(added, 0)
 		}
-		mayHavePending := count > 0 || b.added.Load() != 0 || !b.Counted()
-		if wait = interval; mayHavePending || b.denied.Load() {
-			wait = soon
+		mayHavePending := count > 0 || b.lastAddedAt.Load() != 0 || !b.Counted()
+		if wait = interval; mayHavePending || b.accessDenied.Load() {
+			wait = shortInterval
 		}
 		if first { // it has read whole topics, so its duration says nothing of the next
 			first = false
 			continue
 		}
-		rest := backlogRest * min(time.Since(started), interval)
-		if backoff.Sleep(ctx, rest) != nil {
+		pause := pauseFactor * min(time.Since(started), interval)
+		if backoff.Sleep(ctx, pause) != nil {
 			return
 		}
-		wait -= rest
+		wait -= pause
 	}
 }
 
 // Recount counts at once, after a command has published or discarded dead letters. Safe beside Run.
 func (b *Backlog) Recount(ctx context.Context) {
-	added := b.added.Load()
-	if tallies := b.findTopics(ctx); tallies != nil {
-		if _, err := b.measure(ctx, tallies); err == nil {
-			b.added.CompareAndSwap(added, 0)
+	added := b.lastAddedAt.Load()
+	if counts := b.findTopics(ctx); counts != nil {
+		if _, err := b.countAllTopics(ctx, counts); err == nil {
+			b.lastAddedAt.CompareAndSwap(added, 0)
 		}
 	}
 }
 
-// sleep ends early once there is a dead letter that no count has seen.
-func (b *Backlog) sleep(ctx context.Context, wait time.Duration) error {
+// sleepUntilAdded ends early once there is a dead letter that no count has seen.
+func (b *Backlog) sleepUntilAdded(ctx context.Context, wait time.Duration) error {
 	const step = time.Second
 	for ; wait > 0; wait -= step {
-		if err := backoff.Sleep(ctx, min(wait, step)); err != nil || b.added.Load() != 0 {
+		if err := backoff.Sleep(ctx, min(wait, step)); err != nil || b.lastAddedAt.Load() != 0 {
 			return err
 		}
 	}
@@ -239,98 +239,98 @@ func (b *Backlog) sleep(ctx context.Context, wait time.Duration) error {
 }
 
 // findTopics returns nil after an error. The publisher reports an outage.
-func (b *Backlog) findTopics(ctx context.Context) map[string]map[int32]*tally {
+func (b *Backlog) findTopics(ctx context.Context) map[string]map[int32]*partitionCount {
 	topics, err := b.Topics(ctx)
 	if err != nil {
 		return nil
 	}
-	tallies := map[string]map[int32]*tally{}
+	counts := map[string]map[int32]*partitionCount{}
 	for _, topic := range topics {
-		tallies[topic] = map[int32]*tally{}
+		counts[topic] = map[int32]*partitionCount{}
 	}
-	return tallies
+	return counts
 }
 
-// measure returns the number of waiting dead letters in the topics that it can read.
-func (b *Backlog) measure(ctx context.Context, tallies map[string]map[int32]*tally) (count int, failed error) {
-	b.counting.Lock()
-	defer b.counting.Unlock()
-	shown, known := map[string]waiting{}, map[string]waiting{}
-	if before := b.known.Load(); before != nil {
-		maps.Copy(known, *before)
+// countAllTopics returns the number of waiting dead letters in the topics that it can read.
+func (b *Backlog) countAllTopics(ctx context.Context, counts map[string]map[int32]*partitionCount) (count int, failed error) {
+	b.countMu.Lock()
+	defer b.countMu.Unlock()
+	forMetrics, lastKnown := map[string]pendingSummary{}, map[string]pendingSummary{}
+	if before := b.lastKnown.Load(); before != nil {
+		maps.Copy(lastKnown, *before)
 	}
-	for topic, partitions := range tallies {
-		total, err := b.count(ctx, topic, partitions)
+	for topic, partitions := range counts {
+		total, err := b.countTopic(ctx, topic, partitions)
 		absent := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
 		if absent {
-			for _, t := range partitions {
-				b.reportExpired(t.rows.without(pendingRows{}))
+			for _, pc := range partitions {
+				b.reportExpired(pc.rows.expiredRows(pendingRows{}))
 			}
 			clear(partitions)
 		}
 		if err == nil || absent { // the first dead letter may create it
-			shown[topic], known[topic] = total, total
+			forMetrics[topic], lastKnown[topic] = total, total
 			count += total.count
 		} else {
 			failed = errors.Join(failed, err)
 		}
 	}
-	b.denied.Store(permission.Lacked(failed))
-	b.shown.Store(&shown)
-	b.known.Store(&known)
+	b.accessDenied.Store(permission.Lacked(failed))
+	b.forMetrics.Store(&forMetrics)
+	b.lastKnown.Store(&lastKnown)
 	return count, failed
 }
 
-// count brings the tallies of a topic up to date.
-func (b *Backlog) count(ctx context.Context, topic string, partitions map[int32]*tally) (total waiting, err error) {
+// countTopic brings the tallies of a topic up to date.
+func (b *Backlog) countTopic(ctx context.Context, topic string, partitions map[int32]*partitionCount) (total pendingSummary, err error) {
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
-	letters, err := kafka.OpenLetters(ctx, b.Kafka, topic, deadletter.Group(b.Relay))
+	client, err := kafka.OpenLetters(ctx, b.Kafka, topic, deadletter.Group(b.Relay))
 	if err != nil {
 		return total, err
 	}
-	defer letters.Close()
+	defer client.Close()
 
-	places, err := letters.Places(ctx)
+	offsets, err := client.Places(ctx)
 	if err != nil {
 		return total, err
 	}
 	progress, err := deadletter.NewProgress(deadletter.Options{
-		Relay: b.Relay, Topic: topic, ParksKeys: b.Parks != nil && b.Parks(topic), IDHeaders: b.IDHeaders,
-	}, places)
+		Relay: b.Relay, Topic: topic, ParksKeys: b.ParksKeys != nil && b.ParksKeys(topic), IDHeaders: b.IDHeaders,
+	}, offsets)
 	if err != nil {
 		return total, err
 	}
 
-	for partition, place := range places {
-		t := cmp.Or(partitions[partition], &tally{})
-		partitions[partition] = t
-		unchanged := place == t.place
-		if err := b.update(ctx, letters, progress, partition, place, t); err != nil {
+	for partition, committed := range offsets {
+		pc := cmp.Or(partitions[partition], &partitionCount{})
+		partitions[partition] = pc
+		unchanged := committed == pc.committed
+		if err := b.countPartition(ctx, client, progress, partition, committed, pc); err != nil {
 			return total, err
 		}
 		if unchanged {
-			b.renew(ctx, letters, partition, t)
+			b.renewOffsetIfDue(ctx, client, partition, pc)
 		}
-		total.add(t.waiting)
-		total.rows = append(total.rows, pendingRows{first: slices.Clone(t.rows.first), counts: maps.Clone(t.rows.counts)})
+		total.merge(pc.pendingSummary)
+		total.rows = append(total.rows, pendingRows{listed: slices.Clone(pc.rows.listed), countByTable: maps.Clone(pc.rows.countByTable)})
 	}
 	return total, nil
 }
 
-// update brings the tally of a partition up to date. After an error it is unchanged.
-func (b *Backlog) update(
-	ctx context.Context, letters *kafka.Letters, progress *deadletter.Progress,
-	partition int32, place kafka.Place, t *tally,
+// countPartition brings the tally of a partition up to date. After an error it is unchanged.
+func (b *Backlog) countPartition(
+	ctx context.Context, client *kafka.Letters, progress *deadletter.Progress,
+	partition int32, committed kafka.Place, pc *partitionCount,
 ) error {
-	var found waiting
+	var found pendingSummary
 	var rows, seenBefore pendingRows
-	read := t.read
-	restarted, err := letters.Follow(ctx, partition, place, &read, func(message kafka.Letter) error {
-		if e := progress.Classify(message); e != nil && e.State.Waits() {
-			found.add(waitingOf(e))
+	cursor := pc.cursor
+	restarted, err := client.Follow(ctx, partition, committed, &cursor, func(message kafka.Letter) error {
+		if e := progress.Classify(message); e != nil && e.State.IsPending() {
+			found.merge(summaryOf(e))
 			rows.add(e)
-			if t.rows.mayHave(e) {
+			if pc.rows.mayHaveCounted(e) {
 				seenBefore.add(e)
 			}
 		}
@@ -340,13 +340,13 @@ func (b *Backlog) update(
 		return err
 	}
 	if restarted {
-		if place == t.place || place.Offset < 0 { // nothing was redriven or discarded
-			b.reportExpired(t.rows.without(seenBefore))
+		if committed == pc.committed || committed.Offset < 0 { // nothing was redriven or discarded
+			b.reportExpired(pc.rows.expiredRows(seenBefore))
 		}
-		*t = tally{renewed: t.renewed}
+		*pc = partitionCount{renewedAt: pc.renewedAt}
 	}
-	t.read, t.place = read, place
-	t.add(found)
-	t.rows.merge(rows)
+	pc.cursor, pc.committed = cursor, committed
+	pc.merge(found)
+	pc.rows.merge(rows)
 	return nil
 }

@@ -19,17 +19,17 @@ func TestEachExpiredDeadLetterIsCountedOnce(t *testing.T) {
 		}
 		return p
 	}
-	const letters = 3 * namedRows
+	const letters = 3 * maxListedRows
 	before := between(0, letters)
-	for _, expired := range []int{0, 2, namedRows + 5, letters} {
+	for _, expired := range []int{0, 2, maxListedRows + 5, letters} {
 		var named, all int
-		for _, f := range before.without(between(expired, letters)) {
+		for _, f := range before.expiredRows(between(expired, letters)) {
 			all += int(f.Rows)
 			if f.ID != "" {
 				named++
 			}
 		}
-		if all != expired || named != min(expired, namedRows) {
+		if all != expired || named != min(expired, maxListedRows) {
 			t.Errorf("%d have expired, but %d are reported, %d by id", expired, all, named)
 		}
 	}
@@ -42,8 +42,8 @@ func TestWhichRowsMayHaveAWaitingDeadLetter(t *testing.T) {
 	}
 
 	var rows pendingRows
-	rows.merge(pendingRows{first: []letterRow{{0, "few", "1"}}, counts: map[string]int64{"few": 1, "many": 500}})
-	b.known.Store(&map[string]waiting{"dead": {rows: []pendingRows{{}, rows}}})
+	rows.merge(pendingRows{listed: []deadLetterRow{{0, "few", "1"}}, countByTable: map[string]int64{"few": 1, "many": 500}})
+	b.lastKnown.Store(&map[string]pendingSummary{"dead": {rows: []pendingRows{{}, rows}}})
 	b.counted.Store(true)
 	for row, want := range map[[2]string]bool{
 		{"few", "1"}: true, {"few", "2"}: false, {"other", "1"}: false, {"many", "2"}: true,

@@ -12,13 +12,13 @@ func TestStatusGolden(t *testing.T) {
 	t.Parallel()
 	letters := func(reason string, unpublishable int) func() []problem.Problem {
 		return func() []problem.Problem {
-			w := &waiting{count: 12, unpublishable: unpublishable, parks: unpublishable == 0, oldest: golden.Began}
+			w := &pendingSummary{count: 12, unpublishable: unpublishable, parksKeys: unpublishable == 0, oldest: golden.Began}
 			for _, id := range []string{"1042", "1043"} {
 				var e deadletter.Entry
 				e.Table, e.ID, e.Reason = golden.Table, id, reason
-				w.first = append(w.first, e)
+				w.examples = append(w.examples, e)
 			}
-			return []problem.Problem{w.problem("orders.dead-letters")}
+			return []problem.Problem{w.asProblem("orders.dead-letters")}
 		}
 	}
 	golden.Check(t, "65 Dead letters", func(s *golden.Section) {

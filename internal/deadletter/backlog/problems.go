@@ -12,18 +12,18 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// shownLetters is how many dead letters a problem names.
-const shownLetters = 5
+// maxExamples is how many dead letters a problem names.
+const maxExamples = 5
 
 // Problems implements relay.DeadLetterBacklog.
 func (b *Backlog) Problems() []problem.Problem {
 	// A relay that makes no dead letters may see a topic of that name, but needs no ACL for it.
-	ofRedrive := func(a admin.ACL) bool { return a.Resource == admin.Group && !a.Optional() }
-	if !b.denied.Load() || !slices.ContainsFunc(b.Commands.Needed(), ofRedrive) {
-		return b.waitingProblems()
+	isRedriveACL := func(a admin.ACL) bool { return a.Resource == admin.Group && !a.Optional() }
+	if !b.accessDenied.Load() || !slices.ContainsFunc(b.Commands.Needed(), isRedriveACL) {
+		return b.pendingProblems()
 	}
 
-	return append(b.waitingProblems(), problem.Problem{
+	return append(b.pendingProblems(), problem.Problem{
 		Code: problem.KafkaWarning, Reason: "dead_letters_denied",
 		What: "dead letters cannot be counted or redriven, because the relay's user is not allowed to read their topic " +
 			"or to use their consumer group",
@@ -31,18 +31,18 @@ func (b *Backlog) Problems() []problem.Problem {
 	})
 }
 
-// waitingProblems returns one problem for each topic with waiting dead letters.
-func (b *Backlog) waitingProblems() (problems []problem.Problem) {
-	if known := b.known.Load(); known != nil {
+// pendingProblems returns one problem for each topic with waiting dead letters.
+func (b *Backlog) pendingProblems() (problems []problem.Problem) {
+	if known := b.lastKnown.Load(); known != nil {
 		for _, topic := range slices.Sorted(maps.Keys(*known)) {
-			if w := (*known)[topic]; w.count > 0 {
-				p := w.problem(topic)
-				p.Steps = append(b.roomFor(w.largest), p.Steps...)
+			if s := (*known)[topic]; s.count > 0 {
+				p := s.asProblem(topic)
+				p.Steps = append(b.raiseSizeLimitSteps(s.largest), p.Steps...)
 				problems = append(problems, p)
 			}
 		}
 	}
-	if topic := b.addedTo.Load(); len(problems) == 0 && topic != nil && b.added.Load() != 0 {
+	if topic := b.lastAddedTopic.Load(); len(problems) == 0 && topic != nil && b.lastAddedAt.Load() != 0 {
 		return []problem.Problem{{
 			Code:  problem.DeadLetters,
 			What:  "at least 1 row has become a dead letter; the relay has not counted the dead letters yet",
@@ -53,8 +53,8 @@ func (b *Backlog) waitingProblems() (problems []problem.Problem) {
 	return problems
 }
 
-// roomFor returns the step that lets a dead letter's own topic take it. e may be nil.
-func (b *Backlog) roomFor(e *deadletter.Entry) problem.Steps {
+// raiseSizeLimitSteps returns the step that lets a dead letter's own topic take it. e may be nil.
+func (b *Backlog) raiseSizeLimitSteps(e *deadletter.Entry) problem.Steps {
 	const keyAndHeaders = 64 << 10
 	if e == nil {
 		return nil
@@ -63,34 +63,34 @@ func (b *Backlog) roomFor(e *deadletter.Entry) problem.Steps {
 		b.Commands.AllowSize(e.Topic, int(e.Size)+keyAndHeaders))}
 }
 
-func (w *waiting) problem(topic string) problem.Problem {
+func (s *pendingSummary) asProblem(topic string) problem.Problem {
 	p := problem.Problem{
-		Code: problem.DeadLetters, Topic: topic, Since: w.oldest.UTC(), Rows: problem.Rows{Count: int64(w.count)},
+		Code: problem.DeadLetters, Topic: topic, Since: s.oldest.UTC(), Rows: problem.Rows{Count: int64(s.count)},
 	}
 	var named []string
-	for _, e := range w.first {
+	for _, e := range s.examples {
 		if e.ID != "" {
 			p.Rows.FirstIDs = append(p.Rows.FirstIDs, e.ID)
 		}
-		named = append(named, e.Row())
+		named = append(named, e.DescribeRow())
 	}
-	if w.count > len(named) {
+	if s.count > len(named) {
 		named = append(named, "...")
 	}
-	p.What = fmt.Sprintf("%s %s in topic %s: %s", quote.Count(w.count, "row"),
-		quote.Plural(w.count, "is a dead letter", "are dead letters"), topic, strings.Join(named, ", "))
-	if w.parks {
+	p.What = fmt.Sprintf("%s %s in topic %s: %s", quote.Count(s.count, "row"),
+		quote.Plural(s.count, "is a dead letter", "are dead letters"), topic, strings.Join(named, ", "))
+	if s.parksKeys {
 		p.Effects = []string{"later rows with the same keys become dead letters too, so that they stay in order"}
 	}
 	command := func(verb string) string { return "outbox-relay dead-letter " + verb + " --topic " + quote.Shell(topic) }
 	p.Steps = problem.Steps{problem.Run(problem.Find, "to see the causes, run", command("list"))}
-	if w.unpublishable == 0 { // only fix can publish the others
+	if s.unpublishable == 0 { // only fix can publish the others
 		p.Steps = append(p.Steps, problem.Run(problem.Publish, "resolve each cause, and then redrive the dead letters with",
 			command("redrive")))
 		return p
 	}
 	p.Steps = append(p.Steps, problem.Run(problem.GiveUp,
-		fmt.Sprintf("to discard the %s without a complete record, run", quote.Count(w.unpublishable, "dead letter")),
+		fmt.Sprintf("to discard the %s without a complete record, run", quote.Count(s.unpublishable, "dead letter")),
 		command("discard --unpublishable")))
 	return p
 }

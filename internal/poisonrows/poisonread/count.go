@@ -15,45 +15,45 @@ import (
 	"outbox-relay/router"
 )
 
-// Count reads the binlog after a checkpoint, and then the rows in their tables that would halt the relay. halts reports
+// CountPoisonRows reads the binlog after a checkpoint, and then the rows in their tables that would halt the relay. halts reports
 // whether a rule's policy is halt. The caller sets Through and Resumes.
-func (r Reader) Count(
-	ctx context.Context, from *checkpoint.Checkpoint, halts func(rule int) bool,
+func (r Reader) CountPoisonRows(
+	ctx context.Context, from *checkpoint.Checkpoint, haltsOnPoison func(rule int) bool,
 ) (*poisonrows.Count, error) {
-	c := counter{Reader: r, from: from, halts: halts}
-	return c.run(ctx, c.whyHalts)
+	c := counter{Reader: r, from: from, haltsOnPoison: haltsOnPoison}
+	return c.run(ctx, c.haltReason)
 }
 
-// CountStalled is Count for the rows that wait for a topic. One is corrected if it has another topic now.
-func (r Reader) CountStalled(ctx context.Context, from *checkpoint.Checkpoint, topic string) (*poisonrows.Count, error) {
-	c := counter{Reader: r, from: from, stalled: topic}
-	return c.run(ctx, c.whyWaits)
+// CountStalledRows is Count for the rows that wait for a topic. One is corrected if it has another topic now.
+func (r Reader) CountStalledRows(ctx context.Context, from *checkpoint.Checkpoint, topic string) (*poisonrows.Count, error) {
+	c := counter{Reader: r, from: from, stalledTopic: topic}
+	return c.run(ctx, c.stallReason)
 }
 
 type counter struct {
 	Reader
 
-	from    *checkpoint.Checkpoint
-	halts   func(rule int) bool // for Count
-	stalled string              // for CountStalled
+	from          *checkpoint.Checkpoint
+	haltsOnPoison func(rule int) bool // for Count
+	stalledTopic  string              // for CountStalledRows
 
-	count  *poisonrows.Count
-	newest map[poisonrows.Name]poisonrows.Insert // the counted rows whose keys no later INSERT has
-	limits map[string]recordsize.Limit           // by topic
-	meter  recordsize.Meter
-	rec    router.Record
+	count        *poisonrows.Count
+	newestByName map[poisonrows.Name]poisonrows.Insert // the counted rows whose keys no later INSERT has
+	limits       map[string]recordsize.Limit           // by topic
+	meter        recordsize.Meter
+	rec          router.Record
 }
 
 // run counts the INSERTs for which why returns a reason.
 func (c *counter) run(
-	ctx context.Context, why func(context.Context, *outboxread.Row) (router.Reason, error),
+	ctx context.Context, reasonOf func(context.Context, *outboxread.Row) (router.Reason, error),
 ) (*poisonrows.Count, error) {
-	c.count = &poisonrows.Count{Largest: map[string]int{}, Limits: map[string]recordsize.Limit{}}
-	c.newest, c.limits = map[poisonrows.Name]poisonrows.Insert{}, map[string]recordsize.Limit{}
+	c.count = &poisonrows.Count{LargestRecord: map[string]int{}, Limits: map[string]recordsize.Limit{}}
+	c.newestByName, c.limits = map[poisonrows.Name]poisonrows.Insert{}, map[string]recordsize.Limit{}
 
 	err := c.Server.ReadAfter(ctx, c.from, outboxread.Selection{}, func(row *outboxread.Row) error {
-		reason, err := why(ctx, row)
-		c.add(row, reason)
+		reason, err := reasonOf(ctx, row)
+		c.addInsert(row, reason)
 		return err
 	})
 	if err != nil {
@@ -66,13 +66,13 @@ func (c *counter) run(
 	return c.count, nil
 }
 
-// whyHalts returns "" unless the relay would halt at an INSERT.
-func (c *counter) whyHalts(ctx context.Context, row *outboxread.Row) (router.Reason, error) {
+// haltReason returns "" unless the relay would halt at an INSERT.
+func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.Reason, error) {
 	routed, err := c.Rules.Record(ctx, row, &c.rec)
-	bad, rejected := errors.AsType[*router.Poison](err)
+	poison, rejected := errors.AsType[*router.Poison](err)
 	switch {
-	case rejected && c.halts(bad.Rule):
-		return bad.Reason, nil
+	case rejected && c.haltsOnPoison(poison.Rule):
+		return poison.Reason, nil
 	case rejected:
 		return "", nil
 	case !routed, row.PassedInStall(c.from, c.rec.Topic):
@@ -80,20 +80,20 @@ func (c *counter) whyHalts(ctx context.Context, row *outboxread.Row) (router.Rea
 	}
 
 	topic := c.rec.Topic
-	c.count.Largest[topic] = max(c.count.Largest[topic], outboxread.BatchSize(&c.rec))
-	if !c.halts(int(c.rec.Rule)) || !c.isTooLarge(ctx, &c.rec) {
+	c.count.LargestRecord[topic] = max(c.count.LargestRecord[topic], outboxread.BatchSize(&c.rec))
+	if !c.haltsOnPoison(int(c.rec.Rule)) || !c.isTooLarge(ctx, &c.rec) {
 		return "", nil
 	}
 	return poisonrows.TooLarge, nil
 }
 
-// whyWaits returns "" unless an INSERT waits for the stalled topic. It frames nothing: that topic may have no schema.
-func (c *counter) whyWaits(_ context.Context, row *outboxread.Row) (router.Reason, error) {
+// stallReason returns "" unless an INSERT waits for the stalled topic. It frames nothing: that topic may have no schema.
+func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Reason, error) {
 	outcome, err := c.Rules.Route(row, row.Micros, &c.rec)
 	switch {
 	case outcome == 0:
 		return "", err
-	case outcome != router.Routed, c.rec.Topic != c.stalled, row.PassedInStall(c.from, c.stalled):
+	case outcome != router.Routed, c.rec.Topic != c.stalledTopic, row.PassedInStall(c.from, c.stalledTopic):
 		return "", nil
 	}
 	return poisonrows.Stalled, nil
@@ -102,8 +102,8 @@ func (c *counter) whyWaits(_ context.Context, row *outboxread.Row) (router.Reaso
 // isTooLarge measures a framed record, and notes the limit that it exceeds.
 func (c *counter) isTooLarge(ctx context.Context, rec *router.Record) bool {
 	limit, known := c.limits[rec.Topic]
-	if !known && c.LimitOf != nil {
-		limit = c.LimitOf(ctx, rec.Topic)
+	if !known && c.TopicLimit != nil {
+		limit = c.TopicLimit(ctx, rec.Topic)
 		c.limits[rec.Topic] = limit
 	}
 
@@ -114,10 +114,10 @@ func (c *counter) isTooLarge(ctx context.Context, rec *router.Record) bool {
 	return exceeds
 }
 
-// add takes an INSERT. If it has a reason, it counts as gone until its table shows otherwise.
-func (c *counter) add(row *outboxread.Row, reason router.Reason) {
+// addInsert takes an INSERT. If it has a reason, it counts as gone until its table shows otherwise.
+func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 	name := poisonrows.NameOf(&row.Row)
-	delete(c.newest, name)
+	delete(c.newestByName, name)
 	if reason == "" {
 		return
 	}
@@ -129,27 +129,27 @@ func (c *counter) add(row *outboxread.Row, reason router.Reason) {
 	switch {
 	case skipped:
 	case len(c.count.Rows) == poisonrows.MaxRows:
-		c.count.More = true
+		c.count.HasMore = true
 	case name.ID == "":
-		c.count.Rows = append(c.count.Rows, poisonrows.Row{Insert: insert, State: poisonrows.StillBad})
+		c.count.Rows = append(c.count.Rows, poisonrows.Row{Insert: insert, State: poisonrows.StillPoison})
 	default:
 		counted := poisonrows.Row{Insert: insert, State: poisonrows.Gone}
 		if name.Key != "" && len(row.ID) > 0 {
 			counted.ColumnID = loss.ID(string(row.ID))
 		}
 		c.count.Rows = append(c.count.Rows, counted)
-		c.newest[name] = insert
+		c.newestByName[name] = insert
 	}
 }
 
 // classify takes what a table has under the key of a counted row. After a TRUNCATE, that can be a newer row.
 func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *outboxread.Row) error {
-	if c.newest[row.Name] != row.Insert {
+	if c.newestByName[row.Name] != row.Insert {
 		return nil
 	}
 
 	outcome, err := c.Rules.Route(version, row.CommitMicros, &c.rec)
-	hasRecord := outcome == router.Routed && c.rec.Topic != c.stalled
+	hasRecord := outcome == router.Routed && c.rec.Topic != c.stalledTopic
 	if hasRecord {
 		err = c.Rules.Encode(ctx, &c.rec)
 	}
@@ -158,7 +158,7 @@ func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *ou
 	case hasRecord && err == nil && !c.isTooLarge(ctx, republish.Marked(&c.rec, time.Now())):
 		row.State = poisonrows.Corrected
 	case err == nil, errors.As(err, new(*router.Poison)):
-		row.State = poisonrows.StillBad
+		row.State = poisonrows.StillPoison
 	default:
 		return err
 	}

@@ -70,7 +70,7 @@ func routingReader(t *testing.T, s Server, topic string) Reader {
 	limitOf := func(_ context.Context, topic string) recordsize.Limit {
 		return map[string]recordsize.Limit{"small": {Bytes: 1}}[topic]
 	}
-	return Reader{Rules: &outboxread.Reader{Router: rules, Encoder: keyEncoder{}}, Server: s, LimitOf: limitOf}
+	return Reader{Rules: &outboxread.Reader{Router: rules, Encoder: keyEncoder{}}, Server: s, TopicLimit: limitOf}
 }
 
 func statesOf(count *poisonrows.Count, err error) string {
@@ -123,9 +123,9 @@ func TestARowIsCountedOnlyOnEvidence(t *testing.T) {
 
 		var got string
 		if c.stalled != "" {
-			got = statesOf(r.CountStalled(t.Context(), from, c.stalled))
+			got = statesOf(r.CountStalledRows(t.Context(), from, c.stalled))
 		} else {
-			got = statesOf(r.Count(t.Context(), from, func(int) bool { return !c.otherPolicy }))
+			got = statesOf(r.CountPoisonRows(t.Context(), from, func(int) bool { return !c.otherPolicy }))
 		}
 		if got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -137,11 +137,11 @@ func TestACountEndsAtItsLimit(t *testing.T) {
 	c := counter{from: new(checkpoint.Checkpoint), count: &poisonrows.Count{Rows: make(poisonrows.Rows, poisonrows.MaxRows-1)}}
 	for _, wantMore := range []bool{false, true} {
 		_ = each("=", true, func(row *outboxread.Row) error {
-			c.add(row, router.ReasonNullKey)
+			c.addInsert(row, router.ReasonNullKey)
 			return nil
 		})
-		if len(c.count.Rows) != poisonrows.MaxRows || c.count.More != wantMore {
-			t.Errorf("%d rows are counted, and More is %t, want %t", len(c.count.Rows), c.count.More, wantMore)
+		if len(c.count.Rows) != poisonrows.MaxRows || c.count.HasMore != wantMore {
+			t.Errorf("%d rows are counted, and More is %t, want %t", len(c.count.Rows), c.count.HasMore, wantMore)
 		}
 	}
 }
@@ -160,8 +160,8 @@ func TestACorrectedRowMustFitTogetherWithTheHeaderOfARepair(t *testing.T) {
 		limit.Bytes++
 	}
 
-	r.LimitOf = func(context.Context, string) recordsize.Limit { return limit }
-	if got := statesOf(r.Count(t.Context(), new(checkpoint.Checkpoint), alwaysHalts)); got != "1 still_bad" {
+	r.TopicLimit = func(context.Context, string) recordsize.Limit { return limit }
+	if got := statesOf(r.CountPoisonRows(t.Context(), new(checkpoint.Checkpoint), alwaysHalts)); got != "1 still_bad" {
 		t.Errorf("got %q, want a row that is still bad", got)
 	}
 }
@@ -169,18 +169,18 @@ func TestACorrectedRowMustFitTogetherWithTheHeaderOfARepair(t *testing.T) {
 func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
 	s := &unreliableServer{server: server{logged: "1= 2= 3= 4="}}
 	r := routingReader(t, s, "orders")
-	count, err := r.Count(t.Context(), new(checkpoint.Checkpoint), alwaysHalts)
+	count, err := r.CountPoisonRows(t.Context(), new(checkpoint.Checkpoint), alwaysHalts)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	s.table = "1=k 2=k 3=ignored"
-	if got := statesOf(count, r.Survey(t.Context(), count.Rows)); got != "1 corrected, 2 corrected, 3 still_bad, 4 gone" {
+	if got := statesOf(count, r.ClassifyByRouting(t.Context(), count.Rows)); got != "1 corrected, 2 corrected, 3 still_bad, 4 gone" {
 		t.Errorf("the survey has found %q", got)
 	}
 
 	count.Rows[1].State, count.Rows[2].State = poisonrows.Gone, poisonrows.Corrected
-	versions, err := r.Versions(t.Context(), count.Rows)
+	versions, err := r.ReadVersions(t.Context(), count.Rows)
 	for i, v := range versions {
 		if err != nil || (v.Record != nil) != (i == 0) {
 			t.Errorf("row %d has the record %+v, and the error is %v", i+1, v.Record, err)
@@ -188,7 +188,7 @@ func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
 	}
 
 	s.tableErr = errUnavailable
-	if err := r.Survey(t.Context(), count.Rows); !errors.Is(err, errUnavailable) {
+	if err := r.ClassifyByRouting(t.Context(), count.Rows); !errors.Is(err, errUnavailable) {
 		t.Errorf("the survey of an unreadable table returns %v", err)
 	}
 }
@@ -202,10 +202,10 @@ func TestASurveyFindsRowsInEveryBatchAndTableByTheirOwnKey(t *testing.T) {
 	rows = append(rows, named(poisonrows.Name{Table: "app.o", Key: loss.ID("id", "k"), ID: loss.ID("1", "k")}))
 	r := readerOf(t, &server{table: "1=k"})
 
-	if err := r.Survey(t.Context(), rows); err != nil || rows[len(rows)-1].State != poisonrows.Corrected {
+	if err := r.ClassifyByRouting(t.Context(), rows); err != nil || rows[len(rows)-1].State != poisonrows.Corrected {
 		t.Errorf("the last row is %s, and the error is %v", rows[len(rows)-1].State, err)
 	}
-	if err := r.Survey(t.Context(), poisonrows.Rows{named(poisonrows.Name{Table: "`", ID: "1"})}); err == nil {
+	if err := r.ClassifyByRouting(t.Context(), poisonrows.Rows{named(poisonrows.Name{Table: "`", ID: "1"})}); err == nil {
 		t.Error("an invalid table name is accepted")
 	}
 }
@@ -217,7 +217,7 @@ func TestTheExactNameOfATableIsPreferred(t *testing.T) {
 	}
 
 	for name, want := range map[string]string{"orders": "orders", "ORDERS": "Orders", "other": "other"} {
-		if got, err := r.table("app." + name); err != nil || got.Name.Name != want {
+		if got, err := r.findTable("app." + name); err != nil || got.Name.Name != want {
 			t.Errorf("%s: got %v and %v, want %s", name, got.Name, err, want)
 		}
 	}
@@ -232,7 +232,7 @@ func TestEachVersionOfARowHasItsOwnOddChecksum(t *testing.T) {
 		{text(), text()}, {text(), {State: event.CellNull}}, {text(state, 0), text()}, {text(), text(state, 0)},
 		{text(1)}, {text(2)},
 	} {
-		sum := sumOf(cells)
+		sum := checksumOf(cells)
 		if seen[sum] || sum%2 == 0 { // an odd sum is never 0, which stands for a row that is gone
 			t.Errorf("%v has the checksum %d", cells, sum)
 		}

@@ -37,34 +37,34 @@ type Reader struct {
 	Server Server
 	// IDHeaders are as in verify.Verifier. Count does not need them.
 	IDHeaders []string
-	// LimitOf returns what a topic takes now, and may block for Kafka. Only counts use it. It may be nil.
-	LimitOf func(ctx context.Context, topic string) recordsize.Limit
+	// TopicLimit returns what a topic takes now, and may block for Kafka. Only counts use it. It may be nil.
+	TopicLimit func(ctx context.Context, topic string) recordsize.Limit
 }
 
-// Versions implements poisonrows.Read.
-func (r Reader) Versions(ctx context.Context, rows poisonrows.Rows) ([]poisonrows.Version, error) {
-	versions, now := make([]poisonrows.Version, len(rows)), time.Now()
-	err := r.eachVersion(ctx, rows, func(i int, row *outboxread.Row) error {
+// ReadVersions implements poisonrows.Read.
+func (r Reader) ReadVersions(ctx context.Context, rows poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+	versions, now := make([]poisonrows.TableVersion, len(rows)), time.Now()
+	err := r.forEachTableVersion(ctx, rows, func(i int, row *outboxread.Row) error {
 		v := &versions[i]
-		v.Sum = sumOf(row.Cells)
+		v.Sum = checksumOf(row.Cells)
 		if rows[i].State != poisonrows.Corrected || v.Sum != rows[i].Sum {
 			return nil
 		}
 
 		var err error
-		v.Record, err = r.recordOf(&rows[i].Insert, row, now)
+		v.Record, err = r.correctedRecord(&rows[i].Insert, row, now)
 		return err
 	})
 	return versions, err
 }
 
-// recordOf returns poisonrows.Version.Record. A record without an id keeps the position that has its row's key, since
+// correctedRecord returns poisonrows.Version.Record. A record without an id keeps the position that has its row's key, since
 // nothing else would let fix mark that row, or the sweeper delete it.
-func (r Reader) recordOf(insert *poisonrows.Insert, row *outboxread.Row, now time.Time) (*router.Record, error) {
+func (r Reader) correctedRecord(insert *poisonrows.Insert, row *outboxread.Row, now time.Time) (*router.Record, error) {
 	var rec router.Record
-	placed := *row
-	placed.Position, placed.Number = []byte(insert.GTID), insert.Number
-	outcome, err := r.Rules.Route(&placed, insert.CommitMicros, &rec)
+	atInsert := *row
+	atInsert.Position, atInsert.Number = []byte(insert.GTID), insert.Number
+	outcome, err := r.Rules.Route(&atInsert, insert.CommitMicros, &rec)
 
 	if outcome == router.Routed && !verify.HasRowID(&rec, r.IDHeaders) {
 		outcome, err = r.Rules.Route(row, insert.CommitMicros, &rec)
@@ -79,25 +79,25 @@ func (r Reader) recordOf(insert *poisonrows.Insert, row *outboxread.Row, now tim
 	return marked, nil
 }
 
-// eachVersion visits what the tables have under the keys of some rows.
-func (r Reader) eachVersion(ctx context.Context, rows poisonrows.Rows, visit func(int, *outboxread.Row) error) error {
+// forEachTableVersion visits what the tables have under the keys of some rows.
+func (r Reader) forEachTableVersion(ctx context.Context, rows poisonrows.Rows, visit func(int, *outboxread.Row) error) error {
 	indexes := map[poisonrows.Name][]int{}
 	for i := range rows {
 		indexes[rows[i].Name] = append(indexes[rows[i].Name], i)
 	}
-	how := outboxread.Scan{Session: new(outboxread.Session)}
-	defer how.Session.Close()
+	scan := outboxread.Scan{Session: new(outboxread.Session)}
+	defer scan.Session.Close()
 
 	seen := map[poisonrows.Name]bool{}
 	for _, named := range rows.ByTable() {
-		table, err := r.table(named.Table)
+		table, err := r.findTable(named.Table)
 		if err != nil {
 			return err
 		}
 
 		s := outboxread.Selection{Named: outboxread.NewNamed(named)}
-		_, err = r.Server.ReadTable(ctx, table, s, how, func(row *outboxread.Row) error {
-			name := nameIn(named, row)
+		_, err = r.Server.ReadTable(ctx, table, s, scan, func(row *outboxread.Row) error {
+			name := nameByKey(named, row)
 			if seen[name] {
 				return fmt.Errorf("several rows have the id %s", name.ID)
 			}
@@ -117,9 +117,9 @@ func (r Reader) eachVersion(ctx context.Context, rows poisonrows.Rows, visit fun
 	return nil
 }
 
-// table returns a table by the name that its INSERTs have. One that is not listed may be dropped or denied, and reading
+// findTable returns a table by the name that its INSERTs have. One that is not listed may be dropped or denied, and reading
 // it shows which.
-func (r Reader) table(text string) (*outboxread.Table, error) {
+func (r Reader) findTable(text string) (*outboxread.Table, error) {
 	name, err := router.ParseTableName(text)
 	tables := r.Rules.Tables
 
@@ -135,8 +135,8 @@ func (r Reader) table(text string) (*outboxread.Table, error) {
 	return &tables[i], nil
 }
 
-// nameIn names a table's row by the key that its INSERT had.
-func nameIn(named loss.Rows, row *outboxread.Row) poisonrows.Name {
+// nameByKey names a table's row by the key that its INSERT had.
+func nameByKey(named loss.Rows, row *outboxread.Row) poisonrows.Name {
 	if named.Key == nil {
 		return poisonrows.Name{Table: named.Table, ID: loss.ID(string(row.ID))}
 	}
@@ -148,8 +148,8 @@ func nameIn(named loss.Rows, row *outboxread.Row) poisonrows.Name {
 	return poisonrows.Name{Table: named.Table, Key: loss.ID(named.Key...), ID: loss.ID(values...)}
 }
 
-// sumOf is the same in every process, and never 0.
-func sumOf(cells []event.Cell) uint64 {
+// checksumOf is the same in every process, and never 0.
+func checksumOf(cells []event.Cell) uint64 {
 	h := fnv.New64a()
 	for _, c := range cells {
 		h.Write(binary.AppendUvarint([]byte{byte(c.State)}, uint64(len(c.Raw))))

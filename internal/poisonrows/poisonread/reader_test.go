@@ -82,7 +82,7 @@ func TestCount(t *testing.T) {
 	} {
 		from := &checkpoint.Checkpoint{Skips: []checkpoint.Skip{{Position: c.skipped}}}
 		halts := func(int) bool { return !c.otherPolicy }
-		count, err := readerOf(t, &server{c.logged, c.table}).Count(t.Context(), from, halts)
+		count, err := readerOf(t, &server{c.logged, c.table}).CountPoisonRows(t.Context(), from, halts)
 
 		var got string
 		if err != nil {
@@ -101,13 +101,13 @@ func TestCount(t *testing.T) {
 func TestAVersionTakesThePlaceOfItsInsert(t *testing.T) {
 	s := &server{logged: "1=k 2= 3=", table: "2=k 3=k"}
 	r := readerOf(t, s)
-	count, err := r.Count(t.Context(), new(checkpoint.Checkpoint), func(int) bool { return true })
+	count, err := r.CountPoisonRows(t.Context(), new(checkpoint.Checkpoint), func(int) bool { return true })
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	s.table = "2=k 3=other"
-	versions, err := r.Versions(t.Context(), count.Rows)
+	versions, err := r.ReadVersions(t.Context(), count.Rows)
 	if err != nil || versions[1].Record != nil || versions[1].Sum == count.Rows[1].Sum {
 		t.Fatalf("the changed row: %+v, %v", versions, err)
 	}
@@ -120,7 +120,7 @@ func TestAVersionTakesThePlaceOfItsInsert(t *testing.T) {
 	}
 
 	r.IDHeaders = nil
-	if versions, err = r.Versions(t.Context(), count.Rows); err != nil {
+	if versions, err = r.ReadVersions(t.Context(), count.Rows); err != nil {
 		t.Fatal(err)
 	}
 	rec = versions[0].Record
@@ -140,8 +140,8 @@ func TestOnlyARowThatKafkaWouldRefuseCountsAsTooLarge(t *testing.T) {
 		{}:                                "3 corrected,",
 	} {
 		r := readerOf(t, s)
-		r.LimitOf = func(context.Context, string) recordsize.Limit { return limit }
-		count, err := r.Count(t.Context(), new(checkpoint.Checkpoint), func(int) bool { return true })
+		r.TopicLimit = func(context.Context, string) recordsize.Limit { return limit }
+		count, err := r.CountPoisonRows(t.Context(), new(checkpoint.Checkpoint), func(int) bool { return true })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -82,7 +82,7 @@ func (r *rejects) takeDeadLetter(rec *router.Record, at location) *deadletter.En
 	}
 
 	byID := r.window == nil && r.leftovers == nil && d.ID != "" && len(r.naming) < maxBadRows
-	sound := d.Parked() && d.State == deadletter.Redriven
+	sound := d.IsParked() && d.State == deadletter.Redriven
 	if name := nameOf(d.Table, d.ID); byID && !sound && rec.TimestampMillis >= r.letters[name].millis {
 		r.letters[name] = letter{d.State, d.Reason, at, rec.TimestampMillis}
 		r.naming[at] = true
@@ -100,9 +100,9 @@ func (r *rejects) excuses(s deadletter.State) bool {
 	case s == deadletter.Repaired: // the audit compares the INSERT, which Kafka need not have
 		return r.window != nil
 	case r.named && r.request.Strict: // the operator wants these rows after all
-		return s.Waits()
+		return s.IsPending()
 	}
-	return s.ExcusesRow()
+	return s.ExplainsMissingRow()
 }
 
 // excusedByID returns the dead letter of a row that was corrected and not published yet. The joins miss that one if the
@@ -116,7 +116,7 @@ func (r *rejects) excusedByID(e *entry, status Status) (letter, bool) {
 	l, found := r.letters[r.tables.nameOf(e)]
 	written := cmp.Or(e.committed, e.written)
 	older := written > 0 && written <= l.millis+timeRounding
-	return l, found && older && l.state.ExcusesRow()
+	return l, found && older && l.state.ExplainsMissingRow()
 }
 
 // namesOtherRow reports whether a dead letter that a join offers to a row is known to be another's. Without an id in

@@ -102,7 +102,7 @@ func (w *world) Status() (*relay.Status, error) {
 	}
 	progress, err := w.progress(context.Background(), "")
 	for _, l := range w.letters {
-		if err == nil && progress.Classify(l).State.Waits() {
+		if err == nil && progress.Classify(l).State.IsPending() {
 			found = append(found, problem.Problem{Code: problem.DeadLetters, Topic: "dead"})
 			break
 		}
@@ -141,7 +141,7 @@ func (w *world) Retry(string) error {
 func (w *world) Permit(_ string, p *poisonrows.Permit) error {
 	err := w.change()
 	if err == nil {
-		w.permit = poisonrows.NewPass(p, w.standIns().Versions)
+		w.permit = poisonrows.NewPermitCursor(p, w.standIns().ReadVersions)
 		w.runRelay()
 	}
 	return err
@@ -161,7 +161,7 @@ func (w *world) Dismiss(_ context.Context, id string) error {
 
 func (w *world) standIns() poisonread.Reader {
 	limitOf := func(context.Context, string) recordsize.Limit { return recordsize.Limit{Bytes: w.limit} }
-	return poisonread.Reader{Rules: w.reader, Server: w, IDHeaders: []string{"id", "ce_id"}, LimitOf: limitOf}
+	return poisonread.Reader{Rules: w.reader, Server: w, IDHeaders: []string{"id", "ce_id"}, TopicLimit: limitOf}
 }
 
 // These implement poisonread.Server.
@@ -204,7 +204,7 @@ func (lifeSource) AllowSize(string, int) string { return "kafka-configs.sh" }
 
 func (s lifeSource) CountBadRows(ctx context.Context) (*poisonrows.Count, error) {
 	w := s.w
-	count, err := w.standIns().Count(ctx, w.checkpoint(), func(int) bool { return true })
+	count, err := w.standIns().CountPoisonRows(ctx, w.checkpoint(), func(int) bool { return true })
 	if err == nil {
 		count.Through = firstTransactions(len(w.rows))
 	}
@@ -212,7 +212,7 @@ func (s lifeSource) CountBadRows(ctx context.Context) (*poisonrows.Count, error)
 }
 
 func (s lifeSource) CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error) {
-	return s.w.standIns().CountStalled(ctx, s.w.checkpoint(), topic)
+	return s.w.standIns().CountStalledRows(ctx, s.w.checkpoint(), topic)
 }
 
 func (s lifeSource) Checkpoint(context.Context) (*checkpoint.Checkpoint, error) {
@@ -260,7 +260,7 @@ func (lifeLetters) MarkRedriven(context.Context) int64 { return 0 }
 func (lifeLetters) Close()                             {}
 
 func (l lifeLetters) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.Result, error) {
-	pass := l.NewPass(l.w, plan)
+	pass := l.NewRedriveRun(l.w, plan)
 	err := pass.Run(ctx, kafka.Reading{All: true})
 	return pass.Result, err
 }

@@ -254,7 +254,7 @@ func (l *life) fixAll() {
 
 	var first *lifeRow
 	for _, row := range slices.Backward(l.rows) {
-		if e := l.letterOf(row); e != nil && e.State.Waits() {
+		if e := l.letterOf(row); e != nil && e.State.IsPending() {
 			first = row
 		}
 	}
@@ -289,7 +289,7 @@ func (l *life) giveUp() {
 			problem.PoisonRow:    l.halt != nil && l.halt.ID == row.id && !l.publishable(row),
 			problem.TopicStalled: row.stalled && !l.publishable(row),
 			problem.RowsSkipped:  l.listedAsSkipped(row) && (row.deleted || !l.fits(row.now) || l.isUnidentifiable(row)),
-			problem.DeadLetters:  e != nil && e.State.Waits() && !l.publishable(row),
+			problem.DeadLetters:  e != nil && e.State.IsPending() && !l.publishable(row),
 			problem.PossibleLoss: row.first > 0 && row.deleted && row.inserted != sound,
 		}
 		if named[p.Code] && !l.inKafka(row) {
@@ -365,13 +365,13 @@ func (l *life) replayOne() {
 func (l *life) discard() {
 	row := draw(l, l.rows...)
 	e := l.letterOf(row)
-	if e == nil || !e.State.Waits() || l.inKafka(row) {
+	if e == nil || !e.State.IsPending() || l.inKafka(row) {
 		return
 	}
 	l.note("discard row %s", row.id)
 	row.givenUp, row.unordered = true, true
 	s := deadletter.Selection{Locations: []deadletter.Location{e.Location}}
-	_, err := l.openLetters().End(l.t.Context(), s, deadletter.GivenUp, false)
+	_, err := l.openLetters().Resolve(l.t.Context(), s, deadletter.Discarded, false)
 	l.require(err)
 }
 
@@ -419,11 +419,11 @@ func (l *life) checkReaders() {
 	verified := l.statuses("")
 	for n, row := range l.rows {
 		e, has, ahead := l.letterOf(row), l.inKafka(row), l.inFlight(n)
-		waits, lost := e != nil && e.State.Waits(), row.first > 0 && len(l.stored.Losses) > 0
+		waits, lost := e != nil && e.State.IsPending(), row.first > 0 && len(l.stored.Losses) > 0
 		listed := waits || lost || ahead || l.listedAsSkipped(row)
 		l.expect(has || listed || row.givenUp, "Kafka lacks row %s, which is neither listed nor given up", row.id)
 
-		excused := e != nil && e.State.ExcusesRow()
+		excused := e != nil && e.State.ExplainsMissingRow()
 		traced := l.statuses(row.id)
 		results := map[string]verify.Status{"verify": verified[row.id], "trace": traced[row.id]}
 		if row.inSnapshot && row.reusesID { // trace takes the older record for an earlier publisher's; see isOfFormerRelay
@@ -457,7 +457,7 @@ func (l *life) checkRollback(e *deadletter.Entry) {
 
 	at := e.Location.Offset
 	inBulk := e.Unpublishable != nil && at < old.Before
-	l.expect(e.State.Discarded() == (inBulk || slices.Contains(old.Discarded, at)), "a rollback changes %s", e)
+	l.expect(e.State.IsStoredAsDiscard() == (inBulk || slices.Contains(old.Discarded, at)), "a rollback changes %s", e)
 }
 
 func (l *life) checkOrder() {

@@ -88,7 +88,7 @@ type world struct {
 	passed int // rows
 	halt   *relay.HaltStatus
 	stored checkpoint.Checkpoint
-	permit *poisonrows.Pass // may be nil
+	permit *poisonrows.PermitCursor // may be nil
 	// crashesAfter is how many rows of permits the relay takes before it is killed; negative for no limit.
 	crashesAfter int
 
@@ -306,7 +306,7 @@ func (w *world) passes(row *lifeRow, reason router.Reason) bool {
 		return false
 	}
 	inserted := row.read(true)
-	state, rec, _ := w.permit.Take(context.Background(), poisonrows.Insert{
+	state, rec, _ := w.permit.ConsumeRow(context.Background(), poisonrows.Insert{
 		Name: poisonrows.NameOf(&inserted.Row), GTID: string(inserted.Position), CommitMicros: inserted.Micros,
 		Reason: reason,
 	})

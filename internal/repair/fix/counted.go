@@ -65,7 +65,7 @@ func (c *corrections) passCounted(ctx context.Context, halt *relay.HaltStatus) (
 	if at < 0 {
 		return false, ctx.Err()
 	}
-	first := c.count.FirstWaiting(at)
+	first := c.count.FirstWaitingIndex(at)
 	c.sayCount(c.count, first, "cannot be published as inserted")
 	if len(c.count.Rows[first:at+1].Lost()) > 0 && !c.All {
 		return false, nil
@@ -74,7 +74,7 @@ func (c *corrections) passCounted(ctx context.Context, halt *relay.HaltStatus) (
 	if err := c.consultKafka(ctx, first); err != nil {
 		return false, err
 	}
-	permit, ahead := c.count.Permit(first, c.All)
+	permit, ahead := c.count.BuildPermit(first, c.All)
 	if !c.agreed {
 		plan := planOf(ahead, c.count.Rows[first+len(ahead):]) + c.repeatsInStall()
 		if problem.TopicCanHelp(halt.PoisonReason) {
@@ -106,7 +106,7 @@ func (c *corrections) stillTooLarge(halt *relay.HaltStatus) *poisonrows.Row {
 		return nil
 	}
 
-	if lost := c.count.Rows[c.count.FirstWaiting(at) : at+1].Lost(); len(lost) > 0 {
+	if lost := c.count.Rows[c.count.FirstWaitingIndex(at) : at+1].Lost(); len(lost) > 0 {
 		return &lost[0]
 	}
 	return nil
@@ -125,8 +125,8 @@ func (c *corrections) consultKafka(ctx context.Context, at int) error {
 		switch f, compared := found[rows[i].Insert]; {
 		case f.NoTopic:
 			return lacksTopic(&rows[i], &f, c.halt().Steps)
-		case compared && byCommand(&f) && !c.count.Resumes:
-			rows[i].State = poisonrows.Sent
+		case compared && byCommand(&f) && !c.count.ResumesPermit:
+			rows[i].State = poisonrows.AlreadyPublished
 		}
 	}
 	return ctx.Err()
@@ -146,9 +146,9 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows p
 
 	c.result.GaveUp = c.result.GaveUp || len(rows.Lost()) > 0
 	c.haltedSince(time.UnixMicro(rows[0].CommitMicros))
-	c.resumes = c.resumes || c.count.Resumes
+	c.resumes = c.resumes || c.count.ResumesPermit
 
-	found, err := c.compareCounted(ctx, rows.In(poisonrows.Corrected, poisonrows.Sent), !c.rereadsAll(ctx))
+	found, err := c.compareCounted(ctx, rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished), !c.rereadsAll(ctx))
 	if err != nil && ctx.Err() == nil {
 		c.say("Warning: could not verify the delivery of the corrected rows, or could not mark them: %v.", err)
 	}
@@ -173,7 +173,7 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows p
 	c.dropped = append(c.dropped, rows[:passed].Lost()...)
 	c.result.Published += int64(len(published))
 	c.noteDiscarded(int64(len(rows[:passed].Lost())))
-	c.delivered = slices.Concat(c.delivered, published, rows.In(poisonrows.Sent))
+	c.delivered = slices.Concat(c.delivered, published, rows.In(poisonrows.AlreadyPublished))
 	c.only = outboxread.NewNamed(c.delivered.ByTable()...)
 	if len(published) == len(rows.In(poisonrows.Corrected)) && isOpen(stopped) {
 		return nil // another topic's stall keeps the checkpoint back

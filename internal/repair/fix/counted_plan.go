@@ -22,12 +22,12 @@ func (in *incident) sayCount(count *poisonrows.Count, first int, trouble string)
 	}
 
 	total := quote.Count(len(rows), "row")
-	if count.More {
+	if count.HasMore {
 		total = "More than " + total
 	}
 	in.say("%s %s:", total, trouble)
-	in.sayRows("corrected", rows.In(poisonrows.Corrected, poisonrows.Sent))
-	in.sayRows("not corrected", rows.In(poisonrows.StillBad))
+	in.sayRows("corrected", rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished))
+	in.sayRows("not corrected", rows.In(poisonrows.StillPoison))
 	in.sayRows("deleted", rows.In(poisonrows.Gone))
 }
 
@@ -66,7 +66,7 @@ func (in *incident) sayPassed(published, dropped poisonrows.Rows) {
 	if len(dropped) > 0 {
 		in.say("Discarded %s. The relay's log lists the ids.", quote.Count(len(dropped), "row"))
 	}
-	if len(dropped.In(poisonrows.StillBad)) > 0 {
+	if len(dropped.In(poisonrows.StillPoison)) > 0 {
 		in.say("The discarded rows that you did not correct stay in their tables until you delete them.")
 	}
 }
@@ -91,7 +91,7 @@ func planOf(rows, others poisonrows.Rows) string {
 	if n := len(rows.In(poisonrows.Corrected)); n > 0 {
 		parts = append(parts, "have the relay publish "+quote.Count(n, "corrected row")+" in place of the inserted values")
 	}
-	if n := len(rows.In(poisonrows.Sent)); n > 0 {
+	if n := len(rows.In(poisonrows.AlreadyPublished)); n > 0 {
 		parts = append(parts, "skip "+quote.Count(n, "corrected row")+" already in Kafka")
 	}
 	if n := len(rows.Lost()); n > 0 {
@@ -166,7 +166,7 @@ func (c *corrections) limitForAll(halt *relay.HaltStatus) (_ problem.Step, large
 		return problem.Step{}, false // only its correction is too large
 	}
 
-	size := c.count.Largest[halt.Topic]
+	size := c.count.LargestRecord[halt.Topic]
 	text := fmt.Sprintf("to publish all large rows as they were inserted, make room for the largest (%d bytes)", size)
 	if limit := int(c.Config.Kafka.MaxRequestSize); limit > 0 && size > limit {
 		text += ": raise kafka.max_request_size, restart the relay, and raise the topic's limit"

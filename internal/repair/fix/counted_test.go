@@ -43,7 +43,7 @@ func deployed(letters string) *world {
 			h.PoisonReason = "too_large"
 		} else {
 			insert := poisonrows.Insert{Name: poisonrows.Name{Table: h.Table, ID: h.ID}, GTID: h.GTID, Reason: "null_key"}
-			state := map[rune]poisonrows.State{'c': poisonrows.Corrected, 'b': poisonrows.StillBad, 'g': poisonrows.Gone}[letter]
+			state := map[rune]poisonrows.State{'c': poisonrows.Corrected, 'b': poisonrows.StillPoison, 'g': poisonrows.Gone}[letter]
 			w.counted = append(w.counted, poisonrows.Row{Insert: insert, State: state})
 		}
 		w.halts = append(w.halts, h)
@@ -59,7 +59,7 @@ func (w *world) CountBadRows(context.Context) (*poisonrows.Count, error) {
 	}
 	through, err := gtid.ParseSet(countedServer + ":1-9")
 	return &poisonrows.Count{
-		Rows: slices.Clone(w.counted), Through: through, Resumes: w.resumes, Largest: map[string]int{"": 77},
+		Rows: slices.Clone(w.counted), Through: through, ResumesPermit: w.resumes, LargestRecord: map[string]int{"": 77},
 	}, err
 }
 

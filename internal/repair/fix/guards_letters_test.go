@@ -59,7 +59,7 @@ func TestWhenAParkedDeadLetterWithALaterTimeGoesFirst(t *testing.T) {
 
 		"its time is not the row's": {"", func(e *deadletter.Entry, _ tableRows) { e.ValueKept = false }, rowLater},
 		"it parks nothing": {
-			countedServer + ":4#0", func(e *deadletter.Entry, _ tableRows) { e.Parks = false }, rowRepaired,
+			countedServer + ":4#0", func(e *deadletter.Entry, _ tableRows) { e.ParksKey = false }, rowRepaired,
 		},
 		"its row has moved": {
 			countedServer + ":4#0", func(e *deadletter.Entry, rows tableRows) { rows.of(rowOf(e)).topic = "u" }, rowRepaired,
@@ -67,7 +67,7 @@ func TestWhenAParkedDeadLetterWithALaterTimeGoesFirst(t *testing.T) {
 	} {
 		moved := &deadletter.Entry{Unpublishable: io.EOF}
 		moved.Position = countedServer + ":5#0"
-		parked := &deadletter.Entry{Key: "k", Parks: true, ValueKept: true, Time: time.Now(), Unpublishable: io.EOF}
+		parked := &deadletter.Entry{Key: "k", ParksKey: true, ValueKept: true, Time: time.Now(), Unpublishable: io.EOF}
 		parked.ID, parked.Topic, parked.Position, parked.Location.Offset = "2", "t", c.position, 1
 
 		p := letterPlan{uses: map[deadletter.Location]rowUse{moved.Location: rowRepaired}}

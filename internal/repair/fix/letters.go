@@ -46,7 +46,7 @@ func (in *incident) fixLettersOf(ctx context.Context, topic string) error {
 	defer q.Close()
 
 	for before := -1; ; {
-		waiting, err := listLetters(ctx, q, deadletter.State.Waits)
+		waiting, err := listLetters(ctx, q, deadletter.State.IsPending)
 		switch {
 		case err != nil, waiting.count == 0:
 			return err
@@ -121,7 +121,7 @@ func (r *letterRound) execute(ctx context.Context) error {
 	if r.GiveUp {
 		endRest = r.giveUp
 	}
-	if err := endRest(ctx); err != nil || r.last.Left() == 0 {
+	if err := endRest(ctx); err != nil || r.last.Remaining() == 0 {
 		return err
 	}
 
@@ -135,7 +135,7 @@ func (r *letterRound) execute(ctx context.Context) error {
 }
 
 func (r *letterRound) publishLetters(ctx context.Context) error {
-	if err := r.pass(ctx, true); err != nil || r.last.Ended() == 0 {
+	if err := r.pass(ctx, true); err != nil || r.last.Resolved() == 0 {
 		return err
 	}
 
@@ -143,12 +143,12 @@ func (r *letterRound) publishLetters(ctx context.Context) error {
 	if n := r.last.Delivered; n > 0 {
 		parts = append(parts, "resolve "+quote.Count(n, "dead letter")+" whose rows are already in Kafka")
 	}
-	if n := r.last.Published + r.last.StoodIn; n > 0 {
+	if n := r.last.Published + r.last.Repaired; n > 0 {
 		parts = append(parts, "publish "+quote.Count(n, "dead letter")+
 			" in order (newer rows that were not parked have been published ahead of them)",
 			"if a dead letter is incomplete or Kafka rejects it, publish the row from its table instead")
 	}
-	if agreed := r.last.Ended() == r.last.Delivered && r.consented; !agreed {
+	if agreed := r.last.Resolved() == r.last.Delivered && r.consented; !agreed {
 		if err := r.agree(ctx, "%s", strings.Join(parts, "; ")); err != nil {
 			return err
 		}
@@ -192,8 +192,8 @@ func (r *letterRound) giveUp(ctx context.Context) error {
 
 	plan := fmt.Sprintf("discard %s that cannot be published: %s",
 		quote.Count(len(letters), "dead letter"), namesOf(letters))
-	if r.last.Held > 0 {
-		plan += fmt.Sprintf("; then publish the %d waiting behind, and discard only those that also fail", r.last.Held)
+	if r.last.Blocked > 0 {
+		plan += fmt.Sprintf("; then publish the %d waiting behind, and discard only those that also fail", r.last.Blocked)
 	}
 	if err := r.agree(ctx, "%s", plan); err != nil {
 		return err
@@ -208,7 +208,7 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 	r.stuck, r.why = nil, nil
 	report := func(e *deadletter.Entry, why error) {
 		switch {
-		case !e.State.Waits():
+		case !e.State.IsPending():
 			givenUp = append(givenUp, e)
 		case len(r.stuck) == maxLookedUp:
 		case len(r.stuck) == 0:
@@ -223,7 +223,7 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 
 	done := r.Operator.ShowProgress("processing the dead letters")
 	result, err := r.q.Publish(ctx, deadletter.Plan{
-		DryRun: dryRun, Remedy: r.plan.remedy, Report: report, Repaired: repaired,
+		DryRun: dryRun, RepairOptions: r.plan.remedy, OnFailure: report, OnRepaired: repaired,
 	})
 	done()
 	r.last = result
@@ -231,14 +231,14 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 		return err
 	}
 
-	r.ended += result.Ended()
-	r.notePublished(int64(result.StoodIn), "row")
+	r.ended += result.Resolved()
+	r.notePublished(int64(result.Repaired), "row")
 	r.notePublished(int64(result.Published), "dead letter")
 	if result.Published > 0 && ctx.Err() == nil {
 		r.result.Marked += r.q.MarkRedriven(ctx)
 		r.warnOfSmallerRows(ctx)
 	}
-	if errors.Is(err, deadletter.ErrFull) && len(r.stuck) > 0 {
+	if errors.Is(err, deadletter.ErrMetadataFull) && len(r.stuck) > 0 {
 		return r.staysStuck()
 	}
 	if len(givenUp) > 0 {
@@ -256,7 +256,7 @@ func (r *letterRound) pass(ctx context.Context, dryRun bool) error {
 func (r *letterRound) warnOfSmallerRows(ctx context.Context) {
 	const ownTime = 16 // bytes by which a value can differ that holds its time
 	smaller := func(e *deadletter.Entry) bool {
-		standIn := r.plan.remedy(e).StandIn
+		standIn := r.plan.remedy(e).Corrected
 		return e.Reason == "too_large" && standIn != nil && int64(len(standIn.Value)+ownTime) < e.Size
 	}
 	if !slices.ContainsFunc(r.plan.first, smaller) {
@@ -312,8 +312,8 @@ func (r *letterRound) staysStuck() error {
 	if why := r.plan.whyNoRow(e); why != "" {
 		parts = append(parts, why)
 	}
-	if r.last.Held > 0 {
-		parts = append(parts, quote.Counted(r.last.Held, "later dead letter is waiting", "later dead letters are waiting")+
+	if r.last.Blocked > 0 {
+		parts = append(parts, quote.Counted(r.last.Blocked, "later dead letter is waiting", "later dead letters are waiting")+
 			", so that the order is preserved")
 	}
 	return staysOpen(strings.Join(parts, "; "), r.stepsFor(e)...)
@@ -341,7 +341,7 @@ func (r *letterRound) stepsFor(e *deadletter.Entry) problem.Steps {
 func namesOf(letters []*deadletter.Entry) string {
 	var names []string
 	for _, e := range letters[:min(len(letters), shownRows)] {
-		names = append(names, e.Row())
+		names = append(names, e.DescribeRow())
 	}
 	if len(letters) > shownRows {
 		names = append(names, `and more (see "outbox-relay dead-letter list --all")`)

@@ -95,7 +95,7 @@ func (l *lookUp) find(ctx context.Context, j *Job, letters []*deadletter.Entry, 
 	l.rows = tableRows{}
 	for _, request := range []func([]*deadletter.Entry) verify.Request{requestFor, requestForDeleted} {
 		letters = slices.DeleteFunc(slices.Clone(letters), func(e *deadletter.Entry) bool {
-			forgotten := len(l.comparisons) > 0 && !e.State.Waits() // given up and deleted; not worth the binlog
+			forgotten := len(l.comparisons) > 0 && !e.State.IsPending() // given up and deleted; not worth the binlog
 			return e.ID == "" || l.rows[rowOf(e)] != nil || forgotten
 		})
 		if len(letters) == 0 {

@@ -34,7 +34,7 @@ func (r *tableRow) useFor(e, latest *deadletter.Entry, named, premature bool) ro
 	}
 	f, identity := &r.finding, r.identityOf(e, latest)
 	// A repair does not overwrite a newer value in a compacted topic. A parked key has none.
-	needsGuard := f.Compacts && !e.Parks
+	needsGuard := f.Compacts && !e.ParksKey
 	needsRepair := needsGuard || r.movedFrom(e) || identity == byIDAlone || r.findings > 1
 
 	switch {
@@ -96,7 +96,7 @@ func (p *letterPlan) decide(named bool) {
 func (p *letterPlan) keepBehindOlder() {
 	parking := map[[2]string]*deadletter.Entry{} // the first of each topic and key
 	for _, e := range slices.Backward(p.first) {
-		if e.Parks && !p.rows[rowOf(e)].movedFrom(e) {
+		if e.ParksKey && !p.rows[rowOf(e)].movedFrom(e) {
 			parking[[2]string{e.Topic, e.Key}] = e
 		}
 	}
@@ -138,14 +138,14 @@ func (p *letterPlan) mayGiveUp(e *deadletter.Entry) bool {
 }
 
 // remedy implements deadletter.Plan.Remedy.
-func (p *letterPlan) remedy(e *deadletter.Entry) deadletter.Remedy {
+func (p *letterPlan) remedy(e *deadletter.Entry) deadletter.RepairOptions {
 	use, planned := p.uses[e.Location]
 	unknown := p.postpones && !planned
-	r := deadletter.Remedy{
+	r := deadletter.RepairOptions{
 		Delivered: use == rowDelivered, Postponed: unknown || use == rowLater, GiveUp: p.giveUp && p.mayGiveUp(e),
 	}
 	if use == rowStandsIn {
-		r.StandIn = p.rows[rowOf(e)].standIn
+		r.Corrected = p.rows[rowOf(e)].standIn
 	}
 	return r
 }

@@ -74,7 +74,7 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		"compacted":               {finding: compacted, want: rowRepaired},
 		"compacted and parked":    {finding: compacted, parks: true, want: rowStandsIn, mayGiveUp: true},
 	} {
-		e := &deadletter.Entry{Unpublishable: io.EOF, Parks: c.parks}
+		e := &deadletter.Entry{Unpublishable: io.EOF, ParksKey: c.parks}
 		row := &tableRow{finding: c.finding, findings: 1}
 		if !c.unread {
 			row.standIn = new(router.Record)
@@ -86,7 +86,7 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		if r := p.remedy(e); got != c.want || r.GiveUp != c.mayGiveUp {
 			t.Errorf("%s: got %d and %+v", name, got, r)
 		}
-		if r := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: 1}}); r != (deadletter.Remedy{}) {
+		if r := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: 1}}); r != (deadletter.RepairOptions{}) {
 			t.Errorf("%s: one that has arrived since gets %+v", name, r)
 		}
 	}
@@ -104,7 +104,7 @@ func TestARowThatIsCorrectedToAParkedKeyFollowsItsOlderDeadLetters(t *testing.T)
 		"another key":     {"other", -time.Second, rowRepaired},
 	} {
 		keyless := &deadletter.Entry{Time: time.Now(), Unpublishable: io.EOF}
-		parked := &deadletter.Entry{Key: c.key, Parks: true, ValueKept: true, Time: keyless.Time.Add(c.after)}
+		parked := &deadletter.Entry{Key: c.key, ParksKey: true, ValueKept: true, Time: keyless.Time.Add(c.after)}
 		parked.ID, parked.Topic, parked.Location.Offset = "2", "t", 1
 
 		var p letterPlan
@@ -164,7 +164,7 @@ func TestADeadLetterThatHasNotHadItsTurnIsNotGivenUp(t *testing.T) {
 
 	for offset, postponed := range map[int64]bool{0: true, 1: false, 2: true} {
 		got := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: offset}})
-		if got != (deadletter.Remedy{Postponed: postponed}) {
+		if got != (deadletter.RepairOptions{Postponed: postponed}) {
 			t.Errorf("offset %d: got %+v", offset, got)
 		}
 	}

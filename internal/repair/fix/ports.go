@@ -90,7 +90,7 @@ type DeadLetters interface {
 	Publish(ctx context.Context, plan deadletter.Plan) (deadletter.Result, error)
 	// MarkRedriven applies after_publish to the rows of the published dead letters. It warns of errors itself.
 	MarkRedriven(ctx context.Context) (rows int64)
-	End(ctx context.Context, s deadletter.Selection, as deadletter.State, dryRun bool) ([]string, error)
+	Resolve(ctx context.Context, s deadletter.Selection, as deadletter.State, dryRun bool) ([]string, error)
 	Close()
 }
 

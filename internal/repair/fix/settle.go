@@ -103,7 +103,7 @@ func (j *Job) endLetters(ctx context.Context, since time.Time) []loss.Rows {
 			ended = append(ended, e)
 		}
 		if len(s.Locations) > 0 {
-			_, _ = q.End(ctx, s, deadletter.Repaired, false)
+			_, _ = q.Resolve(ctx, s, deadletter.Repaired, false)
 		}
 		q.Close()
 	}
@@ -113,7 +113,7 @@ func (j *Job) endLetters(ctx context.Context, since time.Time) []loss.Rows {
 // deliveredLetters first reads only the new records. It reads the older ones for the rows that it has found, because
 // they show whether an id was used again.
 func (j *Job) deliveredLetters(ctx context.Context, q DeadLetters, since time.Time) []*deadletter.Entry {
-	list, err := listLetters(ctx, q, deadletter.State.ExcusesRow)
+	list, err := listLetters(ctx, q, deadletter.State.ExplainsMissingRow)
 	if err != nil {
 		return nil
 	}

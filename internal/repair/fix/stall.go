@@ -148,7 +148,7 @@ func (in *incident) countStalled(ctx context.Context) (*poisonrows.Count, error)
 
 // takeLateCorrections spares the rows that were corrected while the plan waited for consent.
 func (in *incident) takeLateCorrections(ctx context.Context, rows poisonrows.Rows) error {
-	if len(rows.In(poisonrows.StillBad)) == 0 {
+	if len(rows.In(poisonrows.StillPoison)) == 0 {
 		return nil
 	}
 	now, err := in.Source.CountStalled(ctx, in.problem.Topic)
@@ -178,7 +178,7 @@ func planOfStall(count *poisonrows.Count) string {
 	if n := len(count.Rows.Lost()); n > 0 {
 		parts = append(parts, "permanently discard "+quote.Count(n, "row"))
 	}
-	if count.More {
+	if count.HasMore {
 		parts = append(parts, "list the remaining waiting rows, which fix has not counted, as skipped")
 	}
 	return strings.Join(parts, "; ")

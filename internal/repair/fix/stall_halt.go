@@ -82,7 +82,7 @@ func (in *incident) deferredCorrections(ctx context.Context) poisonrows.Rows {
 		return nil
 	}
 	count, err := in.Source.CountBadRows(ctx)
-	if err != nil || !count.Resumes { // after an error, they are listed as pending later
+	if err != nil || !count.ResumesPermit { // after an error, they are listed as pending later
 		return nil
 	}
 	return count.Rows.In(poisonrows.Corrected)

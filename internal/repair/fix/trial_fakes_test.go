@@ -197,7 +197,7 @@ func (q trialLetters) List(_ context.Context, visit func(*deadletter.Entry) erro
 	return errors.Join(err, q.enter("List"))
 }
 
-func (q trialLetters) End(_ context.Context, s deadletter.Selection, as deadletter.State, _ bool) ([]string, error) {
+func (q trialLetters) Resolve(_ context.Context, s deadletter.Selection, as deadletter.State, _ bool) ([]string, error) {
 	for _, e := range q.letters {
 		if slices.Contains(s.Locations, e.Location) {
 			q.end(e, as, false)
@@ -219,18 +219,18 @@ func (q trialLetters) Publish(_ context.Context, p deadletter.Plan) (r deadlette
 	}
 
 	for _, e := range q.letters {
-		switch remedy := p.Remedy(e); {
-		case !e.State.Waits():
+		switch remedy := p.RepairOptions(e); {
+		case !e.State.IsPending():
 		case remedy.Delivered:
 			r.Delivered++
 			q.end(e, deadletter.Repaired, p.DryRun)
 		case remedy.GiveUp:
-			r.GivenUp++
-			q.end(e, deadletter.GivenUp, p.DryRun)
-			p.Report(e, e.Unpublishable)
+			r.Discarded++
+			q.end(e, deadletter.Discarded, p.DryRun)
+			p.OnFailure(e, e.Unpublishable)
 		default:
 			r.Unpublishable++
-			p.Report(e, e.Unpublishable)
+			p.OnFailure(e, e.Unpublishable)
 		}
 	}
 	return r, nil

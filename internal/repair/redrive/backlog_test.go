@@ -23,8 +23,8 @@ func TestBacklogCountsOnlyWaitingDeadLetters(t *testing.T) {
 	f := newFixture(t, "upop")
 	b := &backlog.Backlog{
 		Kafka: f.o.Kafka, Relay: f.o.Relay, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
-		Topics: func(context.Context) ([]string, error) { return []string{f.o.Topic, f.o.Topic + "-absent"}, nil },
-		Parks:  func(string) bool { return true },
+		Topics:    func(context.Context) ([]string, error) { return []string{f.o.Topic, f.o.Topic + "-absent"}, nil },
+		ParksKeys: func(string) bool { return true },
 	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(b)

@@ -16,7 +16,7 @@ func TestAMissingTopicNeitherBlocksNorRepeatsOtherDeadLetters(t *testing.T) {
 		f.append("p")
 	}
 	var why string
-	plan := deadletter.Plan{Report: func(_ *deadletter.Entry, err error) { why = err.Error() }}
+	plan := deadletter.Plan{OnFailure: func(_ *deadletter.Entry, err error) { why = err.Error() }}
 	got, err := f.open().Publish(t.Context(), deadletter.Plan{DryRun: true})
 	if got.Published != 2 || got.Refused != 2 || err != nil {
 		t.Fatalf("the dry run: %+v, %v", got, err)

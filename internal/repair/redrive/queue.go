@@ -29,7 +29,7 @@ type Queue struct {
 
 	SinkWarnings []string // of the last Publish
 
-	o          Options
+	options    Options
 	topic      *kafka.Letters
 	disconnect func()
 }
@@ -38,7 +38,7 @@ type Queue struct {
 func Open(ctx context.Context, o Options) (*Queue, error) {
 	connected, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(2*stopTimeout, cancel) })
-	q := &Queue{o: o, disconnect: func() { stop(); cancel() }}
+	q := &Queue{options: o, disconnect: func() { stop(); cancel() }}
 
 	var err error
 	if q.topic, err = kafka.OpenLetters(connected, o.Kafka, o.Topic, deadletter.Group(o.Relay)); err != nil {
@@ -68,9 +68,9 @@ func ReadProgress(ctx context.Context, o Options) (*deadletter.Progress, error) 
 	}
 	defer topic.Close()
 
-	places, err := topic.Places(ctx)
+	offsets, err := topic.Places(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return deadletter.NewProgress(o.Options, places)
+	return deadletter.NewProgress(o.Options, offsets)
 }

@@ -98,7 +98,7 @@ func (f *fixture) states() string {
 	states := []byte(strings.Repeat(string(otherRelay), len(f.kinds)))
 	f.must(f.open().List(f.t.Context(), func(e *deadletter.Entry) error {
 		at := e.Location.Offset
-		signs := [...]byte{deadletter.Waiting: f.kinds[at], deadletter.Redriven: '+', deadletter.GivenUp: '-'}
+		signs := [...]byte{deadletter.Pending: f.kinds[at], deadletter.Redriven: '+', deadletter.Discarded: '-'}
 		states[at] = signs[e.State]
 		return nil
 	}))
@@ -110,7 +110,7 @@ func (f *fixture) discard(offsets ...int) error {
 	for _, offset := range offsets {
 		s.Locations = append(s.Locations, deadletter.Location{Offset: int64(offset)})
 	}
-	_, err := f.open().End(f.t.Context(), s, deadletter.GivenUp, false)
+	_, err := f.open().Resolve(f.t.Context(), s, deadletter.Discarded, false)
 	return err
 }
 

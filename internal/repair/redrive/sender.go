@@ -20,45 +20,45 @@ const ackTimeout = 2 * time.Minute
 
 var errNoAck = fmt.Errorf("the brokers did not acknowledge the dead letters within %v", ackTimeout)
 
-// sender implements deadletter.Sender. It connects on demand.
-type sender struct {
-	o        *Options
-	dryRun   bool
-	existing []string // the sorted topics; nil if missing ones are created
-	warnings []string
+// kafkaSender implements deadletter.Sender. It connects on demand.
+type kafkaSender struct {
+	options        *Options
+	dryRun         bool
+	existingTopics []string // the sorted topics; nil if missing ones are created
+	warnings       []string
 
-	sink *kafkasink.Sink // may be nil
-	stop func()          // returns once it has stopped
+	sink     *kafkasink.Sink // may be nil
+	stopSink func()          // returns once it has stopped
 
-	mu      sync.Mutex // guards the rest against the sink's callbacks
-	first   uint64     // the sequence number of records[0]
-	records []*router.Record
-	acked   []*router.Record
-	refusal error
-	abort   context.CancelCauseFunc // ends the present Send
+	mu            sync.Mutex // guards the rest against the sink's callbacks
+	firstSequence uint64     // the sequence number of records[0]
+	records       []*router.Record
+	acked         []*router.Record
+	refusal       error
+	abort         context.CancelCauseFunc // ends the present Send
 }
 
-func newSender(ctx context.Context, o *Options, dryRun bool) (s *sender, err error) {
-	s = &sender{o: o, dryRun: dryRun}
+func newKafkaSender(ctx context.Context, o *Options, dryRun bool) (s *kafkaSender, err error) {
+	s = &kafkaSender{options: o, dryRun: dryRun}
 	if create := o.Kafka.CreateTopics; !create.Enabled && !create.ByBroker {
-		s.existing, err = kafka.ListTopics(ctx, o.Kafka)
+		s.existingTopics, err = kafka.ListTopics(ctx, o.Kafka)
 	}
 	return s, err
 }
 
 // Prepare refuses a record for whose topic the sink would wait, and frames a value that its schema has rejected before.
-func (s *sender) Prepare(ctx context.Context, rec *router.Record) error {
-	_, exists := slices.BinarySearch(s.existing, rec.Topic)
+func (s *kafkaSender) Prepare(ctx context.Context, rec *router.Record) error {
+	_, exists := slices.BinarySearch(s.existingTopics, rec.Topic)
 	switch {
-	case !exists && s.existing != nil:
+	case !exists && s.existingTopics != nil:
 		return &deadletter.RefusedError{Err: fmt.Errorf("topic %s does not exist, or ACLs hide it", rec.Topic)}
 	case rec.Subject == "", s.dryRun: // framing may register a schema
 		return nil
-	case s.o.Encoder == nil:
+	case s.options.Encoder == nil:
 		return &deadletter.RefusedError{Err: errors.New("its value needs a schema, and no rule has one")}
 	}
 
-	err := s.o.Encoder.Encode(ctx, rec)
+	err := s.options.Encoder.Encode(ctx, rec)
 	if errors.As(err, new(*router.Poison)) {
 		return &deadletter.RefusedError{Err: err}
 	}
@@ -66,7 +66,7 @@ func (s *sender) Prepare(ctx context.Context, rec *router.Record) error {
 }
 
 // Send implements deadletter.Sender. After ctx has ended it waits a few seconds for what it has sent.
-func (s *sender) Send(ctx context.Context, records ...*router.Record) (acked []*router.Record, _ error) {
+func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acked []*router.Record, _ error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -75,7 +75,7 @@ func (s *sender) Send(ctx context.Context, records ...*router.Record) (acked []*
 	defer time.AfterFunc(ackTimeout, func() { abort(errNoAck) }).Stop()
 
 	s.mu.Lock()
-	s.first += uint64(len(s.records))
+	s.firstSequence += uint64(len(s.records))
 	s.records, s.acked, s.refusal, s.abort = records, nil, nil, abort
 	s.mu.Unlock()
 
@@ -84,7 +84,7 @@ func (s *sender) Send(ctx context.Context, records ...*router.Record) (acked []*
 	}
 	if err := s.publish(ctx); err != nil || ctx.Err() != nil {
 		abort(err)
-		err = s.windUp(ctx)
+		err = s.drainAfterAbort(ctx)
 		return s.acked, err
 	}
 
@@ -94,11 +94,11 @@ func (s *sender) Send(ctx context.Context, records ...*router.Record) (acked []*
 }
 
 // publish stops at a record that the sink itself refuses.
-func (s *sender) publish(ctx context.Context) error {
+func (s *kafkaSender) publish(ctx context.Context) error {
 	for i, rec := range s.records {
-		err := s.sink.Publish(ctx, rec, s.first+uint64(i))
-		if bad, refused := errors.AsType[*relay.Poison](err); refused {
-			s.judge(bad, rec)
+		err := s.sink.Publish(ctx, rec, s.firstSequence+uint64(i))
+		if poison, refused := errors.AsType[*relay.Poison](err); refused {
+			s.handleRefusal(poison, rec)
 			break
 		}
 		if err != nil {
@@ -108,8 +108,8 @@ func (s *sender) publish(ctx context.Context) error {
 	return s.sink.Drain(ctx)
 }
 
-// windUp ends the sink after a Send was aborted, and returns the cause.
-func (s *sender) windUp(aborted context.Context) error {
+// drainAfterAbort ends the sink after a Send was aborted, and returns the cause.
+func (s *kafkaSender) drainAfterAbort(aborted context.Context) error {
 	defer s.disconnect()
 	err := context.Cause(aborted)
 	wait := ackTimeout // the pass goes on after a refusal, so nothing may stay in flight
@@ -128,12 +128,12 @@ func (s *sender) windUp(aborted context.Context) error {
 	return err
 }
 
-func (s *sender) connect(ctx context.Context) error {
+func (s *kafkaSender) connect(ctx context.Context) error {
 	if s.sink != nil {
 		return nil
 	}
-	sink, err := kafkasink.New(s.o.Kafka, relay.SinkHooks{
-		Acked: s.noteAcked, Judge: s.judge, Poisoned: func(bad *relay.Poison) { s.fail(refusalOf(bad)) },
+	sink, err := kafkasink.New(s.options.Kafka, relay.SinkHooks{
+		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(poison *relay.Poison) { s.abortSend(refusalOf(poison)) },
 	})
 	if err != nil {
 		return err
@@ -141,51 +141,51 @@ func (s *sender) connect(ctx context.Context) error {
 
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	var done sync.WaitGroup
-	done.Go(func() { s.fail(sink.Run(running)) })
+	done.Go(func() { s.abortSend(sink.Run(running)) })
 	s.sink = sink
-	s.stop = func() {
+	s.stopSink = func() {
 		cancel()
 		done.Wait()
 	}
 	return nil
 }
 
-func (s *sender) disconnect() {
+func (s *kafkaSender) disconnect() {
 	if s.sink != nil {
 		s.warnings = s.sink.Stats().Warnings
-		s.stop()
+		s.stopSink()
 		s.sink = nil
 	}
 }
 
-func (s *sender) noteAcked(numbers []uint64) {
+func (s *kafkaSender) recordAcks(numbers []uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if dropped := s.refusal != nil && len(s.records) == 1; dropped {
 		return
 	}
 	for _, n := range numbers {
-		s.acked = append(s.acked, s.records[n-s.first])
+		s.acked = append(s.acked, s.records[n-s.firstSequence])
 	}
 }
 
-// judge drops a refused record that is sent alone, so that the sink can go on. Any other halts its partition.
-func (s *sender) judge(bad *relay.Poison, _ *router.Record) (_ *router.Record, drop bool) {
+// handleRefusal drops a refused record that is sent alone, so that the sink can go on. Any other halts its partition.
+func (s *kafkaSender) handleRefusal(poison *relay.Poison, _ *router.Record) (_ *router.Record, drop bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.refusal = refusalOf(bad)
+	s.refusal = refusalOf(poison)
 	return nil, len(s.records) == 1
 }
 
-func (s *sender) fail(cause error) {
+func (s *kafkaSender) abortSend(cause error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.abort(cause)
 }
 
-func refusalOf(bad *relay.Poison) error {
-	if cause, ok := errors.AsType[*kafka.PoisonError](bad); ok {
+func refusalOf(poison *relay.Poison) error {
+	if cause, ok := errors.AsType[*kafka.PoisonError](poison); ok {
 		return &deadletter.RefusedError{Err: cause}
 	}
-	return &deadletter.RefusedError{Err: bad}
+	return &deadletter.RefusedError{Err: poison}
 }

@@ -33,7 +33,7 @@ func TestWhichRecordsAreRefusedBeforeTheyAreSent(t *testing.T) {
 		"a dry run":            {subject: "s", encoder: mismatch, dryRun: true},
 		"the registry is down": {subject: "s", encoder: failingEncoder{io.EOF}, fails: true},
 	} {
-		s := &sender{o: &Options{Encoder: c.encoder}, existing: c.topics, dryRun: c.dryRun}
+		s := &kafkaSender{options: &Options{Encoder: c.encoder}, existingTopics: c.topics, dryRun: c.dryRun}
 		err := s.Prepare(t.Context(), &router.Record{Topic: "t", Subject: c.subject})
 		if (err != nil) != c.fails || errors.As(err, new(*deadletter.RefusedError)) != c.refused {
 			t.Errorf("%s: got %v", name, err)
@@ -51,12 +51,12 @@ func TestADroppedRecordDoesNotCountAsPublished(t *testing.T) {
 		"refused":              {1, true, 0},
 		"before a refused one": {2, true, 1},
 	} {
-		s := &sender{records: make([]*router.Record, c.records)}
+		s := &kafkaSender{records: make([]*router.Record, c.records)}
 		if c.refused {
-			s.judge(&relay.Poison{Err: io.EOF}, nil)
+			s.handleRefusal(&relay.Poison{Err: io.EOF}, nil)
 		}
 
-		s.noteAcked([]uint64{0})
+		s.recordAcks([]uint64{0})
 		if len(s.acked) != c.acked {
 			t.Errorf("%s: %d records are acknowledged", name, len(s.acked))
 		}

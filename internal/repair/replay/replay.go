@@ -65,12 +65,12 @@ type Replayer struct {
 	MissingACLs func(ctx context.Context, topics []string) problem.Steps
 	// Publishing, if not nil, sees each row that Run publishes, before Kafka has it. Kafka has them all only if Run
 	// returns no error.
-	Publishing func(*outboxread.Row)
+	OnPublish func(*outboxread.Row)
 	// IDHeaders are as in poisonread.Reader.
 	IDHeaders []string
 
-	standIns *standIns // of the last Plan
-	meter    recordsize.Meter
+	corrected *correctedRows // of the last Plan
+	meter     recordsize.Meter
 }
 
 // Result counts the rows of a replay.
@@ -89,7 +89,7 @@ type Result struct {
 	// Unroutable counts the rows whose topic does not exist, or whose columns fit no rules.
 	Unroutable int64 `json:"unroutable"`
 	// Unsent names the poison and unroutable rows, and those that Kafka has rejected.
-	Unsent []*Unsent `json:"unsent,omitempty"`
+	Unsent []*UnsentGroup `json:"unsent,omitempty"`
 }
 
 func (r *Result) warn(text string) {
@@ -98,7 +98,7 @@ func (r *Result) warn(text string) {
 	}
 }
 
-func (r *Result) leaveOut(warning string) {
+func (r *Result) warnIncomplete(warning string) {
 	r.warn(warning)
 	r.Incomplete = true
 }
@@ -106,17 +106,17 @@ func (r *Result) leaveOut(warning string) {
 // Plan reads the rows and publishes nothing. It fails if an ACL is missing, or a topic that the replay requires.
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	q.Rate = 0
-	r.standIns = &standIns{
+	r.corrected = &correctedRows{
 		reader:  poisonread.Reader{Rules: r.Rows, Server: r.Rows, IDHeaders: r.IDHeaders},
 		indexes: map[poisonrows.RowPosition]int{},
 	}
-	plan, err := r.count(ctx, q)
-	if err == nil && len(r.standIns.rows) > 0 {
+	plan, err := r.countRows(ctx, q)
+	if err == nil && len(r.corrected.rows) > 0 {
 		r.Progress.Begin("looking for corrected rows")
-		if failed := r.standIns.survey(ctx, q.Selection); failed != nil {
+		if failed := r.corrected.lookUpInTables(ctx, q.Selection); failed != nil {
 			plan.warn("cannot look for corrected rows in the tables: " + failed.Error())
 		} else {
-			plan, err = r.count(ctx, q)
+			plan, err = r.countRows(ctx, q)
 		}
 	}
 
@@ -124,7 +124,7 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 		if r.Polls(ctx) {
 			plan.warn(outboxread.NotAsPolled)
 		}
-		err = explainBinlog(r.checkReach(ctx, q, &plan))
+		err = withBinlogAdvice(r.checkBinlogCoversRange(ctx, q, &plan))
 	}
 	if err != nil || plan.Records == 0 {
 		return plan, err
@@ -136,27 +136,27 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	}
 	for _, name := range topics {
 		t, err := r.Cluster.Describe(ctx, name)
-		if err := r.reviewTopic(&plan, name, t, err); err != nil {
+		if err := r.checkTargetTopic(&plan, name, t, err); err != nil {
 			return plan, err
 		}
 	}
 	return plan, nil
 }
 
-func (r *Replayer) count(ctx context.Context, q Request) (Result, error) {
+func (r *Replayer) countRows(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("counting rows")
 	s, err := newSelector(q, r.Rows.Binlog == nil)
 	if err != nil {
 		return Result{}, err
 	}
 
-	err = r.each(ctx, s, func(*outboxread.Row, *router.Record) error { return nil })
-	s.result.Unsent = s.unsent.list
+	err = r.forEachRecord(ctx, s, func(*outboxread.Row, *router.Record) error { return nil })
+	s.result.Unsent = s.unsent.groups
 	return s.result, err
 }
 
-// reviewTopic takes the result of describing a topic. It returns an error if the replay could not write to it.
-func (r *Replayer) reviewTopic(plan *Result, name string, t kafkaread.Topic, err error) error {
+// checkTargetTopic takes the result of describing a topic. It returns an error if the replay could not write to it.
+func (r *Replayer) checkTargetTopic(plan *Result, name string, t kafkaread.Topic, err error) error {
 	switch {
 	case err != nil && t.Partitions == 0:
 		return err
@@ -187,15 +187,15 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 		return Result{}, err
 	}
 	p.SkipsRejected = true
-	p.OnSkip = func(bad *relay.Poison, rec *router.Record) {
-		s.unsent.add(rec.Table, rowName(rec.Trace), bad.Reason, bad)
+	p.OnSkip = func(poison *relay.Poison, rec *router.Record) {
+		s.unsent.add(rec.Table, rowName(rec.Trace), poison.Reason, poison)
 	}
 
 	// The burst makes up for timers that fire late.
 	limit := rate.NewLimiter(cmp.Or(rate.Limit(q.Rate), rate.Inf), max(q.Rate/100, 1))
-	err = r.each(ctx, s, func(row *outboxread.Row, rec *router.Record) error {
-		if r.Publishing != nil {
-			r.Publishing(row)
+	err = r.forEachRecord(ctx, s, func(row *outboxread.Row, rec *router.Record) error {
+		if r.OnPublish != nil {
+			r.OnPublish(row)
 		}
 		if !limit.Allow() {
 			p.Flush()
@@ -209,21 +209,21 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	err = cmp.Or(err, p.Drain())
 	p.Close()
 
-	s.result.Published, s.result.Unsent = p.Acked(), s.unsent.list
+	s.result.Published, s.result.Unsent = p.Acked(), s.unsent.groups
 	if rejected := p.Rejected(); err == nil && rejected != nil {
 		err = fmt.Errorf("%w: %w", ErrRejected, rejected)
 	}
 	return s.result, err
 }
 
-func (r *Replayer) each(ctx context.Context, s *selector, publish func(*outboxread.Row, *router.Record) error) error {
-	s.standIns, s.topics = r.standIns, map[string]kafkaread.Topic{}
+func (r *Replayer) forEachRecord(ctx context.Context, s *selector, publish func(*outboxread.Row, *router.Record) error) error {
+	s.corrected, s.topics = r.corrected, map[string]kafkaread.Topic{}
 	var rec router.Record
-	err := r.read(ctx, s, func(row *outboxread.Row) error {
+	err := r.readRows(ctx, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
-		routed, err := r.recordOrStandIn(ctx, s, row, &rec)
-		taken, err := s.take(row, &rec, routed, err)
-		if !taken {
+		routed, err := r.buildOriginalOrCorrected(ctx, s, row, &rec)
+		selected, err := s.selectRow(row, &rec, routed, err)
+		if !selected {
 			return err
 		}
 		return publish(row, &rec)
@@ -231,8 +231,8 @@ func (r *Replayer) each(ctx context.Context, s *selector, publish func(*outboxre
 	return cmp.Or(err, s.finish())
 }
 
-// checkReach fails if the tables have a history that the binlog lacks, although nothing was purged.
-func (r *Replayer) checkReach(ctx context.Context, q Request, plan *Result) error {
+// checkBinlogCoversRange fails if the tables have a history that the binlog lacks, although nothing was purged.
+func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *Result) error {
 	begin, err := r.Rows.BinlogBegin(ctx)
 	if err != nil || !q.Since.Before(begin) {
 		return err
@@ -253,8 +253,8 @@ func (r *Replayer) checkReach(ctx context.Context, q Request, plan *Result) erro
 	return nil
 }
 
-// explainBinlog adds advice to an error of reading the binlog.
-func explainBinlog(err error) error {
+// withBinlogAdvice adds advice to an error of reading the binlog.
+func withBinlogAdvice(err error) error {
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // its hint is for the relay
 		err = errors.New("cannot read the binlog: " + outboxread.Cause(halt))
 	} else if !errors.Is(err, outboxread.ErrPurged) {
@@ -263,11 +263,11 @@ func explainBinlog(err error) error {
 	return fmt.Errorf("%w; choose a later time, or add --from table to replay the rows that are still in the table", err)
 }
 
-func (r *Replayer) read(ctx context.Context, s *selector, visit func(*outboxread.Row) error) error {
+func (r *Replayer) readRows(ctx context.Context, s *selector, visit func(*outboxread.Row) error) error {
 	if s.result.From == "binlog" {
-		r.Rows.Unread = s.unread
+		r.Rows.Unread = s.warnUnreadBinlog
 		defer func() { r.Rows.Unread = nil }()
-		return explainBinlog(r.Rows.ReadBinlog(ctx, s.Selection, visit))
+		return withBinlogAdvice(r.Rows.ReadBinlog(ctx, s.Selection, visit))
 	}
 	for i := range r.Rows.Tables {
 		if t := &r.Rows.Tables[i]; s.Covers(t.Name) {

@@ -30,7 +30,7 @@ func TestPlanReviewsTopics(t *testing.T) {
 			var r Replayer
 			var plan Result
 			r.Kafka.CreateTopics.Enabled = c.creates
-			if err := r.reviewTopic(&plan, "t", c.topic, c.err); (err != nil) != c.refused {
+			if err := r.checkTargetTopic(&plan, "t", c.topic, c.err); (err != nil) != c.refused {
 				t.Errorf("error %v", err)
 			}
 			wantWarning(t, plan, c.warning, false)
@@ -41,13 +41,13 @@ func TestPlanReviewsTopics(t *testing.T) {
 func TestBinlogErrorsGetTheAdviceOfAReplay(t *testing.T) {
 	halt := &binlog.SourceError{Detail: "a hole", Hint: "reset the checkpoint"}
 	for _, err := range []error{halt, outboxread.ErrPurged} {
-		got := explainBinlog(fmt.Errorf("reading: %w", err)).Error()
+		got := withBinlogAdvice(fmt.Errorf("reading: %w", err)).Error()
 		if !strings.Contains(got, "--from table") || strings.Contains(got, halt.Hint) {
 			t.Error(got)
 		}
 	}
 	for _, err := range []error{nil, errors.New("interrupted")} {
-		if got := explainBinlog(err); got != err {
+		if got := withBinlogAdvice(err); got != err {
 			t.Errorf("%v became %v", err, got)
 		}
 	}

@@ -24,22 +24,22 @@ const (
 type selector struct {
 	Request
 
-	polls  bool // the source is in poll mode
-	result Result
-	unsent unsentRows
+	isPollMode bool // the source is in poll mode
+	result     Result
+	unsent     unsentCollector
 
-	standIns *standIns                  // may be nil
-	topics   map[string]kafkaread.Topic // that were described
+	corrected *correctedRows             // may be nil
+	topics    map[string]kafkaread.Topic // that were described
 
-	found      int64
-	deletes    bool                       // a table that was read may have lost selected rows
-	ownsTopic  bool                       // a rule sends rows to Request.Topic
-	redirected bool                       // a rule sends rows elsewhere
-	doubts     map[outboxread.Doubt]int64 // of the rows of the table that is being read
+	rowsFound           int64
+	rowsMayBeDeleted    bool                       // a table that was read may have lost selected rows
+	targetHasOwnRows    bool                       // a rule sends rows to Request.Topic
+	hasRedirectedRows   bool                       // a rule sends rows elsewhere
+	rowsByTimeCertainty map[outboxread.Doubt]int64 // of the rows of the table that is being read
 }
 
 func newSelector(q Request, polls bool) (*selector, error) {
-	s := &selector{Request: q, polls: polls, result: Result{From: "binlog", Topics: map[string]int64{}}}
+	s := &selector{Request: q, isPollMode: polls, result: Result{From: "binlog", Topics: map[string]int64{}}}
 	suitsBinlog := q.Where == "" && !q.Since.IsZero() && !polls
 	switch {
 	case q.From == FromBinlog && polls:
@@ -55,20 +55,20 @@ func newSelector(q Request, polls bool) (*selector, error) {
 	return s, nil
 }
 
-// take reports whether a row is published, given the results of building its record. It sets the record's topic.
-func (s *selector) take(row *outboxread.Row, rec *router.Record, routed bool, err error) (bool, error) {
-	s.found++
+// selectRow reports whether a row is published, given the results of building its record. It sets the record's topic.
+func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed bool, err error) (bool, error) {
+	s.rowsFound++
 	result := &s.result
-	bad, poison := errors.AsType[*router.Poison](err)
+	poison, isPoison := errors.AsType[*router.Poison](err)
 	unroutable, isUnroutable := errors.AsType[unroutableError](err)
 	topicUnknown := err != nil && rec.Topic == ""
 	switch {
-	case err != nil && !poison && !isUnroutable:
+	case err != nil && !isPoison && !isUnroutable:
 		return false, err
 	case s.OnlyTopic != "" && rec.Topic != s.OnlyTopic && !topicUnknown:
 		return false, nil
-	case poison:
-		s.unsent.add(rec.Table, s.nameOf(row), string(bad.Reason), err)
+	case isPoison:
+		s.unsent.add(rec.Table, s.nameOf(row), string(poison.Reason), err)
 		result.Poison++
 		if result.Poison <= maxPoisonListed {
 			result.warn("left out: " + err.Error())
@@ -77,7 +77,7 @@ func (s *selector) take(row *outboxread.Row, rec *router.Record, routed bool, er
 	case !routed && err == nil:
 		result.Ignored++
 		return false, nil
-	case s.polls && (row.State == outboxread.Unmarked || row.State == outboxread.Foreign):
+	case s.isPollMode && (row.State == outboxread.Unmarked || row.State == outboxread.Foreign):
 		result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
 		return false, nil
 	case isUnroutable:
@@ -87,9 +87,9 @@ func (s *selector) take(row *outboxread.Row, rec *router.Record, routed bool, er
 	case !row.Ordered:
 		result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")
 	}
-	s.ownsTopic = s.ownsTopic || rec.Topic == s.Topic
+	s.targetHasOwnRows = s.targetHasOwnRows || rec.Topic == s.Topic
 	if rec.Topic != s.Topic {
-		rec.Topic, s.redirected = cmp.Or(s.Topic, rec.Topic), true
+		rec.Topic, s.hasRedirectedRows = cmp.Or(s.Topic, rec.Topic), true
 	}
 	result.Records++
 	result.Topics[rec.Topic]++
@@ -100,104 +100,104 @@ func (s *selector) take(row *outboxread.Row, rec *router.Record, routed bool, er
 }
 
 func (s *selector) nameOf(row *outboxread.Row) rowName {
-	if s.standIns.is(row, poisonrows.Gone) {
-		return deletedMark + nameOf(row)
+	if s.corrected.hasState(row, poisonrows.Gone) {
+		return deletedPrefix + nameOf(row)
 	}
 	return nameOf(row)
 }
 
 // finish completes the result after the last row. It returns an error if the request is probably a mistake.
 func (s *selector) finish() error {
-	if absent := s.Named.Count() - s.found; absent > 0 {
+	if absent := s.Named.Count() - s.rowsFound; absent > 0 {
 		text := fmt.Sprintf("%d of the ids match no row of the %s", absent, s.result.From)
-		if s.deletes {
-			text += "; " + s.wayToDeleted() + ", unless their inserted values cannot be published"
+		if s.rowsMayBeDeleted {
+			text += "; " + s.deletedRowsAdvice() + ", unless their inserted values cannot be published"
 		}
-		s.result.leaveOut(text)
+		s.result.warnIncomplete(text)
 	}
 	switch {
-	case s.found > 0 || s.Where == "":
+	case s.rowsFound > 0 || s.Where == "":
 	case s.From == FromBinlog:
 		return fmt.Errorf("no row of the binlog has exactly that value in a column %q", s.IDColumn)
-	case s.From == FromAuto && s.deletes:
-		return s.deletedError()
+	case s.From == FromAuto && s.rowsMayBeDeleted:
+		return s.deletedRowsError()
 	}
-	if s.ownsTopic && s.redirected { // the operator has probably taken --topic for a filter
+	if s.targetHasOwnRows && s.hasRedirectedRows { // the operator has probably taken --topic for a filter
 		return fmt.Errorf("--topic would mix rows of other topics into %s; to replay only its own, use --only-topic", s.Topic)
 	}
 	return nil
 }
 
-// unread notes the first part of the binlog that does not show its rows.
-func (s *selector) unread(l loss.Loss) {
+// warnUnreadBinlog notes the first part of the binlog that does not show its rows.
+func (s *selector) warnUnreadBinlog(l loss.Loss) {
 	if !s.result.Incomplete {
-		s.result.leaveOut("rows that the binlog does not show are left out: " + l.Detail)
+		s.result.warnIncomplete("rows that the binlog does not show are left out: " + l.Detail)
 	}
 }
 
 // beginTable notes the rows that a table may no longer have. It returns an error if the replay must not begin.
 func (s *selector) beginTable(t *outboxread.Table) error {
 	const deleted = "rows that after_publish has deleted are not replayed from the table"
-	s.doubts = map[outboxread.Doubt]int64{}
+	s.rowsByTimeCertainty = map[outboxread.Doubt]int64{}
 	if !t.MayHaveDeleted(s.Since) {
 		return nil
 	}
-	s.deletes = true
+	s.rowsMayBeDeleted = true
 	column, _, _ := outboxread.Equality(s.Where)
 	switch {
 	case s.Named != nil, s.From == FromAuto && strings.EqualFold(column, "id"): // finish notices an absent row
 	case s.From == FromTable:
 		s.result.warn(deleted)
 	case s.Where == "":
-		s.result.leaveOut(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
+		s.result.warnIncomplete(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
 	case t.Policy.Action == outbox.Delete:
-		return s.deletedError()
+		return s.deletedRowsError()
 	default:
-		s.result.warn(deleted + "; " + s.wayToDeleted())
+		s.result.warn(deleted + "; " + s.deletedRowsAdvice())
 	}
 	return nil
 }
 
-func (s *selector) deletedError() error {
+func (s *selector) deletedRowsError() error {
 	return errors.New("--where reads the table, from which after_publish deletes rows, so nothing was published; " +
-		s.wayToDeleted() + ", or add --from table to replay the rows that remain")
+		s.deletedRowsAdvice() + ", or add --from table to replay the rows that remain")
 }
 
-// wayToDeleted says how to replay the selected rows that are no longer in their tables.
-func (s *selector) wayToDeleted() string {
-	way := "to read the binlog, add --from binlog"
-	if s.polls {
-		way += " --set source.mode=binlog"
+// deletedRowsAdvice says how to replay the selected rows that are no longer in their tables.
+func (s *selector) deletedRowsAdvice() string {
+	advice := "to read the binlog, add --from binlog"
+	if s.isPollMode {
+		advice += " --set source.mode=binlog"
 	}
 	if _, _, ok := outboxread.Equality(s.Where); !ok && s.Where != "" {
-		way += ` with a --where of the form "column = 'value'"`
+		advice += ` with a --where of the form "column = 'value'"`
 	}
-	return way
+	return advice
 }
 
 // inRange reports whether a row of a table is certain to be in the time range.
 func (s *selector) inRange(t *outboxread.Table, row *outboxread.Row) bool {
 	isUndatedAndUnpublished := row.Doubt == outboxread.Undated && row.State != outboxread.Published
-	if s.polls && isUndatedAndUnpublished && t.MarksTimeIn(s.TimeColumn) {
+	if s.isPollMode && isUndatedAndUnpublished && t.MarksTimeIn(s.TimeColumn) {
 		return false // polling has not published it, so it is in no range
 	}
-	s.doubts[row.Doubt]++
+	s.rowsByTimeCertainty[row.Doubt]++
 	return row.Doubt == outboxread.Certain
 }
 
 // endTable notes the rows that inRange has left out in doubt.
 func (s *selector) endTable(t *outboxread.Table, dating outboxread.Dating) {
-	if n := s.doubts[outboxread.Undated]; n > 0 {
+	if n := s.rowsByTimeCertainty[outboxread.Undated]; n > 0 {
 		s.result.Undated += n
-		s.result.leaveOut(fmt.Sprintf("%s of table %s %s no %s and %s left out; select them with --where alone",
+		s.result.warnIncomplete(fmt.Sprintf("%s of table %s %s no %s and %s left out; select them with --where alone",
 			quote.Count(n, "row"), t.Name, quote.Plural(n, "has", "have"), dating.Column, quote.Plural(n, "is", "are")))
 	}
-	if s.doubts[outboxread.OtherZone] > 0 {
+	if s.rowsByTimeCertainty[outboxread.OtherZone] > 0 {
 		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
 			"set poll.time_zone", dating.Column, dating.AssumedZone)
 		// Marking writes its column in that zone, so an empty range is no sign of a wrong one.
-		if s.doubts[outboxread.Certain] == 0 && !t.MarksTimeIn(dating.Column) {
-			s.result.leaveOut(zone)
+		if s.rowsByTimeCertainty[outboxread.Certain] == 0 && !t.MarksTimeIn(dating.Column) {
+			s.result.warnIncomplete(zone)
 		}
 		s.result.warn(zone)
 	}

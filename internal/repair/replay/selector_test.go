@@ -34,7 +34,7 @@ func selectorOf(t *testing.T, q Request, polls bool) *selector {
 
 func takeTopics(s *selector, topics ...string) (err error) {
 	for _, topic := range topics {
-		_, err = s.take(&outboxread.Row{Ordered: true}, &router.Record{Topic: topic}, true, nil)
+		_, err = s.selectRow(&outboxread.Row{Ordered: true}, &router.Record{Topic: topic}, true, nil)
 	}
 	return err
 }
@@ -84,7 +84,7 @@ func TestWhichRowsArePublished(t *testing.T) {
 			s := selectorOf(t, Request{OnlyTopic: c.only}, c.polls)
 			row := rowWith(1, "id")
 			row.State, row.Ordered = c.state, !c.unordered
-			taken, err := s.take(row, &router.Record{Topic: "a"}, !c.ignored && c.err == nil, c.err)
+			taken, err := s.selectRow(row, &router.Record{Topic: "a"}, !c.ignored && c.err == nil, c.err)
 			if err != nil || taken != c.taken || (s.result.Records == 1) != taken || (s.result.Ignored == 1) != c.ignored {
 				t.Errorf("taken %v, error %v, result %+v", taken, err, s.result)
 			}
@@ -96,7 +96,7 @@ func TestWhichRowsArePublished(t *testing.T) {
 func TestAnErrorThatIsNotPoisonEndsTheReplay(t *testing.T) {
 	down := errors.New("the registry is down")
 	s := selectorOf(t, Request{OnlyTopic: "other"}, false)
-	if taken, err := s.take(new(outboxread.Row), new(router.Record), false, down); taken || !errors.Is(err, down) {
+	if taken, err := s.selectRow(new(outboxread.Row), new(router.Record), false, down); taken || !errors.Is(err, down) {
 		t.Errorf("taken %v, error %v", taken, err)
 	}
 }
@@ -104,7 +104,7 @@ func TestAnErrorThatIsNotPoisonEndsTheReplay(t *testing.T) {
 func TestAllPoisonIsCountedAndSomeIsListed(t *testing.T) {
 	s := selectorOf(t, Request{}, false)
 	for id := range 50 {
-		s.take(rowWith(id, "id"), new(router.Record), false, &router.Poison{ID: fmt.Sprint(id)})
+		s.selectRow(rowWith(id, "id"), new(router.Record), false, &router.Poison{ID: fmt.Sprint(id)})
 	}
 	if s.result.Poison != 50 || len(s.result.Warnings) != maxPoisonListed {
 		t.Errorf("%d counted, %d listed", s.result.Poison, len(s.result.Warnings))
@@ -150,8 +150,8 @@ func TestAbsentIDsMakeAReplayIncomplete(t *testing.T) {
 
 func TestUnreadTransactionsMakeAReplayIncomplete(t *testing.T) {
 	s := selectorOf(t, Request{}, false)
-	s.unread(loss.Loss{Detail: "first"})
-	s.unread(loss.Loss{Detail: "second"})
+	s.warnUnreadBinlog(loss.Loss{Detail: "first"})
+	s.warnUnreadBinlog(loss.Loss{Detail: "second"})
 	wantWarning(t, s.result, "left out: first", true)
 }
 

@@ -11,11 +11,11 @@ import (
 	"outbox-relay/internal/table/rowid"
 )
 
-// maxIDsText bounds the ids of one Unsent, in bytes. Both --ids and the system limit the length of an argument.
-const maxIDsText = 90 << 10
+// maxIDListBytes bounds the ids of one Unsent, in bytes. Both --ids and the system limit the length of an argument.
+const maxIDListBytes = 90 << 10
 
-// Unsent names rows of one table that cannot be published for one reason.
-type Unsent struct {
+// UnsentGroup names rows of one table that cannot be published for one reason.
+type UnsentGroup struct {
 	Table  string   `json:"table"`
 	Key    string   `json:"key,omitempty"` // as for --key
 	IDs    []string `json:"ids"`           // as for --ids, or the positions of rows that have no id
@@ -24,12 +24,12 @@ type Unsent struct {
 	// Deleted is set if the table no longer has the rows, although others may have their ids.
 	Deleted bool `json:"deleted,omitempty"`
 
-	byPosition bool
-	size       int // of the list of IDs
+	byPosition  bool
+	idListBytes int // of the list of IDs
 }
 
 // Command returns the replay that publishes the rows' present values where q would, or "" if there is none.
-func (u *Unsent) Command(q Request) string {
+func (u *UnsentGroup) Command(q Request) string {
 	if u.byPosition || u.Deleted {
 		return ""
 	}
@@ -49,8 +49,8 @@ func (u *Unsent) Command(q Request) string {
 // a record, whose row is long gone when Kafka rejects it.
 type rowName string
 
-// deletedMark precedes the name of a row that its table no longer has. An id has such bytes escaped.
-const deletedMark = "\x00"
+// deletedPrefix precedes the name of a row that its table no longer has. An id has such bytes escaped.
+const deletedPrefix = "\x00"
 
 func nameOf(row *outboxread.Row) rowName {
 	if named, ok := rowid.Of("", row.Table.Columns, row.Cells); ok {
@@ -59,28 +59,28 @@ func nameOf(row *outboxread.Row) rowName {
 	return rowName(loss.ID(string(row.Position) + "#" + strconv.Itoa(row.Number)))
 }
 
-// unsentRows collects rows. Its add is safe for concurrent use, because Kafka's rejections arrive during the read.
-type unsentRows struct {
-	mu   sync.Mutex
-	list []*Unsent
+// unsentCollector collects rows. Its add is safe for concurrent use, because Kafka's rejections arrive during the read.
+type unsentCollector struct {
+	mu     sync.Mutex
+	groups []*UnsentGroup
 }
 
-func (r *unsentRows) add(table string, name rowName, reason string, cause error) {
+func (r *unsentCollector) add(table string, name rowName, reason string, cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	text, deleted := strings.CutPrefix(string(name), deletedMark)
+	text, deleted := strings.CutPrefix(string(name), deletedPrefix)
 	id, key, hasID := strings.Cut(text, " ")
-	for _, u := range r.list {
-		alike := u.Table == table && u.Key == key && u.Reason == reason && u.byPosition != hasID && u.Deleted == deleted
-		if alike && u.size+len(id) < maxIDsText {
+	for _, u := range r.groups {
+		sameGroup := u.Table == table && u.Key == key && u.Reason == reason && u.byPosition != hasID && u.Deleted == deleted
+		if sameGroup && u.idListBytes+len(id) < maxIDListBytes {
 			u.IDs = append(u.IDs, id)
-			u.size += len(id) + 1
+			u.idListBytes += len(id) + 1
 			return
 		}
 	}
-	r.list = append(r.list, &Unsent{
+	r.groups = append(r.groups, &UnsentGroup{
 		Table: table, Key: key, IDs: []string{id}, Reason: reason, Error: cause.Error(), Deleted: deleted,
-		byPosition: !hasID, size: len(id),
+		byPosition: !hasID, idListBytes: len(id),
 	})
 }

@@ -40,31 +40,31 @@ func TestTheCommandForUnsentRows(t *testing.T) {
 		"one topic":   {key: []string{"id"}, q: Request{OnlyTopic: "x"}, want: start + "--only-topic x --ids 1..2"},
 		"no key":      {},
 	} {
-		var rows unsentRows
+		var rows unsentCollector
 		for n := range 2 {
 			rows.add("db.t", nameOf(rowWith(n+1, c.key...)), "bad", errors.New("bad"))
 		}
-		if got := strings.ReplaceAll(rows.list[0].Command(c.q), "'", ""); got != c.want {
+		if got := strings.ReplaceAll(rows.groups[0].Command(c.q), "'", ""); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
 	}
 }
 
 func TestThousandsOfLongIDsAreNamedInListsThatACommandAccepts(t *testing.T) {
-	var rows unsentRows
+	var rows unsentCollector
 	for n := range 5000 {
 		rows.add("db.t", rowName(fmt.Sprintf("%036d ", n)), "bad", errors.New("bad"))
 	}
 	var named int64
-	for _, u := range rows.list {
+	for _, u := range rows.groups {
 		ids, err := loss.ParseIDs(strings.Join(u.IDs, ","))
 		if err != nil {
 			t.Fatal(err)
 		}
 		named += ids.Count()
 	}
-	if named != 5000 || len(rows.list) > 3 {
-		t.Errorf("%d rows in %d lists", named, len(rows.list))
+	if named != 5000 || len(rows.groups) > 3 {
+		t.Errorf("%d rows in %d lists", named, len(rows.groups))
 	}
 }
 
@@ -72,9 +72,9 @@ func TestOnlyTopicNamesTheUnsentRowsThatMayBelongToIt(t *testing.T) {
 	for topic, want := range map[string]int{"mine": 1, "": 1, "other": 0} {
 		for _, cause := range []error{new(router.Poison), unroutableError{errors.New("unfit"), "columns"}} {
 			s := selectorOf(t, Request{OnlyTopic: "mine"}, false)
-			taken, err := s.take(rowWith(1, "id"), &router.Record{Topic: topic}, false, cause)
-			if taken || err != nil || len(s.unsent.list) != want {
-				t.Errorf("%q, %T: taken %v, error %v, %d named", topic, cause, taken, err, len(s.unsent.list))
+			taken, err := s.selectRow(rowWith(1, "id"), &router.Record{Topic: topic}, false, cause)
+			if taken || err != nil || len(s.unsent.groups) != want {
+				t.Errorf("%q, %T: taken %v, error %v, %d named", topic, cause, taken, err, len(s.unsent.groups))
 			}
 		}
 	}
@@ -90,7 +90,7 @@ func (n *timeNoter) Encode(_ context.Context, rec *router.Record) error {
 func TestOnlyTheEncoderSeesARecordAsPast(t *testing.T) {
 	var seen timeNoter
 	rec := &router.Record{TimestampMillis: 9}
-	PastEncoder{Encoder: &seen, At: time.UnixMilli(5)}.Encode(t.Context(), rec)
+	AsOfEncoder{Encoder: &seen, At: time.UnixMilli(5)}.Encode(t.Context(), rec)
 	if seen.millis != 5 || rec.TimestampMillis != 9 {
 		t.Errorf("the encoder saw %d, and the record has %d", seen.millis, rec.TimestampMillis)
 	}

@@ -9,9 +9,9 @@ import (
 func TestARowIsPairedOnlyWithItsOwnDeadLetter(t *testing.T) {
 	type pairing struct {
 		sent    router.Record // of the dead letter
-		letter  letter
-		row     candidate
-		others  []letter
+		letter  deadLetter
+		row     candidateRow
+		others  []deadLetter
 		matched bool
 	}
 	record := func() router.Record {
@@ -21,7 +21,7 @@ func TestARowIsPairedOnlyWithItsOwnDeadLetter(t *testing.T) {
 		return func(p *pairing) { p.sent.Headers = append(p.sent.Headers, router.Header{Key: key}) }
 	}
 	anonymous := func(fresh, matched bool) func(*pairing) {
-		return func(p *pairing) { p.letter.anonymous, p.letter.fresh, p.matched = true, fresh, matched }
+		return func(p *pairing) { p.letter.hasNoRowID, p.letter.publishedNow, p.matched = true, fresh, matched }
 	}
 
 	for name, c := range map[string]struct {
@@ -40,18 +40,18 @@ func TestARowIsPairedOnlyWithItsOwnDeadLetter(t *testing.T) {
 		"a replaced timestamp":   {func(p *pairing) { p.letter.timestamp = -1 }, 1},
 		"the commit's timestamp": {func(p *pairing) { p.row.timestamp = -1 }, 1},
 		"not published":          {func(p *pairing) { p.letter.published = false }, 0},
-		"an equal one waits":     {func(p *pairing) { p.others = []letter{{position: "b"}} }, 0},
-		"spent":                  {func(p *pairing) { p.letter.spent = true }, 0},
+		"an equal one waits":     {func(p *pairing) { p.others = []deadLetter{{position: "b"}} }, 0},
+		"spent":                  {func(p *pairing) { p.letter.alreadyMatched = true }, 0},
 		"anonymous":              {anonymous(true, false), 1},
 		"anonymous and old":      {anonymous(false, false), 0},
 		"anonymous and matched":  {anonymous(true, true), 0},
 	} {
-		p := pairing{sent: record(), letter: letter{position: "a", published: true}}
-		p.row = candidate{headers: headersOf(&p.sent), names: headerNames(&p.sent)}
+		p := pairing{sent: record(), letter: deadLetter{position: "a", published: true}}
+		p.row = candidateRow{requiredHeaders: hashHeaders(&p.sent), allowedHeaders: headerNames(&p.sent)}
 		c.change(&p)
-		p.letter.headers, p.letter.names = headersOf(&p.sent), headerNames(&p.sent)
+		p.letter.headers, p.letter.headerNames = hashHeaders(&p.sent), headerNames(&p.sent)
 
-		proven, used := pair(append(p.others, p.letter), []candidate{p.row}, map[string]bool{"a": p.matched})
+		proven, used := matchRows(append(p.others, p.letter), []candidateRow{p.row}, map[string]bool{"a": p.matched})
 		if len(proven) != c.want || len(used) != c.want {
 			t.Errorf("%s: %d rows are proven by %d dead letters, want %d", name, len(proven), len(used), c.want)
 		}
@@ -67,7 +67,7 @@ func TestWhatIdentifiesTheRowOfARecord(t *testing.T) {
 		{"type", "7", `{"specversion":"1.0"}`, "in the value"},
 	} {
 		rec := &router.Record{Value: []byte(c.value), Headers: []router.Header{{Key: c.header, Value: []byte(c.id)}}}
-		if got := idOf(rec); got != c.want {
+		if got := rowIdentityOf(rec); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}

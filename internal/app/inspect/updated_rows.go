@@ -28,30 +28,30 @@ func UpdateOptions(cfg *config.Config) rowdiff.Options {
 
 // UpdatedRows are the rows of replay --updated.
 type UpdatedRows struct {
-	Notices rowlist.List
+	RowLists rowlist.List
 
-	h         *History
+	inspector *Inspector
 	rules     outbox.Rules
 	published afterpublish.Versions
 }
 
 // UpdatedRows returns the rows that the checkpoint lists for the selected tables.
-func (h *History) UpdatedRows(ctx context.Context, s outboxread.Selection) (*UpdatedRows, error) {
-	c, err := setup.ReadCheckpoint(ctx, h.cfg)
+func (in *Inspector) UpdatedRows(ctx context.Context, s outboxread.Selection) (*UpdatedRows, error) {
+	c, err := setup.ReadCheckpoint(ctx, in.cfg)
 	if err != nil {
 		return nil, fmt.Errorf("reading the updated rows: %w", err)
 	}
-	notices := slices.DeleteFunc(c.Updated, func(n rowlist.TableRows) bool {
+	lists := slices.DeleteFunc(c.Updated, func(n rowlist.TableRows) bool {
 		table, err := router.ParseTableName(n.Table)
 		return err != nil || len(n.IDs) == 0 || !s.Covers(binlog.TableName(table))
 	})
-	return &UpdatedRows{Notices: notices, h: h, rules: setup.MarkRules(h.cfg)}, nil
+	return &UpdatedRows{RowLists: lists, inspector: in, rules: setup.MarkRules(in.cfg)}, nil
 }
 
 // Named returns their selection.
 func (u *UpdatedRows) Named() *outboxread.Named {
 	var rows []loss.Rows
-	for _, n := range u.Notices {
+	for _, n := range u.RowLists {
 		rows = append(rows, n.Rows())
 	}
 	return outboxread.NewNamed(rows...)
@@ -59,7 +59,7 @@ func (u *UpdatedRows) Named() *outboxread.Named {
 
 // Add notes a row that is being published.
 func (u *UpdatedRows) Add(row *outboxread.Row) {
-	policy, _ := u.rules.PolicyOf(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}, u.h.rows.FoldCase)
+	policy, _ := u.rules.PolicyOf(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}, u.inspector.rows.FoldCase)
 	if policy.Action != outbox.None {
 		u.published.Add(&row.Row)
 	}
@@ -68,7 +68,7 @@ func (u *UpdatedRows) Add(row *outboxread.Row) {
 // MarkOrDelete applies after_publish to the rows of Add, unless they have changed again. Kafka must have acknowledged
 // them.
 func (u *UpdatedRows) MarkOrDelete(ctx context.Context) error {
-	rows := afterpublish.NewFailedRows(setup.CommandMarking(u.h.cfg), false)
+	rows := afterpublish.NewFailedRows(setup.CommandMarking(u.inspector.cfg), false)
 	defer rows.Close()
 	_, err := rows.MarkOrDelete(ctx, u.published.Rows)
 	return err

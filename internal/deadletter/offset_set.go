@@ -10,28 +10,28 @@ import (
 	"slices"
 )
 
-// runs is a set of offsets, as the ascending offsets at which membership changes: [3, 7] has 3 to 6. An offset that was
+// offsetSet is a set of offsets, as the ascending offsets at which membership changes: [3, 7] has 3 to 6. An offset that was
 // never added goes with the one before it. So 5,000 repaired dead letters are one run, whatever lies between them.
-type runs []int64
+type offsetSet []int64
 
-func (r runs) contains(offset int64) bool {
-	changes, _ := slices.BinarySearch(r, offset+1)
+func (s offsetSet) contains(offset int64) bool {
+	changes, _ := slices.BinarySearch(s, offset+1)
 	return changes%2 == 1
 }
 
 // add takes an offset that is higher than all before it.
-func (r runs) add(offset int64, member bool) runs {
-	if inRun := len(r)%2 == 1; inRun != member {
-		return append(r, offset)
+func (s offsetSet) add(offset int64, member bool) offsetSet {
+	if inRun := len(s)%2 == 1; inRun != member {
+		return append(s, offset)
 	}
-	return r
+	return s
 }
 
 // MarshalText returns the differences as varints, deflated and in Base64. Even random fates then take about a bit each.
-func (r runs) MarshalText() ([]byte, error) {
+func (s offsetSet) MarshalText() ([]byte, error) {
 	var plain []byte
 	var previous int64
-	for _, offset := range r {
+	for _, offset := range s {
 		plain = binary.AppendUvarint(plain, uint64(offset-previous))
 		previous = offset
 	}
@@ -47,7 +47,7 @@ func (r runs) MarshalText() ([]byte, error) {
 }
 
 // UnmarshalText reads the result of MarshalText.
-func (r *runs) UnmarshalText(text []byte) error {
+func (s *offsetSet) UnmarshalText(text []byte) error {
 	plain, err := io.ReadAll(flate.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(text))))
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (r *runs) UnmarshalText(text []byte) error {
 			return err
 		}
 		offset += int64(step)
-		*r = append(*r, offset)
+		*s = append(*s, offset)
 	}
 	return nil
 }

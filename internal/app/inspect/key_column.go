@@ -14,14 +14,14 @@ import (
 var keyOfOneColumn = regexp.MustCompile(`^\{(\w+)(\|[^{}]*)?\}$`)
 
 // KeyColumns returns the selected tables by the column that is their records' key, where one column is.
-func (h *History) KeyColumns(s outboxread.Selection) map[string][]router.TableName {
+func (in *Inspector) KeyColumns(s outboxread.Selection) map[string][]router.TableName {
 	tables := map[string][]router.TableName{}
-	for _, rule := range h.cfg.Tables {
+	for _, rule := range in.cfg.Tables {
 		name := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
 		selected := func(t outboxread.Table) bool {
-			return s.Covers(t.Name) && name.Covers(router.TableName(t.Name), h.rows.FoldCase)
+			return s.Covers(t.Name) && name.Covers(router.TableName(t.Name), in.rows.FoldCase)
 		}
-		if column := keyColumn(rule); column != "" && slices.ContainsFunc(h.rows.Tables, selected) &&
+		if column := keyColumn(rule); column != "" && slices.ContainsFunc(in.rows.Tables, selected) &&
 			!slices.Contains(tables[column], name) {
 			tables[column] = append(tables[column], name)
 		}
@@ -30,9 +30,9 @@ func (h *History) KeyColumns(s outboxread.Selection) map[string][]router.TableNa
 }
 
 // AllCoveredBy reports whether each table matches one of some names or patterns.
-func (h *History) AllCoveredBy(names []router.TableName) bool {
-	return !slices.ContainsFunc(h.rows.Tables, func(t outboxread.Table) bool {
-		covers := func(name router.TableName) bool { return name.Covers(router.TableName(t.Name), h.rows.FoldCase) }
+func (in *Inspector) AllCoveredBy(names []router.TableName) bool {
+	return !slices.ContainsFunc(in.rows.Tables, func(t outboxread.Table) bool {
+		covers := func(name router.TableName) bool { return name.Covers(router.TableName(t.Name), in.rows.FoldCase) }
 		return !slices.ContainsFunc(names, covers)
 	})
 }

@@ -47,7 +47,7 @@ func (m *memory) Places(context.Context) (map[int32]kafka.Place, error) {
 }
 
 func (m *memory) Annotate(_ int32, offset int64, note string) error {
-	if len(note) > maxNote {
+	if len(note) > maxMetadataBytes {
 		m.t.Fatalf("a note has %d bytes", len(note))
 	}
 	m.place = kafka.Place{Offset: offset, Note: note}
@@ -80,14 +80,14 @@ func (m *memory) open() *Queue {
 }
 
 func (m *memory) fix(giveUp bool) error {
-	remedy := func(e *Entry) Remedy {
-		r := Remedy{GiveUp: giveUp}
+	remedy := func(e *Entry) RepairOptions {
+		r := RepairOptions{GiveUp: giveUp}
 		if strings.HasSuffix(m.words[e.Location.Offset], "+") {
-			r.StandIn = &router.Record{Value: strconv.AppendInt(nil, e.Location.Offset, 10)}
+			r.Corrected = &router.Record{Value: strconv.AppendInt(nil, e.Location.Offset, 10)}
 		}
 		return r
 	}
-	return m.open().NewPass(m, Plan{Remedy: remedy}).Run(m.t.Context(), kafka.Reading{All: true})
+	return m.open().NewRedriveRun(m, Plan{RepairOptions: remedy}).Run(m.t.Context(), kafka.Reading{All: true})
 }
 
 // states has . for waiting, = for redriven, + for repaired and - for given up.
@@ -149,7 +149,7 @@ func TestThousandsOfMixedFatesAreStoredAndSentInOrder(t *testing.T) {
 		if err := m.fix(true); err != nil || m.states() != want.String() || !slices.Equal(m.sent, sent) {
 			t.Errorf("%v: %d of %d were sent: %v", kinds, len(m.sent), len(sent), err)
 		}
-		if refused := slices.Contains(kinds, "ar+"); !refused && m.sends > batchLetters+len(sent)/batchLetters {
+		if refused := slices.Contains(kinds, "ar+"); !refused && m.sends > batchDeadLetters+len(sent)/batchDeadLetters {
 			t.Errorf("%v: %d round trips without a refusal", kinds, m.sends)
 		}
 	}
@@ -158,11 +158,11 @@ func TestThousandsOfMixedFatesAreStoredAndSentInOrder(t *testing.T) {
 // An older release knows only the offset and the single discards.
 func TestNoStateIsStoredThatARollbackWouldPublish(t *testing.T) {
 	m := &memory{t: t, words: append([]string{"xr"}, slices.Repeat([]string{"ar+"}, 2000)...)}
-	if err := m.fix(false); !errors.Is(err, ErrFull) {
+	if err := m.fix(false); !errors.Is(err, ErrMetadataFull) {
 		t.Fatal(err)
 	}
-	stored := m.open().progress.places[0]
-	if repaired := strings.Count(m.states(), "+"); repaired == 0 || len(stored.Offsets) != repaired {
+	stored := m.open().progress.partitions[0]
+	if repaired := strings.Count(m.states(), "+"); repaired == 0 || len(stored.DiscardedOffsets) != repaired {
 		t.Errorf("%d are repaired, and the note is %s", repaired, m.place.Note)
 	}
 
@@ -183,9 +183,11 @@ func TestADamagedNoteIsAnError(t *testing.T) {
 func TestARowWithTwoDeadLettersIsSentOnce(t *testing.T) {
 	m := &memory{t: t, parks: true, words: []string{"ar", "ap", "ap"}}
 	row := &router.Record{Value: []byte("0")}
-	remedy := func(e *Entry) Remedy { return Remedy{StandIn: []*router.Record{row, nil, row}[e.Location.Offset]} }
+	remedy := func(e *Entry) RepairOptions {
+		return RepairOptions{Corrected: []*router.Record{row, nil, row}[e.Location.Offset]}
+	}
 
-	err := m.open().NewPass(m, Plan{Remedy: remedy}).Run(t.Context(), kafka.Reading{All: true})
+	err := m.open().NewRedriveRun(m, Plan{RepairOptions: remedy}).Run(t.Context(), kafka.Reading{All: true})
 	if err != nil || m.states() != "+=+" || !slices.Equal(m.sent, []int{0, 1}) {
 		t.Errorf("sent %v, with the states %s: %v", m.sent, m.states(), err)
 	}

@@ -46,8 +46,8 @@ func TestWhichDeadLettersAFailedRowCanHave(t *testing.T) {
 			want = append(want, fingerprintOf("app.o", "t", []byte("k"), identity, deadletter.HashOf([]byte("v"))))
 		}
 
-		r := rerouter{Outbox: &Outbox{Routes: router.Options{Rules: []router.Rule{c.rule}}, Encoder: c.encoder}}
-		if got, err := r.fingerprints(t.Context(), &c.row); (err != nil) != c.fails || !slices.Equal(got, want) {
+		r := failedRowRouter{Outbox: &Outbox{Routes: router.Options{Rules: []router.Rule{c.rule}}, Encoder: c.encoder}}
+		if got, err := r.possibleFingerprints(t.Context(), &c.row); (err != nil) != c.fails || !slices.Equal(got, want) {
 			t.Errorf("%s: got %x and %v, want %x", name, got, err, want)
 		}
 	}

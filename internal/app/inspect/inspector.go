@@ -23,18 +23,18 @@ import (
 // positionTimeout bounds the search for a time in the binlog, which would otherwise wait for a server for ever.
 const positionTimeout = 10 * time.Minute
 
-// History is one source and its Kafka cluster, opened for verify, trace and replay.
-type History struct {
-	cfg      *config.Config
-	own      *config.Config // with a replica identity that no relay has
-	rows     *outboxread.Reader
-	cluster  *kafkaread.Cluster
-	progress *outboxread.Progress
+// Inspector is one source and its Kafka cluster, opened for verify, trace and replay.
+type Inspector struct {
+	cfg          *config.Config
+	readerConfig *config.Config // with a replica identity that no relay has
+	rows         *outboxread.Reader
+	cluster      *kafkaread.Cluster
+	progress     *outboxread.Progress
 }
 
 // Open finds the tables and connects to Kafka, until Close. It takes no lease and opens no store.
-func Open(ctx context.Context, cfg *config.Config, progress *outboxread.Progress) (*History, error) {
-	own := Identity(cfg)
+func Open(ctx context.Context, cfg *config.Config, progress *outboxread.Progress) (*Inspector, error) {
+	own := ReaderConfig(cfg)
 	rows, err := OutboxReader(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -45,11 +45,11 @@ func Open(ctx context.Context, cfg *config.Config, progress *outboxread.Progress
 	if err != nil {
 		return nil, err
 	}
-	return &History{cfg: cfg, own: own, rows: rows, cluster: cluster, progress: progress}, nil
+	return &Inspector{cfg: cfg, readerConfig: own, rows: rows, cluster: cluster, progress: progress}, nil
 }
 
-// Identity returns the configuration with which the binlog is read beside a relay.
-func Identity(cfg *config.Config) *config.Config {
+// ReaderConfig returns the configuration with which the binlog is read beside a relay.
+func ReaderConfig(cfg *config.Config) *config.Config {
 	own := setup.ForDryRun(cfg)
 	own.Kafka.Linger = 0
 	own.Source.OnGap = config.PolicyHalt
@@ -59,39 +59,39 @@ func Identity(cfg *config.Config) *config.Config {
 }
 
 // Close disconnects from Kafka.
-func (h *History) Close() error { return h.cluster.Close() }
+func (in *Inspector) Close() error { return in.cluster.Close() }
 
 // Name returns the relay's name.
-func (h *History) Name() string { return h.cfg.Name }
+func (in *Inspector) Name() string { return in.cfg.Name }
 
 // Config returns the configuration that h was opened with.
-func (h *History) Config() *config.Config { return h.cfg }
+func (in *Inspector) Config() *config.Config { return in.cfg }
 
 // Progress returns what h has read so far.
-func (h *History) Progress() *outboxread.Progress { return h.progress }
+func (in *Inspector) Progress() *outboxread.Progress { return in.progress }
 
 // Cluster returns the connection to Kafka, which is valid until Close.
-func (h *History) Cluster() *kafkaread.Cluster { return h.cluster }
+func (in *Inspector) Cluster() *kafkaread.Cluster { return in.cluster }
 
 // Rows returns the reader of the rules' tables. WithBinlog adds the binlog to it.
-func (h *History) Rows() *outboxread.Reader { return h.rows }
+func (in *Inspector) Rows() *outboxread.Reader { return in.rows }
 
-// Own returns a copy of the configuration with which h reads the binlog.
-func (h *History) Own() config.Config { return *h.own }
+// ReaderConfig returns a copy of the configuration with which h reads the binlog.
+func (in *Inspector) ReaderConfig() config.Config { return *in.readerConfig }
 
 // Covers reports whether a selection includes a table of the rules.
-func (h *History) Covers(s outboxread.Selection) bool {
-	return slices.ContainsFunc(h.rows.Tables, func(t outboxread.Table) bool { return s.Covers(t.Name) })
+func (in *Inspector) Covers(s outboxread.Selection) bool {
+	return slices.ContainsFunc(in.rows.Tables, func(t outboxread.Table) bool { return s.Covers(t.Name) })
 }
 
 // Verifier returns the verifier. sources are all those of the configuration.
-func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
-	cfg, own := h.cfg, *h.own
+func (in *Inspector) Verifier(sources []*config.Config) *verify.Verifier {
+	cfg, own := in.cfg, *in.readerConfig
 	own.Source.OnStatementWrite = config.PolicyIgnore // such rows are never published, and the table shows them
-	visible, _ := h.cluster.Topics()                  // fails only after Close
+	visible, _ := in.cluster.Topics()                 // fails only after Close
 	v := &verify.Verifier{
-		Relay: cfg.Name, Rows: WithBinlog(h.rows, own), Cluster: h.cluster, Kafka: setup.KafkaOptions(cfg),
-		Progress:   h.progress,
+		Relay: cfg.Name, Rows: WithBinlog(in.rows, own), Cluster: in.cluster, Kafka: setup.KafkaOptions(cfg),
+		Progress:   in.progress,
 		Checkpoint: func(ctx context.Context) (*checkpoint.Checkpoint, error) { return setup.ReadCheckpoint(ctx, cfg) },
 		DeadLetterTopics: setup.PoisonTopics(cfg, func(p config.Poison) bool {
 			return p.Policy == config.PolicyDeadLetter || slices.Contains(visible, p.Topic)
@@ -101,14 +101,14 @@ func (h *History) Verifier(sources []*config.Config) *verify.Verifier {
 		},
 		Marking:       setup.CommandMarking(cfg),
 		Rules:         storedRules(cfg),
-		Compile:       func(rules rulehistory.Rules) *verify.RuleSet { return h.compileEarlier(rules, visible) },
+		Compile:       func(rules rulehistory.Rules) *verify.RuleSet { return in.compileEarlier(rules, visible) },
 		SkipsPoison:   func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicySkip },
 		HaltsOnPoison: func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt },
-		IDHeaders:     IDHeaders(cfg), SharedIDs: len(sources) > 1 || len(h.rows.Tables) > 1, TempDir: setup.SpoolDir(h.own),
+		IDHeaders:     IDHeaders(cfg), SharedIDs: len(sources) > 1 || len(in.rows.Tables) > 1, TempDir: setup.SpoolDir(in.readerConfig),
 	}
 	polling := setup.InMode(cfg, config.ModePoll)
-	foldCase := h.rows.FoldCase || cfg.Source.IgnoreTableCase
-	for _, t := range h.rows.Tables {
+	foldCase := in.rows.FoldCase || cfg.Source.IgnoreTableCase
+	for _, t := range in.rows.Tables {
 		if len(setup.RulesCovering(cfg, router.TableName(t.Name), foldCase)) > 0 { // the audit reads retired tables too
 			v.PolledTables = append(v.PolledTables, outboxTable(polling, t.Name, foldCase))
 		}

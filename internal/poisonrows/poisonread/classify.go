@@ -9,12 +9,12 @@ import (
 	"outbox-relay/router"
 )
 
-// Survey prepares rows for Versions, and leaves those alone that no table has. A row counts as corrected once the rules
+// ClassifyByRouting prepares rows for Versions, and leaves those alone that no table has. A row counts as corrected once the rules
 // route it. The caller must still ask its schema and its topic, and rule out that its key was used again.
-func (r Reader) Survey(ctx context.Context, all poisonrows.Rows) error {
+func (r Reader) ClassifyByRouting(ctx context.Context, all poisonrows.Rows) error {
 	var rec router.Record
 	return r.classifyInBatches(ctx, all, func(_ context.Context, row *poisonrows.Row, version *outboxread.Row) error {
-		row.State = poisonrows.StillBad
+		row.State = poisonrows.StillPoison
 		if outcome, _ := r.Rules.Route(version, row.CommitMicros, &rec); outcome == router.Routed {
 			row.State = poisonrows.Corrected
 		}
@@ -28,8 +28,8 @@ func (r Reader) classifyInBatches(
 	ctx context.Context, all poisonrows.Rows, classify func(context.Context, *poisonrows.Row, *outboxread.Row) error,
 ) error {
 	for rows := range slices.Chunk(all, poisonrows.BatchRows) {
-		err := r.eachVersion(ctx, rows, func(i int, version *outboxread.Row) error {
-			rows[i].Sum, rows[i].Size = sumOf(version.Cells), version.Size
+		err := r.forEachTableVersion(ctx, rows, func(i int, version *outboxread.Row) error {
+			rows[i].Sum, rows[i].Size = checksumOf(version.Cells), version.Size
 			return classify(ctx, &rows[i], version)
 		})
 		if err != nil {

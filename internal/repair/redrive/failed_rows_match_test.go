@@ -55,18 +55,18 @@ func (*memoryTopic) Send(_ context.Context, records ...*router.Record) ([]*route
 }
 
 // open starts from the stored state, as each command does.
-func (m *memoryTopic) open(t *testing.T, publish bool) (*Queue, letters) {
+func (m *memoryTopic) open(t *testing.T, publish bool) (*Queue, deadLetterIndex) {
 	t.Helper()
 	inner, err := deadletter.Open(t.Context(), deadletter.Options{Topic: "dead"}, m)
 	if err == nil && publish {
-		err = inner.NewPass(m, deadletter.Plan{}).Run(t.Context(), kafka.Reading{All: true})
+		err = inner.NewRedriveRun(m, deadletter.Plan{}).Run(t.Context(), kafka.Reading{All: true})
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	q := &Queue{Queue: inner}
-	all, err := q.letters(t.Context())
+	all, err := q.readDeadLetters(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func TestWhichStoredDeadLettersProveARow(t *testing.T) {
 
 		_, all := m.open(t, c.now)
 		equal := all[fingerprintOf("app.o", "t", nil, c.identity, deadletter.HashOf(value))]
-		if proven, _ := pair(equal, []candidate{{timestamp: -1}}, nil); (len(proven) == 1) != c.proof {
+		if proven, _ := matchRows(equal, []candidateRow{{timestamp: -1}}, nil); (len(proven) == 1) != c.proof {
 			t.Errorf("%s: %+v proves %d rows", name, equal, len(proven))
 		}
 	}
@@ -106,9 +106,9 @@ func TestADeadLetterWithAnotherHeaderProvesNoRow(t *testing.T) {
 	_, all := m.open(t, true)
 
 	l := all[fingerprintOf("app.o", "t", nil, "", deadletter.HashOf([]byte("v")))][0]
-	with, without := candidate{timestamp: -1, names: []string{"tenant"}}, candidate{timestamp: -1}
-	if !with.fits(l) || without.fits(l) {
-		t.Errorf("it has the headers %q", l.names)
+	with, without := candidateRow{timestamp: -1, allowedHeaders: []string{"tenant"}}, candidateRow{timestamp: -1}
+	if !with.matches(l) || without.matches(l) {
+		t.Errorf("it has the headers %q", l.headerNames)
 	}
 }
 
@@ -120,11 +120,11 @@ func TestDeadLettersAreSpentUpToTheFirstWithoutARow(t *testing.T) {
 	q, all := m.open(t, true)
 
 	for _, step := range []struct{ matched, want string }{{"b", ""}, {"a", "a"}, {"c", "a"}, {"b", "ab"}} {
-		err := q.spend(all, map[string]bool{step.matched: true})
+		err := q.storeMatchedOffsets(all, map[string]bool{step.matched: true})
 		q, all = m.open(t, false)
 		var spent []byte
 		for _, l := range all[fingerprintOf("app.o", "t", nil, "", deadletter.HashOf([]byte("v")))] {
-			if l.spent {
+			if l.alreadyMatched {
 				spent = append(spent, l.position...)
 			}
 		}
@@ -134,7 +134,7 @@ func TestDeadLettersAreSpentUpToTheFirstWithoutARow(t *testing.T) {
 	}
 
 	m.err = io.EOF
-	if err := q.spend(all, map[string]bool{"c": true}); !errors.Is(err, io.EOF) {
+	if err := q.storeMatchedOffsets(all, map[string]bool{"c": true}); !errors.Is(err, io.EOF) {
 		t.Errorf("a failed write: %v", err)
 	}
 }
@@ -146,7 +146,7 @@ func TestNoTableIsSearchedWithoutAPublishedDeadLetterAndTheWholeTopic(t *testing
 		m.add(router.Record{Value: []byte("v")}, "g#0")
 		q, _ := m.open(t, publish)
 		m.err = want
-		if got, err := q.MarkRows(t.Context(), Outbox{}); got != (Marked{}) || !errors.Is(err, want) {
+		if got, err := q.MarkRows(t.Context(), Outbox{}); got != (MarkResult{}) || !errors.Is(err, want) {
 			t.Errorf("got %+v and %v, want %v", got, err, want)
 		}
 	}
@@ -169,10 +169,10 @@ func TestOnlyAnUnchangedRowFindsItsDeadLetterWithoutItsCommitTime(t *testing.T) 
 	} {
 		rule.Table, rule.Topic, rule.Key, rule.Value = "app.o", "t", "k", "{payload}"
 		routes := router.Options{Rules: []router.Rule{rule}}
-		r := rerouter{Outbox: &Outbox{Routes: routes, Encoder: failingEncoder{new(router.Poison)}}}
+		r := failedRowRouter{Outbox: &Outbox{Routes: routes, Encoder: failingEncoder{new(router.Poison)}}}
 
 		for payload, want := range map[string]bool{"inserted": true, "rewritten": false} {
-			prints, err := r.fingerprints(t.Context(), textRow(payload))
+			prints, err := r.possibleFingerprints(t.Context(), textRow(payload))
 			var rec router.Record
 			_, routeErr := r.router.Route(r.binding, textRow("inserted").Cells, router.Meta{CommitMicros: 5e9}, 0, &rec)
 			m := new(memoryTopic)
@@ -190,8 +190,8 @@ func TestOnlyAnUnchangedRowFindsItsDeadLetterWithoutItsCommitTime(t *testing.T) 
 func TestARuleThatDoesNotFitIsAnError(t *testing.T) {
 	for _, value := range []string{"{", "{absent}"} {
 		rule := router.Rule{Table: "app.o", Preset: "none", Topic: "t", Key: "k", Value: value}
-		r := rerouter{Outbox: &Outbox{Routes: router.Options{Rules: []router.Rule{rule}}}}
-		if got, err := r.fingerprints(t.Context(), textRow("v")); err == nil {
+		r := failedRowRouter{Outbox: &Outbox{Routes: router.Options{Rules: []router.Rule{rule}}}}
+		if got, err := r.possibleFingerprints(t.Context(), textRow("v")); err == nil {
 			t.Errorf("%s: got %x", value, got)
 		}
 	}

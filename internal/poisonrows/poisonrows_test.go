@@ -10,7 +10,7 @@ import (
 	"outbox-relay/router"
 )
 
-var states = map[rune]State{'c': Corrected, 's': Sent, 'b': StillBad, 'g': Gone}
+var states = map[rune]State{'c': Corrected, 's': AlreadyPublished, 'b': StillPoison, 'g': Gone}
 
 // rowsOf returns a row for each letter of states. Their ids count from 0.
 func rowsOf(letters string) (rows Rows) {
@@ -42,7 +42,7 @@ func TestWhichRowsAPermitHas(t *testing.T) {
 		"all are given up":                 {"gcbs", 0, true, "0123", "0123"},
 		"none is given up before the halt": {"cgbcg", 3, true, "034", "34"},
 	} {
-		permit, ahead := (&Count{Rows: rowsOf(c.rows)}).Permit(c.halt, c.giveUp)
+		permit, ahead := (&Count{Rows: rowsOf(c.rows)}).BuildPermit(c.halt, c.giveUp)
 		if idsOf(permit.Rows) != c.permit || idsOf(ahead) != c.ahead {
 			t.Errorf("%s: the permit has %q, of which %q are ahead", name, idsOf(permit.Rows), idsOf(ahead))
 		}
@@ -50,40 +50,40 @@ func TestWhichRowsAPermitHas(t *testing.T) {
 }
 
 func TestWhichRowsAPassTakes(t *testing.T) {
-	same, errAway := Version{Sum: 1, Record: new(router.Record)}, errors.New("away")
+	same, errAway := TableVersion{Sum: 1, Record: new(router.Record)}, errors.New("away")
 	for name, c := range map[string]struct {
 		counted string
 		change  func(*Insert)
-		now     Version
+		now     TableVersion
 		want    State
 		err     error
 	}{
 		"a corrected row":           {counted: "c", now: same, want: Corrected},
-		"one that is given up":      {counted: "b", now: Version{Sum: 1}, want: StillBad},
+		"one that is given up":      {counted: "b", now: TableVersion{Sum: 1}, want: StillPoison},
 		"a reused GTID":             {counted: "c", now: same, change: func(i *Insert) { i.CommitMicros++ }},
 		"a later row":               {counted: "b", now: same, change: func(i *Insert) { i.Number++ }},
 		"another id":                {counted: "b", now: same, change: func(i *Insert) { i.ID = "7" }},
 		"another table":             {counted: "b", now: same, change: func(i *Insert) { i.Table = "app.p" }},
 		"another reason":            {counted: "b", now: same, change: func(i *Insert) { i.Reason = router.ReasonNullValue }},
-		"deleted since":             {counted: "c", err: ErrChanged},
-		"a newer row has its id":    {counted: "c", now: Version{Sum: 3, Record: same.Record}, err: ErrChanged},
-		"corrected after giving up": {counted: "b", now: Version{Sum: 3}, err: ErrChanged},
-		"the relay has other rules": {counted: "c", now: Version{Sum: 1}, err: ErrChanged},
-		"the table cannot be read":  {counted: "g", now: Version{Sum: 1}, err: errAway},
+		"deleted since":             {counted: "c", err: ErrRowChanged},
+		"a newer row has its id":    {counted: "c", now: TableVersion{Sum: 3, Record: same.Record}, err: ErrRowChanged},
+		"corrected after giving up": {counted: "b", now: TableVersion{Sum: 3}, err: ErrRowChanged},
+		"the relay has other rules": {counted: "c", now: TableVersion{Sum: 1}, err: ErrRowChanged},
+		"the table cannot be read":  {counted: "g", now: TableVersion{Sum: 1}, err: errAway},
 	} {
 		rows := rowsOf(c.counted)
-		pass := NewPass(&Permit{Rows: rows}, func(context.Context, Rows) ([]Version, error) {
+		pass := NewPermitCursor(&Permit{Rows: rows}, func(context.Context, Rows) ([]TableVersion, error) {
 			if errors.Is(c.err, errAway) {
 				return nil, errAway
 			}
-			return []Version{c.now}, nil
+			return []TableVersion{c.now}, nil
 		})
 		insert := rows[0].Insert
 		if c.change != nil {
 			c.change(&insert)
 		}
 
-		state, rec, err := pass.Take(t.Context(), insert)
+		state, rec, err := pass.ConsumeRow(t.Context(), insert)
 		if state != c.want || !errors.Is(err, c.err) || (rec != nil) != (c.want == Corrected) {
 			t.Errorf("%s: got %q, %v, %v", name, state, rec, err)
 		}
@@ -97,13 +97,13 @@ func TestAPassReadsInBoundedBatches(t *testing.T) {
 			rows[i].Size, rows[i].Sum = size, 0
 		}
 		reads := 0
-		pass := NewPass(&Permit{Rows: rows}, func(_ context.Context, some Rows) ([]Version, error) {
+		pass := NewPermitCursor(&Permit{Rows: rows}, func(_ context.Context, some Rows) ([]TableVersion, error) {
 			reads++
-			return make([]Version, len(some)), nil
+			return make([]TableVersion, len(some)), nil
 		})
 
 		for _, r := range rows {
-			if state, _, err := pass.Take(t.Context(), r.Insert); state != Gone {
+			if state, _, err := pass.ConsumeRow(t.Context(), r.Insert); state != Gone {
 				t.Fatalf("row %s: %v", r.ID, err)
 			}
 		}
@@ -127,7 +127,7 @@ func TestReadPermit(t *testing.T) {
 		"no rows":          with(""),
 		"an unknown state": with(row + `, {"state": "later"}`),
 		"too many rows":    with(strings.Repeat(row+",", MaxRows) + row),
-		"too large":        with(strings.Repeat(" ", MaxBytes) + row),
+		"too large":        with(strings.Repeat(" ", MaxPermitBytes) + row),
 	} {
 		if _, err := ReadPermit(strings.NewReader(text)); err == nil {
 			t.Errorf("%s: it is accepted", name)
