@@ -105,7 +105,7 @@ type AuditTable struct {
 // Auditor reads the rows of one session back from Kafka. Only Run blocks, and all methods are safe for concurrent use.
 type Auditor interface {
 	prometheus.Collector
-	afterpublish.ReadBack
+	afterpublish.AuditProgress
 
 	Run(ctx context.Context)
 	// State returns the value of Checkpoint.Audit.

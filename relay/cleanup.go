@@ -40,7 +40,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 		o.Earlier = o.ReadHistory(c)
 	}
 	o.Process = s.cleanupFacts
-	cleaner := afterpublish.NewCleaner(o)
+	cleaner := afterpublish.NewRetentionCleaner(o)
 	if cleaner.HasWork() {
 		s.cleanups = append(s.cleanups, cleaner)
 	}
@@ -61,7 +61,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 		return nil
 	}
 	if i := s.o.Isolation; i != nil && i.Router != nil {
-		o.Evident = func(skips []checkpoint.TopicSkip) afterpublish.Classifier {
+		o.Evident = func(skips []checkpoint.TopicSkip) afterpublish.FailureClassifier {
 			return s.stalls.evidentFailures(skips, o.Renames)
 		}
 		o.Fingerprint = i.Rules
@@ -77,10 +77,10 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	s.follower = m
 	s.cleanups = append(s.cleanups, marker)
 	s.saver.ledger = marker
-	s.poison.failed = marker.Fail
+	s.poison.failed = marker.RecordFailure
 	s.amendStats = append(s.amendStats, m.amend)
 	s.stalls.failures = marker
-	s.poison.failedEvidently = marker.FailEvidently
+	s.poison.failedEvidently = marker.RecordReproducibleFailure
 	s.stalls.marksFull = marker.SnapshotFull
 	return err
 }
@@ -100,10 +100,10 @@ var retentionWaits = problem.New(problem.RetentionFailing,
 ).Following([]problem.Code{problem.PossibleLoss}, "the retention deletes no rows until this is resolved")
 
 // cleanupFacts implements afterpublish.Options.Process.
-func (s *session) cleanupFacts() cleanup.Process {
+func (s *session) cleanupFacts() cleanup.ProcessFacts {
 	open, _ := s.saver.history.losses.lists()
-	return cleanup.Process{
-		Active: cleanup.MetIf(s.mayMark()), CaughtUp: cleanup.MetIf(s.readsPresent()), Losses: cleanup.Open(open),
+	return cleanup.ProcessFacts{
+		Active: cleanup.MetIf(s.mayMark()), CaughtUp: cleanup.MetIf(s.readsPresent()), Losses: cleanup.OpenLosses(open),
 	}
 }
 
@@ -137,7 +137,7 @@ func (m *marking) amend(stats *SinkStats) {
 	for _, p := range m.Problems() {
 		stats.warn(p)
 	}
-	if err := m.Ineffective(); err != nil {
+	if err := m.NoEffectError(); err != nil {
 		stats.stall(failing("published rows cannot be marked", err).
 			Following([]problem.Code{problem.TableFailing}, problem.Implied))
 	}
@@ -169,7 +169,7 @@ func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog
 		return nil
 	}
 	m.Read(tx.CommitMicros)
-	return m.await(ctx, m.Crowded)
+	return m.await(ctx, m.HasFailureBacklog)
 }
 
 // beforeBatch waits for room in the marker. Rows that are left to the sweeper need only Kafka's acknowledgement for
@@ -211,7 +211,7 @@ func (m *marking) forget(ctx context.Context, lost *gtid.Set) error {
 	}
 	s.saver.mu.Lock()
 	defer s.saver.mu.Unlock()
-	m.Forget(lost)
+	m.ForgetTransactions(lost)
 	s.stalls.held.Forget(lost)
 	s.progress.advanced(s.tracker.Forget(lost))
 	return nil

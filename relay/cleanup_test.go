@@ -171,17 +171,17 @@ func TestTheCleanupLearnsWhatKeepsItFromDeleting(t *testing.T) {
 		"the source is idle":      {func(*idleSession) {}, ""},
 		"the lease is lost":       {func(s *idleSession) { s.o.Lease = &steadyLease{} }, cleanup.Inactive},
 		"the relay is paused":     {func(s *idleSession) { s.pausing.loaded(time.Now()) }, cleanup.Inactive},
-		"it has never caught up":  {func(s *idleSession) { s.progress.caughtUp.Store(false) }, cleanup.Behind},
-		"it reads a snapshot":     {func(s *idleSession) { s.progress.inSnapshot.Store(true) }, cleanup.Behind},
+		"it has never caught up":  {func(s *idleSession) { s.progress.caughtUp.Store(false) }, cleanup.BehindBinlog},
+		"it reads a snapshot":     {func(s *idleSession) { s.progress.inSnapshot.Store(true) }, cleanup.BehindBinlog},
 		"it lags almost a minute": {lagBy(time.Minute - time.Microsecond), ""},
-		"it lags a minute":        {lagBy(time.Minute), cleanup.Behind},
+		"it lags a minute":        {lagBy(time.Minute), cleanup.BehindBinlog},
 		"a loss is open":          {lose, cleanup.LossOpen},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newIdleSession(t)
 			s.progress.caughtUp.Store(true)
 			policy := &outbox.Policy{Action: outbox.Delete, Delay: time.Hour}
-			rows := cleanup.Rows{Due: cleanup.Met, Audited: cleanup.Met, TopicsExist: cleanup.Met}
+			rows := cleanup.RowFacts{Due: cleanup.Met, Audited: cleanup.Met, TopicsExist: cleanup.Met}
 
 			for range 2 {
 				c.change(s)
@@ -285,7 +285,7 @@ func TestAnEarlierTopicIsWatchedWhileItsRowsWait(t *testing.T) {
 		}
 		s, topics := newIdleSession(t), &retiringTopics{lag: 10 * time.Second}
 		s.o.Wiring.Topics, s.cleanups = topics, []cleanupPart{topics, &retiringTopics{}}
-		go s.retireTopics(t.Context(), []cleanup.Era{{Routes: to("new")}, {Routes: to("old"), Until: time.Now()}})
+		go s.retireTopics(t.Context(), []cleanup.RulePeriod{{Routes: to("new")}, {Routes: to("old"), Until: time.Now()}})
 
 		for want, wait := range []time.Duration{10 * time.Second, retirePoll} {
 			time.Sleep(wait)

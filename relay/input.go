@@ -43,9 +43,9 @@ type follower interface {
 	beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error
 	// beforeBatch holds a snapshot back while the follower is full, or until ctx ends.
 	beforeBatch(ctx context.Context)
-	// Select precedes the routing of a snapshot row, and Enqueued follows if the sink takes it.
-	Select(seq uint64, position []byte, row *binlog.Row)
-	Enqueued()
+	// StageSnapshotRow precedes the routing of a snapshot row, and Enqueued follows if the sink takes it.
+	StageSnapshotRow(seq uint64, position []byte, row *binlog.Row)
+	SnapshotRowEnqueued()
 	// finish lets the follower catch up after the last save of a clean stop. ctx is that of Run.
 	finish(ctx, work context.Context) error
 }

@@ -125,7 +125,7 @@ func (p *snapshotInput) batchRows(ctx context.Context, batch RowBatch) error {
 	now := time.Now().UnixMicro()
 	p.from = origin{seq: p.tracker.BeginRows(now), batch: batch}
 	if p.follower != nil {
-		p.from.enqueued = p.follower.Enqueued // not after publish, when a commit may already have passed the row
+		p.from.enqueued = p.follower.SnapshotRowEnqueued // not after publish, when a commit may already have passed the row
 	}
 	for ; ; p.from.done++ {
 		ok, err := batch.NextRow(&p.row)
@@ -138,7 +138,7 @@ func (p *snapshotInput) batchRows(ctx context.Context, batch RowBatch) error {
 		}
 		p.from.name = batch.Position()
 		if p.follower != nil {
-			p.follower.Select(p.from.seq, p.from.name, &p.row)
+			p.follower.StageSnapshotRow(p.from.seq, p.from.name, &p.row)
 		}
 		if _, err := p.publish(ctx, now); err != nil {
 			return err

@@ -141,13 +141,13 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 		s.saver.auditState = s.auditor.State
 		s.poison.skipped = s.auditor.Skipped
 	}
-	var eras []cleanup.Era
+	var eras []cleanup.RulePeriod
 	if s.o.Wiring.Eras != nil {
 		eras = s.o.Wiring.Eras(c)
 		s.tasks = append(s.tasks, func(ctx context.Context) { s.retireTopics(ctx, eras) })
 	}
 	if s.o.AfterPublish == nil {
-		if afterpublish.Delayed(c.Marking) {
+		if afterpublish.HasDelayedDeletes(c.Marking) {
 			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
 		}
 		return nil

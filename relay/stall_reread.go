@@ -16,9 +16,9 @@ import (
 
 // failureMemory is implemented by whatever keeps the failures of rows beyond the position; see poisonHandler.failed.
 type failureMemory interface {
-	// Retry forgets the failure of a row that is published again, and RetryAll those of whole transactions.
-	Retry(position string)
-	RetryAll(transactions *gtid.Set)
+	// ForgetFailure forgets the failure of a row that is published again, and RetryAll those of whole transactions.
+	ForgetFailure(position string)
+	ForgetFailuresIn(transactions *gtid.Set)
 }
 
 // rereading leaves out the rows that were published beyond the checkpoint's position during a stall.
@@ -96,7 +96,7 @@ func (r *rereading) begin(tx *binlog.Transaction) *rereading {
 				unread.Subtract(skip.Listed)
 			}
 		}
-		r.failures.RetryAll(unread)
+		r.failures.ForgetFailuresIn(unread)
 	}
 	r.log.Info("the binlog has been read again; all topics continue", "rows_already_published", r.rows)
 	return nil
@@ -113,7 +113,7 @@ func (r *rereading) published(topic string, err error, spared bool, name []byte,
 		return true
 	}
 	if r.failures != nil && r.replay.Seen(r.id) {
-		r.failures.Retry(fmt.Sprintf("%s#%d", name, row))
+		r.failures.ForgetFailure(fmt.Sprintf("%s#%d", name, row))
 	}
 	return false
 }

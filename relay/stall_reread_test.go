@@ -38,7 +38,7 @@ type retriedRows struct {
 	rows int
 }
 
-func (r *retriedRows) Retry(string) { r.rows++ }
+func (r *retriedRows) ForgetFailure(string) { r.rows++ }
 
 func TestARowIsLeftOutAfterAStallOnlyIfThatVeryRowWasPublished(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -143,7 +143,7 @@ func widenSkip(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
 }
 
 // evidentFailures implements afterpublish.Options.Evident. It classifies a row as pump.publish does.
-func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip, renames afterpublish.Renames) afterpublish.Classifier {
+func (s *stalls) evidentFailures(stored []checkpoint.TopicSkip, renames afterpublish.Renames) afterpublish.FailureClassifier {
 	routes, skips := s.o.Isolation.Router, topicSkips{stored: stored, sink: s.sink}
 	var rec router.Record
 	var table *event.Table

@@ -111,8 +111,8 @@ func TestASkipDoesNotDropTheRowsThatAReloadReroutes(t *testing.T) {
 // retried collects the transactions whose failures are forgotten.
 type retried struct{ gtid.Set }
 
-func (*retried) Retry(string)                      {}
-func (r *retried) RetryAll(transactions *gtid.Set) { r.AddSet(transactions) }
+func (*retried) ForgetFailure(string)                      {}
+func (r *retried) ForgetFailuresIn(transactions *gtid.Set) { r.AddSet(transactions) }
 
 // After a failover a later transaction may come first. A spared row that a broker had rejected then waits again, and
 // the next session leaves it out.

@@ -53,7 +53,7 @@ func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
 	options := setup.PollOptions(cfg, o.Logger)
 	options.SkipsSent = !cfg.Source.Polls()
 	if sweeper != nil {
-		options.Overdue = sweeper.Left
+		options.Overdue = sweeper.Leftovers
 	}
 	backlog := pendingrows.NewBacklog(options)
 	o.Registerer.MustRegister(backlog)

@@ -50,8 +50,8 @@ func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *swee
 		return nil
 	}
 	sweeper := sweep.New(sweep.Options{
-		Wait:     max(o.AfterPublish.Rules.Delay(), setup.AuditWait(cfg)),
-		OpenRows: func(ctx context.Context) (*outboxread.Reader, error) { return inspect.OutboxReader(ctx, cfg) },
+		UsualRowLifetime: max(o.AfterPublish.Rules.Delay(), setup.AuditWait(cfg)),
+		OpenRows:         func(ctx context.Context) (*outboxread.Reader, error) { return inspect.OutboxReader(ctx, cfg) },
 		OpenVerifier: func(ctx context.Context) (*verify.Verifier, func(), error) {
 			h, err := inspect.Open(ctx, cfg, new(outboxread.Progress))
 			if err != nil {
@@ -63,7 +63,7 @@ func wireSweeper(o *relay.Options, cfg *config.Config, f setup.RunOptions) *swee
 			}
 			return v, sync.OnceFunc(func() { h.Close() }), nil
 		},
-		IsDeadLetter: func(table, id string) bool {
+		HasDeadLetter: func(table, id string) bool {
 			return o.Wiring.DeadLetters != nil && o.Wiring.DeadLetters.MayWait(table, id)
 		},
 		Logger: o.Logger,

@@ -46,16 +46,16 @@ func MetIf(met bool) Fact {
 	return Unmet
 }
 
-// Rows are the facts about the rows of one batch.
-type Rows struct {
+// RowFacts are the facts about the rows of one batch.
+type RowFacts struct {
 	Due         Fact // their retention is over
 	Audited     Fact // the audit has passed them
 	NotUpdated  Fact // the statement leaves out every row with an unpublished UPDATE
 	TopicsExist Fact // Kafka still shows the topics that may have their records
 }
 
-// Process has the facts about the relay or the command that deletes.
-type Process struct {
+// ProcessFacts has the facts about the relay or the command that deletes.
+type ProcessFacts struct {
 	Active   Fact // it has the leader lease, and is not paused
 	CaughtUp Fact // it has lately been at the end of the binlog, so it knows of each TRUNCATE
 	Surveyed Fact // it has just compared the written topics with those that Kafka has
@@ -63,9 +63,9 @@ type Process struct {
 	Losses Losses
 }
 
-// Command returns the facts about a process that is no relay.
-func Command(losses Losses) Process {
-	return Process{Active: DoesNotApply, CaughtUp: DoesNotApply, Surveyed: DoesNotApply, Losses: losses}
+// CommandFacts returns the facts about a process that is no relay.
+func CommandFacts(losses Losses) ProcessFacts {
+	return ProcessFacts{Active: DoesNotApply, CaughtUp: DoesNotApply, Surveyed: DoesNotApply, Losses: losses}
 }
 
 // NeedsSurvey reports whether Decide looks at the topics. It does if they may have changed since the evidence.
@@ -78,41 +78,41 @@ func NeedsSurvey(e Evidence, p *outbox.Policy) bool {
 // For example, a row is committed on Monday under a delay of a day. It waits until Tuesday, and until the audit has
 // passed it. If its topic was re-created meanwhile, the survey opens a possible loss, and the row waits for the repair.
 // If its topic is gone, it is kept, so that the rows after it can go.
-func Decide(e Evidence, p *outbox.Policy, rows Rows, by Process) Decision {
-	if !suffices(e, p) {
+func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) Decision {
+	if !acceptsEvidence(e, p) {
 		return Decision{Keep, NoEvidence}
 	}
 	if e == Polled { // a row that stays would be published again
-		return Decision{verdict: Delete}
+		return Decision{result: Delete}
 	}
 
 	delayed := e == Stored && p.Delay > 0
-	retained := delayed || e == Expired || e == Archived
-	surveyed := NeedsSurvey(e, p)
+	hasRetention := delayed || e == Expired || e == Archived
+	needsSurvey := NeedsSurvey(e, p)
 
 	switch {
-	case by.Active == Unmet:
+	case process.Active == Unmet:
 		return Decision{Wait, Inactive}
-	case retained && rows.Due == Unmet:
-		return Decision{Wait, Young}
-	case by.Losses.Hold(e, p, rows.Audited != DoesNotApply):
+	case hasRetention && rows.Due == Unmet:
+		return Decision{Wait, NotDue}
+	case process.Losses.Hold(e, p, rows.Audited != DoesNotApply):
 		return Decision{Wait, LossOpen}
 	case (e == Stored || e == Expired) && rows.Audited == Unmet:
-		return Decision{Wait, Unaudited}
+		return Decision{Wait, AwaitsAudit}
 	case e == Expired && rows.NotUpdated == Unmet: // the others have checksums
-		return Decision{Wait, Updated}
-	case (delayed || e == ReadBack) && by.CaughtUp == Unmet:
-		return Decision{Wait, Behind}
-	case surveyed && by.Surveyed == Unmet:
-		return Decision{Wait, Unsurveyed}
-	case surveyed && rows.TopicsExist == Unmet:
+		return Decision{Wait, UnpublishedUpdate}
+	case (delayed || e == ReadBack) && process.CaughtUp == Unmet:
+		return Decision{Wait, BehindBinlog}
+	case needsSurvey && process.Surveyed == Unmet:
+		return Decision{Wait, AwaitsSurvey}
+	case needsSurvey && rows.TopicsExist == Unmet:
 		return Decision{Keep, TopicAbsent}
 	}
-	return Decision{verdict: Delete}
+	return Decision{result: Delete}
 }
 
-// suffices reports whether a policy deletes rows on a kind of evidence.
-func suffices(e Evidence, p *outbox.Policy) bool {
+// acceptsEvidence reports whether a policy deletes rows on a kind of evidence.
+func acceptsEvidence(e Evidence, p *outbox.Policy) bool {
 	switch e {
 	case Polled, Stored, ReadBack, GivenUp:
 		return p.Action == outbox.Delete

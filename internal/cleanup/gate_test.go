@@ -36,36 +36,36 @@ var paths = map[string]struct {
 }{
 	"poller":            {Polled, atOnce, nil, "", ""},
 	"snapshot, redrive": {Acknowledged, atOnce, []Reason{Inactive}, "", ""},
-	"follower":          {Stored, atOnce, []Reason{Inactive, Unaudited}, "", ofAudit},
+	"follower":          {Stored, atOnce, []Reason{Inactive, AwaitsAudit}, "", ofAudit},
 	"delayed delete": {
-		Stored, delays, []Reason{Inactive, Young, Unaudited, Behind, Unsurveyed, TopicAbsent}, ofKafka, ofAudit,
+		Stored, delays, []Reason{Inactive, NotDue, AwaitsAudit, BehindBinlog, AwaitsSurvey, TopicAbsent}, ofKafka, ofAudit,
 	},
 	"retention": {
-		Expired, retains, []Reason{Inactive, Young, Unaudited, Updated, Unsurveyed, TopicAbsent}, ofKafka, ofAudit,
+		Expired, retains, []Reason{Inactive, NotDue, AwaitsAudit, UnpublishedUpdate, AwaitsSurvey, TopicAbsent}, ofKafka, ofAudit,
 	},
-	"archive":       {Archived, retains, []Reason{Inactive, Young}, ofKafka, ofKafka},
-	"sweeper, fix":  {ReadBack, delays, []Reason{Inactive, Behind, Unsurveyed, TopicAbsent}, ofAll, ofAll},
+	"archive":       {Archived, retains, []Reason{Inactive, NotDue}, ofKafka, ofKafka},
+	"sweeper, fix":  {ReadBack, delays, []Reason{Inactive, BehindBinlog, AwaitsSurvey, TopicAbsent}, ofAll, ofAll},
 	"fix --give-up": {GivenUp, delays, []Reason{Inactive}, ofAll, ofAll},
 }
 
-func allMet() (Rows, Process) {
-	return Rows{Met, Met, Met, Met}, Process{Met, Met, Met, Open(nil)}
+func allMet() (RowFacts, ProcessFacts) {
+	return RowFacts{Met, Met, Met, Met}, ProcessFacts{Met, Met, Met, OpenLosses(nil)}
 }
 
 func TestEachConditionStopsItsPathsAndNoOthers(t *testing.T) {
 	for name, path := range paths {
 		rows, by := allMet()
 		for reason, fact := range map[Reason]*Fact{
-			Young: &rows.Due, Unaudited: &rows.Audited, Updated: &rows.NotUpdated, TopicAbsent: &rows.TopicsExist,
-			Inactive: &by.Active, Behind: &by.CaughtUp, Unsurveyed: &by.Surveyed,
+			NotDue: &rows.Due, AwaitsAudit: &rows.Audited, UnpublishedUpdate: &rows.NotUpdated, TopicAbsent: &rows.TopicsExist,
+			Inactive: &by.Active, BehindBinlog: &by.CaughtUp, AwaitsSurvey: &by.Surveyed,
 		} {
 			for _, *fact = range []Fact{Unmet, DoesNotApply, Met} {
-				want := Decision{verdict: Delete}
+				want := Decision{result: Delete}
 				if *fact == Unmet && slices.Contains(path.stops, reason) {
 					want = Decision{Wait, reason}
 				}
 				if want.reason == TopicAbsent {
-					want.verdict = Keep
+					want.result = Keep
 				}
 
 				if got := Decide(path.evidence, path.policy, rows, by); got != want {
@@ -87,7 +87,7 @@ func TestWhichLossesHoldWhichPaths(t *testing.T) {
 
 			for _, reason := range loss.Reasons {
 				want := slices.Contains(strings.Fields(holding), string(reason))
-				if held(Open(loss.List{{Reason: reason}})) != want {
+				if held(OpenLosses(loss.List{{Reason: reason}})) != want {
 					t.Errorf("%s, with audit %d, during %s: held is %t", name, audit, reason, !want)
 				}
 			}
@@ -108,7 +108,7 @@ func TestWhichEvidenceAPolicyAccepts(t *testing.T) {
 		for _, p := range policies {
 			want := Decision{Keep, NoEvidence}
 			if slices.Contains(accepting, p) {
-				want = Decision{verdict: Delete}
+				want = Decision{result: Delete}
 			}
 			if got := Decide(evidence, p, rows, by); got != want {
 				t.Errorf("evidence %d under %+v: got %v, want %v", evidence, p, got, want)
@@ -118,11 +118,11 @@ func TestWhichEvidenceAPolicyAccepts(t *testing.T) {
 }
 
 func TestZeroValuesDeleteNothing(t *testing.T) {
-	if err := (Decision{}).Err(); !errors.Is(err, ErrHeld) {
+	if err := (Decision{}).Err(); !errors.Is(err, ErrBlocked) {
 		t.Errorf("the zero decision has the error %v", err)
 	}
 	for name, path := range paths {
-		if err := Decide(path.evidence, path.policy, Rows{}, Process{}).Err(); (err == nil) != (path.evidence == Polled) {
+		if err := Decide(path.evidence, path.policy, RowFacts{}, ProcessFacts{}).Err(); (err == nil) != (path.evidence == Polled) {
 			t.Errorf("%s without facts: %v", name, err)
 		}
 	}
@@ -131,8 +131,8 @@ func TestZeroValuesDeleteNothing(t *testing.T) {
 // Rows that are kept are passed for good, so a wait comes first.
 func TestARowOfAnAbsentTopicWaitsForItsLoss(t *testing.T) {
 	rows, by := allMet()
-	rows.TopicsExist, by.Losses = Unmet, Open(loss.List{{Reason: loss.KafkaTruncated}})
-	if got := Decide(Stored, delays, rows, by); got.Verdict() != Wait {
+	rows.TopicsExist, by.Losses = Unmet, OpenLosses(loss.List{{Reason: loss.KafkaTruncated}})
+	if got := Decide(Stored, delays, rows, by); got.Result() != Wait {
 		t.Errorf("got %v", got)
 	}
 }

@@ -21,7 +21,7 @@ type Relay struct {
 	// UnknownRowsOf returns the unknown rows of a result of Options.NewAuditor.
 	UnknownRowsOf func(auditor any) UnknownRows
 	// Eras returns the present rules and those that a checkpoint remembers, newest first. It needs Topics.
-	Eras func(*checkpoint.Checkpoint) []cleanup.Era
+	Eras func(*checkpoint.Checkpoint) []cleanup.RulePeriod
 	// Topics are those of Options.TopicIDs.
 	Topics Topics
 	// TakenOver returns the tables and patterns that other sources of the process publish from the same server,

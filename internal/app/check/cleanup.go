@@ -44,7 +44,7 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 		return nil
 	}
 	c, err := setup.ReadCheckpoint(ctx, cfg)
-	if err != nil || c.Polling || c.Snapshot != nil || afterpublish.Delayed(c.Marking) { // the relay lists what a delay leaves
+	if err != nil || c.Polling || c.Snapshot != nil || afterpublish.HasDelayedDeletes(c.Marking) { // the relay lists what a delay leaves
 		return nil
 	}
 	var age time.Duration // every row counts while after_publish is about to be turned on
@@ -117,7 +117,7 @@ func checkUnmatched(ctx context.Context, cfg *config.Config, stored *checkpoint.
 	if stored != nil {
 		o.Earlier = setup.EarlierMarkRules(stored)
 	}
-	found, _ := afterpublish.FindUnmatched(ctx, o) // other checks report a table that cannot be read
+	found, _ := afterpublish.WarnOfUnmatchedRows(ctx, o) // other checks report a table that cannot be read
 	return areaMarking.items(found)
 }
 
@@ -131,7 +131,7 @@ func checkDeleting(ctx context.Context, cfg *config.Config, stored *checkpoint.C
 	if delay := o.Rules.Delay(); delay > 0 {
 		results = append(results, checkBinlogOutlasts(ctx, cfg, delay)...)
 	}
-	if stored != nil && afterpublish.Delayed(stored.Marking) && !setup.WritesRows(o.Rules) {
+	if stored != nil && afterpublish.HasDelayedDeletes(stored.Marking) && !setup.WritesRows(o.Rules) {
 		results = append(results, checks.New(checks.Warning, "waiting rows", "",
 			"some published rows are still waiting for a delayed delete; without after_publish, they will stay "+
 				"in their tables",

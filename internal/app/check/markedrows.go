@@ -32,7 +32,7 @@ func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Chec
 		return nil
 	}
 
-	found, _ := afterpublish.FindMarked(ctx, setup.CommandMarking(cfg), cfg.Source.Polls())
+	found, _ := afterpublish.WarnOfMarkedRows(ctx, setup.CommandMarking(cfg), cfg.Source.Polls())
 	found = slices.DeleteFunc(found, func(r checks.Result) bool {
 		table, _ := router.ParseTableName(r.Subject)
 		return mayNeedMarkedRows(cfg, table, stored)

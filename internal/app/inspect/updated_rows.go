@@ -32,7 +32,7 @@ type UpdatedRows struct {
 
 	inspector *Inspector
 	rules     outbox.Rules
-	published afterpublish.Versions
+	published afterpublish.RowVersions
 }
 
 // UpdatedRows returns the rows that the checkpoint lists for the selected tables.

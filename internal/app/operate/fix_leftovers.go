@@ -50,7 +50,7 @@ func (s *FixSource) DeleteReadBack(ctx context.Context, also *outboxread.Named) 
 	r, err := s.compareLeftovers(ctx, router.TableName{}, func(row *outboxread.Row) bool {
 		return row.State != outboxread.Failed && !named.Names(row)
 	})
-	if errors.Is(err, cleanup.ErrHeld) {
+	if errors.Is(err, cleanup.ErrBlocked) {
 		return 0, nil
 	} else if err != nil {
 		return 0, err

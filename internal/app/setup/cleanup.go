@@ -64,15 +64,15 @@ func EarlierMarkRules(c *checkpoint.Checkpoint) (earlier []afterpublish.EarlierR
 }
 
 // Eras returns the configured rules and those that a checkpoint remembers, newest first. Its last ones count until now.
-func Eras(cfg *config.Config, c *checkpoint.Checkpoint) []cleanup.Era {
-	eras := []cleanup.Era{{Routes: Routes(cfg)}}
+func Eras(cfg *config.Config, c *checkpoint.Checkpoint) []cleanup.RulePeriod {
+	eras := []cleanup.RulePeriod{{Routes: Routes(cfg)}}
 	history := rulehistory.Decode(c.RuleHistory)
 	if history == nil {
 		return eras
 	}
 
 	for _, period := range slices.Backward(history.Periods) {
-		era := cleanup.Era{Until: time.Now()}
+		era := cleanup.RulePeriod{Until: time.Now()}
 		if period.End != nil {
 			era.Until = time.UnixMilli(period.End.At)
 		}
@@ -109,7 +109,7 @@ func CommandMarking(cfg *config.Config) *afterpublish.Options {
 	return &afterpublish.Options{
 		Rules: MarkRules(cfg), Primary: PrimaryOf(cfg), RowLimit: int64(cfg.Limits.Row),
 		Metrics: afterpublish.NewMetrics(nil), Logger: slog.New(slog.DiscardHandler), Grants: DeniedGrants(cfg),
-		Process: func() cleanup.Process { return cleanup.Command(cleanup.Losses{}) },
+		Process: func() cleanup.ProcessFacts { return cleanup.CommandFacts(cleanup.Losses{}) },
 	}
 }
 

@@ -20,49 +20,49 @@ import (
 
 // A batch has at most so many rows, and ends with the row that exceeds so many bytes.
 const (
-	batchRows  = 500
-	batchBytes = 1 << 20
+	maxBatchRows  = 500
+	maxBatchBytes = 1 << 20
 )
 
 // batch is rows of one table whose outcome is to be written. The batches of a snapshot are stored in the checkpoint.
 type batch struct {
 	Table   binlog.TableName `json:"table"`
 	Key     []string         `json:"key"`
-	Columns []summedColumn   `json:"columns"`
+	Columns []checksumColumn `json:"columns"`
 	Rows    []*row           `json:"rows"`
 
-	source    *event.Table
-	bytes     int
-	committed time.Time    // the first row, if it is from the binlog
-	released  cleanup.Rows // what the follower knew of the last row
-	topicless *topicless   // counts the rows that are kept because of their topic; may be nil
+	source          *event.Table
+	bytes           int
+	firstCommit     time.Time        // the first row, if it is from the binlog
+	gateFacts       cleanup.RowFacts // what the follower knew of the last row
+	absentTopicRows *absentTopicRows // counts the rows that are kept because of their topic; may be nil
 }
 
-// summedColumn is a column as it was when the rows were read.
-type summedColumn struct {
-	Name string `json:"name"`
-	Form string `json:"form"` // see textForm
+// checksumColumn is a column as it was when the rows were read.
+type checksumColumn struct {
+	Name   string `json:"name"`
+	Format string `json:"form"` // see textFormat
 }
 
 // row identifies an outbox row. The checksums tell it from a later row that reuses the key.
 type row struct {
-	Key     []string `json:"key"`  // SQL literals; NULL, which matches nothing, for an unknown value
-	Sums    []int64  `json:"sums"` // the CRC-32 of each column's text
-	Failure string   `json:"failure,omitempty"`
+	Key       []string `json:"key"`  // SQL literals; NULL, which matches nothing, for an unknown value
+	Checksums []int64  `json:"sums"` // the CRC-32 of each column's text
+	Failure   string   `json:"failure,omitempty"`
 }
 
 // In place of a checksum.
 const (
-	sumNull    = -1
-	sumUnknown = -2
+	checksumNull    = -1
+	checksumUnknown = -2
 )
 
 // newBatch returns an empty batch. Without key it uses the primary key that t has.
 func newBatch(t *event.Table, key []string) *batch {
-	b := &batch{Table: nameOf(t), Key: key, source: t}
+	b := &batch{Table: tableNameOf(t), Key: key, source: t}
 	for i := range t.Columns {
 		c := &t.Columns[i]
-		b.Columns = append(b.Columns, summedColumn{c.Name, textForm(c)})
+		b.Columns = append(b.Columns, checksumColumn{c.Name, textFormat(c)})
 		if key == nil && c.PrimaryKey {
 			b.Key = append(b.Key, c.Name)
 		}
@@ -70,10 +70,10 @@ func newBatch(t *event.Table, key []string) *batch {
 	return b
 }
 
-// compareRecordOnly leaves out of b's checksums the columns that no record is made from. A migration may fill those at
+// limitToRecordColumns leaves out of b's checksums the columns that no record is made from. A migration may fill those at
 // any time, and a row with the same key and record is as good as the published one. Under a delay it is not, because it
 // may be younger. So its time of creation counts too.
-func (o *Options) compareRecordOnly(b *batch) {
+func (o *Options) limitToRecordColumns(b *batch) {
 	if o.Routes == nil {
 		return
 	}
@@ -91,14 +91,14 @@ func (o *Options) compareRecordOnly(b *batch) {
 	}
 	for i := range b.Columns {
 		if !binding.Reads(i) && !b.source.Columns[i].PrimaryKey && i != created {
-			b.Columns[i].Form = ""
+			b.Columns[i].Format = ""
 		}
 	}
 }
 
-// printedBy returns the columns of a row as the server of t prints them. MySQL 5.7 has another text for some JSON
+// columnsAsPrintedBy returns the columns of a row as the server of t prints them. MySQL 5.7 has another text for some JSON
 // numbers, and the row may be from before an upgrade.
-func printedBy(t *Table, source *event.Table) *event.Table {
+func columnsAsPrintedBy(t *Table, source *event.Table) *event.Table {
 	printed := *source
 	printed.Columns = slices.Clone(source.Columns)
 	for i := range printed.Columns {
@@ -107,13 +107,15 @@ func printedBy(t *Table, source *event.Table) *event.Table {
 	return &printed
 }
 
-func nameOf(t *event.Table) binlog.TableName { return binlog.TableName{Schema: t.Schema, Name: t.Name} }
+func tableNameOf(t *event.Table) binlog.TableName {
+	return binlog.TableName{Schema: t.Schema, Name: t.Name}
+}
 
-func (b *batch) full() bool { return len(b.Rows) >= batchRows || b.bytes >= batchBytes }
+func (b *batch) isFull() bool { return len(b.Rows) >= maxBatchRows || b.bytes >= maxBatchBytes }
 
-// textForm names the way in which a column's values are printed. A checksum survives an ALTER TABLE that keeps the
+// textFormat names the way in which a column's values are printed. A checksum survives an ALTER TABLE that keeps the
 // form. It is empty for types that are not compared.
-func textForm(c *event.Column) string {
+func textFormat(c *event.Column) string {
 	switch {
 	case c.Type == event.ColumnBit:
 		return ""
@@ -133,24 +135,24 @@ func textForm(c *event.Column) string {
 	return ""
 }
 
-// identifier reduces rows to their keys and checksums. One goroutine uses it.
-type identifier struct {
+// rowIdentifier reduces rows to their keys and checksums. One goroutine uses it.
+type rowIdentifier struct {
 	printer value.Printer
 	text    []byte
-	columns []summedColumn // if set, those without a form get no checksum, which no statement would use
+	columns []checksumColumn // if set, those without a form get no checksum, which no statement would use
 }
 
-func (id *identifier) identify(r *binlog.Row, key []string) *row {
-	out := &row{Key: slices.Repeat([]string{"NULL"}, len(key)), Sums: make([]int64, len(r.Cells))}
+func (id *rowIdentifier) identify(r *binlog.Row, key []string) *row {
+	out := &row{Key: slices.Repeat([]string{"NULL"}, len(key)), Checksums: make([]int64, len(r.Cells))}
 	for i, cell := range r.Cells {
 		c := &r.Table.Columns[i]
-		out.Sums[i] = sumUnknown
-		if id.columns != nil && id.columns[i].Form == "" && !c.PrimaryKey {
+		out.Checksums[i] = checksumUnknown
+		if id.columns != nil && id.columns[i].Format == "" && !c.PrimaryKey {
 			continue
 		}
 
 		if cell.State == event.CellNull {
-			out.Sums[i] = sumNull
+			out.Checksums[i] = checksumNull
 		}
 		if cell.State != event.CellValue {
 			continue
@@ -159,19 +161,19 @@ func (id *identifier) identify(r *binlog.Row, key []string) *row {
 		if err != nil {
 			continue
 		}
-		out.Sums[i] = int64(crc32.ChecksumIEEE(text))
+		out.Checksums[i] = int64(crc32.ChecksumIEEE(text))
 		if k := outbox.NameIndex(key, c.Name); k >= 0 {
-			out.Key[k] = literal(c, string(text))
+			out.Key[k] = sqlLiteral(c, string(text))
 		}
-		if cap(text) <= batchBytes {
+		if cap(text) <= maxBatchBytes {
 			id.text = text
 		}
 	}
 	return out
 }
 
-// literal returns the SQL for a column's value, given as SELECT prints it.
-func literal(c *event.Column, text string) string {
+// sqlLiteral returns the SQL for a column's value, given as SELECT prints it.
+func sqlLiteral(c *event.Column, text string) string {
 	switch {
 	case outbox.IsInteger(c), c.Type.IsNumeric():
 		return text
@@ -181,12 +183,12 @@ func literal(c *event.Column, text string) string {
 	return outbox.TextLiteral(text)
 }
 
-// groups splits the rows into those that can share a statement: they have the same outcome and known columns.
-func (b *batch) groups() (groups [][]*row) {
+// statementGroups splits the rows into those that can share a statement: they have the same outcome and known columns.
+func (b *batch) statementGroups() (groups [][]*row) {
 	for _, r := range b.Rows {
 		i := slices.IndexFunc(groups, func(g []*row) bool {
 			return g[0].Failure == r.Failure &&
-				slices.EqualFunc(g[0].Sums, r.Sums, func(x, y int64) bool { return (x == sumUnknown) == (y == sumUnknown) })
+				slices.EqualFunc(g[0].Checksums, r.Checksums, func(x, y int64) bool { return (x == checksumUnknown) == (y == checksumUnknown) })
 		})
 		if i < 0 {
 			i, groups = len(groups), append(groups, nil)
@@ -196,48 +198,48 @@ func (b *batch) groups() (groups [][]*row) {
 	return groups
 }
 
-// unchanged returns the condition that a row of t still has the values of one of the group's rows. It compares a
+// unchangedSQL returns the condition that a row of t still has the values of one of the group's rows. It compares a
 // weighted sum of the columns' checksums, because the server handles integers much faster than text.
-func (b *batch) unchanged(t *Table, group []*row) string {
+func (b *batch) unchangedSQL(t *Table, group []*row) string {
 	var terms []string
 	totals, weight := make([]int64, len(group)), int64(1)
 	for _, c := range t.Stable {
-		i := slices.Index(b.Columns, summedColumn{c.Name, textForm(c)})
-		if i < 0 || b.Columns[i].Form == "" || group[0].Sums[i] == sumUnknown {
+		i := slices.Index(b.Columns, checksumColumn{c.Name, textFormat(c)})
+		if i < 0 || b.Columns[i].Format == "" || group[0].Checksums[i] == checksumUnknown {
 			continue
 		}
 		// Weights differ, so that swapped values show. They are powers modulo a prime, because multiples would add up
 		// to each other and let changes cancel out. They stay below 2^19, so that 4,096 terms fit into a BIGINT.
 		weight = weight * 324_032 % (1<<19 - 1)
 		// The shift is unsigned, like CRC32. With a literal, the server would compute in DECIMAL.
-		terms = append(terms, fmt.Sprintf("IFNULL(CRC32(%s), 1 << 32) * %d", summed(c), weight))
+		terms = append(terms, fmt.Sprintf("IFNULL(CRC32(%s), 1 << 32) * %d", checksumInputSQL(c), weight))
 		for n, r := range group {
-			if r.Sums[i] == sumNull {
+			if r.Checksums[i] == checksumNull {
 				totals[n] += weight << 32 // no CRC-32 has this value
 			} else {
-				totals[n] += weight * r.Sums[i]
+				totals[n] += weight * r.Checksums[i]
 			}
 		}
 	}
 	if len(terms) == 0 {
 		return "TRUE"
 	}
-	return total(terms) + " IN (" + outbox.List(totals, func(n int64) string { return strconv.FormatInt(n, 10) }) + ")"
+	return sumSQL(terms) + " IN (" + outbox.List(totals, func(n int64) string { return strconv.FormatInt(n, 10) }) + ")"
 }
 
-// total returns the SQL that adds terms. A chain of additions could overrun the server's stack.
-func total(terms []string) string {
+// sumSQL returns the SQL that adds terms. A chain of additions could overrun the server's stack.
+func sumSQL(terms []string) string {
 	if len(terms) == 1 {
 		return terms[0]
 	}
-	return "(" + total(terms[:len(terms)/2]) + " + " + total(terms[len(terms)/2:]) + ")"
+	return "(" + sumSQL(terms[:len(terms)/2]) + " + " + sumSQL(terms[len(terms)/2:]) + ")"
 }
 
-// summed is printed without a conversion that would change nothing. An ENUM needs one, because its Collation is always
+// checksumInputSQL is printed without a conversion that would change nothing. An ENUM needs one, because its Collation is always
 // UTF-8, whatever the column stores. So does ascii, in which MySQL 5.7 and MariaDB store any byte.
-func summed(c *event.Column) string {
+func checksumInputSQL(c *event.Column) string {
 	isUTF8 := c.Type != event.ColumnEnum && strings.HasPrefix(value.Charset(c.Collation), "utf8")
-	if textForm(c) != "text" || isUTF8 {
+	if textFormat(c) != "text" || isUTF8 {
 		return outbox.Quoted(c)
 	}
 	return outbox.Printed(c)

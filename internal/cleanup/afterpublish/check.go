@@ -33,11 +33,11 @@ func Check(ctx context.Context, rules outbox.Rules, finder primary.Finder) (resu
 			results = append(results, checks.Failure(checks.Table, name.String(), err))
 			continue
 		}
-		effect := t.effect()
-		if i < costedTables {
-			effect += t.binlogCost(ctx, w.session.Conn)
+		summary := t.policySummary()
+		if i < maxCostEstimates {
+			summary += t.binlogCostText(ctx, w.session.Conn)
 		}
-		results = append(results, checks.New(checks.OK, checks.Table, name.String(), effect))
+		results = append(results, checks.New(checks.OK, checks.Table, name.String(), summary))
 		for _, warning := range warnings {
 			results = append(results, checks.New(checks.Warning, checks.Table, name.String(), warning))
 		}
@@ -45,27 +45,27 @@ func Check(ctx context.Context, rules outbox.Rules, finder primary.Finder) (resu
 	return results, err
 }
 
-func (t *Table) effect() string {
-	fate := "deleted"
+func (t *Table) policySummary() string {
+	treatment := "deleted"
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
-		fate = "moved to " + archive.String()
+		treatment = "moved to " + archive.String()
 		if t.Policy.ArchiveRetention > 0 {
-			fate += " (until they are " + ageText(t.Policy.ArchiveRetention) + " old)"
+			treatment += " (until they are " + ageText(t.Policy.ArchiveRetention) + " old)"
 		}
 	}
 	switch age := t.Policy.Retention; {
 	case t.Policy.Delay > 0:
-		fate += " " + ageText(t.Policy.Delay) + " after their commit"
+		treatment += " " + ageText(t.Policy.Delay) + " after their commit"
 	case t.Policy.Action == outbox.Delete:
 	case age == 0:
-		fate = "marked and kept"
+		treatment = "marked and kept"
 	default:
-		fate = fmt.Sprintf("marked, and %s after %s", fate, ageText(age))
+		treatment = fmt.Sprintf("marked, and %s after %s", treatment, ageText(age))
 	}
 	if !t.RecordsFailure() {
-		return "published rows are " + fate + "; failed rows stay as they are, since no column can record a failure"
+		return "published rows are " + treatment + "; failed rows stay as they are, since no column can record a failure"
 	}
-	return "published rows are " + fate + "; failed rows are marked and kept"
+	return "published rows are " + treatment + "; failed rows are marked and kept"
 }
 
 func ageText(age time.Duration) string {
@@ -79,17 +79,17 @@ func ageText(age time.Duration) string {
 func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []string, err error) {
 	var statements []string
 	if t.Policy.Action == outbox.Mark {
-		statements = append(statements, t.update(t.SetPublished(), t.Published()+" AND "+outbox.Never))
+		statements = append(statements, t.updateSQL(t.SetPublished(), t.Published()+" AND "+outbox.Never))
 	}
 	if t.RecordsFailure() {
-		statements = append(statements, t.update(t.SetFailed("check"), t.Failed()+" AND "+outbox.Never))
+		statements = append(statements, t.updateSQL(t.SetFailed("check"), t.Failed()+" AND "+outbox.Never))
 	}
 	if t.Policy.Deletes() {
-		statements = append(statements, t.deleteNothing("TRUE")...)
+		statements = append(statements, t.dryRunDeleteSQL("TRUE")...)
 	}
 	for _, statement := range statements {
 		if _, err := s.Rows(ctx, statementTimeout, "EXPLAIN "+statement); err != nil {
-			return nil, t.advise(err)
+			return nil, t.withAdvice(err)
 		}
 	}
 	if err := t.checkArchiveRetention(ctx, s.Conn); err != nil {
@@ -102,7 +102,7 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 	}
 	if t.Policy.MinimalRowImage {
 		if err := s.UseImage(ctx, true); err != nil {
-			return nil, t.advise(err)
+			return nil, t.withAdvice(err)
 		}
 		warnings = append(warnings, "with minimal_row_image, other binlog readers see only the key and the changed "+
 			"columns of the relay's UPDATEs and DELETEs; unset it if one of them needs whole rows")

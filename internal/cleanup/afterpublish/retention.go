@@ -19,40 +19,40 @@ import (
 )
 
 const (
-	// maxPassInterval is the longest wait between passes.
-	maxPassInterval = time.Minute
+	// maxRunInterval is the longest wait between passes.
+	maxRunInterval = time.Minute
 	// turnLength is how long one table is cleaned while the others wait.
 	turnLength = 10 * time.Second
 )
 
-// Cleaner deletes or archives the published rows whose retention has passed. It keeps no durable state.
-type Cleaner struct {
-	task     task
-	o        *Options
-	interval time.Duration // between passes
-	turn     time.Duration
-	result   atomic.Pointer[roundResult] // never nil
-	undated  atomic.Pointer[string]      // the warning about rows without a valid time
+// RetentionCleaner deletes or archives the published rows whose retention has passed. It keeps no durable state.
+type RetentionCleaner struct {
+	task           retryingTask
+	o              *Options
+	interval       time.Duration // between passes
+	turnLength     time.Duration
+	result         atomic.Pointer[roundResult] // never nil
+	undatedWarning atomic.Pointer[string]      // the warning about rows without a valid time
 
-	complete map[binlog.TableName]time.Time // when each table was last scanned to its end
-	walks    map[binlog.TableName]*walk
-	rota     Rota
-	failing  trouble.Tables
-	replicas replicaWatch
+	lastFullScan map[binlog.TableName]time.Time // when each table was last scanned to its end
+	scans        map[binlog.TableName]*retentionScan
+	idleTables   IdleTables
+	tableErrors  trouble.Tables
+	replicas     replicaLagWatcher
 }
 
 // roundResult is what other goroutines see of the walks.
 type roundResult struct {
-	oldest time.Time // see walk
-	listed []problem.Problem
+	oldestWaiting time.Time // see walk
+	problems      []problem.Problem
 }
 
-// NewCleaner starts nothing.
-func NewCleaner(o *Options) *Cleaner {
-	c := &Cleaner{
-		task: task{o: o}, o: o, interval: maxPassInterval, turn: turnLength,
-		complete: map[binlog.TableName]time.Time{}, walks: map[binlog.TableName]*walk{},
-		replicas: replicaWatch{primary: o.Primary},
+// NewRetentionCleaner starts nothing.
+func NewRetentionCleaner(o *Options) *RetentionCleaner {
+	c := &RetentionCleaner{
+		task: retryingTask{o: o}, o: o, interval: maxRunInterval, turnLength: turnLength,
+		lastFullScan: map[binlog.TableName]time.Time{}, scans: map[binlog.TableName]*retentionScan{},
+		replicas: replicaLagWatcher{primary: o.Primary},
 	}
 	c.result.Store(&roundResult{})
 	for _, r := range o.Rules {
@@ -64,135 +64,135 @@ func NewCleaner(o *Options) *Cleaner {
 }
 
 // HasWork reports whether any table has a retention.
-func (c *Cleaner) HasWork() bool {
+func (c *RetentionCleaner) HasWork() bool {
 	return slices.ContainsFunc(c.o.Rules, func(r outbox.Rule) bool {
 		return r.Policy.Retention+r.Policy.ArchiveRetention > 0
 	})
 }
 
 // Run cleans, whenever allowed returns true, until ctx ends. It returns at once if no table has a retention.
-func (c *Cleaner) Run(ctx context.Context, allowed func() bool) {
+func (c *RetentionCleaner) Run(ctx context.Context, allowed func() bool) {
 	if !c.HasWork() {
 		return
 	}
-	defer c.forget(nil)
+	defer c.forgetOtherTables(nil)
 	worthScanning := func() bool { return allowed() && !c.o.LossHolds() }
 	c.task.run(ctx, worthScanning, func(ctx context.Context) error {
-		_ = c.pass(ctx, c.o.Rules) // it has recorded the error
+		_ = c.cleanUntilDone(ctx, c.o.Rules) // it has recorded the error
 		return backoff.Sleep(ctx, c.interval)
 	})
 }
 
 // Problems returns the tables that cannot be cleaned. Any goroutine may call it.
-func (c *Cleaner) Problems() []problem.Problem {
-	failing := c.failing.Problems("cannot apply after_publish.retention to", "its expired rows are not deleted")
+func (c *RetentionCleaner) Problems() []problem.Problem {
+	failing := c.tableErrors.Problems("cannot apply after_publish.retention to", "its expired rows are not deleted")
 	if c.o.LossHolds() { // nothing is scanned, and the topic of the kept rows may be back
 		return failing
 	}
-	return append(failing, c.result.Load().listed...)
+	return append(failing, c.result.Load().problems...)
 }
 
 // OldestWaiting returns a time before the publishing of every row that waits or was kept. Any goroutine may call it.
-func (c *Cleaner) OldestWaiting() time.Time { return c.result.Load().oldest }
+func (c *RetentionCleaner) OldestWaiting() time.Time { return c.result.Load().oldestWaiting }
 
 // Describe adds a long wait to a status. Any goroutine may call it.
-func (c *Cleaner) Describe(st *cleanup.Status) { c.task.wait.describe(st) }
+func (c *RetentionCleaner) Describe(st *cleanup.Status) { c.task.wait.addToStatus(st) }
 
 // Err returns why the last pass failed or had to keep rows, apart from Problems, or nil. Any goroutine may call it.
-func (c *Cleaner) Err() error {
-	err, undated := c.task.err(1), c.undated.Load()
+func (c *RetentionCleaner) Err() error {
+	err, undated := c.task.errAfter(1), c.undatedWarning.Load()
 	switch {
 	case undated == nil:
 		return err
 	case err == nil:
-		return problem.Wrap(errors.New(*undated), verifyUndated)
+		return problem.Wrap(errors.New(*undated), verifyUndatedStep)
 	}
-	return problem.Wrap(fmt.Errorf("%w; %s", err, *undated), verifyUndated)
+	return problem.Wrap(fmt.Errorf("%w; %s", err, *undated), verifyUndatedStep)
 }
 
-var verifyUndated = problem.Run(problem.Find, "before you correct these rows, check that they are in Kafka with",
+var verifyUndatedStep = problem.Run(problem.Find, "before you correct these rows, check that they are in Kafka with",
 	"outbox-relay verify --strict")
 
-// pass cleans the tables of rules, and their archives, until none has expired rows left.
-func (c *Cleaner) pass(ctx context.Context, rules outbox.Rules) error {
+// cleanUntilDone cleans the tables of rules, and their archives, until none has expired rows left.
+func (c *RetentionCleaner) cleanUntilDone(ctx context.Context, rules outbox.Rules) error {
 	defer c.replicas.stop()
 	for first := true; ; first = false {
-		unfinished, err := c.round(ctx, rules, first)
+		unfinished, err := c.runRound(ctx, rules, first)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
-			c.task.failed(err)
+			c.task.recordFailure(err)
 		default:
-			c.task.succeeded()
+			c.task.recordSuccess()
 		}
 		if !unfinished {
-			return cmp.Or(err, c.failing.Err(1))
+			return cmp.Or(err, c.tableErrors.Err(1))
 		}
 	}
 }
 
-// round gives each table a turn, so that one that fails or has a backlog does not hold up the others. After the first
+// runRound gives each table a turn, so that one that fails or has a backlog does not hold up the others. After the first
 // round, a table that has finished waits for the interval.
-func (c *Cleaner) round(ctx context.Context, rules outbox.Rules, first bool) (unfinished bool, err error) {
-	w := c.task.writer(cleanup.Expired)
+func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, first bool) (unfinished bool, err error) {
+	w := c.task.newWriter(cleanup.Expired)
 	defer w.close()
-	var targets []target
-	if err := w.do(ctx, func() error {
+	var targets []retentionTarget
+	if err := w.withConnection(ctx, func() error {
 		tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
-		targets = targetsOf(rules, tables, w.session.FoldCase)
+		targets = retentionTargets(rules, tables, w.session.FoldCase)
 		return err
 	}); err != nil {
 		return false, err
 	}
-	c.forget(targets)
+	c.forgetOtherTables(targets)
 	names := make([]binlog.TableName, len(targets))
-	for i, to := range targets {
-		names[i] = to.name
+	for i, target := range targets {
+		names[i] = target.name
 	}
-	resting := c.rota.Resting(names)
+	skipped := c.idleTables.TablesToSkip(names)
 	var undated string
-	result := roundResult{oldest: time.Now()}
-	for _, to := range targets {
-		k := c.walks[to.name]
-		if k == nil {
-			k = &walk{}
-			c.walks[to.name] = k
+	result := roundResult{oldestWaiting: time.Now()}
+	for _, target := range targets {
+		scan := c.scans[target.name]
+		if scan == nil {
+			scan = &retentionScan{}
+			c.scans[target.name] = scan
 		}
-		isDue := first || k.after != "" || time.Since(k.ended) >= c.interval
-		if isDue && !resting[to.name] {
-			k.deleted = 0
-			c.takeTurn(ctx, w, to, k)
-			foundNoWork := k.deleted == 0 && k.after == ""
-			c.rota.Visited(to.name, foundNoWork && k.err == nil && !c.failing.Has(to.name))
+		isDue := first || scan.remainingSQL != "" || time.Since(scan.endedAt) >= c.interval
+		if isDue && !skipped[target.name] {
+			scan.deleted = 0
+			c.takeTurn(ctx, w, target, scan)
+			foundNoWork := scan.deleted == 0 && scan.remainingSQL == ""
+			c.idleTables.RecordVisit(target.name, foundNoWork && scan.err == nil && !c.tableErrors.Has(target.name))
 		}
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
-		result.listed = append(result.listed, k.listed...)
-		if to.name == to.outbox && k.oldest.Before(result.oldest) {
-			result.oldest = k.oldest
+		result.problems = append(result.problems, scan.problems...)
+		if target.name == target.outbox && scan.oldestWaiting.Before(result.oldestWaiting) {
+			result.oldestWaiting = scan.oldestWaiting
 		}
-		kept := k.kept()
-		c.o.Metrics.retention.setKept(to.name, kept)
-		unfinished = unfinished || k.after != ""
-		err, undated = cmp.Or(err, k.err, kept.refusal(to.name)), cmp.Or(undated, kept.undatedWarning(to.name))
+		kept := scan.knownKeptRows()
+		c.o.Metrics.retention.setKept(target.name, kept)
+		unfinished = unfinished || scan.remainingSQL != ""
+		err, undated = cmp.Or(err, scan.err, kept.refusalError(target.name)), cmp.Or(undated, kept.undatedWarning(target.name))
 	}
 	c.result.Store(&result)
 	if undated == "" {
-		c.undated.Store(nil)
-	} else if c.undated.Swap(&undated) == nil {
+		c.undatedWarning.Store(nil)
+	} else if c.undatedWarning.Swap(&undated) == nil {
 		c.o.Logger.Warn("retention keeps rows without a valid time of publishing", "detail", undated)
 	}
 	return unfinished, err
 }
 
-func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
-	exists, err := w.withTable(ctx, to.outbox, func(t *Table) (err error) {
-		s := sweep{c: c, w: w, t: t, walk: k}
-		if to.name != to.outbox {
+func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target retentionTarget, scan *retentionScan) {
+	exists, err := w.withTable(ctx, target.outbox, func(t *Table) (err error) {
+		s := retentionTurn{c: c, w: w, t: t, retentionScan: scan}
+		if target.name != target.outbox {
 			w.evidence = cleanup.Archived
-			if s.t, err = t.describeArchive(ctx, w.session.Conn, to.retention); err != nil {
+			if s.t, err = t.describeArchive(ctx, w.session.Conn, target.retention); err != nil {
 				return err
 			}
 		} else {
@@ -203,35 +203,35 @@ func (c *Cleaner) takeTurn(ctx context.Context, w *writer, to target, k *walk) {
 		return s.run(ctx)
 	})
 	if ctx.Err() == nil && (err != nil || !exists) {
-		*k = walk{ended: time.Now(), pace: k.pace} // the key may have changed
+		*scan = retentionScan{endedAt: time.Now(), pace: scan.pace} // the key may have changed
 	}
-	k.err = nil
+	scan.err = nil
 	switch {
 	case err == nil:
-		c.failing.Recovered(to.name)
-		if k.after == "" {
-			c.o.Metrics.retention.setLag(to.name, 0)
+		c.tableErrors.Recovered(target.name)
+		if scan.remainingSQL == "" {
+			c.o.Metrics.retention.setLag(target.name, 0)
 		}
 	case w.isTableError(ctx, err):
 		c.o.Metrics.Failures.Inc()
-		if c.failing.Failed(to.name, err) {
-			c.o.Logger.Warn("cannot apply retention to a table; retrying", trouble.LogAttrs(to.name, err)...)
+		if c.tableErrors.Failed(target.name, err) {
+			c.o.Logger.Warn("cannot apply retention to a table; retrying", trouble.LogAttrs(target.name, err)...)
 		}
 	default:
-		k.err = err
+		scan.err = err
 	}
 }
 
-// forget drops the state and the metrics of all tables but targets.
-func (c *Cleaner) forget(targets []target) {
-	gone := maps.Clone(c.walks)
-	for _, to := range targets {
-		delete(gone, to.name)
+// forgetOtherTables drops the state and the metrics of all tables but targets.
+func (c *RetentionCleaner) forgetOtherTables(targets []retentionTarget) {
+	gone := maps.Clone(c.scans)
+	for _, target := range targets {
+		delete(gone, target.name)
 	}
 	for name := range gone {
-		delete(c.walks, name)
-		delete(c.complete, name)
-		c.failing.Recovered(name)
+		delete(c.scans, name)
+		delete(c.lastFullScan, name)
+		c.tableErrors.Recovered(name)
 		c.o.Metrics.retention.forget(name)
 	}
 }

@@ -14,19 +14,19 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// target is a table with a retention: an outbox table, or the archive of one.
-type target struct {
+// retentionTarget is a table with a retention: an outbox table, or the archive of one.
+type retentionTarget struct {
 	name, outbox binlog.TableName
 	retention    time.Duration
 }
 
-// targetsOf returns those of the tables and their archives that have a retention. An archive that several tables share
+// retentionTargets returns those of the tables and their archives that have a retention. An archive that several tables share
 // keeps its rows as long as any of them asks for.
-func targetsOf(rules outbox.Rules, tables []binlog.TableName, foldCase bool) (out []target) {
+func retentionTargets(rules outbox.Rules, tables []binlog.TableName, foldCase bool) (out []retentionTarget) {
 	archives := map[string]int{} // indexes into out
 	for _, name := range tables {
 		p, _ := rules.PolicyOf(name, foldCase)
-		out = append(out, target{name, name, p.Retention})
+		out = append(out, retentionTarget{name, name, p.Retention})
 		archive, ok := p.ArchiveOf(name)
 		if !ok || archive == name { // Describe refuses the latter
 			continue
@@ -37,12 +37,12 @@ func targetsOf(rules outbox.Rules, tables []binlog.TableName, foldCase bool) (ou
 		}
 		switch i, shared := archives[id]; {
 		case !shared:
-			archives[id], out = len(out), append(out, target{archive, name, p.ArchiveRetention})
+			archives[id], out = len(out), append(out, retentionTarget{archive, name, p.ArchiveRetention})
 		case out[i].retention > 0 && (p.ArchiveRetention == 0 || p.ArchiveRetention > out[i].retention):
 			out[i].retention = p.ArchiveRetention
 		}
 	}
-	return slices.DeleteFunc(out, func(to target) bool { return to.retention == 0 })
+	return slices.DeleteFunc(out, func(target retentionTarget) bool { return target.retention == 0 })
 }
 
 // describeArchive returns the archive of t as a table whose rows expire by their published_at alone.
@@ -79,7 +79,7 @@ func (t *Table) checkArchiveRetention(ctx context.Context, c *mysqlconn.Conn) er
 	}
 	a, err := t.describeArchive(ctx, c, t.Policy.ArchiveRetention)
 	if err == nil {
-		_, err = c.Rows(ctx, statementTimeout, "EXPLAIN "+a.deleteNothing(a.expired())[0])
+		_, err = c.Rows(ctx, statementTimeout, "EXPLAIN "+a.dryRunDeleteSQL(a.expiredSQL())[0])
 	}
-	return t.advise(err)
+	return t.withAdvice(err)
 }

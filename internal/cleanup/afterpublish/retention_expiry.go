@@ -14,16 +14,16 @@ import (
 )
 
 const (
-	// maxEarly is how far published_at may precede created_at, which the application may write in another time zone. No
+	// maxBeforeCreation is how far published_at may precede created_at, which the application may write in another time zone. No
 	// zone is more than 14 hours from UTC, and the rest is for its clock. A time that means "not yet" is far earlier.
-	maxEarly = 15 * time.Hour
-	// maxAhead is how far published_at may lie in the future. It covers any mistake of time zones.
-	maxAhead = 48 * time.Hour
+	maxBeforeCreation = 15 * time.Hour
+	// maxInFuture is how far published_at may lie in the future. It covers any mistake of time zones.
+	maxInFuture = 48 * time.Hour
 )
 
-// dated returns the condition that published_at can be the time at which the row was published. Applications write zero
+// validPublishedAtSQL returns the condition that published_at can be the time at which the row was published. Applications write zero
 // times for "not yet". Without a status that time is the only proof of publishing, so it must also fit created_at.
-func (t *Table) dated() string {
+func (t *Table) validPublishedAtSQL() string {
 	at := outbox.Quoted(t.PublishedAt)
 	condition := at + " > '1970-01-02'"
 	i := outbox.ColumnIndex(t.Columns, cmp.Or(t.Policy.CreatedAt, "created_at"))
@@ -38,49 +38,49 @@ func (t *Table) dated() string {
 	} else if !outbox.IsInstant(c) {
 		return condition
 	}
-	return fmt.Sprintf("%s AND (%s > %s + INTERVAL %d SECOND) IS NOT TRUE", condition, created, at, maxEarly/time.Second)
+	return fmt.Sprintf("%s AND (%s > %s + INTERVAL %d SECOND) IS NOT TRUE", condition, created, at, maxBeforeCreation/time.Second)
 }
 
-// expired returns the condition of rows that retention may delete.
-func (t *Table) expired() string {
+// expiredSQL returns the condition of rows that retention may delete.
+func (t *Table) expiredSQL() string {
 	return fmt.Sprintf("%s AND %s AND %s <= %s - INTERVAL %d SECOND",
-		t.Published(), t.dated(), outbox.Quoted(t.PublishedAt), t.Now(t.PublishedAt), t.Policy.Retention/time.Second)
+		t.Published(), t.validPublishedAtSQL(), outbox.Quoted(t.PublishedAt), t.Now(t.PublishedAt), t.Policy.Retention/time.Second)
 }
 
-// ages searches for the published rows that meet some more conditions, each with AND before it. It selects the seconds
+// publishedAgeQuery searches for the published rows that meet some more conditions, each with AND before it. It selects the seconds
 // since publishing, or NULL.
-func (t *Table) ages(conditions string) search {
-	s := search{where: t.Published() + conditions}
-	s.value = fmt.Sprintf("IF(%s, TIMESTAMPDIFF(SECOND, %s, %s), NULL)",
-		t.dated(), outbox.Quoted(t.PublishedAt), t.QuickNow(t.PublishedAt))
+func (t *Table) publishedAgeQuery(conditions string) scanQuery {
+	s := scanQuery{where: t.Published() + conditions}
+	s.extraSQL = fmt.Sprintf("IF(%s, TIMESTAMPDIFF(SECOND, %s, %s), NULL)",
+		t.validPublishedAtSQL(), outbox.Quoted(t.PublishedAt), t.QuickNow(t.PublishedAt))
 	if t.Status != nil {
-		s.state = t.Published()
+		s.stateSQL = t.Published()
 	}
 	return s
 }
 
-// publishedAge returns the expression for the seconds since a row was marked.
-func (t *Table) publishedAge() string {
+// publishedAgeSQL returns the expression for the seconds since a row was marked.
+func (t *Table) publishedAgeSQL() string {
 	return fmt.Sprintf("TIMESTAMPDIFF(SECOND, %s, %s)", outbox.Quoted(t.PublishedAt), t.Now(t.PublishedAt))
 }
 
-// overdue returns for one result of ages how many seconds ago the row expired, and whether it has a valid time.
-func (t *Table) overdue(values []string) (seconds int64, dated bool) {
+// secondsExpired returns for one result of ages how many seconds ago the row expired, and whether it has a valid time.
+func (t *Table) secondsExpired(values []string) (seconds int64, hasValidTime bool) {
 	age, err := strconv.ParseInt(values[len(t.Key)], 10, 64)
-	return age - int64(t.Policy.Retention/time.Second), err == nil && age > -int64(maxAhead/time.Second)
+	return age - int64(t.Policy.Retention/time.Second), err == nil && age > -int64(maxInFuture/time.Second)
 }
 
 // describeKey names a row in a message, as an SQL condition that is safe to print.
 func (t *Table) describeKey(r *row) string {
 	parts := make([]string, len(t.Key))
 	for i, c := range t.Key {
-		parts[i] = outbox.Quoted(c) + " = " + readable(r.Key[i])
+		parts[i] = outbox.Quoted(c) + " = " + readableLiteral(r.Key[i])
 	}
 	return strings.Join(parts, " AND ")
 }
 
-// readable returns a literal with its text in quotes, if that is safe to print.
-func readable(literal string) string {
+// readableLiteral returns a literal with its text in quotes, if that is safe to print.
+func readableLiteral(literal string) string {
 	var text []byte
 	if _, err := fmt.Sscanf(literal, "_utf8mb4 x'%x'", &text); err == nil && sqlname.Plain(string(text)) {
 		return "'" + string(text) + "'"

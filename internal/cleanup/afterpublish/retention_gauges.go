@@ -15,9 +15,9 @@ import (
 const maxTableLabels = 1000
 
 var (
-	retentionLag = prometheus.NewDesc("outbox_relay_retention_lag_seconds",
+	retentionLagDesc = prometheus.NewDesc("outbox_relay_retention_lag_seconds",
 		"How long ago the rows that retention is deleting expired; 0 once it has caught up.", []string{"table"}, nil)
-	retentionKept = prometheus.NewDesc("outbox_relay_retention_kept_rows",
+	retentionKeptDesc = prometheus.NewDesc("outbox_relay_retention_kept_rows",
 		"Published rows that retention steps over.", []string{"table", "reason"}, nil)
 )
 
@@ -30,8 +30,8 @@ type retentionGauges struct {
 }
 
 type tableGauges struct {
-	lag                                    time.Duration
-	refused, undated, unmatched, topicless int
+	lag                                      time.Duration
+	refused, undated, unmatched, absentTopic int
 }
 
 func newRetentionGauges() *retentionGauges {
@@ -49,7 +49,7 @@ func (g *retentionGauges) setLag(table binlog.TableName, lag time.Duration) {
 func (g *retentionGauges) setKept(table binlog.TableName, k *keptRows) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.tables[table] = tableGauges{g.tables[table].lag, k.refused.rows, k.undated.rows, k.unmatched, k.topicless.rows}
+	g.tables[table] = tableGauges{g.tables[table].lag, k.refused.rows, k.undated.rows, k.unmatched, k.absentTopic.rows}
 }
 
 func (g *retentionGauges) forget(table binlog.TableName) {
@@ -60,18 +60,18 @@ func (g *retentionGauges) forget(table binlog.TableName) {
 
 // Describe implements prometheus.Collector.
 func (*retentionGauges) Describe(ch chan<- *prometheus.Desc) {
-	ch <- retentionLag
-	ch <- retentionKept
+	ch <- retentionLagDesc
+	ch <- retentionKeptDesc
 }
 
 // Collect implements prometheus.Collector.
 func (g *retentionGauges) Collect(ch chan<- prometheus.Metric) {
 	for table, t := range g.byLabel() {
-		ch <- prometheus.MustNewConstMetric(retentionLag, prometheus.GaugeValue, t.lag.Seconds(), table)
+		ch <- prometheus.MustNewConstMetric(retentionLagDesc, prometheus.GaugeValue, t.lag.Seconds(), table)
 		for reason, rows := range map[string]int{
-			reasonRefused: t.refused, "undated": t.undated, "unmatched": t.unmatched, string(cleanup.TopicAbsent): t.topicless,
+			reasonRefused: t.refused, "undated": t.undated, "unmatched": t.unmatched, string(cleanup.TopicAbsent): t.absentTopic,
 		} {
-			ch <- prometheus.MustNewConstMetric(retentionKept, prometheus.GaugeValue, float64(rows), table, reason)
+			ch <- prometheus.MustNewConstMetric(retentionKeptDesc, prometheus.GaugeValue, float64(rows), table, reason)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func (g *retentionGauges) byLabel() map[string]tableGauges {
 		o := out[label]
 		out[label] = tableGauges{
 			max(o.lag, t.lag), o.refused + t.refused, o.undated + t.undated, o.unmatched + t.unmatched,
-			o.topicless + t.topicless,
+			o.absentTopic + t.absentTopic,
 		}
 	}
 	return out

@@ -16,73 +16,73 @@ import (
 
 const (
 	// After each batch the cleaner rests a multiple of the time that it took.
-	gentleRest   = 9.0
-	shortestRest = 0.1
-	strainedRest = gentleRest + busyRest
-	// restStep is the factor by which one batch changes that multiple.
-	restStep = 4
+	defaultPauseFactor  = 9.0
+	minPauseFactor      = 0.1
+	overloadPauseFactor = defaultPauseFactor + busyPauseFactor
+	// pauseFactorStep is the factor by which one batch changes that multiple.
+	pauseFactorStep = 4
 
-	// A DELETE is slow if it takes slowFactor times as long as usual. Below minSlow it never is, and from maxSlow always.
-	slowFactor = 4
-	minSlow    = 100 * time.Millisecond
-	maxSlow    = time.Second
+	// A DELETE is slow if it takes slowFactor times as long as usual. Below minSlowDelete it never is, and from alwaysSlowDelete always.
+	slowFactor       = 4
+	minSlowDelete    = 100 * time.Millisecond
+	alwaysSlowDelete = time.Second
 
 	// maxReplicaLag is the lag from which a replica strains, beyond the delay that it is set to.
-	maxReplicaLag   = 5
-	replicaInterval = time.Second
-	replicaRetry    = time.Minute
+	maxReplicaLag       = 5
+	replicaPollInterval = time.Second
+	replicaRetryDelay   = time.Minute
 )
 
-// pace decides how hard retention works on one table. The zero value is gentle.
-type pace struct {
-	factor float64
-	usual  time.Duration // of a DELETE
+// retentionPace decides how hard retention works on one table. The zero value is gentle.
+type retentionPace struct {
+	factor          float64
+	usualDeleteTime time.Duration // of a DELETE
 }
 
 // batchLoad is what one batch has shown.
 type batchLoad struct {
-	behind   bool          // expired rows are piling up
-	strained bool          // the server is busy, or a replica lags
-	took     time.Duration // the longest DELETE
+	hasBacklog    bool          // expired rows are piling up
+	isOverloaded  bool          // the server is busy, or a replica lags
+	longestDelete time.Duration // the longest DELETE
 }
 
 // adjust shortens the rests while rows pile up and all is calm, and otherwise lengthens them.
-func (p *pace) adjust(b batchLoad) {
-	slowerThanUsual := p.usual > 0 && b.took > max(slowFactor*p.usual, minSlow)
-	slow := slowerThanUsual || b.took >= maxSlow
+func (p *retentionPace) adjust(b batchLoad) {
+	slowerThanUsual := p.usualDeleteTime > 0 && b.longestDelete > max(slowFactor*p.usualDeleteTime, minSlowDelete)
+	slow := slowerThanUsual || b.longestDelete >= alwaysSlowDelete
 	switch {
-	case !b.behind: // a few rows say nothing about the time of many
-	case p.usual == 0:
-		p.usual = b.took
-	case b.took < p.usual:
-		p.usual -= (p.usual - b.took) / 8
+	case !b.hasBacklog: // a few rows say nothing about the time of many
+	case p.usualDeleteTime == 0:
+		p.usualDeleteTime = b.longestDelete
+	case b.longestDelete < p.usualDeleteTime:
+		p.usualDeleteTime -= (p.usualDeleteTime - b.longestDelete) / 8
 	default: // a slowdown becomes usual only after many batches
-		p.usual += (b.took - p.usual) / 256
+		p.usualDeleteTime += (b.longestDelete - p.usualDeleteTime) / 256
 	}
 	switch {
-	case b.strained:
-		p.factor = strainedRest
-	case slow || !b.behind:
-		p.factor = min(restStep*p.restFactor(), gentleRest)
+	case b.isOverloaded:
+		p.factor = overloadPauseFactor
+	case slow || !b.hasBacklog:
+		p.factor = min(pauseFactorStep*p.pauseFactor(), defaultPauseFactor)
 	default:
-		p.factor = max(p.restFactor()/restStep, shortestRest)
+		p.factor = max(p.pauseFactor()/pauseFactorStep, minPauseFactor)
 	}
 }
 
-func (p *pace) restFactor() float64 { return cmp.Or(p.factor, gentleRest) }
+func (p *retentionPace) pauseFactor() float64 { return cmp.Or(p.factor, defaultPauseFactor) }
 
-// rest returns how long to wait after work that deleted so many rows. rate is the limit per second, or 0.
-func (p *pace) rest(took time.Duration, rows, rate int) time.Duration {
-	rest := min(time.Duration(float64(took)*p.restFactor()), maxRest)
+// pauseAfter returns how long to wait after work that deleted so many rows. rate is the limit per second, or 0.
+func (p *retentionPace) pauseAfter(took time.Duration, rows, rate int) time.Duration {
+	pause := min(time.Duration(float64(took)*p.pauseFactor()), maxPause)
 	if rate > 0 {
-		rest = max(rest, time.Duration(rows)*time.Second/time.Duration(rate)-took)
+		pause = max(pause, time.Duration(rows)*time.Second/time.Duration(rate)-took)
 	}
-	return rest
+	return pause
 }
 
-// replicaWatch observes the lag of the servers in source.address, in the background so that one that does not respond
+// replicaLagWatcher observes the lag of the servers in source.address, in the background so that one that does not respond
 // holds nothing up. One goroutine calls its methods.
-type replicaWatch struct {
+type replicaLagWatcher struct {
 	primary primary.Finder
 
 	cancel   func() // nil while it is stopped
@@ -91,7 +91,7 @@ type replicaWatch struct {
 }
 
 // start has no effect if the watch is running.
-func (r *replicaWatch) start(ctx context.Context) {
+func (r *replicaLagWatcher) start(ctx context.Context) {
 	if r.cancel != nil {
 		return
 	}
@@ -103,7 +103,7 @@ func (r *replicaWatch) start(ctx context.Context) {
 		}
 		for _, server := range servers {
 			r.watchers.Go(func() {
-				for delay := time.Duration(0); backoff.Sleep(ctx, delay) == nil; delay = replicaRetry {
+				for delay := time.Duration(0); backoff.Sleep(ctx, delay) == nil; delay = replicaRetryDelay {
 					r.watch(ctx, server)
 				}
 			})
@@ -111,7 +111,7 @@ func (r *replicaWatch) start(ctx context.Context) {
 	})
 }
 
-func (r *replicaWatch) stop() {
+func (r *replicaLagWatcher) stop() {
 	if r.cancel != nil {
 		r.cancel()
 		r.watchers.Wait()
@@ -120,7 +120,7 @@ func (r *replicaWatch) stop() {
 }
 
 // watch returns at the first error. A server that is down, or hides its status from the account, does not lag.
-func (r *replicaWatch) watch(ctx context.Context, server mysqlconn.Login) {
+func (r *replicaLagWatcher) watch(ctx context.Context, server mysqlconn.Login) {
 	c, err := mysqlconn.Dial(ctx, server)
 	if err != nil {
 		return
@@ -128,7 +128,7 @@ func (r *replicaWatch) watch(ctx context.Context, server mysqlconn.Login) {
 	defer c.Close()
 	var counted int32
 	defer func() { r.lagging.Add(-counted) }()
-	for delay := time.Duration(0); backoff.Sleep(ctx, delay) == nil; delay = replicaInterval {
+	for delay := time.Duration(0); backoff.Sleep(ctx, delay) == nil; delay = replicaPollInterval {
 		channels, err := servercheck.Channels(c)
 		if err != nil {
 			return

@@ -33,7 +33,7 @@ func TestRetentionSeesTheLagOfANamedMariaDBConnection(t *testing.T) {
 		"CHANGE MASTER 'named' TO MASTER_HOST='127.0.0.1', MASTER_USER='root', MASTER_SSL=0, MASTER_PORT="+port,
 		"START SLAVE 'named'"))
 
-	var replicas replicaWatch
+	var replicas replicaLagWatcher
 	watcher.Go(func() { replicas.watch(ctx, login) })
 	sandbox.Eventually(t, "the replica lags", func() bool { return replicas.lagging.Load() == 1 })
 	blocker.Close()

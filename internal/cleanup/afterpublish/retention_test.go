@@ -18,13 +18,13 @@ var toOld = binlog.TableName{Schema: "{schema}", Name: "old"}
 // cleanAndReport runs one pass and checks that the warning has each of the texts, or that there is none.
 func (x *fixture) cleanAndReport(texts ...string) tableGauges {
 	x.t.Helper()
-	c := NewCleaner(x.o)
-	_ = c.pass(x.t.Context(), x.o.Rules)
-	if err := cmp.Or(c.Err(), c.failing.Err(1)); len(texts) == 0 && err != nil {
+	c := NewRetentionCleaner(x.o)
+	_ = c.cleanUntilDone(x.t.Context(), x.o.Rules)
+	if err := cmp.Or(c.Err(), c.tableErrors.Err(1)); len(texts) == 0 && err != nil {
 		x.t.Fatal(err)
 	}
 	for _, text := range texts {
-		if got := fmt.Sprint(cmp.Or(c.Err(), c.failing.Err(1))); !strings.Contains(got, text) {
+		if got := fmt.Sprint(cmp.Or(c.Err(), c.tableErrors.Err(1))); !strings.Contains(got, text) {
 			x.t.Errorf("the warning is %q, want %q in it", got, text)
 		}
 	}
@@ -125,9 +125,9 @@ func TestRowsWithoutATimeDoNotHideExpiredRows(t *testing.T) {
 		outbox.Policy{Action: outbox.Mark, Retention: 30 * 24 * time.Hour})
 	x.exec("INSERT INTO o (status) "+fmt.Sprintf(numbers, "'PUBLISHED'")+", t u WHERE u.n <= 18",
 		"INSERT INTO o (status, published_at) VALUES ('PUBLISHED', '2020-01-01')")
-	c := NewCleaner(x.o)
+	c := NewRetentionCleaner(x.o)
 	for range 2 { // the second pass skips the rows, and still counts them
-		sandbox.Require(t, c.pass(t.Context(), x.o.Rules))
+		sandbox.Require(t, c.cleanUntilDone(t.Context(), x.o.Rules))
 		if got := fmt.Sprint(c.Err()); !strings.Contains(got, "keeping 10800 rows") {
 			t.Errorf("the warning is %q", got)
 		}
@@ -214,18 +214,18 @@ func TestBacklogShowsAsLagAndLeavesOtherTablesTheirTurn(t *testing.T) {
 	x.exec("CREATE TABLE other LIKE o", "INSERT INTO other (id, status) VALUES (1, 'PUBLISHED')",
 		"INSERT INTO o (id, status, published_at) "+fmt.Sprintf(numbers, "n, 'PUBLISHED', NOW() - INTERVAL 3 HOUR"))
 	lag := func() time.Duration { return x.o.Metrics.retention.byLabel()[x.o.Rules[0].Table.String()].lag }
-	c := NewCleaner(x.o)
+	c := NewRetentionCleaner(x.o)
 	defer c.replicas.stop()
-	c.turn = 0
+	c.turnLength = 0
 	began := time.Now()
-	if unfinished, err := c.round(t.Context(), x.o.Rules, true); !unfinished || err != nil {
+	if unfinished, err := c.runRound(t.Context(), x.o.Rules, true); !unfinished || err != nil {
 		t.Fatalf("unfinished: %t, %v", unfinished, err)
 	}
 	x.expect("CONCAT((SELECT COUNT(*) FROM o), ' ', (SELECT COUNT(*) FROM other))", "200 0")
 	if got := lag().Truncate(time.Hour); got != 2*time.Hour {
 		t.Errorf("the lag is %v", lag())
 	}
-	sandbox.Require(t, c.pass(t.Context(), x.o.Rules))
+	sandbox.Require(t, c.cleanUntilDone(t.Context(), x.o.Rules))
 	x.expect("COUNT(*) FROM o", "0")
 	if took := time.Since(began); lag() != 0 || took < 1500*time.Millisecond {
 		t.Errorf("600 rows at 400 per second took %v, and the lag is %v", took, lag())
@@ -235,27 +235,27 @@ func TestBacklogShowsAsLagAndLeavesOtherTablesTheirTurn(t *testing.T) {
 func TestRetentionPaceFollowsBacklogAndLoad(t *testing.T) {
 	t.Parallel()
 	const usual = 30 * time.Millisecond
-	var p pace
+	var p retentionPace
 	for _, step := range []struct {
 		what    string
 		load    batchLoad
 		batches int
 		want    float64
 	}{
-		{"no backlog", batchLoad{took: usual}, 10, gentleRest},
-		{"a backlog", batchLoad{behind: true, took: usual}, 10, shortestRest},
-		{"one slow statement", batchLoad{behind: true, took: 10 * usual}, 1, restStep * shortestRest},
-		{"slow statements", batchLoad{behind: true, took: 10 * usual}, 20, gentleRest},
-		{"fast again", batchLoad{behind: true, took: usual}, 10, shortestRest},
-		{"a strained server", batchLoad{behind: true, strained: true, took: usual}, 1, strainedRest},
-		{"calm again", batchLoad{behind: true, took: usual}, 10, shortestRest},
-		{"caught up", batchLoad{took: usual}, 10, gentleRest},
-		{"always very slow", batchLoad{behind: true, took: maxSlow}, 1000, gentleRest},
+		{"no backlog", batchLoad{longestDelete: usual}, 10, defaultPauseFactor},
+		{"a backlog", batchLoad{hasBacklog: true, longestDelete: usual}, 10, minPauseFactor},
+		{"one slow statement", batchLoad{hasBacklog: true, longestDelete: 10 * usual}, 1, pauseFactorStep * minPauseFactor},
+		{"slow statements", batchLoad{hasBacklog: true, longestDelete: 10 * usual}, 20, defaultPauseFactor},
+		{"fast again", batchLoad{hasBacklog: true, longestDelete: usual}, 10, minPauseFactor},
+		{"a strained server", batchLoad{hasBacklog: true, isOverloaded: true, longestDelete: usual}, 1, overloadPauseFactor},
+		{"calm again", batchLoad{hasBacklog: true, longestDelete: usual}, 10, minPauseFactor},
+		{"caught up", batchLoad{longestDelete: usual}, 10, defaultPauseFactor},
+		{"always very slow", batchLoad{hasBacklog: true, longestDelete: alwaysSlowDelete}, 1000, defaultPauseFactor},
 	} {
 		for range step.batches {
 			p.adjust(step.load)
 		}
-		if got := p.rest(usual, scanRows, 0); got != time.Duration(step.want*float64(usual)) {
+		if got := p.pauseAfter(usual, maxScanRows, 0); got != time.Duration(step.want*float64(usual)) {
 			t.Errorf("%s: rests %v after %v, want %v times as long", step.what, got, usual, step.want)
 		}
 	}
@@ -276,22 +276,22 @@ func TestRetentionBacksOffWhileAReplicaLags(t *testing.T) {
 	must(blocker.Exec("SELECT id FROM o FOR SHARE"))
 	x.exec("INSERT INTO o (id, status) " + fmt.Sprintf(numbers, "n, 'PUBLISHED'"))
 
-	c := NewCleaner(x.o)
+	c := NewRetentionCleaner(x.o)
 	defer c.replicas.stop()
-	c.turn = 0
+	c.turnLength = 0
 	factorOnceLagging := func(lagging bool) float64 {
-		must(c.round(t.Context(), x.o.Rules, true)) // a backlog starts the watch
+		must(c.runRound(t.Context(), x.o.Rules, true)) // a backlog starts the watch
 		if !sandbox.Within(3*time.Minute, func() bool { return c.replicas.lagging.Load() > 0 == lagging }) {
 			t.Fatalf("lagging never became %t", lagging)
 		}
-		must(c.round(t.Context(), x.o.Rules, true))
-		return c.walks[table].pace.factor
+		must(c.runRound(t.Context(), x.o.Rules, true))
+		return c.scans[table].pace.factor
 	}
-	if got := factorOnceLagging(true); got != strainedRest {
+	if got := factorOnceLagging(true); got != overloadPauseFactor {
 		t.Errorf("rests %v times as long as it works while the replica lags", got)
 	}
 	blocker.Rollback()
-	if got := factorOnceLagging(false); got > gentleRest {
+	if got := factorOnceLagging(false); got > defaultPauseFactor {
 		t.Errorf("rests %v times as long as it works after the replica has caught up", got)
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// FindUnmatched warns of expired rows that retention keeps, because no rule matches them. It looks at the first
+// WarnOfUnmatchedRows warns of expired rows that retention keeps, because no rule matches them. It looks at the first
 // published rows of each table, which is where kept rows gather. It changes nothing.
-func FindUnmatched(ctx context.Context, o *Options) (found []checks.Result, err error) {
+func WarnOfUnmatchedRows(ctx context.Context, o *Options) (found []checks.Result, err error) {
 	mayKeep := func(r outbox.Rule) bool { return r.Policy.Retention > 0 && len(r.When)+len(r.WhenNot) > 0 }
 	if !slices.ContainsFunc(o.Rules, mayKeep) {
 		return nil, nil
@@ -30,7 +30,7 @@ func FindUnmatched(ctx context.Context, o *Options) (found []checks.Result, err 
 		_, err := w.withTable(ctx, name, func(t *Table) error {
 			n, err := w.countUnmatched(ctx, t)
 			if err == nil && n > 0 {
-				found = append(found, t.unmatched(n))
+				found = append(found, t.unmatchedWarning(n))
 			}
 			return err
 		})
@@ -44,11 +44,11 @@ func FindUnmatched(ctx context.Context, o *Options) (found []checks.Result, err 
 func (w *writer) countUnmatched(ctx context.Context, t *Table) (int, error) {
 	filter := newRuleFilter(w, t)
 	defer filter.close()
-	if t.Policy.Retention == 0 || filter.takesAll {
+	if t.Policy.Retention == 0 || filter.matchesAll {
 		return 0, nil
 	}
 	var found [][]string
-	err := new(keyScan).each(ctx, w, t, t.ages(""), func(first [][]string) error {
+	err := new(keyScan).eachPage(ctx, w, t, t.publishedAgeQuery(""), func(first [][]string) error {
 		found = first
 		return rowscan.ErrStop
 	})
@@ -57,16 +57,16 @@ func (w *writer) countUnmatched(ctx context.Context, t *Table) (int, error) {
 	}
 	var expired []*row
 	for _, values := range found {
-		if overdue, dated := t.overdue(values); dated && overdue >= 0 {
-			expired = append(expired, t.scanned(values))
+		if secondsExpired, hasValidTime := t.secondsExpired(values); hasValidTime && secondsExpired >= 0 {
+			expired = append(expired, t.rowFromScan(values))
 		}
 	}
 	// Retention may be deleting the others, so only rows that are read count.
-	_, err = filter.matching(ctx, expired, func(*row, error) error { return nil })
+	_, err = filter.matchingRows(ctx, expired, func(*row, error) error { return nil })
 	return filter.unmatched, err
 }
 
-func (t *Table) unmatched(rows int) checks.Result {
+func (t *Table) unmatchedWarning(rows int) checks.Result {
 	step := "delete them"
 	if archive, ok := t.Policy.ArchiveOf(t.Name); ok {
 		step = "copy them to " + archive.String() + " and delete them"

@@ -19,11 +19,11 @@ type RowQueue struct {
 	foldCase bool
 	action   outbox.Action // of the tables that it writes to
 
-	layouts map[*event.Table]*batch // nil for a table with another action
-	id      identifier
-	rows    []RowVersion
-	written int64
-	err     error
+	batchTemplates map[*event.Table]*batch // nil for a table with another action
+	id             rowIdentifier
+	rows           []RowVersion
+	written        int64
+	err            error
 }
 
 // NewMarkQueue returns a queue for the rows that a repair publishes. It deletes no row, because a repair is checked by
@@ -33,7 +33,7 @@ func NewMarkQueue(o *Options, foldCase bool) *RowQueue {
 		return nil
 	}
 	return &RowQueue{
-		finisher: NewFailedRows(o, false), foldCase: foldCase, action: outbox.Mark, layouts: map[*event.Table]*batch{},
+		finisher: NewFailedRows(o, false), foldCase: foldCase, action: outbox.Mark, batchTemplates: map[*event.Table]*batch{},
 	}
 }
 
@@ -42,7 +42,7 @@ func NewMarkQueue(o *Options, foldCase bool) *RowQueue {
 func NewDeleteQueue(o *Options, foldCase bool, evidence cleanup.Evidence, compared time.Time) *RowQueue {
 	q := NewMarkQueue(o, foldCase)
 	q.action = outbox.Delete
-	q.finisher.w.evidence, q.finisher.w.compared = evidence, compared
+	q.finisher.w.evidence, q.finisher.w.comparedAt = evidence, compared
 	return q
 }
 
@@ -51,28 +51,28 @@ func (q *RowQueue) Add(ctx context.Context, table binlog.TableName, row *binlog.
 	if q == nil || q.err != nil {
 		return
 	}
-	empty, known := q.layouts[row.Table]
+	template, known := q.batchTemplates[row.Table]
 	if !known {
-		empty, q.err = q.describe(ctx, table, row.Table)
-		q.layouts[row.Table] = empty
+		template, q.err = q.newBatchTemplate(ctx, table, row.Table)
+		q.batchTemplates[row.Table] = template
 	}
-	if empty != nil {
-		q.rows = append(q.rows, RowVersion{q.id.identify(row, empty.Key), empty, row.Size})
+	if template != nil {
+		q.rows = append(q.rows, RowVersion{q.id.identify(row, template.Key), template, row.Size})
 	}
 }
 
-// describe asks the server for the primary key, which the binlog need not show.
-func (q *RowQueue) describe(ctx context.Context, table binlog.TableName, as *event.Table) (empty *batch, err error) {
+// newBatchTemplate asks the server for the primary key, which the binlog need not show.
+func (q *RowQueue) newBatchTemplate(ctx context.Context, table binlog.TableName, as *event.Table) (template *batch, err error) {
 	w := q.finisher.w
 	policy, _ := w.o.Rules.PolicyOf(table, q.foldCase)
 	if policy.Action == q.action {
 		_, err = w.withTable(ctx, table, func(t *Table) error {
-			empty = newBatch(as, t.KeyNames())
-			empty.Table = table
+			template = newBatch(as, t.KeyNames())
+			template.Table = table
 			return nil
 		})
 	}
-	return empty, err
+	return template, err
 }
 
 // Flush marks or deletes the waiting rows, unless they have changed. Before rows are marked, Kafka must have
@@ -83,12 +83,12 @@ func (q *RowQueue) Flush(ctx context.Context) error {
 	}
 	n, err := q.finisher.MarkOrDelete(ctx, q.rows)
 	q.written += int64(n)
-	q.Forget()
+	q.Clear()
 	return cmp.Or(q.err, err)
 }
 
-// Forget drops the rows that wait for Flush.
-func (q *RowQueue) Forget() {
+// Clear drops the rows that wait for Flush.
+func (q *RowQueue) Clear() {
 	if q != nil {
 		q.rows = nil
 	}

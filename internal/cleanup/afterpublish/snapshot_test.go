@@ -16,27 +16,27 @@ import (
 func TestSnapshotOutlastsMarkingOutageInBoundedMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &event.Table{Schema: "a", Name: "b", Columns: make([]event.Column, 100)}
-		o := options(outbox.Rule{Table: nameOf(table), Policy: outbox.Policy{Action: outbox.Delete}})
+		o := options(outbox.Rule{Table: tableNameOf(table), Policy: outbox.Policy{Action: outbox.Delete}})
 		m := must(New(o, &checkpoint.Checkpoint{GTIDSet: set("1")}))
 		publish := func() {
-			m.Select(1, nil, &binlog.Row{Table: table, Cells: slices.Repeat([]event.Cell{{State: event.CellNull}}, 100)})
-			m.Enqueued()
+			m.StageSnapshotRow(1, nil, &binlog.Row{Table: table, Cells: slices.Repeat([]event.Cell{{State: event.CellNull}}, 100)})
+			m.SnapshotRowEnqueued()
 		}
 		for !m.SnapshotFull() {
 			publish()
 		}
-		size := m.selected.storedSize()
+		size := m.snapshot.storedSize()
 		time.Sleep(time.Hour)
-		if m.selecting.failed(errors.New("denied")); !m.SnapshotFull() {
+		if m.snapshotTask.recordFailure(errors.New("denied")); !m.SnapshotFull() {
 			t.Fatal("the snapshot gives up at the first error")
 		}
-		if time.Sleep(snapshotPatience); m.SnapshotFull() {
+		if time.Sleep(maxSnapshotWait); m.SnapshotFull() {
 			t.Fatal("the outage stops the snapshot")
 		}
-		if publish(); m.selected.storedSize() != size {
+		if publish(); m.snapshot.storedSize() != size {
 			t.Error("memory grows in the outage")
 		}
-		if m.selecting.succeeded(); !m.SnapshotFull() {
+		if m.snapshotTask.recordSuccess(); !m.SnapshotFull() {
 			t.Error("the snapshot does not wait for a marker that works again")
 		}
 	})
@@ -50,25 +50,25 @@ func TestWhichSnapshotRowsACheckpointHolds(t *testing.T) {
 		"swept and not routed":        {swept: true, failed: true, want: true},
 	} {
 		table := &event.Table{Schema: "a", Name: "b"}
-		o := options(outbox.Rule{Table: nameOf(table), Policy: outbox.Policy{Action: outbox.Delete, Swept: c.swept}})
+		o := options(outbox.Rule{Table: tableNameOf(table), Policy: outbox.Policy{Action: outbox.Delete, Swept: c.swept}})
 		m := must(New(o, &checkpoint.Checkpoint{GTIDSet: set("1")}))
 
-		m.Select(1, []byte("snapshot:a.b:1"), &binlog.Row{Table: table})
+		m.StageSnapshotRow(1, []byte("snapshot:a.b:1"), &binlog.Row{Table: table})
 		if c.enqueued {
-			m.Enqueued()
+			m.SnapshotRowEnqueued()
 		}
 		m.ForgetDelivered(func(uint64) bool { return false })
 		if c.failed {
-			m.Fail("snapshot:a.b:1#0", "too_large", "it is too large")
+			m.RecordFailure("snapshot:a.b:1#0", "too_large", "it is too large")
 		}
 
 		acked := func(uint64) bool { return true }
-		unsaved := selection{inFlight: slices.Clone(m.selected.inFlight)}
+		unsaved := snapshotRows{inFlight: slices.Clone(m.snapshot.inFlight)}
 		m.ForgetDelivered(acked)
-		if kept := len(m.selected.inFlight) > 0; kept != c.want {
+		if kept := len(m.snapshot.inFlight) > 0; kept != c.want {
 			t.Errorf("%s: kept is %t", name, kept)
 		}
-		stored := unsaved.seal(acked)
+		stored := unsaved.batchesForCheckpoint(acked)
 		if got := len(stored) > 0; got != c.want || len(unsaved.inFlight) > 0 {
 			t.Errorf("%s: stored is %t, with %d rows in flight", name, got, len(unsaved.inFlight))
 		}

@@ -22,7 +22,7 @@ const statementTimeout = 30 * time.Second
 type Table struct {
 	*outbox.Table
 
-	verified time.Time // when the marker last saw a write to this table have its effect
+	writeConfirmedAt time.Time // when the marker last saw a write to this table have its effect
 }
 
 // Describe is outbox.Rules.Describe for a caller that writes to the table.
@@ -38,15 +38,15 @@ func Describe(
 
 // DeleteStatements returns the statements that delete the published rows which meet a condition on the primary key.
 // With an archive there are two, which must run in one transaction. The last is the DELETE.
-func (t *Table) DeleteStatements(permit cleanup.Decision, where string) ([]string, error) {
-	if err := permit.Err(); err != nil {
+func (t *Table) DeleteStatements(decision cleanup.Decision, where string) ([]string, error) {
+	if err := decision.Err(); err != nil {
 		return nil, err
 	}
 	return t.deleteSQL(where), nil
 }
 
-// deleteNothing returns statements that need the privileges of DeleteStatements, and match no row.
-func (t *Table) deleteNothing(where string) []string {
+// dryRunDeleteSQL returns statements that need the privileges of DeleteStatements, and match no row.
+func (t *Table) dryRunDeleteSQL(where string) []string {
 	return t.deleteSQL(outbox.Never + " AND (" + where + ")")
 }
 
@@ -63,14 +63,14 @@ func (t *Table) deleteSQL(where string) []string {
 	}
 	return []string{
 		fmt.Sprintf("INSERT INTO %s (%s) SELECT %s FROM %s WHERE %s FOR UPDATE",
-			sqlname.QuoteTable(archive), outbox.List(t.Stored, outbox.Quoted), outbox.List(t.Stored, t.archived),
+			sqlname.QuoteTable(archive), outbox.List(t.Stored, outbox.Quoted), outbox.List(t.Stored, t.archiveValueSQL),
 			t.ByKey(), where),
 		remove,
 	}
 }
 
-// archived returns what the archive gets for a column. A row that is deleted at once is marked on its way.
-func (t *Table) archived(c *event.Column) string {
+// archiveValueSQL returns what the archive gets for a column. A row that is deleted at once is marked on its way.
+func (t *Table) archiveValueSQL(c *event.Column) string {
 	switch {
 	case t.Policy.Action != outbox.Delete:
 	case c == t.PublishedAt:
@@ -81,12 +81,12 @@ func (t *Table) archived(c *event.Column) string {
 	return outbox.Quoted(c)
 }
 
-func (t *Table) update(set, where string) string {
+func (t *Table) updateSQL(set, where string) string {
 	return fmt.Sprintf("UPDATE %s SET %s WHERE %s", t.ByKey(), set, where)
 }
 
-// advise adds the remedy to the error of a write.
-func (t *Table) advise(err error) error {
+// withAdvice adds the remedy to the error of a write.
+func (t *Table) withAdvice(err error) error {
 	archive, archived := t.Policy.ArchiveOf(t.Name)
 	switch {
 	case mysqlconn.Denied(err):

@@ -85,7 +85,9 @@ func (x *fixture) markThrough(published *gtid.Set) {
 	}
 }
 
-func (x *fixture) clean() error { return NewCleaner(x.o).pass(x.t.Context(), x.o.Rules) }
+func (x *fixture) clean() error {
+	return NewRetentionCleaner(x.o).cleanUntilDone(x.t.Context(), x.o.Rules)
+}
 
 // numbers selects n from 1 to 600, which is more than a batch or a scan.
 const numbers = "WITH RECURSIVE t(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM t WHERE n < 600) SELECT %s FROM t"
@@ -208,13 +210,13 @@ func TestOnlyAFullPassReadsUnmatchedRowsAgain(t *testing.T) {
 	x := newOutbox(t, sandbox.SharedMySQL(t), expiredRows, outbox.Policy{Action: outbox.Mark, Retention: 24 * time.Hour})
 	x.o.Rules[0].WhenNot = map[string][]string{"kind": {"ignored"}}
 	x.exec("INSERT INTO o (id, kind, status) " + fmt.Sprintf(numbers, "n, 'ignored', 'PUBLISHED'"))
-	c := NewCleaner(x.o)
-	sandbox.Require(t, c.pass(t.Context(), x.o.Rules))
+	c := NewRetentionCleaner(x.o)
+	sandbox.Require(t, c.cleanUntilDone(t.Context(), x.o.Rules))
 	x.exec("UPDATE o SET kind = 'ours' WHERE id IN (1, 600)")
-	sandbox.Require(t, c.pass(t.Context(), x.o.Rules))
+	sandbox.Require(t, c.cleanUntilDone(t.Context(), x.o.Rules))
 	x.expect("GROUP_CONCAT(id) FROM o WHERE kind = 'ours'", "1")
-	clear(c.complete)
-	sandbox.Require(t, c.pass(t.Context(), x.o.Rules))
+	clear(c.lastFullScan)
+	sandbox.Require(t, c.cleanUntilDone(t.Context(), x.o.Rules))
 	x.expect("COUNT(*) FROM o", "598")
 }
 

@@ -17,14 +17,14 @@ import (
 const (
 	// lockAttempts is how often a batch may meet a deadlock or a lock wait timeout before that counts as a failure.
 	lockAttempts = 5
-	// While the server is busy, the writer rests busyRest times as long as its last batch took.
-	busyRest = 9
-	maxRest  = 5 * time.Second
-	// maxTables bounds what is remembered per table.
-	maxTables = 4096
+	// While the server is busy, the writer rests busyPauseFactor times as long as its last batch took.
+	busyPauseFactor = 9
+	maxPause        = 5 * time.Second
+	// maxCachedTables bounds what is remembered per table.
+	maxCachedTables = 4096
 
-	minRetry = 100 * time.Millisecond
-	maxRetry = 5 * time.Second
+	minRetryDelay = 100 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
 )
 
 // writer is a connection to the primary that is opened on demand. One goroutine uses it, with one context.
@@ -37,14 +37,14 @@ type writer struct {
 	tables  map[binlog.TableName]*Table
 	sending chan struct{} // see Session
 
-	evidence cleanup.Evidence // for the rows that it deletes
-	compared time.Time        // when they were looked for in Kafka, or zero
-	wait     *wait
-	waited   time.Duration // for permits, which is no work to rest from
-	routed   rowReader     // used only while a topic is absent
+	evidence         cleanup.Evidence // for the rows that it deletes
+	comparedAt       time.Time        // when they were looked for in Kafka, or zero
+	wait             *gateWait
+	timeAtGate       time.Duration // for permits, which is no work to rest from
+	topicCheckReader rowReader     // used only while a topic is absent
 
-	refusals Refusals
-	blocked  time.Time // when a write last had a lock conflict
+	refusals         RefusedDeleteLog
+	lastLockConflict time.Time // when a write last had a lock conflict
 
 	load *serverLoad
 }
@@ -52,7 +52,7 @@ type writer struct {
 // newWriter returns one that deletes nothing until it is given its evidence.
 func newWriter(o *Options) *writer {
 	return &writer{
-		o: o, primary: o.Primary, tables: map[binlog.TableName]*Table{}, sending: make(chan struct{}, 1), wait: &wait{},
+		o: o, primary: o.Primary, tables: map[binlog.TableName]*Table{}, sending: make(chan struct{}, 1), wait: &gateWait{},
 		load: &serverLoad{},
 	}
 }
@@ -62,7 +62,7 @@ func (w *writer) close() {
 		w.address.Stop()
 		w.address = nil
 	}
-	w.routed.close()
+	w.topicCheckReader.close()
 	w.session.Close()
 	w.session = nil
 	clear(w.tables)
@@ -83,9 +83,9 @@ func (w *writer) connect(ctx context.Context) (err error) {
 	return nil
 }
 
-// do runs work, which must be idempotent, with a connection. It repeats it after a lock conflict or a migration, and
+// withConnection runs work, which must be idempotent, with a connection. It repeats it after a lock conflict or a migration, and
 // once if the connection or a table's description may have been out of date.
-func (w *writer) do(ctx context.Context, work func() error) error {
+func (w *writer) withConnection(ctx context.Context, work func() error) error {
 	if w.address != nil && w.address.Moved() { // a former primary may still take writes
 		w.close()
 	}
@@ -107,7 +107,7 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 		if fresh && !conflict || attempt == lockAttempts {
 			return err
 		}
-		if err := backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, maxRetry)); err != nil {
+		if err := backoff.Sleep(ctx, backoff.Delay(attempt, minRetryDelay, maxRetryDelay)); err != nil {
 			return err
 		}
 	}
@@ -116,16 +116,16 @@ func (w *writer) do(ctx context.Context, work func() error) error {
 // withTable is like do for work on one table. It reports false, without calling work, if the table was dropped.
 func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func(*Table) error) (bool, error) {
 	var t *Table
-	err := w.do(ctx, func() (err error) {
+	err := w.withConnection(ctx, func() (err error) {
 		defer func() { err = w.o.Grants.Advise(w.session.Conn, err, name) }()
 		t = w.tables[name]
 		if t == nil {
-			if t, err = w.describe(ctx, name); mysqlconn.TableMissing(err) {
+			if t, err = w.describeCurrentTable(ctx, name); mysqlconn.TableMissing(err) {
 				return nil
 			} else if err != nil {
 				return err
 			}
-			if len(w.tables) == maxTables {
+			if len(w.tables) == maxCachedTables {
 				clear(w.tables)
 			}
 			w.tables[name] = t
@@ -133,7 +133,7 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 		if err := w.session.UseImage(ctx, t.Policy.MinimalRowImage); err != nil {
 			return err
 		}
-		return t.advise(work(t))
+		return t.withAdvice(work(t))
 	})
 	if err != nil {
 		return false, fmt.Errorf("table %s: %w", name, err)
@@ -143,7 +143,7 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 
 // isTableError reports whether an error of withTable is the table's own, because the server still works.
 func (w *writer) isTableError(ctx context.Context, err error) bool {
-	return trouble.OfTable(err) && w.do(ctx, func() error { return w.session.Confirm(ctx) }) == nil
+	return trouble.OfTable(err) && w.withConnection(ctx, func() error { return w.session.Confirm(ctx) }) == nil
 }
 
 func (w *writer) query(ctx context.Context, statement string) ([][]string, error) {
@@ -153,24 +153,24 @@ func (w *writer) query(ctx context.Context, statement string) ([][]string, error
 func (w *writer) exec(ctx context.Context, statements ...string) (int, error) {
 	n, err := w.session.Write(ctx, statements...)
 	if mysqlconn.LockConflict(err) {
-		w.blocked = time.Now()
+		w.lastLockConflict = time.Now()
 	}
 	return n, err
 }
 
-// rest waits factor times as long as the work since began took, so a slow server gets fewer statements. It waits
+// pause waits factor times as long as the work since began took, so a slow server gets fewer statements. It waits
 // longer if the server is busy.
-func (w *writer) rest(ctx context.Context, began time.Time, factor int) error {
+func (w *writer) pause(ctx context.Context, began time.Time, factor int) error {
 	took := time.Since(began)
 	if w.isBusy(ctx) {
-		factor += busyRest
+		factor += busyPauseFactor
 	}
-	return backoff.Sleep(ctx, min(took*time.Duration(factor), maxRest))
+	return backoff.Sleep(ctx, min(took*time.Duration(factor), maxPause))
 }
 
-// readOffset prepares QuickNow for a statement on so many rows. It asks the server only if that pays.
-func (w *writer) readOffset(ctx context.Context, t *Table, rows int) error {
-	if rows < batchRows/5 {
+// readUTCOffset prepares QuickNow for a statement on so many rows. It asks the server only if that pays.
+func (w *writer) readUTCOffset(ctx context.Context, t *Table, rows int) error {
+	if rows < maxBatchRows/5 {
 		return nil
 	}
 	return t.ReadOffset(ctx, w.session.Conn)

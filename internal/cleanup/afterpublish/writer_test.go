@@ -24,7 +24,7 @@ func TestWriterRestsWhileTheServerIsBusy(t *testing.T) {
 	restUntil := func(busy bool) time.Duration {
 		for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); time.Sleep(work) {
 			now := time.Now()
-			if err := w.rest(t.Context(), now.Add(-work), 0); err != nil {
+			if err := w.pause(t.Context(), now.Add(-work), 0); err != nil {
 				t.Fatal(err)
 			}
 			if w.load.busy == busy {
@@ -47,7 +47,7 @@ func TestWriterRestsWhileTheServerIsBusy(t *testing.T) {
 			}
 		})
 	}
-	if rested := restUntil(true); rested < busyRest*work {
+	if rested := restUntil(true); rested < busyPauseFactor*work {
 		t.Errorf("rested %v after %v of work", rested, work)
 	}
 	must(w.query(t.Context(), "DO RELEASE_LOCK('gate')"))

@@ -24,30 +24,30 @@ import (
 )
 
 const (
-	// Rounds are half of Options.Wait apart, within these limits. While rows are listed, they are at most listedInterval.
-	minInterval, maxInterval, listedInterval = time.Second, time.Hour, time.Minute
-	// settlePoll is how often a round that is due asks whether it may begin.
-	settlePoll = 250 * time.Millisecond
-	// A round that takes longer than freeWork, and deletes nothing, is followed by restFactor times the excess.
-	freeWork, restFactor = 5 * time.Second, 100
-	// comparingShare divides the time of comparisons in that. It includes waits for Kafka and for locks, and the same
+	// Rounds are half of Options.Wait apart, within these limits. While rows are listed, they are at most problemInterval.
+	minInterval, maxInterval, problemInterval = time.Second, time.Hour, time.Minute
+	// readyPollInterval is how often a round that is due asks whether it may begin.
+	readyPollInterval = 250 * time.Millisecond
+	// A round that takes longer than workWithoutPause, and deletes nothing, is followed by pauseFactor times the excess.
+	workWithoutPause, pauseFactor = 5 * time.Second, 100
+	// comparisonTimeDivisor divides the time of comparisons in that. It includes waits for Kafka and for locks, and the same
 	// rows have a backoff of their own.
-	comparingShare = 10
-	// maxRest bounds that rest, and the time after which the rows that have stayed are compared again.
-	maxRest = 24 * time.Hour
+	comparisonTimeDivisor = 10
+	// maxPause bounds that rest, and the time after which the rows that have stayed are compared again.
+	maxPause = 24 * time.Hour
 )
 
 // Options configure a Sweeper.
 type Options struct {
-	// Wait is how long a row normally stays in its table.
-	Wait time.Duration
+	// UsualRowLifetime is how long a row normally stays in its table.
+	UsualRowLifetime time.Duration
 	// OpenRows finds the server and its tables.
 	OpenRows func(context.Context) (*outboxread.Reader, error)
 	// OpenVerifier connects to Kafka too, until the caller calls done.
 	OpenVerifier func(context.Context) (_ *verify.Verifier, done func(), _ error)
-	// IsDeadLetter reports whether a row may have a dead letter that waits. It does not block.
-	IsDeadLetter func(table, id string) bool
-	Logger       *slog.Logger
+	// HasDeadLetter reports whether a row may have a dead letter that waits. It does not block.
+	HasDeadLetter func(table, id string) bool
+	Logger        *slog.Logger
 }
 
 // Sweeper works on the tables with outbox.Policy.Swept. Its methods are safe for concurrent use.
@@ -55,99 +55,101 @@ type Sweeper struct {
 	o        Options
 	interval time.Duration
 
-	mu      sync.Mutex
-	tables  map[binlog.TableName]table // outlives a Run, so that a skip or a pause does not take rows off the list
-	settled settledFunc                // nil unless Run is running
+	mu             sync.Mutex
+	tables         map[binlog.TableName]tableState // outlives a Run, so that a skip or a pause does not take rows off the list
+	cleanedThrough cleanedThroughFunc              // nil unless Run is running
 
 	recounts atomic.Int64 // calls of Recount
 }
 
-// settledFunc is afterpublish.Marker.Settled.
-type settledFunc = func(binlog.TableName) time.Time
+// cleanedThroughFunc is afterpublish.Marker.Settled.
+type cleanedThroughFunc = func(binlog.TableName) time.Time
 
 // New starts nothing.
 func New(o Options) *Sweeper {
-	return &Sweeper{o: o, interval: min(max(o.Wait/2, minInterval), maxInterval), tables: map[binlog.TableName]table{}}
+	return &Sweeper{o: o, interval: min(max(o.UsualRowLifetime/2, minInterval), maxInterval), tables: map[binlog.TableName]tableState{}}
 }
 
 // Run implements afterpublish.Options.Sweep. It retries every error, and may be called again after it has returned.
-func (s *Sweeper) Run(ctx context.Context, marking *afterpublish.Options, settled settledFunc) {
-	s.setSettled(settled)
-	defer s.setSettled(nil)
-	for rest := time.Duration(0); backoff.Sleep(ctx, rest) == nil; {
-		if rest = settlePoll; settled(binlog.TableName{}).IsZero() {
+func (s *Sweeper) Run(ctx context.Context, marking *afterpublish.Options, cleanedThrough cleanedThroughFunc) {
+	s.setCleanedThrough(cleanedThrough)
+	defer s.setCleanedThrough(nil)
+	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil; {
+		if pause = readyPollInterval; cleanedThrough(binlog.TableName{}).IsZero() {
 			continue
 		}
 		began := time.Now()
-		done, err := s.round(ctx, marking)
-		done.took, done.troubled = time.Since(began), err != nil || len(s.Problems()) > 0
-		rest = s.rest(done)
+		done, err := s.runRound(ctx, marking)
+		done.took, done.hasProblems = time.Since(began), err != nil || len(s.Problems()) > 0
+		pause = s.pauseAfter(done)
 	}
 }
 
-// effort is what a round has done.
-type effort struct {
-	took       time.Duration
-	comparing  time.Duration // the part of took that was not spent on probes
-	deleted    bool
-	unfinished bool // a table has reached its limit of rows
-	troubled   bool // it has failed, or rows are listed
+// roundStats is what a round has done.
+type roundStats struct {
+	took            time.Duration
+	comparisonTime  time.Duration // the part of took that was not spent on probes
+	deletedRows     bool
+	reachedRowLimit bool // a table has reached its limit of rows
+	hasProblems     bool // it has failed, or rows are listed
 }
 
-// rest returns the time between a round and the next. Rows fall due one by one, so deleting some is no reason to hurry.
-func (s *Sweeper) rest(e effort) time.Duration {
-	rest := s.interval
+// pauseAfter returns the time between a round and the next. Rows fall due one by one, so deleting some is no reason to hurry.
+func (s *Sweeper) pauseAfter(e roundStats) time.Duration {
+	pause := s.interval
 	switch {
-	case e.unfinished:
+	case e.reachedRowLimit:
 		return max(e.took, minInterval)
-	case e.troubled:
-		rest = min(rest, listedInterval)
+	case e.hasProblems:
+		pause = min(pause, problemInterval)
 	}
 
-	if e.deleted {
-		return max(rest, e.took)
+	if e.deletedRows {
+		return max(pause, e.took)
 	}
-	return max(rest, e.took, restAfter(e.took-e.comparing+e.comparing/comparingShare))
+	return max(pause, e.took, pauseForWork(e.took-e.comparisonTime+e.comparisonTime/comparisonTimeDivisor))
 }
 
-func restAfter(work time.Duration) time.Duration { return min(restFactor*(work-freeWork), maxRest) }
+func pauseForWork(work time.Duration) time.Duration {
+	return min(pauseFactor*(work-workWithoutPause), maxPause)
+}
 
-func (s *Sweeper) setSettled(settled settledFunc) {
+func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settled = settled
+	s.cleanedThrough = cleanedThrough
 }
 
-// round looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
-func (s *Sweeper) round(ctx context.Context, marking *afterpublish.Options) (done effort, _ error) {
-	err := s.eachTable(ctx, func(name binlog.TableName, t *table, before time.Time) error {
-		if t.left.Rows > 0 {
-			marking.WatchTopics(t.left.AbsentTopic)
+// runRound looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
+func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
+	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, before time.Time) error {
+		if t.leftovers.Rows > 0 {
+			marking.WatchTopics(t.leftovers.AbsentTopic)
 		}
 
 		if !t.needsComparison(time.Now()) {
-			if !t.hasDue(false) {
-				t.covered = before
+			if !t.hasRowsToCompare(false) {
+				t.comparedThrough = before
 			}
 			return nil
 		}
 
 		began := time.Now()
-		n, err := s.sweep(ctx, marking, name, t, before)
-		done.comparing += time.Since(began)
-		done.unfinished = done.unfinished || err == nil && t.pass.after != nil
+		n, err := s.sweepTable(ctx, marking, name, t, before)
+		done.comparisonTime += time.Since(began)
+		done.reachedRowLimit = done.reachedRowLimit || err == nil && t.scan.resumeAfter != nil
 		if err != nil { // the table's key may have changed
-			t.pass = pass{}
+			t.scan = tableScan{}
 		}
 		if n > 0 {
-			done.deleted = true
+			done.deletedRows = true
 			s.o.Logger.Info("deleted leftover rows after finding them in Kafka",
 				"table", name.String(), "rows", n)
 		}
-		if errors.Is(err, cleanup.ErrHeld) || ctx.Err() != nil {
+		if errors.Is(err, cleanup.ErrBlocked) || ctx.Err() != nil {
 			return err
 		}
-		if t.attempted(err) {
+		if t.recordAttempt(err) {
 			s.o.Logger.Warn("cannot delete leftover rows; retrying",
 				"table", name.String(), "err", err.Error())
 		}
@@ -156,8 +158,8 @@ func (s *Sweeper) round(ctx context.Context, marking *afterpublish.Options) (don
 	return done, err
 }
 
-// eachTable probes the tables that are settled, and passes each to work. It returns the errors of all.
-func (s *Sweeper) eachTable(ctx context.Context, work func(binlog.TableName, *table, time.Time) error) error {
+// probeEachTable probes the tables that are settled, and passes each to work. It returns the errors of all.
+func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName, *tableState, time.Time) error) error {
 	rows, err := s.o.OpenRows(ctx)
 	if err != nil {
 		return err
@@ -170,65 +172,65 @@ func (s *Sweeper) eachTable(ctx context.Context, work func(binlog.TableName, *ta
 		source := &rows.Tables[i]
 		present[source.Name] = source.Policy.Swept
 		recounts := s.recounts.Load()
-		t, settled := s.load(source.Name)
-		if !source.Policy.Swept || settled.IsZero() {
+		t, cleanedThrough := s.loadTable(source.Name)
+		if !source.Policy.Swept || cleanedThrough.IsZero() {
 			continue
 		}
 		name := router.TableName(source.Name).String()
-		t.isDeadLetter = func(id string) bool { return s.o.IsDeadLetter(name, id) }
+		t.hasDeadLetter = func(id string) bool { return s.o.HasDeadLetter(name, id) }
 
 		// A row's own time is a little earlier than its commit.
-		before := settled.Add(-min(s.interval, listedInterval))
+		before := cleanedThrough.Add(-min(s.interval, problemInterval))
 		probe := func() error { return t.probe(ctx, rows, source, before, &session) }
 		err := probe() // marking reports a table that cannot be read
 		if err == nil {
 			err = work(source.Name, &t, before)
-			s.storeFresh(source.Name, &t, recounts, probe)
+			s.storeOrProbeAgain(source.Name, &t, recounts, probe)
 		}
 		errs = append(errs, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.tables, func(name binlog.TableName, _ table) bool { return !present[name] })
+	maps.DeleteFunc(s.tables, func(name binlog.TableName, _ tableState) bool { return !present[name] })
 	return errors.Join(errs...)
 }
 
-// load returns a copy of what is known about a table, and the time through which it is settled.
-func (s *Sweeper) load(name binlog.TableName) (table, time.Time) {
+// loadTable returns a copy of what is known about a table, and the time through which it is settled.
+func (s *Sweeper) loadTable(name binlog.TableName) (tableState, time.Time) {
 	s.mu.Lock()
-	t, settled := s.tables[name], s.settled
+	t, cleanedThrough := s.tables[name], s.cleanedThrough
 	s.mu.Unlock()
-	if settled == nil {
+	if cleanedThrough == nil {
 		return t, time.Time{}
 	}
-	return t, settled(name)
+	return t, cleanedThrough(name)
 }
 
-// storeFresh stores a table that was loaded after that many recounts. After a further one it probes the table again,
+// storeOrProbeAgain stores a table that was loaded after that many recounts. After a further one it probes the table again,
 // or it would list the rows that a command has deleted meanwhile.
-func (s *Sweeper) storeFresh(name binlog.TableName, t *table, recounts int64, probe func() error) {
-	for !s.store(name, *t, recounts) {
+func (s *Sweeper) storeOrProbeAgain(name binlog.TableName, t *tableState, recounts int64, probe func() error) {
+	for !s.storeUnlessRecounted(name, *t, recounts) {
 		recounts = s.recounts.Load()
 		_ = probe() // after an error they stay listed until the next round
 	}
 }
 
-// store reports false, and stores nothing, if there were more recounts than that.
-func (s *Sweeper) store(name binlog.TableName, t table, recounts int64) bool {
+// storeUnlessRecounted reports false, and stores nothing, if there were more recounts than that.
+func (s *Sweeper) storeUnlessRecounted(name binlog.TableName, t tableState, recounts int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.recounts.Load() != recounts {
 		return false
 	}
-	if s.settled != nil {
+	if s.cleanedThrough != nil {
 		s.tables[name] = t
 	}
 	return true
 }
 
-// sweep deletes the rows of a table that Kafka has, and notes the others in t.
-func (s *Sweeper) sweep(
-	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *table, before time.Time,
+// sweepTable deletes the rows of a table that Kafka has, and notes the others in t.
+func (s *Sweeper) sweepTable(
+	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *tableState, before time.Time,
 ) (deleted int64, err error) {
 	v, done, err := s.o.OpenVerifier(ctx)
 	if err != nil {
@@ -237,24 +239,24 @@ func (s *Sweeper) sweep(
 	defer done()
 	defer context.AfterFunc(ctx, done)() // a request to Kafka must not delay a stop
 	v.Marking = marking
-	round, met := t.nextRound(time.Now())
+	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.Leftovers{
-		Table: router.TableName(name), Before: before, Lead: t.lead, OnlyOwn: true, Round: round,
+		Table: router.TableName(name), Before: before, Lead: t.clockLead, OnlyOwn: true, Round: round,
 	})
 	if err != nil {
 		return 0, err
 	}
 	defer report.Close()
 
-	found := result{Outcome: report.Outcome(), lead: report.Lead(), met: len(met)}
+	found := roundResult{Outcome: report.Outcome(), clockLead: report.Lead(), skippedSeen: len(skippedSeen)}
 	if deleted, err = report.DeleteDelivered(ctx); err != nil {
 		return deleted, err
 	}
-	found.left, found.refused = report.Left(), deleted < report.Deletable()
+	found.leftovers, found.someDeletesRefused = report.Left(), deleted < report.Deletable()
 
-	t.ended(found, s.interval, time.Now())
+	t.recordRound(found, s.interval, time.Now())
 	if found.Next == nil {
-		t.covered = before
+		t.comparedThrough = before
 	}
 	return deleted, nil
 }
@@ -263,7 +265,7 @@ func (s *Sweeper) sweep(
 // retries those that are listed.
 func (s *Sweeper) Recount(ctx context.Context) {
 	s.recounts.Add(1)
-	_ = s.eachTable(ctx, func(_ binlog.TableName, t *table, _ time.Time) error { // after an error they stay listed
+	_ = s.probeEachTable(ctx, func(_ binlog.TableName, t *tableState, _ time.Time) error { // after an error they stay listed
 		t.retryAt = time.Time{}
 		return nil
 	})

@@ -236,7 +236,7 @@ func (a *Auditor) Skipped(position string) { a.update(func() { a.skips.add(posit
 func (a *Auditor) findings() loss.List { return a.losses(loss.Audit) }
 
 // holds returns the open possible losses that hold deleting back.
-func (a *Auditor) holds() loss.List { return a.losses(cleanup.VoidingAudit...) }
+func (a *Auditor) holds() loss.List { return a.losses(cleanup.LossesVoidingAudit...) }
 
 func (a *Auditor) losses(reasons ...loss.Reason) loss.List {
 	other := func(l loss.Loss) bool { return !slices.Contains(reasons, l.Reason) }

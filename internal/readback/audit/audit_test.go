@@ -515,11 +515,11 @@ func TestTheCommandOfALossReachesADelayedRowWithoutATime(t *testing.T) {
 
 // releases and releasedThrough return the audit's progress as deleting sees it, which also asks for the open losses.
 func releases(a *Auditor, id gtid.GTID) bool {
-	return a.Releases(id) && !cleanup.Open(a.relay.Losses()).Hold(cleanup.Stored, &outbox.Policy{}, true)
+	return a.Releases(id) && !cleanup.OpenLosses(a.relay.Losses()).Hold(cleanup.Stored, &outbox.Policy{}, true)
 }
 
 func releasedThrough(a *Auditor, table binlog.TableName) time.Time {
-	if cleanup.Open(a.relay.Losses()).Hold(cleanup.Expired, &outbox.Policy{}, true) {
+	if cleanup.OpenLosses(a.relay.Losses()).Hold(cleanup.Expired, &outbox.Policy{}, true) {
 		return time.Time{}
 	}
 	return a.ReleasedThrough(table)

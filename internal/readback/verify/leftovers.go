@@ -79,8 +79,8 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, 
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("reading the relay's checkpoint: %w", err)
-	case cleanup.Open(c.Losses).Any(): // the comparison would be in vain
-		return nil, cleanup.ErrHeld
+	case cleanup.OpenLosses(c.Losses).Any(): // the comparison would be in vain
+		return nil, cleanup.ErrBlocked
 	}
 	var skipped []loss.Rows
 	for _, n := range c.Skipped {

@@ -74,12 +74,12 @@ func (v *Verifier) withLosses(ctx context.Context) (_ *afterpublish.Options, rea
 	if !o.Process().Losses.Known() {
 		var losses cleanup.Losses
 		var read time.Time
-		o.Process = func() cleanup.Process {
+		o.Process = func() cleanup.ProcessFacts {
 			if time.Since(read) > lossesLife {
 				losses, err = v.readLosses(ctx)
 				read = time.Now()
 			}
-			return cleanup.Command(losses)
+			return cleanup.CommandFacts(losses)
 		}
 	}
 	return &o, func() error { return err }
@@ -90,5 +90,5 @@ func (v *Verifier) readLosses(ctx context.Context) (cleanup.Losses, error) {
 	if err != nil {
 		return cleanup.Losses{}, fmt.Errorf("reading the relay's checkpoint: %w", err)
 	}
-	return cleanup.Open(c.Losses), nil
+	return cleanup.OpenLosses(c.Losses), nil
 }

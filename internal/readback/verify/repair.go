@@ -97,7 +97,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		if err == nil && p.Rejected() == nil && r.MarkErr == nil {
 			r.MarkErr = sent.Flush(ctx)
 		}
-		sent.Forget()
+		sent.Clear()
 		r.Marked = sent.Written()
 		return err
 	}

@@ -42,7 +42,7 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	done := in.Operator.ShowProgress("")
 	r, err := in.Source.CompareLeftovers(ctx, table, in.only)
 	done()
-	switch lossOpen := errors.Is(err, cleanup.ErrHeld); {
+	switch lossOpen := errors.Is(err, cleanup.ErrBlocked); {
 	case lossOpen && giveUp:
 		return verify.Left{}, staysOpen("no rows are deleted while a possible loss is open",
 			problem.Do("resolve the possible loss first"))

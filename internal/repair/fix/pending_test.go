@@ -24,7 +24,7 @@ type leftovers struct {
 
 func (w *world) CompareLeftovers(context.Context, router.TableName, *outboxread.Named) (Comparison, error) {
 	if len(w.stored.Losses) > 0 {
-		return nil, cleanup.ErrHeld
+		return nil, cleanup.ErrBlocked
 	}
 	return &leftovers{comparison: comparison{w: w, totals: w.totals}, left: w.rounds[0]}, nil
 }

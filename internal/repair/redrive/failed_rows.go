@@ -321,7 +321,7 @@ func (r *failedRowRouter) possibleFingerprints(ctx context.Context, row *afterpu
 	}
 	// The values that these columns had before marking are unknown.
 	r.cells = slices.Clone(row.Cells)
-	for _, i := range row.Marked {
+	for _, i := range row.MarkingColumns {
 		r.cells[i] = event.Cell{State: event.CellAbsent}
 	}
 	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)

@@ -32,7 +32,7 @@ func TestWhichDeadLettersAFailedRowCanHave(t *testing.T) {
 	}{
 		"failed":         {rule: router.Rule{Topic: "t"}, identities: both},
 		"only pending":   {rule: router.Rule{Topic: "t"}, row: afterpublish.FailedRow{Pending: true}, identities: both[:1]},
-		"a marked value": {rule: router.Rule{Topic: "t"}, row: afterpublish.FailedRow{Marked: []int{0}}},
+		"a marked value": {rule: router.Rule{Topic: "t"}, row: afterpublish.FailedRow{MarkingColumns: []int{0}}},
 		"left out":       {rule: router.Rule{Topic: "t", When: map[string][]string{"state": {"new"}}}},
 		"ignored":        {rule: router.Rule{Topic: "t", When: map[string][]string{"state": {"new"}}, Otherwise: "ignore"}},
 		"a bad topic":    {rule: router.Rule{Topic: "{state}"}},

@@ -66,7 +66,7 @@ type Backlog struct {
 	conn   *conn
 	opened time.Time // when conn was
 	tables map[binlog.TableName]*measured
-	rota   afterpublish.Rota
+	rota   afterpublish.IdleTables
 }
 
 // NewBacklog returns a collector that is empty until Run.
@@ -138,13 +138,13 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 		return err
 	}
 	names, err := b.o.tables(ctx, b.conn)
-	known, resting := b.tables, b.rota.Resting(names)
+	known, resting := b.tables, b.rota.TablesToSkip(names)
 	b.tables = map[binlog.TableName]*measured{}
 	for _, name := range names {
 		m := cmp.Or(known[name], &measured{})
 		if !resting[name] {
 			failed := b.measureTable(ctx, name, m)
-			b.rota.Visited(name, failed == nil && m.values[pendingDesc] == 0)
+			b.rota.RecordVisit(name, failed == nil && m.values[pendingDesc] == 0)
 			if failed != nil {
 				if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); mysqlconn.Broken(failed) {
 					break

@@ -99,7 +99,7 @@ func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID,
 	switch among := l.byID.Among(ids); {
 	case o.remove:
 		var err error
-		permit := cleanup.Decide(cleanup.Polled, &l.Policy, cleanup.Rows{}, cleanup.Process{})
+		permit := cleanup.Decide(cleanup.Polled, &l.Policy, cleanup.RowFacts{}, cleanup.ProcessFacts{})
 		if statements, err = l.DeleteStatements(permit, among); err != nil {
 			return err
 		}
@@ -126,7 +126,7 @@ func (w *writer) mark(ctx context.Context, batch []*Claim) error {
 	write := func(claims []*Claim) error { return w.record(ctx, claims, o) }
 	var err error
 	if o.remove {
-		err = afterpublish.StepOver(batch, write, func(c *Claim, cause error) error { return w.keep(ctx, c, cause) })
+		err = afterpublish.WriteBisecting(batch, write, func(c *Claim, cause error) error { return w.keep(ctx, c, cause) })
 	} else {
 		err = write(batch)
 	}

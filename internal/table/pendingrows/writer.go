@@ -41,7 +41,7 @@ type writer struct {
 	// These belong to run.
 	conn       *conn
 	connFor    *mysqlconn.Login // the Claim.server for which conn was opened
-	refusals   afterpublish.Refusals
+	refusals   afterpublish.RefusedDeleteLog
 	remembered int // published rows that could be neither deleted nor marked
 
 	mu       sync.Mutex
