@@ -34,7 +34,7 @@ func (e *checkpointEdit) runRewind(text string) (err error) {
 func (e *checkpointEdit) findRewind(ctx context.Context) (err error) {
 	e.rewind, err = edit.FindRewind(ctx, e.cfg, e.since)
 	if refusal, ok := errors.AsType[*binlog.SourceError](err); ok && refusal.Reason == binlog.ReasonPurged {
-		return errors.New("nothing was changed: " + outboxread.Cause(refusal) + "; put any purged files into " +
+		return errors.New("nothing was changed: " + outboxread.HaltCause(refusal) + "; put any purged files into " +
 			"source.binlog_dir, or use a later time and publish the earlier rows that are still in the tables with " +
 			"verify --repair")
 	}

@@ -83,7 +83,7 @@ func (h *historyCommand) parseSelection(c *cobra.Command) (err error) {
 		s.Table, err = router.ParseTableName(h.table)
 	}
 	if err == nil && h.ids+h.key != "" {
-		s.Named, err = h.parseIDs()
+		s.IDs, err = h.parseIDs()
 	}
 	switch {
 	case err != nil:
@@ -99,7 +99,7 @@ func (h *historyCommand) parseSelection(c *cobra.Command) (err error) {
 }
 
 // parseIDs returns the rows that --ids and --key name.
-func (h *historyCommand) parseIDs() (*outboxread.Named, error) {
+func (h *historyCommand) parseIDs() (*outboxread.IDSelection, error) {
 	switch {
 	case h.ids == "":
 		return nil, errors.New("--key needs --ids")
@@ -119,7 +119,7 @@ func (h *historyCommand) parseIDs() (*outboxread.Named, error) {
 		return nil, errors.New("--ids needs one value for each column of --key, as in --key region/seq --ids eu/17; " +
 			"write a slash within a value as %2F")
 	}
-	return outboxread.NewNamed(rows), nil
+	return outboxread.NewIDSelection(rows), nil
 }
 
 // each calls do for every selected source, also after one has failed.

@@ -116,7 +116,7 @@ func (r *replaying) replay(ctx context.Context, source *inspect.Inspector) error
 		if updated, err = source.UpdatedRows(ctx, r.selection); err != nil {
 			return err
 		}
-		r.request.Named = updated.Named()
+		r.request.IDs = updated.Named()
 		replayer.OnPublish = updated.Add
 	}
 	plan, err := withProgress(&r.historyCommand, func() (replay.Result, error) { return replayer.Plan(ctx, r.request) })

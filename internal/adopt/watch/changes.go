@@ -30,7 +30,7 @@ func (c *changes) isLater(m *sarama.ConsumerMessage) bool {
 	if !mentions(`"op"`) && !slices.ContainsFunc(laterTypes, mentions) {
 		return false
 	}
-	later := c.describesChange(m.Value) || c.describesChange(outboxread.Lookup(m.Value, ".payload"))
+	later := c.describesChange(m.Value) || c.describesChange(outboxread.LookupPath(m.Value, ".payload"))
 	c.seen = c.seen || later
 	return later
 }

@@ -88,7 +88,7 @@ func TestTheEventIDIsFound(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		} else if found {
 			id := func(p parts, f Field) uint64 {
-				return hashText(outboxread.Lookup(fmt.Append(nil, p[f.Part]), f.Path))
+				return hashText(outboxread.LookupPath(fmt.Append(nil, p[f.Part]), f.Path))
 			}
 			if id(c.row(1), m.ID.Column) != id(c.record(1), m.ID.Record) {
 				t.Errorf("%s: what was sampled is not found again", name)

@@ -83,7 +83,7 @@ func (m *Matching) ofRecord(r *sarama.ConsumerMessage) []fingerprint {
 	for i, element := range jsonpath.Elements(recordField(r, array)) {
 		field := func(f Field) []byte {
 			if path, ok := f.within(first); ok {
-				return outboxread.Lookup(element, path)
+				return outboxread.LookupPath(element, path)
 			}
 			return recordField(r, f)
 		}
@@ -103,19 +103,19 @@ func (m *Matching) ofEvent(field func(Field) []byte) fingerprint {
 }
 
 func rowField(r *outboxread.Row, f Field) []byte {
-	return outboxread.Lookup(r.Document(r.Column(f.Part)), f.Path)
+	return outboxread.LookupPath(r.Document(r.Column(f.Part)), f.Path)
 }
 
 func recordField(m *sarama.ConsumerMessage, f Field) []byte {
 	switch f.Part {
 	case partKey:
-		return outboxread.Lookup(m.Key, f.Path)
+		return outboxread.LookupPath(m.Key, f.Path)
 	case partValue:
-		return outboxread.Lookup(m.Value, f.Path)
+		return outboxread.LookupPath(m.Value, f.Path)
 	}
 	for _, h := range m.Headers {
 		if string(h.Key) == f.Part[len(headerPrefix):] {
-			return outboxread.Lookup(h.Value, f.Path)
+			return outboxread.LookupPath(h.Value, f.Path)
 		}
 	}
 	return nil

@@ -173,7 +173,7 @@ func (r *Recent) readers(s *rowSource) (all []rowReader) {
 			if s.Table.TimeColumn != "" && !since.IsZero() {
 				selection.Since, selection.TimeColumn = since, s.Table.TimeColumn
 			}
-			_, err := s.Rows.ReadTable(ctx, s.table, selection, outboxread.Scan{Session: &s.session, Bounds: bounds}, visit)
+			_, err := s.Rows.ReadTable(ctx, s.table, selection, outboxread.Scan{ConnCache: &s.session, Bounds: bounds}, visit)
 			return err
 		}
 	}

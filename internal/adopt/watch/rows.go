@@ -29,7 +29,7 @@ type rowSource struct {
 	*Options
 
 	table   *outboxread.Table
-	session outboxread.Session
+	session outboxread.ConnCache
 
 	withoutBinlog string // why the binlog is not read; empty if it is
 	denied        bool   // for lack of a privilege
@@ -84,7 +84,7 @@ func (s *rowSource) findFloor(ctx context.Context) {
 	if s.withoutBinlog != "" || s.Table.TimeColumn == "" || s.Table.NamedTime {
 		return
 	}
-	floor := s.Rows.FindFloors(ctx, outboxread.Selection{Since: s.Since})[s.table.Name]
+	floor := s.Rows.FindMinIDs(ctx, outboxread.Selection{Since: s.Since})[s.table.Name]
 	if floor.ID > 0 && floor.Column == s.Table.Serial {
 		s.before = floor.ID - 1
 	}
@@ -97,7 +97,7 @@ func (s *rowSource) doWithoutBinlog(err error) error {
 	case halted && halt.Reason == binlog.ReasonPrivilege, mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege):
 		s.withoutBinlog, s.denied = "the account lacks REPLICATION SLAVE or REPLICATION CLIENT", true
 	case halted:
-		s.withoutBinlog = "the binlog cannot be read: " + outboxread.Cause(halt)
+		s.withoutBinlog = "the binlog cannot be read: " + outboxread.HaltCause(halt)
 	default:
 		return err
 	}
@@ -112,7 +112,7 @@ func (s *rowSource) sample(ctx context.Context, visit func(*outboxread.Row) erro
 	if err := s.sampleBinlog(ctx, visit); err != nil {
 		return err
 	}
-	how := outboxread.Scan{Session: &s.session, Bounds: s.above(s.before)}
+	how := outboxread.Scan{ConnCache: &s.session, Bounds: s.above(s.before)}
 	_, err := s.Rows.ReadTable(ctx, s.table, s.selection(), how, visit)
 	return err
 }
@@ -167,10 +167,10 @@ func (s *rowSource) readTable(ctx context.Context, visit func(*outboxread.Row) e
 	if len(s.marks) > 0 {
 		floor = s.marks[0].serial
 	}
-	how := outboxread.Scan{Session: &s.session, Bounds: s.above(floor)}
+	how := outboxread.Scan{ConnCache: &s.session, Bounds: s.above(floor)}
 	_, err := s.Rows.ReadTable(ctx, s.table, s.selection(), how, func(row *outboxread.Row) error {
-		if row.Doubt != outboxread.Certain {
-			undated += uint64(count(row.Doubt == outboxread.Undated))
+		if row.TimeMatch != outboxread.TimeInRange {
+			undated += uint64(count(row.TimeMatch == outboxread.TimeMissing))
 			return nil
 		}
 		row.Serial = s.serialOf(row)
@@ -199,7 +199,7 @@ func (s *rowSource) readTable(ctx context.Context, visit func(*outboxread.Row) e
 
 // readHeld visits the rows that meet a condition, from an AUTO_INCREMENT value on.
 func (s *rowSource) readHeld(ctx context.Context, where string, from uint64, visit func(*outboxread.Row) error) error {
-	how := outboxread.Scan{Session: &s.session, Bounds: s.above(max(from, 1) - 1)}
+	how := outboxread.Scan{ConnCache: &s.session, Bounds: s.above(max(from, 1) - 1)}
 	_, err := s.Rows.ReadTable(ctx, s.table, outboxread.Selection{Where: where}, how, visit)
 	return err
 }
@@ -215,7 +215,7 @@ func (s *rowSource) readBinlog(ctx context.Context, visit func(*outboxread.Row) 
 		s.closeTail()
 	}
 	if halt, halted := errors.AsType[*binlog.SourceError](err); halted {
-		s.unread = outboxread.Cause(halt)
+		s.unread = outboxread.HaltCause(halt)
 		end, err := s.Rows.Executed(ctx)
 		s.position, s.columns = cmp.Or(end, s.position), nil
 		return err
@@ -232,7 +232,7 @@ func (s *rowSource) readTail(ctx context.Context, visit func(*outboxread.Row) er
 		if s.tail, err = s.Rows.OpenTail(ctx, s.position, s.columns); err != nil {
 			return err
 		}
-		s.tail.Unread = func(l loss.Loss) { s.unread = l.Detail }
+		s.tail.OnUnreadable = func(l loss.Loss) { s.unread = l.Detail }
 	}
 	filter := newRowFilter(s.Options, s.table, visit)
 	defer filter.close()

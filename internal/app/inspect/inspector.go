@@ -115,7 +115,7 @@ func (in *Inspector) Verifier(sources []*config.Config) *verify.Verifier {
 	}
 	if v.Rows.Binlog != nil && own.Source.BinlogDir != "" {
 		for _, dir := range []string{own.Source.BinlogDir, ""} {
-			v.Rows.Binlog.AfterHoles = append(v.Rows.Binlog.AfterHoles, earliestWith(own, dir))
+			v.Rows.Binlog.ResumeAfterGaps = append(v.Rows.Binlog.ResumeAfterGaps, earliestWith(own, dir))
 		}
 	}
 	if len(sources) > 1 {

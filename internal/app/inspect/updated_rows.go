@@ -49,12 +49,12 @@ func (in *Inspector) UpdatedRows(ctx context.Context, s outboxread.Selection) (*
 }
 
 // Named returns their selection.
-func (u *UpdatedRows) Named() *outboxread.Named {
+func (u *UpdatedRows) Named() *outboxread.IDSelection {
 	var rows []loss.Rows
 	for _, n := range u.RowLists {
 		rows = append(rows, n.Rows())
 	}
-	return outboxread.NewNamed(rows...)
+	return outboxread.NewIDSelection(rows...)
 }
 
 // Add notes a row that is being published.

@@ -31,7 +31,7 @@ type FixSource struct {
 	// MarkRedriven is fix.DeadLetters.MarkRedriven.
 	MarkRedriven func(context.Context, *redrive.Queue) (rows int64)
 
-	start outboxread.LastPosition // a repair and its read-back compare the same rows
+	start outboxread.PositionCache // a repair and its read-back compare the same rows
 }
 
 // FixSourceOf returns the source of h, for fix.Job.Settle.
@@ -57,7 +57,7 @@ func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparis
 	}
 
 	v := h.Verifier(s.Sources)
-	s.start.ShareWith(v.Rows)
+	s.start.AttachTo(v.Rows)
 	r, err := v.Verify(ctx, q)
 	if err != nil {
 		h.Close()
@@ -96,7 +96,7 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 	if err != nil {
 		return 0, false, err
 	}
-	q.Named, replayer.OnPublish = rows.Named(), rows.Add
+	q.IDs, replayer.OnPublish = rows.Named(), rows.Add
 	if _, err := replayer.Plan(ctx, q); err != nil { // such as a missing topic, for which Run would wait
 		return 0, false, err
 	}

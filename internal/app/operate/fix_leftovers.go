@@ -16,10 +16,10 @@ import (
 
 // CompareLeftovers implements fix.Source.
 func (s *FixSource) CompareLeftovers(
-	ctx context.Context, table router.TableName, only *outboxread.Named,
+	ctx context.Context, table router.TableName, only *outboxread.IDSelection,
 ) (fix.Comparison, error) {
-	named := outboxread.Selection{Named: only}
-	return s.compareLeftovers(ctx, table, func(row *outboxread.Row) bool { return !named.Names(row) })
+	named := outboxread.Selection{IDs: only}
+	return s.compareLeftovers(ctx, table, func(row *outboxread.Row) bool { return !named.MatchesIDs(row) })
 }
 
 func (s *FixSource) compareLeftovers(
@@ -42,13 +42,13 @@ func (s *FixSource) compareLeftovers(
 }
 
 // DeleteReadBack implements fix.Source.
-func (s *FixSource) DeleteReadBack(ctx context.Context, also *outboxread.Named) (int64, error) {
+func (s *FixSource) DeleteReadBack(ctx context.Context, also *outboxread.IDSelection) (int64, error) {
 	if !setup.Sweeps(setup.MarkRules(s.Config)) {
 		return 0, nil
 	}
-	named := outboxread.Selection{Named: also}
+	named := outboxread.Selection{IDs: also}
 	r, err := s.compareLeftovers(ctx, router.TableName{}, func(row *outboxread.Row) bool {
-		return row.State != outboxread.Failed && !named.Names(row)
+		return row.State != outboxread.Failed && !named.MatchesIDs(row)
 	})
 	if errors.Is(err, cleanup.ErrBlocked) {
 		return 0, nil

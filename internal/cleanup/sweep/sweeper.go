@@ -164,7 +164,7 @@ func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName
 	if err != nil {
 		return err
 	}
-	var session outboxread.Session
+	var session outboxread.ConnCache
 	defer session.Close()
 	var errs []error
 	present := map[binlog.TableName]bool{}

@@ -58,12 +58,12 @@ type probedRow struct {
 
 // probe reads the first rows that were written before a time.
 func (t *tableState) probe(
-	ctx context.Context, rows *outboxread.Reader, source *outboxread.Table, before time.Time, s *outboxread.Session,
+	ctx context.Context, rows *outboxread.Reader, source *outboxread.Table, before time.Time, s *outboxread.ConnCache,
 ) error {
 	found, now := map[uint64]probedRow{}, time.Now()
 	// Restarts could otherwise keep a row from ever being seen for a whole delay.
 	presumeDue := t.probedRows == nil && source.Policy.Delay > 0
-	scanOptions := outboxread.Scan{Session: s, Chunk: probeChunk, Narrow: true}
+	scanOptions := outboxread.Scan{ConnCache: s, ChunkRows: probeChunk, OnlyNeededColumns: true}
 	t.comparedThrough = cmp.Or(t.comparedThrough, before)
 	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.clockLead), maxProbedRows, scanOptions, func(row *outboxread.Row) error {
 		hash := hashRowValues(row)
@@ -72,7 +72,7 @@ func (t *tableState) probe(
 			c.firstSeen = now
 		}
 		c.isDue = c.isDue || row.Micros != 0 || presumeDue || c.firstSeen.Before(before)
-		c.isPending, c.isMarkedSent = row.State != outboxread.Failed, row.CalledSent
+		c.isPending, c.isMarkedSent = row.State != outboxread.Failed, row.LooksSent
 		c.isLeftToCommand = t.isLeftToCommand(row)
 		c.hasDeadLetter = t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
 		found[hash] = c

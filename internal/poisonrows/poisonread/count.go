@@ -75,7 +75,7 @@ func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.R
 		return poison.Reason, nil
 	case rejected:
 		return "", nil
-	case !routed, row.PassedInStall(c.from, c.rec.Topic):
+	case !routed, row.HandledDuringStall(c.from, c.rec.Topic):
 		return "", err
 	}
 
@@ -93,7 +93,7 @@ func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Re
 	switch {
 	case outcome == 0:
 		return "", err
-	case outcome != router.Routed, c.rec.Topic != c.stalledTopic, row.PassedInStall(c.from, c.stalledTopic):
+	case outcome != router.Routed, c.rec.Topic != c.stalledTopic, row.HandledDuringStall(c.from, c.stalledTopic):
 		return "", nil
 	}
 	return poisonrows.Stalled, nil

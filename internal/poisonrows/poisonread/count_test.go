@@ -53,8 +53,8 @@ func (s *unreliableServer) ReadAfter(
 
 func (s *unreliableServer) ReadTable(
 	_ context.Context, _ *outboxread.Table, _ outboxread.Selection, _ outboxread.Scan, visit func(*outboxread.Row) error,
-) (outboxread.Dating, error) {
-	return outboxread.Dating{}, cmp.Or(each(s.table, false, visit), s.tableErr)
+) (outboxread.TimeSource, error) {
+	return outboxread.TimeSource{}, cmp.Or(each(s.table, false, visit), s.tableErr)
 }
 
 // routingReader ignores rows with the key "ignored". The topic "small" is too small for any record.

@@ -28,7 +28,7 @@ type Server interface {
 	ReadAfter(context.Context, *checkpoint.Checkpoint, outboxread.Selection, func(*outboxread.Row) error) error
 	ReadTable(
 		context.Context, *outboxread.Table, outboxread.Selection, outboxread.Scan, func(*outboxread.Row) error,
-	) (outboxread.Dating, error)
+	) (outboxread.TimeSource, error)
 }
 
 // Reader reads one source. One goroutine uses it.
@@ -85,8 +85,8 @@ func (r Reader) forEachTableVersion(ctx context.Context, rows poisonrows.Rows, v
 	for i := range rows {
 		indexes[rows[i].Name] = append(indexes[rows[i].Name], i)
 	}
-	scan := outboxread.Scan{Session: new(outboxread.Session)}
-	defer scan.Session.Close()
+	scan := outboxread.Scan{ConnCache: new(outboxread.ConnCache)}
+	defer scan.ConnCache.Close()
 
 	seen := map[poisonrows.Name]bool{}
 	for _, named := range rows.ByTable() {
@@ -95,7 +95,7 @@ func (r Reader) forEachTableVersion(ctx context.Context, rows poisonrows.Rows, v
 			return err
 		}
 
-		s := outboxread.Selection{Named: outboxread.NewNamed(named)}
+		s := outboxread.Selection{IDs: outboxread.NewIDSelection(named)}
 		_, err = r.Server.ReadTable(ctx, table, s, scan, func(row *outboxread.Row) error {
 			name := nameByKey(named, row)
 			if seen[name] {

@@ -50,8 +50,8 @@ func (s *server) ReadAfter(
 
 func (s *server) ReadTable(
 	_ context.Context, _ *outboxread.Table, _ outboxread.Selection, _ outboxread.Scan, visit func(*outboxread.Row) error,
-) (outboxread.Dating, error) {
-	return outboxread.Dating{}, each(s.table, false, visit)
+) (outboxread.TimeSource, error) {
+	return outboxread.TimeSource{}, each(s.table, false, visit)
 }
 
 func readerOf(t *testing.T, s *server) Reader {

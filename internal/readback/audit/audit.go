@@ -32,12 +32,12 @@ import (
 const (
 	// watchInterval is how often the audit looks whether it may work, and whether the relay is done.
 	watchInterval = 250 * time.Millisecond
-	maxRetry      = 15 * time.Second
+	maxRetryDelay = 15 * time.Second
 	// warnInterval is how often a lasting failure is logged.
 	warnInterval = 5 * time.Minute
-	// repairGrace is how long the Kafka connections outlast a stop, so that a repair of a compacted topic can restore
+	// repairGracePeriod is how long the Kafka connections outlast a stop, so that a repair of a compacted topic can restore
 	// the value that it has overwritten.
-	repairGrace = time.Second
+	repairGracePeriod = time.Second
 )
 
 // Options configure an Auditor.
@@ -64,58 +64,58 @@ type Options struct {
 
 // Auditor implements relay.Auditor.
 type Auditor struct {
-	o       *Options
-	relay   relay.AuditHooks
-	created time.Time
-	history *rulehistory.History // may be nil
+	opts        *Options
+	relay       relay.AuditHooks
+	created     time.Time
+	ruleHistory *rulehistory.History // may be nil
 
 	// These belong to Run.
-	tail     *outboxread.Tail // at the state's position, or nil
-	tailAt   string           // its server
-	offsets  verify.Offsets   // before which no unaudited row has a record
-	topics   []string         // of the last pass
-	inserts  inserts
-	kafka    kafkaLink
-	keys     map[binlog.TableName]walkKey
-	failures int   // of passes in a row
-	stride   int   // how many goals the next pass goes past
-	stage    stage // of the pass that is under way, or has just ended
-	failedIn stage // of err
+	tail          *outboxread.Tail // at the state's position, or nil
+	tailAddress   string           // its server
+	startOffsets  verify.Offsets   // before which no unaudited row has a record
+	topics        []string         // of the last pass
+	recentInserts insertPositions
+	kafka         kafkaConnection
+	walkKeys      map[binlog.TableName]walkKey
+	failures      int   // of passes in a row
+	targetsToSkip int   // how many goals the next pass goes past
+	stage         stage // of the pass that is under way, or has just ended
+	failedStage   stage // of err
 
-	failing trouble.Tables // that the last pass has left out
-	silent  bool           // another Auditor logs them
+	failingTables      trouble.Tables // that the last pass has left out
+	omitsTableWarnings bool           // another Auditor logs them
 
-	columnsNoted bool // noteColumns has run for the state's position or an earlier one
+	columnsStored bool // storeColumns has run for the state's position or an earlier one
 
-	choosing sync.Mutex // keeps the ends of the goals in the order of their times
+	targetMu sync.Mutex // keeps the ends of the goals in the order of their times
 
 	dismissed atomic.Pointer[dismissal]
 
-	mu        sync.Mutex
-	state     state
-	encoded   json.RawMessage // state, skips and goals; nil after a change
-	skips     skips
-	goals     []goal    // after the state, oldest first
-	replaced  time.Time // when the server last got another history
-	tables    []relay.AuditTable
-	foldCase  bool   // as in outboxread.Reader
-	waiting   string // for what
-	cleared   int64  // rows that needed no join, since the start
-	sampling  bool   // the last pass with rows has skimmed some
-	repairing int64  // missing rows of the pass that is under way
-	err       error  // of the last pass, until another gets further
+	mu               sync.Mutex
+	state            state
+	encoded          json.RawMessage // state, skips and goals; nil after a change
+	skips            skippedRows
+	targets          []passTarget // after the state, oldest first
+	binlogReplacedAt time.Time    // when the server last got another history
+	tables           []relay.AuditTable
+	foldCase         bool   // as in outboxread.Reader
+	waitingFor       string // for what
+	verifiedByDigest int64  // rows that needed no join, since the start
+	sampling         bool   // the last pass with rows has skimmed some
+	missingInPass    int64  // missing rows of the pass that is under way
+	err              error  // of the last pass, until another gets further
 }
 
 // New continues from the state in a checkpoint, which may be empty. It does no I/O.
 func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
-	a := &Auditor{o: o, relay: hooks, created: time.Now(), offsets: verify.Offsets{}}
-	a.history = rulehistory.Decode(hooks.RuleHistory)
+	a := &Auditor{opts: o, relay: hooks, created: time.Now(), startOffsets: verify.Offsets{}}
+	a.ruleHistory = rulehistory.Decode(hooks.RuleHistory)
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
 	if hooks.Forgotten != nil && a.state.Position != nil { // or it would pass over the new history's first rows
 		a.state.Position, a.state.Columns = gtid.Minus(a.state.Position, hooks.Forgotten), nil
 	}
-	a.goals, a.state.Goals = a.state.Goals, nil
-	a.replaced, a.state.Replaced = a.state.Replaced, time.Time{}
+	a.targets, a.state.Targets = a.state.Targets, nil
+	a.binlogReplacedAt, a.state.BinlogReplacedAt = a.state.BinlogReplacedAt, time.Time{}
 	a.dismissed.Store(a.state.Dismissed)
 	a.state.Dismissed = nil
 	return a
@@ -131,60 +131,60 @@ func (a *Auditor) Run(ctx context.Context) {
 		allowed, cancel := context.WithCancel(ctx)
 		stop := async.Start(allowed, func(ctx context.Context) {
 			defer cancel()
-			_ = await(ctx, func() bool { return !a.relay.Allowed() })
+			_ = waitUntil(ctx, func() bool { return !a.relay.Allowed() })
 		})
-		a.makePasses(allowed)
+		a.runPasses(allowed)
 		stop()
 	}
 }
 
-// quietFailures is how many passes in a row may meet a migration before that is reported.
-const quietFailures = 5
+// maxQuietFailures is how many passes in a row may meet a migration before that is reported.
+const maxQuietFailures = 5
 
-// metMigration reports whether a pass may have failed only because a table was altered or dropped meanwhile.
-func metMigration(err error) bool {
+// mayBeSchemaChange reports whether a pass may have failed only because a table was altered or dropped meanwhile.
+func mayBeSchemaChange(err error) bool {
 	return errors.Is(err, outboxread.ErrAltered) || outbox.MetMigration(err) ||
 		mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)
 }
 
-func (a *Auditor) makePasses(ctx context.Context) {
+func (a *Auditor) runPasses(ctx context.Context) {
 	defer verify.ShareMemory()()
 	defer a.kafka.close()
 	defer a.closeTail()
-	defer async.Start(ctx, a.noteGoals)()
+	defer async.Start(ctx, a.addTargetsPeriodically)()
 	var warned time.Time
 	for a.failures = 0; ; {
-		err := a.pass(ctx)
+		err := a.runPass(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		quiet := a.failures < quietFailures && metMigration(err)
+		quiet := a.failures < maxQuietFailures && mayBeSchemaChange(err)
 		if !quiet {
-			a.passEnded(err)
+			a.recordPassError(err)
 		}
 		if err == nil {
-			a.failures, a.stride = 0, min(2*a.stride+1, maxGoals)
+			a.failures, a.targetsToSkip = 0, min(2*a.targetsToSkip+1, maxTargets)
 			warned = time.Time{}
 			continue
 		}
 		a.closeTail()
 		a.kafka.close()
-		a.keys, a.stride = nil, 0
+		a.walkKeys, a.targetsToSkip = nil, 0
 		a.failures++
 		if !quiet && time.Since(warned) > warnInterval {
 			warned = time.Now()
-			a.o.Logger.Warn("the audit cannot run; retrying", "err", relay.Sentence(err))
+			a.opts.Logger.Warn("the audit cannot run; retrying", "err", relay.Sentence(err))
 		}
-		_ = backoff.Sleep(ctx, backoff.Delay(a.failures, watchInterval, min(a.o.Delay, a.stage.retryLimit())))
+		_ = backoff.Sleep(ctx, backoff.Delay(a.failures, watchInterval, min(a.opts.Delay, a.stage.retryLimit())))
 	}
 }
 
-func (a *Auditor) passEnded(err error) {
-	a.failedIn = a.stage
-	a.update(func() {
-		a.err, a.waiting = err, ""
+func (a *Auditor) recordPassError(err error) {
+	a.failedStage = a.stage
+	a.withLock(func() {
+		a.err, a.waitingFor = err, ""
 		if err != nil && a.state.Through.IsZero() {
-			a.state.Unbegun = earliest(a.state.Unbegun, time.Now())
+			a.state.FirstStartFailedAt = earliest(a.state.FirstStartFailedAt, time.Now())
 		}
 	})
 }
@@ -196,7 +196,7 @@ func (a *Auditor) closeTail() {
 	}
 }
 
-func await(ctx context.Context, ok func() bool) error {
+func waitUntil(ctx context.Context, ok func() bool) error {
 	for !ok() {
 		if err := backoff.Sleep(ctx, watchInterval); err != nil {
 			return err
@@ -205,69 +205,71 @@ func await(ctx context.Context, ok func() bool) error {
 	return ctx.Err()
 }
 
-func (a *Auditor) update(change func()) {
+func (a *Auditor) withLock(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	change()
 	a.encoded = nil
 }
 
-func (a *Auditor) setWaiting(what string) { a.update(func() { a.waiting = what }) }
+func (a *Auditor) setWaiting(what string) { a.withLock(func() { a.waitingFor = what }) }
 
 // State implements relay.Auditor.
 func (a *Auditor) State() json.RawMessage {
-	a.noteHistory()
+	a.lastBinlogReplacement()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.encoded == nil {
 		s := a.state
-		s.Unknown = a.undismissed(s.Unknown, time.Now())
-		s.Goals, s.Replaced = storable(a.goals), a.replaced
-		s.Dismissed = a.dismissed.Load().ahead(s.Through)
+		s.Unknown = a.reportableUnknown(s.Unknown, time.Now())
+		s.Targets, s.BinlogReplacedAt = storableTargets(a.targets), a.binlogReplacedAt
+		s.Dismissed = a.dismissed.Load().unlessAudited(s.Through)
 		a.encoded = encodeState(s, &a.skips)
 	}
 	return a.encoded
 }
 
 // Skipped implements relay.Auditor.
-func (a *Auditor) Skipped(position string) { a.update(func() { a.skips.add(position, time.Now()) }) }
+func (a *Auditor) Skipped(position string) { a.withLock(func() { a.skips.add(position, time.Now()) }) }
 
-// findings returns the open possible losses of missing rows.
-func (a *Auditor) findings() loss.List { return a.losses(loss.Audit) }
+// missingRowLosses returns the open possible losses of missing rows.
+func (a *Auditor) missingRowLosses() loss.List { return a.openLosses(loss.Audit) }
 
-// holds returns the open possible losses that hold deleting back.
-func (a *Auditor) holds() loss.List { return a.losses(cleanup.LossesVoidingAudit...) }
+// lossesBlockingCleanup returns the open possible losses that hold deleting back.
+func (a *Auditor) lossesBlockingCleanup() loss.List {
+	return a.openLosses(cleanup.LossesVoidingAudit...)
+}
 
-func (a *Auditor) losses(reasons ...loss.Reason) loss.List {
+func (a *Auditor) openLosses(reasons ...loss.Reason) loss.List {
 	other := func(l loss.Loss) bool { return !slices.Contains(reasons, l.Reason) }
 	return slices.DeleteFunc(slices.Clone(a.relay.Losses()), other)
 }
 
-// noteHistory returns when the server last got another history, or zero. The audit remembers that, because the possible
+// lastBinlogReplacement returns when the server last got another history, or zero. The audit remembers that, because the possible
 // loss can be dismissed before a pass has replaced the position and the cursors.
-func (a *Auditor) noteHistory() time.Time {
-	losses := a.losses(loss.BinlogReset, loss.OtherServer)
+func (a *Auditor) lastBinlogReplacement() time.Time {
+	losses := a.openLosses(loss.BinlogReset, loss.OtherServer)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, l := range losses {
-		at := earliest(l.To, time.Now())                  // To may be of the server's clock
-		noted := a.replaced.After(l.To.Add(-time.Second)) // and it is rounded up
-		if !noted && at.After(a.replaced) {
-			a.replaced, a.encoded = at, nil
+		at := earliest(l.To, time.Now())                          // To may be of the server's clock
+		noted := a.binlogReplacedAt.After(l.To.Add(-time.Second)) // and it is rounded up
+		if !noted && at.After(a.binlogReplacedAt) {
+			a.binlogReplacedAt, a.encoded = at, nil
 		}
 	}
-	return a.replaced
+	return a.binlogReplacedAt
 }
 
 // Releases implements afterpublish.ReadBack.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
-	position, through, again := a.state.Position, a.state.Through, a.state.CatchUp
+	position, through, catchUp := a.state.Position, a.state.Through, a.state.CatchUp
 	a.mu.Unlock()
-	if again != nil && again.Contains(id) {
+	if catchUp != nil && catchUp.Contains(id) {
 		return false
 	}
-	return position != nil && position.Contains(id) && !a.noteHistory().After(through)
+	return position != nil && position.Contains(id) && !a.lastBinlogReplacement().After(through)
 }
 
 // ReleasedThrough implements afterpublish.ReadBack.
@@ -275,12 +277,12 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
 	c := a.cursorOf(table)
-	blind := c == nil && (a.state.Position == nil || a.state.Switched || a.failing.Has(table))
+	isUnaudited := c == nil && (a.state.Position == nil || a.state.ModeSwitched || a.failingTables.Has(table))
 	if c != nil {
-		through = earliest(through, c.Away)
+		through = earliest(through, c.SuspendedAt)
 	}
 	a.mu.Unlock()
-	if blind {
+	if isUnaudited {
 		return time.Time{}
 	}
 	return through
@@ -294,7 +296,7 @@ func (a *Auditor) Unread(table binlog.TableName) string {
 	if c == nil {
 		return ""
 	}
-	return c.unread()
+	return c.unreadCondition()
 }
 
 // cursorOf returns nil unless a table is walked. Retention has the spelling of its rule. The caller holds mu.

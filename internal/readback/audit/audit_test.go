@@ -27,11 +27,11 @@ var noLosses = relay.AuditHooks{Losses: func() loss.List { return nil }, Save: f
 
 func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 	t.Parallel()
-	g := gaps{ahead: parseHoles("3+0 5+2 10+9 18446744073709551614+1")}
+	g := idGapFinder{remaining: parseRanges("3+0 5+2 10+9 18446744073709551614+1")}
 	for _, id := range []uint64{1, 5, 7, 8, 12, 13, 18446744073709551615} {
 		g.subtract(id)
 	}
-	if got, want := formatHoles(append(g.behind, g.ahead...)), "3+0 6+0 10+1 14+5 18446744073709551614+0"; got != want {
+	if got, want := formatRanges(append(g.found, g.remaining...)), "3+0 6+0 10+1 14+5 18446744073709551614+0"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -42,12 +42,12 @@ func TestGoalsAreBoundedAndEndWithTheirTables(t *testing.T) {
 	a := New(&Options{Rules: rules}, nil, noLosses)
 	a.state.Through, a.state.Rules = start, rules
 	for i := range 1000 {
-		a.addGoal(&pass{began: start.Add(time.Duration(i) * time.Second)})
+		a.addTarget(&pass{began: start.Add(time.Duration(i) * time.Second)})
 	}
 	stored := a.State()
-	goals := New(a.o, stored, a.relay).goals
-	if len(a.goals) != maxGoals || len(goals) < 2 || !goals[0].At.Equal(start) || len(stored) > 2*storedGoalBytes {
-		t.Fatalf("%d goals, and %d in %d bytes", len(a.goals), len(goals), len(stored))
+	goals := New(a.opts, stored, a.relay).targets
+	if len(a.targets) != maxTargets || len(goals) < 2 || !goals[0].At.Equal(start) || len(stored) > 2*storedTargetBytes {
+		t.Fatalf("%d goals, and %d in %d bytes", len(a.targets), len(goals), len(stored))
 	}
 	for i, g := range goals[1:] {
 		if stretch := g.At.Sub(goals[i].At); stretch > 30*time.Second {
@@ -55,7 +55,7 @@ func TestGoalsAreBoundedAndEndWithTheirTables(t *testing.T) {
 		}
 	}
 	other := &Options{Rules: map[string]Fingerprint{"a.c": rules["a.b"]}}
-	if len(New(other, stored, a.relay).goals)+len(New(a.o, SwitchMode(stored, nil), a.relay).goals) > 0 {
+	if len(New(other, stored, a.relay).targets)+len(New(a.opts, SwitchMode(stored, nil), a.relay).targets) > 0 {
 		t.Error("goals outlast a change of the tables or the mode")
 	}
 }
@@ -70,19 +70,19 @@ func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
 	})
 	a.state.Through, a.state.Rules = start, map[string]Fingerprint{"a.b": {"r", "old", all}}
 	for n := 1; n <= 5; n++ {
-		a.addGoal(&pass{began: minute(n), through: minute(n)})
+		a.addTarget(&pass{began: minute(n), through: minute(n)})
 	}
 	for _, step := range []struct{ stride, minute int }{{0, 1}, {0, 2}, {1, 4}} {
-		a = New(a.o, a.State(), a.relay)
-		a.stride = step.stride
-		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader)}
-		if err := p.chooseGoal(t.Context()); err != nil || !p.began.Equal(minute(step.minute)) {
+		a = New(a.opts, a.State(), a.relay)
+		a.targetsToSkip = step.stride
+		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader)}
+		if err := p.chooseTarget(t.Context()); err != nil || !p.began.Equal(minute(step.minute)) {
 			t.Fatalf("the pass ends after %v, want %d minutes: %v", p.began.Sub(start), step.minute, err)
 		}
 		if err := p.awaitRelay(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if p.commit(new(outcome)); !a.Status().Through.Equal(minute(step.minute)) {
+		if p.commitProgress(new(passResult)); !a.Status().Through.Equal(minute(step.minute)) {
 			t.Fatalf("after minute %d the audit says %+v", step.minute, a.Status())
 		}
 		if a.state.Rules["a.b"].Content != "" {
@@ -94,17 +94,17 @@ func TestABacklogIsAuditedInStepsThatARestartKeeps(t *testing.T) {
 func TestOnlyEmptyHolesHaveAHorizon(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	old := now.Add(-2 * holeHorizon)
-	holes := []hole{{1, 1, old, true}, {3, 3, old, true}, {5, 5, old, false}, {7, 7, now, false}, {9, 9, now, true}}
-	if kept, lost := keepHoles(holes, 2, now); formatHoles(kept) != "3+0 7+0 9+0" || lost != 1 {
-		t.Errorf("kept %s and lost %d", formatHoles(kept), lost)
+	old := now.Add(-2 * emptyIDGapLifetime)
+	holes := []idRange{{1, 1, old, true}, {3, 3, old, true}, {5, 5, old, false}, {7, 7, now, false}, {9, 9, now, true}}
+	if kept, lost := pruneIDGaps(holes, 2, now); formatRanges(kept) != "3+0 7+0 9+0" || lost != 1 {
+		t.Errorf("kept %s and lost %d", formatRanges(kept), lost)
 	}
 }
 
 func TestTheNewestFailedRowsAreReadAgain(t *testing.T) {
 	t.Parallel()
-	room := uint64(3 * failedRange)
-	if got := formatHoles(keepFailed(parseHoles("1+0 101+99 300+0"), &room)); got != "161+39 300+0" || room != 0 {
+	room := uint64(3 * minFailedRangeCost)
+	if got := formatRanges(keepNewestFailed(parseRanges("1+0 101+99 300+0"), &room)); got != "161+39 300+0" || room != 0 {
 		t.Errorf("kept %s, with room for %d more", got, room)
 	}
 }
@@ -112,11 +112,11 @@ func TestTheNewestFailedRowsAreReadAgain(t *testing.T) {
 func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
 	t.Parallel()
 	position, _ := gtid.ParseSet(server + ":1-7")
-	polled := state{Through: time.Now(), Cursors: map[string]*cursor{"a.b": {Column: "id", holes: parseHoles("3+1")}}}
-	stored := SwitchMode(encodeState(polled, new(skips)), position)
+	polled := state{Through: time.Now(), Cursors: map[string]*cursor{"a.b": {Column: "id", idGaps: parseRanges("3+1")}}}
+	stored := SwitchMode(encodeState(polled, new(skippedRows)), position)
 	a := New(new(Options), stored, relay.AuditHooks{Losses: func() loss.List { return nil }})
 	held := func(name string) bool { return releasedThrough(a, binlog.TableName{Schema: "a", Name: name}).IsZero() }
-	if !a.state.Position.Equal(position) || formatHoles(a.state.Cursors["a.b"].holes) != "3+1" || held("b") || !held("c") {
+	if !a.state.Position.Equal(position) || formatRanges(a.state.Cursors["a.b"].idGaps) != "3+1" || held("b") || !held("c") {
 		t.Errorf("the state is %s", stored)
 	}
 	for _, before := range []string{"", "{}"} {
@@ -131,7 +131,7 @@ func TestRetentionWaitsForUnreadAndMissingRowsOfAnyAge(t *testing.T) {
 	losses := loss.List{{Reason: loss.Audit, From: time.Now()}}
 	a := New(new(Options), nil, relay.AuditHooks{Losses: func() loss.List { return losses }})
 	a.state = state{Through: time.Now(), Cursors: map[string]*cursor{
-		"a.serial": {Column: "id", After: "9", holes: parseHoles("3+1")}, "a.empty": {Column: "id"},
+		"a.serial": {Column: "id", After: "9", idGaps: parseRanges("3+1")}, "a.empty": {Column: "id"},
 		"a.dated": {Column: "at", After: "2026-01-02 03:04:05"},
 	}}
 	for name, want := range map[string]string{
@@ -148,19 +148,19 @@ func TestRetentionWaitsForUnreadAndMissingRowsOfAnyAge(t *testing.T) {
 func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 	t.Parallel()
 	now, c := time.Now(), &cursor{Column: "id", After: "99999"}
-	var k skips
+	var k skippedRows
 	for i := range uint64(10_000) {
-		c.holes = addPending(c.holes, 2*i+1)
+		c.idGaps = addPendingID(c.idGaps, 2*i+1)
 		k.add(server+":1#"+strings.Repeat("1", int(i%300)), now)
 	}
 	text := encodeState(state{Cursors: map[string]*cursor{"a.b": c}}, &k)
 	s, restored := decodeState(text, nil, now)
-	if c := s.Cursors["a.b"]; len(text) > 8<<10 || len(c.holes) != maxStoredHoles || c.Rest != "1001+18998" ||
-		s.Unknown.Rows != 0 || restored.overflow.IsZero() {
-		t.Errorf("%d bytes restore %d holes, %q, %+v and %+v", len(text), len(c.holes), c.Rest, s.Unknown, restored)
+	if c := s.Cursors["a.b"]; len(text) > 8<<10 || len(c.idGaps) != maxStoredIDGaps || c.Overflow != "1001+18998" ||
+		s.Unknown.Rows != 0 || restored.overflowedAt.IsZero() {
+		t.Errorf("%d bytes restore %d holes, %q, %+v and %+v", len(text), len(c.idGaps), c.Overflow, s.Unknown, restored)
 	}
 	text = encodeState(state{Position: new(gtid.Set), Cursors: map[string]*cursor{"a.b": c}}, &k)
-	if s, _ = decodeState(text, nil, now); s.Unknown.Rows != 10_000-maxStoredHoles {
+	if s, _ = decodeState(text, nil, now); s.Unknown.Rows != 10_000-maxStoredIDGaps {
 		t.Errorf("in binlog mode, the unknown rows are %+v", s.Unknown)
 	}
 }
@@ -181,9 +181,9 @@ func TestAnyChangeSinceTheLastPassBringsInTheEarlierRules(t *testing.T) {
 		for _, today := range later {
 			a = New(&Options{Rules: today}, a.State(), noLosses)
 		}
-		a.history = &rulehistory.History{Periods: make([]rulehistory.Period, 1)}
-		p := &pass{Auditor: a, last: a.state}
-		if got := p.earlierRules(); (got == nil) != (name == "unchanged") {
+		a.ruleHistory = &rulehistory.History{Periods: make([]rulehistory.Period, 1)}
+		p := &pass{Auditor: a, previous: a.state}
+		if got := p.relevantRuleHistory(); (got == nil) != (name == "unchanged") {
 			t.Errorf("%s: the history is %v", name, got)
 		}
 	}
@@ -234,17 +234,17 @@ func TestUnknownRowsHoldDeletingBack(t *testing.T) {
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
 		})
-		p := &pass{Auditor: a, rows: new(outboxread.Reader), began: time.Now()}
-		p.last.Through = p.began.Add(-time.Minute)
+		p := &pass{Auditor: a, reader: new(outboxread.Reader), began: time.Now()}
+		p.previous.Through = p.began.Add(-time.Minute)
 		p.position, _ = gtid.ParseSet(server + ":1-7")
-		var found outcome
+		var found passResult
 		found.unknown.addFinding(verify.Finding{Status: c.status, Table: "a.b", ID: "3"})
 		p.through = p.began
-		p.commit(&found)
+		p.commitProgress(&found)
 
 		st, through := a.Status(), releasedThrough(a, binlog.TableName{Schema: "a", Name: "b"})
 		shown := strings.Contains(strings.Join(st.Warnings, " "), "not deleted until")
-		if releases(a, id) == c.held || through.After(p.last.Through) == c.held || shown != c.held || st.Unknown != 1 {
+		if releases(a, id) == c.held || through.After(p.previous.Through) == c.held || shown != c.held || st.Unknown != 1 {
 			t.Errorf("%s: %+v, released through %v, with %v", name, st, through, losses)
 		}
 		if losses = nil; !releases(a, id) {
@@ -259,11 +259,11 @@ func TestTheCommandForUnknownRowsReachesTheOldest(t *testing.T) {
 	a := New(o, nil, relay.AuditHooks{Losses: func() loss.List { return nil }, Save: func() {}})
 	now := time.Now().UTC()
 	for _, written := range []time.Time{now.Add(-time.Minute), now.Add(-time.Hour)} {
-		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader)}
-		p.last.Through = now
-		var found outcome
+		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader)}
+		p.previous.Through = now
+		var found passResult
 		found.unknown.addFinding(verify.Finding{Status: verify.Unknown, Time: now, Written: written})
-		p.commit(&found)
+		p.commitProgress(&found)
 		if got := strings.Join(a.Status().Warnings, " "); !strings.HasSuffix(got, written.Format(time.RFC3339)) {
 			t.Errorf("for a row of %v: %s", written, got)
 		}
@@ -309,9 +309,9 @@ func TestDismissingAResetBeforeTheNextPassReleasesNoReusedGTID(t *testing.T) {
 			t.Fatal("the GTID is released before a pass")
 		}
 		now := time.Now()
-		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: now, through: now, position: position}
-		p.noteReplacedBinlog()
-		if p.commit(new(outcome)); len(losses) != 1 || (losses[0].Reason == loss.Unaudited) != early {
+		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: now, through: now, position: position}
+		p.recordReplacedBinlog()
+		if p.commitProgress(new(passResult)); len(losses) != 1 || (losses[0].Reason == loss.Unaudited) != early {
 			t.Errorf("after an early dismissal (%t) and a pass, the losses are %+v", early, losses)
 		}
 		if losses = nil; !releases(a, id) {
@@ -329,14 +329,14 @@ func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
 		})
-		a.passEnded(errors.New("too many connections"))
+		a.recordPassError(errors.New("too many connections"))
 		failed := time.Now()
 		a = New(o, a.State(), a.relay)
-		(&pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: failed.Add(failing)}).commit(new(outcome))
-		if len(a.holds()) > 0 != kept || kept && failed.Sub(losses[0].From).Abs() > time.Minute {
+		(&pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: failed.Add(failing)}).commitProgress(new(passResult))
+		if len(a.lossesBlockingCleanup()) > 0 != kept || kept && failed.Sub(losses[0].From).Abs() > time.Minute {
 			t.Errorf("after %v of failures, the losses are %+v", failing, losses)
 		}
-		if !a.state.Unbegun.IsZero() {
+		if !a.state.FirstStartFailedAt.IsZero() {
 			t.Error("the next pass would report them again")
 		}
 	}
@@ -345,12 +345,12 @@ func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) {
 	t.Parallel()
 	for status, missing := range map[verify.Status]int64{verify.Different: 0, verify.Missing: 1} {
-		p := &pass{Auditor: New(new(Options), nil, noLosses), rows: new(outboxread.Reader)}
-		j := &judgement{pass: p, found: &outcome{suspects: map[rowID]bool{}}}
-		j.binlogUnread("purged")
+		p := &pass{Auditor: New(new(Options), nil, noLosses), reader: new(outboxread.Reader)}
+		j := &passComparison{pass: p, result: &passResult{withoutInsert: map[rowID]bool{}}}
+		j.recordUnreadBinlog("purged")
 		err := j.classify(verify.Finding{Status: status, Unlogged: true}, false)
-		if err != nil || j.found.missing != missing || j.found.unknown.rows != 1-missing {
-			t.Errorf("for a row that is %s: %+v, %v", status, j.found, err)
+		if err != nil || j.result.missing != missing || j.result.unknown.rows != 1-missing {
+			t.Errorf("for a row that is %s: %+v, %v", status, j.result, err)
 		}
 	}
 }
@@ -364,7 +364,7 @@ func TestOtherTablesMakeThePositionsOfSkippedRowsUncertain(t *testing.T) {
 	for table, certain := range map[string]bool{"a.b": true, "a.c": false} {
 		today := map[string]Fingerprint{"a.b": rules["a.b"]}
 		today[table] = rules["a.b"]
-		if _, k := decodeState(a.State(), today, time.Now()); k.overflow.IsZero() != certain {
+		if _, k := decodeState(a.State(), today, time.Now()); k.overflowedAt.IsZero() != certain {
 			t.Errorf("with the table %s: %+v", table, k)
 		}
 	}
@@ -381,12 +381,12 @@ func TestAPolledTableThatWasUnreadableForAPassIsNotVerified(t *testing.T) {
 	})
 	a.tables = []relay.AuditTable{{Covered: true}}
 	passOver := func(readable bool) {
-		p := &pass{Auditor: a, last: a.state, began: time.Now()}
-		if p.rows = (&outboxread.Reader{Tables: []outboxread.Table{table}}); readable {
-			p.walks = []*walk{{table: table, from: a.state.Cursors[table.Name.String()]}}
+		p := &pass{Auditor: a, previous: a.state, began: time.Now()}
+		if p.reader = (&outboxread.Reader{Tables: []outboxread.Table{table}}); readable {
+			p.walks = []*tableWalk{{table: table, from: a.state.Cursors[table.Name.String()]}}
 		}
 		p.through = p.began
-		p.commit(new(outcome))
+		p.commitProgress(new(passResult))
 	}
 	passOver(true)
 	passOver(true)
@@ -408,12 +408,12 @@ func TestANewTableIsAuditedFromItsFirstSightDespiteARestart(t *testing.T) {
 	added := rules{"a.b": {"r", "c", all}, "a.n": {"s", "d", all}}
 	a := New(&Options{Rules: added}, nil, noLosses)
 	a.state.Rules = rules{"a.b": {"r", "c", all}}
-	p := &pass{Auditor: a, last: a.state}
-	p.storeNewCursors([]*walk{{walkKey: walkKey{column: "id"}, table: table, last: "7"}})
+	p := &pass{Auditor: a, previous: a.state}
+	p.storeNewCursors([]*tableWalk{{walkKey: walkKey{column: "id"}, table: table, last: "7"}})
 	for _, today := range []rules{added, {"a.b": {"r", "c", all}, "a.n": {"t", "e", all}}} {
 		restarted := New(&Options{Rules: today}, a.State(), noLosses)
-		p = &pass{Auditor: restarted, last: restarted.state}
-		if c := p.last.Cursors["a.n"]; c == nil || c.After != "7" || p.isNew(table) {
+		p = &pass{Auditor: restarted, previous: restarted.state}
+		if c := p.previous.Cursors["a.n"]; c == nil || c.After != "7" || p.isNewTable(table) {
 			t.Fatalf("the cursor is %+v", c)
 		}
 	}
@@ -426,10 +426,10 @@ func TestABinlogThatWasReplacedAfterAnEmptyPositionIsNotVerified(t *testing.T) {
 		return loss.List{{Reason: loss.OtherServer, To: moved}}
 	}})
 	for since, want := range map[time.Duration]int64{-time.Minute: 1, time.Minute: 0} {
-		p := &pass{Auditor: a, rows: new(outboxread.Reader)}
-		p.last = state{Through: moved.Add(since), Position: new(gtid.Set)}
-		if p.noteReplacedBinlog(); p.doubts.rows != want {
-			t.Errorf("with a pass %v after the move, the doubts are %+v", since, p.doubts)
+		p := &pass{Auditor: a, reader: new(outboxread.Reader)}
+		p.previous = state{Through: moved.Add(since), Position: new(gtid.Set)}
+		if p.recordReplacedBinlog(); p.unchecked.rows != want {
+			t.Errorf("with a pass %v after the move, the doubts are %+v", since, p.unchecked)
 		}
 	}
 }
@@ -439,9 +439,9 @@ func TestAnUnreadBinlogHoldsBackTheDeletingOfATableThatWasNotRead(t *testing.T) 
 	for _, policy := range []outbox.Policy{{Action: outbox.Delete}, {Retention: time.Hour}, {}} {
 		for _, from := range []*cursor{nil, {}} {
 			table := outboxread.Table{Policy: policy}
-			p := &pass{rows: &outboxread.Reader{Tables: []outboxread.Table{table}}, walks: []*walk{{table: table, from: from}}}
-			if p.binlogUnread("purged"); (p.doubts.held != "") != (policy.Deletes() && from == nil) {
-				t.Errorf("%+v from %v: %+v", policy, from, p.doubts)
+			p := &pass{reader: &outboxread.Reader{Tables: []outboxread.Table{table}}, walks: []*tableWalk{{table: table, from: from}}}
+			if p.recordUnreadBinlog("purged"); (p.unchecked.blockingReason != "") != (policy.Deletes() && from == nil) {
+				t.Errorf("%+v from %v: %+v", policy, from, p.unchecked)
 			}
 		}
 	}
@@ -469,17 +469,17 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		f := c.finding
 		f.Status, f.Table, f.ID = verify.Missing, "a.b", "7"
 		id := rowID{f.Table, f.ID}
-		o := &outcome{checked: 1, pending: map[string][]hole{}, suspects: map[rowID]bool{}}
+		o := &passResult{checked: 1, pending: map[string][]idRange{}, withoutInsert: map[rowID]bool{}}
 		p := &pass{Auditor: New(new(Options), nil, noLosses)}
-		j := &judgement{pass: p, found: o, later: map[rowID]bool{id: c.later}, updated: c.updated}
+		j := &passComparison{pass: p, result: o, leftToNextPass: map[rowID]bool{id: c.later}, sawLaterUpdate: c.updated}
 		err := j.classify(f, false)
 		if err != nil || int(o.checked) != c.checked || int(o.missing) != c.missing || len(o.pending["a.b"]) != c.pending {
 			t.Errorf("%s: %+v, %v", name, o, err)
 		}
-		if alarm := c.missing > 0; o.suspects[id] != (alarm && f.Unlogged) || o.rekeyed != (alarm && f.Rekeyed) {
+		if alarm := c.missing > 0; o.withoutInsert[id] != (alarm && f.Unlogged) || o.hasChangedKey != (alarm && f.Rekeyed) {
 			t.Errorf("%s: the binlog is read ahead for %+v", name, o)
 		}
-		if f.Outnumbered && !o.needsLaterBinlog() {
+		if f.Outnumbered && !o.needsReadAhead() {
 			t.Errorf("%s: the binlog is not read ahead for the equal row", name)
 		}
 	}
@@ -490,10 +490,10 @@ func TestTheCommandOfALossReachesARowDatedJustBeforeItsPass(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	f := verify.Finding{Table: "a.b", Written: now.Add(-5 * time.Second)}
-	var found outcome
+	var found passResult
 	found.addMissing(f)
 	found.unknown.addFinding(f)
-	for _, l := range []loss.Loss{found.loss(now, now), found.unknown.loss(now, now)} {
+	for _, l := range []loss.Loss{found.possibleLoss(now, now), found.unknown.possibleLoss(now, now)} {
 		if !l.From.Equal(f.Written) {
 			t.Errorf("the loss %s begins %v after its row", l.Reason, l.From.Sub(f.Written))
 		}
@@ -503,11 +503,11 @@ func TestTheCommandOfALossReachesARowDatedJustBeforeItsPass(t *testing.T) {
 func TestTheCommandOfALossReachesADelayedRowWithoutATime(t *testing.T) {
 	t.Parallel()
 	table, now := outboxread.Table{Name: binlog.TableName{Schema: "a", Name: "b"}}, time.Now()
-	p := &pass{walks: []*walk{{table: table, from: &cursor{After: "7"}}}}
+	p := &pass{walks: []*tableWalk{{table: table, from: &cursor{After: "7"}}}}
 	for id, want := range map[uint64]time.Time{7: time.Unix(0, 0), 8: now} {
-		var found outcome
-		found.addMissing(p.dated(verify.Finding{Table: "a.b", Serial: id}))
-		if from := found.loss(now, now).From; !from.Equal(want) {
+		var found passResult
+		found.addMissing(p.withFallbackTime(verify.Finding{Table: "a.b", Serial: id}))
+		if from := found.possibleLoss(now, now).From; !from.Equal(want) {
 			t.Errorf("the loss of row %d begins at %v, want %v", id, from, want)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 func TestPassesKeepTheirKafkaConnectionsUntilTheyFail(t *testing.T) {
 	t.Parallel()
-	var link kafkaLink
+	var link kafkaConnection
 	defer link.close()
 	for _, topic := range []string{"first", "second"} {
 		fake, err := kfake.NewCluster(kfake.NumBrokers(1), kfake.SeedTopics(1, topic))

@@ -21,74 +21,74 @@ import (
 
 const (
 	statementTimeout = 30 * time.Second
-	// maxWalked bounds the cursors in a checkpoint.
-	maxWalked = 1000
+	// maxWalkedTables bounds the cursors in a checkpoint.
+	maxWalkedTables = 1000
 )
 
 // walkKey is the indexed column along which the new rows of a table are found.
 type walkKey struct {
-	column string // empty if there is none
-	serial bool   // it is AUTO_INCREMENT, and otherwise a time
-	dated  bool   // the table has a created_at that no update changes
-	why    string // there is none
-	absent bool   // neither is there a table that can be read
-	// others are the columns that tell rows with the same id apart.
-	others []string
-	found  time.Time // when it was looked up
+	column          string // empty if there is none
+	isAutoIncrement bool   // it is AUTO_INCREMENT, and otherwise a time
+	hasCreatedAt    bool   // the table has a created_at that no update changes
+	whyNoColumn     string // there is none
+	tableIsAbsent   bool   // neither is there a table that can be read
+	// extraKeyColumns are the columns that tell rows with the same id apart.
+	extraKeyColumns []string
+	lookedUpAt      time.Time // when it was looked up
 }
 
-// findKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
+// findWalkKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
 // clocks go back, and only the binlog shows the rows that a walk then misses.
-func findKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
+func findWalkKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
 	switch {
 	case polling && t.Policy.Action == outbox.Delete:
-		return walkKey{why: "polling with action: delete leaves nothing to audit"}, nil
-	case walked >= maxWalked:
-		return walkKey{why: fmt.Sprintf("the audit reads at most %d tables", maxWalked)}, nil
+		return walkKey{whyNoColumn: "polling with action: delete leaves nothing to audit"}, nil
+	case walked >= maxWalkedTables:
+		return walkKey{whyNoColumn: fmt.Sprintf("the audit reads at most %d tables", maxWalkedTables)}, nil
 	}
 	plan, err := rowscan.NewPlan(ctx, c, t.Name, "")
 	switch {
 	case errors.Is(err, rowscan.ErrNoKey):
-		return walkKey{why: "it has no primary key"}, nil
+		return walkKey{whyNoColumn: "it has no primary key"}, nil
 	case err != nil:
 		return walkKey{}, err
 	case plan == nil:
-		return walkKey{why: "it does not exist, or the relay's user has no SELECT privilege on it", absent: true}, nil
+		return walkKey{whyNoColumn: "it does not exist, or the relay's user has no SELECT privilege on it", tableIsAbsent: true}, nil
 	}
-	return chooseKey(plan, t.CreatedAt, polling), nil
+	return chooseWalkKey(plan, t.CreatedAt, polling), nil
 }
 
-// chooseKey prefers an AUTO_INCREMENT column to the column createdAt. Either must begin an index.
-func chooseKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
+// chooseWalkKey prefers an AUTO_INCREMENT column to the column createdAt. Either must begin an index.
+func chooseWalkKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 	t := plan.Described()
-	var others []string
-	if id := t.Column("id"); !walkable(id) || !id.AutoIncrement {
-		others = slices.DeleteFunc(plan.KeyNames(), func(name string) bool { return strings.EqualFold(name, "id") })
+	var extraColumns []string
+	if id := t.Column("id"); !isWalkable(id) || !id.AutoIncrement {
+		extraColumns = slices.DeleteFunc(plan.KeyNames(), func(name string) bool { return strings.EqualFold(name, "id") })
 	}
 	created := t.Column(createdAt)
-	dated := walkable(created)
+	hasCreatedAt := isWalkable(created)
 	for _, c := range t.Columns {
-		if c.AutoIncrement && walkable(&c) && t.BeginsIndex(c.Name) {
-			return walkKey{column: c.Name, serial: true, dated: dated, others: others}
+		if c.AutoIncrement && isWalkable(&c) && t.BeginsIndex(c.Name) {
+			return walkKey{column: c.Name, isAutoIncrement: true, hasCreatedAt: hasCreatedAt, extraKeyColumns: extraColumns}
 		}
 	}
 	switch {
 	case polling:
-		return walkKey{why: "it has no AUTO_INCREMENT key", others: others}
-	case dated && t.BeginsIndex(created.Name):
-		return walkKey{column: created.Name, dated: true, others: others}
+		return walkKey{whyNoColumn: "it has no AUTO_INCREMENT key", extraKeyColumns: extraColumns}
+	case hasCreatedAt && t.BeginsIndex(created.Name):
+		return walkKey{column: created.Name, hasCreatedAt: true, extraKeyColumns: extraColumns}
 	}
 	why := "it has neither an AUTO_INCREMENT key nor an index that begins with " + createdAt
 	if created == nil {
 		why = "it has neither an AUTO_INCREMENT key nor an indexed time column that poll.created_at names"
 	}
-	return walkKey{why: why, others: others}
+	return walkKey{whyNoColumn: why, extraKeyColumns: extraColumns}
 }
 
 var walkableTypes = []string{"tinyint", "smallint", "mediumint", "int", "bigint", "datetime", "timestamp"}
 
-// walkable reports whether a column exists, and holds integers or times that the server does not update.
-func walkable(c *catalog.Column) bool {
+// isWalkable reports whether a column exists, and holds integers or times that the server does not update.
+func isWalkable(c *catalog.Column) bool {
 	return c != nil && !c.OnUpdate && slices.Contains(walkableTypes, c.DataType)
 }
 
@@ -102,9 +102,9 @@ func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay
 		t.Coverage = "reads the table in order of " + k.column
 	case rows.Binlog != nil:
 		t.BinlogOnly = true
-		t.Coverage = "only the rows in the binlog, because " + k.why
+		t.Coverage = "only the rows in the binlog, because " + k.whyNoColumn
 	default:
-		t.Covered, t.Coverage = false, "not covered, because "+k.why
+		t.Covered, t.Coverage = false, "not covered, because "+k.whyNoColumn
 	}
 	if rows.Replica && t.Covered {
 		t.Coverage += "; the audit reads a replica, so it cannot check rows that never reach that replica"
@@ -122,7 +122,7 @@ func Check(ctx context.Context, rows *outboxread.Reader) (results []checks.Resul
 	walked := 0
 	for i := range rows.Tables {
 		t := &rows.Tables[i]
-		key, err := findKey(ctx, c, t, rows.Binlog == nil, walked)
+		key, err := findWalkKey(ctx, c, t, rows.Binlog == nil, walked)
 		if err != nil {
 			return nil, fmt.Errorf("table %s: %w", t.Name, err)
 		}

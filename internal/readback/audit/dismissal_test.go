@@ -23,9 +23,9 @@ func TestADismissalOutlastsARestartButCoversNoLaterRows(t *testing.T) {
 
 		a = New(o, a.State(), hooks)
 		through := time.Now().Add(end)
-		p := &pass{Auditor: a, last: a.state, rows: new(outboxread.Reader), began: through, through: through}
-		p.binlogUnread("it was reset")
-		p.commit(new(outcome))
+		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: through, through: through}
+		p.recordUnreadBinlog("it was reset")
+		p.commitProgress(new(passResult))
 
 		if got := a.Status().Unknown; got != unknown {
 			t.Errorf("a pass that ends %v after the dismissal has %d unknown rows", end, got)
@@ -37,13 +37,13 @@ func TestARestoreOutdatesOnlyTheGoalsFromBeforeIt(t *testing.T) {
 	t.Parallel()
 	position, _ := gtid.ParseSet(server + ":1-7")
 	a := New(new(Options), nil, noLosses)
-	a.replaced = time.Now().Add(-time.Minute)
-	last := state{Position: position, Through: a.replaced.Add(-time.Hour)}
-	p := &pass{Auditor: a, last: last, position: position, executed: position}
+	a.binlogReplacedAt = time.Now().Add(-time.Minute)
+	last := state{Position: position, Through: a.binlogReplacedAt.Add(-time.Hour)}
+	p := &pass{Auditor: a, previous: last, position: position, executed: position}
 
 	for after, want := range map[time.Duration]bool{-time.Second: true, time.Second: false} {
-		at := a.replaced.Add(after)
-		if got := p.isOutdated(goal{At: at, Through: at, Position: position, Executed: position}); got != want {
+		at := a.binlogReplacedAt.Add(after)
+		if got := p.isTargetOutdated(passTarget{At: at, Through: at, Position: position, Executed: position}); got != want {
 			t.Errorf("a goal from %v after the restore is outdated: %t", after, got)
 		}
 	}
@@ -58,10 +58,10 @@ func TestARestoreKeepsTheTimeAtWhichItWasNoted(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			restored := time.Now()
 			losses = losses.Add(loss.Loss{Reason: loss.BinlogReset}, restored)
-			a.noteHistory()
+			a.lastBinlogReplacement()
 
 			time.Sleep(time.Second)
-			if got := a.noteHistory(); !got.Equal(restored) {
+			if got := a.lastBinlogReplacement(); !got.Equal(restored) {
 				t.Errorf("the restore of %v has moved to %v", restored, got)
 			}
 		}

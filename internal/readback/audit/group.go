@@ -9,7 +9,7 @@ import (
 )
 
 // These keep the wait for a tick well within the five minutes that the alerts allow.
-const maxSlack, longestTick = 15 * time.Second, 75 * time.Second
+const maxTickSlack, maxTickInterval = 15 * time.Second, 75 * time.Second
 
 // Group makes the audits of a process read Kafka at the same times, so that they can share the responses. They go by
 // the clock, and not by each other.
@@ -24,18 +24,18 @@ func NewGroup(delay time.Duration, dir string) *Group {
 	return &Group{share: kafkaread.NewShare(dir, delay), began: time.Now(), delay: delay}
 }
 
-// tick returns when to look for the rows whose delay ends at due.
+// nextTick returns when to look for the rows whose delay ends at due.
 //
 // Ticks are a delay and a slack apart, so a pass that begins within the slack after one is due before the next. With a
 // delay of a minute, they are at 75 s, 150 s and so on. A pass that begins at 78 s looks at 150 s. One that begins at
 // 95 s looks at 225 s, and is then in step with the others. A longer delay has further ticks in between.
-func (g *Group) tick(due time.Time) time.Time {
+func (g *Group) nextTick(due time.Time) time.Time {
 	if due.Before(g.began) {
 		return due
 	}
 
-	period := g.delay + min(g.delay/4, maxSlack)
-	period /= 1 + (period-1)/longestTick
+	period := g.delay + min(g.delay/4, maxTickSlack)
+	period /= 1 + (period-1)/maxTickInterval
 	return due.Add(period - due.Sub(g.began)%period)
 }
 
@@ -47,19 +47,19 @@ func (g *Group) fetchedSince(t time.Time) *kafkaread.Shared {
 	return g.share.Since(t)
 }
 
-// due returns the end of the delay. A record counts only if Kafka still has it then.
-func (p *pass) due() time.Time { return p.began.Add(p.o.Delay) }
+// delayEnd returns the end of the delay. A record counts only if Kafka still has it then.
+func (p *pass) delayEnd() time.Time { return p.began.Add(p.opts.Delay) }
 
-// awaitLook waits until the pass may read Kafka.
-func (p *pass) awaitLook(ctx context.Context) error {
-	g := p.o.Group
+// awaitDelay waits until the pass may read Kafka.
+func (p *pass) awaitDelay(ctx context.Context) error {
+	g := p.opts.Group
 	if g != nil {
-		g.share.Expect(p.o.Name, p.window.Topics())
+		g.share.Expect(p.opts.Name, p.window.Topics())
 	}
 
-	err := backoff.Sleep(ctx, time.Until(p.due()))
+	err := backoff.Sleep(ctx, time.Until(p.delayEnd()))
 	if err != nil || g == nil || !g.share.IsUseful() {
 		return err
 	}
-	return backoff.Sleep(ctx, time.Until(g.tick(p.due())))
+	return backoff.Sleep(ctx, time.Until(g.nextTick(p.delayEnd())))
 }

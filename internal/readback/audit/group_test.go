@@ -19,7 +19,7 @@ func TestTheTickOfAPass(t *testing.T) {
 		"a delay without slack":  {time.Nanosecond, s, s + 1},
 	} {
 		g := NewGroup(c.delay, "")
-		if got := g.tick(g.began.Add(c.due)).Sub(g.began); got != c.want {
+		if got := g.nextTick(g.began.Add(c.due)).Sub(g.began); got != c.want {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}
@@ -29,8 +29,8 @@ func TestOnlyTheFirstLookIsSharedAndOnlyAfterTheDelay(t *testing.T) {
 	t.Parallel()
 	g := NewGroup(time.Minute, "")
 	for _, behind := range []bool{false, true} {
-		p := &pass{Auditor: &Auditor{o: &Options{Delay: time.Minute, Group: g}}, began: time.Now(), behind: behind}
-		looks := append(p.quickLooks(nil), p.firstLook(nil))
+		p := &pass{Auditor: &Auditor{opts: &Options{Delay: time.Minute, Group: g}}, began: time.Now(), isCatchingUp: behind}
+		looks := append(p.quickSearches(nil), p.firstSearch(nil))
 		if want := g.share.Since(p.began.Add(time.Minute)); !reflect.DeepEqual(looks[0].Shared, want) {
 			t.Errorf("behind %t: the first look uses %+v, want %+v", behind, looks[0].Shared, want)
 		}

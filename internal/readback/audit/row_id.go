@@ -12,61 +12,61 @@ import (
 	"outbox-relay/router"
 )
 
-// In the result of keyed, keySeparator follows the id, and valueSeparator is between the other values.
-const keySeparator, valueSeparator = "\x00", "\x1f"
+// In the result of keyed, idSeparator follows the id, and valueSeparator is between the other values.
+const idSeparator, valueSeparator = "\x00", "\x1f"
 
 type rowID struct{ table, id string }
 
-// keyed returns a row with the rest of its table's key in its id, because an id column may be absent or repeat. That
+// withCompositeID returns a row with the rest of its table's key in its id, because an id column may be absent or repeat. That
 // pairs the row with its INSERT even after an update.
-func (p *pass) keyed(row *outboxread.Row) *outboxread.Row {
-	names := p.keys[p.rows.TableOf(row)].others
+func (p *pass) withCompositeID(row *outboxread.Row) *outboxread.Row {
+	names := p.walkKeys[p.reader.TableOf(row)].extraKeyColumns
 	if len(names) == 0 {
 		return row
 	}
-	named := *row
-	named.ID, named.KeyAsID = nil, false
+	copied := *row
+	copied.ID, copied.KeyAsID = nil, false
 	if row.Column("id") >= 0 {
-		named.ID = slices.Concat(row.ID, []byte(keySeparator))
+		copied.ID = slices.Concat(row.ID, []byte(idSeparator))
 	}
 	for _, name := range names {
-		named.ID = append(row.AppendText(named.ID, row.Column(name)), valueSeparator...)
+		copied.ID = append(row.AppendText(copied.ID, row.Column(name)), valueSeparator...)
 	}
-	named.ID = named.ID[:len(named.ID)-1]
-	return &named
+	copied.ID = copied.ID[:len(copied.ID)-1]
+	return &copied
 }
 
 // splitCompositeID returns the columns and values of an id that keyed has built.
-func splitCompositeID(id string, others []string) (columns, values []string) {
-	if len(others) == 0 {
+func splitCompositeID(id string, extraColumns []string) (columns, values []string) {
+	if len(extraColumns) == 0 {
 		return nil, []string{id}
 	}
-	if first, remaining, hasID := strings.Cut(id, keySeparator); hasID {
+	if first, remaining, hasID := strings.Cut(id, idSeparator); hasID {
 		columns, values = []string{"id"}, []string{first}
 		id = remaining
 	}
-	return append(columns, others...), append(values, strings.SplitN(id, valueSeparator, len(others))...)
+	return append(columns, extraColumns...), append(values, strings.SplitN(id, valueSeparator, len(extraColumns))...)
 }
 
 // extraKeyColumnsOf returns the columns that keyed adds to the ids of a table.
 func extraKeyColumnsOf(table string, keys map[binlog.TableName]walkKey) (columns []string) {
 	for name, key := range keys {
 		if router.TableName(name).String() == table {
-			columns = key.others
+			columns = key.extraKeyColumns
 		}
 	}
 	return columns
 }
 
-// shownID returns the id of a row without what keyed has added to it.
-func shownID(f verify.Finding) string {
-	id, _, _ := strings.Cut(f.ID, keySeparator)
+// displayID returns the id of a row without what keyed has added to it.
+func displayID(f verify.Finding) string {
+	id, _, _ := strings.Cut(f.ID, idSeparator)
 	return fmt.Sprintf("%.64s", strings.ReplaceAll(id, valueSeparator, ","))
 }
 
 func (p *pass) idOf(row *outboxread.Row) rowID {
-	row = p.keyed(row)
-	table := router.TableName(p.rows.TableOf(row))
+	row = p.withCompositeID(row)
+	table := router.TableName(p.reader.TableOf(row))
 	if len(row.ID) == 0 {
 		return rowID{table.String(), positionOf(row)}
 	}

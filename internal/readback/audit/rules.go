@@ -38,16 +38,16 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 	return common
 }
 
-// earlierRules returns the history of the unaudited rows, or nil if today's rules and cluster apply to them all.
+// relevantRuleHistory returns the history of the unaudited rows, or nil if today's rules and cluster apply to them all.
 // A permit or the skip of a topic needs it too, because a restart forgets all but a few skips.
-func (p *pass) earlierRules() *rulehistory.History {
+func (p *pass) relevantRuleHistory() *rulehistory.History {
 	same := func(a, b Fingerprint) bool { return a.Route == b.Route && a.Content == b.Content }
-	recent := p.history.Since(p.last.Through)
+	recent := p.ruleHistory.Since(p.previous.Through)
 	if recent == nil {
 		return nil
 	}
 
-	sameRules := len(p.retired) == 0 && maps.EqualFunc(p.last.Rules, p.o.Rules, same)
+	sameRules := len(p.removedRules) == 0 && maps.EqualFunc(p.previous.Rules, p.opts.Rules, same)
 	if sameRules && recent.Move == nil && len(recent.Permits)+len(recent.Skips) == 0 {
 		return nil
 	}
@@ -55,9 +55,9 @@ func (p *pass) earlierRules() *rulehistory.History {
 }
 
 // hadRules reports whether a table had rules at the last pass.
-func (p *pass) hadRules(table binlog.TableName) bool { return anyCovers(p.last.Rules, table) }
+func (p *pass) hadRules(table binlog.TableName) bool { return anyRuleCovers(p.previous.Rules, table) }
 
-func anyCovers(rules map[string]Fingerprint, table binlog.TableName) bool {
+func anyRuleCovers(rules map[string]Fingerprint, table binlog.TableName) bool {
 	for rule := range rules {
 		name, err := router.ParseTableName(rule)
 		if err == nil && name.Covers(router.TableName(table), true) {

@@ -28,29 +28,29 @@ const (
 	// sampledRows is how many rows of each table a pass reads whole.
 	sampledRows = 100
 	// maxUnmatched is how many values of a walk's column are looked up. With more, all skimmed rows are read.
-	maxUnmatched = 50_000
-	skimMemory   = 1 << 20
+	maxUnmatched  = 50_000
+	keyScanMemory = 1 << 20
 )
 
-// errSampled ends the reading of a table's values.
-var errSampled = errors.New("the sample is complete")
+// errSampleComplete ends the reading of a table's values.
+var errSampleComplete = errors.New("the sample is complete")
 
 // sample is what a pass knows about the rows that it has skimmed. A nil sample has none.
 type sample struct {
-	skims []*skim
-	keys  *prefilter.Sieve // pairs the skimmed keys with the INSERTs
-	rows  int64            // that were never read whole
+	keyScans    []*keyScan
+	keys        *prefilter.Filter // pairs the skimmed keys with the INSERTs
+	keyOnlyRows int64             // that were never read whole
 
 	printer value.Printer
 	layout  *event.Table // of the previous INSERT
-	skim    *skim        // of its table, or nil
+	keyScan *keyScan     // of its table, or nil
 	columns []int        // skim.columns in that layout
 	texts   [][]byte     // their values
 }
 
-// skim is the part of a walk after the rows that were read whole.
-type skim struct {
-	*walk
+// keyScan is the part of a walk after the rows that were read whole.
+type keyScan struct {
+	*tableWalk
 
 	after   string   // the walk's column in the last of those rows
 	columns []string // that column, and those that tell apart the rows with one value of it
@@ -61,12 +61,12 @@ type skim struct {
 
 // newSample returns nil unless the pass compares the INSERTs of all rows, and knows which of them were skipped.
 func (p *pass) newSample(tempDir string) *sample {
-	var skipsAreCut bool
-	p.update(func() { skipsAreCut = !p.skips.overflow.IsZero() })
-	if !p.comparesInserts() || p.last.Position == nil || p.last.CatchUp != nil || skipsAreCut {
+	var skipsIncomplete bool
+	p.withLock(func() { skipsIncomplete = !p.skips.overflowedAt.IsZero() })
+	if !p.comparesInserts() || p.previous.Position == nil || p.previous.CatchUp != nil || skipsIncomplete {
 		return nil
 	}
-	return &sample{keys: prefilter.New(tempDir, skimMemory)}
+	return &sample{keys: prefilter.New(tempDir, keyScanMemory)}
 }
 
 func (s *sample) close() {
@@ -75,47 +75,47 @@ func (s *sample) close() {
 	}
 }
 
-func (s *sample) skimmed() int64 {
+func (s *sample) keyOnlyCount() int64 {
 	if s == nil {
 		return 0
 	}
-	return s.rows
+	return s.keyOnlyRows
 }
 
 // compareValues compares two values of a walk's column, as MySQL prints them.
 func compareValues(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
 // readSampled reads the first new rows of a table, and skims the others.
-func (p *pass) readSampled(ctx context.Context, w *walk, how outboxread.Scan) error {
+func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Scan) error {
 	s := p.sample
 	if s == nil || w.from == nil {
-		return w.read(ctx, p.rows, how, p.addTableRow)
+		return w.readAndFindIDGaps(ctx, p.reader, how, p.addTableRow)
 	}
 
-	how.Chunk = sampledRows + 1 // MySQL prints a whole chunk, and one more row shows that the sample has ended
+	how.ChunkRows = sampledRows + 1 // MySQL prints a whole chunk, and one more row shows that the sample has ended
 	var rows int
 	var last string // the walk's column, once the sample has enough rows
-	err := w.read(ctx, p.rows, how, func(row *outboxread.Row) error {
+	err := w.readAndFindIDGaps(ctx, p.reader, how, func(row *outboxread.Row) error {
 		rows++
 		if rows < sampledRows {
 			return p.addTableRow(row)
 		}
 		// Equal times stay together. The holes of earlier passes are read whole, because their INSERTs may be past.
-		at := string(s.text(nil, row, row.Column(w.column)))
+		at := string(s.appendValue(nil, row, row.Column(w.column)))
 		if last != "" && at != last && compareValues(last, w.from.After) > 0 {
-			return errSampled
+			return errSampleComplete
 		}
 		last = at
 		return p.addTableRow(row)
 	})
-	if !errors.Is(err, errSampled) {
+	if !errors.Is(err, errSampleComplete) {
 		return err
 	}
-	return ofTable(w.table.Name, p.skimRest(ctx, w, last))
+	return wrapTableError(w.table.Name, p.scanRemainingKeys(ctx, w, last))
 }
 
-// text appends a value as SELECT prints it. If that differs from the server's text, the row is merely read whole.
-func (s *sample) text(dst []byte, row *outboxread.Row, column int) []byte {
+// appendValue appends a value as SELECT prints it. If that differs from the server's text, the row is merely read whole.
+func (s *sample) appendValue(dst []byte, row *outboxread.Row, column int) []byte {
 	if column < 0 || row.Cells[column].State != event.CellValue {
 		return dst
 	}
@@ -123,27 +123,27 @@ func (s *sample) text(dst []byte, row *outboxread.Row, column int) []byte {
 	return text
 }
 
-// skimRest lists the keys of a walk's rows after a value. Like walk.read, it notes the ids that have no row.
-func (p *pass) skimRest(ctx context.Context, w *walk, after string) error {
+// scanRemainingKeys lists the keys of a walk's rows after a value. Like walk.read, it notes the ids that have no row.
+func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string) error {
 	plan, err := rowscan.OpenPlan(ctx, p.conn, w.table.Name, w.column)
 	if err != nil {
 		return err
 	}
 	s := p.sample
-	k := &skim{walk: w, after: after, columns: plan.KeyNames(), seed: maphash.MakeSeed(), unmatched: map[string]bool{}}
-	if w.serial {
+	k := &keyScan{tableWalk: w, after: after, columns: plan.KeyNames(), seed: maphash.MakeSeed(), unmatched: map[string]bool{}}
+	if w.isAutoIncrement {
 		k.columns = k.columns[:1]
 	}
-	data := binary.BigEndian.AppendUint16(nil, uint16(len(s.skims))) // maxWalked fits
-	s.skims = append(s.skims, k)
+	data := binary.BigEndian.AppendUint16(nil, uint16(len(s.keyScans))) // maxWalkedTables fits
+	s.keyScans = append(s.keyScans, k)
 	quoted := make([]string, len(k.columns))
 	for i, name := range k.columns {
 		quoted[i] = sqlname.Quote(name)
 	}
-	w.gaps = gaps{ahead: w.gaps.behind}
-	defer w.gaps.finish()
+	w.idGaps = idGapFinder{remaining: w.idGaps.found}
+	defer w.idGaps.finish()
 	cells := make([][]byte, len(k.columns))
-	return (&rowscan.Walk{Plan: plan, Bounds: k.rest()}).Each(ctx, p.conn, nil, func(from string) error {
+	return (&rowscan.Walk{Plan: plan, Bounds: k.remainingRange()}).Each(ctx, p.conn, nil, func(from string) error {
 		statement := "SELECT " + strings.Join(quoted, ", ") + from + " ORDER BY 1"
 		result, err := p.conn.Select(ctx, statementTimeout, statementTimeout, statement)
 		if err != nil {
@@ -153,27 +153,27 @@ func (p *pass) skimRest(ctx context.Context, w *walk, after string) error {
 			if ok, err := result.Next(cells); !ok {
 				return err
 			}
-			if w.serial {
+			if w.isAutoIncrement {
 				id, _ := strconv.ParseUint(string(cells[0]), 10, 64) // the range has no other values
-				if err := w.noteID(ctx, p.rows.Login, id); err != nil {
+				if err := w.recordID(ctx, p.reader.Login, id); err != nil {
 					return err
 				}
 			}
 			data = append(data[:2], cells[0]...)
 			if err := s.keys.Add(prefilter.Row, k.digest(cells), data); err != nil {
-				return rowError{err}
+				return comparisonError{err}
 			}
 		}
 	})
 }
 
-// rest returns the SQL condition for the skimmed rows.
-func (k *skim) rest() []string {
+// remainingRange returns the SQL condition for the skimmed rows.
+func (k *keyScan) remainingRange() []string {
 	column := sqlname.Quote(k.column)
-	return []string{column + " > " + literal(k.after) + " AND " + column + " <= " + literal(k.last)}
+	return []string{column + " > " + sqlLiteral(k.after) + " AND " + column + " <= " + sqlLiteral(k.last)}
 }
 
-func (k *skim) digest(key [][]byte) (d prefilter.Digest) {
+func (k *keyScan) digest(key [][]byte) (d prefilter.Digest) {
 	for _, text := range key {
 		d.Group = 31*d.Group + maphash.Bytes(k.seed, text)
 	}
@@ -183,32 +183,32 @@ func (k *skim) digest(key [][]byte) (d prefilter.Digest) {
 // matchInsert pairs an INSERT with a skimmed key. It reports whether the pass has left out the INSERT's row.
 func (p *pass) matchInsert(row *outboxread.Row) (skimmed bool, _ error) {
 	s := p.sample
-	if s == nil || len(s.skims) == 0 || !row.FromBinlog {
+	if s == nil || len(s.keyScans) == 0 || !row.FromBinlog {
 		return false, nil
 	}
 	if row.Table != s.layout {
-		s.useLayout(row, slices.IndexFunc(s.skims, func(k *skim) bool { return k.table.Name == p.rows.TableOf(row) }))
+		s.useLayout(row, slices.IndexFunc(s.keyScans, func(k *keyScan) bool { return k.table.Name == p.reader.TableOf(row) }))
 	}
-	if s.skim == nil {
+	if s.keyScan == nil {
 		return false, nil
 	}
 	for i, column := range s.columns {
-		s.texts[i] = s.text(s.texts[i][:0], row, column)
+		s.texts[i] = s.appendValue(s.texts[i][:0], row, column)
 	}
-	if compareValues(string(s.texts[0]), s.skim.after) <= 0 {
+	if compareValues(string(s.texts[0]), s.keyScan.after) <= 0 {
 		return false, nil
 	}
-	return true, s.keys.Add(prefilter.Record, s.skim.digest(s.texts), nil)
+	return true, s.keys.Add(prefilter.Record, s.keyScan.digest(s.texts), nil)
 }
 
 // useLayout prepares for the INSERTs of a table. skim is its index in skims, or -1.
-func (s *sample) useLayout(row *outboxread.Row, skim int) {
-	s.layout, s.skim, s.columns = row.Table, nil, nil
-	if skim < 0 {
+func (s *sample) useLayout(row *outboxread.Row, scanIndex int) {
+	s.layout, s.keyScan, s.columns = row.Table, nil, nil
+	if scanIndex < 0 {
 		return
 	}
-	s.skim = s.skims[skim]
-	for _, name := range s.skim.columns {
+	s.keyScan = s.keyScans[scanIndex]
+	for _, name := range s.keyScan.columns {
 		s.columns = append(s.columns, row.Column(name))
 	}
 	s.texts = make([][]byte, len(s.columns))
@@ -224,8 +224,8 @@ func (p *pass) completeSample(ctx context.Context) error {
 		return err
 	}
 	if transactions := p.window.Transactions; transactions != nil {
-		transactions.AddSet(gtid.Minus(p.executed, p.last.Position))
-		transactions.AddSet(&p.early)
+		transactions.AddSet(gtid.Minus(p.executed, p.previous.Position))
+		transactions.AddSet(&p.earlierTransactions)
 	}
 	return nil
 }
@@ -233,14 +233,14 @@ func (p *pass) completeSample(ctx context.Context) error {
 // readUnmatched reads the skimmed rows that have no INSERT in this pass, and reports whether there were any.
 func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 	s := p.sample
-	if s == nil || len(s.skims) == 0 {
+	if s == nil || len(s.keyScans) == 0 {
 		return false, nil
 	}
-	s.rows, err = s.keys.Sift(ctx, func(_ prefilter.Digest, data []byte) error {
+	s.keyOnlyRows, err = s.keys.Match(ctx, func(_ prefilter.Digest, data []byte) error {
 		if len(data) == 0 { // an INSERT whose key was listed twice, after a time-out
 			return nil
 		}
-		if k := s.skims[binary.BigEndian.Uint16(data)]; len(k.unmatched) <= maxUnmatched {
+		if k := s.keyScans[binary.BigEndian.Uint16(data)]; len(k.unmatched) <= maxUnmatched {
 			k.unmatched[string(data[2:])] = true
 		}
 		return nil
@@ -248,19 +248,19 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	var session outboxread.Session
-	defer session.Close()
-	err = p.eachWalk(ctx, func(w *walk) error {
-		i := slices.IndexFunc(s.skims, func(k *skim) bool { return k.walk == w })
-		if i < 0 || len(s.skims[i].unmatched) == 0 {
+	var connCache outboxread.ConnCache
+	defer connCache.Close()
+	err = p.eachWalk(ctx, func(w *tableWalk) error {
+		i := slices.IndexFunc(s.keyScans, func(k *keyScan) bool { return k.tableWalk == w })
+		if i < 0 || len(s.keyScans[i].unmatched) == 0 {
 			return nil
 		}
 		found = true
-		how := outboxread.Scan{Session: &session, Narrow: true, Also: w.others, Ranges: s.skims[i].unmatchedRanges()}
+		how := outboxread.Scan{ConnCache: &connCache, OnlyNeededColumns: true, ExtraColumns: w.extraKeyColumns, Ranges: s.keyScans[i].unmatchedRanges()}
 		table := w.table
 		table.OrderBy = w.column
-		_, err := p.rows.ReadTable(ctx, &table, outboxread.Selection{}, how, func(row *outboxread.Row) error {
-			if w.serial {
+		_, err := p.reader.ReadTable(ctx, &table, outboxread.Selection{}, how, func(row *outboxread.Row) error {
+			if w.isAutoIncrement {
 				row.Serial, _ = strconv.ParseUint(string(row.AppendText(nil, row.Column(w.column))), 10, 64)
 			}
 			return p.addTableRow(row)
@@ -271,13 +271,13 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 }
 
 // unmatchedRanges returns the SQL conditions for the rows that have no INSERT, in order.
-func (k *skim) unmatchedRanges() (conditions []string) {
+func (k *keyScan) unmatchedRanges() (conditions []string) {
 	if len(k.unmatched) > maxUnmatched {
-		return k.rest()
+		return k.remainingRange()
 	}
-	for values := range slices.Chunk(slices.SortedFunc(maps.Keys(k.unmatched), compareValues), holesAtOnce) {
+	for values := range slices.Chunk(slices.SortedFunc(maps.Keys(k.unmatched), compareValues), rangesPerStatement) {
 		for i := range values {
-			values[i] = literal(values[i])
+			values[i] = sqlLiteral(values[i])
 		}
 		conditions = append(conditions, sqlname.Quote(k.column)+" IN ("+strings.Join(values, ", ")+")")
 	}

@@ -21,16 +21,16 @@ func TestAnErrorIsShownUntilAPassGetsFurther(t *testing.T) {
 	a := New(&Options{Delay: time.Hour}, nil, noLosses)
 	a.state.Through = time.Now()
 	var shown []string
-	a.o.OpenKafka = func(context.Context) (*kafkaread.Cluster, error) {
+	a.opts.OpenKafka = func(context.Context) (*kafkaread.Cluster, error) {
 		shown = append(shown, a.Status().Error)
 		return nil, errors.New("no Kafka")
 	}
 	for _, err := range []error{errors.New("no MySQL"), nil, nil} {
-		a.o.OpenRows = func(context.Context, rulehistory.Rules) (*outboxread.Reader, error) {
+		a.opts.OpenRows = func(context.Context, rulehistory.Rules) (*outboxread.Reader, error) {
 			return &outboxread.Reader{Login: login}, err
 		}
-		a.passEnded(a.pass(t.Context()))
-		if a.stage.retryLimit() != maxReconnect {
+		a.recordPassError(a.runPass(t.Context()))
+		if a.stage.retryLimit() != maxReconnectDelay {
 			t.Errorf("%q is retried after up to %v", a.err, a.stage.retryLimit())
 		}
 	}

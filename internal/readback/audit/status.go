@@ -17,20 +17,20 @@ import (
 
 const (
 	maxShownTables = 100
-	// A row is audited within two delays. The audit is behind once it needs three, and behindAfter more.
-	behindAfter = 5 * time.Minute
+	// A row is audited within two delays. The audit is behind once it needs three, and lagWarningMargin more.
+	lagWarningMargin = 5 * time.Minute
 )
 
 // Status implements relay.Auditor.
 func (a *Auditor) Status() relay.AuditStatus {
 	a.mu.Lock()
-	s, tables, waiting, err, repairing := a.state, a.tables, a.waiting, a.err, a.repairing
+	s, tables, waiting, err, repairing := a.state, a.tables, a.waitingFor, a.err, a.missingInPass
 	through, sampling := a.auditedThrough(), a.sampling
 	a.mu.Unlock()
 	// A pass records and settles its losses before it changes the state, so they must be read after it.
-	open, holds, now := len(a.findings()) > 0, a.holds(), time.Now()
+	hasOpenLoss, blockingLosses, now := len(a.missingRowLosses()) > 0, a.lossesBlockingCleanup(), time.Now()
 
-	unknown, lag := a.undismissed(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
+	unknown, lag := a.reportableUnknown(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
 	st := relay.AuditStatus{
 		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired, Unknown: unknown.Rows,
 		Error: relay.Sentence(err), Sampling: sampling,
@@ -38,49 +38,49 @@ func (a *Auditor) Status() relay.AuditStatus {
 	if s.Passes > 0 {
 		st.Through = s.Through.UTC()
 	}
-	if open {
+	if hasOpenLoss {
 		st.Missing = max(s.Missing+repairing, 1)
 	}
-	blind := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return t.Covered })
-	unread := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
+	uncovered := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return t.Covered })
+	binlogOnly := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
 	read := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered || t.BinlogOnly })
-	st.Tables = slices.Concat(blind, unread, read)[:min(len(tables), maxShownTables)]
-	coversAllTables := len(tables) > 0 && len(blind) == 0 && a.failing.Len() == 0
-	st.Clean = s.Passes > 0 && coversAllTables && st.Unknown == 0 && len(holds) == 0
-	st.Verified = st.Clean && len(unread) == 0
-	st.Summary = summary(&st, st.Verified, len(blind), len(unread), now, !st.Through.IsZero() || st.Missing > 0)
-	st.Qualified = summary(&st, false, len(blind), len(unread), now, st.Missing > 0)
+	st.Tables = slices.Concat(uncovered, binlogOnly, read)[:min(len(tables), maxShownTables)]
+	coversAllTables := len(tables) > 0 && len(uncovered) == 0 && a.failingTables.Len() == 0
+	st.Clean = s.Passes > 0 && coversAllTables && st.Unknown == 0 && len(blockingLosses) == 0
+	st.Verified = st.Clean && len(binlogOnly) == 0
+	st.Summary = formatSummary(&st, st.Verified, len(uncovered), len(binlogOnly), now, !st.Through.IsZero() || st.Missing > 0)
+	st.Qualified = formatSummary(&st, false, len(uncovered), len(binlogOnly), now, st.Missing > 0)
 
-	held := ""
-	if a.o.Deletes {
-		held = "; published rows are not deleted in the meantime"
+	cleanupNote := ""
+	if a.opts.Deletes {
+		cleanupNote = "; published rows are not deleted in the meantime"
 	}
 	warn := func(p problem.Problem) { st.Problems = append(st.Problems, p) }
 	if err != nil {
 		failing := problem.From(problem.AuditFailing, err).After("the audit cannot run: ")
-		failing.What += held
+		failing.What += cleanupNote
 		causes := problem.Outages
 		if mysqlconn.Denied(err) { // marking reads the table too
 			causes = append(slices.Clip(causes), problem.TableFailing)
 		}
-		warn(failing.Following(causes, "the audit is waiting"+held))
-	} else if lag := now.Sub(cmp.Or(s.Through, a.created)); lag > 3*a.o.Delay+behindAfter {
-		warn(behindProblem(lag, waiting, held).Following(problem.Stops, "the audit is waiting"+held))
+		warn(failing.Following(causes, "the audit is waiting"+cleanupNote))
+	} else if lag := now.Sub(cmp.Or(s.Through, a.created)); lag > 3*a.opts.Delay+lagWarningMargin {
+		warn(behindProblem(lag, waiting, cleanupNote).Following(problem.Stops, "the audit is waiting"+cleanupNote))
 	}
-	st.Problems = append(st.Problems, a.failing.Problems("cannot audit", "its new rows are not audited"+held)...)
-	if len(blind) > 0 && a.o.Deletes {
+	st.Problems = append(st.Problems, a.failingTables.Problems("cannot audit", "its new rows are not audited"+cleanupNote)...)
+	if len(uncovered) > 0 && a.opts.Deletes {
 		warn(problem.Problem{
 			Code: problem.AuditUnknown, Reason: "not_covered",
-			What: fmt.Sprintf("table %s is %s; the relay does not delete the published rows of such a table", blind[0].Table,
-				blind[0].Coverage),
+			What: fmt.Sprintf("table %s is %s; the relay does not delete the published rows of such a table", uncovered[0].Table,
+				uncovered[0].Coverage),
 		})
 	}
 	ofLoss := []problem.Code{problem.PossibleLoss}
-	if len(holds) > 0 && a.o.Deletes {
+	if len(blockingLosses) > 0 && a.opts.Deletes {
 		warn(problem.New(problem.RetentionFailing,
-			"published rows are not deleted until possible loss "+holds[0].ID+" is resolved").Following(ofLoss, ""))
+			"published rows are not deleted until possible loss "+blockingLosses[0].ID+" is resolved").Following(ofLoss, ""))
 	}
-	if open && s.RepairStopped != "" {
+	if hasOpenLoss && s.RepairStopped != "" {
 		warn(problem.New(problem.AuditFailing,
 			"the audit has stopped repairing rows until its possible losses are dismissed: "+
 				s.RepairStopped).Following(ofLoss, ""))
@@ -88,7 +88,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	if unknown.Rows > 0 {
 		p := unknownProblem(unknown.Rows, unknown.Why, unknown.From.UTC())
 		p.ID = unknown.id()
-		if slices.ContainsFunc(a.relay.Losses(), func(l loss.Loss) bool { return a.explains(l, unknown) }) {
+		if slices.ContainsFunc(a.relay.Losses(), func(l loss.Loss) bool { return a.lossCoversUnknown(l, unknown) }) {
 			p = p.Following(ofLoss, "")
 		}
 		warn(p)
@@ -98,12 +98,12 @@ func (a *Auditor) Status() relay.AuditStatus {
 }
 
 // behindProblem describes an audit that is late without an error. waiting is empty if nothing holds it up.
-func behindProblem(lag time.Duration, waiting, held string) problem.Problem {
+func behindProblem(lag time.Duration, waiting, cleanupNote string) problem.Problem {
 	behind := fmt.Sprintf("the audit is %s behind, and ", quote.Span(lag))
 	if waiting != "" {
-		return problem.New(problem.AuditFailing, behind+"is waiting for "+waiting+held)
+		return problem.New(problem.AuditFailing, behind+"is waiting for "+waiting+cleanupNote)
 	}
-	return problem.New(problem.AuditFailing, behind+"is catching up"+held,
+	return problem.New(problem.AuditFailing, behind+"is catching up"+cleanupNote,
 		problem.Do("wait for the audit to catch up; if it stays behind, check the load on MySQL, Kafka and the relay"))
 }
 
@@ -116,8 +116,8 @@ func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
 	}
 }
 
-// summary counts the missing rows only if withMissing is set.
-func summary(st *relay.AuditStatus, verified bool, blind, unread int, now time.Time, withMissing bool) string {
+// formatSummary counts the missing rows only if withMissing is set.
+func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly int, now time.Time, withMissing bool) string {
 	layout := time.TimeOnly
 	if now.Sub(st.Through) > 12*time.Hour {
 		layout = time.DateTime
@@ -127,7 +127,7 @@ func summary(st *relay.AuditStatus, verified bool, blind, unread int, now time.T
 		text = "verified"
 	}
 	text += " through " + st.Through.Format(layout+" UTC")
-	if st.Through.IsZero() || blind == len(st.Tables) && blind > 0 {
+	if st.Through.IsZero() || uncovered == len(st.Tables) && uncovered > 0 {
 		text = "nothing verified yet"
 	}
 	if withMissing {
@@ -136,28 +136,28 @@ func summary(st *relay.AuditStatus, verified bool, blind, unread int, now time.T
 	if st.Unknown > 0 {
 		text += fmt.Sprintf(", %d unknown", st.Unknown)
 	}
-	if blind > 0 {
-		text += fmt.Sprintf(", tables not covered: %d", blind)
+	if uncovered > 0 {
+		text += fmt.Sprintf(", tables not covered: %d", uncovered)
 	}
-	if unread > 0 {
-		text += fmt.Sprintf(", tables seen only in the binlog: %d", unread)
+	if binlogOnly > 0 {
+		text += fmt.Sprintf(", tables seen only in the binlog: %d", binlogOnly)
 	}
 	return text
 }
 
-func describe(name, help string) *prometheus.Desc {
+func newMetricDesc(name, help string) *prometheus.Desc {
 	return prometheus.NewDesc("outbox_relay_audit_"+name, help, nil, nil)
 }
 
 var (
-	checkedDesc = describe("checked_rows_total", "Rows that the audit has looked for in Kafka.")
-	clearedDesc = describe("digest_rows_total",
+	checkedDesc    = newMetricDesc("checked_rows_total", "Rows that the audit has looked for in Kafka.")
+	digestRowsDesc = newMetricDesc("digest_rows_total",
 		"Checked rows that the audit has verified by digest alone. Unlike the checked rows, it restarts at 0.")
-	repairedDesc = describe("repaired_rows_total", "Missing and different rows that the audit has published.")
-	missingDesc  = describe("missing_rows", "Missing and different rows of the audit's open possible losses.")
-	unknownDesc  = describe("unknown_rows", "Rows that the audit could not check, until a day has passed without one.")
-	lagDesc      = describe("lag_seconds", "Age of the oldest commit that may not be audited yet.")
-	delayDesc    = describe("delay_seconds", "The value of audit.delay. The lag is normally one to two times this.")
+	repairedDesc = newMetricDesc("repaired_rows_total", "Missing and different rows that the audit has published.")
+	missingDesc  = newMetricDesc("missing_rows", "Missing and different rows of the audit's open possible losses.")
+	unknownDesc  = newMetricDesc("unknown_rows", "Rows that the audit could not check, until a day has passed without one.")
+	lagDesc      = newMetricDesc("lag_seconds", "Age of the oldest commit that may not be audited yet.")
+	delayDesc    = newMetricDesc("delay_seconds", "The value of audit.delay. The lag is normally one to two times this.")
 )
 
 // Describe implements prometheus.Collector.
@@ -167,13 +167,13 @@ func (a *Auditor) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCo
 func (a *Auditor) Collect(ch chan<- prometheus.Metric) {
 	st := a.Status()
 	a.mu.Lock()
-	cleared := a.cleared
+	verifiedByDigest := a.verifiedByDigest
 	a.mu.Unlock()
 	ch <- prometheus.MustNewConstMetric(checkedDesc, prometheus.CounterValue, float64(st.Checked))
-	ch <- prometheus.MustNewConstMetric(clearedDesc, prometheus.CounterValue, float64(cleared))
+	ch <- prometheus.MustNewConstMetric(digestRowsDesc, prometheus.CounterValue, float64(verifiedByDigest))
 	ch <- prometheus.MustNewConstMetric(repairedDesc, prometheus.CounterValue, float64(st.Repaired))
 	ch <- prometheus.MustNewConstMetric(missingDesc, prometheus.GaugeValue, float64(st.Missing))
 	ch <- prometheus.MustNewConstMetric(unknownDesc, prometheus.GaugeValue, float64(st.Unknown))
 	ch <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, st.LagSeconds)
-	ch <- prometheus.MustNewConstMetric(delayDesc, prometheus.GaugeValue, a.o.Delay.Seconds())
+	ch <- prometheus.MustNewConstMetric(delayDesc, prometheus.GaugeValue, a.opts.Delay.Seconds())
 }

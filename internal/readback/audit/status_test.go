@@ -13,7 +13,7 @@ func TestAnAuditThatIsBehindSaysWhetherItWaits(t *testing.T) {
 		"the relay to resume": "behind, and is waiting for the relay to resume",
 	} {
 		a := New(&Options{Delay: time.Second}, nil, noLosses)
-		a.state.Through, a.waiting = time.Now().Add(-time.Hour), waiting
+		a.state.Through, a.waitingFor = time.Now().Add(-time.Hour), waiting
 		if got := strings.Join(a.Status().Warnings, " "); !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}

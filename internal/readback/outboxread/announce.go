@@ -10,13 +10,13 @@ import (
 
 // A read of everything is announced from these sizes on.
 const (
-	announcedBytes = 5e6
-	announcedRows  = 10_000
+	minAnnouncedBytes = 5e6
+	minAnnouncedRows  = 10_000
 )
 
 // announceBinlog says how large the binlog is, if all of it will be read. It leaves errors to that read.
 func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
-	if !r.Progress.announces() || s.Timed() {
+	if !r.Progress.canAnnounce() || s.HasTimeRange() {
 		return
 	}
 	c, err := mysqlconn.Dial(ctx, r.Login)
@@ -26,12 +26,12 @@ func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
 	defer c.Close()
 
 	var total float64
-	files, _ := c.Rows(ctx, askTimeout, "SHOW BINARY LOGS")
+	files, _ := c.Rows(ctx, queryTimeout, "SHOW BINARY LOGS")
 	for _, file := range files {
 		size, _ := strconv.ParseFloat(file[1], 64)
 		total += size
 	}
-	if total >= announcedBytes {
+	if total >= minAnnouncedBytes {
 		r.Progress.Announce("reading the whole binlog (%s); --since makes this faster", quote.Bytes(int64(total)))
 	}
 }
@@ -39,11 +39,11 @@ func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
 // announce says that a scan goes through a large table. Its size is known from the second statement on.
 func (s *tableScan) announce() {
 	isBounded := len(s.bounds) > 0 || s.how.Partition != ""
-	if s.announced || isBounded || !s.reader.Progress.announces() {
+	if s.announced || isBounded || !s.reader.Progress.canAnnounce() {
 		return
 	}
 	rows := s.reader.Progress.Table.Progress().Total
-	if rows < announcedRows {
+	if rows < minAnnouncedRows {
 		return
 	}
 	s.announced = true
@@ -52,7 +52,7 @@ func (s *tableScan) announce() {
 	switch {
 	case s.selection.ID != "":
 		narrower = "only an index on --column"
-	case s.named != nil:
+	case s.ids != nil:
 		narrower = "only an index on --key"
 	case s.reader.Binlog == nil, s.selection.Where != "":
 		narrower = "--ids, or --where on an indexed column,"

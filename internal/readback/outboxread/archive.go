@@ -15,10 +15,10 @@ func (r *Reader) ArchivedUntil(ctx context.Context) (time.Time, error) {
 	}
 	server := Reader{Login: r.Login}
 	server.Login.BinlogDir = ""
-	return server.BinlogBegin(ctx)
+	return server.OldestBinlogTime(ctx)
 }
 
-// Cause returns what a halt says without its advice, which is for the relay.
-func Cause(halt *binlog.SourceError) string {
+// HaltCause returns what a halt says without its advice, which is for the relay.
+func HaltCause(halt *binlog.SourceError) string {
 	return (&binlog.SourceError{Detail: halt.Detail, Err: halt.Err}).Error()
 }

@@ -33,8 +33,8 @@ var (
 
 // Partition is one range of a partitioned table.
 type Partition struct {
-	// Open says why it may get more rows than a SELECT shows now. It is empty if it cannot.
-	Open string
+	// OpenReason says why it may get more rows than a SELECT shows now. It is empty if it cannot.
+	OpenReason string
 
 	table            *Table
 	name             string
@@ -50,16 +50,16 @@ func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partiti
 	}
 	defer c.Close()
 	p := &Partition{table: t, name: name}
-	err = p.find(ctx, c)
+	err = p.loadDefinition(ctx, c)
 	// In this order, each step covers the rows that were on their way during the one before.
 	if err == nil {
-		p.Open, err = p.checkEnd(ctx, c)
+		p.OpenReason, err = p.checkUpperBound(ctx, c)
 	}
-	if err == nil && p.Open == "" && r.Binlog == nil { // in binlog mode, such a row is published even if it is dropped
-		p.Open, err = awaitStatements(ctx, c)
+	if err == nil && p.OpenReason == "" && r.Binlog == nil { // in binlog mode, such a row is published even if it is dropped
+		p.OpenReason, err = awaitStatements(ctx, c)
 	}
-	if err == nil && p.Open == "" {
-		p.Open, err = p.checkCommitted(ctx, c, r.Meter)
+	if err == nil && p.OpenReason == "" {
+		p.OpenReason, err = p.checkCommitted(ctx, c, r.Meter)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("table %s: %w", t.Name, err)
@@ -67,14 +67,14 @@ func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partiti
 	return p, nil
 }
 
-func (p *Partition) ofTable() string {
+func (p *Partition) tableCondition() string {
 	return "TABLE_SCHEMA = " + sqlname.Literal(p.table.Name.Schema) + " AND TABLE_NAME = " +
 		sqlname.Literal(p.table.Name.Name)
 }
 
-func (p *Partition) find(ctx context.Context, c *mysqlconn.Conn) error {
-	rows, err := c.Rows(ctx, askTimeout, "SELECT DISTINCT PARTITION_ORDINAL_POSITION, PARTITION_NAME, PARTITION_METHOD, "+
-		"PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS WHERE "+p.ofTable()+
+func (p *Partition) loadDefinition(ctx context.Context, c *mysqlconn.Conn) error {
+	rows, err := c.Rows(ctx, queryTimeout, "SELECT DISTINCT PARTITION_ORDINAL_POSITION, PARTITION_NAME, PARTITION_METHOD, "+
+		"PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS WHERE "+p.tableCondition()+
 		" AND PARTITION_NAME IS NOT NULL ORDER BY 1")
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (p *Partition) find(ctx context.Context, c *mysqlconn.Conn) error {
 	m := partitionExpression.FindStringSubmatch(rows[i][3])
 	unusual := func(row []string) bool { return !partitionBound.MatchString(row[4]) }
 	if m == nil || !strings.HasPrefix(rows[i][2], "RANGE") || slices.ContainsFunc(rows, unusual) {
-		return errPartitioning
+		return errUnsupportedPartitioning
 	}
 	p.function = m[1]
 	p.column = m[2] + m[3]
@@ -94,52 +94,52 @@ func (p *Partition) find(ctx context.Context, c *mysqlconn.Conn) error {
 	return nil
 }
 
-var errPartitioning = errors.New("--partition needs RANGE partitions by an AUTO_INCREMENT column or by a time column")
+var errUnsupportedPartitioning = errors.New("--partition needs RANGE partitions by an AUTO_INCREMENT column or by a time column")
 
-// checkEnd says why new rows can still fall into the partition.
-func (p *Partition) checkEnd(ctx context.Context, c *mysqlconn.Conn) (open string, err error) {
-	described, err := catalog.Describe(ctx, c, askTimeout, p.table.Name)
+// checkUpperBound says why new rows can still fall into the partition.
+func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (openReason string, err error) {
+	described, err := catalog.Describe(ctx, c, queryTimeout, p.table.Name)
 	if err != nil {
 		return "", err
 	}
 	column := described.Column(p.column)
 	if column == nil {
-		return "", errPartitioning
+		return "", errUnsupportedPartitioning
 	}
 	offset := time.Duration(0)
 	unix := !column.AutoIncrement && p.isUnixTime(column)
 	switch {
 	case column.AutoIncrement, column.DataType == "timestamp", unix:
 	case column.DataType == "datetime", column.DataType == "date":
-		offset = westmost
+		offset = minZoneOffset
 		if p.table.Policy.Zone != nil {
 			offset = offsetAt(time.Now(), p.table.Policy.Zone)
 		}
 	default:
-		return "", errPartitioning
+		return "", errUnsupportedPartitioning
 	}
 	if p.end == "MAXVALUE" {
 		return "it has no upper bound, so new rows can always be added to it", nil
 	}
-	passed := fmt.Sprintf("SELECT 1 FROM DUAL WHERE %s(UTC_TIMESTAMP() + INTERVAL %d SECOND) >= %s",
+	pastEndQuery := fmt.Sprintf("SELECT 1 FROM DUAL WHERE %s(UTC_TIMESTAMP() + INTERVAL %d SECOND) >= %s",
 		p.function, (offset-closingDelay)/time.Second, p.end)
-	open = "new rows can be added to it until an hour after its upper bound"
+	openReason = "new rows can be added to it until an hour after its upper bound"
 	switch {
 	case column.AutoIncrement:
-		passed = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
+		pastEndQuery = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
 			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
-		open = "new rows can still be added to it, because no later partition has a row yet"
+		openReason = "new rows can still be added to it, because no later partition has a row yet"
 	case unix:
 		end, _ := strconv.ParseInt(p.end, 10, 64)
-		passed = fmt.Sprintf("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() - %d > %d",
+		pastEndQuery = fmt.Sprintf("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() - %d > %d",
 			closingDelay/time.Second, unixMicros(max(end, 0))/1e6)
 	case column.DataType != "timestamp" && p.table.Policy.Zone == nil:
-		open += " in every time zone, or in that of poll.time_zone if you set it"
+		openReason += " in every time zone, or in that of poll.time_zone if you set it"
 	}
-	if rows, err := c.Rows(ctx, askTimeout, passed); err != nil || len(rows) > 0 {
+	if rows, err := c.Rows(ctx, queryTimeout, pastEndQuery); err != nil || len(rows) > 0 {
 		return "", err
 	}
-	return open, nil
+	return openReason, nil
 }
 
 // isUnixTime reports whether the partitions are by an integer that is the table's time column, as for a time range.
@@ -150,14 +150,14 @@ func (p *Partition) isUnixTime(c *catalog.Column) bool {
 
 // awaitStatements waits for the writing statements that are running now. One of them may have drawn an id or a time
 // without having inserted its row.
-func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err error) {
+func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string, err error) {
 	const refresh = 250 * time.Millisecond // InnoDB keeps this list while it is read every 100 ms
 	var running [][]string
 	for i := range statementWait / refresh {
 		if err := backoff.Sleep(ctx, refresh); err != nil {
 			return "", err
 		}
-		now, err := c.Rows(ctx, askTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
+		now, err := c.Rows(ctx, queryTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
 			"WHERE trx_query IS NOT NULL AND trx_tables_locked > 0")
 		if mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege) {
 			return "a running INSERT may still add a row, and the MySQL account cannot see other accounts' statements; " +
@@ -179,7 +179,7 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (open string, err e
 }
 
 // checkCommitted compares an uncommitted read of each window of the partition with a later committed one.
-func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn, m *rowscan.Meter) (open string, err error) {
+func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn, m *rowscan.Meter) (openReason string, err error) {
 	plan, err := rowscan.OpenPlan(ctx, c, p.table.Name, "")
 	if err != nil {
 		return "", err
@@ -191,11 +191,11 @@ func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn, m *ro
 		if err != nil {
 			return err
 		}
-		if committed, err := c.Query(ctx, askTimeout, sum); err != nil || committed == uncommitted {
+		if committed, err := c.Query(ctx, queryTimeout, sum); err != nil || committed == uncommitted {
 			return err
 		}
-		open = "an open transaction has written rows to it, or rows are being deleted"
+		openReason = "an open transaction has written rows to it, or rows are being deleted"
 		return rowscan.ErrStop
 	})
-	return open, err
+	return openReason, err
 }

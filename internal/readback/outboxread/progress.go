@@ -12,9 +12,9 @@ import (
 
 // Progress is the current step of a long command. The zero value is ready, and safe for concurrent use.
 type Progress struct {
-	step    atomic.Pointer[string]
-	count   atomic.Int64
-	reached atomic.Int64 // a commit time in microseconds; 0 unless the step reads the binlog
+	step         atomic.Pointer[string]
+	count        atomic.Int64
+	commitMicros atomic.Int64 // a commit time in microseconds; 0 unless the step reads the binlog
 	// Table measures the table that the step reads, if any.
 	Table rowscan.Meter
 	// Print, if it is set before the work begins, receives the lines of Announce.
@@ -24,7 +24,7 @@ type Progress struct {
 // Begin starts a step.
 func (p *Progress) Begin(step string) {
 	p.count.Store(0)
-	p.reached.Store(0)
+	p.commitMicros.Store(0)
 	p.step.Store(&step)
 }
 
@@ -33,16 +33,16 @@ func (p *Progress) Count() { p.count.Add(1) }
 
 // Announce says at once that a large read begins. p may be nil.
 func (p *Progress) Announce(format string, args ...any) {
-	if p.announces() {
+	if p.canAnnounce() {
 		p.Print(fmt.Sprintf(format, args...))
 	}
 }
 
-func (p *Progress) announces() bool { return p != nil && p.Print != nil }
+func (p *Progress) canAnnounce() bool { return p != nil && p.Print != nil }
 
-func (p *Progress) reach(commitMicros int64) {
+func (p *Progress) setCommitTime(commitMicros int64) {
 	if p != nil && commitMicros > 0 {
-		p.reached.Store(commitMicros)
+		p.commitMicros.Store(commitMicros)
 	}
 }
 
@@ -55,7 +55,7 @@ func (p *Progress) String() string {
 	if count := p.count.Load(); count > 0 {
 		parts = append(parts, fmt.Sprintf("%d so far", count))
 	}
-	if micros := p.reached.Load(); micros > 0 {
+	if micros := p.commitMicros.Load(); micros > 0 {
 		parts = append(parts, "at "+time.UnixMicro(micros).UTC().Format(time.RFC3339))
 	}
 	if t := p.Table.Progress(); t.Total > 0 {

@@ -23,8 +23,8 @@ import (
 	"outbox-relay/router"
 )
 
-// askTimeout bounds a small statement, and the attempts to reconnect to the binlog.
-const askTimeout = 30 * time.Second
+// queryTimeout bounds a small statement, and the attempts to reconnect to the binlog.
+const queryTimeout = 30 * time.Second
 
 // Reader reads one source. One goroutine uses it.
 type Reader struct {
@@ -47,14 +47,14 @@ type Reader struct {
 	Conn *mysqlconn.Conn
 
 	// Unread, if set, is called for transactions whose rows the binlog does not show, such as statement-format writes.
-	Unread func(loss.Loss)
+	OnUnreadable func(loss.Loss)
 
 	// Renames let rows of the binlog be read under the names that their tables and columns have now.
 	Renames rulehistory.Renames
 
-	excused  json.RawMessage // see Excuse
-	bindings map[*event.Table]binding
-	steady   steadyColumns // that readSteady has proved
+	allowedMissing json.RawMessage // see Excuse
+	bindings       map[*event.Table]binding
+	unchanged      unchangedColumns // that readWithCurrentColumns has proved
 }
 
 // binding is the result of binding the rules to a layout. Earlier rules may fail for every row of a table.
@@ -69,9 +69,9 @@ type Binlog struct {
 	// returns ErrPurged if the binlog does not go back to t.
 	PositionAt func(ctx context.Context, t time.Time) (*gtid.Set, error)
 	Open       func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error)
-	// AfterHoles find the positions, oldest first, at which ReadBinlog goes on if it cannot read a part of
+	// ResumeAfterGaps find the positions, oldest first, at which ReadBinlog goes on if it cannot read a part of
 	// source.binlog_dir. It reports that part to Reader.Unread. Without them it fails there.
-	AfterHoles []func(context.Context) (*gtid.Set, error)
+	ResumeAfterGaps []func(context.Context) (*gtid.Set, error)
 }
 
 // ErrPurged means that the binlog begins after the requested time.
@@ -87,7 +87,7 @@ type Table struct {
 	TimestampZone        *time.Location // of Timestamp; other DATETIME columns are in that of Policy
 	Policy               outbox.Policy
 	ClaimColumns         []string // that polling changes
-	Claimed              string   // the status of a row that is being polled; empty in binlog mode
+	ClaimedStatus        string   // the status of a row that is being polled; empty in binlog mode
 }
 
 // MayHaveDeleted reports whether the relay may have deleted rows that were written since a time.
@@ -111,15 +111,15 @@ type Selection struct {
 	// ID selects rows by the text of IDColumn, which is by default id, or else the primary key. It may have a path;
 	// see CutPath.
 	ID, IDColumn string
-	Named        *Named // may be nil
+	IDs          *IDSelection // may be nil
 }
 
-// Timed reports whether s has a time range.
-func (s *Selection) Timed() bool { return !s.Since.IsZero() || !s.Until.IsZero() }
+// HasTimeRange reports whether s has a time range.
+func (s *Selection) HasTimeRange() bool { return !s.Since.IsZero() || !s.Until.IsZero() }
 
 // Covers reports whether s includes rows of a table.
 func (s *Selection) Covers(table binlog.TableName) bool {
-	if s.Named != nil && s.Named.of(table) == nil {
+	if s.IDs != nil && s.IDs.forTable(table) == nil {
 		return false
 	}
 	return s.Table == router.TableName{} || s.Table.Covers(router.TableName(table), false)
@@ -135,12 +135,12 @@ type Row struct {
 	KeyAsID  bool   // the table has no id column, and ID is the row's key
 	// Micros is the commit time of a binlog row, and otherwise the row's time column; 0 without one.
 	Micros       int64
-	AssumedZone  bool  // Micros rests on the application writing the server's time zone
-	Doubt        Doubt // whether it is in the time range
+	AssumedZone  bool      // Micros rests on the application writing the server's time zone
+	TimeMatch    TimeMatch // whether it is in the time range
 	FromBinlog   bool
 	Ordered      bool // the table's rows come in the order in which they were written
 	State        State
-	CalledSent   bool   // it is Unmarked, but has an outbox.SentMark
+	LooksSent    bool   // it is Unmarked, but has an outbox.SentMark
 	Mutable      []int  // columns that the relay may have changed since the INSERT
 	StatusColumn string // the name of one of them; empty if there is none
 
@@ -149,7 +149,7 @@ type Row struct {
 
 // TableOf returns the name that a row's table has in Tables. A row of the binlog has the spelling of its rule.
 func (r *Reader) TableOf(row *Row) binlog.TableName {
-	name := r.nameNow(row)
+	name := r.currentTableName(row)
 	for i := 0; r.FoldCase && row.FromBinlog && i < len(r.Tables); i++ {
 		if t := r.Tables[i].Name; strings.EqualFold(t.Name, name.Name) && strings.EqualFold(t.Schema, name.Schema) {
 			return t
@@ -158,8 +158,8 @@ func (r *Reader) TableOf(row *Row) binlog.TableName {
 	return name
 }
 
-// nameNow returns the name of a row's table, or the one that it has got since if that has rules.
-func (r *Reader) nameNow(row *Row) binlog.TableName {
+// currentTableName returns the name of a row's table, or the one that it has got since if that has rules.
+func (r *Reader) currentTableName(row *Row) binlog.TableName {
 	name := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	if now := r.Renames.NameNow(name, row.Micros); row.FromBinlog && now != name && r.hasRules(now) {
 		name = now
@@ -218,7 +218,7 @@ func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	table := *row.Table
 	name := binlog.TableName{Schema: table.Schema, Name: table.Name}
 	if !r.hasRules(router.TableName(name)) {
-		name = r.nameNow(row)
+		name = r.currentTableName(row)
 	}
 	name = r.RoutedName(name)
 	table.Schema, table.Name = name.Schema, name.Name

@@ -29,7 +29,7 @@ func TestWhichRowsAfterTheCheckpointArePassedInAStall(t *testing.T) {
 		{"second", "6", 100, false},
 	} {
 		row := Row{Position: []byte(server + c.transaction), Micros: c.micros}
-		if got := row.PassedInStall(stored, c.topic); got != c.want {
+		if got := row.HandledDuringStall(stored, c.topic); got != c.want {
 			t.Errorf("%+v: got %t", c, got)
 		}
 	}

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// A Tail has reached the end of the binlog once it has had to wait idleWait for each of idleSteps heartbeats. Those
+	// A Tail has reached the end of the binlog once it has had to wait idleWait for each of idleHeartbeats heartbeats. Those
 	// that come at once were buffered since the last read.
-	idleWait  = 50 * time.Millisecond
-	idleSteps = 2
+	idleWait       = 50 * time.Millisecond
+	idleHeartbeats = 2
 	// A server also sends heartbeats while it searches a file for the start. So for up to searchLimit, those before the
 	// first transaction do not count.
 	searchLimit = 30 * time.Second
@@ -24,29 +24,29 @@ const (
 // Tail reads the binlog piece by piece on one connection, because a server searches a whole file for each new one. One
 // goroutine uses it. After an error it can only be closed.
 type Tail struct {
-	// Unread is called for transactions whose rows the binlog does not show.
-	Unread func(loss.Loss)
+	// OnUnreadable is called for transactions whose rows the binlog does not show.
+	OnUnreadable func(loss.Loss)
 
 	reader  *Reader
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	source  relay.Source
 	read    *gtid.Set
-	held    *binlog.Transaction // the first one after the last piece, or nil
+	next    *binlog.Transaction // the first one after the last piece, or nil
 	updates uint64
 	started bool // the source has returned a step, so it knows the columns
 
-	searching time.Time // until then, unless it is zero
+	searchDeadline time.Time // until then, unless it is zero
 }
 
 // OpenTail returns a Tail that begins after a position and works until ctx ends. columns are as Tail.Position returns.
 func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.RawMessage) (_ *Tail, err error) {
-	t := &Tail{reader: r, read: start.Clone(), Unread: func(loss.Loss) {}, searching: time.Now().Add(searchLimit)}
+	t := &Tail{reader: r, read: start.Clone(), OnUnreadable: func(loss.Loss) {}, searchDeadline: time.Now().Add(searchLimit)}
 	if columns == nil {
-		columns = r.steady.at(start)
+		columns = r.unchanged.at(start)
 	}
 	t.source, err = r.openBinlog(start, relay.SourceHooks{
-		Columns: columns, Servers: r.excused, Lost: func(l loss.Loss) { t.Unread(l) },
+		Columns: columns, Servers: r.allowedMissing, Lost: func(l loss.Loss) { t.OnUnreadable(l) },
 	})
 	if err != nil {
 		return nil, err
@@ -56,16 +56,16 @@ func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.Raw
 	return t, nil
 }
 
-// Excuse lets a Tail begin on a server that lacks the transactions which the relay has forgotten, because they had no
+// AllowForgottenTransactions lets a Tail begin on a server that lacks the transactions which the relay has forgotten, because they had no
 // outbox rows. servers has the form of Checkpoint.Servers. A Tail finds out everything else for itself.
-func (r *Reader) Excuse(servers json.RawMessage) {
+func (r *Reader) AllowForgottenTransactions(servers json.RawMessage) {
 	var known struct {
 		Forgotten *gtid.Set `json:"forgotten"`
 	}
-	r.excused = nil
+	r.allowedMissing = nil
 
 	if json.Unmarshal(servers, &known) == nil && known.Forgotten != nil {
-		r.excused, _ = json.Marshal(map[string]*gtid.Set{"rowless": known.Forgotten}) // a set always encodes
+		r.allowedMissing, _ = json.Marshal(map[string]*gtid.Set{"rowless": known.Forgotten}) // a set always encodes
 	}
 }
 
@@ -94,11 +94,11 @@ func (t *Tail) Close() {
 // connects even with nothing to read, because the columns cannot be looked up once a table is dropped.
 func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 	row := Row{FromBinlog: true, Ordered: true}
-	for idle := 0; idle < idleSteps && (!t.started || !t.read.ContainsSet(end)); t.held = nil {
+	for idle := 0; idle < idleHeartbeats && (!t.started || !t.read.ContainsSet(end)); t.next = nil {
 		began := time.Now()
-		if t.held == nil {
+		if t.next == nil {
 			var err error
-			t.held, err = t.source.Next(t.ctx)
+			t.next, err = t.source.Next(t.ctx)
 			if t.ctx.Err() != nil {
 				return context.Cause(t.ctx)
 			} else if err != nil {
@@ -106,7 +106,7 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 			}
 		}
 		t.started = true
-		tx := t.held
+		tx := t.next
 		if tx.HasRows {
 			if !end.Contains(tx.GTID) {
 				return nil
@@ -118,12 +118,12 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 		if tx.Lost != nil {
 			t.read.Subtract(tx.Lost)
 		}
-		for _, passed := range tx.Ranges {
-			t.read.AddRange(passed)
+		for _, gtids := range tx.Ranges {
+			t.read.AddRange(gtids)
 		}
 		if len(tx.Ranges) > 0 {
-			idle, t.searching = 0, time.Time{}
-		} else if time.Since(began) >= idleWait && began.After(t.searching) {
+			idle, t.searchDeadline = 0, time.Time{}
+		} else if time.Since(began) >= idleWait && began.After(t.searchDeadline) {
 			idle++
 		}
 	}

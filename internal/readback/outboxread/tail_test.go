@@ -50,7 +50,7 @@ func TestHeartbeatsDuringTheSearchDoNotEndARead(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			source := &searchingSource{found: c.found, transaction: set("2")}
-			tail := &Tail{ctx: t.Context(), source: source, read: set("1"), searching: time.Now().Add(searchLimit)}
+			tail := &Tail{ctx: t.Context(), source: source, read: set("1"), searchDeadline: time.Now().Add(searchLimit)}
 			err := tail.ReadThrough(set(c.end), nil)
 			if err != nil || !tail.read.Equal(set(c.read)) || source.seconds != c.seconds {
 				t.Errorf("%s: read %v in %d s: %v", name, tail.read, source.seconds, err)

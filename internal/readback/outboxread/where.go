@@ -8,7 +8,7 @@ import (
 	"outbox-relay/internal/mysql/sqltoken"
 )
 
-const maxWhere = 64 << 10
+const maxWhereBytes = 64 << 10
 
 // activeComment matches comments that a server may execute, depending on its version.
 var activeComment = regexp.MustCompile(`/\*(M?!|\+)`)
@@ -16,8 +16,8 @@ var activeComment = regexp.MustCompile(`/\*(M?!|\+)`)
 // CheckWhere refuses SQL that is not one self-contained condition, or that takes locks or writes files. The read-only
 // transaction in which it runs stops the other writes, such as those of stored functions.
 func CheckWhere(text string) error {
-	if len(text) > maxWhere {
-		return fmt.Errorf("--where has %d bytes; the limit is %d", len(text), maxWhere)
+	if len(text) > maxWhereBytes {
+		return fmt.Errorf("--where has %d bytes; the limit is %d", len(text), maxWhereBytes)
 	}
 	if activeComment.MatchString(text) {
 		return errors.New("--where must not contain a versioned comment or an optimizer hint")

@@ -11,84 +11,84 @@ const (
 	partBits = 8
 	parts    = 1 << partBits
 
-	itemBytes = 32
-	maxRun    = math.MaxUint16 // items that are written at once
+	itemBytes   = 32
+	maxRunItems = math.MaxUint16 // items that are written at once
 
 	sideBits, sizeBits = 3, 16
 )
 
-// place is an item's side, and where the log has its data.
-type place uint64
+// itemRef is an item's side, and where the log has its data.
+type itemRef uint64
 
-func placeOf(side Side, offset int64, size int) place {
-	return (place(offset)<<sizeBits|place(size))<<sideBits | place(side)
+func newItemRef(side Side, offset int64, size int) itemRef {
+	return (itemRef(offset)<<sizeBits|itemRef(size))<<sideBits | itemRef(side)
 }
 
-func (p place) side() Side    { return Side(p & (1<<sideBits - 1)) }
-func (p place) size() int     { return int(p >> sideBits & MaxData) }
-func (p place) offset() int64 { return int64(p >> (sideBits + sizeBits)) }
+func (p itemRef) side() Side    { return Side(p & (1<<sideBits - 1)) }
+func (p itemRef) size() int     { return int(p >> sideBits & MaxData) }
+func (p itemRef) offset() int64 { return int64(p >> (sideBits + sizeBits)) }
 
 type item struct {
 	Digest
 
-	place place
+	ref itemRef
 }
 
 func (it *item) part() int { return int(it.Group >> (64 - partBits)) }
 
-func (it *item) put(b []byte) {
+func (it *item) encode(b []byte) {
 	binary.LittleEndian.PutUint64(b, it.Group)
 	binary.LittleEndian.PutUint64(b[8:], it.Content)
 	binary.LittleEndian.PutUint64(b[16:], it.Row)
-	binary.LittleEndian.PutUint64(b[24:], uint64(it.place))
+	binary.LittleEndian.PutUint64(b[24:], uint64(it.ref))
 }
 
-func (it *item) get(b []byte) {
+func (it *item) decode(b []byte) {
 	it.Group = binary.LittleEndian.Uint64(b)
 	it.Content = binary.LittleEndian.Uint64(b[8:])
 	it.Row = binary.LittleEndian.Uint64(b[16:])
-	it.place = place(binary.LittleEndian.Uint64(b[24:]))
+	it.ref = itemRef(binary.LittleEndian.Uint64(b[24:]))
 }
 
 // partitions keeps items so that those of a group can be read together. While they fit in memory they are one part.
 type partitions struct {
-	file
+	tempFile
 
-	limit int // of held
-	held  []item
-	runs  []run
-	buf   []byte
+	limit    int // of held
+	inMemory []item
+	runs     []spilledRun
+	buf      []byte
 }
 
-// run is the items of one write, in the order of their parts.
-type run struct {
+// spilledRun is the items of one write, in the order of their parts.
+type spilledRun struct {
 	offset int64
 	starts [parts + 1]uint16 // of each part, in items
 }
 
 func (p *partitions) add(it item) error {
-	if p.held = append(p.held, it); len(p.held) < p.limit {
+	if p.inMemory = append(p.inMemory, it); len(p.inMemory) < p.limit {
 		return nil
 	}
 	return p.spill()
 }
 
 func (p *partitions) spill() error {
-	r := run{offset: p.written}
-	for i := range p.held {
-		r.starts[p.held[i].part()+1]++
+	r := spilledRun{offset: p.written}
+	for i := range p.inMemory {
+		r.starts[p.inMemory[i].part()+1]++
 	}
 	for part := range parts {
 		r.starts[part+1] += r.starts[part]
 	}
-	p.buf = slices.Grow(p.buf[:0], len(p.held)*itemBytes)[:len(p.held)*itemBytes]
+	p.buf = slices.Grow(p.buf[:0], len(p.inMemory)*itemBytes)[:len(p.inMemory)*itemBytes]
 	next := r.starts
-	for i := range p.held {
-		it := &p.held[i]
-		it.put(p.buf[int(next[it.part()])*itemBytes:])
+	for i := range p.inMemory {
+		it := &p.inMemory[i]
+		it.encode(p.buf[int(next[it.part()])*itemBytes:])
 		next[it.part()]++
 	}
-	p.held, p.runs = p.held[:0], append(p.runs, r)
+	p.inMemory, p.runs = p.inMemory[:0], append(p.runs, r)
 	return p.write(p.buf)
 }
 
@@ -96,7 +96,7 @@ func (p *partitions) spill() error {
 func (p *partitions) finish() (err error) {
 	if len(p.runs) > 0 {
 		err = p.spill()
-		p.held, p.buf = nil, nil
+		p.inMemory, p.buf = nil, nil
 	}
 	return err
 }
@@ -111,7 +111,7 @@ func (p *partitions) count() int {
 
 // size returns the number of items in a part.
 func (p *partitions) size(part int) int {
-	n := len(p.held)
+	n := len(p.inMemory)
 	for i := range p.runs {
 		n += int(p.runs[i].starts[part+1] - p.runs[i].starts[part])
 	}
@@ -119,8 +119,8 @@ func (p *partitions) size(part int) int {
 }
 
 func (p *partitions) each(part int, visit func(*item) error) error {
-	for i := range p.held {
-		if err := visit(&p.held[i]); err != nil {
+	for i := range p.inMemory {
+		if err := visit(&p.inMemory[i]); err != nil {
 			return err
 		}
 	}
@@ -133,7 +133,7 @@ func (p *partitions) each(part int, visit func(*item) error) error {
 			return err
 		}
 		for b := p.buf; len(b) > 0; b = b[itemBytes:] {
-			it.get(b)
+			it.decode(b)
 			if err := visit(&it); err != nil {
 				return err
 			}
@@ -143,6 +143,6 @@ func (p *partitions) each(part int, visit func(*item) error) error {
 }
 
 func (p *partitions) close() {
-	p.file.close()
-	p.held, p.runs, p.buf = nil, nil, nil
+	p.tempFile.close()
+	p.inMemory, p.runs, p.buf = nil, nil, nil
 }

@@ -21,8 +21,8 @@ const (
 	Insert
 	// Record is a record in Kafka.
 	Record
-	// Obstacle keeps its group from being cleared. It has no data, and is not handed back.
-	Obstacle
+	// NeedsComparison keeps its group from being cleared. It has no data, and is not handed back.
+	NeedsComparison
 )
 
 // Digest describes an item by hashes that are evenly distributed.
@@ -39,33 +39,33 @@ const MaxData = 1<<sizeBits - 1
 // groupMemory is roughly what one group takes while it is judged.
 const groupMemory = 64
 
-// Sieve collects items. One goroutine uses it, and calls Close.
-type Sieve struct {
+// Filter collects items. One goroutine uses it, and calls Close.
+type Filter struct {
 	items     partitions
-	data      log
+	data      dataLog
 	maxGroups int
 }
 
 // New returns a Sieve that holds about memory bytes, and writes the rest to unlinked files in dir.
-func New(dir string, memory int) *Sieve {
-	return &Sieve{
-		items:     partitions{file: file{dir: dir}, limit: min(max(memory/2/itemBytes, 1), maxRun)},
-		data:      log{file: file{dir: dir}},
+func New(dir string, memory int) *Filter {
+	return &Filter{
+		items:     partitions{tempFile: tempFile{dir: dir}, limit: min(max(memory/2/itemBytes, 1), maxRunItems)},
+		data:      dataLog{tempFile: tempFile{dir: dir}},
 		maxGroups: max(memory/groupMemory, 1),
 	}
 }
 
 // Close drops all items.
-func (s *Sieve) Close() {
-	s.items.close()
-	s.data.close()
+func (f *Filter) Close() {
+	f.items.close()
+	f.data.close()
 }
 
 // Add adds an item with a copy of its data, which may have up to MaxData bytes.
-func (s *Sieve) Add(side Side, d Digest, data []byte) error {
-	offset, err := s.data.add(data)
+func (f *Filter) Add(side Side, d Digest, data []byte) error {
+	offset, err := f.data.add(data)
 	if err == nil {
-		err = s.items.add(item{Digest: d, place: placeOf(side, offset, len(data))})
+		err = f.items.add(item{Digest: d, ref: newItemRef(side, offset, len(data))})
 	}
 	if err != nil {
 		return fmt.Errorf("writing a temporary file: %w", err)
@@ -73,68 +73,70 @@ func (s *Sieve) Add(side Side, d Digest, data []byte) error {
 	return nil
 }
 
-// Rest receives an item that was not cleared. data is valid during the call.
-type Rest func(d Digest, data []byte) error
+// UnmatchedFunc receives an item that was not cleared. data is valid during the call.
+type UnmatchedFunc func(d Digest, data []byte) error
 
-// Sift returns how many rows it has cleared, and passes the items of the other groups to rest. It drops the groups that
+// Match returns how many rows it has cleared, and passes the items of the other groups to rest. It drops the groups that
 // have only records.
-func (s *Sieve) Sift(ctx context.Context, rest Rest) (cleared int64, err error) {
-	if err := s.items.finish(); err != nil {
+func (f *Filter) Match(ctx context.Context, onUnmatched UnmatchedFunc) (matched int64, err error) {
+	if err := f.items.finish(); err != nil {
 		return 0, fmt.Errorf("writing a temporary file: %w", err)
 	}
 	groups := map[uint64]group{}
-	for part := range s.items.count() {
-		rounds := uint64(s.items.size(part)/(3*s.maxGroups) + 1) // most groups have three items
+	for part := range f.items.count() {
+		rounds := uint64(f.items.size(part)/(3*f.maxGroups) + 1) // most groups have three items
 		for round := range rounds {
 			if err := ctx.Err(); err != nil {
 				return 0, err
 			}
 			clear(groups)
-			n, err := s.siftShare(share{part: part, round: round, rounds: rounds}, groups, rest)
+			n, err := f.matchBatch(groupBatch{part: part, round: round, rounds: rounds}, groups, onUnmatched)
 			if err != nil {
 				return 0, err
 			}
-			cleared += n
+			matched += n
 		}
 	}
-	return cleared, nil
+	return matched, nil
 }
 
-// share selects as many groups as fit in memory.
-type share struct {
+// groupBatch selects as many groups as fit in memory.
+type groupBatch struct {
 	part          int
 	round, rounds uint64
 }
 
-func (h share) has(it *item) bool { return h.rounds == 1 || it.Group%h.rounds == h.round }
+func (batch groupBatch) has(it *item) bool {
+	return batch.rounds == 1 || it.Group%batch.rounds == batch.round
+}
 
-func (s *Sieve) siftShare(h share, groups map[uint64]group, rest Rest) (cleared int64, err error) {
-	err = s.items.each(h.part, func(it *item) error {
-		if h.has(it) {
+func (f *Filter) matchBatch(batch groupBatch, groups map[uint64]group, onUnmatched UnmatchedFunc) (matched int64, err error) {
+	err = f.items.each(batch.part, func(it *item) error {
+		if batch.has(it) {
 			groups[it.Group] = groups[it.Group].with(it)
 		}
 		return nil
 	})
 	for key, g := range groups {
-		if g.isClear() {
-			cleared++
+		if g.isMatched() {
+			matched++
 		}
-		if g.isClear() || g.sides == 1<<Record {
+		if g.isMatched() || g.sides == 1<<Record {
 			delete(groups, key)
 		}
 	}
 	if err != nil || len(groups) == 0 {
-		return cleared, err
+		return matched, err
 	}
-	return cleared, s.items.each(h.part, func(it *item) error {
-		if _, left := groups[it.Group]; !left || it.place.side() == Obstacle {
+	return matched, f.items.each(batch.part, func(it *item) error {
+		if _, left := groups[it.Group]; !left || it.ref.side() == NeedsComparison {
 			return nil
 		}
-		data, err := s.data.read(it.place.offset(), it.place.size())
+		data, err := f.data.read(it.ref.offset(), it.ref.size())
 		if err != nil {
 			return err
 		}
-		return rest(it.Digest, data)
+		return onUnmatched(it.Digest, data)
 	})
 }
 
@@ -142,19 +144,19 @@ func (s *Sieve) siftShare(h share, groups map[uint64]group, rest Rest) (cleared 
 type group struct {
 	content, row uint64
 	sides        uint8 // a bit for each Side
-	mixed        bool  // it has unequal items, or several rows
+	hasConflict  bool  // it has unequal items, or several rows
 }
 
 func (g group) with(it *item) group {
 	const rowSides = 1<<Row | 1<<TableRow | 1<<Insert
-	side := it.place.side()
+	side := it.ref.side()
 	if g.sides != 0 && g.content != it.Content {
-		g.mixed = true
+		g.hasConflict = true
 	}
 	if side != Record {
 		hasSideAlready := g.sides&(1<<side) != 0
 		hasOtherRow := g.sides&rowSides != 0 && g.row != it.Row
-		g.mixed = g.mixed || hasSideAlready || hasOtherRow
+		g.hasConflict = g.hasConflict || hasSideAlready || hasOtherRow
 		g.row = it.Row
 	}
 	g.content = it.Content
@@ -162,6 +164,6 @@ func (g group) with(it *item) group {
 	return g
 }
 
-func (g group) isClear() bool {
-	return !g.mixed && (g.sides == 1<<Row|1<<Record || g.sides == 1<<TableRow|1<<Insert|1<<Record)
+func (g group) isMatched() bool {
+	return !g.hasConflict && (g.sides == 1<<Row|1<<Record || g.sides == 1<<TableRow|1<<Insert|1<<Record)
 }

@@ -38,8 +38,8 @@ func TestOnlyOneRowWithEqualRecordsIsCleared(t *testing.T) {
 		{members: []member{row, table, insert, record}, rest: 4},
 		{members: []member{table, {side: prefilter.Insert, row: 1}, record}, rest: 3},
 		{members: []member{table, {side: prefilter.Insert, content: 1}, record}, rest: 3},
-		{members: []member{row, record, {side: prefilter.Obstacle}}, rest: 2},
-		{members: []member{record, {side: prefilter.Obstacle}}, rest: 1},
+		{members: []member{row, record, {side: prefilter.NeedsComparison}}, rest: 2},
+		{members: []member{record, {side: prefilter.NeedsComparison}}, rest: 1},
 	}
 	for _, memory := range []int{64 << 20, 64 << 10, 1 << 10} { // without a file, with one, and with several rounds
 		random := rand.New(rand.NewPCG(1, uint64(memory)))
@@ -62,7 +62,7 @@ func TestOnlyOneRowWithEqualRecordsIsCleared(t *testing.T) {
 			sandbox.Require(t, adds[i]())
 		}
 		got := map[uint64]int{}
-		n, err := s.Sift(t.Context(), func(d prefilter.Digest, data []byte) error {
+		n, err := s.Match(t.Context(), func(d prefilter.Digest, data []byte) error {
 			if got[d.Group]++; binary.BigEndian.Uint64(data) != d.Group {
 				t.Errorf("an item of group %x has the data %x", d.Group, data)
 			}

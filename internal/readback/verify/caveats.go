@@ -76,7 +76,7 @@ func (c *caveats) checkPartition(counts map[Status]int64) {
 
 // checkNamed notes the ids that select nothing.
 func (c *caveats) checkNamed(found int64) {
-	if absent := c.request.Named.Count() - found; absent > 0 {
+	if absent := c.request.IDs.Count() - found; absent > 0 {
 		c.unproved("%d of the ids match no row that was read", absent)
 	}
 }

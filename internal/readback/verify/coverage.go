@@ -19,24 +19,24 @@ type coverage struct {
 	binlogFrom  time.Time // the later of binlogBegin and --since
 	unreadable  bool      // the binlog has transactions whose rows it does not show
 
-	floors    outboxread.Floors // below which the tables are not read
+	floors    outboxread.MinIDs // below which the tables are not read
 	readsOnce bool              // see outboxread.Reader.ReadBinlogOnce
 }
 
 // datedTables are the tables whose rows get their times in one way.
 type datedTables struct {
-	outboxread.Dating
+	outboxread.TimeSource
 
 	names    []string
 	narrowed bool // each was read from its floor
 }
 
-func (c *coverage) addTable(name string, d outboxread.Dating, floor outboxread.Floor) {
+func (c *coverage) addTable(name string, d outboxread.TimeSource, floor outboxread.MinID) {
 	narrowed := floor.ID > 0
-	i := slices.IndexFunc(c.byDating, func(t datedTables) bool { return t.Dating == d && t.narrowed == narrowed })
+	i := slices.IndexFunc(c.byDating, func(t datedTables) bool { return t.TimeSource == d && t.narrowed == narrowed })
 	if i < 0 {
 		i = len(c.byDating)
-		c.byDating = append(c.byDating, datedTables{Dating: d, narrowed: narrowed})
+		c.byDating = append(c.byDating, datedTables{TimeSource: d, narrowed: narrowed})
 	}
 	if !slices.Contains(c.byDating[i].names, name) {
 		c.byDating[i].names = append(c.byDating[i].names, name)
@@ -111,7 +111,7 @@ func (src *rowSource) checkReach(ctx context.Context) error {
 		if t.read || q.From == FromBinlog {
 			continue
 		}
-		denied, err := src.Rows.Denied(ctx, binlog.TableName(t.parsed))
+		denied, err := src.Rows.IsSelectDenied(ctx, binlog.TableName(t.parsed))
 		if err != nil {
 			return err
 		}
@@ -156,7 +156,7 @@ func (src *rowSource) covered() (lines []string) {
 		if src.Rows.Replica {
 			line += " on the replica at " + src.Rows.Login.At()
 		}
-		line += ", " + src.selectedRows(t.Dating)
+		line += ", " + src.selectedRows(t.TimeSource)
 		if t.narrowed {
 			line += ", starting at the first id of the preceding hour (--strict also reads lower ids)"
 		}
@@ -173,7 +173,7 @@ func (src *rowSource) covered() (lines []string) {
 	return lines
 }
 
-func (src *rowSource) selectedRows(d outboxread.Dating) string {
+func (src *rowSource) selectedRows(d outboxread.TimeSource) string {
 	s := src.tableRange()
 	var parts []string
 	if src.request.Partition != "" {
@@ -185,7 +185,7 @@ func (src *rowSource) selectedRows(d outboxread.Dating) string {
 	switch {
 	case src.named:
 		return "the rows with the given ids"
-	case !s.Timed():
+	case !s.HasTimeRange():
 	case d.Column == "":
 		parts = append(parts, "of any age, because the table has no time column")
 	default:
@@ -214,8 +214,8 @@ func (src *rowSource) inspectPartition(ctx context.Context, t *outboxread.Table)
 	if err != nil {
 		return err
 	}
-	if p.Open != "" {
-		src.caveats.unproved("partition %s of %s is not closed: %s", name, t.Name, p.Open)
+	if p.OpenReason != "" {
+		src.caveats.unproved("partition %s of %s is not closed: %s", name, t.Name, p.OpenReason)
 	}
 	if src.Rows.Replica {
 		src.caveats.unproved("a replica does not show the open transactions of the primary; read from the primary")

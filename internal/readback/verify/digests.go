@@ -24,7 +24,7 @@ type digests struct {
 	*question
 	topics *topicSet
 
-	sieve     *prefilter.Sieve
+	sieve     *prefilter.Filter
 	used      bool           // it has a row
 	tableRows map[int32]bool // the tables of which a row was added
 	forms     []entry
@@ -90,7 +90,7 @@ func (d *digests) add(side prefilter.Side, e *entry, pair uint64) (taken bool, e
 
 // obstruct leaves to the joins all that has the identity of e.
 func (d *digests) obstruct(e *entry) error {
-	return d.sieve.Add(prefilter.Obstacle, prefilter.Digest{Group: e.identity}, nil)
+	return d.sieve.Add(prefilter.NeedsComparison, prefilter.Digest{Group: e.identity}, nil)
 }
 
 // sift passes on what it cannot clear, and returns the number of the other rows. d may be nil.
@@ -99,7 +99,7 @@ func (d *digests) sift(ctx context.Context, to *ledger) (cleared int64, err erro
 		return 0, nil
 	}
 	var e entry
-	return d.sieve.Sift(ctx, func(digest prefilter.Digest, data []byte) error {
+	return d.sieve.Match(ctx, func(digest prefilter.Digest, data []byte) error {
 		if e.decode(data); e.isRow() {
 			return to.joinRow(ctx, &e, digest.Row)
 		}

@@ -143,7 +143,7 @@ func (p *past) timeOf(row *outboxread.Row) rulehistory.Row {
 	}
 	return rulehistory.Row{
 		FromBinlog: row.FromBinlog, Transaction: p.transaction, Number: row.Number, WrittenMillis: row.Micros / 1000, Values: row,
-		LooksSent: row.CalledSent,
+		LooksSent: row.LooksSent,
 	}
 }
 

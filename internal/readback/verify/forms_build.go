@@ -55,7 +55,7 @@ func (b *formBuilder) build(
 	d.rules = rules
 	outcome, err := rules.Route(row, row.Micros, &d.rec)
 	var loose looseFacts
-	leftOut := outcome == router.Ignored && row.State == outboxread.Foreign // marking did not give it that status
+	leftOut := outcome == router.Ignored && row.State == outboxread.UnknownStatus // marking did not give it that status
 	if outcome != 0 && !leftOut && rules.ReadsMutable(row) {
 		loose = b.looseParts(row, d)
 		if loose.has(looseRoute) && outcome != router.Routed {
@@ -103,16 +103,16 @@ func (b *formBuilder) build(
 
 func timingOf(row *outboxread.Row) timeFacts {
 	return when(ordered, row.Ordered) | when(assumedZone, row.AssumedZone) |
-		when(undated, row.Doubt == outboxread.Undated) | when(otherZone, row.Doubt == outboxread.OtherZone) |
-		when(backdated, row.Doubt == outboxread.Backdated) | when(outside, row.Doubt == outboxread.Outside)
+		when(undated, row.TimeMatch == outboxread.TimeMissing) | when(otherZone, row.TimeMatch == outboxread.TimeInOtherZone) |
+		when(backdated, row.TimeMatch == outboxread.TimeBackdated) | when(outside, row.TimeMatch == outboxread.TimeOutOfRange)
 }
 
 func (b *formBuilder) stateOf(row *outboxread.Row) stateFacts {
 	pending := !row.FromBinlog && row.State == outboxread.Unmarked
 
 	return when(unmarked, pending) | when(waiting, pending && b.polls() && b.caveats.noProgress == "") |
-		when(dropped, row.State == outboxread.Failed) | when(foreignStatus, row.State == outboxread.Foreign) |
-		when(markable, b.request.Marks && !row.FromBinlog && b.needsMark(row)) | when(calledSent, row.CalledSent)
+		when(dropped, row.State == outboxread.Failed) | when(foreignStatus, row.State == outboxread.UnknownStatus) |
+		when(markable, b.request.Marks && !row.FromBinlog && b.needsMark(row)) | when(calledSent, row.LooksSent)
 }
 
 // looseParts finds the parts of d.rec that depend on columns which marking changes, by routing the row without them.

@@ -35,7 +35,7 @@ type Gap struct {
 
 // serials are the AUTO_INCREMENT values of the rows that a comparison has read, from a table and from the binlog.
 type serials struct {
-	outboxread.Counter
+	outboxread.AutoIncrement
 
 	spans    []loss.IDRange
 	overflow bool // there are too many gaps to keep
@@ -55,12 +55,12 @@ func (ts *tableSet) loadCounters(ctx context.Context) error {
 	if !ts.scopesLoss() {
 		return nil
 	}
-	counters, err := ts.Rows.Counters(ctx)
+	counters, err := ts.Rows.AutoIncrements(ctx)
 	if err != nil {
 		return err
 	}
 	for name, counter := range counters {
-		ts.list[ts.numberOf(name)].serials = &serials{Counter: counter}
+		ts.list[ts.numberOf(name)].serials = &serials{AutoIncrement: counter}
 	}
 	return backoff.Sleep(ctx, outboxread.CommitDelay) // for the transactions that have taken the last ids
 }
@@ -220,7 +220,7 @@ func (r *run) notAllInBinlog(
 		slices.ContainsFunc(r.losses, mayBeUnread) {
 		return tables, nil
 	}
-	created, err := r.Rows.Created(ctx, tables)
+	created, err := r.Rows.CreationTimes(ctx, tables)
 	// A table that is newer than the start may be a copy. One that had rows then may only have been rebuilt, unless
 	// the binlog has its very first row.
 	return slices.DeleteFunc(tables, func(t outboxread.Table) bool {

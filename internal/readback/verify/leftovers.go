@@ -54,7 +54,7 @@ const maxRemoved = 20
 type leftoverRun struct {
 	Leftovers
 
-	listed *outboxread.Named // skipped rows, which their problem still needs
+	listed *outboxread.IDSelection // skipped rows, which their problem still needs
 
 	columns []event.Column  // of the first row
 	next    json.RawMessage // see Outcome
@@ -88,7 +88,7 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, 
 			skipped = append(skipped, n.Rows())
 		}
 	}
-	own := &leftoverRun{Leftovers: l, listed: outboxread.NewNamed(skipped...)}
+	own := &leftoverRun{Leftovers: l, listed: outboxread.NewIDSelection(skipped...)}
 	return compareNormalizing(ctx, func() *run {
 		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, Brief: true})
 		r.leftovers, r.ledger.entries = own, r.newSmallSorter()

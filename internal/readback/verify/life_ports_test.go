@@ -177,13 +177,13 @@ func (w *world) ReadAfter(
 
 func (w *world) ReadTable(
 	_ context.Context, _ *outboxread.Table, s outboxread.Selection, _ outboxread.Scan, visit func(*outboxread.Row) error,
-) (_ outboxread.Dating, err error) {
+) (_ outboxread.TimeSource, err error) {
 	for _, row := range w.rows {
-		if now := row.read(false); !row.deleted && s.Names(now) {
+		if now := row.read(false); !row.deleted && s.MatchesIDs(now) {
 			err = errors.Join(err, visit(now))
 		}
 	}
-	return outboxread.Dating{}, err
+	return outboxread.TimeSource{}, err
 }
 
 // lifeSource implements fix.Source, for a table without after_publish.
@@ -193,10 +193,12 @@ type lifeSource struct {
 	w *world
 }
 
-func (lifeSource) WithLock(_ context.Context, work func() error) error              { return work() }
-func (lifeSource) Executed(context.Context) (*gtid.Set, error)                      { return nil, nil }
-func (lifeSource) PassedPending(context.Context, time.Duration) ([]string, error)   { return nil, nil }
-func (lifeSource) DeleteReadBack(context.Context, *outboxread.Named) (int64, error) { return 0, nil }
+func (lifeSource) WithLock(_ context.Context, work func() error) error            { return work() }
+func (lifeSource) Executed(context.Context) (*gtid.Set, error)                    { return nil, nil }
+func (lifeSource) PassedPending(context.Context, time.Duration) ([]string, error) { return nil, nil }
+func (lifeSource) DeleteReadBack(context.Context, *outboxread.IDSelection) (int64, error) {
+	return 0, nil
+}
 
 func (lifeSource) DeadLetterTopics(context.Context) ([]string, error) { return []string{"dead"}, nil }
 

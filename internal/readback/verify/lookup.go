@@ -143,7 +143,7 @@ func (fd *finder) recentParts(ctx context.Context, topics []*topic) partitionRan
 // haltMillis returns the earliest timestamp that a record of halted rows can have, or 0 if any is possible.
 func (fd *finder) haltMillis() int64 {
 	since := fd.request.Halted.Since
-	hasOtherRows := fd.ledger.rows > fd.request.Named.Count()
+	hasOtherRows := fd.ledger.rows > fd.request.IDs.Count()
 	if since.IsZero() || hasOtherRows || !fd.searches() || !fd.insists() {
 		return 0
 	}

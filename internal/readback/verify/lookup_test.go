@@ -207,8 +207,8 @@ func TestRoundsReadAboutTheirOwnRecords(t *testing.T) {
 }
 
 func namedRow(s *scene, n int) Request {
-	named := outboxread.NewNamed(loss.Rows{Table: "shop.outbox_0", IDs: loss.NewIDs(s.rows[n].id)})
-	return Request{Selection: outboxread.Selection{Named: named}, Strict: true, Brief: true}
+	named := outboxread.NewIDSelection(loss.Rows{Table: "shop.outbox_0", IDs: loss.NewIDs(s.rows[n].id)})
+	return Request{Selection: outboxread.Selection{IDs: named}, Strict: true, Brief: true}
 }
 
 func TestAHaltedRowIsNotLookedForBeforeItsCommit(t *testing.T) {

@@ -21,7 +21,7 @@ func (v *Verifier) SelectLoss(ctx context.Context, s outboxread.Selection, id st
 		return s, err
 	}
 	q := RequestOf(l)
-	s.Since, s.Named = q.Since, q.Named
+	s.Since, s.IDs = q.Since, q.IDs
 	return s, nil
 }
 
@@ -50,7 +50,7 @@ func FindLoss(
 func RequestOf(l loss.Loss) Request {
 	q := Request{Selection: outboxread.Selection{Since: l.Since()}, From: FromAuto, Loss: &l}
 	if len(l.Rows) > 0 {
-		q.Named = outboxread.NewNamed(l.Rows...)
+		q.IDs = outboxread.NewIDSelection(l.Rows...)
 	}
 	return q
 }

@@ -58,7 +58,7 @@ func (o *Offline) addRows(ctx context.Context, r *run) error {
 	q := &r.request
 	each := func(rows []*outboxread.Row, visit func(*outboxread.Row) error) (err error) {
 		for _, row := range rows {
-			if id := string(row.ID); q.Names(row) && cmp.Or(q.ID, id) == id {
+			if id := string(row.ID); q.MatchesIDs(row) && cmp.Or(q.ID, id) == id {
 				err = cmp.Or(err, visit(row))
 			}
 		}

@@ -158,7 +158,7 @@ func (s *rowSorter) add(ctx context.Context, key extsort.Key, row *outboxread.Ro
 	}
 	b := s.buf[:0]
 	for _, n := range [...]int64{
-		int64(shape), int64(row.Number), int64(row.Size), row.Limit, row.Micros, int64(row.Doubt), int64(row.State),
+		int64(shape), int64(row.Number), int64(row.Size), row.Limit, row.Micros, int64(row.TimeMatch), int64(row.State),
 	} {
 		b = binary.AppendVarint(b, n)
 	}
@@ -188,7 +188,7 @@ func (s *rowSorter) each(ctx context.Context, visit func(*outboxread.Row) error)
 		}
 		row := &s.shapes[next()]
 		row.Number, row.Size, row.Limit, row.Micros = int(next()), int(next()), next(), next()
-		row.Doubt, row.State = outboxread.Doubt(next()), outboxread.State(next())
+		row.TimeMatch, row.State = outboxread.TimeMatch(next()), outboxread.State(next())
 		row.Position, row.ID = nextBytes(), nextBytes()
 		for i := range row.Cells {
 			row.Cells[i].State = event.CellState(next())

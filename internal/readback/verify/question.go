@@ -52,7 +52,7 @@ func (q *question) searches() bool { return q.request.Brief && len(q.losses) == 
 // earlier than its commit.
 func (q *question) tableRange() outboxread.Selection {
 	s := q.request.Selection
-	if !s.Since.IsZero() && len(q.losses) > 0 && s.Named == nil {
+	if !s.Since.IsZero() && len(q.losses) > 0 && s.IDs == nil {
 		s.Since = s.Since.Add(-lookBack)
 	}
 	return s

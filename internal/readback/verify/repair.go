@@ -76,7 +76,7 @@ func (r *Report) RepairFrom(ctx, lasting context.Context, rows Rows, perSecond r
 		}
 		wanted.add(e)
 		if r.run.topics.list[e.topic].Compacted {
-			guard.written[e.key], how.Chunk = false, guardedChunk
+			guard.written[e.key], how.ChunkRows = false, guardedChunk
 		}
 		return nil
 	}, nil)

@@ -35,7 +35,7 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 	}
 	if src.mayNarrowTables() {
 		src.Progress.Begin("finding the first id of the range in the binlog")
-		src.floors = src.Rows.FindFloors(ctx, src.request.Selection)
+		src.floors = src.Rows.FindMinIDs(ctx, src.request.Selection)
 	}
 
 	err := src.eachTableRow(ctx, outboxread.Scan{}, visit)
@@ -48,10 +48,10 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 // eachTableRow visits the selected rows of the tables.
 func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
 	q := &src.request
-	how.NoTimeColumn = q.From != FromTable || src.named || len(src.losses) > 0
-	how.Backdated, how.AnyZone = len(src.losses) > 0, src.scopesLoss()
+	how.AllowNoTimeColumn = q.From != FromTable || src.named || len(src.losses) > 0
+	how.IncludeBackdated, how.AnyZone = len(src.losses) > 0, src.scopesLoss()
 	how.Partition = q.Partition
-	how.Unpublished = src.polled != nil && src.readsBinlog() // only its table shows that a row of the binlog still waits
+	how.IncludeUnpublished = src.polled != nil && src.readsBinlog() // only its table shows that a row of the binlog still waits
 	for i := range src.Rows.Tables {
 		t := &src.Rows.Tables[i]
 		if !q.Covers(t.Name) || q.From == FromBinlog {
@@ -63,7 +63,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		src.Progress.Begin("reading table " + t.Name.String())
 		how.Bounds = src.floors[t.Name].Bounds()
 		dating, err := src.Rows.ReadTable(ctx, t, src.tableRange(), how, visit)
-		if src.named && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || q.Named == nil) {
+		if src.named && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || q.IDs == nil) {
 			continue
 		}
 		if err != nil {
@@ -74,7 +74,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		known.ruleSetsTime = t.Timestamp != ""
 		known.backdated = dating.Backdated
 		known.commitOrder = t.Policy.Deletes() || q.From == FromBoth || q.ID != ""
-		if !src.named || q.Named != nil { // otherwise it was only searched for equal rows
+		if !src.named || q.IDs != nil { // otherwise it was only searched for equal rows
 			src.addTable(known.name, dating, src.floors[t.Name])
 		}
 		src.checkDeletes(t)
@@ -85,18 +85,18 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 // eachBinlogRow visits the selected INSERTs, as far as the binlog has them.
 func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) error) (err error) {
 	src.Progress.Begin("reading rows from the binlog")
-	src.Rows.Unread = func(l loss.Loss) {
+	src.Rows.OnUnreadable = func(l loss.Loss) {
 		if until := src.request.Until; !src.unreadable && (until.IsZero() || l.From.Before(until)) {
 			src.binlogUnreadable(l.Detail)
 		}
 	}
-	defer func() { src.Rows.Unread = nil }()
+	defer func() { src.Rows.OnUnreadable = nil }()
 	s, read := src.request.Selection, src.Rows.ReadBinlog
 	if src.readsOnce {
 		read = src.Rows.ReadBinlogOnce
 	}
 
-	if src.binlogBegin, err = src.Rows.BinlogBegin(ctx); err == nil {
+	if src.binlogBegin, err = src.Rows.OldestBinlogTime(ctx); err == nil {
 		src.binlogFrom = src.binlogBegin
 		if s.Since.After(src.binlogFrom) {
 			src.binlogFrom = s.Since
@@ -109,7 +109,7 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 		err = read(ctx, s, visit)
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
-		src.binlogUnreadable(outboxread.Cause(halt))
+		src.binlogUnreadable(outboxread.HaltCause(halt))
 		return nil
 	}
 	return err
@@ -139,9 +139,9 @@ func (src *rowSource) before(p outbox.Policy) time.Time {
 }
 
 func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.Row) error) error {
-	listed := outboxread.Selection{Named: src.leftovers.listed}
+	listed := outboxread.Selection{IDs: src.leftovers.listed}
 	unlisted := func(row *outboxread.Row) error {
-		if listed.Names(row) {
+		if listed.MatchesIDs(row) {
 			return nil
 		}
 		if src.leftovers.columns == nil {
@@ -174,7 +174,7 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 // noteNamed notes a named row whose record may equal that of another row.
 func (src *rowSource) noteNamed(d *description) {
 	needsOwn := d.position != 0 && src.onlyOwnRecord(&d.entry)
-	if src.request.Named == nil || d.ids.has(uniqueID) || d.shape.has(ignored) || needsOwn {
+	if src.request.IDs == nil || d.ids.has(uniqueID) || d.shape.has(ignored) || needsOwn {
 		return
 	}
 	if src.mayRepeat(&d.entry) {
@@ -197,7 +197,7 @@ func (src *rowSource) withEquals(read rowReader) rowReader {
 		src.request.Selection = outboxread.Selection{Since: named.Since, Until: named.Until}
 		var d description
 		return read(ctx, func(row *outboxread.Row) error {
-			if named.Names(row) {
+			if named.MatchesIDs(row) {
 				return nil
 			}
 			err := src.builder.describe(ctx, row, &d)

@@ -151,7 +151,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 }
 
 func (v *Verifier) newRun(request Request) *run {
-	q := &question{Verifier: v, request: request, named: request.Named != nil, began: time.Now()}
+	q := &question{Verifier: v, request: request, named: request.IDs != nil, began: time.Now()}
 	r := &run{question: q, caveats: &caveats{question: q}, tables: &tableSet{question: q}}
 	r.topics = &topicSet{question: q, ruleTopics: map[ruleID][]string{}}
 	r.builder = &formBuilder{

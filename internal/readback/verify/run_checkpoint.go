@@ -80,7 +80,7 @@ func (r *run) assumePolling(ctx context.Context) error {
 		r.request.From = FromBoth
 	}
 	if r.readsBinlog() {
-		r.caveats.note(outboxread.NotAsPolled)
+		r.caveats.note(outboxread.PollModeWarning)
 	}
 	return backoff.Sleep(ctx, outboxread.CommitDelay) // until SELECT shows all those rows
 }
@@ -130,21 +130,21 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	if err := backoff.Sleep(ctx, outboxread.CommitDelay-time.Since(scanned)); err != nil {
 		return err
 	}
-	r.Rows.Unread = func(l loss.Loss) {
+	r.Rows.OnUnreadable = func(l loss.Loss) {
 		if !r.caveats.halts {
 			r.caveats.halts = true
 			r.caveats.unproved(`the binlog after the checkpoint contains rows that the relay cannot read: %s; `+
 				`see "outbox-relay status"`, l.Detail)
 		}
 	}
-	defer func() { r.Rows.Unread = nil }()
+	defer func() { r.Rows.OnUnreadable = nil }()
 	var d description
 	oldest := scanned.UnixMicro()
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
 		r.noteHalted(row)
-		if err := r.builder.describe(ctx, row, &d); err != nil || row.PassedInStall(c, d.rec.Topic) {
+		if err := r.builder.describe(ctx, row, &d); err != nil || row.HandledDuringStall(c, d.rec.Topic) {
 			return err
 		}
 		r.rejects.noteAhead(row)

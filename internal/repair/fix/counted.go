@@ -174,7 +174,7 @@ func (c *corrections) follow(ctx context.Context, from *relay.HaltStatus, rows p
 	c.result.Published += int64(len(published))
 	c.noteDiscarded(int64(len(rows[:passed].Lost())))
 	c.delivered = slices.Concat(c.delivered, published, rows.In(poisonrows.AlreadyPublished))
-	c.only = outboxread.NewNamed(c.delivered.ByTable()...)
+	c.only = outboxread.NewIDSelection(c.delivered.ByTable()...)
 	if len(published) == len(rows.In(poisonrows.Corrected)) && isOpen(stopped) {
 		return nil // another topic's stall keeps the checkpoint back
 	}

@@ -136,7 +136,7 @@ func (in *incident) doubtOf(ctx context.Context, r Comparison, q verify.Request)
 
 	t := r.Totals()
 	d := open.doubt().and(doubtOfUnchecked(t))
-	if t.Incomplete && q.Named == nil && q.Loss != nil {
+	if t.Incomplete && q.IDs == nil && q.Loss != nil {
 		deleted, err := in.doubtOfDeleted(ctx, r, *q.Loss)
 		if err != nil {
 			return doubt{}, err

@@ -187,7 +187,7 @@ func (w *world) Compare(_ context.Context, q verify.Request) (Comparison, error)
 	c.totals.Counts = map[verify.Status]int64{}
 	add := func(rows []verify.Finding) {
 		for i := range rows {
-			if w.selects && !q.Names(rowWithID(rows[i].ID)) {
+			if w.selects && !q.MatchesIDs(rowWithID(rows[i].ID)) {
 				continue
 			}
 			if q.Halted.GTID == "" || rows[i].ID == w.halts[0].ID {
@@ -203,7 +203,7 @@ func (w *world) Compare(_ context.Context, q verify.Request) (Comparison, error)
 	} else {
 		add(w.logged)
 	}
-	if c.totals.Rows < q.Named.Count() {
+	if c.totals.Rows < q.IDs.Count() {
 		c.totals.Doubts = []string{"ids match no row"}
 	}
 	c.totals.Repairable = c.totals.Counts[verify.Missing] + c.totals.Counts[verify.Different]

@@ -22,8 +22,8 @@ type incident struct {
 	result  Result
 	next    *sequel // may be nil
 
-	consented bool              // the operator has agreed to a plan
-	only      *outboxread.Named // the rows to clean up; nil for all
+	consented bool                    // the operator has agreed to a plan
+	only      *outboxread.IDSelection // the rows to clean up; nil for all
 
 	discarded int64               // the rows that it is known to have discarded
 	endRepair func(report.Repair) // tells the relay's log the result; nil until the operator has agreed

@@ -173,7 +173,7 @@ func (in *incident) doubtOfReuse(ctx context.Context, rows []verify.Finding) (do
 // namedRequest compares rows as their tables have them now, even if they were left out.
 func namedRequest(rows ...loss.Rows) verify.Request {
 	return verify.Request{
-		Selection: outboxread.Selection{Named: outboxread.NewNamed(rows...)}, From: verify.FromTable, Strict: true,
+		Selection: outboxread.Selection{IDs: outboxread.NewIDSelection(rows...)}, From: verify.FromTable, Strict: true,
 	}
 }
 

@@ -22,7 +22,7 @@ type leftovers struct {
 	givenUp int64
 }
 
-func (w *world) CompareLeftovers(context.Context, router.TableName, *outboxread.Named) (Comparison, error) {
+func (w *world) CompareLeftovers(context.Context, router.TableName, *outboxread.IDSelection) (Comparison, error) {
 	if len(w.stored.Losses) > 0 {
 		return nil, cleanup.ErrBlocked
 	}

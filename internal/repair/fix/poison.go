@@ -299,7 +299,7 @@ func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint)
 	}
 
 	q := namedRequest(rows...)
-	q.Halted, c.only = c.halted, q.Named
+	q.Halted, c.only = c.halted, q.IDs
 	found, err := c.repair(ctx, q)
 	if err == nil && found.poison {
 		return staysOpen(found.why, c.statusStep("the halt is resolved; to see what remains to be done, run"))

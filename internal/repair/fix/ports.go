@@ -41,10 +41,10 @@ type Source interface {
 	Compare(ctx context.Context, q verify.Request) (Comparison, error)
 	// CompareLeftovers is verify.Verifier.CompareLeftovers for a table, or for all. only may be nil. The caller
 	// closes the result.
-	CompareLeftovers(ctx context.Context, table router.TableName, only *outboxread.Named) (Comparison, error)
+	CompareLeftovers(ctx context.Context, table router.TableName, only *outboxread.IDSelection) (Comparison, error)
 	// DeleteReadBack deletes the rows that are due under a delayed delete and that Kafka has, if they are marked as
 	// failed or are named. nil names all. The relay stops looking for the records of such rows soon after they are due.
-	DeleteReadBack(ctx context.Context, also *outboxread.Named) (deleted int64, err error)
+	DeleteReadBack(ctx context.Context, also *outboxread.IDSelection) (deleted int64, err error)
 	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
 	// is false if it has left some out.
 	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)

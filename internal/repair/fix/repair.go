@@ -68,7 +68,7 @@ func (in *incident) look(ctx context.Context, q verify.Request) (finding, error)
 func (in *incident) repair(ctx context.Context, q verify.Request) (found finding, err error) {
 	q.List, q.Marks = in.unsettled(), true
 	hasWideRange := q.Loss != nil && slices.ContainsFunc(q.Loss.Rows, func(r loss.Rows) bool { return r.Wide })
-	if q.Named != nil && !hasWideRange {
+	if q.IDs != nil && !hasWideRange {
 		q.List = append(q.List, verify.Delivered)
 	}
 	r, rejected, err := in.publishAll(ctx, q)

@@ -60,7 +60,7 @@ func (j *Job) Settle(ctx context.Context, p Published) (changed int64, err error
 		changed, err = changed+n, cmp.Or(err, markErr)
 	}
 
-	named := outboxread.NewNamed(rows...)
+	named := outboxread.NewIDSelection(rows...)
 	if p.Redriven {
 		named = nil
 	}
@@ -227,7 +227,7 @@ func (j *Job) settleAudited(ctx context.Context) {
 		}
 		r.Close()
 		t := r.Totals()
-		if (q.Named != nil || !t.Incomplete) && allDelivered(t) {
+		if (q.IDs != nil || !t.Incomplete) && allDelivered(t) {
 			_ = j.Relay.Dismiss(ctx, l.ID)
 		} else {
 			j.narrow(ctx, l, t)

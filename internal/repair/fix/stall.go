@@ -56,7 +56,7 @@ func (in *incident) fixStall(ctx context.Context) error {
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
-	in.only = outboxread.NewNamed(slices.Concat(corrected, deferred).ByTable()...)
+	in.only = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
 	left, err := in.repairStalled(ctx, corrected)
 
 	if err == nil && left.none() {

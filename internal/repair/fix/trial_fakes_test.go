@@ -109,7 +109,7 @@ func (w *trial) PublishUpdated(context.Context, router.TableName) (int64, bool, 
 	return 1, true, nil
 }
 
-func (w *trial) DeleteReadBack(_ context.Context, also *outboxread.Named) (int64, error) {
+func (w *trial) DeleteReadBack(_ context.Context, also *outboxread.IDSelection) (int64, error) {
 	if also == nil {
 		w.note("delete all")
 	} else if also.Count() > 0 {
@@ -125,7 +125,7 @@ func (w *trial) Compare(ctx context.Context, q verify.Request) (Comparison, erro
 	})
 }
 
-func (w *trial) CompareLeftovers(context.Context, router.TableName, *outboxread.Named) (Comparison, error) {
+func (w *trial) CompareLeftovers(context.Context, router.TableName, *outboxread.IDSelection) (Comparison, error) {
 	return attempt(w, "CompareLeftovers", func() (Comparison, error) { return trialComparison{new(comparison), w}, nil })
 }
 

@@ -153,7 +153,7 @@ func (j *Job) searchUnlisted(ctx context.Context, n *rowlist.TableRows, heldBack
 	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable, List: verify.Statuses()}
 	span := n.Trail.Span()
 	if q.Where = where; where == "" && !span.IsZero() {
-		q.Named = outboxread.NewNamed(loss.Rows{Table: n.Table, IDs: span, Wide: true})
+		q.IDs = outboxread.NewIDSelection(loss.Rows{Table: n.Table, IDs: span, Wide: true})
 	}
 
 	r, err := j.Source.Compare(ctx, q)

@@ -65,8 +65,8 @@ func (c *correctedRows) detectReusedKeys(ctx context.Context, selected outboxrea
 
 	var unreadErr error
 	source := c.reader.Rules
-	source.Unread = func(l loss.Loss) { unreadErr = errors.New("their ids may have been used again: " + l.Detail) }
-	defer func() { source.Unread = nil }()
+	source.OnUnreadable = func(l loss.Loss) { unreadErr = errors.New("their ids may have been used again: " + l.Detail) }
+	defer func() { source.OnUnreadable = nil }()
 
 	indexByName := map[poisonrows.Name]int{}
 	toTheEnd := outboxread.Selection{Since: selected.Since, Table: selected.Table}

@@ -122,7 +122,7 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 
 	if err == nil && plan.From == "binlog" {
 		if r.Polls(ctx) {
-			plan.warn(outboxread.NotAsPolled)
+			plan.warn(outboxread.PollModeWarning)
 		}
 		err = withBinlogAdvice(r.checkBinlogCoversRange(ctx, q, &plan))
 	}
@@ -233,7 +233,7 @@ func (r *Replayer) forEachRecord(ctx context.Context, s *selector, publish func(
 
 // checkBinlogCoversRange fails if the tables have a history that the binlog lacks, although nothing was purged.
 func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *Result) error {
-	begin, err := r.Rows.BinlogBegin(ctx)
+	begin, err := r.Rows.OldestBinlogTime(ctx)
 	if err != nil || !q.Since.Before(begin) {
 		return err
 	}
@@ -243,7 +243,7 @@ func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *
 	}
 	r.Progress.Begin("looking for rows that are older than the binlog")
 	text := "it begins at " + begin.UTC().Format(time.RFC3339)
-	switch older, err := r.Rows.OlderThanBinlog(ctx, q.Selection, begin); {
+	switch older, err := r.Rows.HasRowOlderThanBinlog(ctx, q.Selection, begin); {
 	case err != nil:
 		return err
 	case older:
@@ -256,7 +256,7 @@ func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *
 // withBinlogAdvice adds advice to an error of reading the binlog.
 func withBinlogAdvice(err error) error {
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // its hint is for the relay
-		err = errors.New("cannot read the binlog: " + outboxread.Cause(halt))
+		err = errors.New("cannot read the binlog: " + outboxread.HaltCause(halt))
 	} else if !errors.Is(err, outboxread.ErrPurged) {
 		return err
 	}
@@ -265,8 +265,8 @@ func withBinlogAdvice(err error) error {
 
 func (r *Replayer) readRows(ctx context.Context, s *selector, visit func(*outboxread.Row) error) error {
 	if s.result.From == "binlog" {
-		r.Rows.Unread = s.warnUnreadBinlog
-		defer func() { r.Rows.Unread = nil }()
+		r.Rows.OnUnreadable = s.warnUnreadBinlog
+		defer func() { r.Rows.OnUnreadable = nil }()
 		return withBinlogAdvice(r.Rows.ReadBinlog(ctx, s.Selection, visit))
 	}
 	for i := range r.Rows.Tables {
@@ -285,7 +285,7 @@ func (r *Replayer) readTable(
 	if err := s.beginTable(t); err != nil {
 		return err
 	}
-	how := outboxread.Scan{InOrder: true, Chunk: s.Rate}
+	how := outboxread.Scan{InOrder: true, ChunkRows: s.Rate}
 	dating, err := r.Rows.ReadTable(ctx, t, s.Selection, how, func(row *outboxread.Row) error {
 		if !s.inRange(t, row) {
 			return nil

@@ -32,10 +32,10 @@ type selector struct {
 	topics    map[string]kafkaread.Topic // that were described
 
 	rowsFound           int64
-	rowsMayBeDeleted    bool                       // a table that was read may have lost selected rows
-	targetHasOwnRows    bool                       // a rule sends rows to Request.Topic
-	hasRedirectedRows   bool                       // a rule sends rows elsewhere
-	rowsByTimeCertainty map[outboxread.Doubt]int64 // of the rows of the table that is being read
+	rowsMayBeDeleted    bool                           // a table that was read may have lost selected rows
+	targetHasOwnRows    bool                           // a rule sends rows to Request.Topic
+	hasRedirectedRows   bool                           // a rule sends rows elsewhere
+	rowsByTimeCertainty map[outboxread.TimeMatch]int64 // of the rows of the table that is being read
 }
 
 func newSelector(q Request, polls bool) (*selector, error) {
@@ -46,7 +46,7 @@ func newSelector(q Request, polls bool) (*selector, error) {
 		return nil, errors.New("poll mode does not read the binlog; add --set source.mode=binlog, or leave out --from")
 	case q.From == FromBinlog && q.Where != "":
 		var ok bool
-		if s.IDColumn, s.ID, ok = outboxread.Equality(q.Where); !ok {
+		if s.IDColumn, s.ID, ok = outboxread.ParseEquality(q.Where); !ok {
 			return nil, errors.New(`--from binlog needs a --where of the form "column = 'value'"`)
 		}
 	case q.From == FromTable, q.From == FromAuto && !suitsBinlog:
@@ -77,7 +77,7 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 	case !routed && err == nil:
 		result.Ignored++
 		return false, nil
-	case s.isPollMode && (row.State == outboxread.Unmarked || row.State == outboxread.Foreign):
+	case s.isPollMode && (row.State == outboxread.Unmarked || row.State == outboxread.UnknownStatus):
 		result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
 		return false, nil
 	case isUnroutable:
@@ -108,7 +108,7 @@ func (s *selector) nameOf(row *outboxread.Row) rowName {
 
 // finish completes the result after the last row. It returns an error if the request is probably a mistake.
 func (s *selector) finish() error {
-	if absent := s.Named.Count() - s.rowsFound; absent > 0 {
+	if absent := s.IDs.Count() - s.rowsFound; absent > 0 {
 		text := fmt.Sprintf("%d of the ids match no row of the %s", absent, s.result.From)
 		if s.rowsMayBeDeleted {
 			text += "; " + s.deletedRowsAdvice() + ", unless their inserted values cannot be published"
@@ -138,14 +138,14 @@ func (s *selector) warnUnreadBinlog(l loss.Loss) {
 // beginTable notes the rows that a table may no longer have. It returns an error if the replay must not begin.
 func (s *selector) beginTable(t *outboxread.Table) error {
 	const deleted = "rows that after_publish has deleted are not replayed from the table"
-	s.rowsByTimeCertainty = map[outboxread.Doubt]int64{}
+	s.rowsByTimeCertainty = map[outboxread.TimeMatch]int64{}
 	if !t.MayHaveDeleted(s.Since) {
 		return nil
 	}
 	s.rowsMayBeDeleted = true
-	column, _, _ := outboxread.Equality(s.Where)
+	column, _, _ := outboxread.ParseEquality(s.Where)
 	switch {
-	case s.Named != nil, s.From == FromAuto && strings.EqualFold(column, "id"): // finish notices an absent row
+	case s.IDs != nil, s.From == FromAuto && strings.EqualFold(column, "id"): // finish notices an absent row
 	case s.From == FromTable:
 		s.result.warn(deleted)
 	case s.Where == "":
@@ -169,7 +169,7 @@ func (s *selector) deletedRowsAdvice() string {
 	if s.isPollMode {
 		advice += " --set source.mode=binlog"
 	}
-	if _, _, ok := outboxread.Equality(s.Where); !ok && s.Where != "" {
+	if _, _, ok := outboxread.ParseEquality(s.Where); !ok && s.Where != "" {
 		advice += ` with a --where of the form "column = 'value'"`
 	}
 	return advice
@@ -177,26 +177,26 @@ func (s *selector) deletedRowsAdvice() string {
 
 // inRange reports whether a row of a table is certain to be in the time range.
 func (s *selector) inRange(t *outboxread.Table, row *outboxread.Row) bool {
-	isUndatedAndUnpublished := row.Doubt == outboxread.Undated && row.State != outboxread.Published
+	isUndatedAndUnpublished := row.TimeMatch == outboxread.TimeMissing && row.State != outboxread.Published
 	if s.isPollMode && isUndatedAndUnpublished && t.MarksTimeIn(s.TimeColumn) {
 		return false // polling has not published it, so it is in no range
 	}
-	s.rowsByTimeCertainty[row.Doubt]++
-	return row.Doubt == outboxread.Certain
+	s.rowsByTimeCertainty[row.TimeMatch]++
+	return row.TimeMatch == outboxread.TimeInRange
 }
 
 // endTable notes the rows that inRange has left out in doubt.
-func (s *selector) endTable(t *outboxread.Table, dating outboxread.Dating) {
-	if n := s.rowsByTimeCertainty[outboxread.Undated]; n > 0 {
+func (s *selector) endTable(t *outboxread.Table, dating outboxread.TimeSource) {
+	if n := s.rowsByTimeCertainty[outboxread.TimeMissing]; n > 0 {
 		s.result.Undated += n
 		s.result.warnIncomplete(fmt.Sprintf("%s of table %s %s no %s and %s left out; select them with --where alone",
 			quote.Count(n, "row"), t.Name, quote.Plural(n, "has", "have"), dating.Column, quote.Plural(n, "is", "are")))
 	}
-	if s.rowsByTimeCertainty[outboxread.OtherZone] > 0 {
+	if s.rowsByTimeCertainty[outboxread.TimeInOtherZone] > 0 {
 		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
 			"set poll.time_zone", dating.Column, dating.AssumedZone)
 		// Marking writes its column in that zone, so an empty range is no sign of a wrong one.
-		if s.rowsByTimeCertainty[outboxread.Certain] == 0 && !t.MarksTimeIn(dating.Column) {
+		if s.rowsByTimeCertainty[outboxread.TimeInRange] == 0 && !t.MarksTimeIn(dating.Column) {
 			s.result.warnIncomplete(zone)
 		}
 		s.result.warn(zone)

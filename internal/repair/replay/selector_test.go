@@ -70,7 +70,7 @@ func TestWhichRowsArePublished(t *testing.T) {
 	}{
 		"unmarked in binlog mode":  {taken: true},
 		"unmarked in poll mode":    {polls: true, warning: "has not marked"},
-		"withdrawn in poll mode":   {polls: true, state: outboxread.Foreign, warning: "has not marked"},
+		"withdrawn in poll mode":   {polls: true, state: outboxread.UnknownStatus, warning: "has not marked"},
 		"published in poll mode":   {polls: true, state: outboxread.Published, taken: true},
 		"failed in poll mode":      {polls: true, state: outboxread.Failed, taken: true},
 		"ignored":                  {ignored: true},
@@ -141,8 +141,8 @@ func TestTooManyTopicsAreRefused(t *testing.T) {
 }
 
 func TestAbsentIDsMakeAReplayIncomplete(t *testing.T) {
-	named := outboxread.NewNamed(loss.Rows{IDs: loss.NewIDs("1", "2", "3")})
-	s := selectorOf(t, Request{Selection: outboxread.Selection{Named: named}}, false)
+	named := outboxread.NewIDSelection(loss.Rows{IDs: loss.NewIDs("1", "2", "3")})
+	s := selectorOf(t, Request{Selection: outboxread.Selection{IDs: named}}, false)
 	takeTopics(s, "a")
 	s.finish()
 	wantWarning(t, s.result, "2 of the ids match no row of the table", true)
@@ -202,29 +202,29 @@ func TestTheBinlogTakesOnlyAnEquality(t *testing.T) {
 }
 
 func TestRowsOfDoubtfulTimeAreLeftOutAndReported(t *testing.T) {
-	const certain, undated, otherZone = outboxread.Certain, outboxread.Undated, outboxread.OtherZone
+	const certain, undated, otherZone = outboxread.TimeInRange, outboxread.TimeMissing, outboxread.TimeInOtherZone
 	for name, c := range map[string]struct {
 		column     string
-		rows       []outboxread.Doubt
+		rows       []outboxread.TimeMatch
 		warning    string
 		incomplete bool
 	}{
-		"no time":                    {"created_at", []outboxread.Doubt{certain, undated}, "no created_at", true},
-		"not yet published":          {"published_at", []outboxread.Doubt{certain, undated}, "", false},
-		"all in another zone":        {"created_at", []outboxread.Doubt{otherZone}, "poll.time_zone", true},
-		"some in another zone":       {"created_at", []outboxread.Doubt{certain, otherZone}, "poll.time_zone", false},
-		"in the zone of their marks": {"published_at", []outboxread.Doubt{otherZone}, "poll.time_zone", false},
+		"no time":                    {"created_at", []outboxread.TimeMatch{certain, undated}, "no created_at", true},
+		"not yet published":          {"published_at", []outboxread.TimeMatch{certain, undated}, "", false},
+		"all in another zone":        {"created_at", []outboxread.TimeMatch{otherZone}, "poll.time_zone", true},
+		"some in another zone":       {"created_at", []outboxread.TimeMatch{certain, otherZone}, "poll.time_zone", false},
+		"in the zone of their marks": {"published_at", []outboxread.TimeMatch{otherZone}, "poll.time_zone", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			table := &outboxread.Table{Policy: outbox.Policy{Action: outbox.Mark}}
 			s := selectorOf(t, Request{Selection: outboxread.Selection{TimeColumn: c.column}}, true)
 			s.beginTable(table)
 			for _, doubt := range c.rows {
-				if got := s.inRange(table, &outboxread.Row{Doubt: doubt}); got != (doubt == certain) {
+				if got := s.inRange(table, &outboxread.Row{TimeMatch: doubt}); got != (doubt == certain) {
 					t.Errorf("a row with doubt %d is in range: %v", doubt, got)
 				}
 			}
-			s.endTable(table, outboxread.Dating{Column: c.column})
+			s.endTable(table, outboxread.TimeSource{Column: c.column})
 			wantWarning(t, s.result, c.warning, c.incomplete)
 		})
 	}
