@@ -36,7 +36,7 @@ type verification struct {
 	from, partition string
 	loss            string
 	noted           []string // before the repair
-	tally           verify.Tally
+	tally           verify.CrossSourceTally
 	repair, all     bool
 	strict          bool
 	wrong, unproved bool
@@ -166,14 +166,14 @@ type shownReport struct {
 func (v *verification) verify(ctx context.Context, source *inspect.Inspector) error {
 	q := verify.Request{
 		Selection: v.selection, From: verify.From(v.from), Partition: v.partition, Debezium: v.debezium,
-		List:   []verify.Status{verify.Missing, verify.Different, verify.Unknown, verify.BeforeHistory},
-		Strict: v.strict, Marks: v.repair,
+		ListedStatuses: []verify.Status{verify.Missing, verify.Different, verify.Unknown, verify.BeforeHistory},
+		Strict:         v.strict, PreparesMarking: v.repair,
 	}
 	if v.partition != "" {
-		q.List = append(q.List, verify.Skipped, verify.DeadLettered)
+		q.ListedStatuses = append(q.ListedStatuses, verify.Skipped, verify.DeadLettered)
 	}
 	if v.all {
-		q.List = slices.DeleteFunc(verify.Statuses(), func(s verify.Status) bool { return s == verify.Delivered })
+		q.ListedStatuses = slices.DeleteFunc(verify.Statuses(), func(s verify.Status) bool { return s == verify.Delivered })
 	}
 	v.noted = nil
 	began := time.Now()
@@ -219,10 +219,10 @@ func (v *verification) settle(
 	ctx context.Context, source *inspect.Inspector, r *verify.Report, published *int64, began time.Time,
 ) {
 	if published == nil && !v.yes {
-		if r.Markable() == 0 || !stdinIsTerminal() {
+		if r.MarkableCount() == 0 || !stdinIsTerminal() {
 			return
 		}
-		fmt.Fprintf(v.err, "Delivered rows to mark as published: %d.\n", r.Markable())
+		fmt.Fprintf(v.err, "Delivered rows to mark as published: %d.\n", r.MarkableCount())
 		if !confirm(ctx, v.err) {
 			return
 		}
@@ -235,7 +235,7 @@ func (v *verification) settle(
 		fmt.Fprintf(v.out, "delivered rows marked as published: %d\n", n)
 	}
 	v.settlePublished(ctx, source, began)
-	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.Doubts) == 0 {
+	if published != nil && r.Incomplete && r.Counts[verify.Unknown] == 0 && len(r.IncompleteReasons) == 0 {
 		v.onlyDeleted = true
 	}
 }

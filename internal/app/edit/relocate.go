@@ -98,7 +98,7 @@ func (r Relocation) finishAudit(ctx context.Context, c *checkpoint.Checkpoint) e
 	defer h.Close()
 	for _, rows := range audit.Unaudited(c.Audit, h.Rows().Tables) {
 		report, err := h.Verifier(r.Sources).Verify(ctx, verify.Request{
-			Selection: rows, From: verify.FromAuto, List: []verify.Status{verify.Missing, verify.Unknown},
+			Selection: rows, From: verify.FromAuto, ListedStatuses: []verify.Status{verify.Missing, verify.Unknown},
 		})
 		if err != nil {
 			return err

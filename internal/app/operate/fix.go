@@ -46,7 +46,7 @@ func (s *FixSource) Checkpoint(ctx context.Context) (*checkpoint.Checkpoint, err
 
 // Compare implements fix.Source.
 func (s *FixSource) Compare(ctx context.Context, q verify.Request) (fix.Comparison, error) {
-	q.Brief = true // fix counts no duplicates
+	q.StopsAtFirstRecord = true // fix counts no duplicates
 	cfg := s.Config
 	if q.Loss != nil {
 		cfg = inspect.WithRemovedTables(ctx, cfg)

@@ -31,8 +31,8 @@ func (s *FixSource) compareLeftovers(
 	}
 	// Younger rows are the relay's, which deletes them after its audit.
 	before := time.Now().Add(-setup.AuditWait(s.Config))
-	r, err := h.Verifier(s.Sources).CompareLeftovers(ctx, verify.Leftovers{
-		Table: table, Before: before, Round: verify.Round{Skip: skip},
+	r, err := h.Verifier(s.Sources).CompareLeftovers(ctx, verify.LeftoverRequest{
+		Table: table, Before: before, LeftoverRound: verify.LeftoverRound{Skip: skip},
 	})
 	if err != nil {
 		h.Close()

@@ -29,9 +29,9 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 				After("table " + table +
 					" has rows that are due to be deleted, but the relay cannot verify that they are in Kafka: ")
 			p.Follows = slices.Concat(problem.KeepingRowsPending, problem.Outages)
-		case t.leftovers.Rows > 0:
+		case t.leftovers.Count > 0:
 			p.What = fmt.Sprintf("table %s still has %s due to be deleted, such as %s",
-				table, quote.Counted(t.leftovers.Rows, "row that is", "rows that are"), quote.Terminal(t.leftovers.First))
+				table, quote.Counted(t.leftovers.Count, "row that is", "rows that are"), quote.Terminal(t.leftovers.Example))
 			p.Steps = append(restoreTopicSteps(t.leftovers), discardStep(t.leftovers))
 		default:
 			continue
@@ -43,7 +43,7 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 }
 
 // restoreTopicSteps returns the step that fix needs first, if any.
-func restoreTopicSteps(left verify.Left) problem.Steps {
+func restoreTopicSteps(left verify.RemainingRows) problem.Steps {
 	if left.AbsentTopic == "" {
 		return nil
 	}
@@ -53,8 +53,8 @@ func restoreTopicSteps(left verify.Left) problem.Steps {
 
 // discardStep returns the step for rows that consumers are not meant to get. If they are too many for a statement,
 // Problem.WithFix adds the command.
-func discardStep(left verify.Left) problem.Step {
-	return problem.Run(problem.GiveUp, "if consumers do not need these rows, delete them with", left.Removal)
+func discardStep(left verify.RemainingRows) problem.Step {
+	return problem.Run(problem.GiveUp, "if consumers do not need these rows, delete them with", left.DeleteSQL)
 }
 
 // Leftovers returns how many pending rows of a table stay although they are due, and when the first was written, if that is
@@ -63,8 +63,8 @@ func (s *Sweeper) Leftovers(name binlog.TableName) (rows int64, oldest time.Time
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t, known := s.tables[name]
-	if known = known && s.cleanedThrough != nil; !known || t.leftovers.Rows == 0 {
+	if known = known && s.cleanedThrough != nil; !known || t.leftovers.Count == 0 {
 		return 0, time.Time{}, known
 	}
-	return t.leftovers.Rows, t.leftovers.Oldest, true
+	return t.leftovers.Count, t.leftovers.Oldest, true
 }

@@ -15,7 +15,7 @@ func TestListedRowsOutliveARun(t *testing.T) {
 	s, name := New(Options{}), binlog.TableName{Schema: "a", Name: "b"}
 	unsettled := func(binlog.TableName) time.Time { return time.Time{} }
 	s.setCleanedThrough(unsettled)
-	s.storeUnlessRecounted(name, tableState{leftovers: verify.Left{Rows: 5}}, 0)
+	s.storeUnlessRecounted(name, tableState{leftovers: verify.RemainingRows{Count: 5}}, 0)
 	s.setCleanedThrough(nil)
 	if _, _, known := s.Leftovers(name); known || len(s.Problems()) > 0 {
 		t.Errorf("an instance that does not sweep lists %v", s.Problems())
@@ -31,7 +31,7 @@ func TestARoundDoesNotListRowsAgainAfterARecount(t *testing.T) {
 	for recounted, want := range map[bool]int64{false: 5, true: 0} {
 		s := New(Options{OpenRows: func(context.Context) (*outboxread.Reader, error) { return new(outboxread.Reader), nil }})
 		s.setCleanedThrough(func(binlog.TableName) time.Time { return time.Now() })
-		name, compared := binlog.TableName{Schema: "a", Name: "b"}, tableState{leftovers: verify.Left{Rows: 5}}
+		name, compared := binlog.TableName{Schema: "a", Name: "b"}, tableState{leftovers: verify.RemainingRows{Count: 5}}
 		if recounted {
 			s.Recount(t.Context())
 		}

@@ -123,7 +123,7 @@ func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 // runRound looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
 func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
 	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, before time.Time) error {
-		if t.leftovers.Rows > 0 {
+		if t.leftovers.Count > 0 {
 			marking.WatchTopics(t.leftovers.AbsentTopic)
 		}
 
@@ -240,22 +240,22 @@ func (s *Sweeper) sweepTable(
 	defer context.AfterFunc(ctx, done)() // a request to Kafka must not delay a stop
 	v.Marking = marking
 	round, skippedSeen := t.nextRound(time.Now())
-	report, err := v.CompareLeftovers(ctx, verify.Leftovers{
-		Table: router.TableName(name), Before: before, Lead: t.clockLead, OnlyOwn: true, Round: round,
+	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
+		Table: router.TableName(name), Before: before, TimeSkew: t.clockLead, KeepsRowsBeforeStart: true, LeftoverRound: round,
 	})
 	if err != nil {
 		return 0, err
 	}
 	defer report.Close()
 
-	found := roundResult{Outcome: report.Outcome(), clockLead: report.Lead(), skippedSeen: len(skippedSeen)}
+	found := roundResult{RoundResult: report.RoundResult(), clockLead: report.TimeSkew(), skippedSeen: len(skippedSeen)}
 	if deleted, err = report.DeleteDelivered(ctx); err != nil {
 		return deleted, err
 	}
-	found.leftovers, found.someDeletesRefused = report.Left(), deleted < report.Deletable()
+	found.leftovers, found.someDeletesRefused = report.Remaining(), deleted < report.DeletableCount()
 
 	t.recordRound(found, s.interval, time.Now())
-	if found.Next == nil {
+	if found.NextKey == nil {
 		t.comparedThrough = before
 	}
 	return deleted, nil

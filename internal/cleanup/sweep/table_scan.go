@@ -26,7 +26,7 @@ type tableScan struct {
 	skippedIDs    []uint64 // verify.HashID of the rows that it leaves out, in order
 	skippedSeen   int      // how many of them it has come across
 	undeletedIDs  []uint64 // the further rows that have stayed
-	leftovers     verify.Left
+	leftovers     verify.RemainingRows
 	idsIncomplete bool // left has rows that are in neither list
 
 	retryDelay time.Duration
@@ -34,7 +34,7 @@ type tableScan struct {
 }
 
 // nextRound returns the rows to compare, and the set to which reading adds the waiting ones.
-func (t *tableState) nextRound(now time.Time) (_ verify.Round, skippedSeen map[uint64]bool) {
+func (t *tableState) nextRound(now time.Time) (_ verify.LeftoverRound, skippedSeen map[uint64]bool) {
 	if scan := &t.scan; scan.resumeAfter == nil && (now.After(t.retryAt) || now.After(scan.retryAt)) {
 		*scan = tableScan{retryDelay: scan.retryDelay}
 	}
@@ -48,7 +48,7 @@ func (t *tableState) nextRound(now time.Time) (_ verify.Round, skippedSeen map[u
 		}
 		return t.isLeftToCommand(row)
 	}
-	return verify.Round{Skip: skip, After: t.scan.resumeAfter, Limit: maxRowsPerRound, Hints: t.hints, Earlier: t.scan.leftovers}, skippedSeen
+	return verify.LeftoverRound{Skip: skip, AfterKey: t.scan.resumeAfter, Limit: maxRowsPerRound, Hints: t.hints, EarlierRemaining: t.scan.leftovers}, skippedSeen
 }
 
 // isLeftToCommand reports whether a row has failed, and its dead letter still waits or it has been due for long. The
@@ -64,9 +64,9 @@ func (t *tableState) isLeftToCommand(row *outboxread.Row) bool {
 
 // roundResult is what a round has found.
 type roundResult struct {
-	verify.Outcome
+	verify.RoundResult
 
-	leftovers          verify.Left
+	leftovers          verify.RemainingRows
 	clockLead          time.Duration
 	skippedSeen        int
 	someDeletesRefused bool // some deletable rows were not deleted
@@ -75,11 +75,11 @@ type roundResult struct {
 // recordRound takes the result of a round. interval is the time between two passes.
 func (t *tableState) recordRound(r roundResult, interval time.Duration, now time.Time) {
 	scan := &t.scan
-	scan.resumeAfter, scan.leftovers, t.hints = r.Next, r.leftovers, r.Hints
+	scan.resumeAfter, scan.leftovers, t.hints = r.NextKey, r.leftovers, r.Hints
 	scan.skippedSeen += r.skippedSeen
-	scan.idsIncomplete = scan.idsIncomplete || r.someDeletesRefused || len(scan.skippedIDs)+len(scan.undeletedIDs)+len(r.Stayed) >= verify.MaxStayed
+	scan.idsIncomplete = scan.idsIncomplete || r.someDeletesRefused || len(scan.skippedIDs)+len(scan.undeletedIDs)+len(r.KeptIDHashes) >= verify.MaxKeptIDs
 	if !scan.idsIncomplete {
-		scan.undeletedIDs = slices.Concat(scan.undeletedIDs, r.Stayed)
+		scan.undeletedIDs = slices.Concat(scan.undeletedIDs, r.KeptIDHashes)
 	}
 	if scan.resumeAfter != nil {
 		return

@@ -12,17 +12,17 @@ import (
 // compare plays a round in which each row that is compared stays. It returns how many were.
 func compare(known *tableState, now time.Time, r roundResult, ids ...string) int {
 	round, met := known.nextRound(now)
-	r.leftovers = round.Earlier
+	r.leftovers = round.EarlierRemaining
 	for _, id := range ids {
 		if row := (&outboxread.Row{ID: []byte(id)}); !round.Skip(row) {
-			r.leftovers.Rows++
-			r.Stayed = append(r.Stayed, verify.HashID(row.ID))
+			r.leftovers.Count++
+			r.KeptIDHashes = append(r.KeptIDHashes, verify.HashID(row.ID))
 		}
 	}
 
 	r.skippedSeen = len(met)
 	known.recordRound(r, time.Hour, now)
-	return len(r.Stayed)
+	return len(r.KeptIDHashes)
 }
 
 func TestARowThatHasStayedWaitsForItsRetryWhileOthersFallDue(t *testing.T) {
@@ -32,8 +32,8 @@ func TestARowThatHasStayedWaitsForItsRetryWhileOthersFallDue(t *testing.T) {
 	for hour := range 40 {
 		known.recordProbe(pending(1, 2))
 		got := compare(&known, began.Add(time.Duration(hour)*time.Hour), roundResult{}, "1")
-		if got != retries[hour] || known.leftovers.Rows != 1 {
-			t.Errorf("hour %d: compared %d rows and listed %d", hour, got, known.leftovers.Rows)
+		if got != retries[hour] || known.leftovers.Count != 1 {
+			t.Errorf("hour %d: compared %d rows and listed %d", hour, got, known.leftovers.Count)
 		}
 	}
 }
@@ -49,15 +49,15 @@ func TestAListThatMayBeWrongIsMadeAgain(t *testing.T) {
 		"a row is gone":        {roundResult{}, []string{"1"}, 1},
 		"a delete was refused": {roundResult{someDeletesRefused: true}, []string{"1", "2"}, 2},
 		"too many rows stay": {
-			roundResult{Outcome: verify.Outcome{Stayed: make([]uint64, verify.MaxStayed)}}, []string{"1", "2"}, 2,
+			roundResult{RoundResult: verify.RoundResult{KeptIDHashes: make([]uint64, verify.MaxKeptIDs)}}, []string{"1", "2"}, 2,
 		},
 	} {
 		known, now := tableState{probedRows: pending(1, 2)}, time.Now()
 		compare(&known, now, roundResult{}, "1", "2")
 		compare(&known, now, c.round, c.ids...)
 
-		if got := compare(&known, now, roundResult{}, c.ids...); got != c.want || known.leftovers.Rows != int64(len(c.ids)) {
-			t.Errorf("%s: compared %d rows and listed %d", name, got, known.leftovers.Rows)
+		if got := compare(&known, now, roundResult{}, c.ids...); got != c.want || known.leftovers.Count != int64(len(c.ids)) {
+			t.Errorf("%s: compared %d rows and listed %d", name, got, known.leftovers.Count)
 		}
 	}
 }
@@ -65,13 +65,13 @@ func TestAListThatMayBeWrongIsMadeAgain(t *testing.T) {
 func TestAPassContinuesAfterARoundThatReachedItsLimit(t *testing.T) {
 	t.Parallel()
 	known, now := tableState{probedRows: pending(1, 2, 3)}, time.Now()
-	compare(&known, now, roundResult{Outcome: verify.Outcome{Next: json.RawMessage("[2]")}}, "1", "2")
-	if round, _ := known.nextRound(now); string(round.After) != "[2]" || !known.needsComparison(now) {
+	compare(&known, now, roundResult{RoundResult: verify.RoundResult{NextKey: json.RawMessage("[2]")}}, "1", "2")
+	if round, _ := known.nextRound(now); string(round.AfterKey) != "[2]" || !known.needsComparison(now) {
 		t.Fatalf("the next round is %+v", round)
 	}
 
 	compare(&known, now, roundResult{}, "3")
-	if known.leftovers.Rows != 3 || known.needsComparison(now) {
+	if known.leftovers.Count != 3 || known.needsComparison(now) {
 		t.Errorf("after the last round: %+v", known)
 	}
 }

@@ -30,14 +30,14 @@ type tableState struct {
 	probedRows map[uint64]probedRow // the first ones that should be gone, by a hash of their values; nil before a probe
 	clockLead  time.Duration        // see verify.Report.Lead
 
-	leftovers  verify.Left
+	leftovers  verify.RemainingRows
 	retryDelay time.Duration
 	retryAt    time.Time
 
 	scan            tableScan
 	nextScanAt      time.Time // before which new rows begin no pass
 	comparedThrough time.Time // rows from before it were compared, or are presumed to be
-	hints           verify.Hints
+	hints           verify.OffsetHints
 
 	hasDeadLetter func(id string) bool // may be nil
 
@@ -114,20 +114,20 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 			sent++
 		}
 	}
-	pending = max(pending-t.leftovers.GivenUp-min(sent, t.leftovers.Sent), 0)
+	pending = max(pending-t.leftovers.Discarded-min(sent, t.leftovers.AlreadySent), 0)
 
 	switch {
 	case due == 0:
 		*t = tableState{probedRows: found, clockLead: t.clockLead, nextScanAt: t.nextScanAt, comparedThrough: t.comparedThrough, hints: t.hints}
-	case len(found) < maxProbedRows && pending < t.leftovers.Rows:
-		t.leftovers.Rows, t.retryAt = pending, time.Time{} // the first of them may be another now
+	case len(found) < maxProbedRows && pending < t.leftovers.Count:
+		t.leftovers.Count, t.retryAt = pending, time.Time{} // the first of them may be another now
 	}
 }
 
 // needsComparison reports whether a row is due that was not compared yet, or not lately.
 func (t *tableState) needsComparison(now time.Time) bool {
 	retryIsDue := now.After(t.retryAt)
-	listMayBeStale := retryIsDue && t.leftovers.Rows != 0
+	listMayBeStale := retryIsDue && t.leftovers.Count != 0
 	switch {
 	case t.scan.resumeAfter != nil:
 		return true
@@ -150,7 +150,7 @@ func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
 }
 
 // recordComparison takes the result of a comparison. interval is the time between two rounds.
-func (t *tableState) recordComparison(left verify.Left, clockLead, interval time.Duration, now time.Time) {
+func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, interval time.Duration, now time.Time) {
 	rows := make(map[uint64]probedRow, len(t.probedRows))
 	for hash, c := range t.probedRows {
 		if c.isDue && !c.wasCompared {

@@ -25,13 +25,13 @@ func TestRowsThatStayAreComparedLessAndLessOften(t *testing.T) {
 		if !known.needsComparison(now) {
 			t.Fatalf("no comparison before the rest of %v", rest)
 		}
-		known.recordComparison(verify.Left{Rows: 1}, 0, time.Hour, now)
+		known.recordComparison(verify.RemainingRows{Count: 1}, 0, time.Hour, now)
 		if now = now.Add(rest); known.needsComparison(now) {
 			t.Fatalf("a comparison within %v", rest)
 		}
 		now = now.Add(time.Second)
 	}
-	known.recordComparison(verify.Left{Rows: 1}, 0, time.Hour, now)
+	known.recordComparison(verify.RemainingRows{Count: 1}, 0, time.Hour, now)
 	known.recordProbe(map[uint64]probedRow{1: known.probedRows[1], 2: {isDue: true}})
 	if known.needsComparison(now.Add(problemInterval)) {
 		t.Error("a listed row makes new ones be compared at each probe")
@@ -45,10 +45,10 @@ func TestAProbeLowersTheListedRows(t *testing.T) {
 	t.Parallel()
 	var known tableState
 	known.recordProbe(pending(1, 2, 3))
-	known.recordComparison(verify.Left{Rows: 3}, 100*time.Hour, time.Hour, time.Now())
+	known.recordComparison(verify.RemainingRows{Count: 3}, 100*time.Hour, time.Hour, time.Now())
 	for _, found := range []map[uint64]probedRow{pending(2, 3), pending()} {
-		if known.recordProbe(found); known.leftovers.Rows != int64(len(found)) {
-			t.Errorf("%d rows are listed, want %d", known.leftovers.Rows, len(found))
+		if known.recordProbe(found); known.leftovers.Count != int64(len(found)) {
+			t.Errorf("%d rows are listed, want %d", known.leftovers.Count, len(found))
 		}
 	}
 	if known.clockLead != maxClockLead {
@@ -81,10 +81,10 @@ func TestARowStaysListedWhenTheSentRowsAreDeleted(t *testing.T) {
 		"the sent row is gone":   {map[uint64]probedRow{1: listed}, 1},
 		"the listed row is gone": {map[uint64]probedRow{2: sent}, 0},
 	} {
-		known := tableState{leftovers: verify.Left{Rows: 1, Sent: 1}}
+		known := tableState{leftovers: verify.RemainingRows{Count: 1, AlreadySent: 1}}
 		known.recordProbe(c.found)
-		if known.leftovers.Rows != c.want {
-			t.Errorf("%s: %d rows are listed", name, known.leftovers.Rows)
+		if known.leftovers.Count != c.want {
+			t.Errorf("%s: %d rows are listed", name, known.leftovers.Count)
 		}
 	}
 }

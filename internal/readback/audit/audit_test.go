@@ -348,7 +348,7 @@ func TestARowThatMayHaveBeenUpdatedInAnUnreadBinlogIsNotDifferent(t *testing.T) 
 		p := &pass{Auditor: New(new(Options), nil, noLosses), reader: new(outboxread.Reader)}
 		j := &passComparison{pass: p, result: &passResult{withoutInsert: map[rowID]bool{}}}
 		j.recordUnreadBinlog("purged")
-		err := j.classify(verify.Finding{Status: status, Unlogged: true}, false)
+		err := j.classify(verify.Finding{Status: status, HasNoInsert: true}, false)
 		if err != nil || j.result.missing != missing || j.result.unknown.rows != 1-missing {
 			t.Errorf("for a row that is %s: %+v, %v", status, j.result, err)
 		}
@@ -454,16 +454,16 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		later, updated            bool
 		checked, missing, pending int
 	}{
-		"its INSERT follows":       {finding: verify.Finding{Unlogged: true, Serial: 7}, later: true, pending: 1},
-		"likewise, along a time":   {finding: verify.Finding{Unlogged: true}, later: true},
-		"it has no INSERT":         {finding: verify.Finding{Unlogged: true, Serial: 7}, checked: 1, missing: 1},
+		"its INSERT follows":       {finding: verify.Finding{HasNoInsert: true, Serial: 7}, later: true, pending: 1},
+		"likewise, along a time":   {finding: verify.Finding{HasNoInsert: true}, later: true},
+		"it has no INSERT":         {finding: verify.Finding{HasNoInsert: true, Serial: 7}, checked: 1, missing: 1},
 		"its id is used again":     {later: true, checked: 1, missing: 1},
-		"an UPDATE follows":        {finding: verify.Finding{Rekeyed: true}, updated: true},
-		"nothing explains its key": {finding: verify.Finding{Rekeyed: true}, checked: 1, missing: 1},
+		"an UPDATE follows":        {finding: verify.Finding{TopicOrKeyChanged: true}, updated: true},
+		"nothing explains its key": {finding: verify.Finding{TopicOrKeyChanged: true}, checked: 1, missing: 1},
 
-		"an equal row has its record": {finding: verify.Finding{Outnumbered: true}, checked: 1, missing: 1},
+		"an equal row has its record": {finding: verify.Finding{EqualRecordsAreTaken: true}, checked: 1, missing: 1},
 		"likewise, and its INSERT follows": {
-			finding: verify.Finding{Outnumbered: true, Unlogged: true, Serial: 7}, later: true, checked: 1, missing: 1,
+			finding: verify.Finding{EqualRecordsAreTaken: true, HasNoInsert: true, Serial: 7}, later: true, checked: 1, missing: 1,
 		},
 	} {
 		f := c.finding
@@ -476,10 +476,10 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		if err != nil || int(o.checked) != c.checked || int(o.missing) != c.missing || len(o.pending["a.b"]) != c.pending {
 			t.Errorf("%s: %+v, %v", name, o, err)
 		}
-		if alarm := c.missing > 0; o.withoutInsert[id] != (alarm && f.Unlogged) || o.hasChangedKey != (alarm && f.Rekeyed) {
+		if alarm := c.missing > 0; o.withoutInsert[id] != (alarm && f.HasNoInsert) || o.hasChangedKey != (alarm && f.TopicOrKeyChanged) {
 			t.Errorf("%s: the binlog is read ahead for %+v", name, o)
 		}
-		if f.Outnumbered && !o.needsReadAhead() {
+		if f.EqualRecordsAreTaken && !o.needsReadAhead() {
 			t.Errorf("%s: the binlog is not read ahead for the equal row", name)
 		}
 	}

@@ -106,7 +106,7 @@ func (c *passComparison) closeReport() {
 	}
 }
 
-func (c *passComparison) search(ctx context.Context, search verify.Look) error {
+func (c *passComparison) search(ctx context.Context, search verify.ReadBounds) error {
 	report, err := c.window.Compare(ctx, search)
 	if err != nil {
 		return err
@@ -118,11 +118,11 @@ func (c *passComparison) search(ctx context.Context, search verify.Look) error {
 
 // quickSearches returns the looks that can prove that all rows are delivered, but nothing else. A pass that is behind
 // tries the records of its own time, and then a few more. The first look of a Group uses what others have fetched.
-func (p *pass) quickSearches(ends verify.Offsets) []verify.Look {
+func (p *pass) quickSearches(ends verify.Offsets) []verify.ReadBounds {
 	shared := p.opts.Group.fetchedSince(p.delayEnd())
 	if p.isCatchingUp {
 		since := p.previous.Through.Add(-narrowSearchMargin)
-		return []verify.Look{
+		return []verify.ReadBounds{
 			{Since: since, Until: p.began.Add(narrowSearchMargin), Shared: shared},
 			{Since: since, Until: p.began.Add(lateCommitMargin), Wide: true},
 		}
@@ -133,7 +133,7 @@ func (p *pass) quickSearches(ends verify.Offsets) []verify.Look {
 
 	search := p.firstSearch(ends)
 	search.Shared = shared
-	return []verify.Look{search}
+	return []verify.ReadBounds{search}
 }
 
 // runFirstSearch reads the records up to ends, unless a quick look finds all rows.
@@ -155,7 +155,7 @@ func (c *passComparison) runWideSearch(ctx context.Context, after time.Duration)
 	if err := backoff.Sleep(ctx, after); err != nil {
 		return err
 	}
-	return c.search(ctx, verify.Look{From: c.startOffsets, Since: c.earliestPublishTime().Add(-wideSearchMargin), Wide: true})
+	return c.search(ctx, verify.ReadBounds{From: c.startOffsets, Since: c.earliestPublishTime().Add(-wideSearchMargin), Wide: true})
 }
 
 // searchForOldRows excuses old rows that Kafka has had since they were written, such as those of a restored table. It
@@ -165,7 +165,7 @@ func (c *passComparison) searchForOldRows(ctx context.Context) error {
 	if since.IsZero() || !since.Before(c.earliestPublishTime().Add(narrowSearchMargin-wideSearchMargin)) {
 		return nil
 	}
-	err := c.search(ctx, verify.Look{From: c.startOffsets, Since: since.Add(-wideSearchMargin), Wide: true})
+	err := c.search(ctx, verify.ReadBounds{From: c.startOffsets, Since: since.Add(-wideSearchMargin), Wide: true})
 	if err != nil || c.result.missing+c.result.unknown.rows == 0 {
 		return err
 	}
@@ -198,7 +198,7 @@ func (c *passComparison) classifyFindings(ctx context.Context) error {
 	})
 	c.result = &passResult{
 		checked: c.report.Rows, pending: map[string][]idRange{}, failed: map[string][]idRange{}, withoutInsert: map[rowID]bool{},
-		walkKeys: c.walkKeys, verifiedByDigest: c.report.Cleared,
+		walkKeys: c.walkKeys, verifiedByDigest: c.report.MatchedByDigest,
 	}
 	return c.report.Each(ctx, func(f verify.Finding) error { return c.classify(c.withFallbackTime(f), skipsIncomplete) })
 }
@@ -223,10 +223,10 @@ func (p *pass) withFallbackTime(f verify.Finding) verify.Finding {
 // classify adds a row that is not delivered to the outcome.
 func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error {
 	r, id := c.result, rowID{f.Table, f.ID}
-	if f.Outnumbered { // see readBinlogAhead
+	if f.EqualRecordsAreTaken { // see readBinlogAhead
 		delete(c.leftToNextPass, id)
 	}
-	isLeftToNextPass := f.Unlogged && c.leftToNextPass[id] // the next pass reads the row again, to compare it with its INSERT
+	isLeftToNextPass := f.HasNoInsert && c.leftToNextPass[id] // the next pass reads the row again, to compare it with its INSERT
 	isPending := isLeftToNextPass || f.Status == verify.InFlight
 	switch {
 	case c.skipped[id], c.isDeliveredOldRow(id):
@@ -239,7 +239,7 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		r.checked--
 		r.pending[f.Table] = addPendingID(r.pending[f.Table], f.Serial)
 		return nil
-	case isLeftToNextPass, f.Rekeyed && c.sawLaterUpdate, c.isListedAsUpdated(f):
+	case isLeftToNextPass, f.TopicOrKeyChanged && c.sawLaterUpdate, c.isListedAsUpdated(f):
 		r.checked--
 		return nil
 	case len(c.removedRules) > 0 && c.hasNoRule(f.Table) && f.Status != verify.Missing: // its topic may be gone too
@@ -265,18 +265,18 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 	case skipsIncomplete:
 		f.Detail = "it is not in Kafka, and the audit cannot tell whether the relay has skipped it"
 		r.unknown.addFinding(f)
-	case c.binlogIncomplete && f.Unlogged && f.Status == verify.Different:
+	case c.binlogIncomplete && f.HasNoInsert && f.Status == verify.Different:
 		f.Detail += ", but it may have been updated"
 		r.unknown.addFinding(f)
 	default:
 		r.addMissing(f)
 	}
-	if f.Written.Unix() > 0 && (f.Unlogged || c.position == nil) {
+	if f.Written.Unix() > 0 && (f.HasNoInsert || c.position == nil) {
 		r.oldestWithoutInsert = earliest(r.oldestWithoutInsert, f.Written)
 	}
-	r.hasChangedKey = r.hasChangedKey || f.Rekeyed
-	r.hasTooFewRecords = r.hasTooFewRecords || f.Outnumbered
-	if f.Unlogged && len(r.withoutInsert) < maxRecheckedRows {
+	r.hasChangedKey = r.hasChangedKey || f.TopicOrKeyChanged
+	r.hasTooFewRecords = r.hasTooFewRecords || f.EqualRecordsAreTaken
+	if f.HasNoInsert && len(r.withoutInsert) < maxRecheckedRows {
 		r.withoutInsert[id] = true
 	}
 	return nil
@@ -285,7 +285,7 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 // isListedAsUpdated reports whether the relay already warns of a row that has no INSERT, as after a REPLACE. The command
 // of a possible loss would publish it a second time. An audit that repairs leaves no such row to the operator.
 func (c *passComparison) isListedAsUpdated(f verify.Finding) bool {
-	if !f.Unlogged || f.Status != verify.Missing || c.opts.Repair || c.relay.Updated == nil {
+	if !f.HasNoInsert || f.Status != verify.Missing || c.opts.Repair || c.relay.Updated == nil {
 		return false
 	}
 	rowList := c.relay.Updated().Of(f.Table)
@@ -341,7 +341,7 @@ func (r *passResult) possibleLoss(from, to time.Time) loss.Loss {
 // possible loss has merged with theirs, it ends that loss.
 func (c *passComparison) repair(ctx context.Context, hasEarlierLoss bool) error {
 	unknown := c.result.unknown.rows
-	rows := verify.Rows{Binlog: c.readBinlogForRepair, Tables: c.readTablesForRepair}
+	rows := verify.RowReaders{Binlog: c.readBinlogForRepair, Tables: c.readTablesForRepair}
 	repaired, err := c.report.RepairFrom(ctx, withGracePeriod(ctx), rows, repairRate)
 	if ctx.Err() != nil {
 		return ctx.Err()

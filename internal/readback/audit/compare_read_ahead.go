@@ -25,7 +25,7 @@ func (c *passComparison) readBinlogAhead(ctx context.Context) error {
 	defer c.closeTail() // the next pass reads this again
 
 	withoutInsert := map[rowID]bool{}
-	err := c.window.EachUnlogged(ctx, func(table, id string) {
+	err := c.window.EachRowWithoutInsert(ctx, func(table, id string) {
 		if len(withoutInsert) < maxRecheckedRows {
 			withoutInsert[rowID{table, id}] = true
 		}

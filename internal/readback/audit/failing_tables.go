@@ -117,9 +117,9 @@ func (p *pass) isFromResumedTable(row *outboxread.Row) bool {
 }
 
 // firstSearch returns the records that are read up to ends. They reach back to when a returned table was last read.
-func (p *pass) firstSearch(ends verify.Offsets) verify.Look {
+func (p *pass) firstSearch(ends verify.Offsets) verify.ReadBounds {
 	since := p.earliestPublishTime()
-	return verify.Look{From: p.startOffsets, Since: since.Add(-narrowSearchMargin), To: ends, Wide: since.Before(p.previous.Through)}
+	return verify.ReadBounds{From: p.startOffsets, Since: since.Add(-narrowSearchMargin), To: ends, Wide: since.Before(p.previous.Through)}
 }
 
 // auditedThrough returns the time through which all tables are audited, including those that fail. The caller holds mu.

@@ -99,7 +99,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 		return err
 	}
 	v := a.opts.NewVerifier(p.reader, a.kafka.cluster)
-	nextStartOffsets, err := v.Ends(ctx, a.topics)
+	nextStartOffsets, err := v.EndOffsets(ctx, a.topics)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	positionsChanged := p.previous.ModeSwitched || slices.ContainsFunc(p.walks, func(w *tableWalk) bool { return w.renamed || w.primaryKeyChanged() })
 	p.window = v.NewWindow(ctx, positionsChanged, p.relevantRuleHistory())
 	defer p.window.Close()
-	p.window.Switched, p.window.Expected = p.previous.ModeSwitched, a.topics
+	p.window.ModeSwitched, p.window.ExpectedTopics = p.previous.ModeSwitched, a.topics
 	p.prepareResumedTables()
 	p.loadOverflowRanges()
 	p.sample = p.newSample(v.TempDir)
@@ -138,7 +138,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	}
 	var ends verify.Offsets
 	if !p.isCatchingUp {
-		if ends, err = v.Ends(ctx, p.window.Topics()); err != nil {
+		if ends, err = v.EndOffsets(ctx, p.window.Topics()); err != nil {
 			return err
 		}
 	}
@@ -282,8 +282,8 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	if err != nil {
 		return err
 	}
-	err = p.window.Add(p.withCompositeID(p.withoutFailedStatus(row)), verify.Adding{MaybeUpdated: maybeUpdated, Alone: isKeyOnly})
-	isColumnMismatch := errors.Is(err, verify.ErrUnfit)
+	err = p.window.Add(p.withCompositeID(p.withoutFailedStatus(row)), verify.AddOptions{MaybeUpdated: maybeUpdated, InsertOnly: isKeyOnly})
+	isColumnMismatch := errors.Is(err, verify.ErrColumnMismatch)
 	if !isColumnMismatch && !errors.Is(err, verify.ErrNoSchema) {
 		return err
 	}
@@ -344,7 +344,7 @@ func (p *pass) readTables(ctx context.Context) error {
 // addTableRow is add, but tells the errors of the comparison from those of the table.
 func (p *pass) addTableRow(row *outboxread.Row) error {
 	err := p.addRow(row)
-	if err == nil || errors.Is(err, verify.ErrUnfit) { // that is the table's own
+	if err == nil || errors.Is(err, verify.ErrColumnMismatch) { // that is the table's own
 		return err
 	}
 	return comparisonError{err}
@@ -468,14 +468,14 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 			why = whyBinlogPurged
 		}
 		p.recordUnreadBinlog(why)
-		p.window.Updated = true
+		p.window.HasUpdates = true
 		p.columnsStored = false
 		p.closeTail()
 		return nil
 	} else if err != nil {
 		return err
 	}
-	p.window.Updated = p.tail.Updated()
+	p.window.HasUpdates = p.tail.Updated()
 	if p.unchecked.rows == 0 { // otherwise the binlog may be another
 		p.window.Transactions = gtid.Minus(p.executed, p.previous.Position)
 		p.window.Transactions.AddSet(&p.earlierTransactions)

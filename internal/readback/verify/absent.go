@@ -7,25 +7,25 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// settleAbsent classifies a row of which there is no trace.
-func (j *joiner) settleAbsent(e *entry) error {
+// classifyAbsent classifies a row of which there is no trace.
+func (j *joiner) classifyAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
-	e.status, e.detail = j.whyAbsent(e, t)
-	if j.mayBeAnonymous(e, t) && (e.status == Missing || e.status == Unknown) {
-		j.caveats.note(`topic %s contains records from another publisher, which cannot be compared here because they do `+
+	e.status, e.detail = j.explainAbsence(e, t)
+	if j.mayHaveRecordWithoutID(e, t) && (e.status == Missing || e.status == Unknown) {
+		j.caveats.addNote(`topic %s contains records from another publisher, which cannot be compared here because they do `+
 			`not have the rule's id headers; use "outbox-relay watch" to find the rows that are really missing, `+
 			`because repairing any other row would duplicate it`, t.name)
 	}
 	if e.status == Expired {
-		j.checkExpired(e)
+		j.warnIfBackdated(e)
 	}
-	if e.status != Missing || !t.Compacted || e.shape.has(poison) {
-		return j.settle(e, e.status, e.detail)
+	if e.status != Missing || !t.Compacted || e.routing.has(isPoison) {
+		return j.finishRow(e, e.status, e.detail)
 	}
-	if e.shape.has(nullValue) {
+	if e.routing.has(hasNullValue) {
 		tombstone := *e
 		tombstone.kind = kindTombstone
-		tombstone.record |= e.stream()
+		tombstone.record |= e.rowSourceFacts()
 		if err := j.addByKey(&tombstone); err != nil {
 			return err
 		}
@@ -33,68 +33,68 @@ func (j *joiner) settleAbsent(e *entry) error {
 	return j.addByKey(e)
 }
 
-func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
+func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	switch {
-	case e.state.has(waiting):
-		return InFlight, cmp.Or(e.detail, notMarked)
+	case e.state.has(awaitsPolling):
+		return InFlight, cmp.Or(e.detail, detailNotMarked)
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of the row's table has not finished"
-	case e.state.has(dropped) && !e.shape.has(poison) && j.insists():
+	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.treatsAbsentAsMissing():
 		return Missing, "the row is not in Kafka, and is marked as failed"
-	case e.state.has(dropped) && !e.shape.has(poison) && j.doubtsFailure(e):
-		e.joined |= explained
+	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.appMayHaveMarkedFailed(e):
+		e.joined |= absenceMayBeExpected
 		return Unknown, `the row is not in Kafka, and is marked as failed; unless the relay skipped it, ` +
 			`the row may be lost; to publish it, use "outbox-relay replay --where"`
-	case e.state.has(dropped):
+	case e.state.has(isFailedOrSkipped):
 		return Skipped, cmp.Or(e.detail, "the relay has marked it as failed")
-	case e.state.has(foreignStatus):
+	case e.state.has(hasUnpolledStatus):
 		return Unknown, "the row is not in Kafka, and has a status that the relay does not poll for; " +
 			"see after_publish.values"
-	case e.loose.has(looseRoute):
+	case e.inexact.has(routeMayDiffer):
 		return Unknown, "the row's rule, topic or key depends on a column that changes when the row is marked; try " +
-			j.binlogFlags()
-	case t.former && t.denied != nil:
-		return Unknown, "the row's former topic cannot be read: " + t.denied.Error()
-	case t.hides(e), j.rejects.deadLettersHidden:
-		j.report.Premature = "an open Kafka transaction may hide records"
+			j.fromBinlogFlags()
+	case t.isFormer && t.deniedErr != nil:
+		return Unknown, "the row's former topic cannot be read: " + t.deniedErr.Error()
+	case t.mayHideRecord(e), j.poisonRows.deadLettersHidden:
+		j.report.PrematureReason = "an open Kafka transaction may hide records"
 		return Unknown, "an open Kafka transaction may hide the row's record"
-	case e.timing.has(restamped) && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.guessed }):
+	case e.timing.has(markingChangedTime) && slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.startWasGuessed }):
 		return Unknown, "marking the row changed its timestamp, so its record may be older than the records that were read"
-	case j.caveats.noProgress != "" && j.mayBeAnonymous(e, t):
-		return Unknown, "no record has the row's id, and " + j.caveats.noProgress
-	case j.caveats.noProgress != "":
-		return Unknown, "the row is not in Kafka, and " + j.caveats.noProgress
+	case j.caveats.whyProgressUnknown != "" && j.mayHaveRecordWithoutID(e, t):
+		return Unknown, "no record has the row's id, and " + j.caveats.whyProgressUnknown
+	case j.caveats.whyProgressUnknown != "":
+		return Unknown, "the row is not in Kafka, and " + j.caveats.whyProgressUnknown
 	}
-	concerns := j.tables.concerns(e)
+	mayIncludeRow := j.tables.lossMayInclude(e)
 	// Without a start, a loss would have a repair repeat all that has ever expired.
-	bounded := func(l loss.Loss) bool { return l.From.Unix() > 0 && concerns(l) }
-	status, detail := j.retentionLoss(e, t)
+	hasStartAndIncludesRow := func(l loss.Loss) bool { return l.From.Unix() > 0 && mayIncludeRow(l) }
+	status, detail := j.classifyByRetention(e, t)
 	// A row whose time is in an eastern zone looks newer than the oldest record, even if its own has expired.
-	cut := e.committed == 0 && slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.start > 0 })
-	e.joined |= when(explained, status != Missing || cut)
-	maybeExpiredButRepairable := status != Missing && !t.Compacted && !e.shape.has(poison)
+	mayHaveLostOldRecords := e.commitMillis == 0 && slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.start > 0 })
+	e.joined |= factIf(absenceMayBeExpected, status != Missing || mayHaveLostOldRecords)
+	maybeExpiredButRepairable := status != Missing && !t.Compacted && !e.routing.has(isPoison)
 	switch {
-	case maybeExpiredButRepairable && j.insists():
+	case maybeExpiredButRepairable && j.treatsAbsentAsMissing():
 		return Missing, "the row is not in Kafka; Kafka has deleted old records, so the row's record may have expired"
-	case maybeExpiredButRepairable && slices.ContainsFunc(j.losses, bounded):
+	case maybeExpiredButRepairable && slices.ContainsFunc(j.losses, hasStartAndIncludesRow):
 		return Missing, "the row is part of a possible loss; Kafka has deleted old records, " +
 			"so the row's record may also have expired"
-	case status != Missing && j.tables.nearLoss(e):
+	case status != Missing && j.tables.isNearOpenLoss(e):
 		return Unknown, detail + `; the row is part of a possible loss; to publish it, use "outbox-relay replay --where"`
-	case status == Expired && e.shape.has(poison) && j.request.Partition != "":
+	case status == Expired && e.routing.has(isPoison) && j.request.Partition != "":
 		return Skipped, e.detail
-	case status == Expired && e.state.has(unmarked) && j.request.Partition != "":
+	case status == Expired && e.state.has(isUnmarked) && j.request.Partition != "":
 		return Unknown, detail + `, and the row is not marked as published; publish it with "outbox-relay replay", ` +
 			`or drop the partition yourself if you know that it was sent`
 	case status != Missing:
 		return status, detail
-	case e.shape.has(poison):
+	case e.routing.has(isPoison):
 		return Missing, e.detail
 	case t.Partitions == 0:
 		return Missing, "the topic does not exist"
 	case j.request.Debezium:
-		return Missing, notFromDebezium
-	case j.mayBeAnonymous(e, t):
+		return Missing, detailNotFromDebezium
+	case j.mayHaveRecordWithoutID(e, t):
 		return Missing, "no record has the row's id, but another publisher may have sent the row without an id"
 	case !e.ids.has(hasID):
 		return Missing, "no record is identical to the row; without an id header, " +
@@ -103,34 +103,36 @@ func (j *joiner) whyAbsent(e *entry, t *topic) (Status, string) {
 	return Missing, "the row is neither in Kafka nor waiting for the relay"
 }
 
-// doubtsFailure reports whether a row's failed status may be the application's. Binlog mode publishes such a row.
-func (j *joiner) doubtsFailure(e *entry) bool {
+// appMayHaveMarkedFailed reports whether a row's failed status may be the application's. Binlog mode publishes such a row.
+func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 	if j.window != nil {
-		return j.Rows.Binlog != nil || j.window.Switched
+		return j.Rows.Binlog != nil || j.window.ModeSwitched
 	}
-	return !j.polls() && j.tables.nearLoss(e)
+	return !j.isPolling() && j.tables.isNearOpenLoss(e)
 }
 
-// retentionLoss returns Missing unless Kafka may have deleted the row's record.
-func (j *joiner) retentionLoss(e *entry, t *topic) (Status, string) {
+// classifyByRetention returns Missing unless Kafka may have deleted the row's record.
+func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
 	limit := j.began.Add(-t.Retention)
 	oldByTime := e.millis > 0 && e.millis < limit.UnixMilli()
-	oldByOrder := e.millis == 0 && j.tables.writtenBefore(e, limit)
+	oldByOrder := e.millis == 0 && j.tables.isKnownOlderThan(e, limit)
 	old := t.Retention > 0 && (oldByTime || oldByOrder)
 
 	// A column without fractions rounds a time up by half a second at most.
 	const rounding = 500
-	hasOlder := func(p partition) bool { return p.records > 0 && p.firstMillis+rounding < e.millis }
-	cutAfter := func(p partition) bool { return p.start > 0 && !hasOlder(p) }
-	own := t.candidates(e)
-	if !slices.ContainsFunc(own, cutAfter) {
-		nearCut := func(p partition) bool { return p.start > 0 && e.millis-p.firstMillis <= zoneSpan.Milliseconds() }
+	hasOlder := func(p partition) bool { return p.recordCount > 0 && p.firstMillis+rounding < e.millis }
+	deletedPastRow := func(p partition) bool { return p.start > 0 && !hasOlder(p) }
+	own := t.candidatePartitions(e)
+	if !slices.ContainsFunc(own, deletedPastRow) {
+		isNearDeletedRecords := func(p partition) bool {
+			return p.start > 0 && e.millis-p.firstMillis <= maxZoneDifference.Milliseconds()
+		}
 		switch {
 		case !old:
-		case e.timing.has(assumedZone) && slices.ContainsFunc(own, nearCut):
+		case e.timing.has(timeZoneIsAssumed) && slices.ContainsFunc(own, isNearDeletedRecords):
 			return Unknown, "the row's record may have expired, if the row's DATETIME is not in the server's time zone; " +
 				"set poll.time_zone"
-		case !slices.ContainsFunc(own, hasOlder) && slices.ContainsFunc(t.partitions, cutAfter):
+		case !slices.ContainsFunc(own, hasOlder) && slices.ContainsFunc(t.partitions, deletedPastRow):
 			return Unknown, "Kafka has deleted no records from the row's partition, but the record may have expired from " +
 				"another partition if the topic had fewer partitions at the time"
 		}

@@ -12,7 +12,7 @@ func TestAShortBinlogOffersTheTablesOnlyWhereTheyCanBeRead(t *testing.T) {
 	t.Parallel()
 	for _, debezium := range []bool{false, true} {
 		r := bareRun(Request{Debezium: debezium})
-		r.source.binlogTooShort()
+		r.source.warnBinlogTooShort()
 		note := r.caveats.notes[0]
 		if strings.Contains(note, "--from table") == debezium || !strings.Contains(note, "--since") {
 			t.Errorf("with Debezium %v the note is %q", debezium, note)

@@ -9,91 +9,91 @@ import (
 
 // caveats are what a report says besides its counts: notes for the operator, and why it proves less than was asked.
 type caveats struct {
-	*question
+	*runParams
 
-	notes      []string
-	doubts     []string // see Report.Doubts
-	incomplete bool     // some selected rows could not be examined
-	noProgress string   // why it is not known whether the relay will publish a row
-	halts      bool     // the relay cannot pass a row in flight
+	notes              []string
+	incompleteReasons  []string // see Report.Doubts
+	incomplete         bool     // some selected rows could not be examined
+	whyProgressUnknown string   // why it is not known whether the relay will publish a row
+	relayHalts         bool     // the relay cannot pass a row in flight
 }
 
-func (c *caveats) note(format string, args ...any) {
+func (c *caveats) addNote(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(c.notes, text) {
 		c.notes = append(c.notes, text)
 	}
 }
 
-// unproved notes why some rows could not be examined.
-func (c *caveats) unproved(format string, args ...any) {
-	c.deletedUnproved(format, args...)
-	if text := fmt.Sprintf(format, args...); !slices.Contains(c.doubts, text) {
-		c.doubts = append(c.doubts, text)
+// markIncomplete notes why some rows could not be examined.
+func (c *caveats) markIncomplete(format string, args ...any) {
+	c.markDeletedUnchecked(format, args...)
+	if text := fmt.Sprintf(format, args...); !slices.Contains(c.incompleteReasons, text) {
+		c.incompleteReasons = append(c.incompleteReasons, text)
 	}
 }
 
-// deletedUnproved is unproved for rows that are in neither a table nor a binlog that can be read.
-func (c *caveats) deletedUnproved(format string, args ...any) {
-	c.note(format, args...)
+// markDeletedUnchecked is unproved for rows that are in neither a table nor a binlog that can be read.
+func (c *caveats) markDeletedUnchecked(format string, args ...any) {
+	c.addNote(format, args...)
 	c.incomplete = true
 }
 
-// premature returns Report.Premature, as far as the relay is the cause.
-func (c *caveats) premature() string {
-	if c.halts {
+// prematureReason returns Report.Premature, as far as the relay is the cause.
+func (c *caveats) prematureReason() string {
+	if c.relayHalts {
 		return "the relay halts before it reaches all of the rows"
 	}
-	return c.noProgress
+	return c.whyProgressUnknown
 }
 
-// checkHalt notes the first row in flight that the relay cannot pass.
-func (c *caveats) checkHalt(d *description) {
-	if !c.halts && d.shape.has(poison) && !d.shape.has(earlierRules) && c.HaltsOnPoison(int(d.rec.Rule)) {
-		c.halts = true
-		c.unproved(`the relay halts at %s id %s, a %s; that row and all later rows wait until you resolve the halt; `+
+// warnIfRelayHalts notes the first row in flight that the relay cannot pass.
+func (c *caveats) warnIfRelayHalts(d *expectedSet) {
+	if !c.relayHalts && d.routing.has(isPoison) && !d.routing.has(usesEarlierRules) && c.HaltsOnPoison(int(d.rec.Rule)) {
+		c.relayHalts = true
+		c.markIncomplete(`the relay halts at %s id %s, a %s; that row and all later rows wait until you resolve the halt; `+
 			`see "outbox-relay status"`,
 			d.rec.Table, d.id, d.detail)
 	}
 }
 
-// checkPartition notes the rows that would be lost with their partition.
-func (c *caveats) checkPartition(counts map[Status]int64) {
+// warnAboutPartition notes the rows that would be lost with their partition.
+func (c *caveats) warnAboutPartition(counts map[Status]int64) {
 	if c.request.Partition == "" {
 		return
 	}
 	if n := counts[InFlight]; n > 0 {
-		c.unproved("%s still in flight", quote.Counted(n, "row of the partition is", "rows of the partition are"))
+		c.markIncomplete("%s still in flight", quote.Counted(n, "row of the partition is", "rows of the partition are"))
 	}
 	if n := counts[Skipped] + counts[DeadLettered]; n > 0 {
-		c.unproved("%s failed; publish them, or delete them if you do not need them",
+		c.markIncomplete("%s failed; publish them, or delete them if you do not need them",
 			quote.Counted(n, "row of the partition has", "rows of the partition have"))
 	}
 	if n := counts[Ignored]; n > 0 {
-		c.note("%s no rule, and would be dropped without being published",
+		c.addNote("%s no rule, and would be dropped without being published",
 			quote.Counted(n, "row of the partition matches", "rows of the partition match"))
 	}
 }
 
-// checkNamed notes the ids that select nothing.
-func (c *caveats) checkNamed(found int64) {
+// warnAboutUnmatchedIDs notes the ids that select nothing.
+func (c *caveats) warnAboutUnmatchedIDs(found int64) {
 	if absent := c.request.IDs.Count() - found; absent > 0 {
-		c.unproved("%d of the ids match no row that was read", absent)
+		c.markIncomplete("%d of the ids match no row that was read", absent)
 	}
 }
 
-// noteExcused says what became of the rows that the history does not cover.
-func (c *caveats) noteExcused(counts map[Status]int64) {
+// warnAboutOlderRows says what became of the rows that the history does not cover.
+func (c *caveats) warnAboutOlderRows(counts map[Status]int64) {
 	const remedy = "; to publish such rows, use --strict with --repair"
 	if n := counts[BeforeHistory]; n > 0 {
-		c.unproved("%s older than the stored rules, and may have been published in a different form"+remedy, rowsAre(n))
+		c.markIncomplete("%s older than the stored rules, and may have been published in a different form"+remedy, rowsAre(n))
 	}
 	switch n := counts[BeforeStart]; {
 	case n == 0, c.request.ID != "":
 	case c.request.Partition != "":
-		c.unproved("%s never published to this cluster by the relay"+remedy,
+		c.markIncomplete("%s never published to this cluster by the relay"+remedy,
 			quote.Counted(n, "row of the partition was", "rows of the partition were"))
 	default:
-		c.note("%s from before the relay began to publish the table to this cluster"+remedy, rowsAre(n))
+		c.addNote("%s from before the relay began to publish the table to this cluster"+remedy, rowsAre(n))
 	}
 }
 

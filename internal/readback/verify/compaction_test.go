@@ -18,7 +18,7 @@ func TestTheLastCommitOfAKeyReplacesTheOthers(t *testing.T) {
 	for name, c := range map[string]struct {
 		id, later   int64 // the record's id, and its milliseconds after the row
 		transaction string
-		kind        kind
+		kind        entryKind
 		inTable     bool // the record's row was read from the table, and is dated by the start of its transaction
 		want        Status
 	}{
@@ -36,17 +36,17 @@ func TestTheLastCommitOfAKeyReplacesTheOthers(t *testing.T) {
 		r, now := v.NewWindow(t.Context(), false, nil).run, time.Now().Unix()*1000
 		r.tables.add("a.b", &table{})
 		r.topics.add("t", &topic{
-			Topic: kafkaread.Topic{Partitions: 1, Compacted: true}, partitions: []partition{{end: 9, records: 1}},
+			Topic: kafkaread.Topic{Partitions: 1, Compacted: true}, partitions: []partition{{end: 9, recordCount: 1}},
 		})
 		add := func(e entry, id int64, transaction string) {
-			e.content, e.identity, e.serial, e.ids = uint64(id), uint64(id), id, e.ids|hasID
-			r.topics.noteCommit(&e, []byte(transaction))
-			sandbox.Require(t, r.ledger.add(t.Context(), &e))
+			e.content, e.identity, e.numericID, e.ids = uint64(id), uint64(id), id, e.ids|hasID
+			r.topics.setGTID(&e, []byte(transaction))
+			sandbox.Require(t, r.store.add(t.Context(), &e))
 		}
-		add(entry{kind: kindBinlogRow, seq: 2, facts: facts{timing: ordered}, millis: now}, 20, server+":7")
+		add(entry{kind: kindBinlogRow, seq: 2, facts: facts{timing: isInInsertOrder}, millis: now}, 20, server+":7")
 		add(entry{kind: c.kind, millis: now + c.later}, c.id, c.transaction)
 		if c.inTable {
-			add(entry{kind: kindTableRow, seq: 1, facts: facts{timing: ordered}, millis: now - 60_000}, c.id, "")
+			add(entry{kind: kindTableRow, seq: 1, facts: facts{timing: isInInsertOrder}, millis: now - 60_000}, c.id, "")
 		}
 		report, err := r.join(t.Context())
 		sandbox.Require(t, err)

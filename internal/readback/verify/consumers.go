@@ -24,9 +24,9 @@ type Consumer struct {
 
 // topicGroups are the consumer groups of a topic, and its end offsets.
 type topicGroups struct {
-	groups []kafkaread.Group
-	opaque []string // the names of those that may read it
-	ends   []int64
+	groups           []kafkaread.Group
+	opaqueGroupNames []string // the names of those that may read it
+	endOffsets       []int64
 }
 
 // addConsumers completes the rows that have a record. The trace stands without them, so a failure is a note.
@@ -36,13 +36,13 @@ func (v *Verifier) addConsumers(ctx context.Context, trace *Trace) {
 		t, known := topics[at.Topic]
 		if !known {
 			var err error
-			if t, err = v.groupsOf(ctx, at.Topic); err != nil {
+			if t, err = v.loadConsumerGroups(ctx, at.Topic); err != nil {
 				trace.Notes = append(trace.Notes, fmt.Sprintf("the list of consumer groups for topic %s may be incomplete: %v",
 					at.Topic, err))
 			}
-			if len(t.opaque) > 0 {
+			if len(t.opaqueGroupNames) > 0 {
 				trace.Notes = append(trace.Notes, fmt.Sprintf("share and streams groups may read topic %s, "+
-					"but their progress cannot be seen: %s", at.Topic, strings.Join(t.opaque, ", ")))
+					"but their progress cannot be seen: %s", at.Topic, strings.Join(t.opaqueGroupNames, ", ")))
 			}
 			topics[at.Topic] = t
 		}
@@ -66,7 +66,7 @@ func (v *Verifier) addConsumers(ctx context.Context, trace *Trace) {
 	}
 }
 
-func (v *Verifier) groupsOf(ctx context.Context, topic string) (topicGroups, error) {
+func (v *Verifier) loadConsumerGroups(ctx context.Context, topic string) (topicGroups, error) {
 	v.Progress.Begin("reading the consumer groups of topic " + topic)
 	groups, incomplete := v.Cluster.Groups(ctx, topic)
 	partitions, err := v.Cluster.Partitions(ctx, topic)
@@ -77,10 +77,10 @@ func (v *Verifier) groupsOf(ctx context.Context, topic string) (topicGroups, err
 	if err != nil {
 		return topicGroups{}, err
 	}
-	t := topicGroups{ends: ends}
+	t := topicGroups{endOffsets: ends}
 	for _, g := range groups {
 		if g.Opaque {
-			t.opaque = append(t.opaque, g.Name)
+			t.opaqueGroupNames = append(t.opaqueGroupNames, g.Name)
 		} else {
 			t.groups = append(t.groups, g)
 		}
@@ -91,8 +91,8 @@ func (v *Verifier) groupsOf(ctx context.Context, topic string) (topicGroups, err
 func (t topicGroups) consumersOf(at Location) (consumers []Consumer) {
 	for _, g := range t.groups {
 		c := Consumer{Group: g.Name, Stopped: g.Members == 0}
-		if next, ok := g.Committed[at.Partition]; ok && int(at.Partition) < len(t.ends) {
-			c.Passed, c.Committed, c.Lag = next > at.Offset, &next, new(max(t.ends[at.Partition]-next, 0))
+		if next, ok := g.Committed[at.Partition]; ok && int(at.Partition) < len(t.endOffsets) {
+			c.Passed, c.Committed, c.Lag = next > at.Offset, &next, new(max(t.endOffsets[at.Partition]-next, 0))
 		}
 		consumers = append(consumers, c)
 	}

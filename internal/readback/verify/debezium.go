@@ -14,7 +14,7 @@ import (
 
 // This file has what differs when the records are Debezium's. No relay has run, so no row is in flight.
 
-const notFromDebezium = "Debezium has published no record with the row's id to this topic; " +
+const detailNotFromDebezium = "Debezium has published no record with the row's id to this topic; " +
 	"compare the topic and header_converter, and if Debezium is lagging, use an earlier --until"
 
 // verifyDebezium compares the INSERTs in the binlog, which are what Debezium has read, with its records.
@@ -28,7 +28,7 @@ func (v *Verifier) verifyDebezium(ctx context.Context, q Request) (*Report, erro
 	own.SharedIDs = false // or a record with another key would not be found by its id
 	q.From = FromBinlog
 	r := own.newRun(q)
-	r.builder.hasher.contextHeaders = true
+	r.builder.hasher.includesContextHeaders = true
 	report, err := r.compare(ctx)
 	if err == nil && report.Counts[Delivered]+report.Counts[Different]+report.Counts[Missing] == 0 {
 		report.Incomplete = true
@@ -38,15 +38,15 @@ func (v *Verifier) verifyDebezium(ctx context.Context, q Request) (*Report, erro
 	return report, err
 }
 
-// fromRelay reports whether a record shows that a relay has published it.
-func fromRelay(rec *router.Record) bool {
+// hasRelayHeader reports whether a record shows that a relay has published it.
+func hasRelayHeader(rec *router.Record) bool {
 	return slices.ContainsFunc(rec.Headers, func(h router.Header) bool {
 		return h.Key == router.PositionHeader || h.Key == republish.Header
 	})
 }
 
-// outline returns the key of a record, a newline, and the names of its headers.
-func outline(rec *router.Record) string {
+// formatKeyAndHeaders returns the key of a record, a newline, and the names of its headers.
+func formatKeyAndHeaders(rec *router.Record) string {
 	key := "null"
 	if rec.Key != nil {
 		key = fmt.Sprintf("%.80q", rec.Key)
@@ -62,7 +62,7 @@ func outline(rec *router.Record) string {
 
 // debeziumDifference says how a row differs from the record with its id. Their details are outlines.
 func debeziumDifference(row, record *entry) string {
-	if row.shape.has(poison) {
+	if row.routing.has(isPoison) {
 		return row.detail
 	}
 	ownKey, ownHeaders, _ := strings.Cut(row.detail, "\n")
@@ -79,8 +79,8 @@ func debeziumDifference(row, record *entry) string {
 	return "the value of a header differs; compare header_converter, additional and topic_prefix"
 }
 
-// otherPartition says how the partition of a row differs from those of its equal records, or returns "".
-func otherPartition(row *entry, g *evidence) string {
+// partitionDifference says how the partition of a row differs from those of its equal records, or returns "".
+func partitionDifference(row *entry, g *matchPool) string {
 	if row.partition == router.AnyPartition || row.partition == g.first.at.partition ||
 		row.partition == g.last.at.partition {
 		return ""

@@ -11,7 +11,7 @@ import (
 func TestDebeziumsSpanMayDifferButNotItsTrace(t *testing.T) {
 	of := func(trace, span string) entry {
 		parent := "00-" + strings.Repeat(trace, 32) + "-" + strings.Repeat(span, 16) + "-01"
-		h := hasher{contextHeaders: true}
+		h := recordHasher{includesContextHeaders: true}
 		return h.entryOf(&router.Record{Headers: []router.Header{{Key: "traceparent", Value: []byte(parent)}}})
 	}
 

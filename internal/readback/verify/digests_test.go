@@ -194,25 +194,25 @@ func (x *traffic) judge(t *testing.T, v *Verifier, from Offsets, withDigests boo
 	w := v.NewWindow(t.Context(), false, nil)
 	defer w.Close()
 	if !withDigests {
-		w.run.ledger.digests = nil
+		w.run.store.digests = nil
 	}
 	for _, s := range x.rows {
-		sandbox.Require(t, w.Add(s.row(false), Adding{}))
+		sandbox.Require(t, w.Add(s.row(false), AddOptions{}))
 	}
 	if !x.polls {
 		var err error
 		w.Transactions, err = gtid.ParseSet(fmt.Sprintf("%s:21-%d:1000-2000", trafficServer, trafficRows+20))
 		sandbox.Require(t, err)
 		for _, s := range x.inserts {
-			sandbox.Require(t, w.Add(s.row(true), Adding{}))
+			sandbox.Require(t, w.Add(s.row(true), AddOptions{}))
 		}
 	}
 	for look := range 2 {
-		report, err := w.Compare(t.Context(), Look{From: from, Since: time.Now()})
+		report, err := w.Compare(t.Context(), ReadBounds{From: from, Since: time.Now()})
 		sandbox.Require(t, err)
-		got.rows, got.cleared = report.Rows, report.Cleared
+		got.rows, got.cleared = report.Rows, report.MatchedByDigest
 		sandbox.Require(t, report.Each(t.Context(), func(f Finding) error {
-			got.findings = append(got.findings, fmt.Sprint(look, f.Table, f.ID, f.Status, f.Detail, f.Unlogged, f.Rekeyed))
+			got.findings = append(got.findings, fmt.Sprint(look, f.Table, f.ID, f.Status, f.Detail, f.HasNoInsert, f.TopicOrKeyChanged))
 			return nil
 		}))
 		report.Close()

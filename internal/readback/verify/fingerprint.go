@@ -22,21 +22,21 @@ type fingerprint struct {
 	key      uint64 // topic and key
 	value    uint64
 	// origin tells equal contents apart: the position of a record (0 without one), or the table and id of a row.
-	origin uint64
-	serial int64 // the id, if it is a number
-	schema int64 // Schema Registry id; 0 if the value is not framed
+	origin    uint64
+	numericID int64 // the id, if it is a number
+	schemaID  int64 // Schema Registry id; 0 if the value is not framed
 }
 
 // seed differs in each process, so a collision of 64-bit hashes does not repeat.
 var seed = maphash.MakeSeed()
 
-// secrets are the seed of combine.
-var secrets = [4]uint64{rand.Uint64(), rand.Uint64(), rand.Uint64(), rand.Uint64()}
+// combineSeed are the seed of combine.
+var combineSeed = [4]uint64{rand.Uint64(), rand.Uint64(), rand.Uint64(), rand.Uint64()}
 
-// combine hashes two numbers with two multiplications, which is several times as fast as package maphash.
-func combine(a, b uint64) uint64 {
-	high, low := bits.Mul64(a^secrets[0], b^secrets[1])
-	high, low = bits.Mul64(high^secrets[2], low^secrets[3])
+// combineHashes hashes two numbers with two multiplications, which is several times as fast as package maphash.
+func combineHashes(a, b uint64) uint64 {
+	high, low := bits.Mul64(a^combineSeed[0], b^combineSeed[1])
+	high, low = bits.Mul64(high^combineSeed[2], low^combineSeed[3])
 	return high ^ low
 }
 
@@ -48,11 +48,11 @@ func hashOf(b []byte) uint64 {
 	return maphash.Bytes(seed, b)
 }
 
-type hasher struct {
+type recordHasher struct {
 	idHeaders []string
 	sharedIDs bool
-	// contextHeaders includes Debezium's context headers, apart from the one that changes at each start.
-	contextHeaders bool
+	// includesContextHeaders includes Debezium's context headers, apart from the one that changes at each start.
+	includesContextHeaders bool
 
 	names []headerName // of the previous record's headers
 }
@@ -61,14 +61,14 @@ type hasher struct {
 type headerName struct {
 	text string
 	hash uint64 // 0 for none
-	role role
+	role headerRole
 }
 
-// role is what a header means to a fingerprint.
-type role uint8
+// headerRole is what a header means to a fingerprint.
+type headerRole uint8
 
 const (
-	plainHeader role = iota
+	plainHeader headerRole = iota
 	positionHeader
 	varyingHeader // between the deliveries of one row
 	uniqueHeader
@@ -76,12 +76,12 @@ const (
 	typeHeader
 )
 
-func (h *hasher) roleOf(name string) role {
+func (h *recordHasher) roleOf(name string) headerRole {
 	switch {
 	case name == router.PositionHeader:
 		return positionHeader
 	case name == republish.Header, name == "ce_time", strings.HasPrefix(name, "dead-letter-"),
-		name == "__debezium.context.runId", strings.HasPrefix(name, "__debezium.context.") && !h.contextHeaders:
+		name == "__debezium.context.runId", strings.HasPrefix(name, "__debezium.context.") && !h.includesContextHeaders:
 		return varyingHeader
 	case name == "idempotency_key", name == "ce_source":
 		return uniqueHeader
@@ -93,8 +93,8 @@ func (h *hasher) roleOf(name string) role {
 	return plainHeader
 }
 
-// remember makes n the name with that text.
-func (h *hasher) remember(n *headerName, text string) *headerName {
+// cacheHeaderName makes n the name with that text.
+func (h *recordHasher) cacheHeaderName(n *headerName, text string) *headerName {
 	if n.hash == 0 || n.text != text {
 		*n = headerName{text: strings.Clone(text), hash: maphash.String(seed, text), role: h.roleOf(text)}
 	}
@@ -102,7 +102,7 @@ func (h *hasher) remember(n *headerName, text string) *headerName {
 }
 
 // entryOf fingerprints a record, which may be a dead letter with its original topic.
-func (h *hasher) entryOf(rec *router.Record) entry {
+func (h *recordHasher) entryOf(rec *router.Record) entry {
 	var e entry
 	var headers, id uint64
 	unique := false // the id does not repeat in other tables
@@ -110,11 +110,11 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 	if more := len(rec.Headers) - len(h.names); more > 0 {
 		h.names = append(h.names, make([]headerName, more)...)
 	}
-	e.key, e.value = combine(topic, hashOf(rec.Key)), hashOf(rec.Value)
+	e.key, e.value = combineHashes(topic, hashOf(rec.Key)), hashOf(rec.Value)
 	for i := range rec.Headers {
 		header := &rec.Headers[i]
-		n, value := h.remember(&h.names[i], header.Key), hashOf(header.Value)
-		if h.contextHeaders && header.Key == tracetext.ParentKey && tracetext.TraceID(header.Value) != nil {
+		n, value := h.cacheHeaderName(&h.names[i], header.Key), hashOf(header.Value)
+		if h.includesContextHeaders && header.Key == tracetext.ParentKey && tracetext.TraceID(header.Value) != nil {
 			value = hashOf(tracetext.TraceID(header.Value)) // Debezium names a span of its own
 		}
 		switch {
@@ -125,44 +125,44 @@ func (h *hasher) entryOf(rec *router.Record) entry {
 			continue
 		case header.Null:
 		case n.role == uniqueHeader:
-			id, unique = combine(id, value), true
+			id, unique = combineHashes(id, value), true
 		case n.role == idHeader:
-			id, e.serial = combine(id, value), serialOf(header.Value)
-			e.ids |= rowID
+			id, e.numericID = combineHashes(id, value), parseNumericID(header.Value)
+			e.ids |= hasRowID
 		case n.role == typeHeader && bytes.HasPrefix(header.Value, []byte("application/cloudevents+json")):
 			if idAndSource, timeless, ok := splitCloudEvent(rec.Value); ok {
-				id = combine(id, hashOf(idAndSource))
+				id = combineHashes(id, hashOf(idAndSource))
 				e.value = timeless
 				unique = true
-				e.ids |= rowID
+				e.ids |= hasRowID
 			}
 		}
-		headers = combine(headers^n.hash, value)
+		headers = combineHashes(headers^n.hash, value)
 	}
-	e.shape |= when(unpositioned, rec.Position != nil)
-	e.content, e.identity = combine(combine(e.key, e.value), headers), combine(e.key, id)
+	e.routing |= factIf(hasNoPosition, rec.Position != nil)
+	e.content, e.identity = combineHashes(combineHashes(e.key, e.value), headers), combineHashes(e.key, id)
 	if id != 0 {
-		e.ids |= hasID | when(uniqueID, unique && e.ids.has(rowID))
+		e.ids |= hasID | factIf(hasUniqueID, unique && e.ids.has(hasRowID))
 		if unique || !h.sharedIDs {
-			e.identity = combine(topic, id)
+			e.identity = combineHashes(topic, id)
 		}
 	}
 	if rec.Value == nil {
-		e.shape |= nullValue
+		e.routing |= hasNullValue
 	} else if len(rec.Value) >= 5 && rec.Value[0] == 0 {
-		e.schema = int64(binary.BigEndian.Uint32(rec.Value[1:]))
+		e.schemaID = int64(binary.BigEndian.Uint32(rec.Value[1:]))
 	}
 	return e
 }
 
 // HasRowID reports whether a record names its row apart from its position. idHeaders are as in Verifier.
 func HasRowID(rec *router.Record, idHeaders []string) bool {
-	h := hasher{idHeaders: idHeaders}
-	return h.entryOf(rec).ids.has(rowID)
+	h := recordHasher{idHeaders: idHeaders}
+	return h.entryOf(rec).ids.has(hasRowID)
 }
 
-// serialOf returns 0 unless id is a decimal number. Unlike strconv it does not allocate for other text.
-func serialOf(id []byte) (n int64) {
+// parseNumericID returns 0 unless id is a decimal number. Unlike strconv it does not allocate for other text.
+func parseNumericID(id []byte) (n int64) {
 	for _, digit := range id {
 		if digit < '0' || digit > '9' || n >= math.MaxInt64/10 {
 			return 0
@@ -179,5 +179,5 @@ func splitCloudEvent(value []byte) (idAndSource []byte, timeless uint64, ok bool
 	_, after, _ := bytes.Cut(rest, []byte(`"`))
 	_, attributes, _ := bytes.Cut(before, []byte(`{"specversion":`))
 	idAndSource, _, _ = bytes.Cut(attributes, []byte(`,"type":"`))
-	return idAndSource, combine(hashOf(before), hashOf(after)), ok
+	return idAndSource, combineHashes(hashOf(before), hashOf(after)), ok
 }

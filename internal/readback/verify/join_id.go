@@ -8,160 +8,162 @@ package verify
 // its key and value, and only the loose headers differ, so the row is delivered. With another value it is different.
 // During a possible loss it is also different if it is unmarked, because no marking explains its headers.
 
-// idEvidence is all that decides about such a row. "The record" is the last one with its id or, if it has no id, with
+// idComparison is all that decides about such a row. "The record" is the last one with its id or, if it has no id, with
 // its key. The zero value finds no record.
-type idEvidence struct {
+type idComparison struct {
 	facts // of the row
 
-	found       bool // there is such a record
-	spare       bool // one of them has not been taken by another row
-	sameKey     bool
-	sameValue   bool
-	otherSchema bool // the values have different Schema Registry ids, so they cannot be compared
+	recordExists    bool // there is such a record
+	hasUnusedRecord bool // one of them has not been taken by another row
+	sameKey         bool
+	sameValue       bool
+	schemaDiffers   bool // the values have different Schema Registry ids, so they cannot be compared
 
-	earlierForm bool // see isEarlierForm
-	formerRelay bool // see isOfFormerRelay
-	nearLoss    bool // an open possible loss may include the row
-	sharedID    bool // see windowFacts.sharesID
+	isEarlierVersion        bool // see isEarlierVersion
+	isFromExistingPublisher bool // see isFromExistingPublisher
+	isNearOpenLoss          bool // an open possible loss may include the row
+	idIsShared              bool // see windowParams.sharesID
 
-	debezium   bool   // the record is Debezium's, and must be equal
-	difference string // see debeziumDifference
+	isFromDebezium bool   // the record is Debezium's, and must be equal
+	difference     string // see debeziumDifference
 }
 
-// idResult is what the join by id makes of a row. Missing means that no record is the row's; see whyAbsent.
+// idResult is what the join by id makes of a row. Missing means that no record is the row's; see explainAbsence.
 type idResult struct {
-	status Status
-	detail string
-	takes  bool // the row uses up a record
-	partly bool // it is delivered as far as it can be compared
+	status         Status
+	detail         string
+	usesRecord     bool // the row uses up a record
+	partlyCompared bool // it is delivered as far as it can be compared
 }
 
 // hasRecord reports whether the record may be the row's. A pending row may have reused the id of a deleted one.
-func (v idEvidence) hasRecord() bool { return v.found && v.ids.has(hasID) && !v.state.has(waiting) }
+func (v idComparison) hasRecord() bool {
+	return v.recordExists && v.ids.has(hasID) && !v.state.has(awaitsPolling)
+}
 
 // decide returns the status of the row.
-func (v idEvidence) decide() idResult {
-	publishable := !v.state.has(waiting) && !v.shape.has(poison)
-	cannotBeEqual := v.otherSchema || v.loose.has(looseHeaders)
+func (v idComparison) decide() idResult {
+	publishable := !v.state.has(awaitsPolling) && !v.routing.has(isPoison)
+	cannotBeEqual := v.schemaDiffers || v.inexact.has(headersMayDiffer)
 
 	switch {
-	case v.found && !v.ids.has(hasID) && publishable && cannotBeEqual:
-		return idResult{status: Unknown, detail: "the record has no id header and can only be " + comparedInPart +
+	case v.recordExists && !v.ids.has(hasID) && publishable && cannotBeEqual:
+		return idResult{status: Unknown, detail: "the record has no id header and can only be " + detailComparedInPart +
 			`; if the row may be lost, publish it with "outbox-relay replay --where"`}
 	case !v.hasRecord():
 		return idResult{status: Missing}
 	}
 
-	r := v.compare()
-	if r.status == Different && v.formerRelay {
+	r := v.decideWithRecord()
+	if r.status == Different && v.isFromExistingPublisher {
 		r.status, r.detail = Delivered, "the row was published before this relay took over, and "+r.detail
 	}
 	return r
 }
 
-// compare is decide for a row that has a record with its id.
-func (v idEvidence) compare() idResult {
+// decideWithRecord is decide for a row that has a record with its id.
+func (v idComparison) decideWithRecord() idResult {
 	// A row that is compared in part would accept the record of another row with its id.
-	mayBeLost := v.nearLoss && v.loose.has(looseHeaders) && !v.ids.has(uniqueID)
-	needsOwn := mayBeLost || v.sharedID
-	onlyLooseHeaders := v.sameValue && v.loose.has(looseHeaders)
+	mayBeLost := v.isNearOpenLoss && v.inexact.has(headersMayDiffer) && !v.ids.has(hasUniqueID)
+	needsOwnRecord := mayBeLost || v.idIsShared
+	onlyHeadersMayDiffer := v.sameValue && v.inexact.has(headersMayDiffer)
 
 	switch {
-	case v.debezium:
+	case v.isFromDebezium:
 		return idResult{status: Different, detail: v.difference}
-	case v.earlierForm && v.spare:
-		return idResult{status: Delivered, detail: "the row was published in an earlier form", takes: true}
-	case !v.sameKey && !v.loose.has(looseRoute):
+	case v.isEarlierVersion && v.hasUnusedRecord:
+		return idResult{status: Delivered, detail: "the row was published in an earlier form", usesRecord: true}
+	case !v.sameKey && !v.inexact.has(routeMayDiffer):
 		return idResult{status: Different, detail: "the key differs"}
-	case v.loose.has(ambiguous) && !v.otherSchema && !v.sameValue:
+	case v.inexact.has(mayShareIDAndKey) && !v.schemaDiffers && !v.sameValue:
 		const why = "a record with the same id and key has a different value, and may come from another table or source"
 		return idResult{status: Unknown, detail: why}
-	case mayBeLost && v.state.has(unmarked) && !v.otherSchema:
+	case mayBeLost && v.state.has(isUnmarked) && !v.schemaDiffers:
 		const why = "the row is not marked, and the record with its id has different content, " +
 			"so that record may belong to another row"
 		return idResult{status: Different, detail: why}
-	case mayBeLost && !v.spare:
+	case mayBeLost && !v.hasUnusedRecord:
 		const why = `there are more rows than records with this id; to publish the rows, use "outbox-relay replay --where"`
 		return idResult{status: Unknown, detail: why}
-	case v.sharedID && !v.spare:
+	case v.idIsShared && !v.hasUnusedRecord:
 		return idResult{status: Unknown, detail: "there are more rows than records with this id and key"}
-	case v.otherSchema, v.loose.has(looseValue), onlyLooseHeaders:
-		return idResult{status: Delivered, detail: comparedInPart, partly: true, takes: needsOwn}
+	case v.schemaDiffers, v.inexact.has(valueMayDiffer), onlyHeadersMayDiffer:
+		return idResult{status: Delivered, detail: detailComparedInPart, partlyCompared: true, usesRecord: needsOwnRecord}
 	case !v.sameValue:
-		return idResult{status: Different, detail: "the value differs", takes: needsOwn}
+		return idResult{status: Different, detail: "the value differs", usesRecord: needsOwnRecord}
 	}
-	return idResult{status: Different, detail: "the headers differ", takes: needsOwn}
+	return idResult{status: Different, detail: "the headers differ", usesRecord: needsOwnRecord}
 }
 
-// idEvidenceOf gathers what a group shows about one of its rows.
-func (j *joiner) idEvidenceOf(g *evidence, e *entry) idEvidence {
+// compareByID gathers what a group shows about one of its rows.
+func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	record := &g.last
-	framed := e.schema != 0 && record.schema != 0
-	sameSchema := record.schema == e.schema && g.first.schema == e.schema
-	v := idEvidence{
-		facts: e.facts, found: g.records > 0, spare: g.unused[kindRecord] > 0,
-		sameKey: record.key == e.key, sameValue: record.value == e.value, otherSchema: framed && !sameSchema,
+	bothHaveSchema := e.schemaID != 0 && record.schemaID != 0
+	sameSchema := record.schemaID == e.schemaID && g.first.schemaID == e.schemaID
+	v := idComparison{
+		facts: e.facts, recordExists: g.recordCount > 0, hasUnusedRecord: g.unused[kindRecord] > 0,
+		sameKey: record.key == e.key, sameValue: record.value == e.value, schemaDiffers: bothHaveSchema && !sameSchema,
 	}
 
 	switch {
 	case !v.hasRecord():
 	case j.request.Debezium:
-		v.debezium, v.difference = true, debeziumDifference(e, record)
+		v.isFromDebezium, v.difference = true, debeziumDifference(e, record)
 	default:
-		v.earlierForm = j.isEarlierForm(e, record)
-		v.formerRelay = j.isOfFormerRelay(e, record)
-		v.nearLoss = j.tables.nearLoss(e)
-		v.sharedID = j.window.sharesID(e)
+		v.isEarlierVersion = j.isEarlierVersion(e, record)
+		v.isFromExistingPublisher = j.isFromExistingPublisher(e, record)
+		v.isNearOpenLoss = j.tables.isNearOpenLoss(e)
+		v.idIsShared = j.window.sharesID(e)
 	}
 	return v
 }
 
 func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, e.rank(0), e) }
 
-// joinIDs classifies the rows that have no equal record.
-func (j *joiner) joinIDs() error {
-	return j.eachPart(j.byID, func(g *group, e *entry) error {
+// joinByID classifies the rows that have no equal record.
+func (j *joiner) joinByID() error {
+	return j.eachSubgroup(j.byID, func(g *joinGroup, e *entry) error {
 		if e.isRow() {
-			return j.matchID(&g.evidence, e)
+			return j.matchByID(&g.matchPool, e)
 		}
-		g.keep(e)
+		g.add(e)
 		g.unused[e.kind]++
 		return nil
-	}, func(*group) error { return nil })
+	}, func(*joinGroup) error { return nil })
 }
 
-// matchID acts on the decision about a row.
-func (j *joiner) matchID(g *evidence, e *entry) error {
-	if e.timing.has(doubtful) && j.tables.writtenBefore(e, j.tableRange().Since) {
+// matchByID acts on the decision about a row.
+func (j *joiner) matchByID(g *matchPool, e *entry) error {
+	if e.timing.has(mayBeOutsideRange) && j.tables.isKnownOlderThan(e, j.tableSelection().Since) {
 		return nil
 	}
 
-	v, record := j.idEvidenceOf(g, e), &g.last
+	v, record := j.compareByID(g, e), &g.last
 	r := v.decide()
-	if r.takes {
-		g.use(kindRecord)
+	if r.usesRecord {
+		g.take(kindRecord)
 	}
 	if v.hasRecord() {
 		j.report.Duplicates += record.copies - 1
-		e.foundAt(record)
+		e.setRecordLocation(record)
 		e.copies = record.copies
 	}
 
 	switch r.status {
 	case Missing:
-		return j.explain(g, e, j.settleAbsent)
+		return j.matchDeadLetterOrInFlight(g, e, j.classifyAbsent)
 	case Delivered:
-		counted, err := j.deliver(e, record, r.detail, r.partly)
-		if counted && r.partly {
-			j.partly++
+		counted, err := j.finishDelivered(e, record, r.detail, r.partlyCompared)
+		if counted && r.partlyCompared {
+			j.partlyCompared++
 		}
 		return err
 	case Different:
 		e.status, e.detail = r.status, r.detail
-		e.joined |= when(edited, isOfInsert(e, record))
+		e.joined |= factIf(wasEditedAfterPublish, isRecordOfInsert(e, record))
 		if j.topics.list[e.topic].Compacted {
 			return j.addByKey(e)
 		}
 	}
-	return j.settle(e, r.status, r.detail)
+	return j.finishRow(e, r.status, r.detail)
 }

@@ -4,32 +4,32 @@ import "testing"
 
 func TestWhatARecordWithItsIDShowsAboutARow(t *testing.T) {
 	t.Parallel()
-	type with = []func(*idEvidence)
+	type with = []func(*idComparison)
 	var (
-		noRecord    = func(v *idEvidence) { v.found = false }
-		taken       = func(v *idEvidence) { v.spare = false }
-		otherKey    = func(v *idEvidence) { v.sameKey = false }
-		otherValue  = func(v *idEvidence) { v.sameValue = false }
-		otherSchema = func(v *idEvidence) { v.otherSchema, v.sameValue = true, false }
-		noID        = func(v *idEvidence) { v.ids = 0 }
-		unique      = func(v *idEvidence) { v.ids |= uniqueID }
-		bad         = func(v *idEvidence) { v.shape |= poison }
-		waits       = func(v *idEvidence) { v.state |= waiting }
-		noMark      = func(v *idEvidence) { v.state |= unmarked }
-		headers     = func(v *idEvidence) { v.loose |= looseHeaders }
-		value       = func(v *idEvidence) { v.loose |= looseValue }
-		route       = func(v *idEvidence) { v.loose |= looseRoute }
-		shared      = func(v *idEvidence) { v.sharedID, v.loose = true, looseValue|ambiguous }
-		inLoss      = func(v *idEvidence) { v.nearLoss = true }
-		migrated    = func(v *idEvidence) { v.earlierForm = true }
-		oldSender   = func(v *idEvidence) { v.formerRelay = true }
-		debezium    = func(v *idEvidence) { v.debezium = true }
+		noRecord    = func(v *idComparison) { v.recordExists = false }
+		taken       = func(v *idComparison) { v.hasUnusedRecord = false }
+		otherKey    = func(v *idComparison) { v.sameKey = false }
+		otherValue  = func(v *idComparison) { v.sameValue = false }
+		otherSchema = func(v *idComparison) { v.schemaDiffers, v.sameValue = true, false }
+		noID        = func(v *idComparison) { v.ids = 0 }
+		unique      = func(v *idComparison) { v.ids |= hasUniqueID }
+		bad         = func(v *idComparison) { v.routing |= isPoison }
+		waits       = func(v *idComparison) { v.state |= awaitsPolling }
+		noMark      = func(v *idComparison) { v.state |= isUnmarked }
+		headers     = func(v *idComparison) { v.inexact |= headersMayDiffer }
+		value       = func(v *idComparison) { v.inexact |= valueMayDiffer }
+		route       = func(v *idComparison) { v.inexact |= routeMayDiffer }
+		shared      = func(v *idComparison) { v.idIsShared, v.inexact = true, valueMayDiffer|mayShareIDAndKey }
+		inLoss      = func(v *idComparison) { v.isNearOpenLoss = true }
+		migrated    = func(v *idComparison) { v.isEarlierVersion = true }
+		oldSender   = func(v *idComparison) { v.isFromExistingPublisher = true }
+		debezium    = func(v *idComparison) { v.isFromDebezium = true }
 
 		missing     = idResult{status: Missing}
 		different   = idResult{status: Different}
 		unknown     = idResult{status: Unknown}
-		inPart      = idResult{status: Delivered, partly: true}
-		inPartByOwn = idResult{status: Delivered, partly: true, takes: true}
+		inPart      = idResult{status: Delivered, partlyCompared: true}
+		inPartByOwn = idResult{status: Delivered, partlyCompared: true, usesRecord: true}
 	)
 
 	for name, c := range map[string]struct {
@@ -54,13 +54,13 @@ func TestWhatARecordWithItsIDShowsAboutARow(t *testing.T) {
 		"no id, waiting":        {with{noID, headers, waits}, missing},
 		"no id, poison":         {with{noID, headers, bad}, missing},
 
-		"migrated":               {with{migrated, otherKey}, idResult{status: Delivered, takes: true}},
+		"migrated":               {with{migrated, otherKey}, idResult{status: Delivered, usesRecord: true}},
 		"migrated, record taken": {with{migrated, otherKey, taken}, different},
 		"an old sender's":        {with{oldSender}, idResult{status: Delivered}},
 		"an old sender's, taken": {with{oldSender, inLoss, headers, taken}, unknown},
 
 		"a loss":                 {with{inLoss, headers}, inPartByOwn},
-		"a loss, edited":         {with{inLoss, headers, otherValue}, idResult{status: Different, takes: true}},
+		"a loss, edited":         {with{inLoss, headers, otherValue}, idResult{status: Different, usesRecord: true}},
 		"a loss, record taken":   {with{inLoss, headers, taken}, unknown},
 		"a loss, unmarked":       {with{inLoss, headers, noMark}, different},
 		"a loss, another schema": {with{inLoss, headers, noMark, otherSchema}, inPartByOwn},
@@ -71,7 +71,7 @@ func TestWhatARecordWithItsIDShowsAboutARow(t *testing.T) {
 		"shared ids, another value":  {with{shared, otherValue}, unknown},
 		"shared ids, another schema": {with{shared, otherSchema}, inPartByOwn},
 	} {
-		v := idEvidence{facts: facts{ids: hasID}, found: true, spare: true, sameKey: true, sameValue: true}
+		v := idComparison{facts: facts{ids: hasID}, recordExists: true, hasUnusedRecord: true, sameKey: true, sameValue: true}
 		for _, change := range c.changes {
 			change(&v)
 		}

@@ -17,64 +17,64 @@ import (
 
 // This file compares the rows that stay behind under action: delete with Kafka. proof.go decides which may go.
 
-// Leftovers selects the rows of tables with action: delete that should be gone by now.
-type Leftovers struct {
-	Round
+// LeftoverRequest selects the rows of tables with action: delete that should be gone by now.
+type LeftoverRequest struct {
+	LeftoverRound
 
 	Table router.TableName // zero for all
 	// Before is the time before which they were written. A table's delay makes it earlier.
 	Before time.Time
-	// Lead is the Report.Lead of an earlier comparison. Rows are read only if they look older by that much.
-	Lead time.Duration
-	// OnlyOwn keeps the rows from before the relay's first start, unless its snapshot has published them.
-	OnlyOwn bool
+	// TimeSkew is the Report.Lead of an earlier comparison. Rows are read only if they look older by that much.
+	TimeSkew time.Duration
+	// KeepsRowsBeforeStart keeps the rows from before the relay's first start, unless its snapshot has published them.
+	KeepsRowsBeforeStart bool
 }
 
-// Left describes the pending rows of a comparison that stay although they are due.
-type Left struct {
-	Rows   int64
-	Oldest time.Time // zero if none has a time
-	First  string    // such as "id 17 (missing)"
-	// Removal is the SQL that deletes them. It is empty for many rows, and unless Leftovers.Table names one table.
-	Removal string
+// RemainingRows describes the pending rows of a comparison that stay although they are due.
+type RemainingRows struct {
+	Count   int64
+	Oldest  time.Time // zero if none has a time
+	Example string    // such as "id 17 (missing)"
+	// DeleteSQL is the SQL that deletes them. It is empty for many rows, and unless Leftovers.Table names one table.
+	DeleteSQL string
 	// AbsentTopic is that of one of them, if Kafka does not show it.
 	AbsentTopic string
-	// GivenUp and Sent count the other rows that stay and look pending. They are no problem.
-	GivenUp, Sent int64
-	// More is set if the comparison has reached its limit, so that there may be further rows.
-	More bool
+	// Discarded and Sent count the other rows that stay and look pending. They are no problem.
+	Discarded, AlreadySent int64
+	// MayHaveMore is set if the comparison has reached its limit, so that there may be further rows.
+	MayHaveMore bool
 
-	ids []string // the first maxRemoved
+	ids []string // the first maxDeleteSQLIDs
 }
 
-// maxRemoved bounds the ids of Left.Removal, which is shown in the status.
-const maxRemoved = 20
+// maxDeleteSQLIDs bounds the ids of Left.Removal, which is shown in the status.
+const maxDeleteSQLIDs = 20
 
 // leftoverRun is the part of a run that CompareLeftovers adds.
 type leftoverRun struct {
-	Leftovers
+	LeftoverRequest
 
-	listed *outboxread.IDSelection // skipped rows, which their problem still needs
+	skippedRows *outboxread.IDSelection // skipped rows, which their problem still needs
 
 	columns []event.Column  // of the first row
-	next    json.RawMessage // see Outcome
+	nextKey json.RawMessage // see Outcome
 }
 
-// leftoverRows is the part of a Report that CompareLeftovers adds.
-type leftoverRows struct {
-	deletable hashes
-	listed    []uint64 // the rows of left, hashed like those of deletable
-	givenUp   bool     // deletable includes them
-	left      Left
-	lead      time.Duration
+// leftoverResults is the part of a Report that CompareLeftovers adds.
+type leftoverResults struct {
+	deletable         hashMultiset
+	remainingHashes   []uint64 // the rows of left, hashed like those of deletable
+	discardsRemaining bool     // deletable includes them
+	remaining         RemainingRows
+	timeSkew          time.Duration
 
-	next   json.RawMessage // see Outcome
-	stayed []uint64
+	nextKey      json.RawMessage // see Outcome
+	keptIDHashes []uint64
 }
 
 // CompareLeftovers compares the selected rows with Kafka, in little memory. It takes at most 2,000,000 of each table.
 // The caller closes the report. While a possible loss is open, the error is cleanup.ErrHeld.
-func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, error) {
+func (v *Verifier) CompareLeftovers(ctx context.Context, l LeftoverRequest) (*Report, error) {
 	c, err := v.Checkpoint(ctx)
 	switch {
 	case err != nil:
@@ -88,91 +88,91 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l Leftovers) (*Report, 
 			skipped = append(skipped, n.Rows())
 		}
 	}
-	own := &leftoverRun{Leftovers: l, listed: outboxread.NewIDSelection(skipped...)}
+	own := &leftoverRun{LeftoverRequest: l, skippedRows: outboxread.NewIDSelection(skipped...)}
 	return compareNormalizing(ctx, func() *run {
-		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, Brief: true})
-		r.leftovers, r.ledger.entries = own, r.newSmallSorter()
-		maps.Copy(r.finder.hints, l.Hints)
+		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, StopsAtFirstRecord: true})
+		r.leftovers, r.store.entries = own, r.newSmallSorter()
+		maps.Copy(r.planner.hints, l.Hints)
 		return r
 	})
 }
 
-// noteMatch notes what its record shows about a delivered row. whole is false if they were compared only in part.
-func (j *joiner) noteMatch(e, record *entry, whole bool) {
+// setLeftoverMatch notes what its record shows about a delivered row. whole is false if they were compared only in part.
+func (j *joiner) setLeftoverMatch(e, record *entry, whole bool) {
 	if j.leftovers == nil {
 		return
 	}
 
-	e.match = matchOf(e, record, whole, j.tables.list[e.table].due)
-	if rows := &j.report.leftovers; e.match.young && e.written > 0 {
-		rows.lead = max(rows.lead, time.Duration(record.millis-e.written)*time.Millisecond)
+	e.match = newRecordMatch(e, record, whole, j.tables.list[e.table].dueBeforeMillis)
+	if results := &j.report.leftovers; e.match.isTooRecent && e.writtenMillis > 0 {
+		results.timeSkew = max(results.timeSkew, time.Duration(record.millis-e.writtenMillis)*time.Millisecond)
 	}
 }
 
-// noteNewest notes the time of a row's newest equal record. After a TRUNCATE, the first may be that of an earlier row.
-func (j *joiner) noteNewest(e *entry, millis int64) {
-	if j.leftovers != nil && e.written == 0 {
-		e.match.young = millis >= j.tables.list[e.table].due
+// dateByNewestRecord notes the time of a row's newest equal record. After a TRUNCATE, the first may be that of an earlier row.
+func (j *joiner) dateByNewestRecord(e *entry, millis int64) {
+	if j.leftovers != nil && e.writtenMillis == 0 {
+		e.match.isTooRecent = millis >= j.tables.list[e.table].dueBeforeMillis
 	}
 }
 
-// noteLeftover takes a row with its final status.
-func (j *joiner) noteLeftover(e *entry, status Status) {
-	rows, p := &j.report.leftovers, j.proofOf(e, status)
-	hash := combine(rowHash(e.table, e.id), e.content)
+// collectLeftover takes a row with its final status.
+func (j *joiner) collectLeftover(e *entry, status Status) {
+	results, p := &j.report.leftovers, j.leftoverFactsOf(e, status)
+	hash := combineHashes(rowHash(e.table, e.id), e.content)
 
-	j.noteStayed(e, p)
-	switch p.decide(j.leftovers.OnlyOwn) {
-	case fateDelete:
-		rows.deletable.add(hash)
-	case fateGivenUp:
-		rows.left.GivenUp++
-	case fateSent:
-		rows.left.Sent++
-	case fateList:
-		rows.listed = append(rows.listed, hash)
+	j.rememberIfKept(e, p)
+	switch p.decide(j.leftovers.KeepsRowsBeforeStart) {
+	case actionDelete:
+		results.deletable.add(hash)
+	case actionKeepDiscarded:
+		results.remaining.Discarded++
+	case actionKeepSent:
+		results.remaining.AlreadySent++
+	case actionReport:
+		results.remainingHashes = append(results.remainingHashes, hash)
 		t := j.topics.list[e.topic]
-		rows.left.add(e, p.whyListed(t))
+		results.remaining.add(e, p.reportReason(t))
 		if t.isAbsent() {
-			rows.left.AbsentTopic = t.name
+			results.remaining.AbsentTopic = t.name
 		}
 	}
 }
 
-func (l *Left) add(e *entry, why string) {
-	l.Rows++
-	if len(l.ids) < maxRemoved {
+func (l *RemainingRows) add(e *entry, why string) {
+	l.Count++
+	if len(l.ids) < maxDeleteSQLIDs {
 		l.ids = append(l.ids, string(e.id))
 	}
-	written := time.UnixMilli(e.written)
-	older := e.written > 0 && (l.Oldest.IsZero() || written.Before(l.Oldest))
+	written := time.UnixMilli(e.writtenMillis)
+	older := e.writtenMillis > 0 && (l.Oldest.IsZero() || written.Before(l.Oldest))
 	if older {
 		l.Oldest = written
 	}
-	if older || l.First == "" {
-		l.First = fmt.Sprintf("id %.64s (%s)", e.id, why)
+	if older || l.Example == "" {
+		l.Example = fmt.Sprintf("id %.64s (%s)", e.id, why)
 	}
 }
 
-// Left returns the rows of CompareLeftovers that DeleteDelivered leaves.
-func (r *Report) Left() Left {
-	left, of := r.leftovers.left, r.run.leftovers
-	left.More = r.run.ledger.rows+of.listed.Count() >= maxRepair
-	if of.Table != (router.TableName{}) && left.Rows == int64(len(left.ids)) {
-		left.Removal = outboxread.DeleteStatement(binlog.TableName(of.Table), of.columns, left.ids)
+// Remaining returns the rows of CompareLeftovers that DeleteDelivered leaves.
+func (r *Report) Remaining() RemainingRows {
+	remaining, request := r.leftovers.remaining, r.run.leftovers
+	remaining.MayHaveMore = r.run.store.rowCount+request.skippedRows.Count() >= maxRepairRows
+	if request.Table != (router.TableName{}) && remaining.Count == int64(len(remaining.ids)) {
+		remaining.DeleteSQL = outboxread.DeleteStatement(binlog.TableName(request.Table), request.columns, remaining.ids)
 	}
-	return left
+	return remaining
 }
 
 // GiveUp makes DeleteDelivered delete the rows of Left too, although Kafka may lack them. An operator decides that.
 func (r *Report) GiveUp() {
-	rows := &r.leftovers
-	rows.deletable = hashes{list: append(rows.deletable.list, rows.listed...)}
-	rows.listed, rows.left, rows.givenUp = nil, Left{}, true
+	results := &r.leftovers
+	results.deletable = hashMultiset{list: append(results.deletable.list, results.remainingHashes...)}
+	results.remainingHashes, results.remaining, results.discardsRemaining = nil, RemainingRows{}, true
 }
 
-// Lead returns by how much the rows of CompareLeftovers that are not due yet look older than they are.
-func (r *Report) Lead() time.Duration { return r.leftovers.lead }
+// TimeSkew returns by how much the rows of CompareLeftovers that are not due yet look older than they are.
+func (r *Report) TimeSkew() time.Duration { return r.leftovers.timeSkew }
 
-// Deletable returns how many rows DeleteDelivered would delete.
-func (r *Report) Deletable() int64 { return int64(len(r.leftovers.deletable.list)) }
+// DeletableCount returns how many rows DeleteDelivered would delete.
+func (r *Report) DeletableCount() int64 { return int64(len(r.leftovers.deletable.list)) }

@@ -15,69 +15,69 @@ import (
 // DeleteDelivered deletes or archives the rows of CompareLeftovers that Kafka has, unless they have changed since. It
 // returns how many, also with an error.
 func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
-	if r.Deletable() == 0 {
+	if r.DeletableCount() == 0 {
 		return 0, nil
 	}
 
 	run, evidence := r.run, cleanup.ReadBack
-	if r.leftovers.givenUp {
+	if r.leftovers.discardsRemaining {
 		evidence = cleanup.GivenUp
 	}
 
-	marking, lossesErr := run.withLosses(ctx)
-	rows := afterpublish.NewDeleteQueue(marking, run.Rows.FoldCase, evidence, run.began)
-	defer rows.Close()
+	options, lossesErr := run.cleanupOptionsWithLosses(ctx)
+	deleter := afterpublish.NewDeleteQueue(options, run.Rows.FoldCase, evidence, run.began)
+	defer deleter.Close()
 
-	var d description
-	var tried int64
+	var expected expectedSet
+	var attempted int64
 	err := run.source.eachLeftover(ctx, func(row *outboxread.Row) error {
 		run.Progress.Count()
-		if err := run.builder.describe(ctx, row, &d); err != nil {
+		if err := run.builder.buildExpected(ctx, row, &expected); err != nil {
 			return err
 		}
 
 		table := run.Rows.TableOf(row)
-		id := rowHash(run.tables.numberOf(table), row.ID)
-		found := func(f form) bool { return r.leftovers.deletable.take(combine(id, f.content)) }
-		isDeletableAndUnchanged := found(d.form) || slices.ContainsFunc(d.others, found)
+		idHash := rowHash(run.tables.numberOf(table), row.ID)
+		takeDeletable := func(f expectedRecord) bool { return r.leftovers.deletable.take(combineHashes(idHash, f.content)) }
+		isDeletableAndUnchanged := takeDeletable(expected.expectedRecord) || slices.ContainsFunc(expected.alternatives, takeDeletable)
 		if !isDeletableAndUnchanged {
 			return nil
 		}
 
-		tried++
-		rows.Add(ctx, table, &row.Row)
-		if rows.Waiting() < markBatch {
+		attempted++
+		deleter.Add(ctx, table, &row.Row)
+		if deleter.Waiting() < cleanupBatchSize {
 			return nil
 		}
-		return rows.Flush(ctx)
+		return deleter.Flush(ctx)
 	})
 	if err == nil {
-		err = rows.Flush(ctx)
+		err = deleter.Flush(ctx)
 	}
 
-	if left := &r.leftovers.left; err == nil && tried > rows.Written() {
-		left.Rows += tried - rows.Written()
-		left.First = cmp.Or(left.First, "a row that MySQL refuses to delete")
+	if remaining := &r.leftovers.remaining; err == nil && attempted > deleter.Written() {
+		remaining.Count += attempted - deleter.Written()
+		remaining.Example = cmp.Or(remaining.Example, "a row that MySQL refuses to delete")
 	}
-	return rows.Written(), cmp.Or(lossesErr(), err)
+	return deleter.Written(), cmp.Or(lossesErr(), err)
 }
 
-// lossesLife is how long a command trusts the possible losses that it has read.
-const lossesLife = 10 * time.Second
+// lossesCacheTTL is how long a command trusts the possible losses that it has read.
+const lossesCacheTTL = 10 * time.Second
 
-// withLosses returns Marking with the open losses among its facts. The relay knows its own, and a command reads them
+// cleanupOptionsWithLosses returns Marking with the open losses among its facts. The relay knows its own, and a command reads them
 // from the checkpoint. readErr returns why that has failed; the losses are then unknown.
-func (v *Verifier) withLosses(ctx context.Context) (_ *afterpublish.Options, readErr func() error) {
+func (v *Verifier) cleanupOptionsWithLosses(ctx context.Context) (_ *afterpublish.Options, readErr func() error) {
 	var err error
 	o := *v.Marking
 
 	if !o.Process().Losses.Known() {
 		var losses cleanup.Losses
-		var read time.Time
+		var readAt time.Time
 		o.Process = func() cleanup.ProcessFacts {
-			if time.Since(read) > lossesLife {
+			if time.Since(readAt) > lossesCacheTTL {
 				losses, err = v.readLosses(ctx)
-				read = time.Now()
+				readAt = time.Now()
 			}
 			return cleanup.CommandFacts(losses)
 		}

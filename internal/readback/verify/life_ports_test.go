@@ -276,7 +276,7 @@ type lifeComparison struct {
 func (c lifeComparison) Totals() *verify.Report { return c.Report }
 
 func (c lifeComparison) Repair(ctx context.Context) (repaired int64, failed error) {
-	err := c.EachRepair(ctx, func(_, _ string, rec *router.Record) {
+	err := c.EachRepairRecord(ctx, func(_, _ string, rec *router.Record) {
 		acked, err := c.w.Send(ctx, rec)
 		repaired += int64(len(acked))
 		if err != nil {

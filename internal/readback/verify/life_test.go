@@ -401,7 +401,7 @@ func (l *life) letterOf(r *lifeRow) *deadletter.Entry {
 
 // statuses returns what verify says, or with an id what trace does.
 func (l *life) statuses(id string) map[string]verify.Status {
-	q := verify.Request{Selection: outboxread.Selection{ID: id}, From: verify.FromAuto, List: verify.Statuses()}
+	q := verify.Request{Selection: outboxread.Selection{ID: id}, From: verify.FromAuto, ListedStatuses: verify.Statuses()}
 	c, err := lifeSource{w: l.world}.Compare(l.t.Context(), q)
 	l.require(err)
 	defer c.Close()
@@ -426,7 +426,7 @@ func (l *life) checkReaders() {
 		excused := e != nil && e.State.ExplainsMissingRow()
 		traced := l.statuses(row.id)
 		results := map[string]verify.Status{"verify": verified[row.id], "trace": traced[row.id]}
-		if row.inSnapshot && row.reusesID { // trace takes the older record for an earlier publisher's; see isOfFormerRelay
+		if row.inSnapshot && row.reusesID { // trace takes the older record for an earlier publisher's; see isFromExistingPublisher
 			delete(results, "trace")
 		}
 		for command, status := range results {

@@ -46,7 +46,7 @@ func TestARowThatTheAuditNamesIsNotLookedForInOldRecords(t *testing.T) {
 			}
 			s.publish()
 
-			q := RequestOf(named)
+			q := RequestForLoss(named)
 			q.Since = time.Time{} // the scene selects the row
 			r := s.newRun(q, late)
 			r.losses = loss.List{named}

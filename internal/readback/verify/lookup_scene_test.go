@@ -224,9 +224,9 @@ func (s *scene) recordOf(r sceneRow) *kgo.Record {
 
 // newRun returns a comparison that has read some rows of the table.
 func (s *scene) newRun(q Request, rows ...int) *run {
-	q.From, q.List = FromTable, Statuses()
+	q.From, q.ListedStatuses = FromTable, Statuses()
 	r := s.verifier.newRun(q)
-	s.t.Cleanup(r.ledger.entries.Close)
+	s.t.Cleanup(r.store.entries.Close)
 
 	add := r.rowAdder(s.t.Context())
 	for _, n := range rows {
@@ -235,8 +235,8 @@ func (s *scene) newRun(q Request, rows ...int) *run {
 		if s.rows[n].failed {
 			row.State = outboxread.Failed
 		}
-		r.onRow = func(_ *outboxread.Row, d *description) error {
-			d.era = s.rows[n].era
+		r.onRow = func(_ *outboxread.Row, d *expectedSet) error {
+			d.historyCoverage = s.rows[n].era
 			return nil
 		}
 		sandbox.Require(s.t, add(row))
@@ -244,21 +244,21 @@ func (s *scene) newRun(q Request, rows ...int) *run {
 
 	name := r.tables.list[0].parsed
 	history := &rulehistory.History{Starts: []rulehistory.Start{{Tables: []string{name.String()}}}}
-	r.builder.past.beforeSnapshot = true
-	r.builder.past.byTable = map[router.TableName]*tablePast{name: {TableHistory: history.Table(name)}}
+	r.builder.ruleHistory.hasRowBeforeSnapshot = true
+	r.builder.ruleHistory.byTable = map[router.TableName]*tableRuleHistory{name: {TableHistory: history.Table(name)}}
 	return r
 }
 
-// lookUp compares as the commands do.
+// readKafkaAndJoin compares as the commands do.
 func (s *scene) lookUp(r *run) []Finding {
-	return s.findings(r.lookUp(s.t.Context(), func() error { return nil }))
+	return s.findings(r.readKafkaAndJoin(s.t.Context(), func() error { return nil }))
 }
 
 // readAll compares without a search and a filter: it joins all records of all topics.
 func (s *scene) readAll(r *run) []Finding {
 	ctx := s.t.Context()
-	r.ledger.filter.rows = filterRows + 1
-	sandbox.Require(s.t, r.records.addTopics(ctx, func(topics []*topic) partitionRange {
+	r.store.filter.rows = fullFilterRows + 1
+	sandbox.Require(s.t, r.records.readTopics(ctx, func(topics []*topic) rangeChooser {
 		all := r.offsetsSince(ctx, partitionCounts(topics), 0)
 		return func(t *topic) ([]partition, error) { return all(t.name) }
 	}))
@@ -287,7 +287,7 @@ func recordsRead(r *run, topics ...string) (n int64) {
 	for _, t := range r.topics.list {
 		for _, p := range t.partitions {
 			if slices.Contains(topics, t.name) {
-				n += p.records
+				n += p.recordCount
 			}
 		}
 	}

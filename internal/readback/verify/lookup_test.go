@@ -16,7 +16,7 @@ import (
 // middle is a row of topic a. Its key has an older row and a newer one.
 const middle = 600
 
-var brief = Request{Brief: true}
+var brief = Request{StopsAtFirstRecord: true}
 
 // mishaps happen to one row.
 var mishaps = []func(s *scene, n int){
@@ -60,14 +60,14 @@ func TestALookUpFindsTheStatusesOfAFullRead(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			s, harmed := randomScene(t, random)
-			hints := Hints{} // those of other rows mislead
+			hints := OffsetHints{} // those of other rows mislead
 
 			for _, n := range harmed {
 				others := random.Perm(sceneRows)[:1+random.IntN(5)]
 				for _, rows := range [][]int{{n}, others, append(others, n, harmed[0])} {
 					rows = slices.Compact(slices.Sorted(slices.Values(rows)))
-					bounded, full := s.newRun(Request{Brief: random.IntN(5) > 0}, rows...), s.newRun(Request{}, rows...)
-					bounded.finder.hints = hints
+					bounded, full := s.newRun(Request{StopsAtFirstRecord: random.IntN(5) > 0}, rows...), s.newRun(Request{}, rows...)
+					bounded.planner.hints = hints
 
 					got, want := s.lookUp(bounded), s.readAll(full)
 					if len(got) != len(rows) || !slices.Equal(statusesOf(got), statusesOf(want)) {
@@ -153,8 +153,8 @@ func TestAPartOfATopicSettlesOnlyDeliveredRows(t *testing.T) {
 
 			for _, misled := range []bool{false, true} {
 				pending := !s.rows[middle].failed && s.rows[middle].era != rulehistory.BeforeSnapshot // that row is deleted
-				r := s.newRun(Request{Brief: true, OnlyUnmarked: pending}, middle)
-				r.ledger.sought.forms[0].found = misled // as after a collision
+				r := s.newRun(Request{StopsAtFirstRecord: true, OnlyUnmarked: pending}, middle)
+				r.store.targets.targets[0].found = misled // as after a collision
 				if got := s.lookUp(r); len(got) != 1 || got[0].Status != c.want {
 					t.Errorf("misled %t: got %q, want %s", misled, statusesOf(got), c.want)
 				}
@@ -193,10 +193,10 @@ func TestRoundsReadAboutTheirOwnRecords(t *testing.T) {
 		s.publish()
 
 		var read int64
-		hints := Hints{}
+		hints := OffsetHints{}
 		for rows := range slices.Chunk(slices.Sorted(slices.Values(rand.Perm(sceneRows))), 150) {
 			r := s.newRun(brief, rows...)
-			r.finder.hints = hints
+			r.planner.hints = hints
 			s.lookUp(r)
 			read += recordsRead(r, "a", "b")
 		}
@@ -208,7 +208,7 @@ func TestRoundsReadAboutTheirOwnRecords(t *testing.T) {
 
 func namedRow(s *scene, n int) Request {
 	named := outboxread.NewIDSelection(loss.Rows{Table: "shop.outbox_0", IDs: loss.NewIDs(s.rows[n].id)})
-	return Request{Selection: outboxread.Selection{IDs: named}, Strict: true, Brief: true}
+	return Request{Selection: outboxread.Selection{IDs: named}, Strict: true, StopsAtFirstRecord: true}
 }
 
 func TestAHaltedRowIsNotLookedForBeforeItsCommit(t *testing.T) {
@@ -219,14 +219,14 @@ func TestAHaltedRowIsNotLookedForBeforeItsCommit(t *testing.T) {
 		want         Status
 		age          time.Duration // of the oldest record that may be read, at the commit
 	}{
-		"not sent yet":         {arrange: func(s *scene) { s.expired = 10 }, want: Missing, age: haltMargin},
-		"sent by an early fix": {arrange: func(s *scene) { s.repair(middle) }, want: Delivered, age: haltMargin},
-		"western zone":         {arrange: func(s *scene) { s.shiftZone(-8 * time.Hour) }, want: Missing, age: haltMargin},
-		"compacted":            {arrange: func(s *scene) { s.compacted = true }, want: Compacted, age: zoneSpan},
+		"not sent yet":         {arrange: func(s *scene) { s.expired = 10 }, want: Missing, age: clockSkewMargin},
+		"sent by an early fix": {arrange: func(s *scene) { s.repair(middle) }, want: Delivered, age: clockSkewMargin},
+		"western zone":         {arrange: func(s *scene) { s.shiftZone(-8 * time.Hour) }, want: Missing, age: clockSkewMargin},
+		"compacted":            {arrange: func(s *scene) { s.compacted = true }, want: Compacted, age: maxZoneDifference},
 		"sent with an old timestamp": {arrange: func(s *scene) {
 			s.rows[middle].at = s.rows[middle-120].at
 			s.records = append(s.records[:middle-60], s.rows[middle])
-		}, ruleSetsTime: true, want: Delivered, age: 2*time.Hour + haltMargin},
+		}, ruleSetsTime: true, want: Delivered, age: 2*time.Hour + clockSkewMargin},
 	} {
 		s := newScene(t)
 		q := namedRow(s, middle)
@@ -241,10 +241,10 @@ func TestAHaltedRowIsNotLookedForBeforeItsCommit(t *testing.T) {
 			t.Errorf("%s: got %q, want %s", name, statusesOf(got), c.want)
 		}
 
-		ends, err := r.Ends(t.Context(), []string{"a"})
+		ends, err := r.EndOffsets(t.Context(), []string{"a"})
 		sandbox.Require(t, err)
 		for n, p := range r.topics.list[0].partitions {
-			if p.records > 0 && p.firstMillis < q.Halted.Since.Add(-c.age).UnixMilli() {
+			if p.recordCount > 0 && p.firstMillis < q.Halted.Since.Add(-c.age).UnixMilli() {
 				t.Errorf("%s: read a record from %v before the commit", name, q.Halted.Since.Sub(time.UnixMilli(p.firstMillis)))
 			}
 			if p.end != ends["a"][n] { // a repair watches the partition from there
@@ -262,7 +262,7 @@ func TestARepairDoesNotHideThatTheRelayHasPublishedARow(t *testing.T) {
 	s.shiftZone(30 * time.Minute)
 	s.publish()
 
-	if got := s.lookUp(s.newRun(namedRow(s, middle), middle)); !got[0].Relayed {
+	if got := s.lookUp(s.newRun(namedRow(s, middle), middle)); !got[0].PublishedByRelay {
 		t.Errorf("got %+v, want the relay's record", got)
 	}
 }
@@ -276,7 +276,7 @@ func TestAComparisonCountsCopiesAndSortsNoOtherRecords(t *testing.T) {
 
 	r := s.newRun(Request{}, 1, middle)
 	got, sorted := s.lookUp(r), 0
-	sandbox.Require(t, r.ledger.entries.each(t.Context(), func(*entry) error {
+	sandbox.Require(t, r.store.entries.each(t.Context(), func(*entry) error {
 		sorted++
 		return nil
 	}, nil))

@@ -9,19 +9,19 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
-// markBatch is how many rows wait in memory to be marked.
-const markBatch = 10_000
+// cleanupBatchSize is how many rows wait in memory to be marked.
+const cleanupBatchSize = 10_000
 
-// hashes is a multiset that needs eight bytes for each member.
-type hashes struct {
+// hashMultiset is a multiset that needs eight bytes for each member.
+type hashMultiset struct {
 	list  []uint64
 	taken []bool // nil until the first take, which must follow all adds
 }
 
-func (h *hashes) add(x uint64) { h.list = append(h.list, x) }
+func (h *hashMultiset) add(x uint64) { h.list = append(h.list, x) }
 
 // find returns the index of the first member that is not less than x.
-func (h *hashes) find(x uint64) (int, bool) {
+func (h *hashMultiset) find(x uint64) (int, bool) {
 	if h.taken == nil {
 		slices.Sort(h.list)
 		h.taken = make([]bool, len(h.list))
@@ -30,7 +30,7 @@ func (h *hashes) find(x uint64) (int, bool) {
 }
 
 // take removes one x, and reports whether there was one.
-func (h *hashes) take(x uint64) bool {
+func (h *hashMultiset) take(x uint64) bool {
 	first, found := h.find(x)
 	if !found {
 		return false
@@ -53,51 +53,53 @@ func (h *hashes) take(x uint64) bool {
 
 // unmarkedRows are the rows of a report whose tables say that they are pending or failed.
 type unmarkedRows struct {
-	delivered hashes
-	anonymous hashes // delivered too, but their records have no id
-	others    hashes // not delivered; a delivered row may have the same id
-	// short is set if a row without an id has no record. Any of the rows that equal it may be the one that lacks it.
-	short bool
+	delivered          hashMultiset
+	deliveredWithoutID hashMultiset // delivered too, but their records have no id
+	undelivered        hashMultiset // not delivered; a delivered row may have the same id
+	// hasUndeliveredWithoutID is set if a row without an id has no record. Any of the rows that equal it may be the one that lacks it.
+	hasUndeliveredWithoutID bool
 }
 
-func rowHash(table int32, id []byte) uint64 { return combine(uint64(table), maphash.Bytes(seed, id)) }
+func rowHash(table int32, id []byte) uint64 {
+	return combineHashes(uint64(table), maphash.Bytes(seed, id))
+}
 
-// noteUnmarked takes a row with its final status.
-func (j *joiner) noteUnmarked(e *entry, status Status) {
+// collectForCleanup takes a row with its final status.
+func (j *joiner) collectForCleanup(e *entry, status Status) {
 	if j.leftovers != nil {
-		j.noteLeftover(e, status)
+		j.collectLeftover(e, status)
 	}
 	u := &j.report.unmarked
-	if !j.request.Marks || j.Marking == nil {
+	if !j.request.PreparesMarking || j.Marking == nil {
 		return
 	}
-	u.short = u.short || !e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
-	if !e.state.has(markable) {
+	u.hasUndeliveredWithoutID = u.hasUndeliveredWithoutID || !e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
+	if !e.state.has(needsMarking) {
 		return
 	}
-	atLimit := len(u.delivered.list)+len(u.anonymous.list) >= maxRepair
+	atLimit := len(u.delivered.list)+len(u.deliveredWithoutID.list) >= maxRepairRows
 	switch hash := rowHash(e.table, e.id); {
 	case !j.tables.marksRows(e), atLimit && status == Delivered:
 	case status != Delivered:
-		u.others.add(hash)
+		u.undelivered.add(hash)
 	case e.ids.has(hasID):
 		u.delivered.add(hash)
 	default:
-		u.anonymous.add(hash)
+		u.deliveredWithoutID.add(hash)
 	}
 }
 
-// Markable returns how many delivered rows MarkDelivered would mark. It needs Request.Marks.
-func (r *Report) Markable() int64 {
-	if r.unmarked.short {
+// MarkableCount returns how many delivered rows MarkDelivered would mark. It needs Request.Marks.
+func (r *Report) MarkableCount() int64 {
+	if r.unmarked.hasUndeliveredWithoutID {
 		return int64(len(r.unmarked.delivered.list))
 	}
-	return int64(len(r.unmarked.delivered.list) + len(r.unmarked.anonymous.list))
+	return int64(len(r.unmarked.delivered.list) + len(r.unmarked.deliveredWithoutID.list))
 }
 
 // MarkDelivered marks the delivered rows that are still pending or failed, and returns how many, also with an error.
 func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
-	if r.Markable() == 0 {
+	if r.MarkableCount() == 0 {
 		return 0, nil
 	}
 	run, u := r.run, &r.unmarked
@@ -110,14 +112,14 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 		}
 		table := run.Rows.TableOf(row)
 		hash := rowHash(run.tables.numberOf(table), row.ID)
-		if _, idHasUndeliveredRow := u.others.find(hash); idHasUndeliveredRow {
+		if _, idHasUndeliveredRow := u.undelivered.find(hash); idHasUndeliveredRow {
 			return nil
 		}
-		if delivered := u.delivered.take(hash) || !u.short && u.anonymous.take(hash); !delivered {
+		if delivered := u.delivered.take(hash) || !u.hasUndeliveredWithoutID && u.deliveredWithoutID.take(hash); !delivered {
 			return nil
 		}
 		rows.Add(ctx, table, &row.Row)
-		if rows.Waiting() < markBatch {
+		if rows.Waiting() < cleanupBatchSize {
 			return nil
 		}
 		return rows.Flush(ctx)
@@ -128,12 +130,12 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 	return rows.Written(), err
 }
 
-// RepairKeys returns how many keys get a record from Repair. Request.List must include Missing and Different.
-func (r *Report) RepairKeys(ctx context.Context) (int, error) {
+// CountRepairKeys returns how many keys get a record from Repair. Request.List must include Missing and Different.
+func (r *Report) CountRepairKeys(ctx context.Context) (int, error) {
 	var keys []uint64
 	err := r.findings.each(ctx, func(e *entry) error {
-		if e.repairable() {
-			keys = append(keys, combine(uint64(e.topic), e.key))
+		if e.isRepairable() {
+			keys = append(keys, combineHashes(uint64(e.topic), e.key))
 		}
 		return nil
 	}, nil)

@@ -26,19 +26,19 @@ func TestNewPartitionsDoNotMakeCompactedRowsMissing(t *testing.T) {
 		r.tables.add("a.b", &table{})
 		r.topics.add("t", &topic{
 			Topic:      kafkaread.Topic{Partitions: 2, Compacted: true},
-			partitions: []partition{{end: 9, records: 1}, {end: 1, records: 1}},
+			partitions: []partition{{end: 9, recordCount: 1}, {end: 1, recordCount: 1}},
 		})
 		now := time.Now().UnixMilli()
 		add := func(e entry, id int64) {
 			e.content, e.identity = uint64(id), uint64(id)
-			e.serial = id
+			e.numericID = id
 			e.millis = now
 			e.ids |= hasID
-			sandbox.Require(t, r.ledger.add(t.Context(), &e))
+			sandbox.Require(t, r.store.add(t.Context(), &e))
 		}
-		add(entry{kind: kindTableRow, facts: facts{timing: ordered}, partition: 1}, 20)
+		add(entry{kind: kindTableRow, facts: facts{timing: isInInsertOrder}, partition: 1}, 20)
 		for n, id := range c.ids {
-			add(entry{kind: kindRecord, at: location{partition: int32(n)}}, id)
+			add(entry{kind: kindRecord, at: recordLocation{partition: int32(n)}}, id)
 		}
 		report, err := r.join(t.Context())
 		sandbox.Require(t, err)

@@ -13,7 +13,7 @@ import (
 // compareNormalizing compares without parsing any record. If values differ, it compares again with a normalizer.
 func compareNormalizing(ctx context.Context, newRun func() *run) (*Report, error) {
 	first := newRun()
-	first.source.readsOnce = first.onRow != nil // a trace, which repairs nothing
+	first.source.readsBinlogOnce = first.onRow != nil // a trace, which repairs nothing
 	report, err := first.compare(ctx)
 	if errors.Is(err, outboxread.ErrReadAgain) {
 		report, err = newRun().compare(ctx)
@@ -23,25 +23,25 @@ func compareNormalizing(ctx context.Context, newRun func() *run) (*Report, error
 	}
 	report.Close()
 	r := newRun()
-	r.builder.normalizes = true
+	r.builder.normalizesJSON = true
 	return r.compare(ctx)
 }
 
-// maxNormalized bounds the memory of a normalizer.
-const maxNormalized = 1 << 20
+// maxNormalizedSize bounds the memory of a normalizer.
+const maxNormalizedSize = 1 << 20
 
-// normalizer recognizes the record of a row whose text column has since become JSON. MySQL then changes the spaces,
+// jsonNormalizer recognizes the record of a row whose text column has since become JSON. MySQL then changes the spaces,
 // the escapes and the order of the members. It also recognizes a record from before an upgrade of MySQL 5.7. The zero
 // value is ready.
-type normalizer struct {
+type jsonNormalizer struct {
 	evaluator jsonpath.Evaluator
 	whole     jsonpath.Path
 	text      []byte
 }
 
 // hash returns the hash of a value as a JSON column would print it, or 0 if it is too large or not JSON.
-func (n *normalizer) hash(value []byte) uint64 {
-	if len(value) == 0 || len(value) > maxNormalized {
+func (n *jsonNormalizer) hash(value []byte) uint64 {
+	if len(value) == 0 || len(value) > maxNormalizedSize {
 		return 0
 	}
 	text, found, err := n.evaluator.Text(n.text[:0], value, &n.whole)
@@ -49,13 +49,13 @@ func (n *normalizer) hash(value []byte) uint64 {
 		return 0
 	}
 	n.text = text
-	return hashOfNumbers(text)
+	return hashWithoutPointZero(text)
 }
 
-// hashOfNumbers returns the hash of a JSON text without the ".0" that ends a number. MySQL 5.7 does not print it, and
+// hashWithoutPointZero returns the hash of a JSON text without the ".0" that ends a number. MySQL 5.7 does not print it, and
 // its successors do.
-func hashOfNumbers(text []byte) uint64 {
-	if len(text) > 2*maxNormalized || !bytes.Contains(text, []byte(".0")) {
+func hashWithoutPointZero(text []byte) uint64 {
+	if len(text) > 2*maxNormalizedSize || !bytes.Contains(text, []byte(".0")) {
 		return hashOf(text)
 	}
 	out := make([]byte, 0, len(text))

@@ -28,16 +28,16 @@ type Offline struct {
 // Compare is Verifier.Verify. With Request.ID it reads what a trace does.
 func (o *Offline) Compare(ctx context.Context, v *Verifier, q Request) (*Report, error) {
 	r := v.newRun(q)
-	defer r.ledger.entries.Close()
-	r.losses, r.ledger.filter = o.Losses, &rowFilter{words: make([]uint64, 64)}
+	defer r.store.entries.Close()
+	r.losses, r.store.filter = o.Losses, &bloomFilter{words: make([]uint64, 64)}
 	r.topics.described = func(name string) (t kafkaread.Topic, _ error) {
 		if _, exists := o.Topics[name]; exists {
 			t.Partitions = 1
 		}
 		return t, nil
 	}
-	r.rejects.searchTopics = func(_ context.Context, s topicSearch, visit func(*sarama.ConsumerMessage)) error {
-		for _, name := range slices.DeleteFunc(slices.Sorted(maps.Keys(o.Topics)), s.skips) {
+	r.poisonRows.searchTopics = func(_ context.Context, s topicSearch, visit func(*sarama.ConsumerMessage)) error {
+		for _, name := range slices.DeleteFunc(slices.Sorted(maps.Keys(o.Topics)), s.skipsTopic) {
 			for _, m := range o.Topics[name] {
 				visit(m)
 			}
@@ -46,7 +46,7 @@ func (o *Offline) Compare(ctx context.Context, v *Verifier, q Request) (*Report,
 	}
 
 	err := cmp.Or(
-		o.addRows(ctx, r), r.ledger.pairRows(ctx, r.tables, &r.builder.past), o.addRecords(ctx, r), o.addInFlight(ctx, r),
+		o.addRows(ctx, r), r.store.pairRows(ctx, r.tables, &r.builder.ruleHistory), o.addRecords(ctx, r), o.addInFlight(ctx, r),
 	)
 	if err != nil {
 		return nil, err
@@ -64,33 +64,33 @@ func (o *Offline) addRows(ctx context.Context, r *run) error {
 		}
 		return err
 	}
-	r.source.again = Rows{
+	r.source.repairReaders = RowReaders{
 		Binlog: func(_ context.Context, visit func(*outboxread.Row) error) error { return each(o.Binlog, visit) },
 		Tables: func(_ context.Context, _ outboxread.Scan, visit func(*outboxread.Row) error) error {
 			return each(o.Table, visit)
 		},
 	}
-	r.onRow = func(row *outboxread.Row, d *description) error {
+	r.onRow = func(row *outboxread.Row, d *expectedSet) error {
 		// These come from the history of the rules.
-		d.shape |= when(oversized, r.SkipsPoison(0) && len(d.rec.Value) > o.MaxValue)
-		d.history |= when(skippedByHand, o.SkippedByHand[string(row.ID)])
+		d.routing |= factIf(isOversized, r.SkipsPoison(0) && len(d.rec.Value) > o.MaxValue)
+		d.history |= factIf(wasSkippedByOperator, o.SkippedByHand[string(row.ID)])
 		if o.BeforeStart[string(row.ID)] {
-			d.era = rulehistory.BeforeStart
+			d.historyCoverage = rulehistory.BeforeStart
 		}
 		if row.FromBinlog {
-			r.rejects.noteRejected(row, &d.entry)
+			r.poisonRows.rememberInsertPosition(row, &d.entry)
 		}
 		return nil
 	}
 	if q.From == FromAuto && q.ID == "" {
-		r.ledger.unpaired = newSorter("")
+		r.store.unpaired = newSorter("")
 	}
 
 	var err error
 	if q.From != FromBinlog {
 		err = each(o.Table, r.rowAdder(ctx))
 	}
-	if traced := q.ID != "" && r.ledger.rows > 0; r.readsBinlog() && !traced {
+	if traced := q.ID != "" && r.store.rowCount > 0; r.readsBinlog() && !traced {
 		err = cmp.Or(err, each(o.Binlog, r.rowAdder(ctx)))
 	}
 	return err
@@ -98,9 +98,9 @@ func (o *Offline) addRows(ctx context.Context, r *run) error {
 
 func (o *Offline) addRecords(ctx context.Context, r *run) (err error) {
 	for _, name := range r.DeadLetterTopics {
-		t := &topic{name: name, deadLetters: true, Topic: kafkaread.Topic{Partitions: 1}}
+		t := &topic{name: name, holdsDeadLetters: true, Topic: kafkaread.Topic{Partitions: 1}}
 		r.topics.add(name, t)
-		r.rejects.loadProgress(ctx, t)
+		r.poisonRows.loadDeadLetterStates(ctx, t)
 	}
 	for n, t := range r.topics.list {
 		t.partitions = make([]partition, t.Partitions)
@@ -113,15 +113,15 @@ func (o *Offline) addRecords(ctx context.Context, r *run) (err error) {
 }
 
 func (o *Offline) addInFlight(ctx context.Context, r *run) (err error) {
-	var d description
+	var d expectedSet
 	for _, row := range o.InFlight {
-		r.rejects.noteAhead(row)
-		err = cmp.Or(err, r.builder.describe(ctx, row, &d))
-		if !r.ledger.mayBeInFlight(row, &d.form) {
+		r.poisonRows.rememberIDInFlight(row)
+		err = cmp.Or(err, r.builder.buildExpected(ctx, row, &d))
+		if !r.store.mayBeInFlight(row, &d.expectedRecord) {
 			continue
 		}
-		d.kind, d.origin, d.id = kindInFlight, d.position, nil
-		err = cmp.Or(err, r.ledger.add(ctx, &d.entry))
+		d.kind, d.origin, d.id = kindInFlight, d.positionHash, nil
+		err = cmp.Or(err, r.store.add(ctx, &d.entry))
 	}
 	return err
 }

@@ -14,39 +14,41 @@ import (
 
 // recordReader reads parts of topics, and adds the records and dead letters that a row may need to the ledger.
 type recordReader struct {
-	*question
+	*runParams
 	caveats    *caveats
 	topics     *topicSet
-	builder    *formBuilder
-	ledger     *ledger
-	identifier *identifier
-	rejects    *rejects
+	builder    *recordBuilder
+	store      *entryStore
+	identifier *recordIdentifier
+	poisonRows *poisonRowIndex
 
-	values normalizer
+	normalizer jsonNormalizer
 }
 
-// addTopics reads the parts that ranges chooses. The topics share the requests of each step.
-func (r *recordReader) addTopics(ctx context.Context, ranges func([]*topic) partitionRange) error {
-	topics, err := r.chooseParts(ctx, ranges)
-	if err != nil || r.ledger.rows == 0 {
+// readTopics reads the parts that ranges chooses. The topics share the requests of each step.
+func (r *recordReader) readTopics(ctx context.Context, ranges func([]*topic) rangeChooser) error {
+	topics, err := r.chooseRanges(ctx, ranges)
+	if err != nil || r.store.rowCount == 0 {
 		return err
 	}
 
-	chosen := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.from, End: p.end, Shared: p.shared} }
-	if err := r.addRecords(ctx, topics, chosen); err != nil {
+	chosen := func(p partition) kafkaread.Range {
+		return kafkaread.Range{From: p.recentFrom, End: p.end, Shared: p.shared}
+	}
+	if err := r.readRanges(ctx, topics, chosen); err != nil {
 		return err
 	}
-	return r.addReplacements(ctx, topics)
+	return r.readReplacements(ctx, topics)
 }
 
-// chooseParts sets the partitions of the topics, and returns those that it may see.
-func (r *recordReader) chooseParts(ctx context.Context, ranges func([]*topic) partitionRange) ([]*topic, error) {
-	if r.ledger.rows == 0 {
+// chooseRanges sets the partitions of the topics, and returns those that it may see.
+func (r *recordReader) chooseRanges(ctx context.Context, ranges func([]*topic) rangeChooser) ([]*topic, error) {
+	if r.store.rowCount == 0 {
 		return nil, nil
 	}
 	for _, name := range r.DeadLetterTopics {
 		if _, used := r.topics.index[name]; !used {
-			r.topics.add(name, &topic{name: name, deadLetters: true})
+			r.topics.add(name, &topic{name: name, holdsDeadLetters: true})
 		}
 	}
 	topics, err := r.describeTopics(ctx)
@@ -64,16 +66,16 @@ func (r *recordReader) chooseParts(ctx context.Context, ranges func([]*topic) pa
 func (r *recordReader) describeTopics(ctx context.Context) ([]*topic, error) {
 	var names []string
 	for _, t := range r.topics.list {
-		if t.name != "" && !t.deadLetters {
+		if t.name != "" && !t.holdsDeadLetters {
 			names = append(names, t.name)
 		}
 	}
 	described := r.Cluster.DescribeAll(ctx, names)
 	return r.topics.eachAllowed(r.topics.list, func(t *topic) (err error) {
-		t.denied = nil
-		if t.deadLetters {
+		t.deniedErr = nil
+		if t.holdsDeadLetters {
 			t.Partitions, err = r.Cluster.Partitions(ctx, t.name)
-			r.rejects.loadProgress(ctx, t)
+			r.poisonRows.loadDeadLetterStates(ctx, t)
 		} else if t.name != "" {
 			t.Topic, err = described(t.name)
 		}
@@ -81,15 +83,15 @@ func (r *recordReader) describeTopics(ctx context.Context) ([]*topic, error) {
 	})
 }
 
-// addRecords reads a part of each partition of some topics.
-func (r *recordReader) addRecords(ctx context.Context, topics []*topic, part func(partition) kafkaread.Range) error {
+// readRanges reads a part of each partition of some topics.
+func (r *recordReader) readRanges(ctx context.Context, topics []*topic, part func(partition) kafkaread.Range) error {
 	r.Progress.Begin("reading " + quote.Count(len(topics), "topic"))
 	ranges, adders := map[string][]kafkaread.Range{}, map[string]kafkaread.Visit{}
 	for _, t := range topics {
 		adders[t.name] = r.recordAdder(ctx, r.topics.index[t.name])
 		for n, p := range t.partitions {
 			offsets := part(p)
-			offsets.Unseen = &t.partitions[n].unseen
+			offsets.Unseen = &t.partitions[n].markersAndAborted
 			ranges[t.name] = append(ranges[t.name], offsets)
 		}
 	}
@@ -106,25 +108,25 @@ func (r *recordReader) addRecords(ctx context.Context, topics []*topic, part fun
 	}
 	topics, err = r.topics.eachAllowed(topics, func(t *topic) error {
 		hidden, err := finish(t.name)
-		r.noteHidden(t, hidden)
+		r.markHiddenPartitions(t, hidden)
 		for n, read := range ranges[t.name] {
-			t.partitions[n].read.add(read.From, read.End)
+			t.partitions[n].offsetsRead.add(read.From, read.End)
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return r.topics.loadStarts(ctx, topics) // some records may have expired since
+	return r.topics.loadStartOffsets(ctx, topics) // some records may have expired since
 }
 
-// noteHidden notes the partitions that an open transaction has kept from being read.
-func (r *recordReader) noteHidden(t *topic, hidden []error) {
+// markHiddenPartitions notes the partitions that an open transaction has kept from being read.
+func (r *recordReader) markHiddenPartitions(t *topic, hidden []error) {
 	for n, err := range hidden {
 		if err != nil {
-			r.caveats.note("%v", err)
-			t.partitions[n].hidden = true
-			r.rejects.deadLettersHidden = r.rejects.deadLettersHidden || t.deadLetters
+			r.caveats.addNote("%v", err)
+			t.partitions[n].hasHiddenRecords = true
+			r.poisonRows.deadLettersHidden = r.poisonRows.deadLettersHidden || t.holdsDeadLetters
 		}
 	}
 }
@@ -137,19 +139,19 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		r.Progress.Count()
 		fillRecord(&rec, m)
 		n := m.Partition
-		t.partitions[n].records++
-		if p := &t.partitions[n]; p.records == 1 || m.Offset < p.firstOffset {
+		t.partitions[n].recordCount++
+		if p := &t.partitions[n]; p.recordCount == 1 || m.Offset < p.firstOffset {
 			p.firstOffset, p.firstMillis = m.Offset, rec.TimestampMillis
 		}
 		what, detail := kindRecord, ""
 		if r.request.Debezium {
-			if fromRelay(&rec) {
+			if hasRelayHeader(&rec) {
 				return nil
 			}
-			detail = outline(&rec)
+			detail = formatKeyAndHeaders(&rec)
 		}
-		if t.deadLetters {
-			info := r.rejects.takeDeadLetter(&rec, location{topic, n, m.Offset})
+		if t.holdsDeadLetters {
+			info := r.poisonRows.addDeadLetter(&rec, recordLocation{topic, n, m.Offset})
 			if info == nil {
 				return nil
 			}
@@ -161,31 +163,31 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			}
 		}
 		e := r.builder.hasher.entryOf(&rec)
-		t.noteSender(&e)
-		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, location{topic, n, m.Offset}
-		e.record |= when(relayed, r.window == nil && !isReplayed(&rec))
+		t.trackOtherPublisher(&e)
+		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, recordLocation{topic, n, m.Offset}
+		e.record |= factIf(wasPublishedByRelay, r.window == nil && !isReplayed(&rec))
 		r.identifier.identifyRecord(&e, &rec)
-		if r.builder.past.beforeSnapshot && e.kind == kindRecord {
-			t.noteStreamed(&rec)
+		if r.builder.ruleHistory.hasRowBeforeSnapshot && e.kind == kindRecord {
+			t.trackFirstBinlogRecord(&rec)
 		}
-		needed := t.deadLetters || r.ledger.filter.mayMatch(&e) || t.Compacted && r.ledger.filter.mayReplace(&e)
+		needed := t.holdsDeadLetters || r.store.filter.mayMatch(&e) || t.Compacted && r.store.filter.mayReplace(&e)
 		if !needed {
 			return nil
 		}
-		if r.request.Brief && e.kind == kindRecord {
-			r.ledger.sought.noteRecord(&e)
+		if r.request.StopsAtFirstRecord && e.kind == kindRecord {
+			r.store.targets.markFound(&e)
 		}
-		if r.builder.normalizes && e.ids.has(hasID) {
-			e.normalized = r.values.hash(rec.Value)
+		if r.builder.normalizesJSON && e.ids.has(hasID) {
+			e.normalizedValue = r.normalizer.hash(rec.Value)
 		}
-		r.topics.noteCommit(&e, transactionOf(&rec))
-		if r.window != nil && e.commit == 0 && isReplayed(&rec) {
+		r.topics.setGTID(&e, transactionOf(&rec))
+		if r.window != nil && e.gtidNumber == 0 && isReplayed(&rec) {
 			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row
 		}
-		if taken, err := r.ledger.digests.takeRecord(&e); taken || err != nil {
+		if taken, err := r.store.digests.offerRecord(&e); taken || err != nil {
 			return err
 		}
-		return r.ledger.add(ctx, &e)
+		return r.store.add(ctx, &e)
 	}
 }
 

@@ -68,7 +68,7 @@ func TestANewerValueThatRacesWithARepairStaysLast(t *testing.T) {
 	guard.publisher = racingPublisher{start(), race}
 	for _, rec := range []*router.Record{record("a", "old"), record("b", "old")} {
 		key := r.builder.hasher.entryOf(rec).key
-		guard.written[key] = false
+		guard.hasNewRecord[key] = false
 		must(guard.publish(ctx, rec, key))
 	}
 	var got []string

@@ -45,14 +45,14 @@ func TestARowThatIsCompactedDuringTheReadIsNotMissing(t *testing.T) {
 	w := v.NewWindow(ctx, false, nil)
 	defer w.Close()
 	r := w.run
-	r.ledger.rows = 1
+	r.store.rowCount = 1
 	r.tables.add("a.b", &table{})
 	r.topics.add(name, &topic{name: name})
 	row := entry{kind: kindBinlogRow, facts: facts{ids: hasID}, millis: written.UnixMilli()}
 	row.key = r.builder.hasher.entryOf(&router.Record{Topic: name, Key: []byte("k")}).key
-	sandbox.Require(t, r.ledger.add(ctx, &row))
-	sandbox.Require(t, r.records.addTopics(ctx, func(topics []*topic) partitionRange {
-		parts := w.partsToRead(ctx, topics, Look{Since: time.Unix(0, 0)})
+	sandbox.Require(t, r.store.add(ctx, &row))
+	sandbox.Require(t, r.records.readTopics(ctx, func(topics []*topic) rangeChooser {
+		parts := w.rangesToRead(ctx, topics, ReadBounds{Since: time.Unix(0, 0)})
 		write()
 		write()
 		sandbox.Eventually(t, "the first record is compacted", func() bool {

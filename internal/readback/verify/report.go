@@ -66,23 +66,23 @@ type Finding struct {
 	Key   []string `json:"-"`
 	KeyID string   `json:"-"`
 
-	// Relayed is set if the relay has published a delivered row itself, before any repair or replay. Origin is then
+	// PublishedByRelay is set if the relay has published a delivered row itself, before any repair or replay. Origin is then
 	// OriginOf that record's position in the binlog.
-	Relayed bool   `json:"-"`
-	Origin  uint64 `json:"-"`
+	PublishedByRelay bool   `json:"-"`
+	Origin           uint64 `json:"-"`
 	// NoTopic is set if Repair would leave the row out with ErrNoTopic.
 	NoTopic bool `json:"-"`
 
 	// Repairable is set if Repair would publish the row, and Compacts if its topic is compacted.
-	Repairable, Compacts bool `json:"-"`
+	Repairable, TopicIsCompacted bool `json:"-"`
 
 	// For a Window: Serial is that of the row. Unlogged is set for a row of a table whose INSERT was not added, and
 	// Rekeyed for one whose INSERT has another topic or key.
-	Serial            uint64 `json:"-"`
-	Unlogged, Rekeyed bool   `json:"-"`
-	// Outnumbered is set if equal rows have taken all the records that equal this one's. Which of them is left without
+	Serial                         uint64 `json:"-"`
+	HasNoInsert, TopicOrKeyChanged bool   `json:"-"`
+	// EqualRecordsAreTaken is set if equal rows have taken all the records that equal this one's. Which of them is left without
 	// a record is arbitrary, so another may be the one that Kafka lacks.
-	Outnumbered bool `json:"-"`
+	EqualRecordsAreTaken bool `json:"-"`
 	// Written is the time by which a range selects the row, or zero. Time may be that of its event instead.
 	Written time.Time `json:"-"`
 	// Denied is set if a Window may not read the row's topic. Status then proves nothing.
@@ -125,65 +125,65 @@ type Report struct {
 	MarkErr error `json:"-"`
 	// Marked counts the rows that a repair has marked.
 	Marked int64 `json:"-"`
-	// Doubts are the Notes that make the report Incomplete, apart from those about deleted rows that no binlog has.
-	Doubts []string `json:"-"`
-	// Premature says why rows cannot be judged until the relay or another producer goes on, or is empty.
-	Premature string `json:"-"`
+	// IncompleteReasons are the Notes that make the report Incomplete, apart from those about deleted rows that no binlog has.
+	IncompleteReasons []string `json:"-"`
+	// PrematureReason says why rows cannot be judged until the relay or another producer goes on, or is empty.
+	PrematureReason string `json:"-"`
 
-	// Inherited counts the rows that are neither delivered nor in flight, and may be older than the first start.
-	Inherited int64 `json:"-"`
+	// MayPredateRelay counts the rows that are neither delivered nor in flight, and may be older than the first start.
+	MayPredateRelay int64 `json:"-"`
 
 	// HaltedSince is Halted.Since for a later request, or zero if it was not found.
 	HaltedSince time.Time `json:"-"`
 
-	// Cleared counts the delivered rows of a Window that needed no join.
-	Cleared int64 `json:"-"`
+	// MatchedByDigest counts the delivered rows of a Window that needed no join.
+	MatchedByDigest int64 `json:"-"`
 
-	unmarked  unmarkedRows
-	survivors survivors
-	leftovers leftoverRows
+	unmarked         unmarkedRows
+	survivingRecords survivingRecords
+	leftovers        leftoverResults
 
 	valuesDiffer bool // between a row and a record with its id and key; see compareNormalizing
 
-	run      *run
-	absent   int64   // rows whose status rests on not finding a record
-	claims   *sorter // for a Tally: seq rows were counted as delivered, and Kafka has copies records with their content
-	findings *sorter // in the order in which the rows were read
+	run             *run
+	absentRows      int64        // rows whose status rests on not finding a record
+	deliveredCounts *entrySorter // for a Tally: seq rows were counted as delivered, and Kafka has copies records with their content
+	findings        *entrySorter // in the order in which the rows were read
 }
 
 // Close releases the report's temporary files.
 func (r *Report) Close() {
 	r.findings.Close()
-	r.claims.Close()
+	r.deliveredCounts.Close()
 }
 
 // Each visits the rows that have a status of Request.List, in the order in which they were read.
 func (r *Report) Each(ctx context.Context, visit func(Finding) error) error {
-	return r.findings.each(ctx, func(e *entry) error { return visit(r.run.finding(e)) }, nil)
+	return r.findings.each(ctx, func(e *entry) error { return visit(r.run.newFinding(e)) }, nil)
 }
 
-func (r *run) finding(e *entry) Finding {
+func (r *run) newFinding(e *entry) Finding {
 	f := Finding{
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
-		Detail: e.detail, Copies: e.copies, Relayed: e.record.has(relayed), Origin: e.recordOrigin,
-		Serial: e.rowKey, Unlogged: e.isUnlogged(), Rekeyed: e.joined.has(rekeyed),
-		Outnumbered: e.joined.has(outnumbered), NoTopic: e.repairable() && r.topics.absentTopic(e) != "",
+		Detail: e.detail, Copies: e.copies, PublishedByRelay: e.record.has(wasPublishedByRelay), Origin: e.recordOrigin,
+		Serial: e.rowSerial, HasNoInsert: e.isWithoutInsert(), TopicOrKeyChanged: e.joined.has(topicOrKeyChanged),
+		EqualRecordsAreTaken: e.joined.has(equalRecordsAreTaken), NoTopic: e.isRepairable() && r.topics.absentTopic(e) != "",
 	}
 	f.Key, f.KeyID = r.tables.list[e.table].key, e.keyID
-	f.Repairable, f.Compacts = e.repairable(), r.topics.list[e.topic].Compacted
-	if t := r.topics.list[e.topic]; !t.former {
-		f.Denied = t.denied
+	f.Repairable, f.TopicIsCompacted = e.isRepairable(), r.topics.list[e.topic].Compacted
+	if t := r.topics.list[e.topic]; !t.isFormer {
+		f.Denied = t.deniedErr
 	}
 	if e.millis > 0 {
 		f.Time = time.UnixMilli(e.millis).UTC()
 	}
-	if written := cmp.Or(e.written, e.millis); written > 0 {
+	if written := cmp.Or(e.writtenMillis, e.millis); written > 0 {
 		f.Written = time.UnixMilli(written).UTC()
 	}
-	if e.joined.has(located) {
+	if e.joined.has(hasRecordLocation) {
 		f.Record = &Location{r.topics.list[e.at.topic].name, e.at.partition, e.at.offset}
 	}
-	if at := r.rejects.corrections[e.seq]; at != nil {
+	if at := r.poisonRows.corrections[e.seq]; at != nil {
 		f.Record = at
 	}
 	return f

@@ -66,20 +66,20 @@ func requestsOfPasses(t *testing.T, n int) (first, next int32) {
 // pass makes the calls of a clean pass of the audit. known are the topics of the previous one.
 func (x *traffic) pass(t *testing.T, v *Verifier, known []string) {
 	t.Helper()
-	_, err := v.Ends(t.Context(), known)
+	_, err := v.EndOffsets(t.Context(), known)
 	sandbox.Require(t, err)
 	w := v.NewWindow(t.Context(), false, nil)
 	defer w.Close()
-	w.Expected = known
+	w.ExpectedTopics = known
 	for _, s := range x.rows {
-		sandbox.Require(t, w.Add(s.row(false), Adding{}))
+		sandbox.Require(t, w.Add(s.row(false), AddOptions{}))
 	}
-	ends, err := v.Ends(t.Context(), w.Topics())
+	ends, err := v.EndOffsets(t.Context(), w.Topics())
 	sandbox.Require(t, err)
-	report, err := w.Compare(t.Context(), Look{To: ends, Since: time.Now().Add(-time.Hour)})
+	report, err := w.Compare(t.Context(), ReadBounds{To: ends, Since: time.Now().Add(-time.Hour)})
 	sandbox.Require(t, err)
 	defer report.Close()
-	if report.Cleared != trafficRows {
-		t.Errorf("%d of %d rows are cleared", report.Cleared, trafficRows)
+	if report.MatchedByDigest != trafficRows {
+		t.Errorf("%d of %d rows are cleared", report.MatchedByDigest, trafficRows)
 	}
 }

@@ -15,25 +15,25 @@ import (
 // run is one comparison. Its parts own all that it gathers, and it takes them through the phases. A part uses only
 // those that are listed before it.
 type run struct {
-	*question
+	*runParams
 
 	caveats    *caveats
 	tables     *tableSet
 	topics     *topicSet
-	builder    *formBuilder
-	ledger     *ledger
+	builder    *recordBuilder
+	store      *entryStore
 	source     *rowSource
-	identifier *identifier
-	rejects    *rejects
+	identifier *recordIdentifier
+	poisonRows *poisonRowIndex
 	records    *recordReader
-	finder     *finder
+	planner    *readPlanner
 
-	onRow func(*outboxread.Row, *description) error // for Trace and Window
+	onRow func(*outboxread.Row, *expectedSet) error // for Trace and Window
 }
 
 // compare takes the phases in the order that the package's comment explains.
 func (r *run) compare(ctx context.Context) (*Report, error) {
-	defer r.ledger.close()
+	defer r.store.close()
 
 	if err := r.loadLosses(ctx); err != nil {
 		return nil, err
@@ -47,11 +47,11 @@ func (r *run) compare(ctx context.Context) (*Report, error) {
 	if err := r.finishRows(ctx, scanned); err != nil {
 		return nil, err
 	}
-	return r.lookUp(ctx, func() error { return r.addInFlight(ctx, position, scanned) })
+	return r.readKafkaAndJoin(ctx, func() error { return r.addInFlight(ctx, position, scanned) })
 }
 
-// lookUp reads the topics and classifies the rows. addInFlight adds the rows that the relay has yet to pass.
-func (r *run) lookUp(ctx context.Context, addInFlight func() error) (*Report, error) {
+// readKafkaAndJoin reads the topics and classifies the rows. addInFlight adds the rows that the relay has yet to pass.
+func (r *run) readKafkaAndJoin(ctx context.Context, addInFlight func() error) (*Report, error) {
 	addInFlight = sync.OnceValue(addInFlight)
 	if r.request.Halted.GTID != "" { // it dates the halt
 		if err := addInFlight(); err != nil {
@@ -59,47 +59,47 @@ func (r *run) lookUp(ctx context.Context, addInFlight func() error) (*Report, er
 		}
 	}
 
-	recent := func(topics []*topic) partitionRange { return r.finder.recentParts(ctx, topics) }
-	topics, err := r.records.chooseParts(ctx, recent)
+	recent := func(topics []*topic) rangeChooser { return r.planner.recentRanges(ctx, topics) }
+	topics, err := r.records.chooseRanges(ctx, recent)
 	if err != nil {
 		return nil, err
 	}
-	if r.searches() {
-		if err := r.topics.loadStarts(ctx, topics); err != nil {
+	if r.stopsAtFirstRecord() {
+		if err := r.topics.loadStartOffsets(ctx, topics); err != nil {
 			return nil, err
 		}
 	}
 
-	report, err := r.compareWithin(ctx, reachRecent, addInFlight)
-	if err != nil || report.absent == 0 || !slices.ContainsFunc(r.finder.topicsToRead(reachAll), r.finder.mayHaveOlder) {
+	report, err := r.compareAtDepth(ctx, depthRecent, addInFlight)
+	if err != nil || report.absentRows == 0 || !slices.ContainsFunc(r.planner.topicsToRead(depthAll), r.planner.mayHaveOlderRecords) {
 		return report, err
 	}
 
 	// Record timestamps need not follow the rows' times, so only the whole topic proves that a record is absent.
 	report.Close()
-	return r.compareWithin(ctx, reachAll, addInFlight)
+	return r.compareAtDepth(ctx, depthAll, addInFlight)
 }
 
-// compareWithin returns the statuses that the rows have if all topics are read throughout a reach.
-func (r *run) compareWithin(ctx context.Context, within reach, addInFlight func() error) (*Report, error) {
-	if err := r.finder.search(ctx, within); err != nil {
+// compareAtDepth returns the statuses that the rows have if all topics are read throughout a reach.
+func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight func() error) (*Report, error) {
+	if err := r.planner.search(ctx, depth); err != nil {
 		return nil, err
 	}
 
 	// These ask only about their rows. Other reports also say whether the relay can go on.
 	onlyRows := r.leftovers != nil || r.request.ID != ""
 	for {
-		if err := r.finder.readThroughout(ctx, r.finder.topicsToRead(within), within); err != nil {
+		if err := r.planner.readFully(ctx, r.planner.topicsToRead(depth), depth); err != nil {
 			return nil, err
 		}
-		if r.topics.anyOpen() || !onlyRows {
+		if r.topics.anyNeedsFullRead() || !onlyRows {
 			if err := addInFlight(); err != nil {
 				return nil, err
 			}
 		}
 
 		report, err := r.join(ctx)
-		if err != nil || len(r.finder.topicsToRead(within)) == 0 {
+		if err != nil || len(r.planner.topicsToRead(depth)) == 0 {
 			return report, err
 		}
 		report.Close()
@@ -110,9 +110,9 @@ func (r *run) compareWithin(ctx context.Context, within reach, addInFlight func(
 func (r *run) join(ctx context.Context) (*Report, error) {
 	r.Progress.Begin("comparing rows")
 	report := &Report{
-		run: r, findings: r.newSorter(), claims: r.newSorter(), Counts: map[Status]int64{},
-		Covered: r.source.covered(), BinlogSince: r.source.binlogFrom.UTC(), HaltedSince: r.request.Halted.Since,
-		leftovers: r.leftovers.newLeftoverRows(),
+		run: r, findings: r.newSorter(), deliveredCounts: r.newSorter(), Counts: map[Status]int64{},
+		Covered: r.source.describeCoverage(), BinlogSince: r.source.binlogReadFrom.UTC(), HaltedSince: r.request.Halted.Since,
+		leftovers: r.leftovers.newResults(),
 	}
 
 	before := *r.caveats
@@ -122,7 +122,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	j.byID, j.byKey, j.report = r.newSorter(), r.newSorter(), report
 	defer j.byID.Close()
 	defer j.byKey.Close()
-	for _, join := range []func() error{j.joinContents, j.joinIDs, j.joinKeys, j.settleBadRows} {
+	for _, join := range []func() error{j.joinByContent, j.joinByID, j.joinByKey, j.finishDeletedPoisonRows} {
 		if err := join(); err != nil {
 			report.Close()
 			return nil, err
@@ -133,58 +133,58 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		report.Counts[Status(status)] = n
 		report.Rows += n
 	}
-	r.caveats.checkPartition(report.Counts)
-	r.caveats.checkNamed(report.Rows)
-	r.caveats.noteExcused(report.Counts)
+	r.caveats.warnAboutPartition(report.Counts)
+	r.caveats.warnAboutUnmatchedIDs(report.Rows)
+	r.caveats.warnAboutOlderRows(report.Counts)
 	if report.Counts[InFlight] > 0 && r.request.ID == "" {
-		r.caveats.note(`rows in flight are not in Kafka yet; "outbox-relay status" shows whether the relay is publishing`)
+		r.caveats.addNote(`rows in flight are not in Kafka yet; "outbox-relay status" shows whether the relay is publishing`)
 	}
 
 	report.Notes = slices.Clone(r.caveats.notes)
-	report.Doubts = slices.Clone(r.caveats.doubts)
+	report.IncompleteReasons = slices.Clone(r.caveats.incompleteReasons)
 	report.Incomplete = r.caveats.incomplete
-	report.Premature = cmp.Or(r.caveats.premature(), report.Premature)
-	if j.partly > 0 {
-		report.Notes = append(report.Notes, fmt.Sprintf("%d delivered rows were %s", j.partly, comparedInPart))
+	report.PrematureReason = cmp.Or(r.caveats.prematureReason(), report.PrematureReason)
+	if j.partlyCompared > 0 {
+		report.Notes = append(report.Notes, fmt.Sprintf("%d delivered rows were %s", j.partlyCompared, detailComparedInPart))
 	}
 	return report, nil
 }
 
 func (v *Verifier) newRun(request Request) *run {
-	q := &question{Verifier: v, request: request, named: request.IDs != nil, began: time.Now()}
-	r := &run{question: q, caveats: &caveats{question: q}, tables: &tableSet{question: q}}
-	r.topics = &topicSet{question: q, ruleTopics: map[ruleID][]string{}}
-	r.builder = &formBuilder{
-		question: q, caveats: r.caveats, topics: r.topics, described: map[string]*topic{},
-		hasher: hasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
+	q := &runParams{Verifier: v, request: request, selectsByID: request.IDs != nil, began: time.Now()}
+	r := &run{runParams: q, caveats: &caveats{runParams: q}, tables: &tableSet{runParams: q}}
+	r.topics = &topicSet{runParams: q, ruleTopics: map[ruleID][]string{}}
+	r.builder = &recordBuilder{
+		runParams: q, caveats: r.caveats, topics: r.topics, describedTopics: map[string]*topic{},
+		hasher: recordHasher{idHeaders: v.IDHeaders, sharedIDs: v.SharedIDs},
 	}
-	r.ledger = &ledger{
-		question: q, topics: r.topics,
-		entries: newSorter(v.TempDir), oldest: math.MaxInt64, filter: &rowFilter{thorough: true},
+	r.store = &entryStore{
+		runParams: q, topics: r.topics,
+		entries: newSorter(v.TempDir), oldestMillis: math.MaxInt64, filter: &bloomFilter{isGrowable: true},
 	}
 
 	r.source = &rowSource{
-		question: q, caveats: r.caveats, tables: r.tables, builder: r.builder, ledger: r.ledger,
-		inspected: map[*outboxread.Table]bool{}, repeatable: map[uint64]bool{},
+		runParams: q, caveats: r.caveats, tables: r.tables, builder: r.builder, store: r.store,
+		partitionChecked: map[*outboxread.Table]bool{}, sharedContents: map[uint64]bool{},
 	}
-	r.source.again = r.source.ownRows()
+	r.source.repairReaders = r.source.newRowReaders()
 
-	r.identifier = newIdentifier(q, r.ledger, r.source)
-	r.rejects = newRejects(q, r.caveats, r.tables, r.topics)
+	r.identifier = newRecordIdentifier(q, r.store, r.source)
+	r.poisonRows = newPoisonRowIndex(q, r.caveats, r.tables, r.topics)
 	r.records = &recordReader{
-		question: q, caveats: r.caveats, topics: r.topics, builder: r.builder, ledger: r.ledger,
-		identifier: r.identifier, rejects: r.rejects,
+		runParams: q, caveats: r.caveats, topics: r.topics, builder: r.builder, store: r.store,
+		identifier: r.identifier, poisonRows: r.poisonRows,
 	}
-	r.finder = &finder{
-		question: q, tables: r.tables, topics: r.topics, builder: r.builder, ledger: r.ledger, records: r.records,
-		hints: Hints{},
+	r.planner = &readPlanner{
+		runParams: q, tables: r.tables, topics: r.topics, builder: r.builder, store: r.store, records: r.records,
+		hints: OffsetHints{},
 	}
 	return r
 }
 
 func (r *run) newJoiner(ctx context.Context) *joiner {
 	return &joiner{
-		question: r.question, caveats: r.caveats, tables: r.tables, topics: r.topics, builder: r.builder,
-		ledger: r.ledger, source: r.source, rejects: r.rejects, ctx: ctx,
+		runParams: r.runParams, caveats: r.caveats, tables: r.tables, topics: r.topics, builder: r.builder,
+		store: r.store, source: r.source, poisonRows: r.poisonRows, ctx: ctx,
 	}
 }

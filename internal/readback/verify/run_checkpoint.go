@@ -20,8 +20,8 @@ import (
 
 // A run reads the relay's checkpoint twice: before the rows for its losses and rules, and after them for its position.
 
-// replicaWait is how long a replica may take to reach the relay's checkpoint.
-const replicaWait = 10 * time.Second
+// replicaCatchUpTimeout is how long a replica may take to reach the relay's checkpoint.
+const replicaCatchUpTimeout = 10 * time.Second
 
 // loadLosses finds the open possible losses that overlap the selection, and whether the relay polls.
 func (r *run) loadLosses(ctx context.Context) error {
@@ -35,8 +35,8 @@ func (r *run) loadLosses(ctx context.Context) error {
 	r.builder.useHistory(rulehistory.Decode(c.RuleHistory))
 	q := &r.request
 	for _, l := range c.Losses {
-		selected := q.Table == router.TableName{} || q.Table.IsPattern() || namesTable(l, q.Table)
-		endedBefore := l.EndedBefore(q.Since) && len(r.withoutRule(l)) == 0
+		selected := q.Table == router.TableName{} || q.Table.IsPattern() || lossIncludesTable(l, q.Table)
+		endedBefore := l.EndedBefore(q.Since) && len(r.tablesWithoutRule(l)) == 0
 		if selected && !endedBefore && (q.Until.IsZero() || l.From.Before(q.Until)) {
 			r.losses = append(r.losses, l)
 		}
@@ -48,21 +48,21 @@ func (r *run) loadLosses(ctx context.Context) error {
 	case c.Polling && r.Rows.Binlog != nil:
 		return r.assumePolling(ctx)
 	case !c.Polling && r.Rows.Binlog == nil: // an unmarked row may be one that the relay has passed
-		r.caveats.noProgress = "the relay's checkpoint was written in binlog mode; add --set source.mode=binlog"
+		r.caveats.whyProgressUnknown = "the relay's checkpoint was written in binlog mode; add --set source.mode=binlog"
 	}
 	if !r.Rows.Replica || r.Rows.Binlog == nil {
 		return nil
 	}
-	for deadline := time.Now().Add(replicaWait); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(replicaCatchUpTimeout); time.Now().Before(deadline); {
 		executed, err := r.Rows.Executed(ctx)
 		if err != nil || executed.ContainsSet(c.GTIDSet) {
 			return err
 		}
-		if err := backoff.Sleep(ctx, replicaWait/50); err != nil {
+		if err := backoff.Sleep(ctx, replicaCatchUpTimeout/50); err != nil {
 			return err
 		}
 	}
-	r.caveats.unproved("the replica at %s is missing transactions that the relay has already read; read from the primary",
+	r.caveats.markIncomplete("the replica at %s is missing transactions that the relay has already read; read from the primary",
 		r.Rows.Login.At())
 	return nil
 }
@@ -74,49 +74,49 @@ func (r *run) assumePolling(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.polled = &checkpoint.Checkpoint{GTIDSet: executed}
+	r.pollingCheckpoint = &checkpoint.Checkpoint{GTIDSet: executed}
 	r.Rows.Tables = r.PolledTables
 	if r.request.From == FromBinlog {
 		r.request.From = FromBoth
 	}
 	if r.readsBinlog() {
-		r.caveats.note(outboxread.PollModeWarning)
+		r.caveats.addNote(outboxread.PollModeWarning)
 	}
 	return backoff.Sleep(ctx, outboxread.CommitDelay) // until SELECT shows all those rows
 }
 
 // loadCheckpoint returns nil if there is none to read, or no need for it.
 func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
-	nothingToCheck := r.ledger.rows == 0 && (!r.readsBinlog() || r.request.ID != "")
+	nothingToCheck := r.store.rowCount == 0 && (!r.readsBinlog() || r.request.ID != "")
 	if r.Rows.Binlog == nil || r.request.Debezium || nothingToCheck {
 		return nil
 	}
-	if r.polled != nil {
-		return r.polled
+	if r.pollingCheckpoint != nil {
+		return r.pollingCheckpoint
 	}
 	c, err := r.Checkpoint(ctx)
 	if err == nil && c.Polling {
 		err = errors.New("the relay has switched to poll mode; run the command again")
 	}
 	if errors.Is(err, checkpoint.ErrNotFound) {
-		r.caveats.noProgress = "the relay has no checkpoint yet"
-		r.caveats.note("the relay has not run yet, or its checkpoint is stored elsewhere, "+
+		r.caveats.whyProgressUnknown = "the relay has no checkpoint yet"
+		r.caveats.addNote("the relay has not run yet, or its checkpoint is stored elsewhere, "+
 			"so rows in flight cannot be distinguished from missing rows: %v", err)
 		return nil
 	}
 	if err != nil {
-		r.caveats.noProgress = "the relay's checkpoint cannot be read"
-		r.caveats.note("cannot read the relay's checkpoint, so rows in flight cannot be distinguished from missing "+
+		r.caveats.whyProgressUnknown = "the relay's checkpoint cannot be read"
+		r.caveats.addNote("cannot read the relay's checkpoint, so rows in flight cannot be distinguished from missing "+
 			"rows: %v", err)
 		return nil
 	}
-	r.builder.checkRulesKept(rulehistory.Decode(c.RuleHistory))
+	r.builder.warnIfRulesChanged(rulehistory.Decode(c.RuleHistory))
 	for _, t := range r.tables.list {
 		same := func(s checkpoint.SnapshotTable) bool { return strings.EqualFold(s.Table, t.name) }
 		t.inSnapshot = c.Snapshot.Reading() && slices.ContainsFunc(c.Snapshot.Tables, same)
 	}
 	if !c.Paused.IsZero() {
-		r.caveats.note(`the relay is paused; rows stay in flight until you run "outbox-relay resume"`)
+		r.caveats.addNote(`the relay is paused; rows stay in flight until you run "outbox-relay resume"`)
 	}
 	return c
 }
@@ -131,24 +131,24 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		return err
 	}
 	r.Rows.OnUnreadable = func(l loss.Loss) {
-		if !r.caveats.halts {
-			r.caveats.halts = true
-			r.caveats.unproved(`the binlog after the checkpoint contains rows that the relay cannot read: %s; `+
+		if !r.caveats.relayHalts {
+			r.caveats.relayHalts = true
+			r.caveats.markIncomplete(`the binlog after the checkpoint contains rows that the relay cannot read: %s; `+
 				`see "outbox-relay status"`, l.Detail)
 		}
 	}
 	defer func() { r.Rows.OnUnreadable = nil }()
-	var d description
+	var d expectedSet
 	oldest := scanned.UnixMicro()
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
-		r.noteHalted(row)
-		if err := r.builder.describe(ctx, row, &d); err != nil || row.HandledDuringStall(c, d.rec.Topic) {
+		r.setHaltTime(row)
+		if err := r.builder.buildExpected(ctx, row, &d); err != nil || row.HandledDuringStall(c, d.rec.Topic) {
 			return err
 		}
-		r.rejects.noteAhead(row)
-		if d.shape.has(ignored) {
+		r.poisonRows.rememberIDInFlight(row)
+		if d.routing.has(matchesNoRule) {
 			return nil
 		}
 
@@ -156,31 +156,31 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		skipped := func(s checkpoint.Skip) bool {
 			return s.Position == string(row.Position) || s.Position == fmt.Sprintf("%s#%d", row.Position, row.Number)
 		}
-		if d.shape.has(poison) && !slices.ContainsFunc(c.Skips, skipped) {
-			r.caveats.checkHalt(&d)
+		if d.routing.has(isPoison) && !slices.ContainsFunc(c.Skips, skipped) {
+			r.caveats.warnIfRelayHalts(&d)
 		}
-		if !r.ledger.mayBeInFlight(row, &d.form) {
+		if !r.store.mayBeInFlight(row, &d.expectedRecord) {
 			return nil
 		}
 		d.kind = kindInFlight
-		d.origin = d.position
+		d.origin = d.positionHash
 		d.id = nil
-		return r.ledger.add(ctx, &d.entry)
+		return r.store.add(ctx, &d.entry)
 	})
 	if lag := scanned.Sub(time.UnixMicro(oldest)); lag > time.Minute {
-		r.caveats.note(`the relay's checkpoint is at least %s behind; see "outbox-relay status"`, quote.Span(lag))
+		r.caveats.addNote(`the relay's checkpoint is at least %s behind; see "outbox-relay status"`, quote.Span(lag))
 	}
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
-		r.caveats.noProgress = "the relay halts before it can read further (" + string(halt.Reason) + ")"
+		r.caveats.whyProgressUnknown = "the relay halts before it can read further (" + string(halt.Reason) + ")"
 		err = nil
-		r.caveats.unproved(`the relay cannot read the binlog after its checkpoint: %s; `+
+		r.caveats.markIncomplete(`the relay cannot read the binlog after its checkpoint: %s; `+
 			`"outbox-relay status" shows what to do`, halt.Detail)
 	}
 	return err
 }
 
-// noteHalted takes a row that the relay has yet to pass.
-func (r *run) noteHalted(row *outboxread.Row) {
+// setHaltTime takes a row that the relay has yet to pass.
+func (r *run) setHaltTime(row *outboxread.Row) {
 	if h := &r.request.Halted; h.Since.IsZero() && h.GTID != "" && h.GTID == string(row.Position) {
 		h.Since = time.UnixMicro(row.Micros)
 	}

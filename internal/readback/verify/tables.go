@@ -8,26 +8,26 @@ import (
 
 // tableSet numbers the tables of the rows. What it learns about each helps to date a row, and to place it in a loss.
 type tableSet struct {
-	*question
+	*runParams
 
-	names[table]
+	nameIndex[table]
 }
 
 type table struct {
 	name       string
 	parsed     router.TableName
 	key        []string // see Finding.Key
-	read       bool     // with SELECT
+	wasRead    bool     // with SELECT
 	inSnapshot bool     // the relay has not finished reading it
-	// commitOrder is set if rows take their place and time from the binlog, where deleted rows have theirs.
-	commitOrder  bool
-	ruleSetsTime bool  // the timestamps of its records are not the relay's
-	undated      bool  // it has a row whose time is unknown or in doubt
-	backdated    bool  // see outboxread.Dating
-	due          int64 // in milliseconds, the time before which a leftover was written
-	// lastBefore is the seq of the last row known to be older than a time in milliseconds; see setLandmarks.
-	lastBefore map[int64]int64
-	serials    *serials // nil unless Report.Gaps needs them
+	// usesCommitOrder is set if rows take their place and time from the binlog, where deleted rows have theirs.
+	usesCommitOrder bool
+	ruleSetsTime    bool  // the timestamps of its records are not the relay's
+	hasUndatedRow   bool  // it has a row whose time is unknown or in doubt
+	mayBeBackdated  bool  // see outboxread.Dating
+	dueBeforeMillis int64 // in milliseconds, the time before which a leftover was written
+	// lastSeqBefore is the seq of the last row known to be older than a time in milliseconds; see setCutoffTimes.
+	lastSeqBefore map[int64]int64
+	autoIncrement *autoIncrementIDs // nil unless Report.Gaps needs them
 }
 
 // numberOf returns the number of a table.
@@ -39,11 +39,13 @@ func (ts *tableSet) numberOf(name binlog.TableName) int32 {
 	return ts.add(text, &table{name: text, parsed: router.TableName(name)})
 }
 
-func (ts *tableSet) nameOf(e *entry) rowName { return nameOf(ts.list[e.table].name, string(e.id)) }
+func (ts *tableSet) rowNameOf(e *entry) rowName {
+	return newRowName(ts.list[e.table].name, string(e.id))
+}
 
 // isMarked reports whether a row was read from its table, with the mark of a published one.
 func (ts *tableSet) isMarked(e *entry) bool {
-	return e.kind == kindTableRow && !e.state.has(unmarked|dropped|foreignStatus) && ts.marksRows(e)
+	return e.kind == kindTableRow && !e.state.has(isUnmarked|isFailedOrSkipped|hasUnpolledStatus) && ts.marksRows(e)
 }
 
 // marksRows reports whether the relay marks the rows of e's table.
@@ -55,13 +57,13 @@ func (ts *tableSet) marksRows(e *entry) bool {
 	return policy.Action == outbox.Mark
 }
 
-// names numbers tables or topics, so that entries need not hold their names.
-type names[T any] struct {
+// nameIndex numbers tables or topics, so that entries need not hold their names.
+type nameIndex[T any] struct {
 	index map[string]int32
 	list  []*T
 }
 
-func (n *names[T]) add(name string, item *T) int32 {
+func (n *nameIndex[T]) add(name string, item *T) int32 {
 	if n.index == nil {
 		n.index = map[string]int32{}
 	}

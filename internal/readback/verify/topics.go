@@ -16,15 +16,15 @@ import (
 
 const (
 	maxTopics = 10_000
-	// lookBack is how long before the oldest row the first pass over a topic begins.
-	lookBack = time.Hour
+	// lookBackMargin is how long before the oldest row the first pass over a topic begins.
+	lookBackMargin = time.Hour
 )
 
 // topicSet numbers the topics of the rows and of their dead letters, and keeps what Kafka says about each.
 type topicSet struct {
-	*question
+	*runParams
 
-	names[topic]
+	nameIndex[topic]
 	described  kafkaread.Lookup[kafkaread.Topic] // for describe
 	ruleTopics map[ruleID][]string               // see topicsOfRule
 }
@@ -32,87 +32,87 @@ type topicSet struct {
 type topic struct {
 	kafkaread.Topic
 
-	name        string // empty for rows without a topic
-	deadLetters bool
-	former      bool // only earlier rules or skipped rows name it
-	partitions  []partition
-	progress    *deadletter.Progress // of its dead letters
-	otherIDs    []idFacts            // the kinds of id that the records of other senders have
-	denied      error                // why it may not be read; only for a Window or a former topic
+	name              string // empty for rows without a topic
+	holdsDeadLetters  bool
+	isFormer          bool // only earlier rules or skipped rows name it
+	partitions        []partition
+	deadLetterStates  *deadletter.Progress // of its dead letters
+	otherPublisherIDs []idFacts            // the kinds of id that the records of other senders have
+	deniedErr         error                // why it may not be read; only for a Window or a former topic
 
-	streamedSince int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
+	firstBinlogMillis int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
 
-	unsought bool  // it has a row that no search can settle
-	open     bool  // a row's status depends on all of its records
-	reached  reach // throughout which it was read
+	hasUnsearchableRow bool      // it has a row that no search can settle
+	needsFullRead      bool      // a row's status depends on all of its records
+	depthRead          readDepth // throughout which it was read
 }
 
 type partition struct {
-	start, end  int64 // offsets that Kafka retains
-	formerEnd   int64 // before topic.extend
-	from        int64 // offset at which the recent records begin
-	base        int64 // no record of the rows is before it; 0 unless they are those of a Window
-	records     int64 // that were read
-	firstOffset int64 // of the first of them
-	firstMillis int64 // its timestamp
-	unseen      int64 // transaction markers and aborted records among the offsets that were read
-	hidden      bool  // by an open transaction, in part
-	cut         bool  // a look of a Window has ended before the partition did
-	guessed     bool  // the widest look of a Window has left out records by their time alone
+	start, end        int64 // offsets that Kafka retains
+	previousEnd       int64 // before topic.extend
+	recentFrom        int64 // offset at which the recent records begin
+	windowStart       int64 // no record of the rows is before it; 0 unless they are those of a Window
+	recordCount       int64 // that were read
+	firstOffset       int64 // of the first of them
+	firstMillis       int64 // its timestamp
+	markersAndAborted int64 // transaction markers and aborted records among the offsets that were read
+	hasHiddenRecords  bool  // by an open transaction, in part
+	endedEarly        bool  // a look of a Window has ended before the partition did
+	startWasGuessed   bool  // the widest look of a Window has left out records by their time alone
 
-	read  spans // also those that an open transaction has hidden
-	floor int64 // where the present reach begins
+	offsetsRead offsetSet // also those that an open transaction has hidden
+	depthStart  int64     // where the present reach begins
 
 	shared *kafkaread.Shared // as in Look
 }
 
-func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.denied == nil }
+func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.deniedErr == nil }
 
-func (t *topic) partlyRead() bool {
-	return slices.ContainsFunc(t.partitions, func(p partition) bool { return p.from > p.start })
+func (t *topic) isPartlyRead() bool {
+	return slices.ContainsFunc(t.partitions, func(p partition) bool { return p.recentFrom > p.start })
 }
 
-// candidates returns the partitions that a row's record would be in.
-func (t *topic) candidates(e *entry) []partition {
+// candidatePartitions returns the partitions that a row's record would be in.
+func (t *topic) candidatePartitions(e *entry) []partition {
 	if e.partition < 0 || int(e.partition) >= len(t.partitions) {
 		return t.partitions
 	}
 	return t.partitions[e.partition : e.partition+1]
 }
 
-// hides reports whether an open transaction may hide records of a row's key.
-func (t *topic) hides(e *entry) bool {
-	return slices.ContainsFunc(t.candidates(e), func(p partition) bool { return p.hidden })
+// mayHideRecord reports whether an open transaction may hide records of a row's key.
+func (t *topic) mayHideRecord(e *entry) bool {
+	return slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.hasHiddenRecords })
 }
 
 // numberOf returns the number of a topic, which is then read.
 func (ts *topicSet) numberOf(ctx context.Context, name string, former bool) (_ int32, err error) {
 	if i, ok := ts.index[name]; ok {
-		ts.list[i].former = ts.list[i].former && former
+		ts.list[i].isFormer = ts.list[i].isFormer && former
 		return i, nil
 	}
 	if len(ts.list) >= maxTopics {
 		return 0, fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
 	}
-	t := &topic{name: name, former: former}
+	t := &topic{name: name, isFormer: former}
 	if name != "" {
 		t.Topic, err = ts.describe(ctx, name)
 	}
 	if (ts.window != nil || former) && kafkaread.Denied(err) {
-		err = nil // addTopics asks again
+		err = nil // readTopics asks again
 	}
 	return ts.add(name, t), err
 }
 
 func (ts *topicSet) describe(ctx context.Context, name string) (kafkaread.Topic, error) {
 	if ts.described == nil {
-		ts.described = ts.Cluster.DescribeAll(ctx, ts.window.expected())
+		ts.described = ts.Cluster.DescribeAll(ctx, ts.window.expectedTopics())
 	}
 	return ts.described(name)
 }
 
-// partitionRange returns the part of each partition that is to be read.
-type partitionRange func(*topic) ([]partition, error)
+// rangeChooser returns the part of each partition that is to be read.
+type rangeChooser func(*topic) ([]partition, error)
 
 func partitionCounts(topics []*topic) map[string]int32 {
 	counts := make(map[string]int32, len(topics))
@@ -126,10 +126,10 @@ func partitionCounts(topics []*topic) map[string]int32 {
 func (ts *topicSet) eachAllowed(topics []*topic, step func(*topic) error) (allowed []*topic, err error) {
 	for _, t := range topics {
 		switch err := step(t); {
-		case t.former && kafkaread.Denied(err):
-			*t = topic{name: t.name, former: true, denied: err}
-		case ts.window != nil && !t.deadLetters && kafkaread.Denied(err): // all of its rows may have been skipped
-			*t = topic{name: t.name, denied: err}
+		case t.isFormer && kafkaread.Denied(err):
+			*t = topic{name: t.name, isFormer: true, deniedErr: err}
+		case ts.window != nil && !t.holdsDeadLetters && kafkaread.Denied(err): // all of its rows may have been skipped
+			*t = topic{name: t.name, deniedErr: err}
 		case err != nil:
 			return nil, err
 		default:
@@ -162,14 +162,14 @@ func (v *Verifier) offsetsSince(
 			if from < 0 || from > ends[i] {
 				from = ends[i]
 			}
-			parts[i] = partition{from: from, end: ends[i]}
+			parts[i] = partition{recentFrom: from, end: ends[i]}
 		}
 		return parts, nil
 	}
 }
 
-// loadStarts finds the first offsets that Kafka retains.
-func (ts *topicSet) loadStarts(ctx context.Context, topics []*topic) error {
+// loadStartOffsets finds the first offsets that Kafka retains.
+func (ts *topicSet) loadStartOffsets(ctx context.Context, topics []*topic) error {
 	startsOf := ts.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetOldest)
 	_, err := ts.eachAllowed(topics, func(t *topic) error {
 		starts, err := startsOf(t.name)
@@ -181,8 +181,8 @@ func (ts *topicSet) loadStarts(ctx context.Context, topics []*topic) error {
 	return err
 }
 
-func (ts *topicSet) anyOpen() bool {
-	return slices.ContainsFunc(ts.list, func(t *topic) bool { return t.open })
+func (ts *topicSet) anyNeedsFullRead() bool {
+	return slices.ContainsFunc(ts.list, func(t *topic) bool { return t.needsFullRead })
 }
 
 // absentTopic returns the topic of a row, if Kafka lacks that and the relay does not create topics.
@@ -193,14 +193,14 @@ func (ts *topicSet) absentTopic(e *entry) string {
 	return ""
 }
 
-// noteCommit notes the GTID of a row or record, if it has one. Only a Window needs it: the record that has replaced a
+// setGTID notes the GTID of a row or record, if it has one. Only a Window needs it: the record that has replaced a
 // row's is often not one of its rows.
-func (ts *topicSet) noteCommit(e *entry, transaction []byte) {
+func (ts *topicSet) setGTID(e *entry, transaction []byte) {
 	if ts.window == nil || !ts.list[e.topic].Compacted {
 		return
 	}
 	if g, err := gtid.Parse(string(transaction)); err == nil {
-		g, e.commit = splitGTID(g)
-		e.server = int64(maphash.Comparable(seed, g))
+		g, e.gtidNumber = splitGTID(g)
+		e.gtidServer = int64(maphash.Comparable(seed, g))
 	}
 }

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	maxTraced = 2000    // rows or records with one id
-	maxShown  = 4 << 10 // bytes of a value
+	maxTraced     = 2000    // rows or records with one id
+	maxShownBytes = 4 << 10 // bytes of a value
 )
 
 // Trace is what is known about an id.
@@ -71,11 +71,11 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	var read []TracedRow
 	var rules []map[rulehistory.PeriodSet]tracedRule // of each row, by form
 	inTable := map[tracedVersion]TracedRow{}
-	onRow := func(row *outboxread.Row, d *description) error {
+	onRow := func(row *outboxread.Row, d *expectedSet) error {
 		version := tracedVersion{d.table, string(d.id), d.content}
 		shown, present := inTable[version]
 		if !present {
-			shown = traced(row)
+			shown = newTracedRow(row)
 		}
 		if !row.FromBinlog {
 			inTable[version] = shown
@@ -89,7 +89,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	report, err := compareNormalizing(ctx, func() *run {
 		trace.Rows, read, rules = []TracedRow{}, nil, nil
 		clear(inTable)
-		r := v.newRun(Request{Selection: s, From: FromAuto, List: Statuses(), Brief: !countCopies})
+		r := v.newRun(Request{Selection: s, From: FromAuto, ListedStatuses: Statuses(), StopsAtFirstRecord: !countCopies})
 		r.onRow = onRow
 		return r
 	})
@@ -98,7 +98,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	}
 	defer report.Close()
 	trace.Notes = report.Notes
-	if slices.ContainsFunc(report.run.topics.list, (*topic).mayHideCopies) {
+	if slices.ContainsFunc(report.run.topics.list, (*topic).mayHaveUnreadCopies) {
 		trace.Notes = append(trace.Notes, "duplicates of the record were not counted; use --json to count them")
 	}
 	if since := report.BinlogSince; len(read) > 0 && s.IDColumn != "" && since.After(s.Since) {
@@ -110,17 +110,17 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	}
 	return trace, report.findings.each(ctx, func(e *entry) error {
 		row, rule := read[e.seq-1], rules[e.seq-1][e.periods] // a row and its INSERT have one finding
-		row.Finding = report.run.finding(e)
+		row.Finding = report.run.newFinding(e)
 		row.Rule, row.Key = rule.name, rule.key
 		trace.Rows = append(trace.Rows, row)
 		return nil
 	}, nil)
 }
 
-// mayHideCopies reports whether a search has stopped before the end of a partition in which it has read.
-func (t *topic) mayHideCopies() bool {
+// mayHaveUnreadCopies reports whether a search has stopped before the end of a partition in which it has read.
+func (t *topic) mayHaveUnreadCopies() bool {
 	return slices.ContainsFunc(t.partitions, func(p partition) bool {
-		return len(p.read) > 0 && !isEmpty(p.read.firstGap(p.read[0].From, p.end))
+		return len(p.offsetsRead) > 0 && !isEmptyRange(p.offsetsRead.firstMissingRange(p.offsetsRead[0].From, p.end))
 	})
 }
 
@@ -130,27 +130,29 @@ type tracedRule struct {
 	key  *string
 }
 
-func tracedRules(d *description) map[rulehistory.PeriodSet]tracedRule {
+func tracedRules(d *expectedSet) map[rulehistory.PeriodSet]tracedRule {
 	rules := map[rulehistory.PeriodSet]tracedRule{}
-	for _, f := range append([]form{d.form}, d.others...) {
+	for _, f := range append([]expectedRecord{d.expectedRecord}, d.alternatives...) {
 		var rule tracedRule
-		if f.matched {
+		if f.matchesRule {
 			rule.name = fmt.Sprintf("tables[%d]", f.rec.Rule)
 		}
-		if f.matched && f.shape.has(earlierRules) {
+		if f.matchesRule && f.routing.has(usesEarlierRules) {
 			rule.name += " of an earlier configuration"
 		}
 		if f.rec.Key != nil {
-			rule.key = shown(f.rec.Key)
+			rule.key = truncateForDisplay(f.rec.Key)
 		}
 		rules[f.periods] = rule
 	}
 	return rules
 }
 
-func shown(text []byte) *string { return new(string(text[:min(len(text), maxShown)])) }
+func truncateForDisplay(text []byte) *string {
+	return new(string(text[:min(len(text), maxShownBytes)]))
+}
 
-func traced(row *outboxread.Row) TracedRow {
+func newTracedRow(row *outboxread.Row) TracedRow {
 	t := TracedRow{From: FromTable}
 	if row.FromBinlog {
 		t.From = FromBinlog
@@ -158,8 +160,8 @@ func traced(row *outboxread.Row) TracedRow {
 	for i, cell := range row.Cells {
 		c := Column{Name: row.Table.Columns[i].Name}
 		if text := row.AppendText(nil, i); cell.State != event.CellNull {
-			c.Value = shown(text)
-			c.Truncated = len(text) > maxShown || cell.State != event.CellValue
+			c.Value = truncateForDisplay(text)
+			c.Truncated = len(text) > maxShownBytes || cell.State != event.CellValue
 		}
 		t.Columns = append(t.Columns, c)
 	}

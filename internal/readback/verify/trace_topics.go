@@ -35,9 +35,9 @@ func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (f
 
 // topicSearch says what to read of the rules' topics.
 type topicSearch struct {
-	since time.Time
-	hint  string                  // ends the announcement of a long read
-	skips func(topic string) bool // may be nil
+	since      time.Time
+	hint       string                  // ends the announcement of a long read
+	skipsTopic func(topic string) bool // may be nil
 }
 
 func (v *Verifier) readRuleTopics(ctx context.Context, s topicSearch, visit func(*sarama.ConsumerMessage)) error {
@@ -51,7 +51,7 @@ func (v *Verifier) readRuleTopics(ctx context.Context, s topicSearch, visit func
 		ofRule := slices.ContainsFunc(uses, func(u router.TopicUse) bool {
 			return u.Matches(name) || u.Matches(name+"~") // a column at the end of the template may be empty
 		})
-		skipped := s.skips != nil && s.skips(name)
+		skipped := s.skipsTopic != nil && s.skipsTopic(name)
 		if strings.HasPrefix(name, "__") || !ofRule || skipped {
 			continue
 		}
@@ -67,15 +67,15 @@ func (v *Verifier) readRuleTopics(ctx context.Context, s topicSearch, visit func
 
 		var offsets int64
 		for _, p := range parts {
-			offsets += p.end - p.from
+			offsets += p.end - p.recentFrom
 		}
-		if offsets >= announcedOffsets {
+		if offsets >= minOffsetsToAnnounce {
 			v.Progress.Announce("searching topic %s, about %d records; %s", name, offsets, s.hint)
 		}
 
 		for n := range partitions {
 			p := parts[n]
-			err = v.Cluster.Read(ctx, name, n, p.from, p.end, func(m *sarama.ConsumerMessage) error {
+			err = v.Cluster.Read(ctx, name, n, p.recentFrom, p.end, func(m *sarama.ConsumerMessage) error {
 				v.Progress.Count()
 				visit(m)
 				return nil

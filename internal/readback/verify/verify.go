@@ -78,27 +78,27 @@ type Request struct {
 	From From
 	// Partition selects one partition of each table. The report is Incomplete if dropping it could lose a row.
 	Partition string
-	// List are the statuses whose rows Report.Each lists.
-	List []Status
+	// ListedStatuses are the statuses whose rows Report.Each lists.
+	ListedStatuses []Status
 	// Debezium compares with the records that Debezium has published, and with their partitions. It reads no checkpoint.
 	Debezium bool
 	// Strict accepts nothing in the relay's history as a reason for a row's absence, not even an earlier rule.
 	Strict bool
-	// Marks prepares Report.MarkDelivered.
-	Marks bool
+	// PreparesMarking prepares Report.MarkDelivered.
+	PreparesMarking bool
 	// OnlyUnmarked reports only the pending rows of the tables. It repairs none that may be older than the first start.
 	OnlyUnmarked bool
-	// PastDeadLetters takes a row for missing although it has a dead letter.
-	PastDeadLetters bool
-	// PastInserts takes a row for missing if its values are not those of the INSERT that the relay has yet to pass.
-	PastInserts bool
-	// Loss is the possible loss that the selection stands for; see RequestOf. A row that Kafka may lack is then missing
+	// IgnoresDeadLetters takes a row for missing although it has a dead letter.
+	IgnoresDeadLetters bool
+	// DetectsChangedRows takes a row for missing if its values are not those of the INSERT that the relay has yet to pass.
+	DetectsChangedRows bool
+	// Loss is the possible loss that the selection stands for; see RequestForLoss. A row that Kafka may lack is then missing
 	// if it may be part of the loss, and is otherwise left out. A loss without an ID need not be in the checkpoint.
 	Loss *loss.Loss
-	// Brief stops reading once each row has an equal record with its id. Duplicates and copies are then too low.
-	Brief bool
+	// StopsAtFirstRecord stops reading once each row has an equal record with its id. Duplicates and copies are then too low.
+	StopsAtFirstRecord bool
 	// Halted bounds a Brief and Strict request for named rows.
-	Halted Halted
+	Halted HaltedAt
 	// Visit, if set, receives the record of each row of the tables, which is valid during the call.
 	Visit func(table, id string, rec *router.Record)
 }

@@ -17,7 +17,7 @@ import (
 // countedRequest compares the corrections of some rows, at least one. Kafka has none from before the first INSERT.
 func countedRequest(rows poisonrows.Rows) verify.Request {
 	q := namedRequest(rows.ByTable()...)
-	q.PastInserts, q.Halted.Since = true, time.UnixMicro(rows[0].CommitMicros)
+	q.DetectsChangedRows, q.Halted.Since = true, time.UnixMicro(rows[0].CommitMicros)
 	return q
 }
 
@@ -34,7 +34,7 @@ func (in *incident) compareCounted(
 		}
 
 		q := countedRequest(some)
-		q.Marks, q.List = marks, verify.Statuses()
+		q.PreparesMarking, q.ListedStatuses = marks, verify.Statuses()
 		r, err := in.compare(ctx, q)
 		if err != nil {
 			return found, err

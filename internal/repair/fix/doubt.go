@@ -145,7 +145,7 @@ func (in *incident) doubtOf(ctx context.Context, r Comparison, q verify.Request)
 	}
 
 	if !d.none() {
-		d.premature = cmp.Or(t.Premature, d.premature)
+		d.premature = cmp.Or(t.PrematureReason, d.premature)
 	}
 	return d, nil
 }
@@ -179,10 +179,10 @@ func (o *openRows) doubt() (d doubt) {
 
 // doubtOfUnchecked covers the named rows that were not found, among others.
 func doubtOfUnchecked(t *verify.Report) doubt {
-	if len(t.Doubts) == 0 {
+	if len(t.IncompleteReasons) == 0 {
 		return doubt{}
 	}
-	return doubt{why: "some rows cannot be checked: " + strings.Join(t.Doubts, "; ")}
+	return doubt{why: "some rows cannot be checked: " + strings.Join(t.IncompleteReasons, "; ")}
 }
 
 // shownTables is how many tables a doubt about deleted rows describes.
@@ -190,7 +190,7 @@ const shownTables = 5
 
 // doubtOfDeleted returns the doubt about the rows of a loss that are in neither a table nor the binlog.
 func (in *incident) doubtOfDeleted(ctx context.Context, r Comparison, l loss.Loss) (doubt, error) {
-	gaps, err := r.Gaps(ctx)
+	gaps, err := r.UnverifiedTables(ctx)
 	if err != nil || len(gaps) == 0 {
 		return doubt{}, err
 	}
@@ -211,7 +211,7 @@ func (in *incident) doubtOfDeleted(ctx context.Context, r Comparison, l loss.Los
 		parts = append(parts, "deleted rows cannot be ruled out in "+quote.Count(more, "more table")+" either")
 	}
 	why := strings.Join(parts, "; ")
-	switch i := slices.IndexFunc(gaps, func(g verify.Gap) bool { return g.Deleted }); {
+	switch i := slices.IndexFunc(gaps, func(g verify.UnverifiedTable) bool { return g.CleanupMayHaveDeleted }); {
 	case i >= 0:
 		return doubt{why: why + "; after_publish deletes the published rows of " + gaps[i].Table}, nil
 	case l.OfPublishedRows():

@@ -39,14 +39,14 @@ type world struct {
 	// the missing and different ones.
 	rows, logged []verify.Finding
 	totals       verify.Report // what each comparison says, apart from its counts
-	gaps         []verify.Gap
+	gaps         []verify.UnverifiedTable
 	pending      []string          // for PassedPending, until rows are marked
 	warnings     []problem.Problem // that the relay lists too
 	selects      bool              // a comparison has only the rows that it names
 	denies       bool              // the operator answers no
 	afterRepair  func()            // may be nil
 
-	rounds []verify.Left // what CompareLeftovers lists, in turn; each ends once it is given up
+	rounds []verify.RemainingRows // what CompareLeftovers lists, in turn; each ends once it is given up
 
 	did  []string // the changes, in order
 	said strings.Builder
@@ -71,7 +71,7 @@ func row(id string, status verify.Status) verify.Finding {
 
 // relayed returns a row that the relay has published itself.
 func relayed(id string) verify.Finding {
-	return verify.Finding{Table: "app.o", ID: id, Status: verify.Delivered, Relayed: true}
+	return verify.Finding{Table: "app.o", ID: id, Status: verify.Delivered, PublishedByRelay: true}
 }
 
 func listOf(ids ...string) (list rowlist.List) {
@@ -204,7 +204,7 @@ func (w *world) Compare(_ context.Context, q verify.Request) (Comparison, error)
 		add(w.logged)
 	}
 	if c.totals.Rows < q.IDs.Count() {
-		c.totals.Doubts = []string{"ids match no row"}
+		c.totals.IncompleteReasons = []string{"ids match no row"}
 	}
 	c.totals.Repairable = c.totals.Counts[verify.Missing] + c.totals.Counts[verify.Different]
 	return c, nil
@@ -237,12 +237,14 @@ type comparison struct {
 	totals  verify.Report
 }
 
-func (c *comparison) Totals() *verify.Report                     { return &c.totals }
-func (c *comparison) Gaps(context.Context) ([]verify.Gap, error) { return c.w.gaps, nil }
-func (c *comparison) CheckRepair() error                         { return nil }
-func (c *comparison) RepairKeys(context.Context) (int, error)    { return 1, nil }
-func (c *comparison) Markable() int64                            { return int64(len(c.w.pending)) }
-func (c *comparison) Close()                                     {}
+func (c *comparison) Totals() *verify.Report { return &c.totals }
+func (c *comparison) UnverifiedTables(context.Context) ([]verify.UnverifiedTable, error) {
+	return c.w.gaps, nil
+}
+func (c *comparison) CheckRepair() error                           { return nil }
+func (c *comparison) CountRepairKeys(context.Context) (int, error) { return 1, nil }
+func (c *comparison) MarkableCount() int64                         { return int64(len(c.w.pending)) }
+func (c *comparison) Close()                                       {}
 
 func (c *comparison) MarkDelivered(context.Context) (int64, error) {
 	c.w.note("mark")
@@ -252,7 +254,7 @@ func (c *comparison) MarkDelivered(context.Context) (int64, error) {
 
 func (c *comparison) Each(_ context.Context, visit func(verify.Finding) error) error {
 	for _, f := range c.rows {
-		if !slices.Contains(c.request.List, f.Status) {
+		if !slices.Contains(c.request.ListedStatuses, f.Status) {
 			continue
 		}
 		if err := visit(*f); err != nil {

@@ -26,7 +26,7 @@ var (
 func TestWhatEndsAPossibleLoss(t *testing.T) {
 	const sent, sentAndClosed = "publish 7", "publish 7, dismiss"
 	withGap := func(w *world) {
-		w.totals.Incomplete, w.gaps = true, []verify.Gap{{Table: "app.o", Why: "lacks the id 6"}}
+		w.totals.Incomplete, w.gaps = true, []verify.UnverifiedTable{{Table: "app.o", Why: "lacks the id 6"}}
 	}
 	withHabit := func(table string, age time.Duration) func(*world) {
 		return func(w *world) {
@@ -80,11 +80,11 @@ func TestWhatEndsAPossibleLoss(t *testing.T) {
 			reason: loss.KafkaTruncated, request: vouching, want: outcome{says: "since the binlog began at 2001-01-01"},
 			prepare: func(w *world) {
 				withGap(w)
-				w.gaps[0].Deleted, w.totals.BinlogSince = true, time.Date(2001, 1, 1, 0, 0, 0, 0, time.UTC)
+				w.gaps[0].CleanupMayHaveDeleted, w.totals.BinlogSince = true, time.Date(2001, 1, 1, 0, 0, 0, 0, time.UTC)
 			},
 		},
 		"rows that cannot be judged yet": {
-			row: verify.Unknown, prepare: func(w *world) { w.totals.Premature = "it halts" }, request: givingUp,
+			row: verify.Unknown, prepare: func(w *world) { w.totals.PrematureReason = "it halts" }, request: givingUp,
 			want: outcome{says: "cannot be checked yet"},
 		},
 		"rows left out on purpose": {reason: loss.StartLatest, row: verify.Missing, want: outcome{says: "on purpose"}},

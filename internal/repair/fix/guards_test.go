@@ -238,7 +238,7 @@ func TestGuardsOfADelete(t *testing.T) {
 
 func TestGuardsOfADeadLetter(t *testing.T) {
 	repairable := func(w *trial) { w.rows[0].Repairable = true }
-	compacted := func(w *trial) { w.rows[0].Repairable, w.rows[0].Compacts = true, true }
+	compacted := func(w *trial) { w.rows[0].Repairable, w.rows[0].TopicIsCompacted = true, true }
 	rewritten := func(w *trial) {
 		deadLetter(w)
 		w.letters[1].Hash, w.letters[1].State = "other", deadletter.Redriven

@@ -16,15 +16,15 @@ import (
 
 // deleteLeftovers applies action: delete to the rows of a table, or of all, that are due and that Kafka has. With
 // giveUp it also deletes those that would be listed. It returns the rows that stay.
-func (in *incident) deleteLeftovers(ctx context.Context, table router.TableName, giveUp bool) (verify.Left, error) {
+func (in *incident) deleteLeftovers(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
 	if !in.deletesRows() {
-		return verify.Left{}, nil
+		return verify.RemainingRows{}, nil
 	}
 
 	for {
 		before := in.result.Deleted
 		left, err := in.deleteSome(ctx, table, giveUp)
-		if err != nil || !left.More || in.result.Deleted == before {
+		if err != nil || !left.MayHaveMore || in.result.Deleted == before {
 			return left, err
 		}
 	}
@@ -38,32 +38,32 @@ func (j *Job) deletesRows() bool {
 
 // deleteSome is deleteLeftovers for one comparison. It waits for the last possible loss to be closed, because a proof
 // may rest on the rows that are still in their tables.
-func (in *incident) deleteSome(ctx context.Context, table router.TableName, giveUp bool) (verify.Left, error) {
+func (in *incident) deleteSome(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
 	done := in.Operator.ShowProgress("")
 	r, err := in.Source.CompareLeftovers(ctx, table, in.only)
 	done()
 	switch lossOpen := errors.Is(err, cleanup.ErrBlocked); {
 	case lossOpen && giveUp:
-		return verify.Left{}, staysOpen("no rows are deleted while a possible loss is open",
+		return verify.RemainingRows{}, staysOpen("no rows are deleted while a possible loss is open",
 			problem.Do("resolve the possible loss first"))
 	case lossOpen:
-		return verify.Left{}, nil
+		return verify.RemainingRows{}, nil
 	case err != nil:
-		return verify.Left{}, fmt.Errorf("cannot look for delivered rows to delete: %w", err)
+		return verify.RemainingRows{}, fmt.Errorf("cannot look for delivered rows to delete: %w", err)
 	}
 	defer r.Close()
 
-	left, noun := r.Left(), "delivered row"
-	giveUp = giveUp && left.Rows > 0
+	left, noun := r.Remaining(), "delivered row"
+	giveUp = giveUp && left.Count > 0
 	switch {
 	case giveUp:
 		noun = "row"
-		d := doubt{why: "these rows may be missing from Kafka, for example " + left.First, premature: r.Totals().Premature}
-		_, err = in.resolve(ctx, d, "permanently delete "+quote.Count(left.Rows, noun))
-	case r.Deletable() == 0:
+		d := doubt{why: "these rows may be missing from Kafka, for example " + left.Example, premature: r.Totals().PrematureReason}
+		_, err = in.resolve(ctx, d, "permanently delete "+quote.Count(left.Count, noun))
+	case r.DeletableCount() == 0:
 		return left, nil
 	case !in.consented || in.DryRun:
-		err = in.agree(ctx, "delete %s", quote.Count(r.Deletable(), noun))
+		err = in.agree(ctx, "delete %s", quote.Count(r.DeletableCount(), noun))
 	}
 	if err != nil {
 		return left, err
@@ -89,7 +89,7 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	default:
 		in.say("Deleted %s as part of the normal cleanup.", quote.Count(n, noun))
 	}
-	return r.Left(), nil
+	return r.Remaining(), nil
 }
 
 // cleanUp follows a problem that was closed. Its errors leave the rows to be listed, and do not open the problem again.

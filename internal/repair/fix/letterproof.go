@@ -47,7 +47,7 @@ func (t tableRows) addRecord(table, id string, rec *router.Record) {
 func (t tableRows) addFinding(f verify.Finding) error {
 	row := t.of(newRowID(f.Table, f.ID))
 	row.findings++
-	provesLess := f.Status != verify.Delivered || f.Relayed && row.finding.Status == verify.Delivered
+	provesLess := f.Status != verify.Delivered || f.PublishedByRelay && row.finding.Status == verify.Delivered
 	if row.findings == 1 || provesLess {
 		row.finding = f
 	}
@@ -75,13 +75,13 @@ func (r *tableRow) identityOf(e, latest *deadletter.Entry) identity {
 		return sameRow
 	case hasKeys:
 		return otherRow
-	case logged && r.finding.Relayed && r.finding.Origin == verify.OriginOf(e.Position):
+	case logged && r.finding.PublishedByRelay && r.finding.Origin == verify.OriginOf(e.Position):
 		return sameRow
-	case logged && (r.finding.Relayed || latest.Position != e.Position):
+	case logged && (r.finding.PublishedByRelay || latest.Position != e.Position):
 		return otherRow
 	case e.Hash != "" && r.valueHash == e.Hash && (r.key == e.Key || e.Key == ""):
 		return sameRow
-	case !r.finding.Relayed && latest.Hash == e.Hash: // the relay has not published the row, so it is the one that failed
+	case !r.finding.PublishedByRelay && latest.Hash == e.Hash: // the relay has not published the row, so it is the one that failed
 		return sameRow
 	}
 	return byIDAlone

@@ -63,7 +63,7 @@ func rowsOf(letters []*deadletter.Entry) (rows []loss.Rows) {
 // requestFor compares the rows of dead letters as their tables have them now.
 func requestFor(letters []*deadletter.Entry) verify.Request {
 	q := namedRequest(rowsOf(letters)...)
-	q.PastDeadLetters, q.PastInserts = true, true
+	q.IgnoresDeadLetters, q.DetectsChangedRows = true, true
 	return q
 }
 
@@ -103,7 +103,7 @@ func (l *lookUp) find(ctx context.Context, j *Job, letters []*deadletter.Entry, 
 		}
 
 		q := request(letters)
-		q.List, q.Marks, q.Visit, q.Halted.Since = verify.Statuses(), true, l.rows.addRecord, since
+		q.ListedStatuses, q.PreparesMarking, q.Visit, q.Halted.Since = verify.Statuses(), true, l.rows.addRecord, since
 		c, err := j.Source.Compare(ctx, q)
 		if err != nil {
 			return err
@@ -120,7 +120,7 @@ func (l *lookUp) find(ctx context.Context, j *Job, letters []*deadletter.Entry, 
 func (l *lookUp) addStandIns(ctx context.Context) error {
 	bytes := 0
 	for _, c := range l.comparisons {
-		err := c.EachRepair(ctx, func(table, id string, rec *router.Record) {
+		err := c.EachRepairRecord(ctx, func(table, id string, rec *router.Record) {
 			if bytes < maxStandInBytes {
 				l.rows.of(newRowID(table, id)).standIn = rec
 				bytes += len(rec.Value)

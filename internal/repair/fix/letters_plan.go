@@ -34,7 +34,7 @@ func (r *tableRow) useFor(e, latest *deadletter.Entry, named, premature bool) ro
 	}
 	f, identity := &r.finding, r.identityOf(e, latest)
 	// A repair does not overwrite a newer value in a compacted topic. A parked key has none.
-	needsGuard := f.Compacts && !e.ParksKey
+	needsGuard := f.TopicIsCompacted && !e.ParksKey
 	needsRepair := needsGuard || r.movedFrom(e) || identity == byIDAlone || r.findings > 1
 
 	switch {
@@ -83,7 +83,7 @@ type letterPlan struct {
 }
 
 func (p *letterPlan) decide(named bool) {
-	premature := len(p.comparisons) > 0 && p.comparisons[0].Totals().Premature != ""
+	premature := len(p.comparisons) > 0 && p.comparisons[0].Totals().PrematureReason != ""
 	p.uses = map[deadletter.Location]rowUse{}
 	for _, e := range p.first {
 		p.uses[e.Location] = p.rows[rowOf(e)].useFor(e, p.latest[rowOf(e)], named, premature)

@@ -24,7 +24,7 @@ func TestWhatARowProvesAboutADeadLetter(t *testing.T) {
 	}
 	// from is the position of a record that the relay has published, or empty for that of a repair.
 	inKafka := func(from, hash, idempotencyKey string) *tableRow {
-		f := verify.Finding{Status: verify.Delivered, Relayed: from != "", Origin: verify.OriginOf(from)}
+		f := verify.Finding{Status: verify.Delivered, PublishedByRelay: from != "", Origin: verify.OriginOf(from)}
 		return &tableRow{key: "k", valueHash: hash, idempotencyKey: idempotencyKey, finding: f, findings: 1}
 	}
 	for name, c := range map[string]struct {
@@ -57,7 +57,7 @@ func TestWhatARowProvesAboutADeadLetter(t *testing.T) {
 func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 	missing := verify.Finding{Status: verify.Missing, Repairable: true}
 	different := verify.Finding{Status: verify.Different, Repairable: true}
-	compacted := verify.Finding{Status: verify.Missing, Repairable: true, Compacts: true}
+	compacted := verify.Finding{Status: verify.Missing, Repairable: true, TopicIsCompacted: true}
 
 	for name, c := range map[string]struct {
 		finding                         verify.Finding
@@ -120,7 +120,7 @@ func TestARowThatIsCorrectedToAParkedKeyFollowsItsOlderDeadLetters(t *testing.T)
 
 func TestADeletedRowLeavesTheListOnlyIfItHasStoodIn(t *testing.T) {
 	j := Job{Source: new(world), stoodIn: map[rowID]bool{{"app.o", "1"}: true}}
-	ids, err := j.publishedByCommand(t.Context(), &listOf("1", "2")[0], verify.Halted{})
+	ids, err := j.publishedByCommand(t.Context(), &listOf("1", "2")[0], verify.HaltedAt{})
 	if err != nil || len(ids) != 1 || ids[0] != "1" {
 		t.Errorf("got %v, %v", ids, err)
 	}

@@ -86,7 +86,7 @@ func (in *incident) fixListed(ctx context.Context, l listing) error {
 		return in.conclude(ctx, doubt{})
 	}
 	if !in.named() { // an earlier fix may have published them, and have been interrupted
-		if ids, _ := in.publishedByCommand(ctx, n, verify.Halted{}); int64(len(ids)) < n.Count() {
+		if ids, _ := in.publishedByCommand(ctx, n, verify.HaltedAt{}); int64(len(ids)) < n.Count() {
 			return in.needsID(l.needsID)
 		}
 		return in.conclude(ctx, doubt{})
@@ -113,7 +113,7 @@ func (in *incident) givenUp(l listing) doubt {
 
 func (in *incident) repairListed(ctx context.Context, l listing, n *rowlist.TableRows) (doubt, error) {
 	q := namedRequest(n.Rows())
-	q.PastInserts = l.inserted
+	q.DetectsChangedRows = l.inserted
 	found, err := in.repair(ctx, q)
 	gone := found.totals.Rows < int64(len(n.IDs))
 	goneOrReused := gone || len(found.relayed) > 0

@@ -32,7 +32,7 @@ func (in *incident) repairLoss(ctx context.Context) error {
 	}
 
 	compared := time.Now()
-	q := verify.RequestOf(l)
+	q := verify.RequestForLoss(l)
 	found, err := in.repair(ctx, q)
 	// With the binlog, a row that has only reused an id is known by its commit time.
 	if err == nil && found.none() && len(found.relayed) > 0 && in.Config.Source.Polls() {
@@ -81,7 +81,7 @@ func (in *incident) fixUnknown(ctx context.Context) error {
 	}
 
 	unknown := loss.Loss{Reason: loss.Unaudited, From: in.problem.Rows.From, To: time.Now(), Open: true}
-	found, err := in.repair(ctx, verify.RequestOf(unknown))
+	found, err := in.repair(ctx, verify.RequestForLoss(unknown))
 	if err != nil {
 		return err
 	}

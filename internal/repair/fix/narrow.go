@@ -22,7 +22,7 @@ func (j *Job) narrow(ctx context.Context, l loss.Loss, totals *verify.Report) {
 	}
 
 	// A doubt does not say which row it is about. So these rows need the proof that would close a loss of their own.
-	r, err := j.Source.Compare(ctx, verify.RequestOf(part))
+	r, err := j.Source.Compare(ctx, verify.RequestForLoss(part))
 	if err != nil {
 		return
 	}
@@ -39,8 +39,8 @@ func (j *Job) narrow(ctx context.Context, l loss.Loss, totals *verify.Report) {
 // repairedRows returns those of a loss's rows that a command has published. One that the relay has published itself
 // may only have reused the id. Rows whose findings do not have their whole key are resolved only together.
 func (j *Job) repairedRows(ctx context.Context, l loss.Loss) (repaired []loss.Rows) {
-	q := verify.RequestOf(l)
-	q.List = []verify.Status{verify.Delivered}
+	q := verify.RequestForLoss(l)
+	q.ListedStatuses = []verify.Status{verify.Delivered}
 	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
 		return nil

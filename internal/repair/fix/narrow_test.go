@@ -38,7 +38,7 @@ func TestOnlyProvenRowsLeaveALoss(t *testing.T) {
 		"a doubt":             {rows: []verify.Finding{repaired}, doubts: []string{"equal rows"}, left: "1..3"},
 		"a dry run":           {rows: []verify.Finding{repaired}, dryRun: true, left: "1..3"},
 	} {
-		w := partWorld{&world{rows: c.rows, totals: verify.Report{Doubts: c.doubts}}}
+		w := partWorld{&world{rows: c.rows, totals: verify.Report{IncompleteReasons: c.doubts}}}
 		named := []loss.Rows{{Table: "app.o", IDs: loss.NewIDs("1", "2", "3")}}
 		w.stored.Losses = loss.List{}.Add(loss.Loss{Reason: loss.Audit, Rows: named}, time.Now())
 

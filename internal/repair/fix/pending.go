@@ -69,22 +69,22 @@ func (in *incident) fixPending(ctx context.Context) error {
 		return err
 	}
 	why := "rows that the rules left out are still pending"
-	if left.Rows > 0 {
-		why = "the table still contains " + quote.Count(left.Rows, "row") + ", for example " + left.First
+	if left.Count > 0 {
+		why = "the table still contains " + quote.Count(left.Count, "row") + ", for example " + left.Example
 	}
 	const publish = "to publish the rows that match the current rules and are missing from Kafka, run"
 	return staysOpen(why, in.pendingSteps(&found.totals, left, publish)...)
 }
 
 // pendingSteps returns the steps for rows that stay. None is the command that has just run.
-func (in *incident) pendingSteps(found *verify.Report, left verify.Left, publish string) (steps problem.Steps) {
+func (in *incident) pendingSteps(found *verify.Report, left verify.RemainingRows, publish string) (steps problem.Steps) {
 	absent := found.Rows - found.Counts[verify.Delivered] - found.Counts[verify.InFlight]
-	onlyInherited := found.Inherited > 0 && found.Inherited == absent
+	onlyInherited := found.MayPredateRelay > 0 && found.MayPredateRelay == absent
 	if in.onlyCleans() && !in.result.GaveUp && !onlyInherited {
 		steps = append(steps, in.step(problem.Publish, publish, ""))
 	}
 
-	if found.Inherited > 0 {
+	if found.MayPredateRelay > 0 {
 		repair := "outbox-relay verify --table " + quote.Shell(in.problem.Rows.Table) + " --ids IDS --strict --repair"
 		steps = append(steps, problem.Run(problem.Fix, "fix does not publish rows that may be older than the relay's "+
 			"first start; use the watch command to find any that your previous publisher lost, "+
@@ -93,7 +93,7 @@ func (in *incident) pendingSteps(found *verify.Report, left verify.Left, publish
 	}
 
 	const unneeded = "if consumers do not need those rows, "
-	if left.Rows > 0 && !in.GiveUp {
+	if left.Count > 0 && !in.GiveUp {
 		return append(steps, in.giveUpStep(unneeded+"delete them with"))
 	}
 	return append(steps, problem.Do(unneeded+"mark or delete them; see docs/run/cleanup.md"))

@@ -18,7 +18,7 @@ import (
 type leftovers struct {
 	comparison
 
-	left    verify.Left
+	left    verify.RemainingRows
 	givenUp int64
 }
 
@@ -29,9 +29,9 @@ func (w *world) CompareLeftovers(context.Context, router.TableName, *outboxread.
 	return &leftovers{comparison: comparison{w: w, totals: w.totals}, left: w.rounds[0]}, nil
 }
 
-func (l *leftovers) Left() verify.Left { return l.left }
-func (l *leftovers) Deletable() int64  { return l.givenUp }
-func (l *leftovers) GiveUp()           { l.givenUp, l.left.Rows = l.left.Rows, 0 }
+func (l *leftovers) Remaining() verify.RemainingRows { return l.left }
+func (l *leftovers) DeletableCount() int64           { return l.givenUp }
+func (l *leftovers) GiveUp()                         { l.givenUp, l.left.Count = l.left.Count, 0 }
 
 func (l *leftovers) DeleteDelivered(context.Context) (int64, error) {
 	l.w.note("delete %d", l.givenUp)
@@ -44,7 +44,7 @@ func (l *leftovers) DeleteDelivered(context.Context) (int64, error) {
 func worldWithLeftovers(status verify.Status) *world {
 	w := &world{
 		rows:     []verify.Finding{row("7", status)},
-		rounds:   []verify.Left{{Rows: 2_000_000, More: true}, {Rows: 30}},
+		rounds:   []verify.RemainingRows{{Count: 2_000_000, MayHaveMore: true}, {Count: 30}},
 		warnings: []problem.Problem{{Code: problem.RowsPending, Subject: "app.o", Rows: problem.Rows{Table: "app.o"}}},
 	}
 	w.config.Tables = make([]config.Table, 1)
@@ -68,7 +68,7 @@ func TestRowsThatStayHaveAnEndAtAnyNumber(t *testing.T) {
 
 func TestPendingRowsAreNotGivenUpTooEarlyOrWithAnotherProblem(t *testing.T) {
 	w := worldWithLeftovers(verify.Unknown)
-	w.totals.Premature = "the relay halts"
+	w.totals.PrematureReason = "the relay halts"
 	w.expect(t, givingUp, outcome{says: "cannot be checked yet"})
 
 	w = worldWithLeftovers(verify.Unknown)
@@ -90,9 +90,9 @@ func TestFixOffersToPublishOnlyRowsThatItWould(t *testing.T) {
 	for inherited, offered := range map[int64]bool{1: true, 2: false} {
 		in := &incident{Job: &Job{}, problem: problem.Problem{Code: problem.RowsPending}}
 		in.Complete = func(command string) string { return command }
-		found := &verify.Report{Rows: 3, Counts: map[verify.Status]int64{verify.Delivered: 1}, Inherited: inherited}
+		found := &verify.Report{Rows: 3, Counts: map[verify.Status]int64{verify.Delivered: 1}, MayPredateRelay: inherited}
 
-		steps := in.pendingSteps(found, verify.Left{Rows: 2}, "publish")
+		steps := in.pendingSteps(found, verify.RemainingRows{Count: 2}, "publish")
 		if steps.Has(problem.Publish) != offered || !strings.Contains(steps.Line(), "--ids IDS --strict --repair") {
 			t.Errorf("with %d of 2 rows inherited, the steps are %s", inherited, steps.Line())
 		}
@@ -109,7 +109,7 @@ func TestFixDeletesNoRowsThatItsPlanHasNotMentioned(t *testing.T) {
 		"its dry run":            {action: config.ActionDelete, dryRun: true, mentions: true},
 		"a cleanup that marks":   {action: config.ActionMark},
 	} {
-		w := &world{rows: []verify.Finding{row("7", verify.Missing)}, rounds: []verify.Left{{}}}
+		w := &world{rows: []verify.Finding{row("7", verify.Missing)}, rounds: []verify.RemainingRows{{}}}
 		w.config.Tables = make([]config.Table, 1)
 		w.config.Tables[0].AfterPublish.Action = c.action
 		w.addLoss(loss.Purged)

@@ -151,8 +151,8 @@ type corrections struct {
 
 	ids    map[string][]string // by table
 	agreed bool
-	halted verify.Halted // since the earliest of their commits
-	unread error         // of the comparison of the latest halt's row
+	halted verify.HaltedAt // since the earliest of their commits
+	unread error           // of the comparison of the latest halt's row
 }
 
 func newCorrections(in *incident) *corrections {
@@ -178,7 +178,7 @@ func (c *corrections) findCorrection(ctx context.Context, halt *relay.HaltStatus
 	}
 
 	q := requestOf(halt)
-	q.PastInserts, q.Marks, q.List = true, true, verify.Statuses()
+	q.DetectsChangedRows, q.PreparesMarking, q.ListedStatuses = true, true, verify.Statuses()
 	q.Halted.GTID = halt.GTID
 	r, err := c.compare(ctx, q)
 	if err != nil {
@@ -272,7 +272,7 @@ func (in *incident) halt() problem.Problem {
 // before the first skip.
 func (c *corrections) settle(ctx context.Context, before *checkpoint.Checkpoint) error {
 	if c.resumes { // nothing names the earlier rows
-		c.halted, c.only = verify.Halted{}, nil
+		c.halted, c.only = verify.HaltedAt{}, nil
 	}
 
 	after, err := c.Source.Checkpoint(ctx)

@@ -69,16 +69,16 @@ type Comparison interface {
 	// Totals returns the report. Use only its fields.
 	Totals() *verify.Report
 	Each(ctx context.Context, visit func(verify.Finding) error) error
-	Gaps(ctx context.Context) ([]verify.Gap, error)
+	UnverifiedTables(ctx context.Context) ([]verify.UnverifiedTable, error)
 	CheckRepair() error
-	RepairKeys(ctx context.Context) (int, error)
+	CountRepairKeys(ctx context.Context) (int, error)
 	Repair(ctx context.Context) (repaired int64, err error)
-	EachRepair(ctx context.Context, visit func(table, id string, rec *router.Record)) error
+	EachRepairRecord(ctx context.Context, visit func(table, id string, rec *router.Record)) error
 	MarkRepaired(ctx context.Context, acked func(table, id string) bool) (marked int64, err error)
-	Markable() int64
+	MarkableCount() int64
 	MarkDelivered(ctx context.Context) (marked int64, err error)
-	Deletable() int64
-	Left() verify.Left
+	DeletableCount() int64
+	Remaining() verify.RemainingRows
 	GiveUp()
 	DeleteDelivered(ctx context.Context) (deleted int64, err error)
 	Close()

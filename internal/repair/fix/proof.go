@@ -83,9 +83,9 @@ func (in *incident) unsettled() []verify.Status {
 
 // byCommand reports whether a repair, a replay or a permit has published a row. One that the relay has published by
 // itself may only have reused the id of a problem's row.
-func byCommand(f *verify.Finding) bool { return f.Status == verify.Delivered && !f.Relayed }
+func byCommand(f *verify.Finding) bool { return f.Status == verify.Delivered && !f.PublishedByRelay }
 
 // allDelivered is the proof for a problem that ends beside another, without a plan of its own.
 func allDelivered(t *verify.Report) bool {
-	return len(t.Doubts) == 0 && t.Counts[verify.Delivered] == t.Rows
+	return len(t.IncompleteReasons) == 0 && t.Counts[verify.Delivered] == t.Rows
 }

@@ -55,7 +55,7 @@ func summarize(ctx context.Context, r Comparison) (found finding, err error) {
 
 // look compares named rows, and changes nothing.
 func (in *incident) look(ctx context.Context, q verify.Request) (finding, error) {
-	q.List = []verify.Status{verify.Delivered}
+	q.ListedStatuses = []verify.Status{verify.Delivered}
 	r, err := in.compare(ctx, q)
 	if err != nil {
 		return finding{}, err
@@ -66,10 +66,10 @@ func (in *incident) look(ctx context.Context, q verify.Request) (finding, error)
 
 // repair publishes the rows of q that Kafka lacks, reads them back, and marks those that it has.
 func (in *incident) repair(ctx context.Context, q verify.Request) (found finding, err error) {
-	q.List, q.Marks = in.unsettled(), true
+	q.ListedStatuses, q.PreparesMarking = in.unsettled(), true
 	hasWideRange := q.Loss != nil && slices.ContainsFunc(q.Loss.Rows, func(r loss.Rows) bool { return r.Wide })
 	if q.IDs != nil && !hasWideRange {
-		q.List = append(q.List, verify.Delivered)
+		q.ListedStatuses = append(q.ListedStatuses, verify.Delivered)
 	}
 	r, rejected, err := in.publishAll(ctx, q)
 	if err != nil {
@@ -167,7 +167,7 @@ func (in *incident) publish(ctx context.Context, r Comparison, first []verify.Fi
 
 func (in *incident) agreeToRepair(ctx context.Context, r Comparison, first []verify.Finding) error {
 	rows := r.Totals().Repairable
-	keys, err := r.RepairKeys(ctx)
+	keys, err := r.CountRepairKeys(ctx)
 	err = cmp.Or(err, r.Each(ctx, func(f verify.Finding) error {
 		if f.NoTopic {
 			rows--
@@ -214,11 +214,11 @@ func (in *incident) notePublished(n int64, noun string) {
 
 // mark applies action: mark to the delivered rows that are still pending or failed.
 func (in *incident) mark(ctx context.Context, r Comparison) error {
-	if r.Markable() == 0 || in.previewsAllSteps() {
+	if r.MarkableCount() == 0 || in.previewsAllSteps() {
 		return nil
 	}
 	if !in.consented {
-		if err := in.agree(ctx, "mark %s as published", quote.Count(r.Markable(), "delivered row")); err != nil {
+		if err := in.agree(ctx, "mark %s as published", quote.Count(r.MarkableCount(), "delivered row")); err != nil {
 			return err
 		}
 	}

@@ -78,7 +78,7 @@ func (in *incident) settleOthers(ctx context.Context, since time.Time) {
 
 func (j *Job) markDelivered(ctx context.Context, rows loss.Rows) (int64, error) {
 	q := namedRequest(rows)
-	q.Marks = true
+	q.PreparesMarking = true
 	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
 		return 0, err
@@ -139,7 +139,7 @@ func (j *Job) endListed(ctx context.Context) (rows []loss.Rows) {
 		return nil
 	}
 	for _, n := range listedIn(c) {
-		ids, err := j.publishedByCommand(ctx, &n, verify.Halted{})
+		ids, err := j.publishedByCommand(ctx, &n, verify.HaltedAt{})
 		if err != nil {
 			break
 		}
@@ -172,12 +172,12 @@ func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []strin
 }
 
 // publishedByCommand returns the listed rows whose current values a repair or a replay has published.
-func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h verify.Halted) (ids []string, _ error) {
+func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h verify.HaltedAt) (ids []string, _ error) {
 	if len(n.IDs) == 0 {
 		return nil, nil
 	}
 	q := namedRequest(n.Rows())
-	q.List, q.Halted = verify.Statuses(), h
+	q.ListedStatuses, q.Halted = verify.Statuses(), h
 	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
 		return nil, err
@@ -205,7 +205,7 @@ func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h ve
 
 	// If the list names rows by another key than their id column, the findings match no id. Such rows close together.
 	t := r.Totals()
-	whole := len(t.Doubts) == 0 && int64(all) == t.Rows
+	whole := len(t.IncompleteReasons) == 0 && int64(all) == t.Rows
 	ids = slices.Sorted(maps.Keys(n.IDs))
 	return slices.DeleteFunc(ids, func(id string) bool { return !whole && !published[id] }), nil
 }
@@ -220,7 +220,7 @@ func (j *Job) settleAudited(ctx context.Context) {
 		if l.Reason != loss.Audit {
 			continue
 		}
-		q := verify.RequestOf(l)
+		q := verify.RequestForLoss(l)
 		r, err := j.Source.Compare(ctx, q)
 		if err != nil {
 			return

@@ -58,7 +58,7 @@ func (in *incident) publishedUnlisted(ctx context.Context, n *rowlist.TableRows,
 		return false
 	}
 	r, err := in.compare(ctx, verify.Request{
-		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, List: verify.Statuses(),
+		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses(),
 	})
 	if err != nil {
 		return false
@@ -85,7 +85,7 @@ func (in *incident) publishedUnlisted(ctx context.Context, n *rowlist.TableRows,
 
 	unlistedProven := len(unlisted.absent)+len(unlisted.unsure) == 0 || n.Trail.IsOf(unlisted.repaired)
 	enough := max(byCommands, in.result.Published) >= n.Count() // the cleanup may have deleted this run's rows
-	return err == nil && len(r.Totals().Doubts) == 0 && listedProven && unlistedProven && enough
+	return err == nil && len(r.Totals().IncompleteReasons) == 0 && listedProven && unlistedProven && enough
 }
 
 // publishedAndDeleted reports whether commands have published all of n's changed rows, although the cleanup has deleted

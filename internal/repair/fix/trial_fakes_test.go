@@ -135,22 +135,24 @@ type trialComparison struct {
 	w *trial
 }
 
-func (c trialComparison) CheckRepair() error { return c.w.enter("CheckRepair") }
-func (c trialComparison) Left() verify.Left  { return verify.Left{} }
-func (c trialComparison) Deletable() int64   { return c.w.deletable }
-func (c trialComparison) GiveUp()            { c.w.note("abandon") }
+func (c trialComparison) CheckRepair() error              { return c.w.enter("CheckRepair") }
+func (c trialComparison) Remaining() verify.RemainingRows { return verify.RemainingRows{} }
+func (c trialComparison) DeletableCount() int64           { return c.w.deletable }
+func (c trialComparison) GiveUp()                         { c.w.note("abandon") }
 
-func (c trialComparison) RepairKeys(context.Context) (int, error) { return 1, c.w.enter("RepairKeys") }
+func (c trialComparison) CountRepairKeys(context.Context) (int, error) {
+	return 1, c.w.enter("RepairKeys")
+}
 
 func (c trialComparison) Each(ctx context.Context, visit func(verify.Finding) error) error {
 	return errors.Join(c.Comparison.Each(ctx, visit), c.w.enter("Each"))
 }
 
-func (c trialComparison) EachRepair(context.Context, func(string, string, *router.Record)) error {
+func (c trialComparison) EachRepairRecord(context.Context, func(string, string, *router.Record)) error {
 	return c.w.enter("EachRepair")
 }
 
-func (c trialComparison) Gaps(context.Context) ([]verify.Gap, error) {
+func (c trialComparison) UnverifiedTables(context.Context) ([]verify.UnverifiedTable, error) {
 	return c.w.gaps, c.w.enter("Gaps")
 }
 

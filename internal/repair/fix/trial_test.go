@@ -110,8 +110,8 @@ func (g given) try(t *testing.T, q Request, work func(context.Context, *Job)) *t
 // The rest are the parts of a given.
 
 func polling(w *trial)      { w.config.Source.Mode = config.ModePoll }
-func doubtful(w *trial)     { w.totals.Doubts = []string{"equal rows"} }
-func tooEarly(w *trial)     { w.totals.Premature = "it halts" }
+func doubtful(w *trial)     { w.totals.IncompleteReasons = []string{"equal rows"} }
+func tooEarly(w *trial)     { w.totals.PrematureReason = "it halts" }
 func longBinlog(w *trial)   { w.totals.BinlogSince = time.Now().Add(-time.Hour) }
 func unmarked(w *trial)     { w.pending = []string{"app.o"} }
 func deliveredRow(w *trial) { hasRow("7", verify.Delivered)(w) }
@@ -121,7 +121,7 @@ func relayedRow(w *trial)   { w.rows = append(w.rows, relayed("7")) }
 func poisonHalt(w *trial)   { w.halts = append(w.halts, poisonAt("7")) }
 
 func gapInIDs(w *trial) {
-	w.totals.Incomplete, w.gaps = true, []verify.Gap{{Table: "app.o", Why: "lacks the id 6"}}
+	w.totals.Incomplete, w.gaps = true, []verify.UnverifiedTable{{Table: "app.o", Why: "lacks the id 6"}}
 }
 
 func dueRows(w *trial) {

@@ -69,7 +69,7 @@ func (in *incident) repairUnlisted(ctx context.Context, n *rowlist.TableRows) (d
 				quote.Count(n.Unlisted, "id"))
 		}
 		q := namedRequest(loss.Rows{Table: n.Table, Key: s.key, IDs: loss.NewIDs(s.absent...)})
-		q.PastInserts = skipped
+		q.DetectsChangedRows = skipped
 		if found, err = in.repair(ctx, q); err != nil {
 			return doubt{}, err
 		}
@@ -150,7 +150,7 @@ func (j *Job) searchUnlisted(ctx context.Context, n *rowlist.TableRows, heldBack
 	if err != nil {
 		return nil, err
 	}
-	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable, List: verify.Statuses()}
+	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses()}
 	span := n.Trail.Span()
 	if q.Where = where; where == "" && !span.IsZero() {
 		q.IDs = outboxread.NewIDSelection(loss.Rows{Table: n.Table, IDs: span, Wide: true})
@@ -165,7 +165,7 @@ func (j *Job) searchUnlisted(ctx context.Context, n *rowlist.TableRows, heldBack
 	s := &search{unchecked: doubtOfUnchecked(r.Totals()), whole: !span.IsZero() && r.Totals().Rows == span.Count()}
 	ends := []string{strconv.FormatUint(n.Trail.Lowest, 10), strconv.FormatUint(n.Trail.Highest, 10)}
 	err = r.Each(ctx, func(f verify.Finding) error {
-		if slices.Contains(ends, f.ID) && f.Relayed { // that id was skipped, so newer rows have the span
+		if slices.Contains(ends, f.ID) && f.PublishedByRelay { // that id was skipped, so newer rows have the span
 			s.whole = false
 		}
 		isNew := f.Status == verify.InFlight && span.IsZero() && !heldBack

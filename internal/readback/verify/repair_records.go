@@ -1,0 +1,70 @@
+package verify
+
+import (
+	"context"
+	"time"
+
+	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/kafka/republish"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/router"
+)
+
+// This file has the two halves of a repair, for a caller that publishes the rows in an order of its own.
+
+// EachRepairRecord visits the records that Repair would publish. The caller owns them.
+func (r *Report) EachRepairRecord(ctx context.Context, visit func(table, id string, rec *router.Record)) error {
+	now := time.Now()
+	return r.eachRepairable(ctx, func(table string, row *outboxread.Row, d *expectedSet) error {
+		routed, err := d.rules.Record(ctx, row, &d.rec)
+		if routed {
+			visit(table, string(d.id), republish.Marked(&d.rec, now))
+		}
+		return err
+	})
+}
+
+// MarkRepaired marks those rows of EachRepairRecord that Kafka has acknowledged, unless they have changed. It returns how
+// many, also with an error.
+func (r *Report) MarkRepaired(ctx context.Context, acked func(table, id string) bool) (int64, error) {
+	run := r.run
+	if run.Marking == nil {
+		return 0, nil
+	}
+	rows := afterpublish.NewMarkQueue(run.Marking, run.Rows.FoldCase)
+	defer rows.Close()
+
+	err := r.eachRepairable(ctx, func(table string, row *outboxread.Row, d *expectedSet) error {
+		if run.needsMark(row) && acked(table, string(d.id)) {
+			rows.Add(ctx, run.Rows.TableOf(row), &row.Row)
+		}
+		return nil
+	})
+	if err == nil {
+		err = rows.Flush(ctx)
+	}
+	return rows.Written(), err
+}
+
+// eachRepairable reads the repairable rows again, and visits those that are unchanged.
+func (r *Report) eachRepairable(
+	ctx context.Context, visit func(table string, row *outboxread.Row, d *expectedSet) error,
+) error {
+	wanted := &rowsToRepair{kinds: map[entryKind]bool{}}
+	err := r.findings.each(ctx, func(e *entry) error {
+		if e.isRepairable() {
+			wanted.add(e)
+		}
+		return nil
+	}, nil)
+	if err != nil || len(wanted.list) == 0 {
+		return err
+	}
+	wanted.sort()
+
+	var d expectedSet
+	run, how := r.run, outboxread.Scan{InOrder: true}
+	return run.eachRowInRepairOrder(ctx, run.source.repairReaders, how, wanted, &d, func(row *outboxread.Row) error {
+		return visit(router.TableName(run.Rows.TableOf(row)).String(), row, &d)
+	})
+}
