@@ -142,7 +142,7 @@ func (f *fixing) jobOf(whole, cfg *config.Config) *fix.Job {
 	return &fix.Job{
 		Request: f.request, Config: cfg, Source: source, Operator: f,
 		Relay: running, BeginRepair: running.beginRepair,
-		Complete: f.adviceFor(whole, cfg).CompleteAdvice,
+		CompleteCommand: f.adviceFor(whole, cfg).CompleteAdvice,
 	}
 }
 
@@ -162,7 +162,7 @@ func (f *fixing) ShowSteps(steps problem.Steps) {
 	fmt.Fprint(f.text, b.String())
 }
 
-func (f *fixing) Agrees(ctx context.Context) (bool, error) {
+func (f *fixing) Confirm(ctx context.Context) (bool, error) {
 	if !f.yes && !stdinIsTerminal() {
 		return false, usageError{errors.New("nothing was changed, because there is no terminal on which to ask for " +
 			"confirmation; add --yes")}
@@ -170,7 +170,7 @@ func (f *fixing) Agrees(ctx context.Context) (bool, error) {
 	return f.yes || confirm(ctx, f.err), nil
 }
 
-func (f *fixing) Denies(ctx context.Context, note, question string) bool {
+func (f *fixing) AnswersNo(ctx context.Context, note, question string) bool {
 	if f.yes || !stdinIsTerminal() {
 		return false
 	}

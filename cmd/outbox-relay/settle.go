@@ -12,7 +12,7 @@ import (
 // settleRows is fix.Job.Settle. It only warns of errors, because the records are published.
 func (a *cli) settleRows(ctx context.Context, running fix.Relay, source *operate.FixSource, p fix.Published) int64 {
 	job := fix.Job{Config: source.Config, Relay: running, Source: source}
-	rows, err := job.Settle(ctx, p)
+	rows, err := job.FinishPublishing(ctx, p)
 	if err != nil {
 		printEscaped(a.err, "warning: cannot mark or delete the failed rows that Kafka now has: "+err.Error())
 	}

@@ -110,8 +110,8 @@ func (s *FixSource) PublishUpdated(ctx context.Context, table router.TableName) 
 	return result.Published, result.Poison == 0 && !result.Incomplete, nil
 }
 
-// PassedPending implements fix.Source.
-func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (names []string, _ error) {
+// TablesWithLeftovers implements fix.Source.
+func (s *FixSource) TablesWithLeftovers(ctx context.Context, stays time.Duration) (names []string, _ error) {
 	prompt := func(r outbox.Rule) bool { return r.Policy.Prompt() }
 	if s.Config.Source.Polls() || !slices.ContainsFunc(setup.MarkRules(s.Config), prompt) {
 		return nil, nil
@@ -123,8 +123,8 @@ func (s *FixSource) PassedPending(ctx context.Context, stays time.Duration) (nam
 	return names, err
 }
 
-// CountBadRows implements fix.Source.
-func (s *FixSource) CountBadRows(ctx context.Context) (*poisonrows.Count, error) {
+// CountPoisonRows implements fix.Source.
+func (s *FixSource) CountPoisonRows(ctx context.Context) (*poisonrows.Count, error) {
 	return inspect.CountPoisonRows(ctx, s.Config)
 }
 

@@ -41,8 +41,8 @@ func (s *FixSource) compareLeftovers(
 	return comparison{r, h}, nil
 }
 
-// DeleteReadBack implements fix.Source.
-func (s *FixSource) DeleteReadBack(ctx context.Context, also *outboxread.IDSelection) (int64, error) {
+// DeleteVerified implements fix.Source.
+func (s *FixSource) DeleteVerified(ctx context.Context, also *outboxread.IDSelection) (int64, error) {
 	if !setup.Sweeps(setup.MarkRules(s.Config)) {
 		return 0, nil
 	}

@@ -193,10 +193,12 @@ type lifeSource struct {
 	w *world
 }
 
-func (lifeSource) WithLock(_ context.Context, work func() error) error            { return work() }
-func (lifeSource) Executed(context.Context) (*gtid.Set, error)                    { return nil, nil }
-func (lifeSource) PassedPending(context.Context, time.Duration) ([]string, error) { return nil, nil }
-func (lifeSource) DeleteReadBack(context.Context, *outboxread.IDSelection) (int64, error) {
+func (lifeSource) WithLock(_ context.Context, work func() error) error { return work() }
+func (lifeSource) Executed(context.Context) (*gtid.Set, error)         { return nil, nil }
+func (lifeSource) TablesWithLeftovers(context.Context, time.Duration) ([]string, error) {
+	return nil, nil
+}
+func (lifeSource) DeleteVerified(context.Context, *outboxread.IDSelection) (int64, error) {
 	return 0, nil
 }
 
@@ -204,7 +206,7 @@ func (lifeSource) DeadLetterTopics(context.Context) ([]string, error) { return [
 
 func (lifeSource) AllowSize(string, int) string { return "kafka-configs.sh" }
 
-func (s lifeSource) CountBadRows(ctx context.Context) (*poisonrows.Count, error) {
+func (s lifeSource) CountPoisonRows(ctx context.Context) (*poisonrows.Count, error) {
 	w := s.w
 	count, err := w.standIns().CountPoisonRows(ctx, w.checkpoint(), func(int) bool { return true })
 	if err == nil {
@@ -288,14 +290,14 @@ func (c lifeComparison) Repair(ctx context.Context) (repaired int64, failed erro
 
 // These implement fix.Operator.
 
-func (w *world) Say(text string)                    { w.journal = append(w.journal, "    "+text) }
-func (*world) ShowProblem(problem.Problem)          {}
-func (*world) ShowSteps(problem.Steps)              {}
-func (*world) Agrees(context.Context) (bool, error) { return true, nil }
-func (*world) ShowProgress(string) func()           { return func() {} }
-func (*world) Report(fix.Result, error) error       { return nil }
+func (w *world) Say(text string)                     { w.journal = append(w.journal, "    "+text) }
+func (*world) ShowProblem(problem.Problem)           {}
+func (*world) ShowSteps(problem.Steps)               {}
+func (*world) Confirm(context.Context) (bool, error) { return true, nil }
+func (*world) ShowProgress(string) func()            { return func() {} }
+func (*world) Report(fix.Result, error) error        { return nil }
 
-// Denies answers truthfully whether rows were deleted.
-func (w *world) Denies(context.Context, string, string) bool {
+// AnswersNo answers truthfully whether rows were deleted.
+func (w *world) AnswersNo(context.Context, string, string) bool {
 	return !slices.ContainsFunc(w.rows, func(r *lifeRow) bool { return r.deleted })
 }

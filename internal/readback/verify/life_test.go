@@ -168,7 +168,7 @@ func (l *life) loseTopic() {
 func (l *life) job(q fix.Request) *fix.Job {
 	return &fix.Job{
 		Request: q, Config: new(config.Config), Relay: l.world, Source: lifeSource{w: l.world}, Operator: l.world,
-		Complete: strings.Clone,
+		CompleteCommand: strings.Clone,
 	}
 }
 
@@ -358,7 +358,7 @@ func (l *life) replayOne() {
 	}
 	l.note("replay row %s", row.id)
 	row.unordered = true
-	_, err := l.job(fix.Request{}).Settle(l.t.Context(), fix.Published{Since: began})
+	_, err := l.job(fix.Request{}).FinishPublishing(l.t.Context(), fix.Published{Since: began})
 	l.require(err)
 }
 

@@ -40,7 +40,7 @@ type world struct {
 	rows, logged []verify.Finding
 	totals       verify.Report // what each comparison says, apart from its counts
 	gaps         []verify.UnverifiedTable
-	pending      []string          // for PassedPending, until rows are marked
+	pending      []string          // for TablesWithLeftovers, until rows are marked
 	warnings     []problem.Problem // that the relay lists too
 	selects      bool              // a comparison has only the rows that it names
 	denies       bool              // the operator answers no
@@ -101,7 +101,7 @@ func (w *world) expect(t *testing.T, q Request, want outcome) {
 	var got Outcome
 	var err error
 	synctest.Test(t, func(t *testing.T) {
-		job := Job{Request: q, Config: &w.config, Relay: w, Source: w, Operator: w, Complete: strings.Clone}
+		job := Job{Request: q, Config: &w.config, Relay: w, Source: w, Operator: w, CompleteCommand: strings.Clone}
 		got, err = job.Run(t.Context())
 	})
 	did, closed := strings.Join(w.did, ", "), got.Found && !got.Remains
@@ -170,7 +170,7 @@ func (w *world) Executed(context.Context) (*gtid.Set, error) { return nil, error
 
 func (w *world) DeadLetterTopics(context.Context) ([]string, error) { return nil, nil }
 
-func (w *world) PassedPending(context.Context, time.Duration) ([]string, error) {
+func (w *world) TablesWithLeftovers(context.Context, time.Duration) ([]string, error) {
 	return w.pending, nil
 }
 
@@ -210,13 +210,13 @@ func (w *world) Compare(_ context.Context, q verify.Request) (Comparison, error)
 	return c, nil
 }
 
-func (w *world) Say(text string)                      { fmt.Fprintln(&w.said, text) }
-func (w *world) ShowProblem(p problem.Problem)        { fmt.Fprintln(&w.said, p.What) }
-func (w *world) ShowSteps(steps problem.Steps)        { fmt.Fprintln(&w.said, steps.Line()) }
-func (w *world) Agrees(context.Context) (bool, error) { return true, nil }
-func (w *world) ShowProgress(string) func()           { return func() {} }
+func (w *world) Say(text string)                       { fmt.Fprintln(&w.said, text) }
+func (w *world) ShowProblem(p problem.Problem)         { fmt.Fprintln(&w.said, p.What) }
+func (w *world) ShowSteps(steps problem.Steps)         { fmt.Fprintln(&w.said, steps.Line()) }
+func (w *world) Confirm(context.Context) (bool, error) { return true, nil }
+func (w *world) ShowProgress(string) func()            { return func() {} }
 
-func (w *world) Denies(_ context.Context, note, question string) bool {
+func (w *world) AnswersNo(_ context.Context, note, question string) bool {
 	fmt.Fprintln(&w.said, note, question)
 	return w.denies
 }

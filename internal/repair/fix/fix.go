@@ -19,33 +19,33 @@ import (
 )
 
 const (
-	statusPause  = 100 * time.Millisecond // between two requests for the status
-	countTimeout = 20 * time.Second       // for a relay's first count of its dead letters
+	statusInterval         = 100 * time.Millisecond // between two requests for the status
+	deadLetterCountTimeout = 20 * time.Second       // for a relay's first count of its dead letters
 )
 
-// fixer works on one problem. It calls incident.agree before it changes anything, and returns nil once the problem is
+// resolver works on one problem. It calls incident.agree before it changes anything, and returns nil once the problem is
 // closed or the result of staysOpen if the operator must act.
-type fixer func(*incident, context.Context) error
+type resolver func(*problemRun, context.Context) error
 
-// fixers implements the codes that are problem.Traits.Fixable.
-var fixers = map[problem.Code]fixer{
-	problem.PoisonRow:      (*incident).fixPoisonRow,
-	problem.Halted:         (*incident).fixHalt,
-	problem.BinlogPurged:   (*incident).fixPurge,
-	problem.ServerCopied:   (*incident).fixCopy,
-	problem.TopicStalled:   (*incident).fixStall,
-	problem.PossibleLoss:   (*incident).fixLoss,
-	problem.AuditUnknown:   (*incident).fixUnknown,
-	problem.DeadLetters:    (*incident).fixDeadLetters,
-	problem.RowsSkipped:    (*incident).fixSkipped,
-	problem.RowsUpdated:    (*incident).fixUpdated,
-	problem.RowsFilled:     (*incident).fixFilled,
-	problem.RowsPending:    (*incident).fixPending,
-	problem.ServerRestored: (*incident).fixNotice,
-	problem.CheckpointLost: (*incident).fixNotice,
+// resolvers implements the codes that are problem.Traits.Fixable.
+var resolvers = map[problem.Code]resolver{
+	problem.PoisonRow:      (*problemRun).resolvePoisonRow,
+	problem.Halted:         (*problemRun).resolveHalt,
+	problem.BinlogPurged:   (*problemRun).resolvePurgedBinlog,
+	problem.ServerCopied:   (*problemRun).resolveCopiedServer,
+	problem.TopicStalled:   (*problemRun).resolveStalledTopic,
+	problem.PossibleLoss:   (*problemRun).resolvePossibleLoss,
+	problem.AuditUnknown:   (*problemRun).resolveUnknownRows,
+	problem.DeadLetters:    (*problemRun).resolveDeadLetters,
+	problem.RowsSkipped:    (*problemRun).resolveSkippedRows,
+	problem.RowsUpdated:    (*problemRun).resolveUpdatedRows,
+	problem.RowsFilled:     (*problemRun).resolveFilledRows,
+	problem.RowsPending:    (*problemRun).resolvePendingRows,
+	problem.ServerRestored: (*problemRun).resolveManualSteps,
+	problem.CheckpointLost: (*problemRun).resolveManualSteps,
 }
 
-func fixable(p problem.Problem) bool { return problem.TraitsOf(p.Code).Fixable }
+func isFixable(p problem.Problem) bool { return problem.TraitsOf(p.Code).Fixable }
 
 // Request is what the operator has asked for.
 type Request struct {
@@ -67,12 +67,12 @@ type Job struct {
 	Relay    Relay
 	Source   Source
 	Operator Operator
-	// Complete adds the flags of the run to a printed command.
-	Complete func(command string) string
+	// CompleteCommand adds the flags of the run to a printed command.
+	CompleteCommand func(command string) string
 	// BeginRepair, if not nil, tells the relay's log that the work on a problem begins. end reports the result.
 	BeginRepair func(id string) (end func(report.Repair))
 
-	stoodIn map[rowID]bool // the rows that it has published in place of their dead letters or INSERTs
+	publishedFromTable map[rowID]bool // the rows that it has published in place of their dead letters or INSERTs
 }
 
 // Outcome sums up a Job.
@@ -83,8 +83,8 @@ type Outcome struct {
 
 // Run takes the selected problems in turn. An error in one does not keep it from the next.
 func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
-	j.stoodIn = map[rowID]bool{}
-	st, err := j.countedStatus(ctx)
+	j.publishedFromTable = map[rowID]bool{}
+	st, err := j.awaitCountedStatus(ctx)
 	if err != nil {
 		return o, err
 	}
@@ -95,8 +95,8 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }
 	selected := slices.DeleteFunc(slices.Clone(report.List(st)), unwanted)
 	var unlisted []problem.Problem
-	if j.looksForPending(st, selected) {
-		if unlisted, err = j.unlistedPending(ctx); err != nil {
+	if j.shouldFindLeftovers(st, selected) {
+		if unlisted, err = j.findLeftoverProblems(ctx); err != nil {
 			return o, err
 		}
 		unlisted = slices.DeleteFunc(unlisted, unwanted)
@@ -104,10 +104,10 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	selected = append(selected, unlisted...)
 	o.Found = len(selected) > 0
 	work := func() (err error) {
-		o.Remains, err = j.fixEach(ctx, selected, unlisted)
+		o.Remains, err = j.runEach(ctx, selected, unlisted)
 		return err
 	}
-	if j.DryRun || !slices.ContainsFunc(selected, fixable) {
+	if j.DryRun || !slices.ContainsFunc(selected, isFixable) {
 		err = work()
 	} else {
 		err = j.Source.WithLock(ctx, work)
@@ -115,14 +115,14 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	return o, err
 }
 
-// countedStatus waits for a relay that has just started, until it knows whether it has problems.
-func (j *Job) countedStatus(ctx context.Context) (*relay.Status, error) {
-	for deadline := time.Now().Add(countTimeout); time.Now().Before(deadline); {
+// awaitCountedStatus waits for a relay that has just started, until it knows whether it has problems.
+func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
+	for deadline := time.Now().Add(deadLetterCountTimeout); time.Now().Before(deadline); {
 		st, err := j.Relay.Status()
 		if err != nil || st.Problems != nil || len(report.List(st)) > 0 {
 			return st, err
 		}
-		if err := backoff.Sleep(ctx, statusPause); err != nil {
+		if err := backoff.Sleep(ctx, statusInterval); err != nil {
 			return nil, err
 		}
 	}
@@ -131,16 +131,16 @@ func (j *Job) countedStatus(ctx context.Context) (*relay.Status, error) {
 		j.Config.Name)
 }
 
-// fixEach asks for the list after each problem, since one fix may end others. unlisted are those of selected
+// runEach asks for the list after each problem, since one fix may end others. unlisted are those of selected
 // that the relay need not have.
-func (j *Job) fixEach(ctx context.Context, selected, unlisted []problem.Problem) (remains bool, _ error) {
+func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem) (remains bool, _ error) {
 	var errs []error
 	for _, listed := range selected {
 		now, err := j.Relay.Status()
 		if err != nil || ctx.Err() != nil {
 			return remains, errors.Join(append(errs, err, context.Cause(ctx))...)
 		}
-		p, open := findAgain(now, listed)
+		p, open := findCurrentProblem(now, listed)
 		if !open && slices.ContainsFunc(unlisted, func(p problem.Problem) bool { return p.ID == listed.ID }) {
 			p, open = listed, true
 		}
@@ -148,9 +148,9 @@ func (j *Job) fixEach(ctx context.Context, selected, unlisted []problem.Problem)
 			if j.GiveUp { // no more than the operator has seen
 				p.ID = listed.ID
 			}
-			in := &incident{Job: j, status: now, problem: p}
-			errs = append(errs, in.fix(ctx))
-			remains = remains || in.remains()
+			pr := &problemRun{Job: j, status: now, problem: p}
+			errs = append(errs, pr.execute(ctx))
+			remains = remains || pr.needsMoreWork()
 		}
 	}
 	return remains, errors.Join(errs...)
@@ -164,8 +164,8 @@ func findProblem(st *relay.Status, match func(problem.Problem) bool) (problem.Pr
 	return problem.Problem{}, false
 }
 
-// findAgain returns a problem as the relay lists it now, with another id if it has gained rows.
-func findAgain(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
+// findCurrentProblem returns a problem as the relay lists it now, with another id if it has gained rows.
+func findCurrentProblem(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
 	if p, found := findProblem(st, func(p problem.Problem) bool { return p.ID == old.ID }); found {
 		return p, true
 	}

@@ -143,7 +143,7 @@ func (u *unstored) Status() (*relay.Status, error) {
 func TestALossThatIsGoneFromTheListIsClosedOnlyIfThatIsStored(t *testing.T) {
 	w := &world{rows: []verify.Finding{row("7", verify.Missing)}}
 	w.addLoss(loss.Audit)
-	job := Job{Config: &w.config, Relay: &unstored{world: w}, Source: w, Operator: w, Complete: strings.Clone}
+	job := Job{Config: &w.config, Relay: &unstored{world: w}, Source: w, Operator: w, CompleteCommand: strings.Clone}
 	if _, err := job.Run(t.Context()); err == nil {
 		t.Errorf("it said:\n%s", &w.said)
 	}

@@ -13,13 +13,13 @@ import (
 )
 
 // onIncident calls a step of the work on a problem, for guards that a whole run hides behind others.
-func (g given) onIncident(t *testing.T, step func(context.Context, *incident, *trial)) {
+func (g given) onIncident(t *testing.T, step func(context.Context, *problemRun, *trial)) {
 	t.Helper()
 	var w *trial
 	append(given{func(made *trial) { w = made }}, g...).try(t, byID, func(ctx context.Context, job *Job) {
 		st, _ := w.world.Status()
-		job.stoodIn = map[rowID]bool{}
-		step(ctx, &incident{Job: job, status: st}, w)
+		job.publishedFromTable = map[rowID]bool{}
+		step(ctx, &problemRun{Job: job, status: st}, w)
 	})
 }
 
@@ -72,12 +72,12 @@ func TestAProblemThatIsNoLongerListedMayStillBeOpen(t *testing.T) {
 		"no checkpoint": {given: given{ended, failsAt(1)}},
 		"a standby":     {given: given{ended}, standby: true},
 	} {
-		append(given{skippedIDs("7")}, c.given...).onIncident(t, func(ctx context.Context, in *incident, _ *trial) {
+		append(given{skippedIDs("7")}, c.given...).onIncident(t, func(ctx context.Context, in *problemRun, _ *trial) {
 			in.problem.ID = in.ID
 			if c.standby {
 				in.status.Role = relay.RoleStandby
 			}
-			if got := in.closedMeanwhile(ctx); got != c.closed {
+			if got := in.wasClosedMeanwhile(ctx); got != c.closed {
 				t.Errorf("%s: got %t", name, got)
 			}
 		})
@@ -90,9 +90,9 @@ func TestALossIsNarrowedOnlyByAWholeComparison(t *testing.T) {
 		"sound": failsAt(0), "no search": failsAt(1), "half a search": failsAt(2), "no proof": failsAt(3), "a span": wide,
 	} {
 		g := given{lossOf(loss.Audit, "7", "8"), deliveredRow, change}
-		g.onIncident(t, func(ctx context.Context, in *incident, w *trial) {
+		g.onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
 			in.Relay = agreeingRelay{w}
-			in.narrow(ctx, w.stored.Losses[0], &verify.Report{Counts: map[verify.Status]int64{verify.Delivered: 1}})
+			in.narrowLoss(ctx, w.stored.Losses[0], &verify.Report{Counts: map[verify.Status]int64{verify.Delivered: 1}})
 			if w.hasEnded() != (name == "sound") {
 				t.Errorf("%s: it did %q", name, w.did)
 			}
@@ -137,11 +137,11 @@ func TestWhichListedRowsEndWithAHalt(t *testing.T) {
 		"and skipped again":   {given: given{deliveredRow}, before: listOf("7"), skipped: []string{"7"}, ends: true},
 		"its id was listed":   {given: given{deliveredRow}, before: elsewhere, ends: true},
 	} {
-		append(given{skippedIDs("7")}, c.given...).onIncident(t, func(ctx context.Context, in *incident, w *trial) {
-			run, before := newCorrections(in), w.stored
-			run.ids["app.o"], run.dropped, before.Skipped = c.skipped, c.dropped, c.before
-			run.noteStoodIn(c.stoodIn)
-			if err := run.settle(ctx, &before); err != nil || (len(w.stored.Skipped) == 0) != c.ends {
+		append(given{skippedIDs("7")}, c.given...).onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
+			run, before := newPoisonRun(in), w.stored
+			run.correctedIDs["app.o"], run.discardedRows, before.Skipped = c.skipped, c.dropped, c.before
+			run.rememberPublished(c.stoodIn)
+			if err := run.closeAndVerifyCorrected(ctx, &before); err != nil || (len(w.stored.Skipped) == 0) != c.ends {
 				t.Errorf("%s: it did %q (error: %v)", name, w.did, err)
 			}
 		})
@@ -204,8 +204,8 @@ func TestGuardsOfASearch(t *testing.T) {
 		"half a search": {given{deliveredRow, failsAt(3)}, false},
 		"a listed row":  {given{deliveredRow, func(w *trial) { w.stored.Skipped[0].IDs = map[string]int64{"1": 1} }}, false},
 	} {
-		append(given{unlisted("7")}, c.given...).onIncident(t, func(ctx context.Context, in *incident, w *trial) {
-			if in.endListed(ctx); w.hasEnded() != c.ends {
+		append(given{unlisted("7")}, c.given...).onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
+			if in.dismissRepairedRows(ctx); w.hasEnded() != c.ends {
 				t.Errorf("%s: it did %q", name, w.did)
 			}
 		})

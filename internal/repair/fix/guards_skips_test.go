@@ -71,10 +71,10 @@ func TestARowThatAPermitHasNotPassedIsNotPublished(t *testing.T) {
 }
 
 func TestAnEarlierHaltIsNotGivenUpForARefusedRow(t *testing.T) {
-	given{func(w *trial) { w.world = deployed("cc") }}.onIncident(t, func(ctx context.Context, in *incident, w *trial) {
+	given{func(w *trial) { w.world = deployed("cc") }}.onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
 		in.status.Halt, in.status.Sink.InFlightRecords = &w.halts[1].HaltStatus, 1
 		w.rows[1].NoTopic = true
-		if err := newCorrections(in).giveUpRow(ctx); !isOpen(err) || w.hasEnded() {
+		if err := newPoisonRun(in).giveUpRow(ctx); !isOpenError(err) || w.hasEnded() {
 			t.Errorf("it did %q (error: %v)", w.did, err)
 		}
 	})
@@ -93,10 +93,10 @@ func TestOnlyTheRefusedRowOfAHaltIsGivenUp(t *testing.T) {
 		t.Errorf("with the only copy it did %q (error: %v)", w.did, err)
 	}
 
-	given{poisonHalt}.onIncident(t, func(ctx context.Context, in *incident, w *trial) {
+	given{poisonHalt}.onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
 		interrupted, cancel := context.WithCancel(ctx)
 		cancel()
-		if err := newCorrections(in).giveUpRow(interrupted); err == nil || w.hasEnded() {
+		if err := newPoisonRun(in).giveUpRow(interrupted); err == nil || w.hasEnded() {
 			t.Errorf("after an interrupt it did %q (error: %v)", w.did, err)
 		}
 	})

@@ -305,7 +305,7 @@ func TestWhatEndsAfterAnotherCommandHasPublished(t *testing.T) {
 		"it is still missing": {given{skippedIDs("7"), missingRow}, false, ""},
 		"it has no id":        {given{skippedIDs(""), deliveredRow}, false, ""},
 	} {
-		settle := func(ctx context.Context, job *Job) { _, _ = job.Settle(ctx, Published{Redriven: c.redriven}) }
+		settle := func(ctx context.Context, job *Job) { _, _ = job.FinishPublishing(ctx, Published{Redriven: c.redriven}) }
 		sound := c.given.try(t, bare, settle)
 		if did := strings.Join(sound.did, ", "); did != c.did {
 			t.Errorf("%s: it did %q, want %q", name, did, c.did)

@@ -15,16 +15,16 @@ import (
 )
 
 // deleteLeftovers applies action: delete to the rows of a table, or of all, that are due and that Kafka has. With
-// giveUp it also deletes those that would be listed. It returns the rows that stay.
-func (in *incident) deleteLeftovers(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
-	if !in.deletesRows() {
+// discardFailed it also deletes those that would be listed. It returns the rows that stay.
+func (pr *problemRun) deleteLeftovers(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
+	if !pr.deletesRows() {
 		return verify.RemainingRows{}, nil
 	}
 
 	for {
-		before := in.result.Deleted
-		left, err := in.deleteSome(ctx, table, giveUp)
-		if err != nil || !left.MayHaveMore || in.result.Deleted == before {
+		before := pr.result.Deleted
+		left, err := pr.deleteLeftoverBatch(ctx, table, giveUp)
+		if err != nil || !left.MayHaveMore || pr.result.Deleted == before {
 			return left, err
 		}
 	}
@@ -36,11 +36,11 @@ func (j *Job) deletesRows() bool {
 	return !j.Config.Source.Polls() && slices.ContainsFunc(j.Config.Tables, deletes)
 }
 
-// deleteSome is deleteLeftovers for one comparison. It waits for the last possible loss to be closed, because a proof
+// deleteLeftoverBatch is deleteLeftovers for one comparison. It waits for the last possible loss to be closed, because a proof
 // may rest on the rows that are still in their tables.
-func (in *incident) deleteSome(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
-	done := in.Operator.ShowProgress("")
-	r, err := in.Source.CompareLeftovers(ctx, table, in.only)
+func (pr *problemRun) deleteLeftoverBatch(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
+	done := pr.Operator.ShowProgress("")
+	r, err := pr.Source.CompareLeftovers(ctx, table, pr.cleanupRows)
 	done()
 	switch lossOpen := errors.Is(err, cleanup.ErrBlocked); {
 	case lossOpen && giveUp:
@@ -58,52 +58,52 @@ func (in *incident) deleteSome(ctx context.Context, table router.TableName, give
 	switch {
 	case giveUp:
 		noun = "row"
-		d := doubt{why: "these rows may be missing from Kafka, for example " + left.Example, premature: r.Totals().PrematureReason}
-		_, err = in.resolve(ctx, d, "permanently delete "+quote.Count(left.Count, noun))
+		risk := lossRisk{why: "these rows may be missing from Kafka, for example " + left.Example, whyTooEarly: r.Totals().PrematureReason}
+		_, err = pr.confirmRisk(ctx, risk, "permanently delete "+quote.Count(left.Count, noun))
 	case r.DeletableCount() == 0:
 		return left, nil
-	case !in.consented || in.DryRun:
-		err = in.agree(ctx, "delete %s", quote.Count(r.DeletableCount(), noun))
+	case !pr.confirmed || pr.DryRun:
+		err = pr.confirm(ctx, "delete %s", quote.Count(r.DeletableCount(), noun))
 	}
 	if err != nil {
 		return left, err
 	}
 	if giveUp {
 		r.GiveUp()
-		in.result.GaveUp = true
+		pr.result.GaveUp = true
 	}
 
-	done = in.Operator.ShowProgress("")
+	done = pr.Operator.ShowProgress("")
 	n, err := r.DeleteDelivered(ctx)
 	done()
-	in.result.Deleted += n
+	pr.result.Deleted += n
 	if err != nil {
 		return left, fmt.Errorf("cannot delete the %ss: %w", noun, err)
 	}
 	switch {
 	case n == 0: // the relay has been faster
 	case giveUp:
-		in.say("Deleted %s.", quote.Count(n, noun))
-	case in.result.GaveUp:
-		in.say("Deleted %s as part of the normal cleanup. No discarded row was deleted.", quote.Count(n, noun))
+		pr.printf("Deleted %s.", quote.Count(n, noun))
+	case pr.result.GaveUp:
+		pr.printf("Deleted %s as part of the normal cleanup. No discarded row was deleted.", quote.Count(n, noun))
 	default:
-		in.say("Deleted %s as part of the normal cleanup.", quote.Count(n, noun))
+		pr.printf("Deleted %s as part of the normal cleanup.", quote.Count(n, noun))
 	}
 	return r.Remaining(), nil
 }
 
 // cleanUp follows a problem that was closed. Its errors leave the rows to be listed, and do not open the problem again.
-func (in *incident) cleanUp(ctx context.Context) {
-	if in.DryRun || !in.consented || in.result.Deleted > 0 {
+func (pr *problemRun) cleanUp(ctx context.Context) {
+	if pr.DryRun || !pr.confirmed || pr.result.Deleted > 0 {
 		return
 	}
-	if in.problem.Code == problem.PoisonRow && in.status.Halt != nil {
+	if pr.problem.Code == problem.PoisonRow && pr.status.Halt != nil {
 		return // the relay may yet list the UPDATEs that have corrected the rows, and only the rows can end that
 	}
-	if in.problem.Code == problem.PoisonRow && in.rereadsAll(ctx) {
+	if pr.problem.Code == problem.PoisonRow && pr.skipRereadsPermitRows(ctx) {
 		return
 	}
-	if _, err := in.deleteLeftovers(ctx, router.TableName{}, false); err != nil {
-		in.say("Warning: %v.", err)
+	if _, err := pr.deleteLeftovers(ctx, router.TableName{}, false); err != nil {
+		pr.printf("Warning: %v.", err)
 	}
 }

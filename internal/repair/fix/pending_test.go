@@ -88,8 +88,8 @@ func TestFixOfPendingRowsNamesALossThatOpensMeanwhile(t *testing.T) {
 
 func TestFixOffersToPublishOnlyRowsThatItWould(t *testing.T) {
 	for inherited, offered := range map[int64]bool{1: true, 2: false} {
-		in := &incident{Job: &Job{}, problem: problem.Problem{Code: problem.RowsPending}}
-		in.Complete = func(command string) string { return command }
+		in := &problemRun{Job: &Job{}, problem: problem.Problem{Code: problem.RowsPending}}
+		in.CompleteCommand = func(command string) string { return command }
 		found := &verify.Report{Rows: 3, Counts: map[verify.Status]int64{verify.Delivered: 1}, MayPredateRelay: inherited}
 
 		steps := in.pendingSteps(found, verify.RemainingRows{Count: 2}, "publish")

@@ -13,92 +13,92 @@ import (
 
 // This file has the relay try the row of its halt again, and follows that row.
 
-// retryRow returns nil once the relay has published the row of its halt.
-func (c *corrections) retryRow(ctx context.Context, halt *relay.HaltStatus) error {
-	plan := "retry the row with the rules that the relay is currently using" + c.repeatsInStall()
+// confirmAndRetry returns nil once the relay has published the row of its halt.
+func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *relay.HaltStatus) error {
+	plan := "retry the row with the rules that the relay is currently using" + c.stallDuplicatesWarning()
 	if problem.TopicCanHelp(halt.PoisonReason) {
-		plan += "; " + repeatsOthers
+		plan += "; " + duplicatesWarning
 	}
 
-	if err := c.agree(ctx, "%s", plan); err != nil {
+	if err := c.confirm(ctx, "%s", plan); err != nil {
 		return err
 	}
 
-	if passed, err := c.retry(ctx, halt); err != nil || passed {
+	if advanced, err := c.retryHalt(ctx, halt); err != nil || advanced {
 		return err
 	}
-	return staysOpen(c.whyHalted("the row still cannot be published"), c.stepsOfHalt()...)
+	return staysOpen(c.whyHalted("the row still cannot be published"), c.haltSteps()...)
 }
 
-// retry has the relay try the row of its halt again, and reports whether it has got past it.
-func (in *incident) retry(ctx context.Context, halt *relay.HaltStatus) (passed bool, _ error) {
-	if err := in.Relay.Retry(halt.Position); err != nil {
+// retryHalt has the relay try the row of its halt again, and reports whether it has got past it.
+func (pr *problemRun) retryHalt(ctx context.Context, halt *relay.HaltStatus) (advanced bool, _ error) {
+	if err := pr.Relay.Retry(halt.Position); err != nil {
 		return false, err
 	}
-	err := in.awaitRow(ctx, halt)
+	err := pr.awaitRow(ctx, halt)
 	if err == nil {
-		err = in.awaitEarlierRows(ctx)
+		err = pr.awaitEarlierRows(ctx)
 	}
-	return in.status.Halt == nil || in.status.Halt.Position != halt.Position, err
+	return pr.status.Halt == nil || pr.status.Halt.Position != halt.Position, err
 }
 
 // awaitRow returns nil once the relay has passed the row of a halt, or has halted again.
-func (in *incident) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
-	defer in.Operator.ShowProgress(waitingForRelay)()
-	row := &haltedRow{incident: in, halt: halt}
+func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
+	defer pr.Operator.ShowProgress(waitingForRelay)()
+	row := &retriedRow{problemRun: pr, halt: halt}
 	for unblocked := time.Now(); ; {
-		if err := in.refresh(ctx); err != nil || in.status.Halt != nil {
+		if err := pr.refreshStatus(ctx); err != nil || pr.status.Halt != nil {
 			return err
 		}
-		if p, blocked := findProblem(in.status, func(p problem.Problem) bool { return p.Blocks }); blocked {
-			if time.Since(unblocked) > in.patienceWith(p) {
+		if p, blocked := findProblem(pr.status, func(p problem.Problem) bool { return p.Blocks }); blocked {
+			if time.Since(unblocked) > pr.blockedTimeout(p) {
 				return staysOpen("fix cannot confirm that the row was published: "+p.What, p.Steps...)
 			}
 			continue
 		}
-		if passed, err := row.passed(ctx); err != nil || passed {
+		if advanced, err := row.isPublished(ctx); err != nil || advanced {
 			return err
 		}
 		unblocked = time.Now()
 	}
 }
 
-// patienceWith returns how long a problem may block the relay before it counts as more than a moment of the retry. A
+// blockedTimeout returns how long a problem may block the relay before it counts as more than a moment of the retry. A
 // new session has to start, and a refused row stops its partition before the relay halts.
-func (in *incident) patienceWith(p problem.Problem) time.Duration {
+func (pr *problemRun) blockedTimeout(p problem.Problem) time.Duration {
 	halting := p.Code == problem.TopicStalled && p.Reason == "poison"
-	if halting || in.status.Cause == relay.CauseStarting || in.busyBesideStall() {
-		return max(earlierRowsWait, in.settling())
+	if halting || pr.status.Cause == relay.CauseStarting || pr.otherTopicsAreBusy() {
+		return max(earlierRowsTimeout, pr.checkpointDelay())
 	}
-	return in.settling()
+	return pr.checkpointDelay()
 }
 
-// haltedRow follows the row of a halt after its retry.
-type haltedRow struct {
-	*incident
+// retriedRow follows the row of a halt after its retry.
+type retriedRow struct {
+	*problemRun
 
 	halt    *relay.HaltStatus
 	lookups int
 }
 
-func (h *haltedRow) passed(ctx context.Context) (bool, error) {
-	wanted, notOne := gtid.Parse(h.halt.GTID)
-	if stored, err := gtid.ParseSet(h.status.Checkpoint.GTIDSet); err == nil && notOne == nil {
+func (row *retriedRow) isPublished(ctx context.Context) (bool, error) {
+	wanted, parseErr := gtid.Parse(row.halt.GTID)
+	if stored, err := gtid.ParseSet(row.status.Checkpoint.GTIDSet); err == nil && parseErr == nil {
 		return stored.Contains(wanted), nil
 	}
-	waits, err := h.waits(ctx)
+	waits, err := row.isInFlight(ctx)
 	return !waits, err
 }
 
-// waits reports whether a row that was read from its table is still on its way. If a lookup shows that, it pauses,
+// isInFlight reports whether a row that was read from its table is still on its way. If a lookup shows that, it pauses,
 // longer each time.
-func (h *haltedRow) waits(ctx context.Context) (bool, error) {
-	if h.halt.ID == "" { // it cannot be looked up
-		return !h.status.CaughtUp || h.status.Sink.InFlightRecords > 0 || h.status.Snapshot != nil, nil
+func (row *retriedRow) isInFlight(ctx context.Context) (bool, error) {
+	if row.halt.ID == "" { // it cannot be looked up
+		return !row.status.CaughtUp || row.status.Sink.InFlightRecords > 0 || row.status.Snapshot != nil, nil
 	}
-	q := requestOf(h.halt)
-	q.Halted.Since = h.halt.Since // only a record of this retry matters
-	r, err := h.Source.Compare(ctx, q)
+	q := haltedRowRequest(row.halt)
+	q.Halted.Since = row.halt.Since // only a record of this retry matters
+	r, err := row.Source.Compare(ctx, q)
 	if err != nil {
 		return false, err
 	}
@@ -106,6 +106,6 @@ func (h *haltedRow) waits(ctx context.Context) (bool, error) {
 	if r.Totals().Counts[verify.InFlight] == 0 {
 		return false, nil
 	}
-	h.lookups++
-	return true, backoff.Sleep(ctx, backoff.Delay(h.lookups, statusPause, 2*time.Second))
+	row.lookups++
+	return true, backoff.Sleep(ctx, backoff.Delay(row.lookups, statusInterval, 2*time.Second))
 }

@@ -42,16 +42,16 @@ type Source interface {
 	// CompareLeftovers is verify.Verifier.CompareLeftovers for a table, or for all. only may be nil. The caller
 	// closes the result.
 	CompareLeftovers(ctx context.Context, table router.TableName, only *outboxread.IDSelection) (Comparison, error)
-	// DeleteReadBack deletes the rows that are due under a delayed delete and that Kafka has, if they are marked as
+	// DeleteVerified deletes the rows that are due under a delayed delete and that Kafka has, if they are marked as
 	// failed or are named. nil names all. The relay stops looking for the records of such rows soon after they are due.
-	DeleteReadBack(ctx context.Context, also *outboxread.IDSelection) (deleted int64, err error)
+	DeleteVerified(ctx context.Context, also *outboxread.IDSelection) (deleted int64, err error)
 	// PublishUpdated publishes the current values of a table's listed rows, and applies after_publish to them. whole
 	// is false if it has left some out.
 	PublishUpdated(ctx context.Context, table router.TableName) (published int64, whole bool, err error)
-	// PassedPending returns the tables with outbox.Policy.Prompt whose first pending row stays pending for some time.
-	PassedPending(ctx context.Context, stays time.Duration) ([]string, error)
-	// CountBadRows counts the rows after the checkpoint at which a rule, a schema or their size would halt the relay.
-	CountBadRows(ctx context.Context) (*poisonrows.Count, error)
+	// TablesWithLeftovers returns the tables with outbox.Policy.Prompt whose first pending row stays pending for some time.
+	TablesWithLeftovers(ctx context.Context, stays time.Duration) ([]string, error)
+	// CountPoisonRows counts the rows after the checkpoint at which a rule, a schema or their size would halt the relay.
+	CountPoisonRows(ctx context.Context) (*poisonrows.Count, error)
 	// CountStalled counts those that wait for a topic.
 	CountStalled(ctx context.Context, topic string) (*poisonrows.Count, error)
 	// AllowSize returns the command that lets a topic take a record of so many bytes.
@@ -100,10 +100,10 @@ type Operator interface {
 	Say(text string)
 	ShowProblem(p problem.Problem)
 	ShowSteps(steps problem.Steps)
-	// Agrees asks whether the plan that was just shown may go ahead. It fails if nobody can be asked.
-	Agrees(ctx context.Context) (bool, error)
-	// Denies shows a note and asks a question. It is true only if a person answers no.
-	Denies(ctx context.Context, note, question string) bool
+	// Confirm asks whether the plan that was just shown may go ahead. It fails if nobody can be asked.
+	Confirm(ctx context.Context) (bool, error)
+	// AnswersNo shows a note and asks a question. It is true only if a person answers no.
+	AnswersNo(ctx context.Context, note, question string) bool
 	// ShowProgress shows the progress of the Source until done is called. doing may be empty.
 	ShowProgress(doing string) (done func())
 	// Report receives the outcome of each problem, with the error that has ended the work on it, if any.

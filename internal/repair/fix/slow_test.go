@@ -58,7 +58,7 @@ func TestASlowBrokerCausesNoFalseOutcome(t *testing.T) {
 				s := &slowBroker{&world{halts: []halt{poisonAt("1")}}, time.Now().Add(c.delay), c.publishes}
 				st, _ := s.Status()
 				q := Request{ID: st.Problems[0].ID, GiveUp: c.giveUp}
-				job := Job{Request: q, Config: &s.config, Relay: s, Source: s, Operator: s, Complete: strings.Clone}
+				job := Job{Request: q, Config: &s.config, Relay: s, Source: s, Operator: s, CompleteCommand: strings.Clone}
 
 				got, err := job.Run(t.Context())
 				if err != nil || !strings.Contains(s.said.String(), c.says) {
@@ -86,7 +86,7 @@ func TestACorrectedRowIsNotListedAfterASlowSkip(t *testing.T) {
 		w.warnings = []problem.Problem{{Code: problem.TopicStalled, Blocks: true}}
 		s := slowCorrection{&slowBroker{w, time.Now().Add(20 * time.Second), false}}
 		q := Request{ID: st.Problems[0].ID}
-		job := Job{Request: q, Config: &s.config, Relay: s, Source: s, Operator: s, Complete: strings.Clone}
+		job := Job{Request: q, Config: &s.config, Relay: s, Source: s, Operator: s, CompleteCommand: strings.Clone}
 
 		if got, err := job.Run(t.Context()); err != nil || got.Remains || len(s.stored.Skipped) > 0 {
 			t.Errorf("%+v, %v; skipped: %v; it said:\n%s", got, err, s.stored.Skipped, &s.said)

@@ -20,138 +20,138 @@ import (
 // the topic, publishes the table's rows, and closes the list that the skip has made. If it is interrupted, that list
 // has the rows. A permit would need a halt, and could not restore the order: later rows have reached the right topic.
 
-// fixStall ends a stall whose rows are all corrected, or under --give-up drops the others. Often the topic is right,
+// resolveStalledTopic ends a stall whose rows are all corrected, or under --give-up drops the others. Often the topic is right,
 // and only has to be created. So it counts before it skips, and a fix of all problems leaves stalls alone.
-func (in *incident) fixStall(ctx context.Context) error {
+func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	switch {
-	case !in.topicSkippable(), in.status.Snapshot != nil:
-		return in.needsOperator()
-	case !in.named():
-		return staysOpen("fix works on a stalled topic only if you give it the problem's id", in.problem.Steps.Shown()...)
-	case in.status.Halt != nil && !in.haltAwaitsStall(), !in.status.PausedSince.IsZero():
+	case !pr.canSkipTopic(), pr.status.Snapshot != nil:
+		return pr.leaveToOperator()
+	case !pr.chosenByID():
+		return staysOpen("fix works on a stalled topic only if you give it the problem's id", pr.problem.Steps.Shown()...)
+	case pr.status.Halt != nil && !pr.haltAwaitsStall(), !pr.status.PausedSince.IsZero():
 		return staysOpen("the relay cannot reread the waiting rows while it is halted or paused",
-			in.againAfter("resolve the halt or resume the relay first")...)
-	case in.Config.Source.Polls() && in.GiveUp:
-		return in.giveUpPolled(ctx)
-	case in.Config.Source.Polls(): // a restart reads the corrections
-		return in.needsOperator()
+			pr.rerunSteps("resolve the halt or resume the relay first")...)
+	case pr.Config.Source.Polls() && pr.GiveUp:
+		return pr.giveUpPolledStall(ctx)
+	case pr.Config.Source.Polls(): // a restart reads the corrections
+		return pr.leaveToOperator()
 	}
 
-	count, err := in.countStalled(ctx)
+	count, err := pr.planStall(ctx)
 	if err != nil {
 		return err
 	}
 
-	before, err := in.confirmTopicSkip(ctx, planOfStall(count))
+	before, err := pr.confirmTopicSkip(ctx, describeStallPlan(count))
 	if err != nil {
 		return err
 	}
-	deferred := in.deferredCorrections(ctx)
-	if err := in.takeLateCorrections(ctx, count.Rows); err != nil {
+	deferred := pr.rowsWithDeferredCleanup(ctx)
+	if err := pr.includeNewlyCorrected(ctx, count.Rows); err != nil {
 		return err
 	}
 
-	if err := in.skipTopic(ctx, before, &poisonrows.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
+	if err := pr.skipTopic(ctx, before, &poisonrows.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
 		return err
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
-	in.only = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
-	left, err := in.repairStalled(ctx, corrected)
+	pr.cleanupRows = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
+	risk, err := pr.publishStalledRows(ctx, corrected)
 
-	if err == nil && left.none() {
-		err = in.unlistStalled(ctx, before, count.Rows)
+	if err == nil && risk.isZero() {
+		err = pr.closeStallLists(ctx, before, count.Rows)
 	}
 	if err == nil && len(deferred) > 0 {
-		err = in.markDeferred(ctx, deferred)
+		err = pr.markDeferred(ctx, deferred)
 	}
-	in.settleCorrected(ctx)
-	return cmp.Or(err, in.noteRestOfStall(ctx, before, left))
+	pr.closeListsOfCorrected(ctx)
+	return cmp.Or(err, pr.reportStallRemainder(ctx, before, risk))
 }
 
-// giveUpPolled has a polling relay read the waiting rows again. It publishes the corrected ones, and skips the others.
-func (in *incident) giveUpPolled(ctx context.Context) error {
-	waiting := in.problem.Rows.Count
+// giveUpPolledStall has a polling relay read the waiting rows again. It publishes the corrected ones, and skips the others.
+func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
+	waiting := pr.problem.Rows.Count
 	plan := "permanently discard " + quote.Count(waiting, "waiting row") + ", except any that you have corrected"
 
-	before, err := in.confirmTopicSkip(ctx, plan)
+	before, err := pr.confirmTopicSkip(ctx, plan)
 	if err != nil {
 		return err
 	}
-	if err := in.refresh(ctx); err != nil {
+	if err := pr.refreshStatus(ctx); err != nil {
 		return err
 	}
-	if now, _ := findAgain(in.status, in.problem); now.Rows.Count > waiting {
-		return in.keepsGainingRows()
+	if now, _ := findCurrentProblem(pr.status, pr.problem); now.Rows.Count > waiting {
+		return pr.stallGrewError()
 	}
 
-	if err := in.skipTopic(ctx, before, nil); err != nil {
+	if err := pr.skipTopic(ctx, before, nil); err != nil {
 		return err
 	}
 
-	c, err := in.Source.Checkpoint(ctx)
+	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
 		return err
 	}
 	planned := skippedCount(c)-skippedCount(before) <= waiting
 	for _, n := range newSkippedLists(before, c) {
 		if planned && slices.Equal(n.Reasons, []rowlist.Reason{"topic_skipped"}) {
-			err = errors.Join(err, in.Relay.Dismiss(ctx, n.ID()))
-			in.noteDiscarded(n.Count())
+			err = errors.Join(err, pr.Relay.Dismiss(ctx, n.ID()))
+			pr.addDiscarded(n.Count())
 		}
 	}
-	return cmp.Or(err, in.noteRestOfStall(ctx, before, doubt{}))
+	return cmp.Or(err, pr.reportStallRemainder(ctx, before, lossRisk{}))
 }
 
-// topicSkippable reports whether the relay offers to skip the problem's topic. It does not during an outage, or while
+// canSkipTopic reports whether the relay offers to skip the problem's topic. It does not during an outage, or while
 // it holds the only copy of waiting rows.
-func (in *incident) topicSkippable() bool {
-	return in.status.Stall != nil && slices.ContainsFunc(in.status.Stall.Topics, func(t relay.StalledTopic) bool {
-		return t.Topic == in.problem.Topic && t.SkipCommand != ""
+func (pr *problemRun) canSkipTopic() bool {
+	return pr.status.Stall != nil && slices.ContainsFunc(pr.status.Stall.Topics, func(t relay.StalledTopic) bool {
+		return t.Topic == pr.problem.Topic && t.SkipCommand != ""
 	})
 }
 
-// countStalled returns the waiting rows, if a skip would lose none that the operator has not given up.
-func (in *incident) countStalled(ctx context.Context) (*poisonrows.Count, error) {
-	done := in.Operator.ShowProgress("counting the waiting rows")
-	count, err := in.Source.CountStalled(ctx, in.problem.Topic)
+// planStall returns the waiting rows, if a skip would lose none that the operator has not given up.
+func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) {
+	done := pr.Operator.ShowProgress("counting the waiting rows")
+	count, err := pr.Source.CountStalled(ctx, pr.problem.Topic)
 	done()
 	if err != nil {
 		return nil, fmt.Errorf("cannot count the waiting rows: %w", err)
 	}
 
-	count.Rows = slices.DeleteFunc(count.Rows, in.isAfterHalt)
+	count.Rows = slices.DeleteFunc(count.Rows, pr.isAfterHalt)
 	switch {
 	case len(count.Rows) == 0: // they are a snapshot's, or the file has other rules than the relay
-		return nil, in.needsOperator()
-	case len(count.Rows.In(poisonrows.Corrected)) == 0 && !in.GiveUp:
+		return nil, pr.leaveToOperator()
+	case len(count.Rows.In(poisonrows.Corrected)) == 0 && !pr.GiveUp:
 		return nil, staysOpen("none of the waiting rows has been corrected to use another topic",
-			in.problem.Steps.Shown()...)
+			pr.problem.Steps.Shown()...)
 	}
 
-	in.sayCount(count, 0, "waiting for topic "+in.problem.Topic)
-	if lost := len(count.Rows.Lost()); lost > 0 && !in.GiveUp {
+	pr.printCount(count, 0, "waiting for topic "+pr.problem.Topic)
+	if lost := len(count.Rows.Lost()); lost > 0 && !pr.GiveUp {
 		why := "nothing was changed, because " + quote.Counted(lost, "waiting row is", "waiting rows are") +
 			" not corrected"
-		return nil, staysOpen(why, in.problem.Steps.Shown()...)
+		return nil, staysOpen(why, pr.problem.Steps.Shown()...)
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
-	found, err := in.compareCounted(ctx, corrected, false)
+	found, err := pr.compareCorrectedRows(ctx, corrected, false)
 	for _, row := range corrected {
 		if f := found[row.Insert]; f.NoTopic {
-			return nil, lacksTopic(&row, &f, problem.Steps{in.step(problem.Publish, "then run", "")})
+			return nil, missingTopicError(&row, &f, problem.Steps{pr.fixStep(problem.Publish, "then run", "")})
 		}
 	}
 	return count, err
 }
 
-// takeLateCorrections spares the rows that were corrected while the plan waited for consent.
-func (in *incident) takeLateCorrections(ctx context.Context, rows poisonrows.Rows) error {
+// includeNewlyCorrected spares the rows that were corrected while the plan waited for consent.
+func (pr *problemRun) includeNewlyCorrected(ctx context.Context, rows poisonrows.Rows) error {
 	if len(rows.In(poisonrows.StillPoison)) == 0 {
 		return nil
 	}
-	now, err := in.Source.CountStalled(ctx, in.problem.Topic)
+	now, err := pr.Source.CountStalled(ctx, pr.problem.Topic)
 	if err != nil {
 		return err
 	}
@@ -164,12 +164,12 @@ func (in *incident) takeLateCorrections(ctx context.Context, rows poisonrows.Row
 	return nil
 }
 
-func (in *incident) keepsGainingRows() error {
+func (pr *problemRun) stallGrewError() error {
 	return staysOpen("more rows are now waiting for the topic",
-		in.againAfter("stop the application from writing such rows, and correct the existing ones")...)
+		pr.rerunSteps("stop the application from writing such rows, and correct the existing ones")...)
 }
 
-func planOfStall(count *poisonrows.Count) string {
+func describeStallPlan(count *poisonrows.Count) string {
 	parts := []string{"stop waiting for that topic"}
 	if n := len(count.Rows.In(poisonrows.Corrected)); n > 0 {
 		parts = append(parts, "publish "+quote.Count(n, "corrected row")+
@@ -184,22 +184,22 @@ func planOfStall(count *poisonrows.Count) string {
 	return strings.Join(parts, "; ")
 }
 
-// repairStalled publishes the corrected rows that Kafka lacks.
-func (in *incident) repairStalled(ctx context.Context, rows poisonrows.Rows) (left doubt, _ error) {
-	for some := range slices.Chunk(rows, maxCompared) {
-		found, err := in.repair(ctx, countedRequest(some))
+// publishStalledRows publishes the corrected rows that Kafka lacks.
+func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Rows) (risk lossRisk, _ error) {
+	for some := range slices.Chunk(rows, maxComparedIDs) {
+		found, err := pr.publishAndVerify(ctx, correctedRowsRequest(some))
 		if err != nil {
-			return left, err
+			return risk, err
 		}
 
-		if len(found.repaired) == len(some) { // then a doubt is about other rows, such as a halt's
-			in.noteStoodIn(some)
+		if len(found.repairedIDs) == len(some) { // then a doubt is about other rows, such as a halt's
+			pr.rememberPublished(some)
 			continue
 		}
 		if len(found.relayed) > 0 {
-			left = left.and(doubt{why: "a newer row has reused the id " + found.relayed[0].ID})
+			risk = risk.plus(lossRisk{why: "a newer row has reused the id " + found.relayed[0].ID})
 		}
-		left = left.and(found.doubt)
+		risk = risk.plus(found.lossRisk)
 	}
-	return left, nil
+	return risk, nil
 }

@@ -49,8 +49,8 @@ func TestARetryMayReadItsBacklogDuringAStall(t *testing.T) {
 		st := relay.Status{CaughtUp: c.caughtUp, Stall: stallOfTwoRows()}
 		st.Stall.OthersFlow, st.Sink.InFlightRecords = c.flows, c.inFlight
 
-		in := incident{Job: &Job{Config: new(config.Config)}, status: &st}
-		if got := in.patienceWith(problem.Problem{Code: problem.TopicStalled}); (got == earlierRowsWait) != c.waits {
+		in := problemRun{Job: &Job{Config: new(config.Config)}, status: &st}
+		if got := in.blockedTimeout(problem.Problem{Code: problem.TopicStalled}); (got == earlierRowsTimeout) != c.waits {
 			t.Errorf("%s: it waits for %v", name, got)
 		}
 	}
@@ -75,9 +75,9 @@ func TestCorrectedRowsStayAsTheyAreUntilAStallHasReadThemAgain(t *testing.T) {
 	}
 
 	for _, permitted := range []bool{false, true} {
-		given{stalled("cb")}.onIncident(t, func(ctx context.Context, in *incident, w *trial) {
+		given{stalled("cb")}.onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
 			w.stall.Topics[0].Rows, w.resumes = 1, permitted
-			if got := in.deferredCorrections(ctx); (len(got) == 1) != permitted {
+			if got := in.rowsWithDeferredCleanup(ctx); (len(got) == 1) != permitted {
 				t.Errorf("with a permit: %t; left to the stall: %v", permitted, got)
 			}
 		})

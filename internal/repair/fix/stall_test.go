@@ -24,7 +24,7 @@ func stalled(letters string) func(*trial) {
 }
 
 func (w *world) CountStalled(ctx context.Context, _ string) (*poisonrows.Count, error) {
-	return w.CountBadRows(ctx)
+	return w.CountPoisonRows(ctx)
 }
 
 func (w *world) SkipTopic(topic string, _ *poisonrows.Permit) error {

@@ -11,20 +11,20 @@ import (
 
 // This file has the steps of a problem that stays open.
 
-const correctRow = "correct the row, its rule or its topic; if the row has been deleted, " +
+const correctRowAdvice = "correct the row, its rule or its topic; if the row has been deleted, " +
 	"you can insert the event again with a new id and discard the old row"
 
 // nextSteps returns the steps to print, at least one. The command that has just run would only end in the same way, so
 // it is among them only after a step that changes something.
-func (in *incident) nextSteps(open *openError) (steps problem.Steps) {
+func (pr *problemRun) nextSteps(open *openError) (steps problem.Steps) {
 	if errors.Is(open, errDryRun) || errors.Is(open, errDeclined) {
 		return nil
 	}
 
 	changed := false
 	for _, step := range open.steps {
-		flags, runsFix := in.flagsOf(step)
-		if runsFix && !changed && in.hasTried(flags) {
+		flags, runsFix := pr.fixFlagsOf(step)
+		if runsFix && !changed && pr.hasTried(flags) {
 			continue
 		}
 		steps = append(steps, step)
@@ -32,22 +32,22 @@ func (in *incident) nextSteps(open *openError) (steps problem.Steps) {
 	}
 
 	if len(steps) == 0 {
-		return problem.Steps{in.advice()}
+		return problem.Steps{pr.fallbackStep()}
 	}
 	return steps
 }
 
-// advice returns the step for a problem that has no other.
-func (in *incident) advice() problem.Step {
-	step := problem.TraitsOf(in.problem.Code).DefaultStep
-	if step.Restarts && in.holdsOnlyCopy() {
+// fallbackStep returns the step for a problem that has no other.
+func (pr *problemRun) fallbackStep() problem.Step {
+	step := problem.TraitsOf(pr.problem.Code).DefaultStep
+	if step.Restarts && pr.holdsOnlyCopy() {
 		return problem.TraitsOf(problem.OnlyCopy).DefaultStep
 	}
 	return step
 }
 
-// flagsOf returns the flags of a step that runs fix with the request's id.
-func (q Request) flagsOf(step problem.Step) (flags []string, runsFix bool) {
+// fixFlagsOf returns the flags of a step that runs fix with the request's id.
+func (q Request) fixFlagsOf(step problem.Step) (flags []string, runsFix bool) {
 	rest, runsFix := strings.CutPrefix(step.Command+" ", fixCommand(q.ID)+" ")
 	return strings.Fields(rest), runsFix
 }
@@ -60,42 +60,42 @@ func (q Request) hasTried(flags []string) bool {
 
 func fixCommand(id string) string { return "outbox-relay fix " + quote.Shell(id) }
 
-// step returns a step that runs fix for this problem, with more flags.
-func (in *incident) step(kind problem.Kind, text, flags string) problem.Step {
-	return problem.Run(kind, text, in.Complete(fixCommand(in.problem.ID)+flags))
+// fixStep returns a step that runs fix for this problem, with more flags.
+func (pr *problemRun) fixStep(kind problem.Kind, text, flags string) problem.Step {
+	return problem.Run(kind, text, pr.CompleteCommand(fixCommand(pr.problem.ID)+flags))
 }
 
-func (in *incident) giveUpStep(text string) problem.Step {
-	return in.step(problem.GiveUp, text, " --give-up")
+func (pr *problemRun) giveUpStep(text string) problem.Step {
+	return pr.fixStep(problem.GiveUp, text, " --give-up")
 }
 
-func (in *incident) statusStep(text string) problem.Step {
-	return problem.Run(problem.Find, text, in.Complete("outbox-relay status"))
+func (pr *problemRun) statusStep(text string) problem.Step {
+	return problem.Run(problem.Find, text, pr.CompleteCommand("outbox-relay status"))
 }
 
-// againAfter returns the steps for another run, after a change that the operator must make.
-func (in *incident) againAfter(change string) problem.Steps {
-	return problem.Steps{problem.Do(change), in.step(problem.Publish, "then run", "")}
+// rerunSteps returns the steps for another run, after a change that the operator must make.
+func (pr *problemRun) rerunSteps(change string) problem.Steps {
+	return problem.Steps{problem.Do(change), pr.fixStep(problem.Publish, "then run", "")}
 }
 
-func (in *incident) correctOrGiveUp(correction string) problem.Steps {
-	return append(in.againAfter(correction), in.giveUpStep("to discard the rows instead, run"))
+func (pr *problemRun) correctOrDiscardSteps(correction string) problem.Steps {
+	return append(pr.rerunSteps(correction), pr.giveUpStep("to discard the rows instead, run"))
 }
 
-// needsOperator leaves the problem to its listed steps. If fix was given its id, no flag would help.
-func (in *incident) needsOperator() error {
-	steps := slices.DeleteFunc(slices.Clone(in.problem.Steps), func(step problem.Step) bool {
-		_, runsFix := in.flagsOf(step)
+// leaveToOperator leaves the problem to its listed steps. If fix was given its id, no flag would help.
+func (pr *problemRun) leaveToOperator() error {
+	steps := slices.DeleteFunc(slices.Clone(pr.problem.Steps), func(step problem.Step) bool {
+		_, runsFix := pr.fixFlagsOf(step)
 		return runsFix
 	})
 	return staysOpen("fix cannot resolve this problem for you", steps...)
 }
 
-// needsID leaves rows alone that a fix of all problems must not publish.
-func (in *incident) needsID(why string) error {
+// whyNeedsID leaves rows alone that a fix of all problems must not publish.
+func (pr *problemRun) requireProblemID(why string) error {
 	giveUp := "to discard them, run"
-	if in.problem.Code == problem.RowsSkipped {
+	if pr.problem.Code == problem.RowsSkipped {
 		giveUp = "to publish the corrected rows and discard the rest, run"
 	}
-	return staysOpen(why, in.step(problem.Publish, "to publish them, run", ""), in.giveUpStep(giveUp))
+	return staysOpen(why, pr.fixStep(problem.Publish, "to publish them, run", ""), pr.giveUpStep(giveUp))
 }

@@ -66,7 +66,7 @@ func (a *advising) follow(t *testing.T, command string, ran ...string) {
 		ID: words[2], GiveUp: slices.Contains(words, "--give-up"),
 		NothingDeleted: slices.Contains(words, "--nothing-deleted"),
 	}
-	job := Job{Request: q, Config: &a.config, Relay: a, Source: a, Operator: a, Complete: strings.Clone}
+	job := Job{Request: q, Config: &a.config, Relay: a, Source: a, Operator: a, CompleteCommand: strings.Clone}
 	a.results = nil
 	if _, err := job.Run(t.Context()); err != nil || len(a.results) != 1 {
 		t.Fatalf("%s: %+v, %v", command, a.results, err)
@@ -136,7 +136,7 @@ func TestWhenFixMayPrintItself(t *testing.T) {
 		"answered":          {Request{ID: "a-1", NothingDeleted: true}, steps{again, answer, giveUp}, steps{giveUp}},
 		"given up":          {Request{ID: "a-1", GiveUp: true}, steps{again, giveUp}, steps{again}},
 	} {
-		in := incident{Job: &Job{Request: c.request}, problem: problem.Problem{Code: problem.RowsSkipped}}
+		in := problemRun{Job: &Job{Request: c.request}, problem: problem.Problem{Code: problem.RowsSkipped}}
 		if got := in.nextSteps(&openError{steps: c.steps}); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got.Line(), c.want.Line())
 		}
@@ -145,7 +145,7 @@ func TestWhenFixMayPrintItself(t *testing.T) {
 
 func TestTheFixableCodesHaveFixers(t *testing.T) {
 	for _, code := range problem.Codes {
-		if has := fixers[code] != nil; has != problem.TraitsOf(code).Fixable {
+		if has := resolvers[code] != nil; has != problem.TraitsOf(code).Fixable {
 			t.Errorf("%s has a fixer: %t, but the table disagrees", code, has)
 		}
 	}

@@ -64,7 +64,7 @@ func (w *trial) do(method string, work func() error) error {
 
 func (w *trial) Status() (*relay.Status, error) { return attempt(w, "Status", w.world.Status) }
 
-func (w *trial) Agrees(context.Context) (bool, error) { return !w.declines, w.enter("Agrees") }
+func (w *trial) Confirm(context.Context) (bool, error) { return !w.declines, w.enter("Agrees") }
 
 func (w *trial) Skip(position string) error {
 	return w.do("Skip", func() error { return w.world.Skip(position) })
@@ -109,7 +109,7 @@ func (w *trial) PublishUpdated(context.Context, router.TableName) (int64, bool, 
 	return 1, true, nil
 }
 
-func (w *trial) DeleteReadBack(_ context.Context, also *outboxread.IDSelection) (int64, error) {
+func (w *trial) DeleteVerified(_ context.Context, also *outboxread.IDSelection) (int64, error) {
 	if also == nil {
 		w.note("delete all")
 	} else if also.Count() > 0 {

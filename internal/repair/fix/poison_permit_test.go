@@ -53,7 +53,7 @@ func deployed(letters string) *world {
 
 func (w *world) AllowSize(_ string, size int) string { return fmt.Sprint("allow ", size) }
 
-func (w *world) CountBadRows(context.Context) (*poisonrows.Count, error) {
+func (w *world) CountPoisonRows(context.Context) (*poisonrows.Count, error) {
 	if w.countErr != nil {
 		return nil, w.countErr
 	}
@@ -157,9 +157,9 @@ func TestASlowRetryIsNotTakenForAnOutage(t *testing.T) {
 		"the relay is about to halt": {reason: "poison", waits: true},
 		"the topic is missing":       {reason: "missing"},
 	} {
-		in := incident{Job: &Job{Config: new(config.Config)}, status: &c.status}
-		got := in.patienceWith(problem.Problem{Code: problem.TopicStalled, Reason: c.reason})
-		if (got == earlierRowsWait) != c.waits {
+		in := problemRun{Job: &Job{Config: new(config.Config)}, status: &c.status}
+		got := in.blockedTimeout(problem.Problem{Code: problem.TopicStalled, Reason: c.reason})
+		if (got == earlierRowsTimeout) != c.waits {
 			t.Errorf("%s: it waits for %v", name, got)
 		}
 	}

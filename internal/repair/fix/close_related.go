@@ -39,21 +39,21 @@ type Published struct {
 	Redriven bool
 }
 
-// Settle follows any other command that has published rows. It ends the dead letters and the listed rows that Kafka now
+// FinishPublishing follows any other command that has published rows. It ends the dead letters and the listed rows that Kafka now
 // has, marks or deletes those rows, and has the relay count again. It returns how many it has marked or deleted, also
 // with an error. It needs no Operator.
-func (j *Job) Settle(ctx context.Context, p Published) (changed int64, err error) {
+func (j *Job) FinishPublishing(ctx context.Context, p Published) (changed int64, err error) {
 	defer Recount(ctx, j.Relay, problem.RowsPending)
 	defer Recount(ctx, j.Relay, problem.DeadLetters)
 
 	var rows []loss.Rows
 	if !p.Redriven {
 		_ = j.Source.WithLock(ctx, func() error { // a running fix ends them itself
-			rows = j.endLetters(ctx, p.Since)
+			rows = j.closeDeliveredDeadLetters(ctx, p.Since)
 			return nil
 		})
 	}
-	rows = append(rows, j.endListed(ctx)...)
+	rows = append(rows, j.dismissRepairedRows(ctx)...)
 
 	for _, some := range rows {
 		n, markErr := j.markDelivered(ctx, some)
@@ -64,20 +64,20 @@ func (j *Job) Settle(ctx context.Context, p Published) (changed int64, err error
 	if p.Redriven {
 		named = nil
 	}
-	deleted, deleteErr := j.Source.DeleteReadBack(ctx, named)
+	deleted, deleteErr := j.Source.DeleteVerified(ctx, named)
 	return changed + deleted, cmp.Or(err, deleteErr)
 }
 
-// settleOthers is the part of Settle that is left after a fixer, which marks and deletes by its own plan.
-func (in *incident) settleOthers(ctx context.Context, since time.Time) {
-	if in.problem.Code != problem.DeadLetters && len(in.endLetters(ctx, since)) > 0 {
-		Recount(ctx, in.Relay, problem.DeadLetters)
+// closeRelatedProblems is the part of Settle that is left after a fixer, which marks and deletes by its own plan.
+func (pr *problemRun) closeRelatedProblems(ctx context.Context, since time.Time) {
+	if pr.problem.Code != problem.DeadLetters && len(pr.closeDeliveredDeadLetters(ctx, since)) > 0 {
+		Recount(ctx, pr.Relay, problem.DeadLetters)
 	}
-	in.endListed(ctx)
+	pr.dismissRepairedRows(ctx)
 }
 
 func (j *Job) markDelivered(ctx context.Context, rows loss.Rows) (int64, error) {
-	q := namedRequest(rows)
+	q := requestByIDs(rows)
 	q.PreparesMarking = true
 	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
@@ -87,9 +87,9 @@ func (j *Job) markDelivered(ctx context.Context, rows loss.Rows) (int64, error) 
 	return r.MarkDelivered(ctx)
 }
 
-// endLetters stores as repaired the dead letters whose rows were published since some time, and returns those rows.
-func (j *Job) endLetters(ctx context.Context, since time.Time) []loss.Rows {
-	var ended []*deadletter.Entry
+// closeDeliveredDeadLetters stores as repaired the dead letters whose rows were published since some time, and returns those rows.
+func (j *Job) closeDeliveredDeadLetters(ctx context.Context, since time.Time) []loss.Rows {
+	var closed []*deadletter.Entry
 	topics, _ := j.Source.DeadLetterTopics(ctx)
 	for _, topic := range topics {
 		q, err := j.Source.OpenDeadLetters(ctx, topic)
@@ -98,48 +98,48 @@ func (j *Job) endLetters(ctx context.Context, since time.Time) []loss.Rows {
 		}
 
 		var s deadletter.Selection
-		for _, e := range j.deliveredLetters(ctx, q, since) {
+		for _, e := range j.deliveredDeadLetters(ctx, q, since) {
 			s.Locations = append(s.Locations, e.Location)
-			ended = append(ended, e)
+			closed = append(closed, e)
 		}
 		if len(s.Locations) > 0 {
 			_, _ = q.Resolve(ctx, s, deadletter.Repaired, false)
 		}
 		q.Close()
 	}
-	return rowsOf(ended)
+	return deadLetterRows(closed)
 }
 
-// deliveredLetters first reads only the new records. It reads the older ones for the rows that it has found, because
+// deliveredDeadLetters first reads only the new records. It reads the older ones for the rows that it has found, because
 // they show whether an id was used again.
-func (j *Job) deliveredLetters(ctx context.Context, q DeadLetters, since time.Time) []*deadletter.Entry {
-	list, err := listLetters(ctx, q, deadletter.State.ExplainsMissingRow)
+func (j *Job) deliveredDeadLetters(ctx context.Context, q DeadLetters, since time.Time) []*deadletter.Entry {
+	list, err := listDeadLetters(ctx, q, deadletter.State.ExplainsMissingRow)
 	if err != nil {
 		return nil
 	}
 
 	for _, from := range []time.Time{since, {}} {
-		p := letterPlan{letterList: list}
-		err := p.find(ctx, j, list.first, from)
-		p.decide(false)
+		p := deadLetterPlan{deadLetterBatch: list}
+		err := p.findRows(ctx, j, list.entries, from)
+		p.classifyRows(false)
 		p.close()
 		if err != nil {
 			return nil
 		}
-		list.first = p.withUse(list.first, rowDelivered)
+		list.entries = p.withState(list.entries, rowDelivered)
 	}
-	return list.first
+	return list.entries
 }
 
-// endListed takes the skipped and the changed rows off their lists, as far as commands have published them. It returns
+// dismissRepairedRows takes the skipped and the changed rows off their lists, as far as commands have published them. It returns
 // those rows.
-func (j *Job) endListed(ctx context.Context) (rows []loss.Rows) {
+func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 	c, err := j.Source.Checkpoint(ctx)
 	if err != nil {
 		return nil
 	}
-	for _, n := range listedIn(c) {
-		ids, err := j.publishedByCommand(ctx, &n, verify.HaltedAt{})
+	for _, n := range skippedAndFilledLists(c) {
+		ids, err := j.repairedListedIDs(ctx, &n, verify.HaltedAt{})
 		if err != nil {
 			break
 		}
@@ -147,7 +147,7 @@ func (j *Job) endListed(ctx context.Context) (rows []loss.Rows) {
 			rows = append(rows, n.Rows())
 		}
 
-		if len(ids) == len(n.IDs) && j.repairedUnlisted(ctx, &n) {
+		if len(ids) == len(n.IDs) && j.unlistedAreRepaired(ctx, &n) {
 			_ = j.Relay.Dismiss(ctx, n.ID())
 		} else {
 			dismissRows(ctx, j.Relay, &n, ids)
@@ -156,8 +156,8 @@ func (j *Job) endListed(ctx context.Context) (rows []loss.Rows) {
 	return rows
 }
 
-func listedIn(c *checkpoint.Checkpoint) []rowlist.TableRows {
-	return slices.Concat(skippedRows.of(c), filledRows.of(c))
+func skippedAndFilledLists(c *checkpoint.Checkpoint) []rowlist.TableRows {
+	return slices.Concat(skippedRows.listsIn(c), filledRows.listsIn(c))
 }
 
 // dismissRows takes some of a notice's rows off its list.
@@ -171,12 +171,12 @@ func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []strin
 	}
 }
 
-// publishedByCommand returns the listed rows whose current values a repair or a replay has published.
-func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h verify.HaltedAt) (ids []string, _ error) {
+// repairedListedIDs returns the listed rows whose current values a repair or a replay has published.
+func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h verify.HaltedAt) (ids []string, _ error) {
 	if len(n.IDs) == 0 {
 		return nil, nil
 	}
-	q := namedRequest(n.Rows())
+	q := requestByIDs(n.Rows())
 	q.ListedStatuses, q.Halted = verify.Statuses(), h
 	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
@@ -188,7 +188,7 @@ func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h ve
 	err = r.Each(ctx, func(f verify.Finding) error {
 		id := f.ListedID()
 		earlier, seen := published[id]
-		published[id] = (earlier || !seen) && byCommand(&f)
+		published[id] = (earlier || !seen) && isRepaired(&f)
 		if published[id] {
 			all++
 		}
@@ -199,7 +199,7 @@ func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h ve
 	}
 	for id := range n.IDs { // the cleanup may have been faster
 		if _, found := published[id]; !found && n.Key == nil {
-			published[id] = j.stoodIn[listedRow(n.Table, "", id)]
+			published[id] = j.publishedFromTable[listedRowID(n.Table, "", id)]
 		}
 	}
 
@@ -210,8 +210,8 @@ func (j *Job) publishedByCommand(ctx context.Context, n *rowlist.TableRows, h ve
 	return slices.DeleteFunc(ids, func(id string) bool { return !whole && !published[id] }), nil
 }
 
-// settleAudited dismisses the audit's possible losses whose rows Kafka now has.
-func (j *Job) settleAudited(ctx context.Context) {
+// closeAuditLosses dismisses the audit's possible losses whose rows Kafka now has.
+func (j *Job) closeAuditLosses(ctx context.Context) {
 	c, err := j.Source.Checkpoint(ctx)
 	if err != nil {
 		return
@@ -230,7 +230,7 @@ func (j *Job) settleAudited(ctx context.Context) {
 		if (q.IDs != nil || !t.Incomplete) && allDelivered(t) {
 			_ = j.Relay.Dismiss(ctx, l.ID)
 		} else {
-			j.narrow(ctx, l, t)
+			j.narrowLoss(ctx, l, t)
 		}
 	}
 }

@@ -16,13 +16,13 @@ func TestWhenARecordIdentifiesTheRowOfADeadLetter(t *testing.T) {
 	for name, c := range map[string]struct {
 		key, idempotencyKey string // of the dead letter
 		rows                int    // with its id
-		want                identity
+		want                rowMatch
 	}{
 		"an equal record":  {"k", "", 1, sameRow},
 		"no key":           {"", "", 1, sameRow},
-		"another key":      {"l", "", 1, byIDAlone},
+		"another key":      {"l", "", 1, sameIDOnly},
 		"a removed header": {"k", "x", 1, sameRow},
-		"a shared id":      {"k", "", 2, byIDAlone},
+		"a shared id":      {"k", "", 2, sameIDOnly},
 	} {
 		e := &deadletter.Entry{Key: c.key, IdempotencyKey: c.idempotencyKey}
 		e.Table, e.ID, e.Hash = "app.o", "7", deadletter.HashOf([]byte("v"))
@@ -32,7 +32,7 @@ func TestWhenARecordIdentifiesTheRowOfADeadLetter(t *testing.T) {
 			_ = rows.addFinding(relayed(e.ID))
 		}
 
-		if got := rows[rowOf(e)].identityOf(e, e); got != c.want {
+		if got := rows[rowIDOf(e)].match(e, e); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
@@ -42,7 +42,7 @@ func TestTheOriginOfARepairIdentifiesNoRow(t *testing.T) {
 	var e, latest deadletter.Entry
 	e.Position, latest.Position = countedServer+":1#0", countedServer+":2#0"
 	repaired := tableRow{finding: verify.Finding{Origin: verify.OriginOf(e.Position)}}
-	if got := repaired.identityOf(&e, &latest); got != otherRow {
+	if got := repaired.match(&e, &latest); got != otherRow {
 		t.Errorf("got %d", got)
 	}
 }
@@ -51,18 +51,18 @@ func TestWhenAParkedDeadLetterWithALaterTimeGoesFirst(t *testing.T) {
 	for name, c := range map[string]struct {
 		position string
 		change   func(parked *deadletter.Entry, rows tableRows)
-		want     rowUse
+		want     rowState
 	}{
-		"an older transaction": {position: countedServer + ":4#0", want: rowLater},
-		"a newer one":          {position: countedServer + ":6#0", want: rowRepaired},
-		"another server's":     {position: "4" + countedServer[1:] + ":4#0", want: rowRepaired},
+		"an older transaction": {position: countedServer + ":4#0", want: rowPostponed},
+		"a newer one":          {position: countedServer + ":6#0", want: rowNeedsRepair},
+		"another server's":     {position: "4" + countedServer[1:] + ":4#0", want: rowNeedsRepair},
 
-		"its time is not the row's": {"", func(e *deadletter.Entry, _ tableRows) { e.ValueKept = false }, rowLater},
+		"its time is not the row's": {"", func(e *deadletter.Entry, _ tableRows) { e.ValueKept = false }, rowPostponed},
 		"it parks nothing": {
-			countedServer + ":4#0", func(e *deadletter.Entry, _ tableRows) { e.ParksKey = false }, rowRepaired,
+			countedServer + ":4#0", func(e *deadletter.Entry, _ tableRows) { e.ParksKey = false }, rowNeedsRepair,
 		},
 		"its row has moved": {
-			countedServer + ":4#0", func(e *deadletter.Entry, rows tableRows) { rows.of(rowOf(e)).topic = "u" }, rowRepaired,
+			countedServer + ":4#0", func(e *deadletter.Entry, rows tableRows) { rows.getOrAdd(rowIDOf(e)).topic = "u" }, rowNeedsRepair,
 		},
 	} {
 		moved := &deadletter.Entry{Unpublishable: io.EOF}
@@ -70,13 +70,13 @@ func TestWhenAParkedDeadLetterWithALaterTimeGoesFirst(t *testing.T) {
 		parked := &deadletter.Entry{Key: "k", ParksKey: true, ValueKept: true, Time: time.Now(), Unpublishable: io.EOF}
 		parked.ID, parked.Topic, parked.Position, parked.Location.Offset = "2", "t", c.position, 1
 
-		p := letterPlan{uses: map[deadletter.Location]rowUse{moved.Location: rowRepaired}}
-		p.first, p.rows = []*deadletter.Entry{moved, parked}, tableRows{rowOf(moved): {topic: "t", key: "k"}}
+		p := deadLetterPlan{states: map[deadletter.Location]rowState{moved.Location: rowNeedsRepair}}
+		p.entries, p.rows = []*deadletter.Entry{moved, parked}, tableRows{rowIDOf(moved): {topic: "t", key: "k"}}
 		if c.change != nil {
 			c.change(parked, p.rows)
 		}
-		if p.keepBehindOlder(); p.uses[moved.Location] != c.want {
-			t.Errorf("%s: got %d, want %d", name, p.uses[moved.Location], c.want)
+		if p.postponeBehindParkedKeys(); p.states[moved.Location] != c.want {
+			t.Errorf("%s: got %d, want %d", name, p.states[moved.Location], c.want)
 		}
 	}
 }
@@ -87,12 +87,12 @@ func TestDeadLettersBeyondARoundWaitIfKafkaMayHaveTheirRows(t *testing.T) {
 		first verify.Status
 		want  bool
 	}{{2, verify.Delivered, true}, {1, verify.Delivered, false}, {2, verify.Missing, false}} {
-		var p letterPlan
+		var p deadLetterPlan
 		e := new(deadletter.Entry)
-		p.count, p.first, p.latest = c.count, []*deadletter.Entry{e}, map[rowID]*deadletter.Entry{rowOf(e): e}
-		p.rows = tableRows{rowOf(e): {finding: row("", c.first), findings: 1}}
-		if p.decide(true); p.postpones != c.want {
-			t.Errorf("%+v: got %t", c, p.postpones)
+		p.total, p.entries, p.latest = c.count, []*deadletter.Entry{e}, map[rowID]*deadletter.Entry{rowIDOf(e): e}
+		p.rows = tableRows{rowIDOf(e): {finding: row("", c.first), findingCount: 1}}
+		if p.classifyRows(true); p.postponesUnread != c.want {
+			t.Errorf("%+v: got %t", c, p.postponesUnread)
 		}
 	}
 }
@@ -113,10 +113,10 @@ func (q sendingLetters) Publish(context.Context, deadletter.Plan) (deadletter.Re
 
 func TestDeadLettersNeedAWholePlanAndTheirOwnConsent(t *testing.T) {
 	for call, want := range []error{errDeclined, errInjected} {
-		given{failsAt(call)}.onIncident(t, func(ctx context.Context, in *incident, w *trial) {
-			in.consented, w.declines = true, true
-			r := letterRound{incident: in, q: sendingLetters{trialLetters{w}}}
-			if err := r.publishLetters(ctx); !errors.Is(err, want) {
+		given{failsAt(call)}.onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
+			in.confirmed, w.declines = true, true
+			r := deadLetterRound{problemRun: in, queue: sendingLetters{trialLetters{w}}}
+			if err := r.confirmAndPublish(ctx); !errors.Is(err, want) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		})

@@ -14,8 +14,8 @@ import (
 // rowID has the table in lower case, because a dead letter has its rule's spelling.
 type rowID struct{ table, id string }
 
-func newRowID(table, id string) rowID { return rowID{strings.ToLower(table), id} }
-func rowOf(e *deadletter.Entry) rowID { return newRowID(e.Table, e.ID) }
+func newRowID(table, id string) rowID   { return rowID{strings.ToLower(table), id} }
+func rowIDOf(e *deadletter.Entry) rowID { return newRowID(e.Table, e.ID) }
 
 // tableRows are the rows that have the ids of some dead letters now.
 type tableRows map[rowID]*tableRow
@@ -24,13 +24,13 @@ type tableRows map[rowID]*tableRow
 type tableRow struct {
 	topic, key, valueHash, idempotencyKey string // of its record
 
-	finding  verify.Finding
-	findings int // more than 1 if several rows share the id
+	finding      verify.Finding
+	findingCount int // more than 1 if several rows share the id
 
-	standIn *router.Record // what a repair would publish; may be nil
+	tableVersion *router.Record // what a repair would publish; may be nil
 }
 
-func (t tableRows) of(id rowID) *tableRow {
+func (t tableRows) getOrAdd(id rowID) *tableRow {
 	if t[id] == nil {
 		t[id] = new(tableRow)
 	}
@@ -38,36 +38,36 @@ func (t tableRows) of(id rowID) *tableRow {
 }
 
 func (t tableRows) addRecord(table, id string, rec *router.Record) {
-	row := t.of(newRowID(table, id))
+	row := t.getOrAdd(newRowID(table, id))
 	row.topic, row.key, row.idempotencyKey = rec.Topic, string(rec.Key), deadletter.IdempotencyKey(rec)
 	row.valueHash = deadletter.HashOf(rec.Value)
 }
 
 // addFinding keeps the finding that proves least.
 func (t tableRows) addFinding(f verify.Finding) error {
-	row := t.of(newRowID(f.Table, f.ID))
-	row.findings++
+	row := t.getOrAdd(newRowID(f.Table, f.ID))
+	row.findingCount++
 	provesLess := f.Status != verify.Delivered || f.PublishedByRelay && row.finding.Status == verify.Delivered
-	if row.findings == 1 || provesLess {
+	if row.findingCount == 1 || provesLess {
 		row.finding = f
 	}
-	if row.findings > 1 { // the record may be another row's
+	if row.findingCount > 1 { // the record may be another row's
 		row.valueHash, row.idempotencyKey = "", ""
 	}
 	return nil
 }
 
-// identity says whether a row is that of a dead letter with its id.
-type identity int
+// rowMatch says whether a row is that of a dead letter with its id.
+type rowMatch int
 
 const (
-	sameRow   identity = iota
-	otherRow           // a newer one
-	byIDAlone          // it may be the corrected one or a newer one
+	sameRow    rowMatch = iota
+	otherRow            // a newer one
+	sameIDOnly          // it may be the corrected one or a newer one
 )
 
-// identityOf compares a dead letter with the row. latest is the last dead letter with that id.
-func (r *tableRow) identityOf(e, latest *deadletter.Entry) identity {
+// match compares a dead letter with the row. latest is the last dead letter with that id.
+func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
 	_, logged := transactionOf(e)
 	hasKeys := r.idempotencyKey != "" && e.IdempotencyKey != ""
 	switch {
@@ -84,7 +84,7 @@ func (r *tableRow) identityOf(e, latest *deadletter.Entry) identity {
 	case !r.finding.PublishedByRelay && latest.Hash == e.Hash: // the relay has not published the row, so it is the one that failed
 		return sameRow
 	}
-	return byIDAlone
+	return sameIDOnly
 }
 
 // transactionOf returns false for a row that was read from its table, whose position is only its key.

@@ -15,25 +15,25 @@ import (
 // This file gathers what the tables, the binlog and Kafka know of some dead letters. It changes nothing.
 
 // These bound the memory of one round of fix.
-const maxLookedUp, maxStandInBytes = 10_000, 32 << 20
+const maxBatchSize, maxTableVersionBytes = 10_000, 32 << 20
 
-// letterList is the first dead letters of a topic in some states.
-type letterList struct {
-	first []*deadletter.Entry // at most maxLookedUp
-	count int                 // of all
+// deadLetterBatch is the first dead letters of a topic in some states.
+type deadLetterBatch struct {
+	entries []*deadletter.Entry // at most maxBatchSize
+	total   int                 // of all
 	// latest has, for each row of first, the last dead letter in any state with its id.
 	latest map[rowID]*deadletter.Entry
 }
 
-func listLetters(ctx context.Context, q DeadLetters, wanted func(deadletter.State) bool) (l letterList, err error) {
+func listDeadLetters(ctx context.Context, q DeadLetters, wanted func(deadletter.State) bool) (l deadLetterBatch, err error) {
 	l.latest = map[rowID]*deadletter.Entry{}
 	err = q.List(ctx, func(e *deadletter.Entry) error {
-		id := rowOf(e)
+		id := rowIDOf(e)
 		if wanted(e.State) {
-			l.count++
+			l.total++
 		}
-		if wanted(e.State) && len(l.first) < maxLookedUp {
-			l.first = append(l.first, e)
+		if wanted(e.State) && len(l.entries) < maxBatchSize {
+			l.entries = append(l.entries, e)
 			if l.latest[id] == nil {
 				l.latest[id] = e
 			}
@@ -46,10 +46,10 @@ func listLetters(ctx context.Context, q DeadLetters, wanted func(deadletter.Stat
 	return l, err
 }
 
-// rowsOf returns the rows of those dead letters that name theirs.
-func rowsOf(letters []*deadletter.Entry) (rows []loss.Rows) {
+// deadLetterRows returns the rows of those dead letters that name theirs.
+func deadLetterRows(entries []*deadletter.Entry) (rows []loss.Rows) {
 	ids := map[string][]string{}
-	for _, e := range letters {
+	for _, e := range entries {
 		if e.ID != "" {
 			ids[e.Table] = append(ids[e.Table], loss.ID(e.ID))
 		}
@@ -60,49 +60,49 @@ func rowsOf(letters []*deadletter.Entry) (rows []loss.Rows) {
 	return rows
 }
 
-// requestFor compares the rows of dead letters as their tables have them now.
-func requestFor(letters []*deadletter.Entry) verify.Request {
-	q := namedRequest(rowsOf(letters)...)
+// tableRowsRequest compares the rows of dead letters as their tables have them now.
+func tableRowsRequest(entries []*deadletter.Entry) verify.Request {
+	q := requestByIDs(deadLetterRows(entries)...)
 	q.IgnoresDeadLetters, q.DetectsChangedRows = true, true
 	return q
 }
 
-// requestForDeleted compares their INSERTs. A dead letter usually has the time of its row's commit, or a later one.
-func requestForDeleted(letters []*deadletter.Entry) verify.Request {
+// deletedRowsRequest compares their INSERTs. A dead letter usually has the time of its row's commit, or a later one.
+func deletedRowsRequest(entries []*deadletter.Entry) verify.Request {
 	byTime := func(a, b *deadletter.Entry) int { return a.Time.Compare(b.Time) }
-	q := requestFor(letters)
+	q := tableRowsRequest(entries)
 	q.From = verify.FromBinlog
-	q.Since = slices.MinFunc(letters, byTime).Time.Add(-time.Hour)
-	q.Until = slices.MaxFunc(letters, byTime).Time.Add(time.Minute)
+	q.Since = slices.MinFunc(entries, byTime).Time.Add(-time.Hour)
+	q.Until = slices.MaxFunc(entries, byTime).Time.Add(time.Minute)
 	return q
 }
 
-// lookUp is the rows of some dead letters.
-type lookUp struct {
+// rowLookup is the rows of some dead letters.
+type rowLookup struct {
 	rows tableRows
 	// comparisons are that of the tables, and then that of the binlog for deleted rows, as far as they were needed.
 	comparisons []Comparison
 }
 
-func (l *lookUp) close() {
+func (l *rowLookup) close() {
 	for _, c := range l.comparisons {
 		c.Close()
 	}
 }
 
-// find fills l. If since is set, it may miss the records from before then.
-func (l *lookUp) find(ctx context.Context, j *Job, letters []*deadletter.Entry, since time.Time) error {
+// findRows fills l. If since is set, it may miss the records from before then.
+func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.Entry, since time.Time) error {
 	l.rows = tableRows{}
-	for _, request := range []func([]*deadletter.Entry) verify.Request{requestFor, requestForDeleted} {
-		letters = slices.DeleteFunc(slices.Clone(letters), func(e *deadletter.Entry) bool {
+	for _, request := range []func([]*deadletter.Entry) verify.Request{tableRowsRequest, deletedRowsRequest} {
+		entries = slices.DeleteFunc(slices.Clone(entries), func(e *deadletter.Entry) bool {
 			forgotten := len(l.comparisons) > 0 && !e.State.IsPending() // given up and deleted; not worth the binlog
-			return e.ID == "" || l.rows[rowOf(e)] != nil || forgotten
+			return e.ID == "" || l.rows[rowIDOf(e)] != nil || forgotten
 		})
-		if len(letters) == 0 {
+		if len(entries) == 0 {
 			return nil
 		}
 
-		q := request(letters)
+		q := request(entries)
 		q.ListedStatuses, q.PreparesMarking, q.Visit, q.Halted.Since = verify.Statuses(), true, l.rows.addRecord, since
 		c, err := j.Source.Compare(ctx, q)
 		if err != nil {
@@ -116,13 +116,13 @@ func (l *lookUp) find(ctx context.Context, j *Job, letters []*deadletter.Entry, 
 	return nil
 }
 
-// addStandIns builds the records of the rows that Kafka lacks.
-func (l *lookUp) addStandIns(ctx context.Context) error {
+// addTableVersions builds the records of the rows that Kafka lacks.
+func (l *rowLookup) addTableVersions(ctx context.Context) error {
 	bytes := 0
 	for _, c := range l.comparisons {
 		err := c.EachRepairRecord(ctx, func(table, id string, rec *router.Record) {
-			if bytes < maxStandInBytes {
-				l.rows.of(newRowID(table, id)).standIn = rec
+			if bytes < maxTableVersionBytes {
+				l.rows.getOrAdd(newRowID(table, id)).tableVersion = rec
 				bytes += len(rec.Value)
 			}
 		})

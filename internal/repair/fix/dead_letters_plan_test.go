@@ -25,30 +25,30 @@ func TestWhatARowProvesAboutADeadLetter(t *testing.T) {
 	// from is the position of a record that the relay has published, or empty for that of a repair.
 	inKafka := func(from, hash, idempotencyKey string) *tableRow {
 		f := verify.Finding{Status: verify.Delivered, PublishedByRelay: from != "", Origin: verify.OriginOf(from)}
-		return &tableRow{key: "k", valueHash: hash, idempotencyKey: idempotencyKey, finding: f, findings: 1}
+		return &tableRow{key: "k", valueHash: hash, idempotencyKey: idempotencyKey, finding: f, findingCount: 1}
 	}
 	for name, c := range map[string]struct {
 		letter, latest *deadletter.Entry
 		row            *tableRow
-		want           rowUse
+		want           rowState
 	}{
 		"no row":             {letter: letter(logged, "a", ""), want: rowGone},
 		"a repaired row":     {letter: letter(logged, "a", ""), row: inKafka("", "b", ""), want: rowDelivered},
 		"a rewind":           {letter: letter(logged, "a", ""), row: inKafka(logged, "b", ""), want: rowDelivered},
-		"a newer, equal row": {letter: letter(logged, "a", ""), row: inKafka(later, "a", ""), want: rowReused},
-		"another event":      {letter: letter(logged, "a", "x"), row: inKafka("", "a", "y"), want: rowReused},
+		"a newer, equal row": {letter: letter(logged, "a", ""), row: inKafka(later, "a", ""), want: rowIDReused},
+		"another event":      {letter: letter(logged, "a", "x"), row: inKafka("", "a", "y"), want: rowIDReused},
 		"the same event":     {letter: letter(polled, "a", "x"), row: inKafka(polled, "b", "x"), want: rowDelivered},
 		"a row polled again": {letter: letter(polled, "a", ""), row: inKafka(polled, "a", ""), want: rowDelivered},
 
-		"a polled row with other values": {letter: letter(polled, "a", ""), row: inKafka(polled, "b", ""), want: rowUnsure},
+		"a polled row with other values": {letter: letter(polled, "a", ""), row: inKafka(polled, "b", ""), want: rowMatchedByID},
 		"the repaired row of a later dead letter": {
-			letter: letter(logged, "a", ""), latest: letter(later, "a", ""), row: inKafka("", "a", ""), want: rowReused,
+			letter: letter(logged, "a", ""), latest: letter(later, "a", ""), row: inKafka("", "a", ""), want: rowIDReused,
 		},
 		"the same in poll mode": {
-			letter: letter(polled, "a", ""), latest: letter(polled, "b", ""), row: inKafka("", "c", ""), want: rowUnsure,
+			letter: letter(polled, "a", ""), latest: letter(polled, "b", ""), row: inKafka("", "c", ""), want: rowMatchedByID,
 		},
 	} {
-		if got := c.row.useFor(c.letter, cmp.Or(c.latest, c.letter), true, false); got != c.want {
+		if got := c.row.classify(c.letter, cmp.Or(c.latest, c.letter), true, false); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
@@ -62,27 +62,27 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 	for name, c := range map[string]struct {
 		finding                         verify.Finding
 		parks, named, premature, unread bool
-		want                            rowUse
+		want                            rowState
 		mayGiveUp                       bool
 	}{
-		"corrected":               {finding: missing, want: rowStandsIn, mayGiveUp: true},
+		"corrected":               {finding: missing, want: rowPublishable, mayGiveUp: true},
 		"beyond a round's memory": {finding: missing, unread: true, want: rowUnread},
-		"still bad":               {finding: verify.Finding{Status: verify.Missing}, want: rowUseless, mayGiveUp: true},
-		"other values":            {finding: different, want: rowNeedsID},
-		"other values, by name":   {finding: different, named: true, want: rowStandsIn, mayGiveUp: true},
-		"an open transaction":     {finding: verify.Finding{Status: verify.Unknown}, premature: true, want: rowHidden},
-		"compacted":               {finding: compacted, want: rowRepaired},
-		"compacted and parked":    {finding: compacted, parks: true, want: rowStandsIn, mayGiveUp: true},
+		"still bad":               {finding: verify.Finding{Status: verify.Missing}, want: rowUnpublishable, mayGiveUp: true},
+		"other values":            {finding: different, want: rowNeedsProblemID},
+		"other values, by name":   {finding: different, named: true, want: rowPublishable, mayGiveUp: true},
+		"an open transaction":     {finding: verify.Finding{Status: verify.Unknown}, premature: true, want: rowNotYetCheckable},
+		"compacted":               {finding: compacted, want: rowNeedsRepair},
+		"compacted and parked":    {finding: compacted, parks: true, want: rowPublishable, mayGiveUp: true},
 	} {
 		e := &deadletter.Entry{Unpublishable: io.EOF, ParksKey: c.parks}
-		row := &tableRow{finding: c.finding, findings: 1}
+		row := &tableRow{finding: c.finding, findingCount: 1}
 		if !c.unread {
-			row.standIn = new(router.Record)
+			row.tableVersion = new(router.Record)
 		}
 
-		got := row.useFor(e, e, c.named, c.premature)
-		p := letterPlan{uses: map[deadletter.Location]rowUse{e.Location: got}, giveUp: true}
-		p.rows = tableRows{rowOf(e): row}
+		got := row.classify(e, e, c.named, c.premature)
+		p := deadLetterPlan{states: map[deadletter.Location]rowState{e.Location: got}, giveUp: true}
+		p.rows = tableRows{rowIDOf(e): row}
 		if r := p.remedy(e); got != c.want || r.GiveUp != c.mayGiveUp {
 			t.Errorf("%s: got %d and %+v", name, got, r)
 		}
@@ -96,31 +96,31 @@ func TestARowThatIsCorrectedToAParkedKeyFollowsItsOlderDeadLetters(t *testing.T)
 	for name, c := range map[string]struct {
 		key   string // of a dead letter that comes later in the topic
 		after time.Duration
-		want  rowUse
+		want  rowState
 	}{
-		"older":           {"k", -time.Second, rowLater},
-		"one transaction": {"k", 0, rowLater},
-		"newer":           {"k", time.Second, rowRepaired},
-		"another key":     {"other", -time.Second, rowRepaired},
+		"older":           {"k", -time.Second, rowPostponed},
+		"one transaction": {"k", 0, rowPostponed},
+		"newer":           {"k", time.Second, rowNeedsRepair},
+		"another key":     {"other", -time.Second, rowNeedsRepair},
 	} {
 		keyless := &deadletter.Entry{Time: time.Now(), Unpublishable: io.EOF}
 		parked := &deadletter.Entry{Key: c.key, ParksKey: true, ValueKept: true, Time: keyless.Time.Add(c.after)}
 		parked.ID, parked.Topic, parked.Location.Offset = "2", "t", 1
 
-		var p letterPlan
-		p.first, p.latest = []*deadletter.Entry{keyless, parked}, map[rowID]*deadletter.Entry{rowOf(keyless): keyless}
+		var p deadLetterPlan
+		p.entries, p.latest = []*deadletter.Entry{keyless, parked}, map[rowID]*deadletter.Entry{rowIDOf(keyless): keyless}
 		missing := verify.Finding{Status: verify.Missing, Repairable: true}
-		p.rows = tableRows{rowOf(keyless): {topic: "t", key: "k", finding: missing, findings: 1}}
-		p.decide(true)
-		if got := p.uses[keyless.Location]; got != c.want {
+		p.rows = tableRows{rowIDOf(keyless): {topic: "t", key: "k", finding: missing, findingCount: 1}}
+		p.classifyRows(true)
+		if got := p.states[keyless.Location]; got != c.want {
 			t.Errorf("%s: got %d", name, got)
 		}
 	}
 }
 
 func TestADeletedRowLeavesTheListOnlyIfItHasStoodIn(t *testing.T) {
-	j := Job{Source: new(world), stoodIn: map[rowID]bool{{"app.o", "1"}: true}}
-	ids, err := j.publishedByCommand(t.Context(), &listOf("1", "2")[0], verify.HaltedAt{})
+	j := Job{Source: new(world), publishedFromTable: map[rowID]bool{{"app.o", "1"}: true}}
+	ids, err := j.repairedListedIDs(t.Context(), &listOf("1", "2")[0], verify.HaltedAt{})
 	if err != nil || len(ids) != 1 || ids[0] != "1" {
 		t.Errorf("got %v, %v", ids, err)
 	}
@@ -130,16 +130,16 @@ func TestWhenARowMayStandInForADeadLetter(t *testing.T) {
 	for name, c := range map[string]struct {
 		row                 tableRow
 		complete, rewritten bool // the dead letter's record, and a later one with its id
-		want                rowUse
+		want                rowState
 	}{
-		"the same place":   {row: tableRow{topic: "t", key: "k", findings: 1}, want: rowStandsIn},
-		"an unknown place": {row: tableRow{findings: 1}, want: rowStandsIn},
-		"another topic":    {row: tableRow{topic: "u", key: "k", findings: 1}, want: rowRepaired},
-		"another key":      {row: tableRow{topic: "t", key: "l", findings: 1}, want: rowRepaired},
-		"a new header":     {row: tableRow{idempotencyKey: "x", findings: 1}, want: rowStandsIn},
+		"the same place":   {row: tableRow{topic: "t", key: "k", findingCount: 1}, want: rowPublishable},
+		"an unknown place": {row: tableRow{findingCount: 1}, want: rowPublishable},
+		"another topic":    {row: tableRow{topic: "u", key: "k", findingCount: 1}, want: rowNeedsRepair},
+		"another key":      {row: tableRow{topic: "t", key: "l", findingCount: 1}, want: rowNeedsRepair},
+		"a new header":     {row: tableRow{idempotencyKey: "x", findingCount: 1}, want: rowPublishable},
 		"no finding":       {want: rowGone},
-		"a shared id":      {row: tableRow{findings: 2}, complete: true, want: rowReused},
-		"perhaps newer":    {row: tableRow{findings: 1}, complete: true, rewritten: true, want: rowReused},
+		"a shared id":      {row: tableRow{findingCount: 2}, complete: true, want: rowIDReused},
+		"perhaps newer":    {row: tableRow{findingCount: 1}, complete: true, rewritten: true, want: rowIDReused},
 	} {
 		e := deadletter.Entry{Key: "k"}
 		e.Topic = "t"
@@ -151,16 +151,16 @@ func TestWhenARowMayStandInForADeadLetter(t *testing.T) {
 			latest.Hash = "other"
 		}
 
-		c.row.finding, c.row.standIn = verify.Finding{Status: verify.Missing, Repairable: true}, new(router.Record)
-		if got := c.row.useFor(&e, &latest, true, false); got != c.want {
+		c.row.finding, c.row.tableVersion = verify.Finding{Status: verify.Missing, Repairable: true}, new(router.Record)
+		if got := c.row.classify(&e, &latest, true, false); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}
 }
 
 func TestADeadLetterThatHasNotHadItsTurnIsNotGivenUp(t *testing.T) {
-	uses := map[deadletter.Location]rowUse{{Offset: 0}: rowLater, {Offset: 1}: rowHidden}
-	p := letterPlan{uses: uses, giveUp: true, postpones: true, unrepaired: "Kafka rejects another row"}
+	uses := map[deadletter.Location]rowState{{Offset: 0}: rowPostponed, {Offset: 1}: rowNotYetCheckable}
+	p := deadLetterPlan{states: uses, giveUp: true, postponesUnread: true, whyUnrepaired: "Kafka rejects another row"}
 
 	for offset, postponed := range map[int64]bool{0: true, 1: false, 2: true} {
 		got := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: offset}})

@@ -25,7 +25,7 @@ func TestWhichStatusesCloseAProblem(t *testing.T) {
 			if err != nil || closed != slices.Contains(strings.Fields(c.closing), status.String()) {
 				t.Errorf("%s that is %s: closed: %t, error: %v", name, status, closed, err)
 			}
-			if _, decided := proofs[status]; !decided {
+			if _, decided := deliveryStates[status]; !decided {
 				t.Errorf("the table lacks %s", status)
 			}
 		}

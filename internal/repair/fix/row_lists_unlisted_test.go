@@ -91,7 +91,7 @@ func TestEveryRowThatMayBeAChangedRowNeedsAProof(t *testing.T) {
 	for _, status := range verify.Statuses() {
 		c := guardCase{given: given{filledIDs(""), deliveredRow}, request: bare}
 		_, closed, err := c.run(t, hasRow("8", status))
-		if err != nil || closed != proofs[status][changedRow].closes() {
+		if err != nil || closed != deliveryStates[status][changedRow].allowsClosing() {
 			t.Errorf("beside a row that is %s: closed: %t, error: %v", status, closed, err)
 		}
 	}
@@ -118,9 +118,9 @@ func TestChangedRowsBeyondTheList(t *testing.T) {
 func TestDiscardedRowsDoNotKeepCorrectionsListed(t *testing.T) {
 	for status, want := range map[verify.Status]bool{verify.Skipped: true, verify.BeforeStart: false} {
 		g := given{filledIDs(""), deliveredRow, hasRow("8", status)}
-		g.onIncident(t, func(ctx context.Context, in *incident, w *trial) {
+		g.onIncident(t, func(ctx context.Context, in *problemRun, w *trial) {
 			in.result.Published = 1
-			if in.settleUnlisted(ctx, &w.stored, false); w.hasEnded() != want {
+			if in.closeLongChangedLists(ctx, &w.stored, false); w.hasEnded() != want {
 				t.Errorf("beside a row that is %s, it did %q", status, w.did)
 			}
 		})

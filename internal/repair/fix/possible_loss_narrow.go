@@ -8,15 +8,15 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
-// narrow takes the repaired rows off a possible loss that stays open, so that it counts and names only the others.
+// narrowLoss takes the repaired rows off a possible loss that stays open, so that it counts and names only the others.
 // totals are those of a comparison of its rows. After an error the loss stays as it is.
-func (j *Job) narrow(ctx context.Context, l loss.Loss, totals *verify.Report) {
+func (j *Job) narrowLoss(ctx context.Context, l loss.Loss, totals *verify.Report) {
 	if j.DryRun || !loss.CanDismissPart(l) || totals.Counts[verify.Delivered] == 0 {
 		return
 	}
 
 	part := l
-	part.Rows = j.repairedRows(ctx, l)
+	part.Rows = j.repairedRowsOfLoss(ctx, l)
 	if len(part.Rows) == 0 {
 		return
 	}
@@ -36,9 +36,9 @@ func (j *Job) narrow(ctx context.Context, l loss.Loss, totals *verify.Report) {
 	}
 }
 
-// repairedRows returns those of a loss's rows that a command has published. One that the relay has published itself
+// repairedRowsOfLoss returns those of a loss's rows that a command has published. One that the relay has published itself
 // may only have reused the id. Rows whose findings do not have their whole key are resolved only together.
-func (j *Job) repairedRows(ctx context.Context, l loss.Loss) (repaired []loss.Rows) {
+func (j *Job) repairedRowsOfLoss(ctx context.Context, l loss.Loss) (repaired []loss.Rows) {
 	q := verify.RequestForLoss(l)
 	q.ListedStatuses = []verify.Status{verify.Delivered}
 	r, err := j.Source.Compare(ctx, q)
@@ -49,7 +49,7 @@ func (j *Job) repairedRows(ctx context.Context, l loss.Loss) (repaired []loss.Ro
 
 	published := map[string][]string{} // ids by table
 	err = r.Each(ctx, func(f verify.Finding) error {
-		if byCommand(&f) {
+		if isRepaired(&f) {
 			published[f.Table] = append(published[f.Table], f.ListedID())
 		}
 		return nil
