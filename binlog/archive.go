@@ -138,11 +138,11 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 	}
 	a.logged, a.oldest.Before, a.unarchived = logged, logged, gtid.Minus(s.Purged, logged)
 	if kind == gtid.KindMySQL {
-		if err := a.noteReset(ctx); err != nil {
+		if err := a.markFilesBeforeReset(ctx); err != nil {
 			return err
 		}
 	}
-	if err := a.noteBackup(ctx, s); err != nil {
+	if err := a.accountForRestoredBackup(ctx, s); err != nil {
 		return err
 	}
 	if err := a.noteSeeds(ctx); err != nil {
@@ -163,7 +163,7 @@ func (a *archive) readOldest(ctx context.Context, c *Conn, s *Server) error {
 	name := files[0].name
 	a.oldest = binlogfile.File{Name: name, Number: binlogNumber(name)}
 	a.newest = binlogNumber(files[len(files)-1].name)
-	b, err := c.beginningOf(ctx, s, name)
+	b, err := c.readFileHeader(ctx, s, name)
 	a.oldest.ServerID, a.oldest.Created, a.rotated = b.serverID, b.created, b.rotated
 	return err
 }
@@ -188,7 +188,7 @@ func checkBefore(f *archivedFile, s *Server) error {
 	if s.deleted != nil {
 		unknown.Subtract(s.deleted)
 	}
-	if !unknown.IsEmpty() && (unknown.Equal(f.Before) || len(s.ownSpans(unknown, unknown)) > 0) {
+	if !unknown.IsEmpty() && (unknown.Equal(f.Before) || len(s.newestOwnRanges(unknown, unknown)) > 0) {
 		return foreignBecause("it follows %s, which the server has not executed", unknown)
 	}
 	return nil
@@ -211,7 +211,7 @@ func (a *archive) next(g *gtidState, onlyOwn bool) *archivedFile {
 		return a.nextByNumber(g.seen)
 	}
 	ready := func(f *archivedFile) bool {
-		return f.usable() && (!onlyOwn || a.namedAsOwn(f)) && g.seen.ContainsSet(f.needs)
+		return f.usable() && (!onlyOwn || a.looksLikeOwnFile(f)) && g.seen.ContainsSet(f.needs)
 	}
 	if last := a.last; last != nil && last.end != nil && last.trusted {
 		if f := a.successor(last, func(f *archivedFile) bool { return follows(f.File, last.File) && ready(f) }); f != nil {
@@ -257,8 +257,8 @@ func (a *archive) successor(before *archivedFile, match func(*archivedFile) bool
 // time proves the history. Also, f's head may omit the last transactions of the file before; see firstUnreadFile.
 // It returns nil if only a file of another history leads to f.
 func (a *archive) backToPlace(f *archivedFile, g *gtidState, ready func(*archivedFile) bool) *archivedFile {
-	_, number := binlogfile.SplitName(g.place.File)
-	for g.hasSample() && f.Before.Contains(g.place.Last) || number != 0 && f.Number == number+1 {
+	_, number := binlogfile.SplitName(g.location.File)
+	for g.hasSample() && f.Before.Contains(g.location.Last) || number != 0 && f.Number == number+1 {
 		before := a.find(func(b *archivedFile) bool { return b.unread() && follows(f.File, b.File) && ready(b) })
 		if before != nil {
 			f = before

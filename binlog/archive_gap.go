@@ -14,12 +14,12 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// maxNamedFiles is the number of unusable files that a halt names.
-const maxNamedFiles = 4
+// maxReportedFiles is the number of unusable files that a halt names.
+const maxReportedFiles = 4
 
-// purgedGap returns the error for the purged transactions that read lacks and Login.BinlogDir cannot supply next. If
+// findGapOrArchivedFile returns the error for the purged transactions that read lacks and Login.BinlogDir cannot supply next. If
 // the directory has the next ones, it returns their file instead. Both are nil if nothing is missing.
-func (r *Reader) purgedGap(
+func (r *Reader) findGapOrArchivedFile(
 	ctx context.Context, c *Conn, s *Server, read *gtid.Set,
 ) (*archivedFile, *SourceError, error) {
 	purged, a := PurgedGap(s, read), &r.archive
@@ -32,37 +32,37 @@ func (r *Reader) purgedGap(
 	}
 	a.noSample = !r.gtids.hasSample()
 	if err := a.refresh(ctx, c, s, kind, read.Origin()); binlogfile.Inaccessible(err) {
-		return nil, nil, inaccessibleArchive(purged, err)
+		return nil, nil, inaccessibleArchiveError(purged, err)
 	} else if err != nil {
 		return nil, nil, err
 	}
-	state := gtidState{seen: read, place: r.gtids.place}
-	if f, err := a.choose(ctx, &state); binlogfile.Inaccessible(err) {
-		return nil, nil, inaccessibleArchive(purged, err)
+	state := gtidState{seen: read, location: r.gtids.location}
+	if f, err := a.chooseNextFile(ctx, &state); binlogfile.Inaccessible(err) {
+		return nil, nil, inaccessibleArchiveError(purged, err)
 	} else if f != nil || err != nil {
 		return f, nil, err
 	}
 	for _, f := range a.files {
 		if binlogfile.Inaccessible(f.Err) {
-			return nil, nil, inaccessibleArchive(purged, f.Err)
+			return nil, nil, inaccessibleArchiveError(purged, f.Err)
 		}
 	}
-	hole, after := purged.Missing, a.firstAfter(read)
+	gap, after := purged.Missing, a.firstFileAfterGap(read)
 	if after != nil {
-		hole = gtid.Intersect(hole, a.positionBefore(after, s))
+		gap = gtid.Intersect(gap, a.positionBefore(after, s))
 	}
-	if state.place.Server != s.UUID {
-		state.place.File = ""
+	if state.location.Server != s.UUID {
+		state.location.File = ""
 	}
-	e := purgedError(s, read, hole, a.explain(&state, after))
+	e := purgedError(s, read, gap, a.describeMissingFiles(&state, after))
 	copyFiles := "copy intact binlog files into " + quote.Terminal(c.login().BinlogDir) +
 		"; the relay then continues by itself"
-	_ = e.advise(gapRemedy(copyFiles, hole), e.Advice()[1:])
+	_ = e.advise(gapRemedy(copyFiles, gap), e.Advice()[1:])
 	return nil, e, nil
 }
 
-// inaccessibleArchive returns a halt without Missing. No skip or policy applies to it, since the rows may be there.
-func inaccessibleArchive(purged *SourceError, err error) *SourceError {
+// inaccessibleArchiveError returns a halt without Missing. No skip or policy applies to it, since the rows may be there.
+func inaccessibleArchiveError(purged *SourceError, err error) *SourceError {
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
 		Detail: purged.Detail + "; source.binlog_dir cannot be read: " + quote.Terminal(err.Error()),
@@ -75,20 +75,20 @@ func (a *archive) positionBefore(f *archivedFile, s *Server) *gtid.Set {
 	if a.kind != gtid.KindFile {
 		return f.needs.Clone()
 	}
-	at, err := offsetOf(serverName(s, f.Number), wire.FileStart)
+	at, err := offsetOf(serverBinlogName(s, f.Number), wire.FileStart)
 	if err != nil { // the number is beyond those of the server
 		return s.Purged.Clone()
 	}
 	return wire.BytesBefore(at)
 }
 
-// serverName returns the name of a binlog of a server that is read by offset.
-func serverName(s *Server, number uint64) string { return binlogName(s.binlog.first.Tag, number) }
+// serverBinlogName returns the name of a binlog of a server that is read by offset.
+func serverBinlogName(s *Server, number uint64) string { return binlogName(s.binlog.first.Tag, number) }
 
 func binlogName(base string, number uint64) string { return fmt.Sprintf("%s.%06d", base, number) }
 
-// firstAfter returns the oldest usable file that cannot be read yet because of a hole before it, or nil.
-func (a *archive) firstAfter(read *gtid.Set) *archivedFile {
+// firstFileAfterGap returns the oldest usable file that cannot be read yet because of a hole before it, or nil.
+func (a *archive) firstFileAfterGap(read *gtid.Set) *archivedFile {
 	number := resumeNumber(read)
 	for _, f := range slices.Backward(a.files) {
 		hasLaterNumber := a.kind == gtid.KindFile && f.Number > number
@@ -99,8 +99,8 @@ func (a *archive) firstAfter(read *gtid.Set) *archivedFile {
 	return nil
 }
 
-// explain names the files that keep the position from reaching after, which is nil for the server's oldest binlog.
-func (a *archive) explain(g *gtidState, after *archivedFile) string {
+// describeMissingFiles names the files that keep the position from reaching after, which is nil for the server's oldest binlog.
+func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string {
 	// reached is the newest file that the position has entered.
 	reached := a.find(func(f *archivedFile) bool {
 		if a.kind == gtid.KindFile {
@@ -108,7 +108,7 @@ func (a *archive) explain(g *gtidState, after *archivedFile) string {
 		}
 		return f.usable() && g.seen.ContainsSet(f.needs) && (f.end != nil || f.problem != nil)
 	})
-	base, first := binlogfile.SplitName(g.place.File)
+	base, first := binlogfile.SplitName(g.location.File)
 	if at, ok := resumeOffset(g.seen); ok {
 		base, first = at.Tag, resumeNumber(g.seen)
 	}
@@ -128,7 +128,7 @@ func (a *archive) explain(g *gtidState, after *archivedFile) string {
 		last = a.oldest.Number - 1
 	}
 
-	notes := a.unusable(first)
+	notes := a.describeUnusableFiles(first)
 	present := func(f *archivedFile) bool { return f.Number == first && (!f.usable() || f.end == nil) }
 	switch {
 	case len(a.files) == 0:
@@ -145,8 +145,8 @@ func (a *archive) explain(g *gtidState, after *archivedFile) string {
 	return quote.Terminal("in source.binlog_dir, " + strings.Join(notes, "; "))
 }
 
-// unusable describes the files that could not be read to their end, those from a number on first.
-func (a *archive) unusable(from uint64) (notes []string) {
+// describeUnusableFiles describes the files that could not be read to their end, those from a number on first.
+func (a *archive) describeUnusableFiles(from uint64) (notes []string) {
 	files := slices.Clone(a.files)
 	slices.SortStableFunc(files, func(f, g *archivedFile) int { return cmp.Compare(f.Number-from, g.Number-from) })
 	for _, f := range files {
@@ -161,8 +161,8 @@ func (a *archive) unusable(from uint64) (notes []string) {
 		}
 		notes = append(notes, note)
 	}
-	if more := len(notes) - maxNamedFiles; more > 0 {
-		notes = append(notes[:maxNamedFiles], fmt.Sprintf("%d more files are unusable", more))
+	if more := len(notes) - maxReportedFiles; more > 0 {
+		notes = append(notes[:maxReportedFiles], fmt.Sprintf("%d more files are unusable", more))
 	}
 	return notes
 }

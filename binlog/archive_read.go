@@ -37,7 +37,7 @@ func (r *Reader) startArchive(ctx context.Context, c *Conn, s *Server) (bool, er
 	if c.login().BinlogDir == "" {
 		return false, nil
 	}
-	f, purged, err := r.purgedGap(ctx, c, s, r.gtids.seen)
+	f, purged, err := r.findGapOrArchivedFile(ctx, c, s, r.gtids.seen)
 	switch {
 	case err != nil:
 		return false, err
@@ -68,7 +68,7 @@ func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) e
 	name := notInName.ReplaceAllString(f.Name, "_") + " (binlog_dir)"
 	switch flavor := r.flavor.(type) {
 	case *fileFlavor:
-		name = serverName(s, f.Number)
+		name = serverBinlogName(s, f.Number)
 		if flavor.next, err = offsetOf(name, wire.FileStart); err != nil {
 			closeFile()
 			return err
@@ -220,8 +220,8 @@ func (a *archive) groupID(ev *wire.Event) (gtid.GTID, error) {
 
 // checkCommitTime compares the open transaction with the last one read. A reset or a restore reuses GTIDs and offsets.
 func (r *Reader) checkCommitTime(ev *wire.Event) error {
-	f, g, sample := r.dump.archive.file, &r.group, r.gtids.place
-	precise := r.archive.kind != gtid.KindMariaDB && r.gtids.head.OriginalCommit != 0
+	f, g, sample := r.dump.archive.file, &r.group, r.gtids.location
+	precise := r.archive.kind != gtid.KindMariaDB && r.gtids.lastGTIDEvent.OriginalCommit != 0
 	original := precise || ev.ServerID == f.ServerID || r.archive.kind == gtid.KindFile // not a replica's own time
 	g.originalTime = g.originalTime && original
 	later := g.gtid.UUID == sample.Last.UUID && g.gtid.Tag == sample.Last.Tag && g.gtid.Number > sample.Last.Number
@@ -276,7 +276,7 @@ func (r *Reader) endArchived(err error) error {
 		return errArchiveEnded
 	}
 	r.closeArchived() // first, so that its decompressor is used again
-	next, err := a.choose(d.stream.ctx, &r.gtids)
+	next, err := a.chooseNextFile(d.stream.ctx, &r.gtids)
 	if next == nil {
 		return cmp.Or(err, errArchiveEnded)
 	}

@@ -120,7 +120,7 @@ func (a *archive) precedesServer(f *archivedFile) bool {
 // firstInARow walks back from the server's oldest binlog. Where a server's files begin, it goes on with those of
 // another server, such as a former primary, if they reach that far.
 func (a *archive) firstInARow(ctx context.Context) (first *archivedFile, err error) {
-	for at := a.serversOldest(); ; at = first {
+	for at := a.serverOldestFile(); ; at = first {
 		earlier := func(f *archivedFile) bool { return f.ServerID == at.ServerID && f.Number < at.Number }
 		before := a.find(func(f *archivedFile) bool {
 			return follows(at.File, f.File) && (first == nil || f.count <= first.count)
@@ -146,7 +146,7 @@ func (a *archive) reaching(ctx context.Context, next *archivedFile) (*archivedFi
 			continue
 		}
 		last[f.ServerID] = f.count
-		if err := a.scanAll(ctx, f); err != nil {
+		if err := a.ensureScanned(ctx, f); err != nil {
 			return nil, err
 		}
 		if f.contents.gtids.ContainsSet(gtid.Minus(gtid.Minus(next.needs, a.unarchived), f.needs)) {
@@ -171,10 +171,10 @@ func (c *Conn) readsThroughArchive(ctx context.Context, s *Server, from *gtid.Se
 			return nil, fmt.Errorf("reading source.binlog_dir: %w", err)
 		}
 	}
-	if unproved := r.archive.passedUnproved(r.gtids.seen); unproved != nil {
+	if unproved := r.archive.unverifiedLossBefore(r.gtids.seen); unproved != nil {
 		return unproved, nil
 	}
-	return c.archivedAnonymous(ctx, s, r.gtids.place)
+	return c.archivedAnonymous(ctx, s, r.gtids.location)
 }
 
 // noteSeeds places the files of any server that was seeded from a backup. Their heads do not list its transactions, so
@@ -190,7 +190,7 @@ func (a *archive) noteSeeds(ctx context.Context) error {
 	var later *archivedFile
 	var seed *gtid.Set
 	for _, f := range files {
-		start, err := a.start(ctx, f)
+		start, err := a.startingGTIDs(ctx, f)
 		if err != nil {
 			return err
 		}
@@ -203,7 +203,7 @@ func (a *archive) noteSeeds(ctx context.Context) error {
 			}
 			f.seeded = 0
 			if f.Before.IsEmpty() && !seed.IsEmpty() {
-				f.seeded = max(f.replicated.latest, 1) - 1 // so that a start in that second is accepted
+				f.seeded = max(f.replicated.latestCommit, 1) - 1 // so that a start in that second is accepted
 			}
 		}
 		f.count += gtid.Minus(seed, f.needs).Count()
@@ -228,11 +228,11 @@ func (a *archive) seedOf(ctx context.Context, f *archivedFile) (*gtid.Set, error
 	}
 	switch {
 	case a.kind == gtid.KindMariaDB && !f.opening.gtids.IsEmpty():
-		return a.purgedInDomainBefore(f.replicated.open), nil
+		return a.purgedInDomainBefore(f.replicated.unfinished), nil
 	case a.purgedBelow(&f.replicated.gtids).IsEmpty():
 		return new(gtid.Set), nil
 	}
-	if err := a.scanAll(ctx, f); err != nil { // a parallel replica may have logged a lower number later
+	if err := a.ensureScanned(ctx, f); err != nil { // a parallel replica may have logged a lower number later
 		return nil, err
 	}
 	return a.purgedBelow(&f.contents.gtids), nil
@@ -245,8 +245,8 @@ func (a *archive) firstReplicated(ctx context.Context, f *archivedFile) (*fileSc
 	var own gtid.GTID
 	read := 0
 	_, err := f.walk(ctx, func(ev *wire.Event) bool {
-		a.noteEvent(scan, ev)
-		id := scan.open
+		a.scanEvent(scan, ev)
+		id := scan.unfinished
 		if id.Number == 0 || ev.ServerID == f.ServerID {
 			own = cmp.Or(id, own)
 			read += int(ev.Size)
@@ -265,9 +265,9 @@ func (a *archive) firstReplicated(ctx context.Context, f *archivedFile) (*fileSc
 // replication group, whose members draw their numbers in blocks.
 func (a *archive) purgedBelow(set *gtid.Set) *gtid.Set {
 	below := new(gtid.Set)
-	var last gtidSource
+	var last gtidSequence
 	for g := range set.Ranges() {
-		source := gtidSource{g.UUID, g.Tag}
+		source := gtidSequence{g.UUID, g.Tag}
 		if source != last && g.First > 1 && g.UUID.String() != a.group {
 			below.AddRange(gtid.Range{UUID: g.UUID, Tag: g.Tag, First: 1, Last: g.First - 1})
 		}

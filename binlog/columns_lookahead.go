@@ -56,7 +56,7 @@ func (a *ahead) scan(from *gtid.Set) error {
 	o.Name += " looking ahead" // its own replica UUID, or the server would end the relay's dump
 	o.Login, o.Addresses, o.ServerID = r.dump.conn.login(), []string{r.dump.conn.login().Address}, 0
 	o.Start = from
-	o.Place = r.gtids.place
+	o.Place = r.gtids.location
 	o.Columns = nil
 	o.IgnoreStatementWrites = true
 	o.SkipUnknownXA = true

@@ -98,7 +98,7 @@ func (r *Reader) attempt(ctx context.Context, l Login) error {
 	}
 	if err != nil {
 		defer c.logOut()
-		return c.explainRemoved(ctx, err)
+		return c.explainRemovedFiles(ctx, err)
 	}
 	r.dump.conn = c
 	r.retry.everConnected = true
@@ -181,7 +181,7 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 		return nil, nil, fmt.Errorf("identifying the server at %s: %w", s.Address, err)
 	}
 	checked := *s // compare may refresh s.Executed, but the filter gate needs a set that is older than the report
-	change, err := r.compare(ctx, c, s, report)
+	change, err := r.comparePosition(ctx, c, s, report)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -192,15 +192,15 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 		return nil, nil, err
 	}
 	r.passUnlogged(s)
-	r.applyChange(s, change)
-	r.timePosition(ctx, c, s)
+	r.applyPositionChange(s, change)
+	r.recordPositionTime(ctx, c, s)
 	if f, ok := r.flavor.(*mariaDBFlavor); ok {
 		r.servers.tieTo(s)
 		r.servers.setDeletedDomains(f.deleted)
 	}
 	if report.Replica() && !s.numbersAlone() || s.mariaDB.SharesGTIDs { // s.UUID then has only the node's local writes
 		mayHaveRows := r.gtids.seen
-		if r.gtids.place == (Place{}) { // nothing has been read yet
+		if r.gtids.location == (Place{}) { // nothing has been read yet
 			mayHaveRows = new(gtid.Set)
 		}
 		r.servers.readingReplica(s.UUID, mayHaveRows)

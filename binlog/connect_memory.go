@@ -79,7 +79,7 @@ func (m *serverMemory) load(stored json.RawMessage, o servercheck.Options) error
 func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	m := &r.servers
 	facts := serverFacts{Filtered: map[string]*gtid.Set{}, Rules: map[string][]servercheck.Rules{}}
-	facts.Rowless = r.rowless.storedAt(p)
+	facts.Rowless = r.rowless.partToStore(p)
 	if errant := m.errantIn(p); !errant.IsEmpty() {
 		facts.Errant = errant
 	}
@@ -99,10 +99,10 @@ func (r *Reader) Servers(p *gtid.Set) (json.RawMessage, error) {
 	if m.Node.binds(p) {
 		facts.Node = m.Node
 	}
-	if m.Timed.holds(p) {
+	if m.Timed.isFor(p) {
 		facts.Timed = m.Timed
 	}
-	facts.Deleted, facts.Replicated = m.Deleted, m.replicatedAt(p)
+	facts.Deleted, facts.Replicated = m.Deleted, m.replicatedTimeAt(p)
 	return facts.encode()
 }
 

@@ -16,7 +16,7 @@ import (
 // lose reports that the Reader passes rows unread. A Reader that only scans passes none.
 func (r *Reader) lose(l *loss.Loss) {
 	if l != nil && !r.searching {
-		r.rowless.doubtful = true
+		r.rowless.nextMayHaveRows = true
 		r.o.Lost(*l)
 	}
 }
@@ -42,17 +42,17 @@ func (r *Reader) lastCommit() time.Time {
 	if !r.gtids.hasSample() {
 		return time.Time{}
 	}
-	return time.UnixMicro(r.gtids.place.Micros)
+	return time.UnixMicro(r.gtids.location.Micros)
 }
 
 // earliestCommit returns lastCommit if the unread transactions are known to follow it, and otherwise zero.
 func (r *Reader) earliestCommit(unread *gtid.Set) time.Time {
 	for g := range unread.Ranges() {
-		if !sameOrigin(g.UUID, r.gtids.place.Last.UUID) {
+		if !sameOrigin(g.UUID, r.gtids.location.Last.UUID) {
 			return time.Time{}
 		}
 	}
-	if !holesIn(r.gtids.seen, unread).IsEmpty() {
+	if !interiorGaps(r.gtids.seen, unread).IsEmpty() {
 		return time.Time{}
 	}
 	return r.lastCommit()
@@ -108,7 +108,7 @@ func divergedError(s *Server, report *servercheck.Report, read, lost *gtid.Set) 
 			lost),
 	}
 	switch {
-	case mayReassign(s, report, lost):
+	case mayReuseGTIDs(s, report, lost):
 		e.advise(stepsRewritten).Unread = rewrittenLoss(s)
 	case lost.ContainsSet(read):
 		_ = e.advise(stepsUnrelated)

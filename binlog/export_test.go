@@ -42,7 +42,7 @@ func LiesBetweenTransactions(ctx context.Context, o Options, file string, offset
 	if err != nil {
 		return false, err
 	}
-	between, _, err := c.peek(ctx, s, file, offset)
+	between, _, err := c.inspectOffset(ctx, s, file, offset)
 	return between, err
 }
 

@@ -85,8 +85,8 @@ func (r *Reader) openGroup(ev *wire.Event, id gtid.GTID) error {
 		}
 	}
 	r.progress()
-	r.gtids.head.GTID = id
-	r.group.begin(&r.gtids.head, ev.Timestamp)
+	r.gtids.lastGTIDEvent.GTID = id
+	r.group.begin(&r.gtids.lastGTIDEvent, ev.Timestamp)
 	r.group.known = r.gtids.seen.Contains(id)
 	return nil
 }
@@ -101,9 +101,9 @@ func (r *Reader) pass(numbers *gtid.Set) {
 		r.pending.add(g)
 	}
 	r.gtids.seen.AddSet(numbers)
-	r.rowless.doubtful = true // their rows may have been read under another name
+	r.rowless.nextMayHaveRows = true // their rows may have been read under another name
 	if r.pending.micros == 0 {
-		r.pending.micros = r.gtids.place.Micros // so that the checkpoint keeps its sample
+		r.pending.micros = r.gtids.location.Micros // so that the checkpoint keeps its sample
 	}
 }
 

@@ -54,16 +54,16 @@ func (f *fileFlavor) noteMode(s *Server) {
 // replaced verifies the last transaction read. That reveals a reset within the second in which the file was begun.
 func (f *fileFlavor) replaced(ctx context.Context, c *Conn, s *Server, _ *servercheck.Report) (*gtid.Set, error) {
 	none, state := new(gtid.Set), &f.r.gtids
-	if !state.hasSample() || state.place.Last.UUID.Kind() != gtid.KindFile {
+	if !state.hasSample() || state.location.Last.UUID.Kind() != gtid.KindFile {
 		return none, nil
 	}
-	name, offset := state.place.Last.Offset()
+	name, offset := state.location.Last.Offset()
 	if file, _ := s.binlog.numbered(binlogNumber(name)); offset >= uint64(min(file.size, math.MaxUint32)) {
 		return none, nil
 	}
-	between, micros, err := c.peek(ctx, s, name, offset)
-	if err == nil && (!between || micros != 0 && micros != state.place.Micros) {
-		err = resetError(s, state.seen, "it has another transaction at "+state.place.Last.String())
+	between, micros, err := c.inspectOffset(ctx, s, name, offset)
+	if err == nil && (!between || micros != 0 && micros != state.location.Micros) {
+		err = resetError(s, state.seen, "it has another transaction at "+state.location.Last.String())
 	}
 	return none, err
 }
@@ -82,7 +82,7 @@ func (f *fileFlavor) startDump(ctx context.Context, c *Conn, s *Server) error {
 	// The head of the file lists the earlier GTIDs, which a new position may lack. Under gtid_mode=ON an older file
 	// must not be read from its head: the server refuses its transactions without GTID.
 	file, offset := at.Offset()
-	fromHead := r.gtids.place.File == "" && !r.gtids.seen.ContainsSet(executed)
+	fromHead := r.gtids.location.File == "" && !r.gtids.seen.ContainsSet(executed)
 	if f.gtidFile != 0 {
 		fromHead = binlogNumber(file) >= f.gtidFile
 	}
@@ -111,7 +111,7 @@ func (f *fileFlavor) passTo(offset uint64) {
 }
 
 func (f *fileFlavor) beginGroup(ev *wire.Event) error {
-	r, head := f.r, &f.r.gtids.head
+	r, head := f.r, &f.r.gtids.lastGTIDEvent
 	if err := head.Parse(ev.Type, ev.Body, &r.gtids.tags); err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
@@ -136,7 +136,7 @@ func (f *fileFlavor) beginGroup(ev *wire.Event) error {
 
 func (f *fileFlavor) rest() gtid.Range {
 	bytes := f.take(f.r.dump.pos)
-	if f.r.gtids.head.Anonymous {
+	if f.r.gtids.lastGTIDEvent.Anonymous {
 		bytes.First++
 	}
 	return bytes
@@ -250,7 +250,7 @@ func (f *fileFlavor) changeOver() {
 	r := f.r
 	r.pending.add(gtid.Range{UUID: f.next.UUID, Tag: f.next.Tag, First: 1, Last: gtid.MaxNumber})
 	r.gtids.seen = partOf(r.gtids.seen, gtid.KindMySQL)
-	place := &r.gtids.place
+	place := &r.gtids.location
 	place.Server = r.dump.server.UUID
 	place.File = r.dump.file
 	place.Position = r.dump.pos

@@ -164,7 +164,7 @@ func (c *Conn) hasOffsets(ctx context.Context, s *Server, position *gtid.Set) er
 	if !ok || at.Number <= s.binlog.first.Number || offset > math.MaxUint32 {
 		return nil
 	}
-	between, _, err := c.peek(ctx, s, file, offset)
+	between, _, err := c.inspectOffset(ctx, s, file, offset)
 	if err == nil && !between {
 		return resetError(s, position, "no transaction starts at "+at.String())
 	}

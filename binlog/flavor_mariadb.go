@@ -68,7 +68,7 @@ func (f *mariaDBFlavor) startDump(ctx context.Context, c *Conn, s *Server) error
 	offset := uint64(wire.FileStart)
 	file, before, err := f.afterTornFile(ctx, c, s)
 	if err == nil && before == nil {
-		file, offset = r.gtids.place.File, r.gtids.place.Position
+		file, offset = r.gtids.location.File, r.gtids.location.Position
 		before, err = f.beforePlace(ctx, c, s)
 	}
 	if err == nil && before == nil {
@@ -97,11 +97,11 @@ func (f *mariaDBFlavor) startAfter(before *gtid.Set) {
 // stateAtPlace returns the last GTID of each domain before the Reader's last coordinates, or nil if the server has no
 // event there.
 func (f *mariaDBFlavor) stateAtPlace(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	place := f.r.gtids.place
+	place := f.r.gtids.location
 	if place.Server != s.UUID || place.File == "" || place.Position > math.MaxUint32 {
 		return nil, nil
 	}
-	query := fmt.Sprintf("SELECT BINLOG_GTID_POS(%s, %d)", quoted(place.File), place.Position)
+	query := fmt.Sprintf("SELECT BINLOG_GTID_POS(%s, %d)", quoteFileName(place.File), place.Position)
 	text, err := c.Query(ctx, firstReadTimeout, mysqlsession.Unlimited(c.GetServerVersion(), query))
 	if err != nil || text == "" {
 		return nil, err
@@ -121,7 +121,7 @@ func (f *mariaDBFlavor) endsAtPlace(ctx context.Context, c *Conn, s *Server, pos
 
 // beforePlace returns the transactions before the Reader's last coordinates, or nil if the dump cannot start there.
 func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	place, seen := f.r.gtids.place, f.r.gtids.seen
+	place, seen := f.r.gtids.location, f.r.gtids.seen
 	before, err := f.stateAtPlace(ctx, c, s)
 	if before == nil || !seen.ContainsSet(before) {
 		return nil, err
@@ -132,7 +132,7 @@ func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*g
 			return nil, nil
 		}
 	}
-	if between, _, err := c.peek(ctx, s, place.File, place.Position); !between || err != nil {
+	if between, _, err := c.inspectOffset(ctx, s, place.File, place.Position); !between || err != nil {
 		return nil, err
 	}
 	if maps.Equal(newest, newestByDomain(seen)) { // nothing that was read lies ahead
@@ -143,7 +143,7 @@ func (f *mariaDBFlavor) beforePlace(ctx context.Context, c *Conn, s *Server) (*g
 
 // firstFile returns the newest file before which everything was read, and the transactions before it.
 func (f *mariaDBFlavor) firstFile(ctx context.Context, c *Conn, s *Server) (string, *gtid.Set, error) {
-	place, seen := f.r.gtids.place, f.r.gtids.seen
+	place, seen := f.r.gtids.location, f.r.gtids.seen
 	file, _, err := c.lastFile(ctx, func(file string) (bool, error) {
 		if place.Server == s.UUID && place.File != "" && binlogNumber(file) > binlogNumber(place.File) {
 			return false, nil // the lists do not show a GTID that was used twice
@@ -273,7 +273,7 @@ func (f *mariaDBFlavor) rest() gtid.Range { return f.jumped }
 // otherEvent halts at an incident after the position. An incident has no GTID, so the operator skips it by removing the
 // file from coordinates that lie right before it. The dump ends once more if these have yet to reach the caller.
 func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
-	r, place := f.r, &f.r.gtids.place
+	r, place := f.r, &f.r.gtids.location
 	switch {
 	case ev.Type == event.TypeFormatDescription && r.watched.format.Created != 0: // 0 after a mere rotation
 		f.atStartup = slices.Clone(f.logged)
@@ -296,7 +296,7 @@ func (f *mariaDBFlavor) otherEvent(ev *wire.Event) error {
 	for g := range r.committed().Ranges() { // a step without ranges would not be stored
 		r.pending.add(g)
 	}
-	r.rowless.doubtful = true
+	r.rowless.nextMayHaveRows = true
 	return errors.New("the binlog has an incident event")
 }
 

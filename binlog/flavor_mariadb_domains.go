@@ -51,7 +51,7 @@ func (f *mariaDBFlavor) listBefore(ctx context.Context, c *Conn, file string) (*
 // alignDomains finds the entries of deleted domains. One that is in use again is known only from memory.
 func (f *mariaDBFlavor) alignDomains(s *Server) error {
 	f.deleted = new(gtid.Set)
-	if server := f.r.gtids.place.Server; server == s.UUID || server == (gtid.UUID{}) {
+	if server := f.r.gtids.location.Server; server == s.UUID || server == (gtid.UUID{}) {
 		f.deleted = sameEntries(s.Purged, f.r.servers.deletedDomains())
 	}
 	s.Purged = gtid.Minus(s.Purged, f.deleted)
@@ -76,7 +76,7 @@ func (f *mariaDBFlavor) alignDomains(s *Server) error {
 // deletedPart returns the part of the position that is in domains which s has deleted. It adds to s.Purged what the
 // Reader had not read of such domains.
 func (f *mariaDBFlavor) deletedPart(ctx context.Context, c *Conn, s *Server) (*gtid.Set, error) {
-	seen, place := f.r.gtids.seen, f.r.gtids.place
+	seen, place := f.r.gtids.seen, f.r.gtids.location
 	absent := absentDomains(seen, s.Executed)
 	deleted := gtid.Intersect(absent, s.deleted)
 	if s.deleted != nil {

@@ -70,7 +70,7 @@ func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) jso
 	facts.Replicated = nil
 	facts.Rowless = nil
 	if s != nil && s.Executed.ContainsSet(position) {
-		facts.Timed = s.timeOf(position)
+		facts.Timed = s.newPositionTime(position)
 	}
 	moved, _ := facts.encode() // it has just been decoded
 	return moved
@@ -78,7 +78,7 @@ func ServersAfterMove(stored json.RawMessage, s *Server, position *gtid.Set) jso
 
 // checkNode refuses a position whose numbers may name other transactions on s.
 func (f *mariaDBFlavor) checkNode(ctx context.Context, c *Conn, s *Server) error {
-	seen, place := f.r.gtids.seen, f.r.gtids.place
+	seen, place := f.r.gtids.seen, f.r.gtids.location
 	var origin string
 	switch node := f.r.servers.tiedElsewhere(s, seen); {
 	case seen.IsEmpty():

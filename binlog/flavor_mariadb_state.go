@@ -145,7 +145,7 @@ func mariaDBCommitTime(ctx context.Context, l Login, s *Server, id gtid.GTID) (n
 		}
 		return c.requestDumpAt(0, "", wire.FileStart)
 	}
-	err = probe(ctx, l, s, request, func(ev *wire.Event) bool {
+	err = readShortDump(ctx, l, s, request, func(ev *wire.Event) bool {
 		if ev.Type == event.TypeMariaDBGTID {
 			head, err := event.ParseMariaDBGTID(ev.ServerID, ev.Body)
 			if err == nil && head.GTID.UUID == id.UUID && head.GTID.Number >= id.Number {
@@ -231,7 +231,7 @@ func (f *mariaDBFlavor) followsUnlogged(id gtid.GTID, previous int64) bool {
 	}
 	if d := f.r.dump.archive; d != nil && newest+1 < id.Number {
 		if _, origin := id.UUID.Domain(); d.file.ServerID != origin && d.file.ServerID != f.r.dump.server.id {
-			if newest == 0 || d.file.contents == nil || d.file.contents.jumps < 2 {
+			if newest == 0 || d.file.contents == nil || d.file.contents.sequenceJumps < 2 {
 				return true
 			}
 			f.r.loseFiltered(d)

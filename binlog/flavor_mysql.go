@@ -56,7 +56,7 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 		}
 		r.gtids.startFile, r.gtids.unreadFile = "", ""
 	}
-	r.gtids.sample = r.sampleOn(s)
+	r.gtids.sample = r.sampleToResend(s)
 	if r.gtids.sample.Micros != 0 && !r.gtids.resending {
 		exclude = r.gtids.seen.Clone()
 		exclude.Remove(r.gtids.sample.Last)
@@ -69,7 +69,7 @@ func (f mysqlFlavor) startDump(ctx context.Context, c *Conn, s *Server) (err err
 
 func (f mysqlFlavor) beginGroup(ev *wire.Event) error {
 	r := f.r
-	g := &r.gtids.head
+	g := &r.gtids.lastGTIDEvent
 	if err := g.Parse(ev.Type, ev.Body, &r.gtids.tags); err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}

@@ -33,11 +33,11 @@ func GoldenHalts(s *Server, read, next *gtid.Set, commitMicros int64) []GoldenHa
 	r.dump.conn, r.dump.file, r.dump.pos, r.retry.corrupt = new(Conn), "binlog.000042", 81_920, 3
 	r.group.open, r.group.commitMicros = true, commitMicros
 	r.group.gtid, _ = gtid.Parse(s.UUID.String() + ":5001")
-	r.gtids.seen, r.gtids.place.Server = read, gtid.UUID{0x7a, 0x1c}
+	r.gtids.seen, r.gtids.location.Server = read, gtid.UUID{0x7a, 0x1c}
 	primary := new(servercheck.Report)
 
 	copied := purgedError(s, read, next, "")
-	r.nameCopy(copied, s, primary)
+	r.explainIfCopiedServer(copied, s, primary)
 	unrelated := *s
 	unrelated.UUID = gtid.UUID{0x9b, 0x2e}
 	refusal := func(code uint16, text string) error {

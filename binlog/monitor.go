@@ -197,7 +197,7 @@ func (m *monitor) seekBetter() {
 		return
 	}
 	needed := gtid.Minus(read, m.health.r.servers.errantIn(read))
-	needed.Subtract(m.health.r.rowless.within(read))
+	needed.Subtract(m.health.r.rowless.intersect(read))
 	for _, l := range NewTour(o.Login, o.Addresses).Servers(m.ctx) {
 		s, report, err := m.health.inspectAt(m.ctx, l)                    // also the dump's address, which may have moved
 		moved := l.Address == m.dump.login().Address && m.address.Moved() // perhaps to a copy with the same UUID

@@ -222,7 +222,7 @@ func newReader(o Options) (*Reader, error) {
 	r := &Reader{
 		o: o, log: o.Logger, metrics: newMetrics(o.Registerer), replica: ReplicaUUID(o.Name), serverID: o.ServerID,
 		retry: newRetryState(&o),
-		gtids: gtidState{seen: o.Start.Clone(), place: o.Place},
+		gtids: gtidState{seen: o.Start.Clone(), location: o.Place},
 		xa:    xaState{branches: map[event.XABranch]*branch{}},
 		buf:   buffers{mem: rowbuf.Memory{Limit: o.Memory}, size: bufferSize},
 	}
@@ -505,7 +505,7 @@ func (r *Reader) pause(ctx context.Context) error {
 func (r *Reader) beforeRead() {
 	r.o.BeforeWait()
 	if !r.group.originalTime {
-		r.noteReplicated()
+		r.offerReplicatedTime()
 	}
 	n := r.dump.pk.Bytes - r.dump.lingered
 	r.dump.lingered = r.dump.pk.Bytes

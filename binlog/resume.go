@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// lackLimit is how long a server may lack transactions before that is an error: the time a replica takes to stop.
-	lackLimit = time.Second
-	// groupLackLimit replaces it in a group or a Galera cluster, whose writable members may have a backlog to apply.
-	groupLackLimit = 10 * time.Second
-	comparePause   = 100 * time.Millisecond
+	// missingGTIDsWait is how long a server may lack transactions before that is an error: the time a replica takes to stop.
+	missingGTIDsWait = time.Second
+	// groupMissingGTIDsWait replaces it in a group or a Galera cluster, whose writable members may have a backlog to apply.
+	groupMissingGTIDsWait = 10 * time.Second
+	comparePause          = 100 * time.Millisecond
 )
 
 // positionChange is what the position must lose and gain before a server can continue from it. Unused sets are nil.
@@ -31,9 +31,9 @@ type positionChange struct {
 	lost     *gtid.Set // read, but lost by the server; needs Options.ContinueDiverged
 	gap      *gtid.Set // purged before they were read; needs Options.SkipGap
 
-	lostRows, gapRows *loss.Loss // the unread rows that lost and gap may pass
-	resetRows         *loss.Loss // the unread rows of a binlog that has started again
-	archived          bool       // the next transactions come from Login.BinlogDir
+	divergenceLoss, gapLoss *loss.Loss // the unread rows that lost and gap may pass
+	resetLoss               *loss.Loss // the unread rows of a binlog that has started again
+	readsArchive            bool       // the next transactions come from Login.BinlogDir
 }
 
 // CanResume returns nil if a Reader could continue on this server without a policy, or else the error that it would
@@ -44,21 +44,21 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 		s.Purged.AddSet(c.unloggedAfter(ctx, s, o))
 	}
 	r, change, err := c.tryPosition(ctx, s, o)
-	if change.resetRows != nil && o.Lost != nil {
-		o.Lost(*change.resetRows)
+	if change.resetLoss != nil && o.Lost != nil {
+		o.Lost(*change.resetLoss)
 	}
 	if err != nil {
 		return err
 	}
-	var unproved *loss.Loss
-	if change.archived {
-		r.applyChange(s, change)
-		unproved, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
+	var unverified *loss.Loss
+	if change.readsArchive {
+		r.applyPositionChange(s, change)
+		unverified, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
 	} else {
-		unproved, err = r.passedAnonymous(ctx, c, s)
+		unverified, err = r.passedAnonymous(ctx, c, s)
 	}
-	if unproved != nil && o.Lost != nil {
-		o.Lost(*unproved)
+	if unverified != nil && o.Lost != nil {
+		o.Lost(*unverified)
 	}
 	return err
 }
@@ -68,13 +68,13 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 // The same goes if what would show the history is purged. It uses the options of CanResume, and takes as long.
 func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Loss, error) {
 	r, change, err := c.tryPosition(ctx, s, o)
-	if err == nil && change.archived {
-		r.applyChange(s, change)
+	if err == nil && change.readsArchive {
+		r.applyPositionChange(s, change)
 		_, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
 	}
 	switch halt, ok := errors.AsType[*SourceError](err); {
 	case !ok:
-		return change.resetRows, err
+		return change.resetLoss, err
 	case halt.Reason == ReasonDiverged:
 		return halt.Unread, nil
 	case halt.Reason == ReasonBinlogReset:
@@ -99,14 +99,14 @@ func (c *Conn) tryPosition(ctx context.Context, s *Server, o Options) (r *Reader
 	if err != nil {
 		return nil, change, err
 	}
-	r.gtids.probe = true
-	change, err = r.compare(ctx, c, s, report)
+	r.gtids.mustProbeReuse = true
+	change, err = r.comparePosition(ctx, c, s, report)
 	return r, change, err
 }
 
-// compare checks the server against the position. The server itself would check only GTIDs of its own UUID. A policy
+// comparePosition checks the server against the position. The server itself would check only GTIDs of its own UUID. A policy
 // that abandons transactions applies only after every other server has been tried.
-func (r *Reader) compare(
+func (r *Reader) comparePosition(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (change positionChange, err error) {
 	defer func() {
@@ -136,11 +136,11 @@ func (r *Reader) compare(
 	if errant := r.servers.errantIn(gtid.Minus(read, s.Executed)); !errant.IsEmpty() && !errant.Equal(read) {
 		change.errant, read = errant, gtid.Minus(read, errant)
 	}
-	switch diverged, err := r.divergence(ctx, c, s, report, read); {
+	switch diverged, err := r.findDivergence(ctx, c, s, report, read); {
 	case err != nil:
 		return change, err
 	case diverged == nil:
-	case r.rowless.excuses(s, diverged):
+	case r.rowless.coversDivergence(s, diverged):
 		if !r.retry.rotation.All() {
 			return change, tryOthersFirst(diverged.Detail)
 		}
@@ -153,24 +153,24 @@ func (r *Reader) compare(
 	case !r.retry.rotation.All():
 		return change, tryOthersFirst(diverged.Detail)
 	default:
-		change.lost, change.lostRows = diverged.Lost, diverged.Unread
+		change.lost, change.divergenceLoss = diverged.Lost, diverged.Unread
 	}
 	if regained := r.servers.forgottenIn(gtid.Minus(s.Purged, read)); !regained.IsEmpty() {
 		change.regained, read = regained, read.Clone()
 		read.AddSet(regained)
 	}
-	file, purged, err := r.purgedGap(ctx, c, s, read)
-	change.archived = file != nil
+	file, purged, err := r.findGapOrArchivedFile(ctx, c, s, read)
+	change.readsArchive = file != nil
 	if purged == nil {
 		r.metrics.gap.Set(float64(gtid.Minus(s.Purged, read).Count()))
 		if err == nil && change.lost == nil {
-			change.resetRows = r.restartedBinlog(ctx, c, s, report)
+			change.resetLoss = r.detectBinlogReset(ctx, c, s, report)
 		}
 		return change, err
 	}
 	r.metrics.gap.Set(float64(purged.Missing.Count()))
-	r.nameCopy(purged, s, report)
-	purged.Unread.From = r.purgeBegin(ctx, c, s, purged.Missing)
+	r.explainIfCopiedServer(purged, s, report)
+	purged.Unread.From = r.gapStartTime(ctx, c, s, purged.Missing)
 	purged.Unread.To = c.latestCommit(ctx, s, purged.Missing)
 	switch {
 	case !r.o.SkipGap:
@@ -181,12 +181,12 @@ func (r *Reader) compare(
 	case !r.retry.rotation.All() || len(r.retry.fallbacks) > 0:
 		return change, tryOthersFirst(purged.Detail)
 	}
-	change.gap, change.gapRows = purged.Missing, purged.Unread
+	change.gap, change.gapLoss = purged.Missing, purged.Unread
 	return change, nil
 }
 
-// divergence describes the transactions that were read and that the server has lost; it returns nil if there are none.
-func (r *Reader) divergence(
+// findDivergence describes the transactions that were read and that the server has lost; it returns nil if there are none.
+func (r *Reader) findDivergence(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report, read *gtid.Set,
 ) (*SourceError, error) {
 	err := c.HasExecuted(ctx, s, read)
@@ -197,7 +197,7 @@ func (r *Reader) divergence(
 		return nil, err
 	}
 	// No dump will verify the sample before a halt, and a skip forgets it.
-	r.gtids.probe = r.gtids.probe || diverged != nil || !read.ContainsSet(s.Purged)
+	r.gtids.mustProbeReuse = r.gtids.mustProbeReuse || diverged != nil || !read.ContainsSet(s.Purged)
 	reused, err := r.flavor.replaced(ctx, c, s, report)
 	if err != nil {
 		return nil, err
@@ -207,16 +207,16 @@ func (r *Reader) divergence(
 		reused.AddSet(missing)
 		reused.AddSet(lacked)
 		r.metrics.diverged.Set(float64(reused.Count()))
-		diverged = reusedError(s, report, r.gtids.place, read, reused)
+		diverged = reusedGTIDsError(s, report, r.gtids.location, read, reused)
 	case diverged == nil:
 		return nil, nil
-	case r.gtids.hasSample() && missing.Contains(r.gtids.place.Last):
+	case r.gtids.hasSample() && missing.Contains(r.gtids.location.Last):
 		diverged.Retry = true // if these GTIDs come back for other transactions, the sample shows it
 	}
 	if !diverged.Retry && diverged.Lost != nil {
 		r.retry.lacked[serverAt{s.UUID, s.Address}] = diverged.Lost
 	}
-	if diverged.Unread == nil && r.onceHad(ctx, c, s, read, missing) {
+	if diverged.Unread == nil && r.seemsResetOrRestored(ctx, c, s, read, missing) {
 		diverged.advise(stepsRewritten).Unread = rewrittenLoss(s)
 	}
 	if diverged.Unread != nil {
@@ -247,7 +247,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		if err != nil {
 			return err
 		}
-		committing, err := c.committing(ctx)
+		committing, err := c.committingGTIDs(ctx)
 		if err != nil {
 			return fmt.Errorf("reading gtid_owned at %s: %w", s.Address, err)
 		}
@@ -262,7 +262,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		switch behind, stopped := report.MayCatchUp(executed); {
 		case missing.IsEmpty():
 			return nil
-		case waited <= lackLimit:
+		case waited <= missingGTIDsWait:
 		case stopped:
 			return problem.Wrap(fmt.Errorf("the replica at %s is missing transactions that the relay has already read "+
 				"(%s), and its applier is stopped", s.Address, missing), problem.Run(problem.Fix, "start the applier with",
@@ -273,9 +273,9 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		case committing.ContainsSet(missing):
 			return fmt.Errorf("the server at %s is still committing %s, which the relay has read; "+
 				"check whether it is waiting for a semi-synchronous replica", s.Address, missing)
-		case !inCluster || waited > groupLackLimit:
+		case !inCluster || waited > groupMissingGTIDsWait:
 			e := divergedError(s, report, set, missing)
-			e.Retry = !mayReassign(s, report, missing)
+			e.Retry = !mayReuseGTIDs(s, report, missing)
 			return e
 		}
 		if err := backoff.Sleep(ctx, comparePause); err != nil {
@@ -286,8 +286,8 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 
 var ownerThread = regexp.MustCompile(`#\d+`)
 
-// committing returns the transactions that have a GTID but are not yet in gtid_executed. A dump sends them already.
-func (c *Conn) committing(ctx context.Context) (*gtid.Set, error) {
+// committingGTIDs returns the transactions that have a GTID but are not yet in gtid_executed. A dump sends them already.
+func (c *Conn) committingGTIDs(ctx context.Context) (*gtid.Set, error) {
 	if c.mariaDB() { // its state includes them
 		return new(gtid.Set), nil
 	}
@@ -298,8 +298,8 @@ func (c *Conn) committing(ctx context.Context) (*gtid.Set, error) {
 	return gtid.ParseSet(ownerThread.ReplaceAllString(owned, ""))
 }
 
-// mayReassign reports whether the server may assign GTIDs of the set to new transactions.
-func mayReassign(s *Server, report *servercheck.Report, set *gtid.Set) bool {
+// mayReuseGTIDs reports whether the server may assign GTIDs of the set to new transactions.
+func mayReuseGTIDs(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 	for g := range set.Ranges() {
 		if s.generates(g.UUID) || g.UUID.String() == report.Group {
 			return true
@@ -308,30 +308,30 @@ func mayReassign(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 	return report.Galera()
 }
 
-func (r *Reader) applyChange(s *Server, change positionChange) {
+func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 	r.servers.moveTo(s, r.gtids.seen, change)
-	if change.resetRows != nil {
-		r.passRestart(change.resetRows)
+	if change.resetLoss != nil {
+		r.continueAfterReset(change.resetLoss)
 	}
 	if errant := change.errant; errant != nil {
 		r.log.Info("the source lacks transactions that had no outbox rows; continuing",
 			"address", s.Address, "transactions", errant.String())
-		r.forget(errant)
+		r.removeFromPosition(errant)
 	}
 	if deleted := change.deleted; deleted != nil && !deleted.IsEmpty() {
 		r.log.Info("the source has deleted a GTID domain; removing it from the position",
 			"address", s.Address, "transactions", deleted.String())
-		r.forget(deleted)
+		r.removeFromPosition(deleted)
 	}
 	if lost := change.lost; lost != nil {
-		r.lose(change.lostRows)
+		r.lose(change.divergenceLoss)
 		r.log.Warn("the source lacks transactions that were read and published; continuing without them "+
 			"(source.on_divergence: continue)", "address", s.Address, "transactions", lost.String(), "count", lost.Count())
 		r.metrics.givenUp.WithLabelValues("on_divergence").Add(float64(lost.Count()))
-		r.forget(lost)
+		r.removeFromPosition(lost)
 	}
 	if gap := change.gap; gap != nil {
-		r.lose(change.gapRows)
+		r.lose(change.gapLoss)
 		r.log.Warn("the source has purged transactions that were not read; skipping their outbox rows "+
 			"(source.on_gap: skip)", "address", s.Address, "transactions", gap.String(), "count", gap.Count())
 		r.metrics.givenUp.WithLabelValues("on_gap").Add(float64(gap.Count()))
@@ -347,7 +347,7 @@ func (r *Reader) applyChange(s *Server, change positionChange) {
 // skipPurged adds transactions to the position that the server cannot send.
 func (r *Reader) skipPurged(purged *gtid.Set) {
 	r.columns.dropLayouts(nil, purged)
-	r.rowless.doubtful = true
+	r.rowless.nextMayHaveRows = true
 	r.gtids.seen.AddSet(purged)
 	for g := range purged.Ranges() {
 		r.pending.add(g)
@@ -355,22 +355,22 @@ func (r *Reader) skipPurged(purged *gtid.Set) {
 	r.pending.count++
 }
 
-// forget removes transactions from the position, because their GTIDs may be assigned again.
-func (r *Reader) forget(lost *gtid.Set) {
+// removeFromPosition removes transactions from the position, because their GTIDs may be assigned again.
+func (r *Reader) removeFromPosition(lost *gtid.Set) {
 	r.columns.dropLayouts(lost, nil)
 	r.gtids.seen.Subtract(lost)
-	if lost.Contains(r.gtids.place.Last) {
-		r.gtids.place.Micros = 0
+	if lost.Contains(r.gtids.location.Last) {
+		r.gtids.location.Micros = 0
 	}
-	r.dropBranches(lost)
+	r.dropXABranches(lost)
 	if r.pending.lost == nil {
 		r.pending.lost = new(gtid.Set)
 	}
 	r.pending.lost.AddSet(lost)
 }
 
-// dropBranches forgets prepared XA branches whose PREPARE the server lacks.
-func (r *Reader) dropBranches(lost *gtid.Set) {
+// dropXABranches forgets prepared XA branches whose PREPARE the server lacks.
+func (r *Reader) dropXABranches(lost *gtid.Set) {
 	for xid, b := range r.xa.branches {
 		for _, g := range b.prepared {
 			if !lost.Contains(gtid.GTID{UUID: g.UUID, Tag: g.Tag, Number: g.First}) {
@@ -412,37 +412,37 @@ func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 		e.Detail += "; " + files
 		e.Unread.Detail += "; " + files
 	}
-	if holes := holesIn(read, gap); !holes.IsEmpty() {
+	if interior := interiorGaps(read, gap); !interior.IsEmpty() {
 		e.Detail += fmt.Sprintf("; %s lie between transactions that were read, "+
-			"so they are most likely PREPAREs of XA branches that were pending", holes)
+			"so they are most likely PREPAREs of XA branches that were pending", interior)
 		steps = append(steps,
 			problem.Do(recoverSQL(s.UUID.Kind() == gtid.KindMariaDB)+" lists the branches that are still pending"))
 	}
 	return e.advise(steps)
 }
 
-// gtidSource names one sequence of transaction numbers.
-type gtidSource struct {
+// gtidSequence names one sequence of transaction numbers.
+type gtidSequence struct {
 	uuid gtid.UUID
 	tag  gtid.Tag
 }
 
-// newestBySource returns the highest number of each sequence of a set.
-func newestBySource(set *gtid.Set) map[gtidSource]int64 {
-	newest := map[gtidSource]int64{}
+// newestBySequence returns the highest number of each sequence of a set.
+func newestBySequence(set *gtid.Set) map[gtidSequence]int64 {
+	newest := map[gtidSequence]int64{}
 	for g := range set.Ranges() {
-		newest[gtidSource{g.UUID, g.Tag}] = g.Last // ranges ascend
+		newest[gtidSequence{g.UUID, g.Tag}] = g.Last // ranges ascend
 	}
 	return newest
 }
 
-// holesIn returns the transactions of gap that have later ones of the same source in read.
-func holesIn(read, gap *gtid.Set) *gtid.Set {
-	holes, newest := new(gtid.Set), newestBySource(read)
+// interiorGaps returns the transactions of gap that have later ones of the same source in read.
+func interiorGaps(read, gap *gtid.Set) *gtid.Set {
+	interior, newest := new(gtid.Set), newestBySequence(read)
 	for g := range gap.Ranges() {
-		if g.Last < newest[gtidSource{g.UUID, g.Tag}] {
-			holes.AddRange(g)
+		if g.Last < newest[gtidSequence{g.UUID, g.Tag}] {
+			interior.AddRange(g)
 		}
 	}
-	return holes
+	return interior
 }

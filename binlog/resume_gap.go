@@ -41,11 +41,11 @@ const eventsPerQuery = 20
 //     and 9.7.4). A dump starts at the last file whose PREVIOUS_GTIDS the Reader has in full, which is then one file
 //     too late. See checkFirstFile.
 func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (string, error) {
-	place := r.gtids.place
-	if place.File == "" || place.Server != s.UUID {
+	location := r.gtids.location
+	if location.File == "" || location.Server != s.UUID {
 		return "", nil
 	}
-	for file, pos := place.File, place.Position; file != ""; file, pos = c.fileAfter(ctx, file), wire.FileStart {
+	for file, pos := location.File, location.Position; file != ""; file, pos = c.fileAfter(ctx, file), wire.FileStart {
 		empty := pos <= wire.FileStart
 		for e, err := range c.events(ctx, file, pos) {
 			if mysqlconn.Refused(err) {
@@ -58,12 +58,12 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 			switch typ, info := e[2], e[5]; {
 			case strings.HasPrefix(typ, "Anonymous"):
 				return "", &SourceError{
-					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1], Missing: r.unreadThrough(ctx, c, file),
+					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1], Missing: r.unreadThroughFile(ctx, c, file),
 					Detail: fmt.Sprintf("the binlog of the server at %s holds a transaction without GTID at %s:%s, "+
 						"which MySQL does not send to a client that reads by GTID", s.Address, file, e[1]),
 				}
 			case strings.HasPrefix(typ, "Gtid"):
-				if g, ok := gtidOf(info); ok && !r.gtids.seen.Contains(g) {
+				if g, ok := parseGTIDNext(info); ok && !r.gtids.seen.Contains(g) {
 					return file, nil
 				}
 			}
@@ -79,7 +79,7 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
 		for pos := strconv.FormatUint(max(from, wire.FileStart), 10); ; {
-			query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %d", quoted(file), pos, eventsPerQuery)
+			query := fmt.Sprintf("SHOW BINLOG EVENTS IN %s FROM %s LIMIT %d", quoteFileName(file), pos, eventsPerQuery)
 			rows, err := c.Rows(ctx, lookupTimeout, mysqlsession.Unlimited(c.GetServerVersion(), query))
 			if err != nil {
 				yield(nil, fmt.Errorf("reading the binlog after %s:%s: %w", file, pos, err))
@@ -98,9 +98,9 @@ func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[
 	}
 }
 
-// unreadThrough returns the unread transactions up to the end of a file; nil if there are none or they are unknown. A
+// unreadThroughFile returns the unread transactions up to the end of a file; nil if there are none or they are unknown. A
 // dump refuses a file that has a transaction without a GTID, so it can continue only if it needs nothing from there.
-func (r *Reader) unreadThrough(ctx context.Context, c *Conn, file string) *gtid.Set {
+func (r *Reader) unreadThroughFile(ctx context.Context, c *Conn, file string) *gtid.Set {
 	next := c.fileAfter(ctx, file)
 	if next == "" {
 		return nil
@@ -114,15 +114,15 @@ func (r *Reader) unreadThrough(ctx context.Context, c *Conn, file string) *gtid.
 
 // These patterns extract the file from the text of error 1236.
 var (
-	anonymousAt  = regexp.MustCompile(`anonymous transaction.* at file (?:.*[/\\])?([^/\\]+), position (\d+)`)
-	unreadableAt = regexp.MustCompile(`the last event read from '(?:[^']*[/\\])?([^'/\\]+)'`)
+	anonymousErrorPattern  = regexp.MustCompile(`anonymous transaction.* at file (?:.*[/\\])?([^/\\]+), position (\d+)`)
+	unreadableErrorPattern = regexp.MustCompile(`the last event read from '(?:[^']*[/\\])?([^'/\\]+)'`)
 )
 
 // explainRefusal adds what would have to be skipped to a server's refusal to send the rest of a file.
 func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceError) error {
 	e := *refusal
-	if at := anonymousAt.FindStringSubmatch(e.Err.Error()); at != nil {
-		e.At, e.Missing = at[1]+":"+at[2], r.unreadThrough(ctx, c, at[1])
+	if at := anonymousErrorPattern.FindStringSubmatch(e.Err.Error()); at != nil {
+		e.At, e.Missing = at[1]+":"+at[2], r.unreadThroughFile(ctx, c, at[1])
 		if r.gtids.seen.Kind() == gtid.KindFile {
 			e.Retry = true
 			_ = e.advise(problem.Steps{
@@ -130,8 +130,8 @@ func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceErr
 				problem.Do("once the relay has caught up, set gtid_mode to ON again"),
 			})
 		}
-	} else if at := unreadableAt.FindStringSubmatch(e.Err.Error()); at != nil && e.Reason == ReasonServerRefused {
-		e.Missing = r.unreadThrough(ctx, c, at[1])
+	} else if at := unreadableErrorPattern.FindStringSubmatch(e.Err.Error()); at != nil && e.Reason == ReasonServerRefused {
+		e.Missing = r.unreadThroughFile(ctx, c, at[1])
 	}
 	return &e
 }
@@ -159,9 +159,9 @@ func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 	return files, nil
 }
 
-// explainRemoved replaces the error of a server that cannot read a binlog with a halt, if its oldest files were removed
+// explainRemovedFiles replaces the error of a server that cannot read a binlog with a halt, if its oldest files were removed
 // without PURGE. Only the operator knows that they are gone for good, so nothing can be skipped until they are purged.
-func (c *Conn) explainRemoved(ctx context.Context, err error) error {
+func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 	sent, ok := errors.AsType[*wire.ServerError](err)
 	if (!ok || sent.Code != codeSourceFatal) && !mysqlconn.HasCode(err, codeNoFile) {
 		return err
@@ -179,7 +179,7 @@ func (c *Conn) explainRemoved(ctx context.Context, err error) error {
 		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them",
 			c.login().At(), files[kept].name),
 		Hint: "put the binlog files back; if they were deleted, or copied to source.binlog_dir, run PURGE BINARY LOGS TO " +
-			quoted(files[kept].name) +
+			quoteFileName(files[kept].name) +
 			" on that server, after which the relay either continues or reports which transactions are missing",
 	}
 }
@@ -199,8 +199,8 @@ func (c *Conn) fileAfter(ctx context.Context, file string) string {
 	return ""
 }
 
-// gtidOf parses the GTID in `SET @@SESSION.GTID_NEXT= '…'`.
-func gtidOf(info string) (gtid.GTID, bool) {
+// parseGTIDNext parses the GTID in `SET @@SESSION.GTID_NEXT= '…'`.
+func parseGTIDNext(info string) (gtid.GTID, bool) {
 	_, rest, _ := strings.Cut(info, "'")
 	text, _, ok := strings.Cut(rest, "'")
 	if !ok {
@@ -210,8 +210,8 @@ func gtidOf(info string) (gtid.GTID, bool) {
 	return g, err == nil
 }
 
-// quoted returns a file name as an SQL string literal.
-func quoted(file string) string { return "'" + strings.ReplaceAll(file, "'", "''") + "'" }
+// quoteFileName returns a file name as an SQL string literal.
+func quoteFileName(file string) string { return "'" + strings.ReplaceAll(file, "'", "''") + "'" }
 
 // errDumpSkipped ends a dump that started after unread transactions. The next one starts at their file.
 var errDumpSkipped = errors.New("the dump skipped unread transactions; requesting it again from an earlier file")
@@ -227,9 +227,9 @@ func (r *Reader) checkFirstFile(file string) error {
 	return errDumpSkipped
 }
 
-// noteUnlistedFiles is called when a dump enters a file. The server follows its index, and says nothing if an operator
+// reportUnlistedFiles is called when a dump enters a file. The server follows its index, and says nothing if an operator
 // has taken files out of that. It is no halt, because a stray file also makes a starting server leave out numbers.
-func (r *Reader) noteUnlistedFiles(file string) {
+func (r *Reader) reportUnlistedFiles(file string) {
 	number := binlogNumber(file)
 	if next := r.dump.nextFile; next != 0 && number > next {
 		r.lose(&loss.Loss{
@@ -261,7 +261,7 @@ func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file s
 
 // previousGTIDs returns the transactions that a file lists as preceding it.
 func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error) {
-	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoted(file)+" LIMIT 3")
+	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoteFileName(file)+" LIMIT 3")
 	if err != nil {
 		return nil, fmt.Errorf("reading the start of %s: %w", file, err)
 	}
@@ -276,19 +276,19 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 	return new(gtid.Set), nil
 }
 
-// skipKnown handles an event of a transaction that was already read, and is resent because the dump started early.
-func (r *Reader) skipKnown(ev *wire.Event) error {
+// skipResentEvent handles an event of a transaction that was already read, and is resent because the dump started early.
+func (r *Reader) skipResentEvent(ev *wire.Event) error {
 	g := &r.group
 	switch ev.Type {
 	case event.TypeXID, event.TypeXAPrepare, event.TypeTransactionPayload:
 		if err := ev.Skip(); err != nil {
 			return err
 		}
-		r.closeKnown()
+		r.endResentGroup()
 		return nil
 	case event.TypeIncident:
 		if !g.begun {
-			r.closeKnown()
+			r.endResentGroup()
 		}
 	case event.TypeQuery, event.TypeQueryCompressed:
 		q, err := r.parseQuery(ev)
@@ -299,7 +299,7 @@ func (r *Reader) skipKnown(ev *wire.Event) error {
 		case event.StatementBegin:
 			g.begun = true
 		case event.StatementCommit, event.StatementRollback:
-			r.closeKnown()
+			r.endResentGroup()
 		case event.StatementXA:
 			x, err := event.ParseXAStatement(q.Text)
 			if err != nil {
@@ -309,11 +309,11 @@ func (r *Reader) skipKnown(ev *wire.Event) error {
 			case event.XAStart:
 				g.begun = true
 			case event.XACommit, event.XARollback:
-				r.closeKnown()
+				r.endResentGroup()
 			}
 		default:
 			if !g.begun {
-				r.closeKnown()
+				r.endResentGroup()
 			}
 		}
 		return nil
@@ -321,8 +321,8 @@ func (r *Reader) skipKnown(ev *wire.Event) error {
 	return ev.Skip()
 }
 
-// closeKnown ends a resent group. That is not progress: every connection may fail right after it.
-func (r *Reader) closeKnown() {
+// endResentGroup ends a resent group. That is not progress: every connection may fail right after it.
+func (r *Reader) endResentGroup() {
 	if g := &r.group; g.wide { // an operator's skip adds only the GTID
 		r.pass(setOf(single(g.gtid), r.flavor.rest()))
 	} else if !r.gtids.seen.Contains(g.gtid) {

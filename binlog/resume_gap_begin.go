@@ -16,11 +16,11 @@ type replicatedTime struct {
 	Micros int64  `json:"micros"`
 }
 
-// replicatedStep is how far the time must advance before it is replaced, since each change causes a checkpoint.
-const replicatedStep = time.Minute
+// replicatedTimeStep is how far the time must advance before it is replaced, since each change causes a checkpoint.
+const replicatedTimeStep = time.Minute
 
-// in returns the transaction if the position has it. t may be nil.
-func (t *replicatedTime) in(position *gtid.Set) (gtid.GTID, bool) {
+// gtidIn returns the transaction if the position has it. t may be nil.
+func (t *replicatedTime) gtidIn(position *gtid.Set) (gtid.GTID, bool) {
 	if t == nil {
 		return gtid.GTID{}, false
 	}
@@ -28,10 +28,10 @@ func (t *replicatedTime) in(position *gtid.Set) (gtid.GTID, bool) {
 	return id, err == nil && position.Contains(id)
 }
 
-// noteReplicated offers the time of the last transaction to the next checkpoint that has it.
-func (r *Reader) noteReplicated() {
+// offerReplicatedTime offers the time of the last transaction to the next checkpoint that has it.
+func (r *Reader) offerReplicatedTime() {
 	g, m := &r.group, &r.servers
-	if g.open || g.gtid.UUID.Kind() != gtid.KindMariaDB || g.commitMicros < m.offeredMicros+replicatedStep.Microseconds() {
+	if g.open || g.gtid.UUID.Kind() != gtid.KindMariaDB || g.commitMicros < m.offeredMicros+replicatedTimeStep.Microseconds() {
 		return
 	}
 	m.mu.Lock()
@@ -42,34 +42,34 @@ func (r *Reader) noteReplicated() {
 	}
 }
 
-// replicatedAt returns the Replicated of a checkpoint at p. mu must be held.
-func (m *serverMemory) replicatedAt(p *gtid.Set) *replicatedTime {
-	if _, reached := m.offered.in(p); reached {
+// replicatedTimeAt returns the Replicated of a checkpoint at p. mu must be held.
+func (m *serverMemory) replicatedTimeAt(p *gtid.Set) *replicatedTime {
+	if _, reached := m.offered.gtidIn(p); reached {
 		m.Replicated, m.offered = m.offered, nil
 	}
-	if _, holds := m.Replicated.in(p); !holds {
+	if _, inPosition := m.Replicated.gtidIn(p); !inPosition {
 		return nil
 	}
 	return m.Replicated
 }
 
-// purgeBegin returns a time before the commits of purged, unread transactions; zero if none is known.
-func (r *Reader) purgeBegin(ctx context.Context, c *Conn, s *Server, unread *gtid.Set) time.Time {
+// gapStartTime returns a time before the commits of purged, unread transactions; zero if none is known.
+func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *gtid.Set) time.Time {
 	seen, m := r.gtids.seen, &r.servers
-	if begin := r.earliestCommit(unread); !begin.IsZero() || !holesIn(seen, unread).IsEmpty() {
+	if begin := r.earliestCommit(unread); !begin.IsZero() || !interiorGaps(seen, unread).IsEmpty() {
 		return begin
 	}
 	m.mu.Lock()
 	timed, replicated := m.Timed, m.Replicated
 	m.mu.Unlock()
-	switch id, read := replicated.in(seen); {
-	case r.gtids.hasSample() && laterInDomain(unread, r.gtids.place.Last):
+	switch id, read := replicated.gtidIn(seen); {
+	case r.gtids.hasSample() && allLaterInDomain(unread, r.gtids.location.Last):
 		return r.lastCommit()
-	case timed.holds(seen) && timed.Ended != 0 && timed.takenOn(s) && s.generatesAll(unread):
+	case timed.isFor(seen) && timed.Ended != 0 && timed.wasTakenOn(s) && s.generatesAll(unread):
 		return time.UnixMicro(timed.Ended)
 	case !m.beforeReset.IsZero() && s.generatesAll(unread):
 		return m.beforeReset
-	case read && laterInDomain(unread, id):
+	case read && allLaterInDomain(unread, id):
 		if mode, err := c.Query(ctx, queryTimeout, "SELECT @@global.secure_timestamp"); err == nil && mode != "YES" {
 			return time.UnixMicro(replicated.Micros) // under YES a replica logs its own, later times
 		}
@@ -79,8 +79,8 @@ func (r *Reader) purgeBegin(ctx context.Context, c *Conn, s *Server, unread *gti
 	return time.Time{}
 }
 
-// laterInDomain reports whether MariaDB logged all unread transactions after one, whichever server generated them.
-func laterInDomain(unread *gtid.Set, id gtid.GTID) bool {
+// allLaterInDomain reports whether MariaDB logged all unread transactions after one, whichever server generated them.
+func allLaterInDomain(unread *gtid.Set, id gtid.GTID) bool {
 	for g := range unread.Ranges() {
 		if g.UUID.Kind() != gtid.KindMariaDB || domainOf(g.UUID) != domainOf(id.UUID) || g.Last <= id.Number {
 			return false

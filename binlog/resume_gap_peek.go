@@ -13,7 +13,7 @@ import (
 	"outbox-relay/binlog/internal/wire"
 )
 
-const probeBuffer = 64 << 10
+const probeBufferSize = 64 << 10
 
 // requestDumpAt sends COM_BINLOG_DUMP: command u8, offset u32, flags u16, server id u32, file name. A dump without a
 // server id displaces no other, and ends at the end of the binlog.
@@ -35,8 +35,8 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 	return c.base().Socket().SetDeadline(time.Time{})
 }
 
-// probe reads a short dump of s on a connection of its own, until visit returns false or the binlog ends.
-func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, visit func(*wire.Event) bool) error {
+// readShortDump reads a short dump of s on a connection of its own, until visit returns false or the binlog ends.
+func readShortDump(ctx context.Context, l Login, s *Server, request func(*Conn) error, visit func(*wire.Event) bool) error {
 	c, err := redial(ctx, l, s)
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 	if err := request(c); err != nil {
 		return err
 	}
-	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
+	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBufferSize, func() {})
 	stream.Timeout = firstReadTimeout
 	for ev := new(wire.Event); err == nil; {
 		err = stream.Next(ev)
@@ -64,16 +64,16 @@ func probe(ctx context.Context, l Login, s *Server, request func(*Conn) error, v
 	return err
 }
 
-// fileBeginning is what the first event of a binlog file says.
-type fileBeginning struct {
+// binlogFileHeader is what the first event of a binlog file says.
+type binlogFileHeader struct {
 	serverID uint32
 	created  uint32 // seconds since 1970
 	rotated  bool   // the server began the file while it ran, and not at its start
 }
 
-func (c *Conn) beginningOf(ctx context.Context, s *Server, file string) (b fileBeginning, err error) {
+func (c *Conn) readFileHeader(ctx context.Context, s *Server, file string) (b binlogFileHeader, err error) {
 	fromStart := func(c *Conn) error { return c.requestDumpAt(0, file, wire.FileStart) }
-	err = probe(ctx, c.login(), s, fromStart, func(ev *wire.Event) bool {
+	err = readShortDump(ctx, c.login(), s, fromStart, func(ev *wire.Event) bool {
 		b.serverID, b.created = ev.ServerID, ev.Timestamp
 		if ev.Type != event.TypeFormatDescription {
 			return true
@@ -87,7 +87,7 @@ func (c *Conn) beginningOf(ctx context.Context, s *Server, file string) (b fileB
 
 // fileCreated returns when a binlog file was begun, in seconds since 1970.
 func (c *Conn) fileCreated(ctx context.Context, s *Server, file string) (seconds uint32, err error) {
-	b, err := c.beginningOf(ctx, s, file)
+	b, err := c.readFileHeader(ctx, s, file)
 	return b.created, err
 }
 
@@ -102,19 +102,19 @@ func (c *Conn) RanThrough(ctx context.Context, s *Server, from, to string) bool 
 		return false
 	}
 	for _, f := range files[first+1 : last+1] {
-		if b, err := c.beginningOf(ctx, s, f.name); err != nil || !b.rotated {
+		if b, err := c.readFileHeader(ctx, s, f.name); err != nil || !b.rotated {
 			return false
 		}
 	}
 	return true
 }
 
-// peek reports whether an offset lies between transactions. If one of MySQL starts there and the server sends it, peek
+// inspectOffset reports whether an offset lies between transactions. If one of MySQL starts there and the server sends it, peek
 // also returns its commit time.
-func (c *Conn) peek(ctx context.Context, s *Server, file string, at uint64) (between bool, micros int64, err error) {
+func (c *Conn) inspectOffset(ctx context.Context, s *Server, file string, at uint64) (between bool, micros int64, err error) {
 	between = true // at the end of the binlog
 	started := false
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) }, func(ev *wire.Event) bool {
+	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) }, func(ev *wire.Event) bool {
 		if !started || ev.Type == event.TypeStartEncryption {
 			started = started || ev.Type == event.TypeFormatDescription
 			return true

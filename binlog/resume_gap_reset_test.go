@@ -20,9 +20,9 @@ func TestAPurgeFoundAfterAResetHasAStartTime(t *testing.T) {
 	r := &Reader{}
 	r.o.Lost = func(loss.Loss) {}
 	r.gtids.seen = span(own, 1, 9)
-	r.passRestart(&loss.Loss{Reason: loss.BinlogReset, From: read})
+	r.continueAfterReset(&loss.Loss{Reason: loss.BinlogReset, From: read})
 	for server, want := range map[gtid.UUID]time.Time{own: read, other: {}} {
-		got := r.purgeBegin(t.Context(), nil, &Server{UUID: own}, span(server, 10, 12))
+		got := r.gapStartTime(t.Context(), nil, &Server{UUID: own}, span(server, 10, 12))
 		if !got.Equal(want) {
 			t.Errorf("the purged transactions of %s begin at %v, want %v", server, got, want)
 		}

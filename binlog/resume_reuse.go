@@ -26,11 +26,13 @@ import (
 var errSampleDiffers = errors.New("the last transaction read has another commit time on the server now")
 
 // hasSample reports whether the position includes a transaction whose commit time is known.
-func (g *gtidState) hasSample() bool { return g.place.Micros != 0 && g.seen.Contains(g.place.Last) }
+func (g *gtidState) hasSample() bool {
+	return g.location.Micros != 0 && g.seen.Contains(g.location.Last)
+}
 
-// sampleOn returns the place whose Last the dump should send again, or the zero Place.
-func (r *Reader) sampleOn(s *Server) Place {
-	p := r.gtids.place
+// sampleToResend returns the place whose Last the dump should send again, or the zero Place.
+func (r *Reader) sampleToResend(s *Server) Place {
+	p := r.gtids.location
 	if r.searching || !r.gtids.hasSample() {
 		return Place{}
 	}
@@ -45,9 +47,9 @@ func (r *Reader) sampleOn(s *Server) Place {
 
 // compareSample verifies the transaction that the dump has sent again. After a mismatch the next connect probes.
 func (r *Reader) compareSample() error {
-	r.gtids.probe = r.gtids.sample.Micros != r.group.commitMicros
+	r.gtids.mustProbeReuse = r.gtids.sample.Micros != r.group.commitMicros
 	r.gtids.sample = Place{}
-	if r.gtids.probe {
+	if r.gtids.mustProbeReuse {
 		return errSampleDiffers
 	}
 	r.dump.announced = false
@@ -57,60 +59,60 @@ func (r *Reader) compareSample() error {
 // reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions. While it has the
 // sample, it has all that came before. Otherwise every domain or tag of the sample's server is searched.
 func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error) {
-	reused, place := new(gtid.Set), r.gtids.place
-	last, purged := place.Last, s.Purged.Contains(place.Last)
+	reused, location := new(gtid.Set), r.gtids.location
+	last, purged := location.Last, s.Purged.Contains(location.Last)
 	switch {
 	case !r.gtids.hasSample():
-		return r.reusedSinceTimed(ctx, c, s, report)
+		return r.reusedSincePositionTime(ctx, c, s, report)
 	case purged && last.UUID.Kind() != gtid.KindMariaDB,
-		r.sampleOn(s).Micros != 0 && !r.gtids.probe,
-		report.Galera() && place.Server != s.UUID: // commit times are not known to be equal on all nodes
+		r.sampleToResend(s).Micros != 0 && !r.gtids.mustProbeReuse,
+		report.Galera() && location.Server != s.UUID: // commit times are not known to be equal on all nodes
 		return reused, nil
 	}
-	own, others := suspectSpans(s, r.gtids.seen, last)
-	probe := commitProbe{ctx: ctx, login: c.login(), server: s, span: own}
+	own, others := possiblyReusedRanges(s, r.gtids.seen, last)
+	probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: own}
 	differs := false
 	if s.Executed.Contains(last) && !purged {
 		micros, err := probe.commitTime(last.Number)
-		if err != nil || micros == place.Micros {
+		if err != nil || micros == location.Micros {
 			return reused, err
 		}
 		differs = micros != 0
 	}
-	if differs && place.Micros%1e6 == 0 {
-		place.Micros-- // the server logs whole seconds, so all of the sample's second is suspect
+	if differs && location.Micros%1e6 == 0 {
+		location.Micros-- // the server logs whole seconds, so all of the sample's second is suspect
 	}
-	for i, span := range append([]gtid.Range{own}, others...) {
-		probe.span = span
-		first, err := probe.firstAfter(place.Micros)
+	for i, gtids := range append([]gtid.Range{own}, others...) {
+		probe.gtids = gtids
+		first, err := probe.firstCommittedAfter(location.Micros)
 		switch {
 		case err != nil:
 			return reused, err
 		case i == 0 && first == 0 && differs: // the times do not show where the histories diverge
 			return gtid.Intersect(setOf(append(others, own)...), r.gtids.seen), nil
 		case first != 0:
-			span.First = first
-			reused.AddRange(span)
+			gtids.First = first
+			reused.AddRange(gtids)
 		}
 	}
 	return gtid.Intersect(reused, r.gtids.seen), nil
 }
 
-// suspectSpans returns the newest transactions that were read and that the server can still send: up to last in its
+// possiblyReusedRanges returns the newest transactions that were read and that the server can still send: up to last in its
 // own sequence, which is zero if there are none, and in each other sequence of the same origin.
-func suspectSpans(s *Server, read *gtid.Set, last gtid.GTID) (own gtid.Range, others []gtid.Range) {
-	newest, spans := newestBySource(read), map[gtidSource]gtid.Range{}
-	sample := gtidSource{last.UUID, last.Tag}
+func possiblyReusedRanges(s *Server, read *gtid.Set, last gtid.GTID) (own gtid.Range, others []gtid.Range) {
+	newest, ranges := newestBySequence(read), map[gtidSequence]gtid.Range{}
+	sample := gtidSequence{last.UUID, last.Tag}
 	newest[sample] = last.Number
 	for g := range gtid.Minus(s.Executed, s.Purged).Ranges() {
-		if source := (gtidSource{g.UUID, g.Tag}); sameOrigin(g.UUID, last.UUID) && g.First <= newest[source] {
+		if source := (gtidSequence{g.UUID, g.Tag}); sameOrigin(g.UUID, last.UUID) && g.First <= newest[source] {
 			g.Last = min(g.Last, newest[source])
-			spans[source] = g
+			ranges[source] = g
 		}
 	}
-	own = spans[sample]
-	delete(spans, sample)
-	return own, slices.Collect(maps.Values(spans))
+	own = ranges[sample]
+	delete(ranges, sample)
+	return own, slices.Collect(maps.Values(ranges))
 }
 
 // sameOrigin reports whether one server generates the GTIDs of both UUIDs. MariaDB has one for each domain.
@@ -120,30 +122,30 @@ func sameOrigin(a, b gtid.UUID) bool {
 	return a == b || a.Kind() == gtid.KindMariaDB && b.Kind() == gtid.KindMariaDB && first == second
 }
 
-func reusedError(s *Server, report *servercheck.Report, place Place, read, lost *gtid.Set) *SourceError {
+func reusedGTIDsError(s *Server, report *servercheck.Report, location Place, read, lost *gtid.Set) *SourceError {
 	e := divergedError(s, report, read, lost)
-	if place.Micros != 0 {
+	if location.Micros != 0 {
 		e.advise(stepsRewritten).Unread = rewrittenLoss(s)
 		e.Detail = fmt.Sprintf("the server at %s has lost transactions that the relay has read and reused their GTIDs: "+
 			"%s (and earlier ones, if it took new writes before %s)", s.Address, lost,
-			time.UnixMicro(place.Micros).UTC().Format(time.RFC3339Nano))
+			time.UnixMicro(location.Micros).UTC().Format(time.RFC3339Nano))
 	}
 	return e
 }
 
-// commitProbe reads the commit times of single transactions from a server's binlog.
-type commitProbe struct {
-	ctx    context.Context
-	login  Login
-	server *Server
-	span   gtid.Range // the transactions that may be probed; zero for none
-	inSpan bool       // ignore a transaction after the span, which MariaDB may send for a missing number
+// commitTimeProbe reads the commit times of single transactions from a server's binlog.
+type commitTimeProbe struct {
+	ctx         context.Context
+	login       Login
+	server      *Server
+	gtids       gtid.Range // the transactions that may be probed; zero for none
+	onlyInRange bool       // ignore a transaction after the span, which MariaDB may send for a missing number
 }
 
-// firstAfter returns the number of the first transaction of the span that committed after micros, or 0.
-func (p *commitProbe) firstAfter(micros int64) (int64, error) {
+// firstFileAfterGap returns the number of the first transaction of the span that committed after micros, or 0.
+func (p *commitTimeProbe) firstCommittedAfter(micros int64) (int64, error) {
 	first := int64(0)
-	for low, high, n := max(p.span.First, 1), p.span.Last, p.span.Last; low <= high; n = low + (high-low)/2 {
+	for low, high, n := max(p.gtids.First, 1), p.gtids.Last, p.gtids.Last; low <= high; n = low + (high-low)/2 {
 		committed, err := p.commitTimeNear(n)
 		switch {
 		case err != nil:
@@ -158,20 +160,20 @@ func (p *commitProbe) firstAfter(micros int64) (int64, error) {
 }
 
 // commitTimeNear is commitTime, but it falls back on the few transactions before n.
-func (p *commitProbe) commitTimeNear(n int64) (micros int64, err error) {
+func (p *commitTimeProbe) commitTimeNear(n int64) (micros int64, err error) {
 	const reach = 8
-	for i := n; i >= max(p.span.First, n-reach) && micros == 0 && err == nil; i-- {
+	for i := n; i >= max(p.gtids.First, n-reach) && micros == 0 && err == nil; i-- {
 		micros, err = p.commitTime(i)
 	}
 	return micros, err
 }
 
 // commitTime returns the original commit time of transaction n, or 0 if it has none that all servers agree on.
-func (p *commitProbe) commitTime(n int64) (int64, error) {
-	id := gtid.GTID{UUID: p.span.UUID, Tag: p.span.Tag, Number: n}
+func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
+	id := gtid.GTID{UUID: p.gtids.UUID, Tag: p.gtids.Tag, Number: n}
 	if id.UUID.Kind() == gtid.KindMariaDB {
 		number, micros, err := mariaDBCommitTime(p.ctx, p.login, p.server, id)
-		if p.inSpan && number > p.span.Last {
+		if p.onlyInRange && number > p.gtids.Last {
 			micros = 0
 		}
 		return micros, err
@@ -191,7 +193,7 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 	if err := c.requestDump(0, others); err != nil {
 		return 0, err
 	}
-	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBuffer, func() {})
+	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBufferSize, func() {})
 	stream.Timeout = firstReadTimeout
 	micros, err := readCommitTime(stream, id, padding, id.UUID == p.server.UUID)
 	var refused *wire.ServerError
@@ -205,7 +207,7 @@ func (p *commitProbe) commitTime(n int64) (int64, error) {
 
 // padding returns transactions to request along with id, enough to fill the server's send buffer. Alone, id would stay
 // in that buffer while the server skips the whole backlog after it.
-func (p *commitProbe) padding(id gtid.GTID) *gtid.Set {
+func (p *commitTimeProbe) padding(id gtid.GTID) *gtid.Set {
 	const transactions = 256
 	next := single(id)
 	next.Last += min(transactions, math.MaxInt64-1-id.Number)

@@ -28,49 +28,49 @@ func (c *Conn) ReadClock(ctx context.Context, s *Server) {
 	s.clock, _ = strconv.ParseInt(now, 10, 64)
 }
 
-// timeOf returns the time of a position that s has executed, or nil if it could prove nothing. File offsets need none,
+// newPositionTime returns the time of a position that s has executed, or nil if it could prove nothing. File offsets need none,
 // because they name the file's creation time.
-func (s *Server) timeOf(position *gtid.Set) *positionTime {
+func (s *Server) newPositionTime(position *gtid.Set) *positionTime {
 	if s == nil || s.clock == 0 || position.Kind() == gtid.KindFile {
 		return nil
 	}
-	if hasOnlyForeignGTIDs := !position.IsEmpty() && len(s.ownSpans(position, position)) == 0; hasOnlyForeignGTIDs {
+	if hasOnlyForeignGTIDs := !position.IsEmpty() && len(s.newestOwnRanges(position, position)) == 0; hasOnlyForeignGTIDs {
 		return nil
 	}
 	return &positionTime{Position: position.Clone(), Server: s.UUID.String(), Micros: s.clock, File: s.clockFile}
 }
 
-// ownSpans returns the newest range of each sequence that s generates, among the GTIDs that are in both sets.
-func (s *Server) ownSpans(a, b *gtid.Set) map[gtidSource]gtid.Range {
-	spans := map[gtidSource]gtid.Range{}
+// newestOwnRanges returns the newest range of each sequence that s generates, among the GTIDs that are in both sets.
+func (s *Server) newestOwnRanges(a, b *gtid.Set) map[gtidSequence]gtid.Range {
+	ranges := map[gtidSequence]gtid.Range{}
 	for g := range gtid.Intersect(a, b).Ranges() {
 		if s.generates(g.UUID) {
-			spans[gtidSource{g.UUID, g.Tag}] = g
+			ranges[gtidSequence{g.UUID, g.Tag}] = g
 		}
 	}
-	return spans
+	return ranges
 }
 
-// holds reports whether t belongs to the position. t may be nil.
-func (t *positionTime) holds(position *gtid.Set) bool {
+// isFor reports whether t belongs to the position. t may be nil.
+func (t *positionTime) isFor(position *gtid.Set) bool {
 	return t != nil && t.Position != nil && t.Position.Equal(position)
 }
 
-// takenOn reports whether t was read from the clock of s.
-func (t *positionTime) takenOn(s *Server) bool {
+// wasTakenOn reports whether t was read from the clock of s.
+func (t *positionTime) wasTakenOn(s *Server) bool {
 	server, err := gtid.ParseUUID(t.Server)
 	return err == nil && s.generates(server)
 }
 
-// timePosition records the time of a position without a sample, once s has been accepted for it.
-func (r *Reader) timePosition(ctx context.Context, c *Conn, s *Server) {
+// recordPositionTime records the time of a position without a sample, once s has been accepted for it.
+func (r *Reader) recordPositionTime(ctx context.Context, c *Conn, s *Server) {
 	m, seen := &r.servers, r.gtids.seen
-	timed := m.Timed.holds(seen) && m.Timed.takenOn(s)
+	timed := m.Timed.isFor(seen) && m.Timed.wasTakenOn(s)
 	if r.gtids.hasSample() || timed && m.Timed.Ended != 0 {
 		return
 	}
 	c.ReadClock(ctx, s)
-	t := s.timeOf(seen)
+	t := s.newPositionTime(seen)
 	if t == nil {
 		return
 	}
@@ -85,23 +85,23 @@ func (r *Reader) timePosition(ctx context.Context, c *Conn, s *Server) {
 	m.Timed = t
 }
 
-// reusedSinceTimed returns the GTIDs of a position without a sample that committed after the position's time.
-func (r *Reader) reusedSinceTimed(
+// reusedSincePositionTime returns the GTIDs of a position without a sample that committed after the position's time.
+func (r *Reader) reusedSincePositionTime(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (*gtid.Set, error) {
 	reused, t := new(gtid.Set), r.servers.Timed
-	if !t.holds(r.gtids.seen) || !t.takenOn(s) || report.Galera() {
+	if !t.isFor(r.gtids.seen) || !t.wasTakenOn(s) || report.Galera() {
 		return reused, nil
 	}
-	for _, span := range s.ownSpans(t.Position, gtid.Minus(s.Executed, s.Purged)) {
-		probe := commitProbe{ctx: ctx, login: c.login(), server: s, span: span, inSpan: true}
-		first, err := probe.firstAfter(t.Micros)
+	for _, gtids := range s.newestOwnRanges(t.Position, gtid.Minus(s.Executed, s.Purged)) {
+		probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: gtids, onlyInRange: true}
+		first, err := probe.firstCommittedAfter(t.Micros)
 		if err != nil {
 			return reused, err
 		}
-		span.First = first
+		gtids.First = first
 		if first != 0 {
-			reused.AddRange(span)
+			reused.AddRange(gtids)
 		}
 	}
 	return reused, nil

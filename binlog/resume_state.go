@@ -9,31 +9,31 @@ import (
 
 // gtidState is what the Reader has read, and what a new dump must verify. It outlives connections.
 type gtidState struct {
-	seen    *gtid.Set  // every complete group, prepared XA branches included
-	target  *gtid.Set  // gtid_executed at connect; nil once all of it is read
-	place   Place      // where the last transaction ended; Options.Place before the first
-	skipped gtid.Set   // the purged transactions that a policy has added to seen
-	head    event.GTID // of the last group
-	tags    event.Tags
+	seen          *gtid.Set  // every complete group, prepared XA branches included
+	target        *gtid.Set  // gtid_executed at connect; nil once all of it is read
+	location      Place      // where the last transaction ended; Options.Place before the first
+	skipped       gtid.Set   // the purged transactions that a policy has added to seen
+	lastGTIDEvent event.GTID // of the last group
+	tags          event.Tags
 
-	unreadFile string // the file of the first unread transaction, which a new dump must not skip
-	startFile  string // the file at which the next dump must start
-	resending  bool   // the dump started early, so transactions in seen arrive again
-	sample     Place  // its Last is read again to detect GTID reuse; Micros is 0 when there is none
-	probe      bool   // the sample differed, so the next connect must find out which GTIDs were reused
+	unreadFile     string // the file of the first unread transaction, which a new dump must not skip
+	startFile      string // the file at which the next dump must start
+	resending      bool   // the dump started early, so transactions in seen arrive again
+	sample         Place  // its Last is read again to detect GTID reuse; Micros is 0 when there is none
+	mustProbeReuse bool   // the sample differed, so the next connect must find out which GTIDs were reused
 }
 
 // rowlessTail holds the transactions that were read since the last one that had, or may have had, outbox rows.
 // A failover that loses only these has lost nothing that was published.
-// Only the goroutine that calls Next changes it. Any may call storedAt and within.
+// Only the goroutine that calls Next changes it. Any may call partToStore and within.
 type rowlessTail struct {
 	mu  sync.Mutex
 	set *gtid.Set // nil if it is empty
 
-	// saves are the relay's own saves at the end of the tail. Storing them would make each save call for another.
-	saves *gtid.Set
-	// doubtful is set if the next step may cover transactions with rows.
-	doubtful bool
+	// checkpointSaves are the relay's own saves at the end of the tail. Storing them would make each save call for another.
+	checkpointSaves *gtid.Set
+	// nextMayHaveRows is set if the next step may cover transactions with rows.
+	nextMayHaveRows bool
 }
 
 // extend adds a step without rows.
@@ -41,7 +41,7 @@ func (t *rowlessTail) extend(step *Transaction) {
 	if len(step.Ranges) == 0 {
 		return
 	}
-	if t.doubtful {
+	if t.nextMayHaveRows {
 		t.reset()
 		return
 	}
@@ -52,14 +52,14 @@ func (t *rowlessTail) extend(step *Transaction) {
 	}
 	target := t.set
 	switch {
-	case step.Own && t.saves == nil:
-		t.saves = new(gtid.Set)
-		target = t.saves
+	case step.Own && t.checkpointSaves == nil:
+		t.checkpointSaves = new(gtid.Set)
+		target = t.checkpointSaves
 	case step.Own:
-		target = t.saves
-	case t.saves != nil:
-		t.set.AddSet(t.saves)
-		t.saves = nil
+		target = t.checkpointSaves
+	case t.checkpointSaves != nil:
+		t.set.AddSet(t.checkpointSaves)
+		t.checkpointSaves = nil
 	}
 	for _, g := range step.Ranges {
 		if g.UUID.Kind() != gtid.KindFile { // offsets cannot follow a failover
@@ -70,17 +70,17 @@ func (t *rowlessTail) extend(step *Transaction) {
 
 // reset empties the tail.
 func (t *rowlessTail) reset() {
-	t.doubtful = false
+	t.nextMayHaveRows = false
 	if t.set == nil {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.set, t.saves = nil, nil
+	t.set, t.checkpointSaves = nil, nil
 }
 
-// storedAt returns the part of the tail to store with a position, or nil.
-func (t *rowlessTail) storedAt(position *gtid.Set) *gtid.Set {
+// partToStore returns the part of the tail to store with a position, or nil.
+func (t *rowlessTail) partToStore(position *gtid.Set) *gtid.Set {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if part := gtid.Intersect(position, t.set); !part.IsEmpty() {
@@ -89,20 +89,20 @@ func (t *rowlessTail) storedAt(position *gtid.Set) *gtid.Set {
 	return nil
 }
 
-// within returns the transactions of a set that are in the tail.
-func (t *rowlessTail) within(set *gtid.Set) *gtid.Set {
+// intersect returns the transactions of a set that are in the tail.
+func (t *rowlessTail) intersect(set *gtid.Set) *gtid.Set {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	part := gtid.Intersect(set, t.set)
-	part.AddSet(gtid.Intersect(set, t.saves))
+	part.AddSet(gtid.Intersect(set, t.checkpointSaves))
 	return part
 }
 
-// excuses reports whether a divergence affects no outbox row. A reset, a restore or a reused GTID may hide unread ones.
-func (t *rowlessTail) excuses(s *Server, diverged *SourceError) bool {
+// coversDivergence reports whether a divergence affects no outbox row. A reset, a restore or a reused GTID may hide unread ones.
+func (t *rowlessTail) coversDivergence(s *Server, diverged *SourceError) bool {
 	lost := diverged.Lost
 	if lost == nil || lost.IsEmpty() || diverged.Unread != nil {
 		return false
 	}
-	return gtid.Intersect(lost, s.Executed).IsEmpty() && t.within(lost).Equal(lost)
+	return gtid.Intersect(lost, s.Executed).IsEmpty() && t.intersect(lost).Equal(lost)
 }

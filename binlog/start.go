@@ -168,7 +168,7 @@ func (f *latest) servers(
 	memory.tieTo(s)
 	if f.o.Start == "latest" || s.Executed.ContainsSet(position) { // a typed position may lie ahead
 		c.ReadClock(ctx, s)
-		memory.Timed = s.timeOf(position)
+		memory.Timed = s.newPositionTime(position)
 		if memory.Timed != nil {
 			memory.Timed.Ended = ended
 		}

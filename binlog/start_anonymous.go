@@ -73,7 +73,7 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	others := s.Executed.Clone()
 	others.Remove(last)
 	files := 0
-	err = probe(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *wire.Event) bool {
+	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *wire.Event) bool {
 		if ev.Type == event.TypeFormatDescription {
 			files++
 		}
@@ -88,14 +88,14 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 // noteGTIDsOff handles an error of the server checks. After a purge, nothing else shows that GTIDs were off.
 func (r *Reader) noteGTIDsOff(s *Server, err error) {
 	if e, ok := errors.AsType[*SourceError](err); ok && e.Reason == ReasonGTIDMode && s != nil {
-		r.retry.gtidsOff = r.retry.gtidsOff || s.UUID == r.gtids.place.Server
+		r.retry.gtidsOff = r.retry.gtidsOff || s.UUID == r.gtids.location.Server
 	}
 }
 
 // passedAnonymous returns the possible loss of continuing on a server that had GTIDs off after the last transaction
 // that was read, as a restored one may have, or nil.
 func (r *Reader) passedAnonymous(ctx context.Context, c *Conn, s *Server) (*loss.Loss, error) {
-	place := r.gtids.place
+	place := r.gtids.location
 	if place.Micros == 0 || r.searching || c.positionKind(s) != gtid.KindMySQL {
 		return nil, nil
 	}

@@ -52,10 +52,10 @@ func (c *Conn) restoredBackup(ctx context.Context, s *Server) (b restoredBackup,
 	if b.continuedIn(from) {
 		return restoredBackup{}, nil
 	}
-	unseen := newestBySource(gtid.Minus(s.Executed, from))
+	unseen := newestBySequence(gtid.Minus(s.Executed, from))
 	read, wrote := 0, false
 	_, err = c.scanAfter(ctx, s, from, func(at scanPoint) bool {
-		source := gtidSource{at.gtid.UUID, at.gtid.Tag}
+		source := gtidSequence{at.gtid.UUID, at.gtid.Tag}
 		follows := false
 		if at.open && unseen[source] != 0 {
 			delete(unseen, source)
@@ -100,8 +100,8 @@ func (c *Conn) oldestHead(ctx context.Context, s *Server) *gtid.Set {
 
 // continuedIn reports whether a position has a later transaction of a server than the backup has.
 func (b restoredBackup) continuedIn(position *gtid.Set) bool {
-	newest := newestBySource(position)
-	for source, last := range newestBySource(b.gtids) {
+	newest := newestBySequence(position)
+	for source, last := range newestBySequence(b.gtids) {
 		if newest[source] > last {
 			return true
 		}
@@ -118,7 +118,7 @@ func (b restoredBackup) continuedBy(first gtid.GTID, before *gtid.Set) bool {
 	if first.UUID.Kind() == gtid.KindMariaDB {
 		return first.Number > newestByDomain(before)[domainOf(first.UUID)].Number+1
 	}
-	last, found := newestBySource(b.gtids)[gtidSource{first.UUID, first.Tag}]
+	last, found := newestBySequence(b.gtids)[gtidSequence{first.UUID, first.Tag}]
 	return found && first.Number > last
 }
 

@@ -250,7 +250,7 @@ func (f *latest) awaitVisible(ctx context.Context, c *Conn, s *Server) error {
 		if err != nil {
 			return err
 		}
-		committing, err := c.committing(ctx)
+		committing, err := c.committingGTIDs(ctx)
 		if err != nil {
 			return err
 		}

@@ -61,7 +61,7 @@ func (r scanner) point() scanPoint {
 	return scanPoint{
 		position: r.gtids.seen, event: &r.buf.event, inserted: r.inserted,
 		open: r.group.open, resent: r.group.known, gtid: r.group.gtid,
-		commitMicros: r.group.commitMicros, immediateMicros: int64(r.gtids.head.ImmediateCommit),
+		commitMicros: r.group.commitMicros, immediateMicros: int64(r.gtids.lastGTIDEvent.ImmediateCommit),
 	}
 }
 

@@ -244,7 +244,7 @@ func (c *Conn) scanAfter(ctx context.Context, s *Server, from *gtid.Set, done fu
 	if err := r.scan(ctx, s, done); err != nil {
 		return nil, err
 	}
-	if l := r.archive.passedUnproved(r.gtids.seen); l != nil {
+	if l := r.archive.unverifiedLossBefore(r.gtids.seen); l != nil {
 		return nil, &SourceError{
 			Reason: ReasonPurged, Retry: true, Detail: l.Detail,
 			Hint: "copy the missing files into source.binlog_dir, or use source.start: snapshot, which publishes the rows " +

@@ -56,7 +56,7 @@ func (r *Reader) unlessDamaged(err error) error {
 // transaction with rows.
 func (r *Reader) handle(ev *wire.Event) (*Transaction, error) {
 	if r.group.known && ev.Type != event.TypeRotate && ev.Type != event.TypeFormatDescription {
-		return nil, r.skipKnown(ev)
+		return nil, r.skipResentEvent(ev)
 	}
 	switch ev.Type {
 	case event.TypeTableMap:
@@ -156,7 +156,7 @@ func (r *Reader) rotate(ev *wire.Event) error {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
 	if ev.Flags&event.FlagArtificial != 0 {
-		r.noteUnlistedFiles(string(rot.File))
+		r.reportUnlistedFiles(string(rot.File))
 		if r.group.open && r.noteTornFile() {
 			return errTornFile
 		}
@@ -256,10 +256,10 @@ func (r *Reader) endGroup() {
 		r.pending.own++
 	}
 	r.pending.micros = r.group.commitMicros
-	r.gtids.place.Last = r.group.gtid
-	r.gtids.place.Micros = r.group.commitMicros
+	r.gtids.location.Last = r.group.gtid
+	r.gtids.location.Micros = r.group.commitMicros
 	if !r.group.originalTime { // replicas disagree on the time, so it cannot reveal a reused GTID
-		r.gtids.place.Last, r.gtids.place.Micros = gtid.GTID{}, 0
+		r.gtids.location.Last, r.gtids.location.Micros = gtid.GTID{}, 0
 	}
 	r.closeGroup()
 }
@@ -267,9 +267,9 @@ func (r *Reader) endGroup() {
 // closeGroup ends a completely read group. A new connection continues after it.
 func (r *Reader) closeGroup() {
 	r.group.open = false
-	r.gtids.place.Server = r.dump.server.UUID
-	r.gtids.place.File = r.dump.file
-	r.gtids.place.Position = r.dump.pos
+	r.gtids.location.Server = r.dump.server.UUID
+	r.gtids.location.File = r.dump.file
+	r.gtids.location.Position = r.dump.pos
 	r.group.maps = r.group.maps[:0]
 	r.retry.corrupt = 0
 	r.clearFailures()
@@ -293,7 +293,7 @@ func (r *Reader) takePending() *Transaction {
 	t.rows.stop()
 	t.File = r.dump.file
 	t.Position = r.dump.pos
-	t.Last = r.gtids.place.Last
+	t.Last = r.gtids.location.Last
 	t.CaughtUp = r.caughtUp()
 	r.count()
 	return t

@@ -148,10 +148,10 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 	save := func() { async.Notify(s.saver.wanted) }
 	var forgotten *gtid.Set
 	if skip := s.halts.pendingSkip(); skip != nil {
-		forgotten = skip.plan.remove
+		forgotten = skip.plan.removeGTIDs
 	}
 	return AuditHooks{
-		Allowed: s.mayMark, Done: s.doneWith, Lost: s.auditFound, Save: save,
+		Allowed: s.mayMark, Done: s.doneWith, Lost: s.recordAuditLoss, Save: save,
 		RuleHistory:  ruleHistory,
 		Forgotten:    forgotten,
 		Servers:      s.knownServers,
@@ -160,7 +160,7 @@ func (s *session) auditHooks(ruleHistory string) AuditHooks {
 		ReplicaDelay: func() time.Duration { return s.currentInput().Status().ReplicaDelay },
 		Settled:      func(id string) { losses.dismiss(id); save() },
 		Losses: func() loss.List {
-			open, _ := losses.lists()
+			open, _ := losses.openAndStored()
 			return open
 		},
 	}
@@ -199,10 +199,10 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 }
 
 // describeAudit adds the state of the audit to st.
-func (s *session) describeAudit(st *Status, found *findings) {
+func (s *session) describeAudit(st *Status, found *problemCollector) {
 	if s.auditor != nil {
 		st.Audit = new(s.auditor.Status())
-		found.warn(st, problem.FromLines(st.Audit.Warnings, st.Audit.Problems, problem.AuditFailing)...)
+		found.addWithWarning(st, problem.FromLines(st.Audit.Warnings, st.Audit.Problems, problem.AuditFailing)...)
 	}
 }
 

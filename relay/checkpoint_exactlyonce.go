@@ -102,7 +102,7 @@ func (c *committer) cut(ctx context.Context) error {
 		return err
 	case c.open.Rows == 0:
 	case c.batch == nil:
-		setPartial(next, c.open)
+		setPartialTransaction(next, c.open)
 	default:
 		if next.Snapshot, err = snapshotAfter(c.batch, c.open.Rows); err != nil {
 			return err

@@ -174,7 +174,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		skip.apply(c)
 		l.known, l.permit = nil, skip.plan.permit
 	}
-	l.review(ctx, c, r.history.last.Load() == nil)
+	l.checkBehindKafka(ctx, c, r.history.last.Load() == nil)
 	if h := r.o.RuleHistory; h != nil && h.FollowRenames != nil {
 		if err := h.FollowRenames(ctx, c); err != nil {
 			return nil, err
@@ -188,7 +188,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.keepStalled(c)
+	l.dropOutdatedStall(c)
 	l.planTopicSkip(c)
 	c.RuleHistory = r.o.RuleHistory.Continue(ctx, c, time.Now())
 	permit := l.planPermit(c)
@@ -198,15 +198,15 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		return nil, err
 	}
 	for _, found := range c.Losses { // a skip, a purge or a command may have added it while no audit ran
-		if wider := s.withUnaudited(found); wider.From.Before(found.From) {
+		if wider := s.extendToUnauditedRows(found); wider.From.Before(found.From) {
 			c.Losses = c.Losses.Add(wider, wider.To)
 		}
 	}
-	r.history.losses.loaded(c.Losses)
+	r.history.losses.setLoaded(c.Losses)
 	s.known, s.gap, s.permit = l.known, l.gap, permit
 	s.established = l.isEstablished()
 	if skip != nil {
-		s.read = skip.read
+		s.read = skip.readBeforeHalt
 	}
 	if err := s.saver.save(ctx); err != nil {
 		return nil, err
@@ -223,9 +223,9 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		r.log.Info("this standby has taken over as the active instance")
 	}
 	r.halts.clear()
-	l.topicSkipStored(s)
+	l.completeTopicSkip(s)
 	if skip != nil {
-		skip.record(r.log, r.metrics)
+		skip.logAndCount(r.log, r.metrics)
 		r.halts.finishSkip(nil)
 	}
 	return s, nil

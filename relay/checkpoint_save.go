@@ -37,7 +37,7 @@ type saver struct {
 	store      checkpoint.Store
 	source     Source // nil during the session's first save
 	progress   *progress
-	partial    partials
+	partial    partialTransactions
 	skips      *rowSkips
 	topicSkips *topicSkips
 	held       *hold.Ledger
@@ -140,8 +140,8 @@ func (s *saver) build(
 			return nil, err
 		}
 	}
-	retired := s.retired.list() // before the losses, which replace its entries
-	topics := s.topics()        // likewise
+	retired := s.retired.list()     // before the losses, which replace its entries
+	topics := s.currentTopicState() // likewise
 	cluster := s.cluster.check()
 	// A binlog position moves with its first row, and that save takes the cluster along. Polling has no position.
 	force = force || s.o.OpenPoller != nil && cluster != s.history.storedCluster()
@@ -149,21 +149,21 @@ func (s *saver) build(
 	if s.auditState != nil {
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
 	}
-	losses, storedLosses := s.history.losses.lists()                       // after p, so that it has every earlier loss
-	listed, changed := s.problems.NextCheckpoint(s.history.last.Load())    // likewise
-	force = force || changed || topics.ids != s.history.storedTopics().ids // offsets alone are not worth a save
+	losses, storedLosses := s.history.losses.openAndStored()                   // after p, so that it has every earlier loss
+	listed, changed := s.problems.NextCheckpoint(s.history.last.Load())        // likewise
+	force = force || changed || topics.ids != s.history.storedTopicState().ids // offsets alone are not worth a save
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
 	force = force || s.uncertain || s.rules.Changed()
 	if same && !force && p.Generation == s.generation && !s.ledgerChanged() {
 		s.saved.update(func() { s.saved.at, s.saved.err = time.Now(), nil })
 		s.pausing.saved(paused) // a resume may have undone a pause before its save
-		s.history.losses.saved(losses)
+		s.history.losses.setSaved(losses)
 		return nil, nil
 	}
 	c := &checkpoint.Checkpoint{
 		Name: s.o.Name, Tables: s.o.Tables, FencingToken: s.token, Instance: s.o.Instance, Time: time.Now(),
-		GTIDSet: p.Set, Begun: s.partial.after(p.Set), Skips: s.skips.after(p), TopicSkips: s.topicSkips.after(p),
+		GTIDSet: p.Set, Begun: s.partial.remainingAfter(p.Set), Skips: s.skips.remainingAfter(p), TopicSkips: s.topicSkips.remainingAfter(p),
 		Columns: columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
 		Origin: s.origin, Retired: retired, TopicIDs: topics.ids, TopicOffsets: topics.offsets,
@@ -240,8 +240,8 @@ func (s *saver) stored(ctx context.Context, p checkpoint.Position, c *checkpoint
 	if s.ledger != nil {
 		s.ledger.Stored(p.Set)
 	}
-	s.cluster.stored(c)
-	s.history.losses.saved(c.Losses)
+	s.cluster.noteSaved(c)
+	s.history.losses.setSaved(c.Losses)
 	s.pausing.saved(c.Paused)
 	s.metrics.saves.Inc()
 	return nil
@@ -280,7 +280,7 @@ func (s *saver) settle() {
 	defer cancel()
 	err := s.verifyToken(ctx)
 	s.dirty = s.dirty || s.ledgerChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set) ||
-		s.cluster.check() != s.history.storedCluster() || s.topics() != s.history.storedTopics()
+		s.cluster.check() != s.history.storedCluster() || s.currentTopicState() != s.history.storedTopicState()
 	if err == nil && s.dirty {
 		ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
 		defer cancel()
@@ -295,7 +295,7 @@ func (s *saver) settle() {
 // saveLosses adds the possible losses to the stored checkpoint, if the session has ended without saving them. That
 // happens under exactly-once when the last Kafka transaction is aborted.
 func (s *saver) saveLosses() {
-	open, stored := s.history.losses.lists()
+	open, stored := s.history.losses.openAndStored()
 	if open.Equal(stored) {
 		return
 	}
@@ -313,7 +313,7 @@ func (s *saver) saveLosses() {
 		s.log.Warn("cannot store the possible losses before stopping; only this log has them", "err", Sentence(err))
 		return
 	}
-	s.history.losses.saved(open)
+	s.history.losses.setSaved(open)
 }
 
 func (s *savedState) update(f func()) {
@@ -379,7 +379,7 @@ func (s *saver) mayPostpone() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	trickles := s.trickle.lasts(s.progress.tracker.Position().Generation)
-	losses, storedLosses := s.history.losses.lists()
+	losses, storedLosses := s.history.losses.openAndStored()
 	urgent := s.dirty || s.failures > 0 || s.progress.rotated.Load() || !losses.Equal(storedLosses)
 	return trickles && !urgent && time.Since(s.written)+s.o.SaveInterval < s.o.TrickleSaveInterval
 }

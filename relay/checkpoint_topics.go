@@ -11,14 +11,14 @@ import (
 
 // This file stores and loads what shows that Kafka has lost records: the ids of the written topics, and some offsets.
 
-// surveyPatience is how long a finding of the audit waits for a survey of the topics.
-const surveyPatience = 5 * time.Second
+// surveyWaitTimeout is how long a finding of the audit waits for a survey of the topics.
+const surveyWaitTimeout = 5 * time.Second
 
-// writtenTopics has the values of Checkpoint.TopicIDs and Checkpoint.TopicOffsets.
-type writtenTopics struct{ ids, offsets string }
+// topicIDsAndOffsets has the values of Checkpoint.TopicIDs and Checkpoint.TopicOffsets.
+type topicIDsAndOffsets struct{ ids, offsets string }
 
-// topics returns the values for the next checkpoint. A loss removes its evidence from them, so read the losses later.
-func (s *saver) topics() (w writtenTopics) {
+// currentTopicState returns the values for the next checkpoint. A loss removes its evidence from them, so read the losses later.
+func (s *saver) currentTopicState() (w topicIDsAndOffsets) {
 	// The ids come first, so that a re-created topic never has the offsets of the old one.
 	if s.o.TopicIDs != nil {
 		w.ids = s.o.TopicIDs.State()
@@ -29,15 +29,15 @@ func (s *saver) topics() (w writtenTopics) {
 	return w
 }
 
-func (h *history) storedTopics() writtenTopics {
+func (h *history) storedTopicState() topicIDsAndOffsets {
 	if c := h.last.Load(); c != nil {
-		return writtenTopics{c.TopicIDs, c.TopicOffsets}
+		return topicIDsAndOffsets{c.TopicIDs, c.TopicOffsets}
 	}
-	return writtenTopics{}
+	return topicIDsAndOffsets{}
 }
 
-// loadTopics continues from the written topics of c.
-func (r *Relay) loadTopics(c *checkpoint.Checkpoint) {
+// loadTopicState continues from the written topics of c.
+func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
 	if r.o.TopicIDs != nil {
 		r.o.TopicIDs.Load(c.TopicIDs)
 	}
@@ -51,16 +51,16 @@ func (r *Relay) loadTopics(c *checkpoint.Checkpoint) {
 	}
 
 	// The offsets may be older than an open truncation, and would show it again after its repair.
-	open, _ := r.history.losses.lists()
-	if !slices.ContainsFunc(slices.Concat(open, c.Losses), loss.IsTruncationOfAnyTopic) {
+	openLosses, _ := r.history.losses.openAndStored()
+	if !slices.ContainsFunc(slices.Concat(openLosses, c.Losses), loss.IsTruncationOfAnyTopic) {
 		topics.LoadOffsets(c.TopicOffsets)
 	}
 }
 
-// auditFound records a loss that the audit has found. If a re-created topic is the cause, that is listed first.
-func (s *session) auditFound(l loss.Loss) {
+// recordAuditLoss records a loss that the audit has found. If a re-created topic is the cause, that is listed first.
+func (s *session) recordAuditLoss(l loss.Loss) {
 	if topics := s.o.Wiring.Topics; topics != nil && l.Reason == loss.Audit {
-		ctx, cancel := context.WithTimeout(s.ended, surveyPatience)
+		ctx, cancel := context.WithTimeout(s.ended, surveyWaitTimeout)
 		defer cancel()
 		topics.AwaitSurvey(ctx)
 	}

@@ -31,7 +31,7 @@ func TestASessionDropsOffsetsThatWouldRepeatALoss(t *testing.T) {
 
 		r := &Relay{o: Options{Instance: "this", TopicIDs: topics, Wiring: wiring.Relay{Topics: topics}}}
 		r.history = &history{losses: lossState{open: c.unsaved}}
-		r.loadTopics(&checkpoint.Checkpoint{
+		r.loadTopicState(&checkpoint.Checkpoint{
 			Instance: c.savedBy, Losses: c.stored, TopicIDs: topics.State(), TopicOffsets: topics.Offsets(),
 		})
 

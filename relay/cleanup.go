@@ -62,7 +62,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	}
 	if i := s.o.Isolation; i != nil && i.Router != nil {
 		o.Evident = func(skips []checkpoint.TopicSkip) afterpublish.FailureClassifier {
-			return s.stalls.evidentFailures(skips, o.Renames)
+			return s.stalls.newFailureClassifier(skips, o.Renames)
 		}
 		o.Fingerprint = i.Rules
 		if build, ok := debug.ReadBuildInfo(); ok { // another version may reject other rows
@@ -77,11 +77,11 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	s.follower = m
 	s.cleanups = append(s.cleanups, marker)
 	s.saver.ledger = marker
-	s.poison.failed = marker.RecordFailure
+	s.poison.onFailed = marker.RecordFailure
 	s.amendStats = append(s.amendStats, m.amend)
 	s.stalls.failures = marker
-	s.poison.failedEvidently = marker.RecordReproducibleFailure
-	s.stalls.marksFull = marker.SnapshotFull
+	s.poison.onReproducibleFailure = marker.RecordReproducibleFailure
+	s.stalls.snapshotWaitsForMarker = marker.SnapshotFull
 	return err
 }
 
@@ -101,7 +101,7 @@ var retentionWaits = problem.New(problem.RetentionFailing,
 
 // cleanupFacts implements afterpublish.Options.Process.
 func (s *session) cleanupFacts() cleanup.ProcessFacts {
-	open, _ := s.saver.history.losses.lists()
+	open, _ := s.saver.history.losses.openAndStored()
 	return cleanup.ProcessFacts{
 		Active: cleanup.MetIf(s.mayMark()), CaughtUp: cleanup.MetIf(s.readsPresent()), Losses: cleanup.OpenLosses(open),
 	}

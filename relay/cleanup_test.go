@@ -143,12 +143,12 @@ func (s *idleSession) spool(t *testing.T, commitMicros int64) *emptyStalledSink 
 	const room = 64 << 20
 	s.o.Isolation = &Isolation{Spool: room, Limits: hold.Limits{Dir: t.TempDir(), Disk: room, Memory: room, Window: room}}
 	sink := s.stallOrders()
-	s.stalls.holding = newHolding(s.stalls, s.out)
+	s.stalls.holdingSink = newHoldingSink(s.stalls, s.out)
 	t.Cleanup(s.stalls.close)
-	s.stalls.holding.tendOnce()
+	s.stalls.holdingSink.refreshStalls()
 
 	rec := &router.Record{Topic: "orders", Key: []byte("k"), Position: []byte(trialRow), Partition: router.AnyPartition}
-	if err := s.stalls.holding.Publish(t.Context(), rec, s.send(commitMicros)); err != nil || len(s.out.events) > 0 {
+	if err := s.stalls.holdingSink.Publish(t.Context(), rec, s.send(commitMicros)); err != nil || len(s.out.events) > 0 {
 		t.Fatalf("the record is not spooled: %v", err)
 	}
 	return sink
@@ -162,7 +162,7 @@ func TestTheCleanupLearnsWhatKeepsItFromDeleting(t *testing.T) {
 			time.Sleep(lag)
 		}
 	}
-	lose := func(s *idleSession) { s.relay.history.losses.loaded(loss.List{{Reason: loss.KafkaTruncated}}) }
+	lose := func(s *idleSession) { s.relay.history.losses.setLoaded(loss.List{{Reason: loss.KafkaTruncated}}) }
 
 	for name, c := range map[string]struct {
 		change func(*idleSession)
@@ -305,8 +305,8 @@ func TestAFailureIsListedUnlessTheRulesFindItAgain(t *testing.T) {
 		errors.New("the broker has rejected it"):            true,
 	} {
 		listed := false
-		h := poisonHandler{failed: func(_, _, _ string) { listed = true }, failedEvidently: func(_, _, _ string) {}}
-		if h.fail(&Poison{Err: cause}); listed != want {
+		h := poisonHandler{onFailed: func(_, _, _ string) { listed = true }, onReproducibleFailure: func(_, _, _ string) {}}
+		if h.reportFailure(&Poison{Err: cause}); listed != want {
 			t.Errorf("%v: the failure is listed: %t", cause, listed)
 		}
 	}
@@ -316,7 +316,7 @@ func TestTheRulesFindAnUnlistedFailureAgain(t *testing.T) {
 	s := newIdleSession(t)
 	s.o.Isolation = &Isolation{Router: s.o.Router}
 	skips := []checkpoint.TopicSkip{{Topic: "orders", Through: readThrough(11)}}
-	classify := s.stalls.evidentFailures(skips, sessionRenames{s.session})
+	classify := s.stalls.newFailureClassifier(skips, sessionRenames{s.session})
 
 	for _, c := range []struct {
 		row    string

@@ -39,7 +39,7 @@ func (r *Room) Acked(seqs []uint64) { r.progress.acked(seqs) }
 
 // Done returns how many rows of a transaction b counts as published.
 func Done(b checkpoint.Begun, gtid string, commitMicros int64) int {
-	return partials{{Begun: b}}.published([]byte(gtid), commitMicros, slog.New(slog.DiscardHandler))
+	return partialTransactions{{Begun: b}}.publishedRowCount([]byte(gtid), commitMicros, slog.New(slog.DiscardHandler))
 }
 
 // SkipApplies reports whether a stored skip passes a poison row.
@@ -51,10 +51,10 @@ func SkipApplies(stored, row checkpoint.Skip) bool {
 }
 
 // DeadLetter makes the dead letter of a record.
-var DeadLetter = deadLetter
+var DeadLetter = newDeadLetter
 
 // Acceptable makes a dead letter of one that its topic refuses.
-var Acceptable = acceptable
+var Acceptable = fallbackDeadLetter
 
 // OpenPump opens a session without running it. It returns the publish method of its pump, set to a transaction's row.
 func OpenPump(o Options, transaction string, row binlog.Row) (func(context.Context, int64) (bool, error), error) {

@@ -2,10 +2,10 @@ package relay
 
 // The private constructors that golden_test.go uses.
 var (
-	GoldenRoutedPoison   = routedPoison
+	GoldenRoutedPoison   = poisonFromRouter
 	GoldenUnwatchedLoss  = unwatchedLoss
 	GoldenRetentionWaits = retentionWaits
-	GoldenOnlyCopy       = errOnlyCopy
+	GoldenOnlyCopy       = errWaitingRowsPurged
 )
 
 // GoldenColumnsHalt returns the halt at a row that the rules do not fit.

@@ -32,7 +32,7 @@ type HaltError struct {
 	remedy       *problem.Steps // with the flags of the run in its commands; nil until the halt is set
 	noDeadLetter bool           // the dead-letter topic does not exist
 	relay        *Relay         // which waits in this halt; nil if it exits
-	widened      *loss.Loss     // replaces the Unread of the source's error; see Relay.widenUnread
+	widened      *loss.Loss     // replaces the Unread of the source's error; see Relay.extendHaltLoss
 }
 
 // HaltStatus describes a halt in /status.
@@ -128,7 +128,7 @@ func (h *HaltError) cause() problem.Problem {
 	if p := h.Poison; p != nil {
 		found := problem.New(problem.PoisonRow, p.Error(), p.remedy()...)
 		found.Reason, found.Topic, found.Subject = p.Reason, p.Topic, p.Position
-		found.Countable = p.countable()
+		found.Countable = p.isPredictableFromBinlog()
 		if p.Table != "" {
 			found.Rows = problem.Rows{Count: 1, Table: p.Table}
 		}
@@ -186,8 +186,8 @@ func (h *HaltError) advised() problem.Problem {
 // remedySteps returns the advice for a single line, in which nothing else warns of a restart.
 func (h *HaltError) remedySteps() problem.Steps {
 	steps := h.advised().Steps
-	if h.relay != nil && errors.Is(h.relay.onlyCopy(), errOnlyCopy) {
-		return slices.Concat(problem.Hint(errOnlyCopy.Error()), steps.After("only then "))
+	if h.relay != nil && errors.Is(h.relay.purgedRowsError(), errWaitingRowsPurged) {
+		return slices.Concat(problem.Hint(errWaitingRowsPurged.Error()), steps.After("only then "))
 	}
 	return steps
 }
@@ -243,8 +243,8 @@ func (h *HaltError) status() HaltStatus {
 		Reason: h.Reason(), Message: h.cause().What, Remedy: h.remedySteps().Line(), Retrying: h.retrying,
 		Position: plan.position, Command: h.command, Effect: plan.effect,
 	}
-	if plan.unread != nil && plan.position != "" {
-		s.Loss = string(plan.unread.Reason)
+	if plan.possibleLoss != nil && plan.position != "" {
+		s.Loss = string(plan.possibleLoss.Reason)
 	}
 	var (
 		source  *binlog.SourceError
@@ -365,16 +365,16 @@ type haltState struct {
 }
 
 // set completes h and makes it the current halt. A retry that fails in the same way is not logged again. It may block
-// for topicTimeout and purgeTimeout.
+// for topicTimeout and purgedQueryTimeout.
 func (s *haltState) set(h *HaltError) {
 	if !s.o.exitsOn(h) {
 		h.relay = s.relay
-		s.relay.widenUnread(h)
+		s.relay.extendHaltLoss(h)
 		if current, _ := s.get(); current == nil { // the advice is logged once, so ask now what is purged
 			_ = s.relay.CanRestart(context.Background())
 		}
 	}
-	h.command = s.o.commandFor(h)
+	h.command = s.o.commandToResolve(h)
 	h.remedy, h.noDeadLetter = new(s.o.remedyFor(h)), s.o.missingTopic(context.Background(), h.Poison) != ""
 	now := h.status()
 	s.mu.Lock()

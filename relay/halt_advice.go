@@ -20,7 +20,7 @@ const topicTimeout = 3 * time.Second
 // remedy returns the change that publishes the row.
 func (p *Poison) remedy() problem.Steps {
 	if p.Hint != "" {
-		return p.kept.StepsFor(p.Hint)
+		return p.hintSteps.StepsFor(p.Hint)
 	}
 	if routed, ok := errors.AsType[*router.Poison](p.Err); ok {
 		return problem.Hint(ruleRemedy(routed))

@@ -38,12 +38,12 @@ func (s *haltState) requestRetry(position string, permit *poisonrows.Permit) (*s
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch h := s.current; {
-	case s.skip != nil && s.skip.plan.retry && s.skip.plan.permit == permit:
+	case s.skip != nil && s.skip.plan.isRetry && s.skip.plan.permit == permit:
 		return s.skip, nil
 	case s.skip != nil:
 		return nil, errors.New("nothing was tried: a skip is still being saved; see outbox-relay status")
 	case h == nil || h.Poison == nil || h.Poison.Position != position || s.o.exitsOn(h):
 		return nil, fmt.Errorf("nothing was tried: this instance is not halted at row %q; see outbox-relay status", position)
 	}
-	return s.accept(skipPlan{retry: true, permit: permit}, false), nil
+	return s.setPendingSkip(skipPlan{isRetry: true, permit: permit}, false), nil
 }

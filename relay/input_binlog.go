@@ -16,10 +16,10 @@ type binlogInput struct {
 	Source
 
 	follower follower // may be nil
-	partial  partials
+	partial  partialTransactions
 	overlap  *overlap // with the last snapshot, or nil
-	updates  *updatedRows
-	repeats  repeatWatch
+	updates  *updatedRowRecorder
+	repeats  duplicateWatch
 	file     string // binlog of the previous transaction
 
 	opened        time.Time
@@ -28,7 +28,7 @@ type binlogInput struct {
 
 // openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
 func (s *session) openBinlog() error {
-	updates := &updatedRows{problems: s.saver.problems, log: s.log, metrics: s.metrics, pump: s.pump, read: s.read}
+	updates := &updatedRowRecorder{problems: s.saver.problems, log: s.log, metrics: s.metrics, pump: s.pump, readBeforeHalt: s.read}
 	detector := rowdiff.New(s.o.Updates, s.o.Router, updates.add)
 	detector.OnEarlyDelete = s.saver.problems.RecordEarlyDelete
 	start := s.tracker.Position()
@@ -44,7 +44,7 @@ func (s *session) openBinlog() error {
 	}
 	in := &binlogInput{
 		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, updates: updates,
-		repeats: repeatWatch{o: s.o, log: s.log, problems: s.saver.problems, highest: map[string]uint64{}},
+		repeats: duplicateWatch{o: s.o, log: s.log, problems: s.saver.problems, highestIDs: map[string]uint64{}},
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
 	in.opened = time.Now()
@@ -75,7 +75,7 @@ func (p *binlogInput) step(read, enqueue context.Context, tx *binlog.Transaction
 	if p.retry.halted() && p.Status().Connected {
 		p.retry.recovered()
 	}
-	p.exceptions.begin(tx)
+	p.exceptions.beginTransaction(tx)
 	if p.follower != nil {
 		if err := p.follower.beforeTransaction(read, p.Source, tx); err != nil {
 			return err
@@ -148,7 +148,7 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 	p.from = origin{seq: p.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
 	p.from.id, p.from.readMicros = tx.GTID, tx.CommitMicros
 	p.poison.skips.dropStale(tx.GTIDText, p.from.commitMicros)
-	published := p.partial.published(tx.GTIDText, p.from.commitMicros, p.log)
+	published := p.partial.publishedRowCount(tx.GTIDText, p.from.commitMicros, p.log)
 	for {
 		ok, err := tx.NextRow(&p.row)
 		if err != nil {
@@ -163,12 +163,12 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 		}
 		enqueued, err := p.publish(ctx, tx.CommitMicros)
 		if err != nil {
-			p.updates.advise(err, &p.row)
+			p.updates.adviseIfUpdated(err, &p.row)
 			p.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: p.from.done, CommitMicros: p.from.commitMicros}
 			return err
 		}
 		if enqueued {
-			p.repeats.published(ctx, tx, p.rec.Table, p.rec.ID)
+			p.repeats.observeRow(ctx, tx, p.rec.Table, p.rec.ID)
 		}
 		p.overlap.row(tx.GTID, &p.row)
 	}

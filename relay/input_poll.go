@@ -17,7 +17,7 @@ type pollInput struct {
 	*pump
 	*pendingrows.Poller
 
-	holding  *holding           // may be nil
+	holding  *holdingSink       // may be nil
 	avoiding *hold.Report       // what the poller was last told
 	claim    *pendingrows.Claim // of the current row
 
@@ -39,12 +39,12 @@ func (s *session) openPolling() error {
 	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*pendingrows.Claim{}, failures: map[string]string{}}
 	s.input = in
 	s.onAck = in.acked
-	s.poison.failed = in.failed
+	s.poison.onFailed = in.failed
 	s.tasks = append(s.tasks, poller.Run)
-	in.holding, in.avoiding = s.stalls.holding, &hold.Report{}
-	s.stalls.onMove = in.moved
-	s.stalls.pending = poller.Avoided
-	s.stalls.skips.canFail = func() error { return in.claim.CanFail() }
+	in.holding, in.avoiding = s.stalls.holdingSink, &hold.Report{}
+	s.stalls.onRecordHeld = in.moved
+	s.stalls.pendingRowCounts = poller.Avoided
+	s.stalls.skips.checkCanMarkFailed = func() error { return in.claim.CanFail() }
 	return nil
 }
 
@@ -82,7 +82,7 @@ func (p *pollInput) forgetHeld(ctx context.Context) error {
 		claims[i], _ = p.take(hold.ID(seq))
 	}
 	p.Return(ctx, claims)
-	p.progress.advanced(p.tracker.Acked(p.holding.acked(seqs)))
+	p.progress.advanced(p.tracker.Acked(p.holding.ackHeldRecords(seqs)))
 	p.avoiding = p.holding.report.Load()
 	p.Avoid(p.avoiding.Holds)
 	return nil
@@ -153,7 +153,7 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.sink.Flush()
 	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
 	p.progress.tableWaits.Store(max(p.WaitingSince().UnixMicro(), 0))
-	if skip := p.exceptions.skips.polled; skip.open() && p.Passed() { // every row that was waiting has been claimed
+	if skip := p.exceptions.skips.pollRequest; skip.isPending() && p.Passed() { // every row that was waiting has been claimed
 		if err := p.Settled(read); err != nil {
 			return err
 		}

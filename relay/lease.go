@@ -77,7 +77,7 @@ func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) e
 }
 
 // describeStandby adds to the probe's result what else would keep a standby from publishing.
-func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
+func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemCollector) {
 	if peeked := r.o.Wiring.Peeked; peeked != nil {
 		st.Checkpoint.LastSavedBy, st.Checkpoint.LastSavedAt = peeked()
 	}
@@ -97,7 +97,7 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
 		if found.Reason != "" && found.Cause != CauseStarting {
 			p := *cmp.Or(found.Problem, &problem.Problem{What: found.Reason})
 			p.Code, p.Reason = problem.StandbyUnfit, string(found.Cause)
-			list.addComplete(p)
+			list.addWithFlagsSet(p)
 		}
 	}
 
@@ -105,7 +105,7 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *findings) {
 	ownFile := !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil
 	apart := ownFile || r.history.unshared.Load()
 	if st.Reason == "" && lease.Other && apart {
-		list.warn(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint store, "+
+		list.addWithWarning(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint store, "+
 			"so a failover would publish duplicates", sharingSteps...))
 	}
 

@@ -112,7 +112,7 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 		return nil
 	}
 	err := m.probe(ctx)
-	if err == nil && misconfigured && m.relay.onlyCopy() == nil {
+	if err == nil && misconfigured && m.relay.purgedRowsError() == nil {
 		m.ability.refresh(ctx)
 		if found := m.ability.obstacle(); found.Misconfigured {
 			err = errors.New(found.Reason)

@@ -28,22 +28,22 @@ type Poison struct {
 	Err      error
 	Hint     string // a remedy that loses nothing; if empty, one is derived from Reason and Err
 
-	kept problem.HintSteps
-	name poisonrows.Name // identifies a row that has no ID; unset if Kafka rejected the record after the pump had moved on
+	hintSteps problem.HintSteps
+	rowName   poisonrows.Name // identifies a row that has no ID; unset if Kafka rejected the record after the pump had moved on
 }
 
 // Advise sets Hint from steps, whose commands then stay apart from their text.
-func (p *Poison) Advise(steps ...problem.Step) { p.kept = problem.SetHint(&p.Hint, steps) }
+func (p *Poison) Advise(steps ...problem.Step) { p.hintSteps = problem.SetHint(&p.Hint, steps) }
 
 // reasonParked marks a good record that follows a dead letter of its key.
 const reasonParked = "parked"
 
-// routedPoison returns the Poison of a row that the router or the encoder has rejected.
-func routedPoison(bad *router.Poison) *Poison {
+// poisonFromRouter returns the Poison of a row that the router or the encoder has rejected.
+func poisonFromRouter(poison *router.Poison) *Poison {
 	p := &Poison{
-		Reason: string(bad.Reason), Position: bad.Position, Table: bad.Table, ID: bad.ID, Topic: bad.Topic, Err: bad,
+		Reason: string(poison.Reason), Position: poison.Position, Table: poison.Table, ID: poison.ID, Topic: poison.Topic, Err: poison,
 	}
-	switch bad.Reason {
+	switch poison.Reason {
 	case router.ReasonRowTooLarge:
 		p.Hint = "raise limits.row and restart"
 	case router.ReasonSchemaMismatch:
@@ -52,8 +52,8 @@ func routedPoison(bad *router.Poison) *Poison {
 	return p
 }
 
-// locate fills the GTID from the position.
-func (p *Poison) locate() {
+// fillGTID fills the GTID from the position.
+func (p *Poison) fillGTID() {
 	if p.GTID == "" {
 		p.GTID, _ = cutPosition(p.Position)
 	}
@@ -67,9 +67,9 @@ func (p *Poison) idText() string {
 	return rowid.BytesText([]byte(p.ID))
 }
 
-// countable reports whether fix can foresee this row, and all like it, from the binlog.
-func (p *Poison) countable() bool {
-	_, _, logged := parseRow(p.Position)
+// isPredictableFromBinlog reports whether fix can foresee this row, and all like it, from the binlog.
+func (p *Poison) isPredictableFromBinlog() bool {
+	_, _, logged := parseRowPosition(p.Position)
 	return logged && (p.Reason == string(poisonrows.TooLarge) || errors.As(p.Err, new(*router.Poison)))
 }
 
@@ -147,25 +147,25 @@ type poisonHandler struct {
 	o       *Options
 	metrics *metrics
 	skips   *rowSkips
-	// failed reports a skipped or dead-lettered row to whatever marks rows, before the row counts as acknowledged.
-	failed func(position, reason, message string)
-	// failedEvidently, if not nil, is called instead if the rules or a skip of a topic explain the failure.
-	failedEvidently func(position, reason, message string)
-	// skipped reports such a row to the audit, unless a dead letter explains its absence. Rules can change.
-	skipped func(position string)
-	// dropped lists a row that no topic gets.
-	dropped func(*Poison)
-	// corrected is history.corrected. It may be nil.
-	corrected *sync.Map
+	// onFailed reports a skipped or dead-lettered row to whatever marks rows, before the row counts as acknowledged.
+	onFailed func(position, reason, message string)
+	// onReproducibleFailure, if not nil, is called instead if the rules or a skip of a topic explain the failure.
+	onReproducibleFailure func(position, reason, message string)
+	// onSkipped reports such a row to the audit, unless a dead letter explains its absence. Rules can change.
+	onSkipped func(position string)
+	// onDropped lists a row that no topic gets.
+	onDropped func(*Poison)
+	// correctedPositions is history.corrected. It may be nil.
+	correctedPositions *sync.Map
 }
 
 // policy returns the rule's policy, or what the operator chose for this row.
-func (h *poisonHandler) policy(bad *Poison, rule int32) (policy PoisonPolicy, byOperator bool) {
+func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy, byOperator bool) {
 	if h.o.PoisonPolicy != nil {
 		policy = h.o.PoisonPolicy(int(rule))
 	}
-	skip := h.skips.find(bad.Position, bad.Table, bad.ID)
-	if withTopic, ok := errors.AsType[skippedWithTopic](bad.Err); ok {
+	skip := h.skips.find(poison.Position, poison.Table, poison.ID)
+	if withTopic, ok := errors.AsType[topicSkippedError](poison.Err); ok {
 		skip = &checkpoint.Skip{DeadLetter: withTopic.deadLetter}
 	}
 	switch {
@@ -179,69 +179,69 @@ func (h *poisonHandler) policy(bad *Poison, rule int32) (policy PoisonPolicy, by
 }
 
 // apply implements SinkHooks.Judge.
-func (h *poisonHandler) apply(bad *Poison, rec *router.Record) (instead *router.Record, drop bool) {
-	bad.locate()
-	policy, byOperator := h.policy(bad, rec.Rule)
+func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *router.Record, drop bool) {
+	poison.fillGTID()
+	policy, byOperator := h.policy(poison, rec.Rule)
 	if policy.Action != SkipPoison && policy.Action != DeadLetterPoison {
 		return nil, false
 	}
 	deadLettering := policy.Action == DeadLetterPoison
 	if deadLettering && isDeadLetter(rec, policy.Topic) {
-		instead = acceptable(rec, bad, time.Now())
+		instead = fallbackDeadLetter(rec, poison, time.Now())
 		if instead != nil && instead.Value == nil && rec.Value != nil {
-			h.warnValueLost(bad)
+			h.warnValueLost(poison)
 		}
 		return instead, false
 	}
-	h.fail(bad)
+	h.reportFailure(poison)
 	if byOperator || !deadLettering {
-		h.skipped(bad.Position)
+		h.onSkipped(poison.Position)
 	}
-	if !byOperator && bad.Reason != reasonParked { // a halt has counted its row
-		h.metrics.poison.WithLabelValues(bad.Reason).Inc()
+	if !byOperator && poison.Reason != reasonParked { // a halt has counted its row
+		h.metrics.poison.WithLabelValues(poison.Reason).Inc()
 	}
 	attrs := []any{
-		"reason", bad.Reason, "gtid", bad.GTID, "position", bad.Position,
-		"table", bad.Table, "id", bad.idText(), "topic", bad.Topic, "err", bad.Err,
+		"reason", poison.Reason, "gtid", poison.GTID, "position", poison.Position,
+		"table", poison.Table, "id", poison.idText(), "topic", poison.Topic, "err", poison.Err,
 	}
 	if !deadLettering {
-		if !byOperator || !h.isCorrected(bad) {
+		if !byOperator || !h.takeCorrected(poison) {
 			h.o.Logger.Warn("poison record skipped", attrs...)
 		}
-		h.dropped(bad)
+		h.onDropped(poison)
 		return nil, true
 	}
-	h.metrics.deadLetters.WithLabelValues(bad.Reason).Inc()
+	h.metrics.deadLetters.WithLabelValues(poison.Reason).Inc()
 	if h.o.DeadLetters != nil {
 		h.o.DeadLetters.Added(policy.Topic)
 	}
-	if bad.Reason != reasonParked {
+	if poison.Reason != reasonParked {
 		h.o.Logger.Warn("poison record becomes a dead letter", append(attrs, "dead_letter_topic", policy.Topic)...)
 	}
-	if rec.Value == nil && bad.Reason != reasonTopicSkipped && errors.As(bad.Err, new(*router.Poison)) {
-		h.warnValueLost(bad)
+	if rec.Value == nil && poison.Reason != reasonTopicSkipped && errors.As(poison.Err, new(*router.Poison)) {
+		h.warnValueLost(poison)
 	}
-	return deadLetter(rec, bad, policy.Topic, h.o.Name, time.Now()), false
+	return newDeadLetter(rec, poison, policy.Topic, h.o.Name, time.Now()), false
 }
 
-// isCorrected reports whether fix publishes the table's version of the row in place of this record.
-func (h *poisonHandler) isCorrected(bad *Poison) (found bool) {
-	if h.corrected != nil {
-		_, found = h.corrected.LoadAndDelete(bad.Position)
+// takeCorrected reports whether fix publishes the table's version of the row in place of this record.
+func (h *poisonHandler) takeCorrected(poison *Poison) (found bool) {
+	if h.correctedPositions != nil {
+		_, found = h.correctedPositions.LoadAndDelete(poison.Position)
 	}
 	return found
 }
 
-// fail calls failed or failedEvidently.
-func (h *poisonHandler) fail(bad *Poison) {
-	failed := h.failed
-	if h.failedEvidently != nil && bad.evident() {
-		failed = h.failedEvidently
+// reportFailure calls failed or onReproducibleFailure.
+func (h *poisonHandler) reportFailure(poison *Poison) {
+	failed := h.onFailed
+	if h.onReproducibleFailure != nil && poison.evident() {
+		failed = h.onReproducibleFailure
 	}
-	failed(bad.Position, bad.Reason, bad.Reason+bad.detail())
+	failed(poison.Position, poison.Reason, poison.Reason+poison.detail())
 }
 
-func (h *poisonHandler) warnValueLost(bad *Poison) {
+func (h *poisonHandler) warnValueLost(poison *Poison) {
 	h.o.Logger.Warn("the dead letter does not keep the row's value; recover it from MySQL",
-		"reason", bad.Reason, "position", bad.Position, "table", bad.Table, "id", bad.idText())
+		"reason", poison.Reason, "position", poison.Position, "table", poison.Table, "id", poison.idText())
 }

@@ -36,89 +36,89 @@ const (
 	headerID = "dead-letter-id"
 )
 
-// deadLetter makes the dead letter of a record, which shares its bytes: a sink copies what it takes. Key, value and headers are the record's; what could not be made of it is missing.
-func deadLetter(rec *router.Record, bad *Poison, topic, name string, now time.Time) *router.Record {
+// newDeadLetter makes the dead letter of a record, which shares its bytes: a sink copies what it takes. Key, value and headers are the record's; what could not be made of it is missing.
+func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, now time.Time) *router.Record {
 	out := &router.Record{
 		Topic: topic, Partition: router.AnyPartition, PartitionKey: rec.PartitionKey,
 		Key: rec.Key, Value: rec.Value, TimestampMillis: rec.TimestampMillis,
 		Table: rec.Table, Rule: rec.Rule, ID: rec.ID, Position: rec.Position, Trace: rec.Trace,
 	}
-	timestampIsInvalid := bad.Reason == string(router.ReasonInvalidTimestamp)
+	timestampIsInvalid := poison.Reason == string(router.ReasonInvalidTimestamp)
 	if timestampIsInvalid {
 		out.TimestampMillis = now.UnixMilli()
 	}
 
-	add := func(key string, value []byte) {
+	addHeader := func(key string, value []byte) {
 		out.Headers = append(out.Headers, router.Header{Key: key, Value: value, Null: value == nil})
 	}
-	position := []byte(bad.Position)
+	position := []byte(poison.Position)
 	for _, h := range rec.Headers {
 		if h.Key == router.PositionHeader {
 			position = h.Value
 			continue
 		}
-		add(h.Key, h.Value)
+		addHeader(h.Key, h.Value)
 	}
 
-	add(headerReason, []byte(bad.Reason))
-	text := bad.Reason
-	if bad.Err != nil {
-		text = bad.Err.Error()
+	addHeader(headerReason, []byte(poison.Reason))
+	text := poison.Reason
+	if poison.Err != nil {
+		text = poison.Err.Error()
 	}
-	add(headerError, []byte(text))
-	add(headerTopic, []byte(cmp.Or(bad.Topic, rec.Topic)))
-	add(headerTable, []byte(bad.Table))
-	add(headerSize, strconv.AppendInt(nil, cmp.Or(bad.Size, int64(len(rec.Value))), 10))
+	addHeader(headerError, []byte(text))
+	addHeader(headerTopic, []byte(cmp.Or(poison.Topic, rec.Topic)))
+	addHeader(headerTable, []byte(poison.Table))
+	addHeader(headerSize, strconv.AppendInt(nil, cmp.Or(poison.Size, int64(len(rec.Value))), 10))
 	hash := []byte(nil)
 	if rec.Value != nil {
 		sum := sha256.Sum256(rec.Value)
 		hash = []byte(hex.EncodeToString(sum[:]))
 	}
-	add(headerHash, hash)
-	add(headerRelay, []byte(name))
+	addHeader(headerHash, hash)
+	addHeader(headerRelay, []byte(relayName))
 
-	routerErr, rejectedByRouter := errors.AsType[*router.Poison](bad.Err)
+	routerErr, rejectedByRouter := errors.AsType[*router.Poison](poison.Err)
 	if timestampIsInvalid && !rejectedByRouter {
-		add(headerTimestamp, strconv.AppendInt(nil, rec.TimestampMillis, 10))
+		addHeader(headerTimestamp, strconv.AppendInt(nil, rec.TimestampMillis, 10))
 	}
 	if rec.Partition != router.AnyPartition {
-		add(headerPartition, strconv.AppendInt(nil, int64(rec.Partition), 10))
+		addHeader(headerPartition, strconv.AppendInt(nil, int64(rec.Partition), 10))
 	}
 	if rec.PartitionKey != nil {
-		add(router.PartitionKeyHeader, rec.PartitionKey)
+		addHeader(router.PartitionKeyHeader, rec.PartitionKey)
 	}
 	if rejectedByRouter && routerErr.Subject != "" {
-		add(headerSubject, []byte(routerErr.Subject))
-		add(headerRule, []byte(strconv.Itoa(routerErr.Rule)))
+		addHeader(headerSubject, []byte(routerErr.Subject))
+		addHeader(headerRule, []byte(strconv.Itoa(routerErr.Rule)))
 	}
 
 	if rec.Position != nil {
-		add(headerPosition, rec.Position)
+		addHeader(headerPosition, rec.Position)
 	} else {
-		add(router.PositionHeader, position)
+		addHeader(router.PositionHeader, position)
 	}
-	nameRow(out)
+	addRowIDHeader(out)
 	return out
 }
 
-// nameRow adds the id to a dead letter that only its row can end, unless a header has it already.
-func nameRow(letter *router.Record) {
+// addRowIDHeader adds the id to a dead letter that only its row can end, unless a header has it already.
+func addRowIDHeader(dead *router.Record) {
 	hasID := func(h router.Header) bool {
 		isIDHeader := h.Key == "id" || h.Key == headerID
-		return isIDHeader && bytes.Equal(h.Value, letter.ID)
+		return isIDHeader && bytes.Equal(h.Value, dead.ID)
 	}
-	if len(letter.ID) == 0 || slices.ContainsFunc(letter.Headers, hasID) {
+	if len(dead.ID) == 0 || slices.ContainsFunc(dead.Headers, hasID) {
 		return
 	}
-	if _, err := Redrive(letter); err == nil {
+	if _, err := Redrive(dead); err == nil {
 		return
 	}
 
-	id := router.Header{Key: headerID, Value: letter.ID}
-	letter.Headers = slices.Insert(slices.Clone(letter.Headers), len(letter.Headers)-1, id) // the position stays the last
+	id := router.Header{Key: headerID, Value: dead.ID}
+	dead.Headers = slices.Insert(slices.Clone(dead.Headers), len(dead.Headers)-1, id) // the position stays the last
 }
 
-// isDeadLetter reports whether a record is one that deadLetter made for the topic.
+// isDeadLetter reports whether a record is one that newDeadLetter made for the topic.
 func isDeadLetter(rec *router.Record, topic string) bool {
 	return rec.Topic == topic && hasHeader(rec, headerReason)
 }
@@ -127,19 +127,19 @@ func hasHeader(rec *router.Record, key string) bool {
 	return slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return h.Key == key })
 }
 
-// acceptable makes a dead letter of one that its topic refuses, nil if nothing is left to try.
-func acceptable(letter *router.Record, bad *Poison, now time.Time) *router.Record {
-	out := *letter
+// fallbackDeadLetter makes a dead letter of one that its topic refuses, nil if nothing is left to try.
+func fallbackDeadLetter(dead *router.Record, poison *Poison, now time.Time) *router.Record {
+	out := *dead
 	switch {
-	case bad.Reason == string(router.ReasonInvalidTimestamp) && !hasHeader(letter, headerTimestamp):
-		at := router.Header{Key: headerTimestamp, Value: strconv.AppendInt(nil, out.TimestampMillis, 10)}
-		out.Headers = slices.Insert(slices.Clone(out.Headers), len(out.Headers)-1, at) // the position stays the last
+	case poison.Reason == string(router.ReasonInvalidTimestamp) && !hasHeader(dead, headerTimestamp):
+		timestamp := router.Header{Key: headerTimestamp, Value: strconv.AppendInt(nil, out.TimestampMillis, 10)}
+		out.Headers = slices.Insert(slices.Clone(out.Headers), len(out.Headers)-1, timestamp) // the position stays the last
 	case out.Value == nil:
 		return nil
 	default:
 		out.Value = nil
 	}
 	out.TimestampMillis = now.UnixMilli()
-	nameRow(&out)
+	addRowIDHeader(&out)
 	return &out
 }

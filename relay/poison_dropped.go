@@ -9,13 +9,13 @@ import (
 
 // This file lists the rows that the poison policy or an operator has skipped, or whose dead letters have expired.
 
-// noteDropped records a skipped row by its id, or by its primary key if the table has no id column.
-func (s *saver) noteDropped(bad *Poison) {
-	found := rowlist.Entry{Table: bad.Table, Reason: rowlist.Reason(bad.Reason), Rows: 1}
-	if bad.ID != "" {
-		found.ID = loss.ID(bad.idText())
-	} else if bad.name.Key != "" {
-		found.Key, found.ID = loss.SplitID(bad.name.Key), bad.name.ID
+// recordDroppedRow records a skipped row by its id, or by its primary key if the table has no id column.
+func (s *saver) recordDroppedRow(poison *Poison) {
+	found := rowlist.Entry{Table: poison.Table, Reason: rowlist.Reason(poison.Reason), Rows: 1}
+	if poison.ID != "" {
+		found.ID = loss.ID(poison.idText())
+	} else if poison.rowName.Key != "" {
+		found.Key, found.ID = loss.SplitID(poison.rowName.Key), poison.rowName.ID
 	}
 	s.problems.RecordSkipped(found)
 }

@@ -21,12 +21,12 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		policy PoisonAction
 		skip   string
 
-		want         permitted
+		want         permitResult
 		forgetsStall bool
 	}{
-		"corrected":                  {state: poisonrows.Corrected, topic: "orders", want: replaced},
-		"corrected to another topic": {state: poisonrows.Corrected, topic: "other", want: replaced, forgetsStall: true},
-		"given up":                   {state: poisonrows.Gone, want: leftOut},
+		"corrected":                  {state: poisonrows.Corrected, topic: "orders", want: permitReplacesRow},
+		"corrected to another topic": {state: poisonrows.Corrected, topic: "other", want: permitReplacesRow, forgetsStall: true},
+		"given up":                   {state: poisonrows.Gone, want: permitOmitsRow},
 		"a stored skip":              {state: poisonrows.Corrected, topic: "orders", skip: server + "2#0"},
 		"the policy dead_letter":     {state: poisonrows.Gone, policy: DeadLetterPoison},
 	} {
@@ -34,15 +34,15 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		published, _ := gtid.ParseSet(server + "1")
 		var told string
 		current := &currentRow{from: origin{name: []byte(server + "2"), id: id}}
-		p := &exceptions{
+		p := &rowDecider{
 			log: slog.New(slog.DiscardHandler), pulse: new(pulse),
 			held: hold.NewLedger(checkpoint.NewTracker(new(gtid.Set)), "", &checkpoint.Stalled{Through: published}),
 			poison: &poisonHandler{
-				o:       &Options{PoisonPolicy: func(int) PoisonPolicy { return PoisonPolicy{Action: c.policy} }},
-				skips:   newRowSkips([]checkpoint.Skip{{Position: c.skip}}),
-				failed:  func(_, _, _ string) { told += "the marker, " },
-				skipped: func(string) { told += "the audit" },
-				dropped: func(*Poison) { told += "the list" },
+				o:         &Options{PoisonPolicy: func(int) PoisonPolicy { return PoisonPolicy{Action: c.policy} }},
+				skips:     newRowSkips([]checkpoint.Skip{{Position: c.skip}}),
+				onFailed:  func(_, _, _ string) { told += "the marker, " },
+				onSkipped: func(string) { told += "the audit" },
+				onDropped: func(*Poison) { told += "the list" },
 			},
 		}
 		current.row.Table = &event.Table{Schema: "app", Name: "o"}
@@ -57,7 +57,7 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		p.permit = poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: poisonrows.Rows{row}}, read)
 
 		got := p.applyPermit(t.Context(), current, &router.Poison{Position: server + "2#0", Topic: "orders"})
-		if got != c.want || (told == "the marker, the audit") != (got != notPermitted) {
+		if got != c.want || (told == "the marker, the audit") != (got != permitNotApplied) {
 			t.Errorf("%s: got %d, and it has told %q", name, got, told)
 		}
 		if stalled := p.held.Progress("").Stalled; (stalled == nil) != c.forgetsStall {

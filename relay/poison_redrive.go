@@ -20,9 +20,9 @@ type DeadLetterInfo struct {
 	Partition                          int32  // that the row asked for; router.AnyPartition where the partitioner chooses
 }
 
-// redrivable are the reasons for which the record was complete: only its topic refused it, or nobody.
+// redrivableReasons are the reasons for which the record was complete: only its topic refused it, or nobody.
 // Stored redrive offsets depend on this set: a dead letter before one counts as published if [Redrive] accepts it.
-var redrivable = map[string]bool{
+var redrivableReasons = map[string]bool{
 	"too_large": true, "invalid_timestamp": true, "invalid_partition": true, "refused": true, "policy_violation": true, reasonParked: true,
 	string(router.ReasonSchemaMismatch): true, reasonTopicSkipped: true,
 }
@@ -33,7 +33,7 @@ const maxTimestamp = math.MaxInt64 / int64(time.Millisecond)
 // ReadDeadLetter reads the headers of a dead letter; false if it is none.
 func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 	d := DeadLetterInfo{Partition: router.AnyPartition, Timestamp: -1, ID: string(rec.ID)}
-	placed := false
+	hasTopicHeader := false
 	for _, h := range rec.Headers {
 		switch h.Key {
 		case headerReason:
@@ -41,7 +41,7 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 		case headerError:
 			d.Error = string(h.Value)
 		case headerTopic:
-			d.Topic, placed = string(h.Value), true
+			d.Topic, hasTopicHeader = string(h.Value), true
 		case headerRelay:
 			d.Relay = string(h.Value)
 		case headerTable:
@@ -64,7 +64,7 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 			d.Position = string(h.Value)
 		}
 	}
-	return d, d.Reason != "" && placed
+	return d, d.Reason != "" && hasTopicHeader
 }
 
 // Redrive makes of a dead letter the record that it was: key, value, headers and timestamp, to its topic and the partition that the row asked for. The error says why it cannot be.
@@ -76,7 +76,7 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("not a dead letter: it lacks the headers %s and %s", headerReason, headerTopic)
-	case !redrivable[d.Reason], partitionUnknown, timestampUnknown:
+	case !redrivableReasons[d.Reason], partitionUnknown, timestampUnknown:
 		return nil, fmt.Errorf("the row produced no complete record (%s)", d.Reason)
 	case d.Timestamp > maxTimestamp:
 		return nil, fmt.Errorf("its timestamp of %d ms is out of range", d.Timestamp)

@@ -11,93 +11,95 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// findings collects the problems of one Status.
-type findings struct {
+// problemCollector collects the problems of one Status.
+type problemCollector struct {
 	o *Options
-	// onlyCopy is the result of Relay.onlyCopy, taken once so that all parts of the Status agree.
-	onlyCopy error
-	problems []problem.Problem
+	// purgedRowsErr is the result of Relay.purgedRowsErr, taken once so that all parts of the Status agree.
+	purgedRowsErr error
+	problems      []problem.Problem
 	// earlyDeletes are those of the stored checkpoint.
 	earlyDeletes loss.EarlyDeletes
 
 	// What a stall means for the other topics, and the steps that would give them room.
 	stallEffect string
 	stallSteps  problem.Steps
-	// acceptedBefore are the stalled topics that have acknowledged records earlier.
-	acceptedBefore []string
+	// previouslyWrittenTopics are the stalled topics that have acknowledged records earlier.
+	previouslyWrittenTopics []string
 }
 
-// safe drops the steps that would lose rows now.
-func (f *findings) safe(p problem.Problem) problem.Problem {
-	if errors.Is(f.onlyCopy, errOnlyCopy) {
+// withoutUnsafeSteps drops the steps that would lose rows now.
+func (c *problemCollector) withoutUnsafeSteps(p problem.Problem) problem.Problem {
+	if errors.Is(c.purgedRowsErr, errWaitingRowsPurged) {
 		p.Steps = p.Steps.WithoutRestarts()
 	}
 	return p
 }
 
-// addComplete adds a problem whose commands have their flags.
-func (f *findings) addComplete(p problem.Problem) { f.problems = append(f.problems, f.safe(p)) }
+// addWithFlagsSet adds a problem whose commands have their flags.
+func (c *problemCollector) addWithFlagsSet(p problem.Problem) {
+	c.problems = append(c.problems, c.withoutUnsafeSteps(p))
+}
 
-func (f *findings) add(problems ...problem.Problem) {
+func (c *problemCollector) add(problems ...problem.Problem) {
 	for _, p := range problems {
-		f.addComplete(p.Completed(f.o.advice))
+		c.addWithFlagsSet(p.Completed(c.o.advice))
 	}
 }
 
-// warn adds problems that are among st.Warnings too.
-func (f *findings) warn(st *Status, problems ...problem.Problem) {
-	before := len(f.problems)
-	f.add(problems...)
-	st.Warnings = append(st.Warnings, problem.Lines(f.problems[before:])...)
+// addWithWarning adds problems that are among st.Warnings too.
+func (c *problemCollector) addWithWarning(st *Status, problems ...problem.Problem) {
+	before := len(c.problems)
+	c.add(problems...)
+	st.Warnings = append(st.Warnings, problem.Lines(c.problems[before:])...)
 }
 
-// warnOfStall adds a warning that the list shows as a part of the longest stall.
-func (f *findings) warnOfStall(st *Status, p problem.Problem) {
-	p = f.safe(p)
+// addStallWarning adds a warning that the list shows as a part of the longest stall.
+func (c *problemCollector) addStallWarning(st *Status, p problem.Problem) {
+	p = c.withoutUnsafeSteps(p)
 	st.Warnings = append(st.Warnings, quote.Terminal(p.Line()))
-	f.stallEffect, f.stallSteps = p.What, p.Steps
+	c.stallEffect, c.stallSteps = p.What, p.Steps
 }
 
-// block sets the readiness of st, and adds its problems before the others of their code.
-func (f *findings) block(st *Status, blockers []blocker) {
-	st.Cause, st.Reason = firstReason(f.o, st, blockers)
-	others := f.problems
-	f.problems = nil
-	for _, b := range blockers {
+// setReadiness sets the readiness of st, and adds its problems before the others of their code.
+func (c *problemCollector) setReadiness(st *Status, reasons []blocker) {
+	st.Cause, st.Reason = firstReason(c.o, st, reasons)
+	others := c.problems
+	c.problems = nil
+	for _, b := range reasons {
 		if b.Code != "" {
-			f.add(b.Problem)
+			c.add(b.Problem)
 		}
 	}
-	f.problems = append(f.problems, others...)
+	c.problems = append(c.problems, others...)
 }
 
-var stdoutOnly = problem.New(problem.StdoutOnly,
+var stdoutOnlyProblem = problem.New(problem.StdoutOnly,
 	"this run only prints records: nothing reaches Kafka, and no relay that publishes can use the same http.address")
 
 // finish sets st.Problems. It must be the last change of st.
-func (f *findings) finish(st *Status) {
-	if f.o.SinkType == "stdout" {
-		f.add(stdoutOnly)
+func (c *problemCollector) finish(st *Status) {
+	if c.o.SinkType == "stdout" {
+		c.add(stdoutOnlyProblem)
 	}
-	uncounted := f.lettersUncounted(st) // before their problems are read
-	if f.o.DeadLetters != nil && st.Role == RoleActive {
-		f.add(f.o.DeadLetters.Problems()...)
+	uncounted := c.deadLettersUncounted(st) // before their problems are read
+	if c.o.DeadLetters != nil && st.Role == RoleActive {
+		c.add(c.o.DeadLetters.Problems()...)
 	}
-	if f.o.PendingRows != nil && st.Role == RoleActive {
-		f.add(f.o.PendingRows.Problems(st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds())...)
+	if c.o.PendingRows != nil && st.Role == RoleActive {
+		c.add(c.o.PendingRows.Problems(st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds())...)
 	}
 	if st.Stall != nil {
-		f.countWaiting(st)
+		c.addWaitingRows(st)
 	}
-	st.Problems = problem.List(st.Name, f.problems)
+	st.Problems = problem.List(st.Name, c.problems)
 	for i, p := range st.Problems {
-		st.Problems[i] = p.WithFix(f.o.advice)
-		if !f.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
-			st.Problems[i] = st.Problems[i].WithAnswer(f.o.advice)
+		st.Problems[i] = p.WithFix(c.o.advice)
+		if !c.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
+			st.Problems[i] = st.Problems[i].WithAnswer(c.o.advice)
 		}
 	}
 	if st.Stall != nil {
-		f.explainStall(st.Stall, st.Problems)
+		c.addStallEffects(st.Stall, st.Problems)
 	}
 	if st.Audit != nil {
 		st.Audit.qualify(st.Problems)
@@ -107,21 +109,21 @@ func (f *findings) finish(st *Status) {
 	}
 }
 
-// lettersUncounted reports whether dead letters from before the start may be unlisted. A standby lists none.
-func (f *findings) lettersUncounted(st *Status) bool {
-	backlog := f.o.Wiring.DeadLetters
+// deadLettersUncounted reports whether dead letters from before the start may be unlisted. A standby lists none.
+func (c *problemCollector) deadLettersUncounted(st *Status) bool {
+	backlog := c.o.Wiring.DeadLetters
 	return backlog != nil && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
 }
 
-// countWaiting adds to each stalled topic its rows, and the ways to do without the topic.
-func (f *findings) countWaiting(st *Status) {
+// addWaitingRows adds to each stalled topic its rows, and the ways to do without the topic.
+func (c *problemCollector) addWaitingRows(st *Status) {
 	x := st.Stall
 	topics := make(map[string]StalledTopic, len(x.Topics))
 	for _, t := range x.Topics {
 		topics[t.Topic] = t
 	}
-	for i := range f.problems {
-		p := &f.problems[i]
+	for i := range c.problems {
+		p := &c.problems[i]
 		t, waits := topics[p.Topic]
 		if p.Code != problem.TopicStalled || !waits || slices.Contains(p.Follows, problem.PoisonRow) {
 			continue
@@ -142,16 +144,16 @@ func (f *findings) countWaiting(st *Status) {
 	}
 }
 
-// explainStall says in each problem how many rows wait because of it, in all of its topics. It adds what holds for all
+// addStallEffects says in each problem how many rows wait because of it, in all of its topics. It adds what holds for all
 // stalled topics to the first problem that keeps rows waiting.
-func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
+func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Problem) {
 	for i := range list {
 		p := &list[i]
 		if p.RowsWait() && p.Rows.Count > 0 {
 			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, fmt.Sprintf("at least %s waiting, the oldest for %s",
 				quote.Counted(p.Rows.Count, "row is", "rows are"), quote.Span(p.Waited)))
 		}
-		if p.Reason == "not_authorized" && slices.Contains(f.acceptedBefore, p.Topic) { // the rows are not at fault
+		if p.Reason == "not_authorized" && slices.Contains(c.previouslyWrittenTopics, p.Topic) { // the rows are not at fault
 			p.Steps = p.Steps.OnlyFixesShown()
 		}
 	}
@@ -163,8 +165,8 @@ func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
 		return
 	}
 	p := &list[i]
-	if f.stallEffect != "" {
-		p.Effects = append(p.Effects, f.stallEffect)
+	if c.stallEffect != "" {
+		p.Effects = append(p.Effects, c.stallEffect)
 	} else if p.Code == problem.TopicStalled && x.OthersFlow && p.Reason != "poison" {
 		p.Effects = append(p.Effects, "other topics are not held back, but none has received a record recently")
 	}
@@ -176,7 +178,7 @@ func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
 		p.Effects = append(p.Effects,
 			"the spool has room for another "+quote.Bytes(*x.RoomBytes)+" of waiting rows; after that, all topics wait")
 	}
-	if x.HeadroomSeconds != nil && f.onlyCopy == nil {
+	if x.HeadroomSeconds != nil && c.purgedRowsErr == nil {
 		p.Effects = append(p.Effects,
 			"MySQL keeps the binlog of the waiting rows for another "+quote.Span(wholeSeconds(*x.HeadroomSeconds)))
 	}
@@ -185,8 +187,8 @@ func (f *findings) explainStall(x *StallStatus, list []problem.Problem) {
 	for last > 0 && p.Steps[last-1].Kind == problem.GiveUp {
 		last--
 	}
-	if len(f.stallSteps) > 1 { // the first is to end the stall
-		p.Steps = slices.Insert(slices.Clone(p.Steps), last, f.stallSteps[1:]...)
+	if len(c.stallSteps) > 1 { // the first is to end the stall
+		p.Steps = slices.Insert(slices.Clone(p.Steps), last, c.stallSteps[1:]...)
 	}
 }
 

@@ -14,12 +14,12 @@ import (
 // is left to the problem that lists it as unpublished. It stays in Checkpoint.Filled, because its inserted values can
 // still reach Kafka: once a misspelled topic is created, the stall ends and the UPDATE is an edit of a delivered row.
 
-// withoutCorrections returns a copy of c for the list of problems. st must have its halt and its stall.
-func (o *Options) withoutCorrections(c *checkpoint.Checkpoint, st *Status) *checkpoint.Checkpoint {
+// withoutCorrectedRows returns a copy of c for the list of problems. st must have its halt and its stall.
+func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *checkpoint.Checkpoint {
 	shown := *c
 	shown.Filled = nil
 	for _, n := range c.Filled {
-		mayHaveRows := func(topic string) bool { return !o.listsAllRowsOf(topic, n.Table, c, st) }
+		mayHaveRows := func(topic string) bool { return !o.topicRowsAlreadyListed(topic, n.Table, c, st) }
 		if n.Topics != nil && !slices.ContainsFunc(n.Topics, mayHaveRows) {
 			continue
 		}
@@ -28,7 +28,7 @@ func (o *Options) withoutCorrections(c *checkpoint.Checkpoint, st *Status) *chec
 		}
 
 		n.IDs = maps.Clone(n.IDs)
-		maps.DeleteFunc(n.IDs, func(id string, _ int64) bool { return o.listsRow(&n, id, c, st) })
+		maps.DeleteFunc(n.IDs, func(id string, _ int64) bool { return o.rowAlreadyListed(&n, id, c, st) })
 		if n.Count() > 0 {
 			shown.Filled = append(shown.Filled, n)
 		}
@@ -40,9 +40,9 @@ func (st *Status) haltsAtLargeRowOf(table string) bool {
 	return st.Halt != nil && st.Halt.PoisonReason == string(poisonrows.TooLarge) && st.Halt.Table == table
 }
 
-// listsAllRowsOf reports whether a topic has never taken a record, and a problem lists rows that have waited for one.
+// topicRowsAlreadyListed reports whether a topic has never taken a record, and a problem lists rows that have waited for one.
 // That needs no ids, so it holds for any number of rows.
-func (o *Options) listsAllRowsOf(topic, table string, c *checkpoint.Checkpoint, st *Status) bool {
+func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Checkpoint, st *Status) bool {
 	written := o.Wiring.Topics
 	if written == nil || c.TopicIDs != "" && !written.Lacks(topic) {
 		return false
@@ -57,8 +57,8 @@ func (o *Options) listsAllRowsOf(topic, table string, c *checkpoint.Checkpoint, 
 	return o.Wiring.DeadLetters != nil && slices.Contains(o.Wiring.DeadLetters.Reasons(), reasonTopicSkipped)
 }
 
-// listsRow reports whether the halt, the skipped rows or a waiting dead letter have the id of one of n's rows.
-func (o *Options) listsRow(n *rowlist.TableRows, id string, c *checkpoint.Checkpoint, st *Status) bool {
+// rowAlreadyListed reports whether the halt, the skipped rows or a waiting dead letter have the id of one of n's rows.
+func (o *Options) rowAlreadyListed(n *rowlist.TableRows, id string, c *checkpoint.Checkpoint, st *Status) bool {
 	if n.Key != nil { // they name rows by the column id, which need not be unique then
 		return false
 	}
@@ -69,7 +69,7 @@ func (o *Options) listsRow(n *rowlist.TableRows, id string, c *checkpoint.Checkp
 	if skipped := c.Skipped.Of(n.Table); skipped != nil && skipped.IDs[id] > 0 {
 		return true
 	}
-	letters := o.Wiring.DeadLetters
-	allNamed := letters != nil && !letters.MayWait(n.Table, "") // otherwise any row may have one
-	return allNamed && letters.MayWait(n.Table, loss.SplitID(id)[0])
+	deadLetters := o.Wiring.DeadLetters
+	allNamed := deadLetters != nil && !deadLetters.MayWait(n.Table, "") // otherwise any row may have one
+	return allNamed && deadLetters.MayWait(n.Table, loss.SplitID(id)[0])
 }

@@ -57,7 +57,7 @@ func TestOnlyCorrectionsAreLeftToOtherProblems(t *testing.T) {
 		last := &checkpoint.Checkpoint{TopicIDs: topics.State(), Skipped: c.skipped, Filled: filled}
 
 		var got int64
-		for _, n := range o.withoutCorrections(last, &c.status).Filled {
+		for _, n := range o.withoutCorrectedRows(last, &c.status).Filled {
 			got += n.Count()
 		}
 		if kept := last.Filled[0].Count(); got != c.want || kept != 5000 {

@@ -83,8 +83,8 @@ func (s *lossState) add(l loss.Loss) (changed loss.Loss, ok bool) {
 	return changed, ok
 }
 
-// loaded takes over the losses of a checkpoint, or none when the instance stops being the leader.
-func (s *lossState) loaded(stored loss.List) {
+// setLoaded takes over the losses of a checkpoint, or none when the instance stops being the leader.
+func (s *lossState) setLoaded(stored loss.List) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open, s.stored = stored, stored
@@ -93,7 +93,7 @@ func (s *lossState) loaded(stored loss.List) {
 	}
 }
 
-func (s *lossState) saved(stored loss.List) {
+func (s *lossState) setSaved(stored loss.List) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stored = stored
@@ -118,16 +118,16 @@ func (s *lossState) dismiss(id string) bool {
 	return found
 }
 
-func (s *lossState) lists() (open, stored loss.List) {
+func (s *lossState) openAndStored() (open, stored loss.List) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open, s.stored
 }
 
-// lost records a possible loss. Every checkpoint that is built afterwards holds it. Safe for concurrent use.
-func (r *Relay) lost(l loss.Loss) {
+// recordLoss records a possible loss. Every checkpoint that is built afterwards holds it. Safe for concurrent use.
+func (r *Relay) recordLoss(l loss.Loss) {
 	if s := r.currentSession(); s != nil {
-		l = s.withUnaudited(l)
+		l = s.extendToUnauditedRows(l)
 	}
 	if changed, ok := r.history.losses.add(l); ok {
 		r.logLoss(changed)
@@ -135,9 +135,9 @@ func (r *Relay) lost(l loss.Loss) {
 	}
 }
 
-// withUnaudited widens a loss of binlogs to the rows that the audit has not read back. Those were in the same binlogs,
+// extendToUnauditedRows widens a loss of binlogs to the rows that the audit has not read back. Those were in the same binlogs,
 // so the audit can no longer notice that Kafka has lost them.
-func (s *session) withUnaudited(l loss.Loss) loss.Loss {
+func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 	if s.auditor == nil || !l.OfBinlogs() {
 		return l
 	}
@@ -148,12 +148,12 @@ func (s *session) withUnaudited(l loss.Loss) loss.Loss {
 	return l
 }
 
-// widenUnread gives a halt the period, and so the id, of the possible loss that a skip would record. It leaves the
+// extendHaltLoss gives a halt the period, and so the id, of the possible loss that a skip would record. It leaves the
 // source's error alone: a retry may return the same one, while the status reads it through the previous halt.
-func (r *Relay) widenUnread(h *HaltError) {
+func (r *Relay) extendHaltLoss(h *HaltError) {
 	unread := h.unread()
 	if s := r.currentSession(); unread != nil && s != nil {
-		h.widened = new(s.withUnaudited(*unread))
+		h.widened = new(s.extendToUnauditedRows(*unread))
 	}
 }
 
@@ -162,13 +162,13 @@ func (r *Relay) logLoss(l loss.Loss) {
 }
 
 // describeLosses adds the possible losses to st.
-func (r *Relay) describeLosses(st *Status, found *findings) {
-	open, _ := r.history.losses.lists()
+func (r *Relay) describeLosses(st *Status, found *problemCollector) {
+	open, _ := r.history.losses.openAndStored()
 	for _, l := range open {
 		p := DescribeLoss(l, r.o.CompleteAdvice)
 		st.PossibleLosses, st.Warnings = append(st.PossibleLosses, p), append(st.Warnings, p.Warning())
 		if !slices.ContainsFunc(open, func(cause loss.Loss) bool { return cause.Explains(l) }) {
-			found.addComplete(p.problemWithEffects(open))
+			found.addWithFlagsSet(p.problemWithEffects(open))
 		}
 	}
 }
@@ -198,17 +198,17 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	if !r.active() {
 		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the active instance")
 	}
-	if r.hasStored(id) {
-		return r.dismissStored(ctx, id)
+	if r.hasStoredProblem(id) {
+		return r.dismissStoredProblem(ctx, id)
 	}
-	if c := r.counterOf(id); c != nil {
-		return r.dismissCounted(ctx, c, id)
+	if c := r.recounterFor(id); c != nil {
+		return r.dismissAfterRecount(ctx, c, id)
 	}
 	if audit := r.unknownRows(); audit != nil {
 		if audit.DismissUnknown(id) {
 			return "dismissed " + quote.Terminal(id), nil
 		}
-		if open, _ := losses.lists(); open.Has(id) {
+		if open, _ := losses.openAndStored(); open.Has(id) {
 			l, _ := open.Select(id)
 			audit.LossDismissed(l)
 		}
@@ -219,7 +219,7 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	}
 	r.saveSoon()
 	for {
-		if open, stored := losses.lists(); r.active() && open.Equal(stored) && !stored.Has(id) {
+		if open, stored := losses.openAndStored(); r.active() && open.Equal(stored) && !stored.Has(id) {
 			return "dismissed " + quote.Terminal(id), nil
 		}
 		if backoff.Sleep(ctx, 10*time.Millisecond) != nil {
@@ -241,7 +241,7 @@ func (c *lossCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, reason := range loss.Reasons {
 		counts[reason] = 0
 	}
-	open, _ := c.losses.lists()
+	open, _ := c.losses.openAndStored()
 	for _, l := range open {
 		counts[l.Reason]++
 	}
@@ -255,20 +255,20 @@ const mirrorLag = time.Hour
 
 // clusterWatch notices that the sink publishes to another Kafka cluster than the checkpoint names.
 type clusterWatch struct {
-	current func() string // may be nil
-	lost    func(loss.Loss)
-	rewinds bool // the input has a position
+	currentCluster func() string // may be nil
+	recordLoss     func(loss.Loss)
+	canRewind      bool // the input has a position
 
 	mu sync.Mutex
 	id string
-	// reached is the commit time of the position, or a later time. Rows up to saved may have gone to that cluster too:
+	// positionTime is the commit time of the position, or a later time. Rows up to saved may have gone to that cluster too:
 	// those of a snapshot, and those that a stalled topic does not hold back.
-	reached, saved time.Time
+	positionTime, savedAt time.Time
 }
 
 func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
-	w := &clusterWatch{current: r.o.KafkaCluster, lost: r.lost, rewinds: r.o.OpenPoller == nil, id: c.KafkaCluster}
-	w.stored(c)
+	w := &clusterWatch{currentCluster: r.o.KafkaCluster, recordLoss: r.recordLoss, canRewind: r.o.OpenPoller == nil, id: c.KafkaCluster}
+	w.noteSaved(c)
 	return w
 }
 
@@ -276,29 +276,29 @@ func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
 func (w *clusterWatch) check() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.current == nil {
+	if w.currentCluster == nil {
 		return w.id
 	}
-	id := cmp.Or(w.current(), w.id)
+	id := cmp.Or(w.currentCluster(), w.id)
 	if w.id != "" && id != w.id {
 		l := loss.OtherCluster(w.id, id)
-		l.To = w.saved
-		if w.rewinds {
-			l.Rewind = w.reached.Add(-mirrorLag)
+		l.To = w.savedAt
+		if w.canRewind {
+			l.Rewind = w.positionTime.Add(-mirrorLag)
 		}
-		w.lost(l)
+		w.recordLoss(l)
 	}
 	w.id = id
 	return id
 }
 
-// stored notes a checkpoint that was saved.
-func (w *clusterWatch) stored(c *checkpoint.Checkpoint) {
+// noteSaved notes a checkpoint that was saved.
+func (w *clusterWatch) noteSaved(c *checkpoint.Checkpoint) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.reached, w.saved = cmp.Or(c.Last.CommitTime(), c.Time), c.Time
-	if w.reached.After(w.saved) { // the server's clock is ahead
-		w.saved = w.reached
+	w.positionTime, w.savedAt = cmp.Or(c.Last.CommitTime(), c.Time), c.Time
+	if w.positionTime.After(w.savedAt) { // the server's clock is ahead
+		w.savedAt = w.positionTime
 	}
 }
 

@@ -14,9 +14,9 @@ func TestTheLossOfAnotherClusterCoversRowsPublishedDuringAStall(t *testing.T) {
 	position, published := saved.Add(-5*time.Hour), saved.Add(-time.Minute)
 	var got loss.Loss
 	w := clusterWatch{
-		current: func() string { return "new" }, lost: func(l loss.Loss) { got = l }, rewinds: true, id: "old",
+		currentCluster: func() string { return "new" }, recordLoss: func(l loss.Loss) { got = l }, canRewind: true, id: "old",
 	}
-	w.stored(&checkpoint.Checkpoint{
+	w.noteSaved(&checkpoint.Checkpoint{
 		Time: saved, Last: &checkpoint.Last{CommitMicros: position.UnixMicro()},
 		Stalled: &checkpoint.Stalled{LatestMicros: published.UnixMicro()},
 	})

@@ -24,8 +24,8 @@ func (r *Relay) unknownRows() wiring.UnknownRows {
 	return r.o.Wiring.UnknownRowsOf(s.auditor)
 }
 
-// counterOf returns what has counted the listed problem with that id, or nil.
-func (r *Relay) counterOf(id string) (c wiring.Recounter) {
+// recounterFor returns what has counted the listed problem with that id, or nil.
+func (r *Relay) recounterFor(id string) (c wiring.Recounter) {
 	for _, p := range r.Status().Problems {
 		switch {
 		case p.ID != id:
@@ -38,8 +38,8 @@ func (r *Relay) counterOf(id string) (c wiring.Recounter) {
 	return c
 }
 
-// dismissCounted is Dismiss for a problem that ends only with its cause.
-func (r *Relay) dismissCounted(ctx context.Context, c wiring.Recounter, id string) (string, error) {
+// dismissAfterRecount is Dismiss for a problem that ends only with its cause.
+func (r *Relay) dismissAfterRecount(ctx context.Context, c wiring.Recounter, id string) (string, error) {
 	c.Recount(ctx)
 	if slices.ContainsFunc(r.Status().Problems, func(p problem.Problem) bool { return p.ID == id }) {
 		return "", errors.New("nothing was dismissed: its rows are still waiting; see outbox-relay status")

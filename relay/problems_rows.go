@@ -55,14 +55,14 @@ func (u UpdatedRows) Problem() problem.Problem {
 	}
 }
 
-// updatedRows lists, counts and logs the updated rows of a session. Safe for concurrent use.
-type updatedRows struct {
-	problems *stored.Session
-	log      *slog.Logger
-	metrics  *metrics
-	pump     *pump        // only for add, which runs on its goroutine
-	read     *gtid.Set    // by the halted session before this one; may be nil
-	logged   atomic.Int64 // Unix time of the last warning
+// updatedRowRecorder lists, counts and logs the updated rows of a session. Safe for concurrent use.
+type updatedRowRecorder struct {
+	problems       *stored.Session
+	log            *slog.Logger
+	metrics        *metrics
+	pump           *pump        // only for add, which runs on its goroutine
+	readBeforeHalt *gtid.Set    // by the halted session before this one; may be nil
+	lastWarnedAt   atomic.Int64 // Unix time of the last warning
 }
 
 // ignoresUpdates reports whether all rules of a table have on_update: ignore.
@@ -72,9 +72,9 @@ func (o *Options) ignoresUpdates(table string) bool {
 }
 
 // add records the findings of a transaction, before any checkpoint can pass it.
-func (u *updatedRows) add(id gtid.GTID, all []rowlist.Entry) {
-	readBeforeHalt := u.read != nil && u.read.Contains(id)
-	if readBeforeHalt || u.pump.exceptions.readBefore(id) { // rows without a stored id would be counted twice
+func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
+	readBeforeHalt := u.readBeforeHalt != nil && u.readBeforeHalt.Contains(id)
+	if readBeforeHalt || u.pump.exceptions.wasReadDuringStall(id) { // rows without a stored id would be counted twice
 		all = slices.DeleteFunc(all, func(f rowlist.Entry) bool { return f.Reason == rowlist.FilledLater })
 	}
 
@@ -90,15 +90,15 @@ func (u *updatedRows) add(id gtid.GTID, all []rowlist.Entry) {
 	if len(found) == 0 {
 		return
 	}
-	if now := time.Now(); now.Sub(time.Unix(u.logged.Load(), 0)) >= time.Minute {
-		u.logged.Store(now.Unix())
+	if now := time.Now(); now.Sub(time.Unix(u.lastWarnedAt.Load(), 0)) >= time.Minute {
+		u.lastWarnedAt.Store(now.Unix())
 		u.log.Warn("an UPDATE of an outbox row is not published; see outbox-relay status",
 			"table", found[0].Table, "id", found[0].ID, "reason", string(found[0].Reason), "gtid", id.String())
 	}
 }
 
-// advise replaces the remedy if err is a halt at a placeholder, since no rule can publish the final values.
-func (u *updatedRows) advise(err error, row *binlog.Row) {
+// adviseIfUpdated replaces the remedy if err is a halt at a placeholder, since no rule can publish the final values.
+func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 	halt, ok := errors.AsType[*HaltError](err)
 	if !ok || halt.Poison == nil {
 		return
@@ -119,32 +119,32 @@ func (st *Status) countUpdated() (rows int64) {
 	return rows
 }
 
-// repeatWatch notices rows in the binlog that repeat earlier events, or their ids. They are published all the same.
-type repeatWatch struct {
+// duplicateWatch notices rows in the binlog that repeat earlier events, or their ids. They are published all the same.
+type duplicateWatch struct {
 	o        *Options
 	log      *slog.Logger
 	problems *stored.Session
 
-	highest    map[string]uint64 // the highest id of each table in this session
-	lastLoaded time.Time         // the commit of the last row from a dump
+	highestIDs     map[string]uint64 // the highest id of each table in this session
+	lastDumpCommit time.Time         // the commit of the last row from a dump
 }
 
-// loadPause separates two loads of a dump.
-const loadPause = time.Minute
+// pauseBetweenDumps separates two loads of a dump.
+const pauseBetweenDumps = time.Minute
 
-// published looks at a row of tx, whose record has that table and id.
-func (w *repeatWatch) published(ctx context.Context, tx *binlog.Transaction, table string, idText []byte) {
-	id, highest := integerID(idText), w.highest[table]
+// observeRow looks at a row of tx, whose record has that table and id.
+func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction, table string, idText []byte) {
+	id, highest := integerID(idText), w.highestIDs[table]
 	if id > highest {
-		w.highest[table] = id
+		w.highestIDs[table] = id
 	}
 	if tx.RowLoaded() && (highest == 0 || id <= highest) { // an import of new events repeats nothing
-		w.loaded(table, tx, highest)
+		w.reportLoadedDump(table, tx, highest)
 	}
 	if tx.FromMySQL57() && id > 0 && w.o.ReviewIDs != nil {
 		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
 		if before, wentBack := w.problems.RecordHighestID(table, row); wentBack {
-			w.list(w.o.ReviewIDs(ctx, table, before, row))
+			w.storeProblem(w.o.ReviewIDs(ctx, table, before, row))
 		}
 	}
 }
@@ -164,11 +164,11 @@ func integerID(text []byte) (id uint64) {
 	return id
 }
 
-// loaded lists one problem for a dump, however many tables and transactions it has. highest is 0 if it is unknown.
-func (w *repeatWatch) loaded(table string, tx *binlog.Transaction, highest uint64) {
+// reportLoadedDump lists one problem for a dump, however many tables and transactions it has. highest is 0 if it is unknown.
+func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, highest uint64) {
 	at := time.UnixMicro(tx.CommitMicros).UTC()
-	continues := at.Sub(w.lastLoaded) < loadPause
-	w.lastLoaded = at
+	continues := at.Sub(w.lastDumpCommit) < pauseBetweenDumps
+	w.lastDumpCommit = at
 	if continues {
 		return
 	}
@@ -178,11 +178,11 @@ func (w *repeatWatch) loaded(table string, tx *binlog.Transaction, highest uint6
 	if highest > 0 && w.o.RaiseIDs != nil {
 		raise = w.o.RaiseIDs(table, highest+1)
 	}
-	w.list(stored.NewProblem(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
+	w.storeProblem(stored.NewProblem(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
 		raise, problem.Do("tell the owners of the consumers that these rows are duplicates")))
 }
 
-func (w *repeatWatch) list(p *problem.Problem) {
+func (w *duplicateWatch) storeProblem(p *problem.Problem) {
 	if p != nil && w.problems.AddProblem(*p) {
 		w.log.Warn("consumers get events or ids again; see outbox-relay status",
 			"code", string(p.Code), "detail", p.What)

@@ -9,44 +9,44 @@ import (
 	"outbox-relay/router"
 )
 
-// maxDoubts bounds the warnings about rules, which a pattern repeats for each of its tables.
-const maxDoubts = 20
+// maxRuleWarnings bounds the warnings about rules, which a pattern repeats for each of its tables.
+const maxRuleWarnings = 20
 
-// doubts are the warnings about rules that do not fit the tables read so far. Safe for concurrent use.
-type doubts struct {
-	mu       sync.Mutex
-	logged   []string
-	warnings []string // those that may drop every row
+// ruleWarnings are the warnings about rules that do not fit the tables read so far. Safe for concurrent use.
+type ruleWarnings struct {
+	mu         sync.Mutex
+	loggedOnly []string
+	listed     []string // those that may drop every row
 }
 
-// note logs each new doubt about the rules of a table.
-func (d *doubts) note(log *slog.Logger, table string, found []router.Doubt) {
-	for _, doubt := range found {
-		if d.add(table+": "+doubt.String(), doubt.Certain) {
-			log.Warn("a rule may not do what it says", "table", table, "detail", doubt.String())
+// logNew logs each new doubt about the rules of a table.
+func (w *ruleWarnings) logNew(log *slog.Logger, table string, found []router.Doubt) {
+	for _, warning := range found {
+		if w.add(table+": "+warning.String(), warning.Certain) {
+			log.Warn("a rule may not do what it says", "table", table, "detail", warning.String())
 		}
 	}
 }
 
-func (d *doubts) add(text string, certain bool) (added bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	list := &d.logged
+func (w *ruleWarnings) add(text string, certain bool) (added bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	list := &w.loggedOnly
 	if certain {
-		list = &d.warnings
+		list = &w.listed
 	}
-	if len(*list) == maxDoubts || slices.Contains(*list, text) {
+	if len(*list) == maxRuleWarnings || slices.Contains(*list, text) {
 		return false
 	}
 	*list = append(*list, text)
 	return true
 }
 
-func (d *doubts) certain() []problem.Problem {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+func (w *ruleWarnings) problems() []problem.Problem {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	var found []problem.Problem
-	for _, text := range d.warnings {
+	for _, text := range w.listed {
 		found = append(found, problem.Problem{Code: problem.RuleWarning, What: text, Subject: text})
 	}
 	return found

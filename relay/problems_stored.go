@@ -15,8 +15,8 @@ import (
 
 // This file connects a session with the problems that its checkpoint stores. Package stored owns their lists.
 
-// review adds to c what Options.Review finds. first says that the store had no checkpoint.
-func (l *loader) review(ctx context.Context, c *checkpoint.Checkpoint, first bool) {
+// checkBehindKafka adds to c what Options.Review finds. first says that the store had no checkpoint.
+func (l *loader) checkBehindKafka(ctx context.Context, c *checkpoint.Checkpoint, first bool) {
 	r := l.relay
 	if r.o.Review == nil {
 		return
@@ -31,14 +31,14 @@ func (l *loader) review(ctx context.Context, c *checkpoint.Checkpoint, first boo
 // nil.
 func DescribeIncidents(c *checkpoint.Checkpoint) []problem.Problem { return stored.NonAlerting(c) }
 
-// describeStored adds the problems that commands find in the checkpoint, apart from the possible losses. It must follow
+// describeStoredProblems adds the problems that commands find in the checkpoint, apart from the possible losses. It must follow
 // describeAudit, which never passes the checkpoint.
-func (r *Relay) describeStored(st *Status, found *findings) {
+func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 	c := r.history.last.Load()
 	if c == nil {
 		return
 	}
-	found.add(stored.SessionProblems(r.o.withoutCorrections(c, st))...)
+	found.add(stored.SessionProblems(r.o.withoutCorrectedRows(c, st))...)
 	for _, n := range c.Updated {
 		u := DescribeUpdated(&n, r.o.advice)
 		st.UpdatedRows = append(st.UpdatedRows, u)
@@ -46,8 +46,8 @@ func (r *Relay) describeStored(st *Status, found *findings) {
 	}
 }
 
-// hasStored reports whether id would dismiss a stored problem other than a possible loss.
-func (r *Relay) hasStored(id string) bool {
+// hasStoredProblem reports whether id would dismiss a stored problem other than a possible loss.
+func (r *Relay) hasStoredProblem(id string) bool {
 	if s := r.currentSession(); s != nil && s.strays().HaveID(id) { // they are listed before they are stored
 		return true
 	}
@@ -55,13 +55,13 @@ func (r *Relay) hasStored(id string) bool {
 	return stored.Has(c, id) && !c.Losses.Has(id)
 }
 
-// dismissStored is Dismiss for such an id.
-func (r *Relay) dismissStored(ctx context.Context, id string) (string, error) {
-	for r.hasStored(id) {
+// dismissStoredProblem is Dismiss for such an id.
+func (r *Relay) dismissStoredProblem(ctx context.Context, id string) (string, error) {
+	for r.hasStoredProblem(id) {
 		if s := r.currentSession(); s != nil {
 			s.saver.problems.Dismiss(id)
-			if strays := s.strays(); strays.HaveID(id) {
-				s.saver.rules.Dismiss(strays)
+			if renamedTables := s.strays(); renamedTables.HaveID(id) {
+				s.saver.rules.Dismiss(renamedTables)
 			}
 		}
 		r.saveSoon()

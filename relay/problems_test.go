@@ -16,12 +16,12 @@ import (
 
 func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 	t.Parallel()
-	for _, onlyCopy := range []error{nil, errOnlyCopy} {
+	for _, onlyCopy := range []error{nil, errWaitingRowsPurged} {
 		st := &Status{Stall: &StallStatus{}}
-		found := &findings{o: &Options{}, onlyCopy: onlyCopy}
+		found := &problemCollector{o: &Options{}, purgedRowsErr: onlyCopy}
 		found.add(problem.New(problem.TopicStalled, "topic late does not exist", problem.Do("create it")))
-		found.warnOfStall(st, spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
-		found.addComplete((&HaltError{Poison: &Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
+		found.addStallWarning(st, spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
+		found.addWithFlagsSet((&HaltError{Poison: &Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
 		found.finish(st)
 		all := fmt.Sprint(st.Warnings, problem.Lines(st.Problems))
 		want := 3 // in the warning, the stall and the halt
@@ -42,8 +42,8 @@ func TestAFullDiskIsNotBlamedOnAKafkaOutage(t *testing.T) {
 			src: binlog.Status{Connected: true}, sink: SinkStats{LastAnswer: time.Now().Add(-time.Minute)},
 			store: &checkpoint.Error{Err: errors.New("no save"), Passing: transient},
 		}
-		found := &findings{o: o}
-		found.block(st, activeBlockers(o, st, e))
+		found := &problemCollector{o: o}
+		found.setReadiness(st, activeBlockers(o, st, e))
 		if found.finish(st); len(st.Problems) != want || st.Problems[0].Code != problem.KafkaUnavailable {
 			t.Errorf("transient %t: %+v", transient, st.Problems)
 		}
@@ -66,7 +66,7 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 	t.Parallel()
 	for _, acceptedBefore := range []bool{true, false} {
 		st := &Status{Stall: &StallStatus{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
-		found := &findings{o: &Options{}}
+		found := &problemCollector{o: &Options{}}
 		for i, topic := range []string{"a", "b", "c"} {
 			st.Stall.Topics = append(st.Stall.Topics,
 				StalledTopic{Topic: topic, Rows: 50 + i, OldestSeconds: float64(30 + i), SkipCommand: "skip"})
@@ -74,7 +74,7 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 			p.Reason, p.Topic = "not_authorized", topic
 			found.add(p)
 			if acceptedBefore {
-				found.acceptedBefore = append(found.acceptedBefore, topic)
+				found.previouslyWrittenTopics = append(found.previouslyWrittenTopics, topic)
 			}
 		}
 

@@ -184,7 +184,7 @@ func (s *restart) Unwrap() error { return s.cause }
 func (r *Relay) lead(ctx context.Context, store checkpoint.Store) (err error) {
 	defer func() {
 		r.pausing.inactive()
-		r.history.losses.loaded(nil)
+		r.history.losses.setLoaded(nil)
 		r.halts.finishSkip(errors.New("the relay stopped being active before it stored the skip; run it again"))
 		if !isHalt(err) {
 			r.halts.clear()
@@ -236,7 +236,7 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 	r.setSession(s)
 	defer r.setSession(nil)
 	err := s.run(running)
-	err = s.stalls.takeTopicSkip(ctx, err, s.pump.unfinished)
+	err = s.stalls.restartForTopicSkip(ctx, err, s.pump.unfinished)
 	if !s.allowed() {
 		return err
 	}

@@ -191,7 +191,7 @@ func (p polledStrays) Pending(table binlog.TableName, pending bool) {
 }
 
 // describeStrays adds one problem for all of them.
-func (s *session) describeStrays(found *findings) {
+func (s *session) describeStrays(found *problemCollector) {
 	if strays := s.strays(); len(strays) > 0 {
 		found.add(stored.OfUnwatchedRenames(strays, s.o.Tables))
 	}

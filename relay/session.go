@@ -39,7 +39,7 @@ type session struct {
 	saved    *savedState // the saver's
 	poison   *poisonHandler
 	stalls   *stalls
-	keeps    *keptState
+	keeps    *headroomWatch
 	known    *knownPoison             // where the pump must halt, or nil
 	permit   *poisonrows.PermitCursor // may be nil
 	read     *gtid.Set                // as in skipRequest; may be nil
@@ -67,7 +67,7 @@ type session struct {
 	encoder   *retryingEncoder // nil without Options.Encoder
 
 	pulses pulses
-	doubts doubts
+	doubts ruleWarnings
 
 	confirmed atomic.Uint64 // lease term in which no other instance can have been active
 
@@ -80,46 +80,46 @@ type session struct {
 
 // newSession prepares a session that continues from c under the given lease term. It does no I/O.
 func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term uint64) (*session, error) {
-	partial, err := partialsOf(c, r.o.Tables)
+	partial, err := loadPartialTransactions(c, r.o.Tables)
 	if err != nil {
 		return nil, err
 	}
 	tracker := checkpoint.NewTracker(c.GTIDSet)
 	s := &session{
-		o: &r.o, log: r.log, metrics: r.metrics, pausing: &r.pausing, halts: &r.halts, lost: r.lost,
+		o: &r.o, log: r.log, metrics: r.metrics, pausing: &r.pausing, halts: &r.halts, lost: r.recordLoss,
 		tracker: tracker, progress: newProgress(tracker),
 		poison:      &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips)},
 		saved:       &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
 		interrupted: make(chan error, 1),
 	}
-	s.poison.corrected = &r.history.corrected
-	s.poison.failed, s.poison.skipped = func(_, _, _ string) {}, func(string) {}
-	held := hold.NewLedger(tracker, r.o.fingerprint(), c.Stalled)
+	s.poison.correctedPositions = &r.history.corrected
+	s.poison.onFailed, s.poison.onSkipped = func(_, _, _ string) {}, func(string) {}
+	held := hold.NewLedger(tracker, r.o.rulesFingerprint(), c.Stalled)
 	source := func() binlog.Status { return s.currentInput().Status() }
-	s.keeps = &keptState{o: s.o, log: s.log, saved: s.saved, tracker: tracker, held: held, source: source}
+	s.keeps = &headroomWatch{o: s.o, log: s.log, saved: s.saved, tracker: tracker, held: held, sourceStatus: source}
 	s.stalls = &stalls{
 		o: s.o, log: s.log, pausing: s.pausing, tracker: tracker, progress: s.progress, saved: s.saved,
-		poison: s.poison, keeps: s.keeps, held: held, skips: topicSkips{stored: c.TopicSkips},
-		session: stallHooks{
-			acked: s.acked, poisoned: s.poisoned, lost: s.lost, end: s.end,
-			allowed: s.allowed, lastSave: s.lastSave, source: source,
+		poison: s.poison, binlogRetention: s.keeps, held: held, skips: topicSkips{stored: c.TopicSkips},
+		hooks: stallHooks{
+			acked: s.acked, poisoned: s.poisoned, recordLoss: s.lost, endSession: s.end,
+			allowed: s.allowed, lastSaveError: s.lastSave, sourceStatus: source,
 		},
 	}
 	if loaded := r.history.last.Load(); loaded != nil {
-		s.stalls.earlier = loaded.Stalled
+		s.stalls.loadedStall = loaded.Stalled
 	}
-	s.amendStats = append(s.amendStats, s.stalls.amend) // first, because readiness shows the first stall
+	s.amendStats = append(s.amendStats, s.stalls.addWaitsToStats) // first, because readiness shows the first stall
 	s.ended, s.setEnded = context.WithCancelCause(context.Background())
 	s.saver = &saver{
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
 		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
-		retired: newRetiredTables(c, r.lost), origin: c.Origin, rules: r.o.RuleHistory.NewRecorder(c),
+		retired: newRetiredTables(c, r.recordLoss), origin: c.Origin, rules: r.o.RuleHistory.NewRecorder(c),
 		problems: stored.NewSession(c, r.o.ignoresUpdates),
 		store:    store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
 		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
 	}
-	r.loadTopics(c)
-	s.poison.dropped = s.saver.noteDropped
+	r.loadTopicState(c)
+	s.poison.onDropped = s.saver.recordDroppedRow
 	if letters := r.o.Wiring.DeadLetters; letters != nil {
 		letters.OnExpired(s.saver.problems.RecordSkipped)
 	}
@@ -139,7 +139,7 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 		s.auditor = s.o.NewAuditor(c.Audit, s.auditHooks(c.RuleHistory))
 		s.tasks = append(s.tasks, s.auditor.Run)
 		s.saver.auditState = s.auditor.State
-		s.poison.skipped = s.auditor.Skipped
+		s.poison.onSkipped = s.auditor.Skipped
 	}
 	var eras []cleanup.RulePeriod
 	if s.o.Wiring.Eras != nil {
@@ -177,8 +177,8 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		s.encoder = &retryingEncoder{encoder: s.o.Encoder, flush: s.sink.Flush, log: s.log}
 		defer s.encoder.register(reg)
 	}
-	s.pump = newPump(s, s.stalls.open(s.sink, s.encoder))
-	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.keeps.watchDistance(ctx, reg) })
+	s.pump = newPump(s, s.stalls.wrapSink(s.sink, s.encoder))
+	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.keeps.run(ctx, reg) })
 	if s.o.OpenPoller != nil {
 		return s.openPolling()
 	}
@@ -309,13 +309,13 @@ func (s *session) acked(seqs []uint64) {
 	if s.onAck != nil {
 		s.onAck(seqs)
 	}
-	s.progress.acked(s.stalls.acked(seqs))
+	s.progress.acked(s.stalls.ackHeldRecords(seqs))
 	s.saver.trickle.unsaved.Add(int64(len(seqs)))
 }
 
 func (s *session) poisoned(p *Poison) {
-	p.locate()
-	s.stalls.poisoned(p)
+	p.fillGTID()
+	s.stalls.notePoisonHalt(p)
 	if s.committer == nil || p.GTID == "" { // without a row, another session would get no further
 		s.rejected.CompareAndSwap(nil, p)
 		s.end(&HaltError{Poison: p})
@@ -385,7 +385,7 @@ func (s *session) drain(ctx context.Context, patient bool) {
 	}
 	switch {
 	case err == nil || s.hasEnded():
-	case s.stalls.onlyCopy() != nil:
+	case s.stalls.purgedRowsError() != nil:
 		s.log.Warn("stopping with unacknowledged records, and their binlog is purged; keep the rows in their tables, "+
 			"and follow the advice of the next start", "records", s.sink.Stats().Records)
 	default:
@@ -394,7 +394,7 @@ func (s *session) drain(ctx context.Context, patient bool) {
 	}
 }
 
-// lastSave stores the final position. A relay that lost its lease leaves the store to the next one.
+// lastSaveError stores the final position. A relay that lost its lease leaves the store to the next one.
 func (s *session) lastSave() error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
 	defer cancel()

@@ -16,7 +16,7 @@ import (
 // boundTables has the bindings that a pump has made.
 type boundTables struct {
 	rules  *rulehistory.Recorder // may be nil
-	doubts *doubts
+	doubts *ruleWarnings
 
 	bindings map[*event.Table]*router.Binding
 	last     boundTable   // of the previous row
@@ -40,7 +40,7 @@ func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 			clear(p.tables.bindings)
 		}
 		p.tables.bindings[t] = b
-		p.tables.doubts.note(p.log, tableName(t), b.Doubts())
+		p.tables.doubts.logNew(p.log, tableName(t), b.Doubts())
 	}
 	p.tables.last = boundTable{t, b, p.metrics.rows.WithLabelValues(p.metrics.tables.Of(tableName(t)))}
 	if p.from.batch != nil {
@@ -77,8 +77,8 @@ func (p *pump) notBound(err error) error {
 	}
 	e := &columnsError{position: p.position(), table: tableName(p.row.Table), err: err}
 	if p.poison.skips.find(e.position, e.table, "") != nil {
-		p.poison.failed(e.position, "skipped", "skipped: "+err.Error())
-		p.poison.skipped(e.position)
+		p.poison.onFailed(e.position, "skipped", "skipped: "+err.Error())
+		p.poison.onSkipped(e.position)
 		return nil
 	}
 	return &HaltError{Source: e, commitMicros: p.from.commitMicros}

@@ -60,7 +60,7 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 			s.halts.pendingSkip().published = s.pump.unfinished
 		}
 		if h.Poison != nil && s.committer == nil {
-			s.halts.pendingSkip().read = s.readSoFar()
+			s.halts.pendingSkip().readBeforeHalt = s.readSoFar()
 		}
 		return &restart{cause: errSkipRequested}
 	}

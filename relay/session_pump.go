@@ -34,7 +34,7 @@ type pump struct {
 	progress   *progress
 	held       *hold.Ledger
 	poison     *poisonHandler
-	exceptions exceptions
+	exceptions rowDecider
 	tables     boundTables
 	retry      sourceRetry
 
@@ -71,7 +71,7 @@ func newPump(s *session, sink Sink) *pump {
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, pulse: &s.pulses.pump,
 		sink: sink, committer: s.committer, tracker: s.tracker, progress: s.progress, held: s.stalls.held, poison: s.poison,
 
-		exceptions: newExceptions(s),
+		exceptions: newRowDecider(s),
 		tables:     boundTables{rules: s.saver.rules, doubts: &s.doubts, bindings: map[*event.Table]*router.Binding{}},
 		retry:      sourceRetry{o: s.o, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
 	}
@@ -105,7 +105,7 @@ func (p *pump) run(read, enqueue context.Context, current func() input) error {
 func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, _ error) {
 	p.pulse.enter(phaseWorking)
 	defer p.pulse.enter(phaseWaiting)
-	if err := p.exceptions.haltBefore(&p.currentRow); err != nil {
+	if err := p.exceptions.haltIfKnownPoison(&p.currentRow); err != nil {
 		return false, err
 	}
 
@@ -126,16 +126,16 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, _ erro
 	}
 
 	// Enqueue it.
-	switch d.fate {
-	case fatePublish:
+	switch d.action {
+	case actionPublish:
 		return p.enqueue(ctx, nil, false)
-	case fateSkipTopic:
-		return p.enqueue(ctx, skipWithTopic(&p.currentRow, d.skip), true)
-	case fateReject:
+	case actionSkipTopic:
+		return p.enqueue(ctx, topicSkipPoison(&p.currentRow, d.skip), true)
+	case actionReject:
 		return p.reject(ctx, d)
-	case fateIgnore:
+	case actionIgnore:
 		p.countUnmatched()
-	case fateLeaveOut:
+	case actionOmit:
 	}
 	return false, nil
 }
@@ -204,13 +204,13 @@ func (p *pump) offer(ctx context.Context, refused *Poison, skipped bool) (enqueu
 }
 
 // reject applies the poison policy to a row that has no complete record. It returns what publish does.
-func (p *pump) reject(ctx context.Context, d decision) (enqueued bool, _ error) {
+func (p *pump) reject(ctx context.Context, d rowDecision) (enqueued bool, _ error) {
 	bad, isPoison := errors.AsType[*router.Poison](d.cause)
 	if !isPoison {
 		return false, fmt.Errorf("routing a row of transaction %s: %w", p.from.name, d.cause)
 	}
 
-	poison := routedPoison(bad)
+	poison := poisonFromRouter(bad)
 	poison.GTID, poison.Err = string(p.from.name), d.cause
 	switch bad.Reason {
 	case router.ReasonUnmatched:
@@ -236,7 +236,7 @@ func (p *pump) countUnmatched() {
 func (p *pump) applyPolicy(bad *Poison, rec *router.Record) (*router.Record, error) {
 	bad.GTID = string(p.from.name)
 	if bad.ID == "" {
-		bad.name = poisonrows.NameOf(&p.row)
+		bad.rowName = poisonrows.NameOf(&p.row)
 	}
 
 	instead, drop := p.poison.apply(bad, rec)

@@ -36,13 +36,13 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 	for _, c := range []struct {
 		row   int
 		cause error
-		want  permitted
+		want  permitResult
 	}{
-		{0, &router.Poison{Reason: router.ReasonNullKey}, notPermitted},
-		{1, context.Canceled, notPermitted},
-		{1, nil, leftOut},
-		{2, nil, notPermitted},
-		{3, nil, leftOut},
+		{0, &router.Poison{Reason: router.ReasonNullKey}, permitNotApplied},
+		{1, context.Canceled, permitNotApplied},
+		{1, nil, permitOmitsRow},
+		{2, nil, permitNotApplied},
+		{3, nil, permitOmitsRow},
 	} {
 		current := &currentRow{from: origin{name: []byte(trialGTID.String())}}
 		current.row = binlog.Row{Table: &event.Table{Schema: "app", Name: "o"}, Number: c.row}
@@ -65,7 +65,7 @@ func TestAnInterruptionDiscardsNoRow(t *testing.T) {
 	p.row = (&rowTrial{words: []string{"sound"}}).row()
 
 	_, sending := p.publish(t.Context(), 0)
-	_, framing := p.reject(t.Context(), decision{cause: context.Canceled})
+	_, framing := p.reject(t.Context(), rowDecision{cause: context.Canceled})
 	for step, err := range map[string]error{"send": sending, "frame": framing, "bind": p.notBound(context.Canceled)} {
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("%s: got %v", step, err)
@@ -122,7 +122,7 @@ func TestOnlyForeseeableRowsOfTheBinlogCanBeDiscardedInBulk(t *testing.T) {
 		{Position: trialRow, Reason: "refused"}:               false,
 		{Position: "snapshot:app.o:1#0", Reason: "too_large"}: false,
 	} {
-		if got := p.countable(); got != want {
+		if got := p.isPredictableFromBinlog(); got != want {
 			t.Errorf("%s at %s: got %t", p.Reason, p.Position, got)
 		}
 	}
@@ -202,7 +202,7 @@ func TestAPartlyPublishedTransactionContinuesAtItsFirstUnpublishedRow(t *testing
 			{Table: "app.o", Preset: "none", Topic: "orders", Key: "{k}", Value: "v"},
 		}})
 		s.in.repeats.o = s.o
-		s.in.partial = partials{{Begun: checkpoint.Begun{GTID: trialGTID.String(), Rows: c.rows, CommitMicros: c.micros}}}
+		s.in.partial = partialTransactions{{Begun: checkpoint.Begun{GTID: trialGTID.String(), Rows: c.rows, CommitMicros: c.micros}}}
 		if c.replica {
 			tx.Last = gtid.GTID{}
 		}

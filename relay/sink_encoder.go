@@ -32,7 +32,7 @@ type retryingEncoder struct {
 	encoder Encoder
 	flush   func() // of the sink
 	log     *slog.Logger
-	holding *holding // if not nil, a record waits there for its schema, and the others flow
+	holding *holdingSink // if not nil, a record waits there for its schema, and the others flow
 	stall   atomic.Pointer[schemaWait]
 }
 

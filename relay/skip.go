@@ -24,7 +24,7 @@ type Skipper interface {
 	Skip(ctx context.Context, position string, deadLetter bool) (string, error)
 }
 
-// Skip ends the current halt. position must be the one that the halt names (HaltStatus.Position). With deadLetter, a
+// Skip ends the current halt. position must be the one that the halt names (HaltStatus.Position). With newDeadLetter, a
 // poison row goes to its dead-letter topic instead of being dropped. Skip blocks until the decision is in the
 // checkpoint; if ctx ends first, the request stays pending. Safe for concurrent use.
 func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
@@ -62,32 +62,32 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 // errSkipRequested restarts a halted session. The next one stores the skip together with its fencing token.
 var errSkipRequested = errors.New("the operator skipped the halt")
 
-// missingCheckpoint is the position that names a lost checkpoint.
-const missingCheckpoint = "missing-checkpoint"
+// missingCheckpointPosition is the position that names a lost checkpoint.
+const missingCheckpointPosition = "missing-checkpoint"
 
 // skipPlan is what skipping a halt does to the checkpoint.
 type skipPlan struct {
 	position string // what the operator must name; empty if the halt cannot be skipped
 	effect   string // completes "to ..."
 
-	row         *checkpoint.Skip
-	add, remove *gtid.Set
-	unread      *loss.Loss // the rows that the skip may pass without naming them
+	row                   *checkpoint.Skip
+	addGTIDs, removeGTIDs *gtid.Set
+	possibleLoss          *loss.Loss // the rows that the skip may pass without naming them
 	// forgetColumns is set if the transactions may include DDL, which would invalidate the stored column layouts.
 	forgetColumns bool
-	// forgetFile is set if the source would otherwise find the same gap again, from the stored binlog coordinates or
+	// forgetCoordinates is set if the source would otherwise find the same gap again, from the stored binlog coordinates or
 	// by asking for the last transaction once more.
-	forgetFile bool
-	// retry is set if the halted row is only to be tried again, perhaps with a permit.
-	retry  bool
-	permit *poisonrows.Permit
-	// repair is set if fix publishes the rows from their table, so that the skip does not drop them.
-	repair bool
+	forgetCoordinates bool
+	// isRetry is set if the halted row is only to be tried again, perhaps with a permit.
+	isRetry bool
+	permit  *poisonrows.Permit
+	// isRepair is set if fix publishes the rows from their table, so that the skip does not drop them.
+	isRepair bool
 }
 
 // kind says whether the skip may abandon rows.
 func (p skipPlan) kind() problem.Kind {
-	if p.row != nil || p.add != nil || p.unread != nil {
+	if p.row != nil || p.addGTIDs != nil || p.possibleLoss != nil {
 		return problem.GiveUp
 	}
 	return problem.Fix
@@ -109,23 +109,23 @@ func planSkip(h *HaltError) skipPlan {
 	case errors.As(h.Source, &columns):
 		return row(columns.position, columns.table, "")
 	case h.lastStored() != nil:
-		return skipPlan{position: missingCheckpoint, effect: "continue from the last stored position in the current store"}
+		return skipPlan{position: missingCheckpointPosition, effect: "continue from the last stored position in the current store"}
 	case errors.As(h.Source, &lost) && lost.stoodBy:
 		return skipPlan{effect: "publish everything in the binlogs again, once this instance is stopped"}
 	case errors.As(h.Source, &source) && !h.atStart:
-		return planSourceSkip(source).withUnread(h.unread(), source.Reason)
+		return planSourceSkip(source).withPossibleLoss(h.unread(), source.Reason)
 	}
 	return skipPlan{}
 }
 
 func planSourceSkip(e *binlog.SourceError) skipPlan {
-	plan := skipPlan{forgetColumns: true, forgetFile: true}
+	plan := skipPlan{forgetColumns: true, forgetCoordinates: true}
 	switch {
 	case e.Lost != nil && !e.Lost.IsEmpty():
-		plan.position, plan.remove = e.Lost.String(), e.Lost
+		plan.position, plan.removeGTIDs = e.Lost.String(), e.Lost
 		plan.effect = "remove these GTIDs from the checkpoint and publish whatever this server has under them"
 	case e.Missing != nil && !e.Missing.IsEmpty():
-		plan.position, plan.add = e.Missing.String(), e.Missing
+		plan.position, plan.addGTIDs = e.Missing.String(), e.Missing
 		plan.effect = "discard the outbox rows of these transactions"
 	case e.At != "":
 		plan.position = e.At
@@ -140,23 +140,23 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 			return skipPlan{}
 		}
 		return skipPlan{
-			position: e.GTID, effect: "discard the outbox rows of this transaction", add: set,
+			position: e.GTID, effect: "discard the outbox rows of this transaction", addGTIDs: set,
 			forgetColumns: !slices.Contains(dmlReasons, e.Reason),
 		}
 	}
 	return plan
 }
 
-// withUnread adds the possible loss. Only GTIDs that were lost in a failover can be skipped without one.
-func (p skipPlan) withUnread(unread *loss.Loss, cause binlog.Reason) skipPlan {
-	p.unread = unread
+// withPossibleLoss adds the possible loss. Only GTIDs that were lost in a failover can be skipped without one.
+func (p skipPlan) withPossibleLoss(unread *loss.Loss, cause binlog.Reason) skipPlan {
+	p.possibleLoss = unread
 	switch {
-	case p.position == "", p.unread == nil && p.remove != nil:
+	case p.position == "", p.possibleLoss == nil && p.removeGTIDs != nil:
 		return p
-	case p.unread == nil:
+	case p.possibleLoss == nil:
 		detail := fmt.Sprintf("the relay skipped %s without reading it (%s)", p.position, cause)
-		p.unread = &loss.Loss{Reason: loss.Skipped, Detail: detail}
-	case p.remove != nil:
+		p.possibleLoss = &loss.Loss{Reason: loss.Skipped, Detail: detail}
+	case p.removeGTIDs != nil:
 		p.effect += ", without any unread rows that its binlog lacks"
 	}
 	p.effect += " (recorded as a possible loss)"
@@ -169,8 +169,8 @@ var dmlReasons = []binlog.Reason{
 	binlog.ReasonUnknownXA, binlog.ReasonSpoolFull, binlog.ReasonCompression,
 }
 
-// commandFor returns the command that ends h, or "" if only its remedy does.
-func (o *Options) commandFor(h *HaltError) string {
+// commandToResolve returns the command that ends h, or "" if only its remedy does.
+func (o *Options) commandToResolve(h *HaltError) string {
 	if last := h.lastStored(); last != nil && o.exitsOn(h) {
 		return o.advice("outbox-relay checkpoint set " + quote.Shell(last.GTIDSet.String()))
 	}
@@ -196,13 +196,13 @@ type skipRequest struct {
 	halt       *HaltError
 	plan       skipPlan
 	deadLetter bool
-	at         time.Time // when it was accepted
+	acceptedAt time.Time // when it was accepted
 	lossID     string    // for plan.unread; empty to derive it
 	// published counts the acknowledged rows of the halted transaction, if known. Used by Run's goroutine only.
 	published checkpoint.Begun
-	// read has the transactions whose UPDATEs the checkpoint lists, or is nil. Kafka refuses a row only after the pump
+	// readBeforeHalt has the transactions whose UPDATEs the checkpoint lists, or is nil. Kafka refuses a row only after the pump
 	// has gone on, so the next session reads them again.
-	read *gtid.Set
+	readBeforeHalt *gtid.Set
 
 	done chan struct{} // closed once the skip is stored or has failed
 	err  error
@@ -226,33 +226,33 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 		c.Skips = append(c.Skips, *p.row)
 	}
 	if r.published.Rows > 0 {
-		setPartial(c, r.published)
+		setPartialTransaction(c, r.published)
 	}
-	if p.row == nil && !p.retry {
+	if p.row == nil && !p.isRetry {
 		c.Stalled = nil
 	}
-	if p.add != nil {
-		c.GTIDSet.AddSet(p.add)
+	if p.addGTIDs != nil {
+		c.GTIDSet.AddSet(p.addGTIDs)
 	}
-	if p.remove != nil {
-		c.GTIDSet.Subtract(p.remove)
+	if p.removeGTIDs != nil {
+		c.GTIDSet.Subtract(p.removeGTIDs)
 		c.Last = nil
 	}
-	if p.unread != nil {
-		c.Losses = c.Losses.AddAs(r.lossID, *p.unread, r.at)
+	if p.possibleLoss != nil {
+		c.Losses = c.Losses.AddAs(r.lossID, *p.possibleLoss, r.acceptedAt)
 	}
 	if p.forgetColumns {
 		c.Columns = nil
 	}
-	if p.forgetFile {
+	if p.forgetCoordinates {
 		c.BinlogFile = ""
 		c.BinlogPosition = 0
 		c.Last = nil
 	}
 }
 
-// record counts and logs a stored skip.
-func (r *skipRequest) record(log *slog.Logger, m *metrics) {
+// logAndCount counts and logs a stored skip.
+func (r *skipRequest) logAndCount(log *slog.Logger, m *metrics) {
 	h := r.halt.status()
 	if p := r.plan.permit; p != nil {
 		lost := len(p.Rows.Lost())
@@ -263,12 +263,12 @@ func (r *skipRequest) record(log *slog.Logger, m *metrics) {
 			"position", h.Position, "rows", len(p.Rows), "given_up", lost)
 		return
 	}
-	if r.plan.retry {
+	if r.plan.isRetry {
 		log.Info("trying the halted row again", "position", h.Position, "table", h.Table, "id", h.ID)
 		return
 	}
 	m.skips.WithLabelValues(h.Reason).Inc()
-	if r.plan.repair {
+	if r.plan.isRepair {
 		log.Info("continuing after the halt; fix publishes its rows from their table",
 			"reason", h.Reason, "position", h.Position)
 		return
@@ -283,7 +283,7 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 	defer s.mu.Unlock()
 	h := s.current
 	switch {
-	case s.skip != nil && !s.skip.plan.retry && s.skip.plan.position == position && s.skip.deadLetter == deadLetter:
+	case s.skip != nil && !s.skip.plan.isRetry && s.skip.plan.position == position && s.skip.deadLetter == deadLetter:
 		return s.skip, nil
 	case s.skip != nil:
 		return nil, errors.New("nothing was skipped: another skip is being stored; see outbox-relay status")
@@ -291,7 +291,7 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 		return nil, errors.New("nothing was skipped: this instance is not halted; see outbox-relay status")
 	}
 	plan := planSkip(h)
-	plan.repair = repair
+	plan.isRepair = repair
 	switch {
 	case plan.position == "":
 		return nil, fmt.Errorf("nothing was skipped: this halt names no row or transaction: %w", h)
@@ -309,13 +309,13 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 				"keep the row in MySQL, since redrive cannot restore the value"
 		}
 	}
-	return s.accept(plan, deadLetter), nil
+	return s.setPendingSkip(plan, deadLetter), nil
 }
 
-// accept makes a plan for the current halt pending. The caller holds mu.
-func (s *haltState) accept(plan skipPlan, deadLetter bool) *skipRequest {
-	s.skip = &skipRequest{halt: s.current, plan: plan, deadLetter: deadLetter, at: time.Now(), done: make(chan struct{})}
-	if plan.unread != nil && plan.unread.Reason == loss.Purged {
+// setPendingSkip makes a plan for the current halt pending. The caller holds mu.
+func (s *haltState) setPendingSkip(plan skipPlan, deadLetter bool) *skipRequest {
+	s.skip = &skipRequest{halt: s.current, plan: plan, deadLetter: deadLetter, acceptedAt: time.Now(), done: make(chan struct{})}
+	if plan.possibleLoss != nil && plan.possibleLoss.Reason == loss.Purged {
 		s.skip.lossID = problem.List(s.o.Name, []problem.Problem{s.current.cause()})[0].ID
 	}
 	close(s.requested)

@@ -62,7 +62,7 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 		"some partitions work":           {func(s *idleSession) { s.stallOrders().topics[0].Rejected = false }, ofRow},
 		"the topic has dead letters":     {lettersTo("orders"), ofRow},
 		"the store fails":                {func(s *idleSession) { s.saved.err = errors.New("disk full") }, ofRow},
-		"another topic is being skipped": {func(s *idleSession) { s.stalls.request.Store(&topicSkipRequest{}) }, ofRow},
+		"another topic is being skipped": {func(s *idleSession) { s.stalls.skipRequest.Store(&topicSkipRequest{}) }, ofRow},
 	} {
 		var accepted string
 		for _, request := range requests {
@@ -70,7 +70,7 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 				s := newIdleSession(t)
 				s.stallOrders()
 				s.send(100)
-				s.halts.current, s.stop = poisonHalt(), func() { s.stalls.request.Load().finish(nil) }
+				s.halts.current, s.stop = poisonHalt(), func() { s.stalls.skipRequest.Load().finish(nil) }
 				c.change(s)
 
 				result := make(chan error, 1)
@@ -130,7 +130,7 @@ func TestAHaltThatNamesNothingCannotBeSkipped(t *testing.T) {
 }
 
 func TestASkipOfAMariaDBTransactionSparesTheEarlierOnes(t *testing.T) {
-	if got := planSourceSkip(&binlog.SourceError{GTID: "0-1-42"}).add.Count(); got != 1 {
+	if got := planSourceSkip(&binlog.SourceError{GTID: "0-1-42"}).addGTIDs.Count(); got != 1 {
 		t.Errorf("the skip discards %d transactions", got)
 	}
 }
@@ -142,8 +142,8 @@ func TestASkipReplacesOnlyItsOwnEntriesInTheCheckpoint(t *testing.T) {
 		keepsStall bool
 	}{
 		"a row is skipped":         {planSkip(poisonHalt()), 2, true},
-		"a row is tried again":     {skipPlan{retry: true}, 1, true},
-		"a transaction is skipped": {skipPlan{add: readThrough(11)}, 1, false},
+		"a row is tried again":     {skipPlan{isRetry: true}, 1, true},
+		"a transaction is skipped": {skipPlan{addGTIDs: readThrough(11)}, 1, false},
 	} {
 		other, own := checkpoint.Begun{GTID: "other", Rows: 5}, checkpoint.Begun{GTID: "own", Rows: 1}
 		got := &checkpoint.Checkpoint{
@@ -166,7 +166,7 @@ func TestASkipPassesTheEarlierRowsOfItsTransactionOnlyIfKafkaHasThem(t *testing.
 		s := newIdleSession(t)
 		if state == "spooled" {
 			s.spool(t, 100)
-			s.stalls.holding.gate.enter(haltedAtPoison)
+			s.stalls.holdingSink.releaseState.enter(haltedAtPoison)
 		} else if state == "aborted" {
 			s.committer = newCommitter(abortedSink{}, s.saver, s.progress, s.o.Points)
 			s.committer.enqueue = t.Context()
@@ -197,7 +197,7 @@ func TestASkipOfARowLastsUntilTheRowIsPassed(t *testing.T) {
 	} {
 		skips := newRowSkips([]checkpoint.Skip{c.skip})
 		skips.dropStale([]byte(trialGTID.String()), 100)
-		if got := skips.after(checkpoint.Position{Set: readThrough(c.through), Snapshot: c.snapshot}); len(got) != c.want {
+		if got := skips.remainingAfter(checkpoint.Position{Set: readThrough(c.through), Snapshot: c.snapshot}); len(got) != c.want {
 			t.Errorf("%s: the skips are %+v", name, got)
 		}
 	}

@@ -54,8 +54,8 @@ func (s *rowSkips) remove(match func(checkpoint.Skip) bool) bool {
 	return found
 }
 
-// after returns the skips that p has not passed. Those of snapshot rows expire when the snapshot ends.
-func (s *rowSkips) after(p checkpoint.Position) (out []checkpoint.Skip) {
+// remainingAfter returns the skips that p has not passed. Those of snapshot rows expire when the snapshot ends.
+func (s *rowSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Skip) {
 	for _, skip := range *s.list.Load() {
 		name, _ := cutPosition(skip.Position)
 		stillNeeded := p.Snapshot.Reading() || isPolled(name)
@@ -69,23 +69,23 @@ func (s *rowSkips) after(p checkpoint.Position) (out []checkpoint.Skip) {
 	return out
 }
 
-// partials are the partially published transactions of the checkpoint that a session loaded. Immutable.
-type partials []partial
+// partialTransactions are the partially published transactions of the checkpoint that a session loaded. Immutable.
+type partialTransactions []partialTransaction
 
-type partial struct {
+type partialTransaction struct {
 	checkpoint.Begun
 	id gtid.GTID
 }
 
-// partialsOf reads them from c. Their row counts are valid only for the tables that c was saved with.
-func partialsOf(c *checkpoint.Checkpoint, tables []string) (partials, error) {
-	var out partials
+// loadPartialTransactions reads them from c. Their row counts are valid only for the tables that c was saved with.
+func loadPartialTransactions(c *checkpoint.Checkpoint, tables []string) (partialTransactions, error) {
+	var out partialTransactions
 	for _, b := range c.Begun {
 		id, err := gtid.Parse(b.GTID)
 		if err != nil {
 			return nil, fmt.Errorf("reading the checkpoint's partially published transaction: %w", err)
 		}
-		out = append(out, partial{b, id})
+		out = append(out, partialTransaction{b, id})
 	}
 	stored := slices.Sorted(slices.Values(c.Tables))
 	if len(out) > 0 && !slices.Equal(slices.Sorted(slices.Values(tables)), stored) {
@@ -96,9 +96,9 @@ func partialsOf(c *checkpoint.Checkpoint, tables []string) (partials, error) {
 	return out, nil
 }
 
-// published returns how many rows of a transaction are already published. The commit time detects a reused GTID.
+// publishedRowCount returns how many rows of a transaction are already published. The commit time detects a reused GTID.
 // It is 0 on a replica of MySQL 5.7 or MariaDB.
-func (ps partials) published(id []byte, commitMicros int64, log *slog.Logger) int {
+func (ps partialTransactions) publishedRowCount(id []byte, commitMicros int64, log *slog.Logger) int {
 	for i := range ps {
 		p := &ps[i]
 		if p.GTID != string(id) {
@@ -114,8 +114,8 @@ func (ps partials) published(id []byte, commitMicros int64, log *slog.Logger) in
 	return 0
 }
 
-// after returns those that position does not contain.
-func (ps partials) after(position *gtid.Set) (out []checkpoint.Begun) {
+// remainingAfter returns those that position does not contain.
+func (ps partialTransactions) remainingAfter(position *gtid.Set) (out []checkpoint.Begun) {
 	for _, p := range ps {
 		if !position.Contains(p.id) {
 			out = append(out, p.Begun)
@@ -124,8 +124,8 @@ func (ps partials) after(position *gtid.Set) (out []checkpoint.Begun) {
 	return out
 }
 
-// setPartial records b in c, replacing an earlier count for the same transaction.
-func setPartial(c *checkpoint.Checkpoint, b checkpoint.Begun) {
+// setPartialTransaction records b in c, replacing an earlier count for the same transaction.
+func setPartialTransaction(c *checkpoint.Checkpoint, b checkpoint.Begun) {
 	others := slices.DeleteFunc(c.Begun, func(old checkpoint.Begun) bool { return old.GTID == b.GTID })
 	c.Begun = slices.Insert(others, 0, b)
 }

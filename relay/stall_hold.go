@@ -30,77 +30,77 @@ type Isolation struct {
 	Router *router.Router
 }
 
-// fingerprint returns Isolation.Rules, or "" without isolation.
-func (o *Options) fingerprint() string {
+// rulesFingerprint returns Isolation.Rules, or "" without isolation.
+func (o *Options) rulesFingerprint() string {
 	if o.Isolation == nil {
 		return ""
 	}
 	return o.Isolation.Rules
 }
 
-// isolating is implemented by a Sink whose topics can stall one by one.
-type isolating interface{ Isolator() stall.Sink }
+// isolatingSink is implemented by a Sink whose topics can stall one by one.
+type isolatingSink interface{ Isolator() stall.Sink }
 
 const (
-	// tendInterval is how often stalls are looked at while there are any. It also bounds how long the pump keeps the turn.
-	tendInterval = 50 * time.Millisecond
-	// releaseRecords is how many records are released in one turn.
-	releaseRecords = 64
+	// stallCheckInterval is how often stalls are looked at while there are any. It also bounds how long the pump keeps the turn.
+	stallCheckInterval = 50 * time.Millisecond
+	// releaseBatchSize is how many records are released in one turn.
+	releaseBatchSize = 64
 )
 
 var (
-	errNoRoom      = errors.New("no room")
-	errOnlyStalled = errors.New("only stalled topics have records left")
-	errLaneHalted  = errors.New("a released record is poison")
+	errNoRoom         = errors.New("no room")
+	errOnlyStalled    = errors.New("only stalled topics have records left")
+	errReleasedPoison = errors.New("a released record is poison")
 )
 
-// holding is the pump's Sink under Options.Isolation. It passes records on to the session's sink, except those that
+// holdingSink is the pump's Sink under Options.Isolation. It passes records on to the session's sink, except those that
 // must wait in a hold.Holder. Two goroutines release them: one frames records with their schema, the other does the
 // rest.
-type holding struct {
+type holdingSink struct {
 	Sink
 
-	s       *stalls
-	ledger  *hold.Ledger
-	budget  *spool.Budget
-	expired context.Context // makes the sink refuse instead of blocking
+	stalls      *stalls
+	held        *hold.Ledger
+	budget      *spool.Budget
+	canceledCtx context.Context // makes the sink refuse instead of blocking
 
-	turn   sync.Mutex // guards holder and the sink's Publish and Refuse
+	mu     sync.Mutex // guards holder and the sink's Publish and Refuse
 	holder *hold.Holder
 
-	report     atomic.Pointer[hold.Report]
-	intake     atomic.Pointer[intake]
-	gate       releaseGate
-	wake       chan struct{}
-	wakeFramer chan struct{}
+	report       atomic.Pointer[hold.Report]
+	lastEnqueue  atomic.Pointer[enqueueResult]
+	releaseState atomicReleaseState
+	wakeReleaser chan struct{}
+	wakeEncoder  chan struct{}
 }
 
-func newHolding(s *stalls, sink Sink) *holding {
+func newHoldingSink(s *stalls, sink Sink) *holdingSink {
 	o := s.o.Isolation
 	expired, cancel := context.WithCancel(context.Background())
 	cancel()
-	h := &holding{
-		Sink: sink, s: s, ledger: s.held, budget: spool.NewBudget(o.Spool), expired: expired,
-		wake: make(chan struct{}, 1), wakeFramer: make(chan struct{}, 1),
+	h := &holdingSink{
+		Sink: sink, stalls: s, held: s.held, budget: spool.NewBudget(o.Spool), canceledCtx: expired,
+		wakeReleaser: make(chan struct{}, 1), wakeEncoder: make(chan struct{}, 1),
 	}
 	h.holder = hold.New(hold.Options{
 		Limits: o.Limits, Sink: s.sink, Ledger: s.held, Budget: h.budget, DeadLetterTopics: o.DeadLetterTopics,
-		Origin: rowTopic, Describe: describeRefusal, Moved: s.moved,
+		Origin: rowTopic, Describe: marshalPoison, Moved: s.recordHeld,
 	})
 	h.report.Store(h.holder.Report())
-	h.intake.Store(intakeTaken)
+	h.lastEnqueue.Store(resultAccepted)
 	return h
 }
 
 // rowTopic returns the topic of the row that a record or dead letter was made of, or "" if it has no valid one.
 func rowTopic(rec *router.Record) string {
-	if letter, ok := ReadDeadLetter(rec); ok {
-		return validTopic(letter.Topic)
+	if info, ok := ReadDeadLetter(rec); ok {
+		return validTopicOrEmpty(info.Topic)
 	}
 	return rec.Topic
 }
 
-func validTopic(name string) string {
+func validTopicOrEmpty(name string) string {
 	if router.CheckTopic([]byte(name)) != nil {
 		return ""
 	}
@@ -108,20 +108,20 @@ func validTopic(name string) string {
 }
 
 // Publish implements Sink. A record that still has its Subject waits for its schema.
-func (h *holding) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
+func (h *holdingSink) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
 	return h.Refuse(ctx, rec, seq, nil)
 }
 
 // Refuse implements Sink.
-func (h *holding) Refuse(ctx context.Context, rec *router.Record, seq uint64, bad *Poison) error {
-	err := h.offer(h.expired, rec, seq, bad)
+func (h *holdingSink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
+	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, poison)
 	for errors.Is(err, errNoRoom) && ctx.Err() == nil {
 		// The buffer may be full of records that have stalled meanwhile, so the turn must pass on.
-		turn, cancel := context.WithTimeout(ctx, tendInterval)
-		err = h.offer(turn, rec, seq, bad)
-		if h.intakeIs(spoolFull) {
+		attempt, cancel := context.WithTimeout(ctx, stallCheckInterval)
+		err = h.holdOrEnqueue(attempt, rec, seq, poison)
+		if h.lastEnqueueIs(enqueueSpoolFull) {
 			h.Flush()
-			<-turn.Done()
+			<-attempt.Done()
 		}
 		cancel()
 	}
@@ -131,55 +131,57 @@ func (h *holding) Refuse(ctx context.Context, rec *router.Record, seq uint64, ba
 	return err
 }
 
-// offer holds a record or passes it to the sink. It returns errNoRoom if the spool is full, or the sink until ctx ends.
-func (h *holding) offer(ctx context.Context, rec *router.Record, seq uint64, bad *Poison) error {
-	h.turn.Lock()
-	defer h.turn.Unlock()
+// holdOrEnqueue holds a record or passes it to the sink. It returns errNoRoom if the spool is full, or the sink until ctx ends.
+func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 
-	lacksSchema := rec.Subject != "" && bad == nil && h.s.encoder != nil
-	if h.holder.Holds(rec) || lacksSchema {
-		return h.hold(rec, seq, bad)
+	needsSchema := rec.Subject != "" && poison == nil && h.stalls.encoder != nil
+	if h.holder.Holds(rec) || needsSchema {
+		return h.hold(rec, seq, poison)
 	}
 
-	err := h.enqueue(ctx, rec, seq, bad)
+	err := h.enqueue(ctx, rec, seq, poison)
 	if errors.Is(err, errNoRoom) {
-		h.noteIntake(intakeSinkFull)
+		h.setLastEnqueue(resultSinkFull)
 	} else {
-		h.noteIntake(intakeTaken)
+		h.setLastEnqueue(resultAccepted)
 	}
 	return err
 }
 
 // hold puts a record in the spool. The turn is held.
-func (h *holding) hold(rec *router.Record, seq uint64, bad *Poison) error {
+func (h *holdingSink) hold(rec *router.Record, seq uint64, poison *Poison) error {
 	r := hold.Record{Record: rec, Seq: seq}
-	if bad != nil {
-		r.Refusal = describeRefusal(bad)
+	if poison != nil {
+		r.Refusal = marshalPoison(poison)
 	}
 	if err := h.holder.Hold(r, time.Now()); err != nil {
-		h.noteIntake(&intake{state: spoolFull, cause: err})
+		h.setLastEnqueue(&enqueueResult{state: enqueueSpoolFull, cause: err})
 		return errNoRoom
 	}
 
-	h.noteIntake(intakeTaken)
+	h.setLastEnqueue(resultAccepted)
 	if r.Unframed() { // the sink has not woken tend
-		async.Notify(h.wake)
+		async.Notify(h.wakeReleaser)
 	}
 	return nil
 }
 
-func (h *holding) noteIntake(now *intake) {
-	if h.intake.Load() != now { // a store costs more, and most rows change nothing
-		h.intake.Store(now)
+func (h *holdingSink) setLastEnqueue(now *enqueueResult) {
+	if h.lastEnqueue.Load() != now { // a store costs more, and most rows change nothing
+		h.lastEnqueue.Store(now)
 	}
 }
 
-// intakeIs reports the state of the intake. Safe for concurrent use.
-func (h *holding) intakeIs(state intakeState) bool { return h.intake.Load().state == state }
+// lastEnqueueIs reports the state of the intake. Safe for concurrent use.
+func (h *holdingSink) lastEnqueueIs(state enqueueState) bool {
+	return h.lastEnqueue.Load().state == state
+}
 
-func (h *holding) enqueue(ctx context.Context, rec *router.Record, seq uint64, bad *Poison) (err error) {
-	if bad != nil {
-		err = h.Sink.Refuse(ctx, rec, seq, bad)
+func (h *holdingSink) enqueue(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) (err error) {
+	if poison != nil {
+		err = h.Sink.Refuse(ctx, rec, seq, poison)
 	} else {
 		err = h.Sink.Publish(ctx, rec, seq)
 	}
@@ -189,9 +191,9 @@ func (h *holding) enqueue(ctx context.Context, rec *router.Record, seq uint64, b
 	return err
 }
 
-// tend follows the sink's stalls and releases records, until ctx ends.
-func (h *holding) tend(ctx context.Context) {
-	tick := time.NewTicker(tendInterval)
+// runReleaser follows the sink's stalls and releases records, until ctx ends.
+func (h *holdingSink) runReleaser(ctx context.Context) {
+	tick := time.NewTicker(stallCheckInterval)
 	defer tick.Stop()
 
 	unflushed := 0 // released records
@@ -200,23 +202,23 @@ func (h *holding) tend(ctx context.Context) {
 			tick.Stop()
 			select {
 			case <-ctx.Done():
-			case <-h.s.sink.Stalling():
-			case <-h.wake:
+			case <-h.stalls.sink.Stalling():
+			case <-h.wakeReleaser:
 			}
-			tick.Reset(tendInterval)
-			idle = h.tendOnce()
+			tick.Reset(stallCheckInterval)
+			idle = h.refreshStalls()
 		}
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
-			idle = h.tendOnce()
-		case <-h.wake:
+			idle = h.refreshStalls()
+		case <-h.wakeReleaser:
 		}
 
-		released := h.releaseSome()
+		released := h.releaseBatch()
 		unflushed += released
-		if released == releaseRecords {
-			async.Notify(h.wake)
+		if released == releaseBatchSize {
+			async.Notify(h.wakeReleaser)
 		} else if unflushed > 0 {
 			h.Flush()
 			unflushed = 0
@@ -224,33 +226,33 @@ func (h *holding) tend(ctx context.Context) {
 	}
 }
 
-func (h *holding) tendOnce() (idle bool) {
-	h.turn.Lock()
+func (h *holdingSink) refreshStalls() (idle bool) {
+	h.mu.Lock()
 	h.holder.Tend(time.Now())
 	report, idle := h.holder.Report(), h.holder.Idle()
-	h.turn.Unlock()
+	h.mu.Unlock()
 	h.logChanges(h.report.Swap(report), report)
-	async.Notify(h.wakeFramer)
+	async.Notify(h.wakeEncoder)
 	return idle
 }
 
-func (h *holding) logChanges(before, now *hold.Report) {
-	switch log := h.s.log; {
+func (h *holdingSink) logChanges(before, now *hold.Report) {
+	switch log := h.stalls.log; {
 	case before.Spooled == 0 && now.Spooled > 0:
 		log.Info("spooling the rows of stalled topics", "room_bytes", now.Room)
 	case before.Spooled > 0 && len(now.Topics) == 0:
 		log.Info("all spooled rows are released")
 	}
 	if before.Err == nil && now.Err != nil {
-		h.s.log.Warn("cannot spool the rows of stalled topics; all topics will wait once memory is full", "err", now.Err)
+		h.stalls.log.Warn("cannot spool the rows of stalled topics; all topics will wait once memory is full", "err", now.Err)
 	}
 }
 
-func (h *holding) releaseSome() (released int) {
-	h.turn.Lock()
-	defer h.turn.Unlock()
-	for ; released < releaseRecords; released++ {
-		next := h.next(false)
+func (h *holdingSink) releaseBatch() (released int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for ; released < releaseBatchSize; released++ {
+		next := h.nextToRelease(false)
 		if next == nil || !h.release(next, nil) {
 			break
 		}
@@ -258,26 +260,26 @@ func (h *holding) releaseSome() (released int) {
 	return released
 }
 
-// frame releases the lanes that have records without their schema, until ctx ends.
-func (h *holding) frame(ctx context.Context) {
-	for async.Wait(ctx, h.wakeFramer) == nil {
-		for ctx.Err() == nil && h.frameOne(ctx) {
-			async.Notify(h.wakeFramer)
+// runEncoder releases the lanes that have records without their schema, until ctx ends.
+func (h *holdingSink) runEncoder(ctx context.Context) {
+	for async.Wait(ctx, h.wakeEncoder) == nil {
+		for ctx.Err() == nil && h.encodeAndReleaseNext(ctx) {
+			async.Notify(h.wakeEncoder)
 		}
 		h.Flush()
 	}
 }
 
-func (h *holding) frameOne(ctx context.Context) (released bool) {
-	h.turn.Lock()
-	next := h.next(true)
-	h.turn.Unlock()
+func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) {
+	h.mu.Lock()
+	next := h.nextToRelease(true)
+	h.mu.Unlock()
 	if next == nil {
 		return false
 	}
 	var err error
 	if next.Unframed() {
-		err = h.s.o.Isolation.Encoder.Encode(ctx, next.Record.Record)
+		err = h.stalls.o.Isolation.Encoder.Encode(ctx, next.Record.Record)
 	}
 	if retryEncoding(err) {
 		if ctx.Err() == nil {
@@ -285,64 +287,64 @@ func (h *holding) frameOne(ctx context.Context) (released bool) {
 		}
 		return true // other lanes may have their schema
 	}
-	h.turn.Lock()
-	defer h.turn.Unlock()
-	if bad, ok := errors.AsType[*router.Poison](err); ok {
-		return h.release(next, routedPoison(bad))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if poison, ok := errors.AsType[*router.Poison](err); ok {
+		return h.release(next, poisonFromRouter(poison))
 	}
 	return h.release(next, nil)
 }
 
 // awaitSchema makes a topic's records wait for its schema.
-func (h *holding) awaitSchema(topic string, cause error) {
-	h.turn.Lock()
+func (h *holdingSink) awaitSchema(topic string, cause error) {
+	h.mu.Lock()
 	first := h.holder.AwaitSchema(topic, cause, time.Now())
-	h.turn.Unlock()
+	h.mu.Unlock()
 	if first {
-		h.s.log.Warn("cannot get the schema of a record; retrying", "topic", topic, "err", cause)
+		h.stalls.log.Warn("cannot get the schema of a record; retrying", "topic", topic, "err", cause)
 	}
 }
 
 // awaitsSchema reports whether a topic's records are waiting for its schema.
-func (h *holding) awaitsSchema(topic string) bool {
-	h.turn.Lock()
-	defer h.turn.Unlock()
+func (h *holdingSink) awaitsSchema(topic string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	return h.holder.AwaitsSchema(topic)
 }
 
-// next returns a record to release, or nil. The turn is held.
-func (h *holding) next(framing bool) *hold.Next {
-	if h.gate.closed() || !h.s.pausing.paused().IsZero() {
+// nextToRelease returns a record to release, or nil. The turn is held.
+func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
+	if h.releaseState.isStopped() || !h.stalls.pausing.paused().IsZero() {
 		return nil
 	}
 	next, err := h.holder.Next(framing, time.Now())
 	if err != nil { // the source still has its records
-		h.s.session.end(&restart{cause: err})
+		h.stalls.hooks.endSession(&restart{cause: err})
 	}
 	return next
 }
 
 // release passes a record to the sink, under the poison policy as in the pump. The turn is held.
-func (h *holding) release(next *hold.Next, bad *Poison) bool {
+func (h *holdingSink) release(next *hold.Next, poison *Poison) bool {
 	err := h.holder.Release(next, func(r hold.Record) error {
 		if r.Refusal != nil {
-			bad = readRefusal(r.Refusal)
+			poison = unmarshalPoison(r.Refusal)
 		}
-		for rec := r.Record; ; bad = nil {
-			err := h.enqueue(h.expired, rec, r.Seq, bad)
+		for rec := r.Record; ; poison = nil {
+			err := h.enqueue(h.canceledCtx, rec, r.Seq, poison)
 			rejected, ok := errors.AsType[*Poison](err)
 			if !ok {
 				return err
 			}
 			var drop bool
-			rec, drop = h.s.poison.apply(rejected, rec)
+			rec, drop = h.stalls.poison.apply(rejected, rec)
 			if drop {
-				h.s.session.acked([]uint64{r.Seq})
+				h.stalls.hooks.acked([]uint64{r.Seq})
 				return nil
 			} else if rec == nil {
-				h.gate.enter(haltedAtPoison)
-				h.s.session.poisoned(rejected)
-				return errLaneHalted
+				h.releaseState.enter(haltedAtPoison)
+				h.stalls.hooks.poisoned(rejected)
+				return errReleasedPoison
 			}
 		}
 	})
@@ -350,56 +352,56 @@ func (h *holding) release(next *hold.Next, bad *Poison) bool {
 }
 
 // trim is hold.Holder.Trim. The caller must acknowledge the records.
-func (h *holding) trim() ([]uint64, error) {
-	h.turn.Lock()
-	defer h.turn.Unlock()
+func (h *holdingSink) trim() ([]uint64, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
 	seqs, err := h.holder.Trim()
 	if err != nil {
-		h.gate.enter(spoolFailed)
+		h.releaseState.enter(spoolFailed)
 		return nil, &restart{cause: err}
 	}
 	h.report.Store(h.holder.Report())
 	return seqs, nil
 }
 
-// acked returns the sequence numbers that belong to the tracker.
-func (h *holding) acked(seqs []uint64) []uint64 {
-	rest := h.ledger.Acked(seqs)
-	if len(rest) < len(seqs) {
-		async.Notify(h.wake)
-		async.Notify(h.wakeFramer)
+// ackHeldRecords returns the sequence numbers that belong to the tracker.
+func (h *holdingSink) ackHeldRecords(seqs []uint64) []uint64 {
+	trackerSeqs := h.held.Acked(seqs)
+	if len(trackerSeqs) < len(seqs) {
+		async.Notify(h.wakeReleaser)
+		async.Notify(h.wakeEncoder)
 	}
-	return rest
+	return trackerSeqs
 }
 
 // drain is Sink.Drain that includes the held records. Unless patient is set, it does not wait for stalled topics.
-func (h *holding) drain(ctx context.Context, patient bool) error {
+func (h *holdingSink) drain(ctx context.Context, waitForStalled bool) error {
 	for began := time.Now(); ctx.Err() == nil; {
-		turn, cancel := context.WithTimeout(ctx, tendInterval)
-		err := h.Drain(turn)
-		waiting := turn.Err() != nil
+		attempt, cancel := context.WithTimeout(ctx, stallCheckInterval)
+		err := h.Drain(attempt)
+		waiting := attempt.Err() != nil
 		cancel()
-		_, holds := h.ledger.Oldest()
+		_, hasHeldRows := h.held.Oldest()
 		switch {
 		case err != nil && !waiting:
 			return err
-		case err == nil && (!holds || h.gate.poisoned()):
+		case err == nil && (!hasHeldRows || h.releaseState.hasPoisonHalt()):
 			return nil
-		case !patient && h.report.Load().Stalled() && (h.othersDone() || time.Since(began) > h.s.o.DrainTimeout):
+		case !waitForStalled && h.report.Load().Stalled() && (h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.o.DrainTimeout):
 			return errOnlyStalled
 		case err == nil:
-			_ = backoff.Sleep(ctx, tendInterval/5)
+			_ = backoff.Sleep(ctx, stallCheckInterval/5)
 		}
 	}
 	return ctx.Err()
 }
 
-// othersDone reports whether only stalled topics have records left.
-func (h *holding) othersDone() bool {
+// onlyStalledTopicsRemain reports whether only stalled topics have records left.
+func (h *holdingSink) onlyStalledTopicsRemain() bool {
 	for _, t := range h.report.Load().Topics {
 		if !t.Stalled {
 			return false
 		}
 	}
-	return h.s.tracker.Position().Records == 0 && h.ledger.Released() == 0
+	return h.stalls.tracker.Position().Records == 0 && h.held.Released() == 0
 }

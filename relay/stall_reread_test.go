@@ -25,7 +25,7 @@ func TestRowsAreLeftOutAfterAStallOnlyUnderTheSameRules(t *testing.T) {
 		l.relay.o.Isolation = c.isolation
 		loaded := &checkpoint.Checkpoint{Stalled: &checkpoint.Stalled{Rules: "same"}, Snapshot: c.snapshot}
 		for range 2 {
-			if l.keepStalled(loaded); (loaded.Stalled != nil) != c.want {
+			if l.dropOutdatedStall(loaded); (loaded.Stalled != nil) != c.want {
 				t.Errorf("%s: the checkpoint has %+v", name, loaded.Stalled)
 			}
 		}
@@ -63,15 +63,15 @@ func TestARowIsLeftOutAfterAStallOnlyIfThatVeryRowWasPublished(t *testing.T) {
 		})
 		tx, id := committedAt(c.number, c.micros), gtid.GTID{UUID: stalledSource, Number: c.number}
 		tx.GTID, tx.Last, tx.Lost = id, id, c.lost
-		e := newExceptions(s.session)
-		e.begin(tx)
+		e := newRowDecider(s.session)
+		e.beginTransaction(tx)
 
-		got := e.rereading != nil && e.rereading.published("orders", c.err, c.spared, nil, 0)
+		got := e.rereadFilter != nil && e.rereadFilter.alreadyPublished("orders", c.err, c.spared, nil, 0)
 		if got != c.leftOut || failures.rows != c.retries {
 			t.Errorf("%s: the row is left out: %t, and %d failures are forgotten", name, got, failures.rows)
 		}
-		if d := e.decide(t.Context(), &currentRow{}, 0, errors.New("cannot route")); d.fate != fateReject {
-			t.Errorf("%s: a row whose topic is unknown has the fate %d", name, d.fate)
+		if d := e.decide(t.Context(), &currentRow{}, 0, errors.New("cannot route")); d.action != actionReject {
+			t.Errorf("%s: a row whose topic is unknown has the fate %d", name, d.action)
 		}
 	}
 }

@@ -25,7 +25,7 @@ type TopicSkipper interface {
 	SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error)
 }
 
-// SkipTopic drops the rows that are waiting for a stalled topic, or with deadLetter sends them to their dead-letter
+// SkipTopic drops the rows that are waiting for a stalled topic, or with newDeadLetter sends them to their dead-letter
 // topic. Later rows wait again. It blocks until the decision is in the checkpoint, or in poll mode until the rows are
 // marked as failed. Safe for concurrent use.
 func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
@@ -45,14 +45,14 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	var warning string
 	if deadLetter {
 		var err error
-		row := &Poison{Err: &router.Poison{Rule: s.stalls.ruleOf(topic)}}
+		row := &Poison{Err: &router.Poison{Rule: s.stalls.waitingRowRule(topic)}}
 		if warning, err = r.o.checkDeadLetter(ctx, row); err != nil {
 			return "", err
 		}
 	}
-	req := &topicSkipRequest{done: make(chan struct{}), counted: poisonrows.PermitFromContext(ctx)}
-	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.fingerprint()
-	if !s.stalls.request.CompareAndSwap(nil, req) {
+	req := &topicSkipRequest{done: make(chan struct{}), permit: poisonrows.PermitFromContext(ctx)}
+	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.rulesFingerprint()
+	if !s.stalls.skipRequest.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")
 	}
 	s.stop()
@@ -69,18 +69,18 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	if req.err != nil {
 		return "", req.err
 	}
-	return quote.Terminal(req.outcome() + warning), nil
+	return quote.Terminal(req.resultMessage() + warning), nil
 }
 
 // rowsToSkip returns the number of rows that wait for a topic, or why they cannot be skipped.
 func (s *stalls) rowsToSkip(topic string) (int, error) {
 	t := s.waitingTopics()[topic]
 	t.Name = topic
-	return t.Records, s.skippable(t)
+	return t.Records, s.checkSkippable(t)
 }
 
-// ruleOf returns the rule of a row that waits for a topic or its schema, or router.NoRule.
-func (s *stalls) ruleOf(topic string) int {
+// waitingRowRule returns the rule of a row that waits for a topic or its schema, or router.NoRule.
+func (s *stalls) waitingRowRule(topic string) int {
 	if w := s.encoder.waiting(); w != nil && w.topic == topic {
 		return int(w.rule)
 	}
@@ -98,8 +98,8 @@ func (s *stalls) ruleOf(topic string) int {
 	return rule
 }
 
-// skippable returns why the waiting rows of a topic cannot be skipped, or nil.
-func (s *stalls) skippable(t hold.TopicReport) error {
+// checkSkippable returns why the waiting rows of a topic cannot be skipped, or nil.
+func (s *stalls) checkSkippable(t hold.TopicReport) error {
 	switch o := s.o.Isolation; {
 	case !t.Stalled:
 		return fmt.Errorf("topic %q is not stalled; see outbox-relay status", t.Name)
@@ -115,9 +115,9 @@ func (s *stalls) skippable(t hold.TopicReport) error {
 type topicSkipRequest struct {
 	checkpoint.TopicSkip
 
-	counted    *poisonrows.Permit // the rows that fix has counted; may be nil
-	rows       atomic.Int64
-	unfinished string // the transaction that was being read, or ""
+	permit         *poisonrows.Permit // the rows that fix has counted; may be nil
+	rows           atomic.Int64
+	unfinishedGTID string // the transaction that was being read, or ""
 
 	once sync.Once
 	done chan struct{} // closed once the skip is stored or has failed
@@ -134,8 +134,8 @@ func (r *topicSkipRequest) finish(err error) {
 	}
 }
 
-// open reports whether r, which may be nil, has no outcome yet.
-func (r *topicSkipRequest) open() bool {
+// isPending reports whether r, which may be nil, has no outcome yet.
+func (r *topicSkipRequest) isPending() bool {
 	if r == nil {
 		return false
 	}
@@ -147,24 +147,24 @@ func (r *topicSkipRequest) open() bool {
 	}
 }
 
-// addCounted extends the skip to the rows that fix has counted and the relay has not read. Under exactly-once, or with
+// extendToPermit extends the skip to the rows that fix has counted and the relay has not read. Under exactly-once, or with
 // a full spool, it stops reading soon after a stall begins.
-func (r *topicSkipRequest) addCounted() {
-	if r.counted == nil {
+func (r *topicSkipRequest) extendToPermit() {
+	if r.permit == nil {
 		return
 	}
 	r.Through = r.Through.Clone()
-	r.Through.AddSet(r.counted.Through)
-	r.LatestMicros = max(r.LatestMicros, r.counted.Rows[len(r.counted.Rows)-1].CommitMicros)
+	r.Through.AddSet(r.permit.Through)
+	r.LatestMicros = max(r.LatestMicros, r.permit.Rows[len(r.permit.Rows)-1].CommitMicros)
 }
 
-func (r *topicSkipRequest) outcome() string {
+func (r *topicSkipRequest) resultMessage() string {
 	text := fmt.Sprintf("skipped %s of topic %s", quote.Count(r.rows.Load(), "waiting row"), r.Topic)
 	if r.Snapshot {
 		text += ", and any that the running snapshot has yet to read"
 	}
-	if r.unfinished != "" {
-		text += ", and any more in transaction " + r.unfinished
+	if r.unfinishedGTID != "" {
+		text += ", and any more in transaction " + r.unfinishedGTID
 	}
 	if r.DeadLetter {
 		return text + ": they go to the dead-letter topic; later rows wait again"
@@ -173,10 +173,10 @@ func (r *topicSkipRequest) outcome() string {
 		"later rows wait again"
 }
 
-// takeTopicSkip follows the end of a session. If SkipTopic has stopped it, it returns a restart that carries the skip,
+// restartForTopicSkip follows the end of a session. If SkipTopic has stopped it, it returns a restart that carries the skip,
 // and otherwise err. unfinished is the transaction in which the pump ended.
-func (s *stalls) takeTopicSkip(ctx context.Context, err error, unfinished checkpoint.Begun) error {
-	req := s.request.Swap(&topicSkipRequest{}) // which refuses later ones
+func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished checkpoint.Begun) error {
+	req := s.skipRequest.Swap(&topicSkipRequest{}) // which refuses later ones
 	if req == nil {
 		return err
 	}
@@ -188,12 +188,12 @@ func (s *stalls) takeTopicSkip(ctx context.Context, err error, unfinished checkp
 	if !ok {
 		again = &restart{cause: errSkipRequested}
 	}
-	if s.holding != nil {
-		s.holding.tendOnce() // counts the rows
+	if s.holdingSink != nil {
+		s.holdingSink.refreshStalls() // counts the rows
 	}
 	rows, refused := s.rowsToSkip(req.Topic)
-	if refused == nil && s.holding != nil && s.o.OpenPoller == nil {
-		refused = s.listWaiting(&req.TopicSkip, err)
+	if refused == nil && s.holdingSink != nil && s.o.OpenPoller == nil {
+		refused = s.recordFirstWaitingRows(&req.TopicSkip, err)
 	}
 	if refused != nil {
 		req.finish(fmt.Errorf("nothing was skipped: %w", refused))
@@ -207,26 +207,26 @@ func (s *stalls) takeTopicSkip(ctx context.Context, err error, unfinished checkp
 	req.rows.Store(int64(rows))
 	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.held.Latest(), s.progress.inSnapshot.Load()
 	if id, err := gtid.Parse(unfinished.GTID); err == nil {
-		req.unfinished = unfinished.GTID
+		req.unfinishedGTID = unfinished.GTID
 		req.Through.Add(id)
-		addUnread(&req.TopicSkip, unfinished)
+		extendSkipToUnread(&req.TopicSkip, unfinished)
 	}
 	req.Listed = req.Through
-	req.addCounted()
+	req.extendToPermit()
 	if s.held.Progress("").Position.Snapshot.Reading() { // it has been read to its end, and some rows wait
 		req.Snapshot = true
 	}
 	return again
 }
 
-// listWaiting notes in a skip where the waiting rows begin, once the session has ended with the given error. The next
+// recordFirstWaitingRows notes in a skip where the waiting rows begin, once the session has ended with the given error. The next
 // one leaves out the earlier rows, so the stored checkpoint must have their failures.
-func (s *stalls) listWaiting(skip *checkpoint.TopicSkip, ended error) error {
-	if ended != nil || !s.session.allowed() || s.session.lastSave() != nil {
+func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error) error {
+	if ended != nil || !s.hooks.allowed() || s.hooks.lastSaveError() != nil {
 		return errors.New("the checkpoint could not be saved; see outbox-relay status, and run the command again")
 	}
 	skip.Partitions = s.waitingTopics()[skip.Topic].Count
-	err := s.holding.holder.Unpublished(skip.Topic, func(rec *router.Record) { addUnpublished(skip, s.sink, rec) })
+	err := s.holdingSink.holder.Unpublished(skip.Topic, func(rec *router.Record) { extendSkipToRecord(skip, s.sink, rec) })
 	if err != nil {
 		return fmt.Errorf("%w; run the command again", err)
 	}
@@ -234,68 +234,68 @@ func (s *stalls) listWaiting(skip *checkpoint.TopicSkip, ended error) error {
 }
 
 // planTopicSkip adds the pending skip to the checkpoint that is about to be claimed, and removes those that were made
-// under other rules. It must follow keepStalled.
+// under other rules. It must follow dropOutdatedStall.
 func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
 	c.TopicSkips = slices.DeleteFunc(slices.Clone(c.TopicSkips), func(s checkpoint.TopicSkip) bool {
-		stale := s.Rules != l.relay.o.fingerprint()
+		stale := s.Rules != l.relay.o.rulesFingerprint()
 		if stale {
 			l.relay.log.Warn("this run's rules differ from those of a skip; its rows may wait again", "topic", s.Topic)
 		}
 		return stale
 	})
-	if r := l.topicSkip; r.open() && r.Through != nil && !slices.ContainsFunc(c.TopicSkips, r.is) {
+	if r := l.topicSkip; r.isPending() && r.Through != nil && !slices.ContainsFunc(c.TopicSkips, r.matches) {
 		c.TopicSkips = append(c.TopicSkips, r.TopicSkip)
 	}
 	for i := range c.TopicSkips {
-		widenSkip(&c.TopicSkips[i], c)
+		extendSkipToDuplicates(&c.TopicSkips[i], c)
 	}
 }
 
-func (r *topicSkipRequest) is(s checkpoint.TopicSkip) bool {
+func (r *topicSkipRequest) matches(s checkpoint.TopicSkip) bool {
 	return s.Topic == r.Topic && s.Through.Equal(r.Through) && s.Snapshot == r.Snapshot
 }
 
-// topicSkipStored ends the pending skip once s has claimed the checkpoint. In poll mode, s ends it.
-func (l *loader) topicSkipStored(s *session) {
+// completeTopicSkip ends the pending skip once s has claimed the checkpoint. In poll mode, s ends it.
+func (l *loader) completeTopicSkip(s *session) {
 	r := l.topicSkip
-	if !r.open() {
+	if !r.isPending() {
 		return
 	}
 	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
-	if r.counted != nil {
-		for _, row := range r.counted.Rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished) {
+	if r.permit != nil {
+		for _, row := range r.permit.Rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished) {
 			l.relay.history.corrected.Store(row.Position(), true)
 		}
 	}
-	if r.counted != nil && len(r.counted.Rows.Lost()) == 0 {
+	if r.permit != nil && len(r.permit.Rows.Lost()) == 0 {
 		s.log.Info("no longer waiting for a topic; fix publishes the corrected rows from their table", "topic", r.Topic)
 	} else {
 		s.log.Warn("the operator skipped the waiting rows of a topic", "topic", r.Topic, "dead_letter", r.DeadLetter)
 	}
 	if r.Through == nil {
-		s.stalls.skips.polled = r
+		s.stalls.skips.pollRequest = r
 	} else {
 		r.finish(nil)
 	}
 }
 
-// skippedWithTopic is the cause of a Poison that a TopicSkip covers. It overrides the poison policy.
-type skippedWithTopic struct {
+// topicSkippedError is the cause of a Poison that a TopicSkip covers. It overrides the poison policy.
+type topicSkippedError struct {
 	error
 
 	deadLetter bool
 }
 
-func (e skippedWithTopic) Unwrap() error { return e.error }
+func (e topicSkippedError) Unwrap() error { return e.error }
 
-// skipWithTopic returns the Poison that gives up a sound row.
-func skipWithTopic(c *currentRow, skip *checkpoint.TopicSkip) *Poison {
+// topicSkipPoison returns the Poison that gives up a sound row.
+func topicSkipPoison(c *currentRow, skip *checkpoint.TopicSkip) *Poison {
 	rec := &c.rec
-	refused := routedPoison(&router.Poison{
+	refused := poisonFromRouter(&router.Poison{
 		Reason: reasonTopicSkipped, Detail: "the operator gave up the rows that were waiting for topic " + rec.Topic,
 		Table: rec.Table, Rule: int(rec.Rule), ID: string(rec.ID), Topic: rec.Topic, Subject: rec.Subject,
 		Position: c.position(),
 	})
-	refused.Err = skippedWithTopic{refused.Err, skip.DeadLetter}
+	refused.Err = topicSkippedError{refused.Err, skip.DeadLetter}
 	return refused
 }

@@ -67,18 +67,18 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			skip := checkpoint.TopicSkip{Topic: "t", Through: readThrough(50), Listed: readThrough(50), Partitions: 3}
 			for row := range strings.FieldsSeq("0@20#1 1@40#0 1@39#0 0@45#0") {
-				addUnpublished(&skip, digitSink{}, record(row))
+				extendSkipToRecord(&skip, digitSink{}, record(row))
 			}
 			if c.letter != "" {
-				addUnpublished(&skip, digitSink{}, deadLetter(record(c.letter), &Poison{Reason: "r"}, "dead", "n", time.Now()))
+				extendSkipToRecord(&skip, digitSink{}, newDeadLetter(record(c.letter), &Poison{Reason: "r"}, "dead", "n", time.Now()))
 			}
 			c.stored.GTIDSet = readThrough(10)
-			widenSkip(&skip, &c.stored)
+			extendSkipToDuplicates(&skip, &c.stored)
 			skips := topicSkips{stored: []checkpoint.TopicSkip{skip}, sink: digitSink{}}
 			check := func(rows string, wantCovered, wantSpared bool) {
 				for row := range strings.FieldsSeq(rows) {
 					rec := record(row)
-					id, n, _ := parseRow(string(rec.Headers[0].Value))
+					id, n, _ := parseRowPosition(string(rec.Headers[0].Value))
 					if found, spared := skips.find(rec, &origin{id: id}, n); (found != nil) != wantCovered || spared != wantSpared {
 						t.Errorf("row %s: covered %t, spared %t", row, found != nil, spared)
 					}
@@ -99,7 +99,7 @@ func TestASkipDoesNotDropTheRowsThatAReloadReroutes(t *testing.T) {
 			GTIDSet: readThrough(10), Stalled: &checkpoint.Stalled{Through: readThrough(50), Rules: "same"},
 			TopicSkips: []checkpoint.TopicSkip{{Topic: "t", Through: readThrough(50), Rules: "same"}},
 		}
-		l.keepStalled(c)
+		l.dropOutdatedStall(c)
 		l.planTopicSkip(c)
 		skips, from := topicSkips{stored: c.TopicSkips}, origin{id: gtid.GTID{UUID: stalledSource, Number: 20}}
 		if skip, _ := skips.find(&router.Record{Topic: "t"}, &from, 0); (skip != nil) != wantDropped {
@@ -130,7 +130,7 @@ func TestARejectedRowThatASkipSparesStaysFailed(t *testing.T) {
 			held: hold.NewLedger(checkpoint.NewTracker(readThrough(10)), "", claim),
 		}
 		s.skips.stored = []checkpoint.TopicSkip{{Topic: "t", Through: readThrough(30), Listed: c.listed}}
-		if newRereading(s).begin(committedAt(51, 101)) != nil || !forgotten.Equal(c.want) {
+		if newRereadFilter(s).beginTransaction(committedAt(51, 101)) != nil || !forgotten.Equal(c.want) {
 			t.Errorf("%s: forgot the failures of %s, want %s", name, &forgotten.Set, c.want)
 		}
 	}

@@ -46,8 +46,8 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, request := newIdleSession(t), requestToSkipOrders()
-			s.stalls.session.allowed = func() bool { return !c.standby }
-			s.stalls.session.lastSave = func() error { return c.saveErr }
+			s.stalls.hooks.allowed = func() bool { return !c.standby }
+			s.stalls.hooks.lastSaveError = func() error { return c.saveErr }
 			if c.snapshot {
 				s.tracker.Snapshot(&checkpoint.Snapshot{})
 			}
@@ -61,7 +61,7 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 				s.o.OpenPoller = func(pendingrows.Hooks, prometheus.Registerer) (*pendingrows.Poller, error) { return nil, nil }
 			}
 			if c.counted > 0 {
-				request.counted = &poisonrows.Permit{Through: readThrough(c.counted), Rows: make(poisonrows.Rows, 1)}
+				request.permit = &poisonrows.Permit{Through: readThrough(c.counted), Rows: make(poisonrows.Rows, 1)}
 			}
 			var unfinished checkpoint.Begun
 			if c.unfinished > 0 {
@@ -73,17 +73,17 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 				stop()
 			}
 
-			s.stalls.request.Store(request)
+			s.stalls.skipRequest.Store(request)
 			l, next := loader{relay: s.relay}, &checkpoint.Checkpoint{GTIDSet: readThrough(10)}
-			if again, ok := errors.AsType[*restart](s.stalls.takeTopicSkip(ctx, c.ended, unfinished)); ok {
+			if again, ok := errors.AsType[*restart](s.stalls.restartForTopicSkip(ctx, c.ended, unfinished)); ok {
 				l.restarted(again, 1)
 			}
 			l.planTopicSkip(next)
 			l.planTopicSkip(next) // as after a save with an unknown outcome
-			l.topicSkipStored(s.session)
+			l.completeTopicSkip(s.session)
 
-			if (request.err != nil) != c.refused || request.open() != c.polls || (s.stalls.skips.polled != nil) != c.polls {
-				t.Errorf("the request is open: %t, and its error is %v", request.open(), request.err)
+			if (request.err != nil) != c.refused || request.isPending() != c.polls || (s.stalls.skips.pollRequest != nil) != c.polls {
+				t.Errorf("the request is open: %t, and its error is %v", request.isPending(), request.err)
 			}
 			if len(next.TopicSkips) != int(min(c.through, 1)) {
 				t.Fatalf("the skips are %+v", next.TopicSkips)
@@ -136,20 +136,20 @@ func TestASkipOfATopicEndsAtItsBounds(t *testing.T) {
 		}
 
 		skip, _ := skips.find(&router.Record{Topic: "orders"}, &from, 0)
-		if stays := len(skips.after(position)) > 0; (skip != nil) != c.covers || stays != c.stays {
+		if stays := len(skips.remainingAfter(position)) > 0; (skip != nil) != c.covers || stays != c.stays {
 			t.Errorf("%s: the skip covers the row: %t, and stays after it: %t", name, skip != nil, stays)
 		}
 	}
 }
 
 func TestAPolledRowIsSkippedOnlyIfItsTableCanRecordThat(t *testing.T) {
-	skips := topicSkips{polled: requestToSkipOrders()}
+	skips := topicSkips{pollRequest: requestToSkipOrders()}
 	for i, row := range []struct {
 		topic   string
 		err     error
 		skipped bool
 	}{{"orders", nil, true}, {"other", nil, false}, {"orders", errors.New("no column"), false}, {"orders", nil, false}} {
-		skips.canFail = func() error { return row.err }
+		skips.checkCanMarkFailed = func() error { return row.err }
 		if skip, _ := skips.find(&router.Record{Topic: row.topic}, &origin{}, 0); (skip != nil) != row.skipped {
 			t.Errorf("row %d is skipped: %t", i, skip != nil)
 		}
@@ -164,18 +164,18 @@ func TestOtherTopicsAndServersDoNotWidenASkip(t *testing.T) {
 	skip := checkpoint.TopicSkip{Topic: "orders", Partitions: 1, Listed: readThrough(20)}
 
 	for _, rec := range []*router.Record{
-		at("other", server+":1#0"), deadLetter(at("other", server+":2#0"), &Poison{Reason: "r"}, "dead", "n", time.Now()),
+		at("other", server+":1#0"), newDeadLetter(at("other", server+":2#0"), &Poison{Reason: "r"}, "dead", "n", time.Now()),
 		at("orders", "snapshot:app.o:1#0"), at("orders", trialRow), at("orders", server+":12#0"),
 	} {
-		addUnpublished(&skip, digitSink{}, rec)
+		extendSkipToRecord(&skip, digitSink{}, rec)
 	}
-	widenSkip(&skip, &checkpoint.Checkpoint{GTIDSet: readThrough(10), Begun: []checkpoint.Begun{{GTID: server + ":21"}}})
+	extendSkipToDuplicates(&skip, &checkpoint.Checkpoint{GTIDSet: readThrough(10), Begun: []checkpoint.Begun{{GTID: server + ":21"}}})
 	if len(skip.First) != 1 || !slices.Equal(skip.First[0], []string{trialRow}) {
 		t.Errorf("the first waiting rows are %v", skip.First)
 	}
 
 	for _, other := range []string{gtid.UUID{0x0b, 15: 1}.String() + ":12#0", server + ":tag:12#0"} {
-		if id, n, ok := parseRow(other); !ok || reaches(skip.First[0], id, n) {
+		if id, n, ok := parseRowPosition(other); !ok || isAtOrAfterAny(skip.First[0], id, n) {
 			t.Errorf("the skip covers %s", other)
 		}
 	}
@@ -188,14 +188,14 @@ func TestSpooledRowsCanBeTheOnlyCopy(t *testing.T) {
 		want   error
 	}{
 		"earlier rows are purged":   {10, true, nil},
-		"their binlog is purged":    {11, false, errOnlyCopy},
-		"one of them is poison too": {11, true, errOnlyCopyHalted},
+		"their binlog is purged":    {11, false, errWaitingRowsPurged},
+		"one of them is poison too": {11, true, errPurgedRowsHalted},
 	} {
 		s := newIdleSession(t)
 		s.spool(t, 100)
 		s.purgeThrough(c.purged)
 		if c.halted {
-			s.stalls.holding.gate.enter(haltedAtPoison)
+			s.stalls.holdingSink.releaseState.enter(haltedAtPoison)
 		}
 
 		for round := range 2 {
@@ -212,7 +212,7 @@ func TestAPurgeAllowsARestartOnceNoRowWaits(t *testing.T) {
 	s.stallOrders()
 	s.acked([]uint64{s.send(100)})
 	s.stalls.purged.Store(readThrough(11))
-	if err := s.stalls.onlyCopy(); err != nil {
+	if err := s.stalls.purgedRowsError(); err != nil {
 		t.Error(err)
 	}
 }
@@ -229,10 +229,10 @@ func TestASpooledPoisonRowIsDiscardedOnlyByItsPolicy(t *testing.T) {
 		s := newIdleSession(t)
 		s.o.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: action, Topic: "dead"} }
 		s.spool(t, 100).topics = nil
-		h := s.stalls.holding
-		h.tendOnce()
+		h := s.stalls.holdingSink
+		h.refreshStalls()
 
-		h.release(h.next(false), poisonHalt().Poison)
+		h.release(h.nextToRelease(false), poisonHalt().Poison)
 		waits, sent := s.stalls.held.Has("orders"), strings.Join(s.out.events, ", ")
 		if waits != want.waits || s.hasEnded() != want.halts || sent != want.sent {
 			t.Errorf("action %d: the row waits: %t, the relay halts: %t, and sent %q", action, waits, s.hasEnded(), sent)

@@ -46,8 +46,8 @@ type StalledTopic struct {
 // waitingTopics returns the topics that are stalled or have held rows. Safe for concurrent use.
 func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	topics := map[string]hold.TopicReport{}
-	if s.holding != nil {
-		maps.Copy(topics, s.holding.report.Load().Topics)
+	if s.holdingSink != nil {
+		maps.Copy(topics, s.holdingSink.report.Load().Topics)
 	} else if s.sink != nil {
 		for _, t := range s.sink.Stalls() {
 			topics[t.Name] = hold.TopicReport{Topic: t, Stalled: true}
@@ -59,8 +59,8 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 		t.Stalled, t.Denied = true, true
 		topics[w.topic] = t
 	}
-	if s.pending != nil {
-		for name, rows := range s.pending() {
+	if s.pendingRowCounts != nil {
+		for name, rows := range s.pendingRowCounts() {
 			if t, ok := topics[name]; ok {
 				t.Records += rows
 				topics[name] = t
@@ -70,11 +70,11 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	return topics
 }
 
-// amend adds the held records and the waits for a schema to stats. Safe for concurrent use.
-func (h *holding) amend(stats *SinkStats) {
+// addWaitsToStats adds the held records and the waits for a schema to stats. Safe for concurrent use.
+func (h *holdingSink) addWaitsToStats(stats *SinkStats) {
 	report := h.report.Load()
 	stats.Records += report.Spooled
-	if oldest, ok := h.ledger.Oldest(); ok {
+	if oldest, ok := h.held.Oldest(); ok {
 		stats.Records, stats.OldestAge = max(stats.Records, 1), max(stats.OldestAge, time.Since(oldest))
 	}
 	for _, name := range slices.Sorted(maps.Keys(report.Topics)) {
@@ -85,7 +85,7 @@ func (h *holding) amend(stats *SinkStats) {
 }
 
 // awaitsAnySchema reports whether a topic is waiting for its schema. h may be nil.
-func (h *holding) awaitsAnySchema() bool {
+func (h *holdingSink) awaitsAnySchema() bool {
 	return h != nil && slices.ContainsFunc(slices.Collect(maps.Values(h.report.Load().Topics)),
 		func(t hold.TopicReport) bool { return t.SchemaErr != nil })
 }
@@ -95,26 +95,26 @@ func (s *stalls) bufferFull(oldest time.Duration) bool {
 	if !s.progress.blocked(oldest) {
 		return false
 	}
-	return s.holding == nil || s.holding.intakeIs(sinkFull) || s.tracker.InFlight() >= s.o.MaxInFlight
+	return s.holdingSink == nil || s.holdingSink.lastEnqueueIs(enqueueSinkFull) || s.tracker.InFlight() >= s.o.MaxInFlight
 }
 
-// describe sets st.Stall. blocked says that the pump waits for the sink.
-func (s *stalls) describe(st *Status, blocked bool, found *findings) {
+// addToStatus sets st.Stall. blocked says that the pump waits for the sink.
+func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) {
 	topics := s.waitingTopics()
 	if len(topics) == 0 {
 		return
 	}
-	x, isolated, onlyCopy := &StallStatus{}, false, found.onlyCopy
+	x, isolated, onlyCopy := &StallStatus{}, false, found.purgedRowsErr
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
 			one.OldestSeconds = max(time.Since(t.Oldest), 0).Seconds()
 		}
-		if t.Denied && s.skippable(t) == nil && onlyCopy == nil {
+		if t.Denied && s.checkSkippable(t) == nil && onlyCopy == nil {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
 		if t.Accepted {
-			found.acceptedBefore = append(found.acceptedBefore, name)
+			found.previouslyWrittenTopics = append(found.previouslyWrittenTopics, name)
 		}
 		x.Topics = append(x.Topics, one)
 		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
@@ -122,32 +122,32 @@ func (s *stalls) describe(st *Status, blocked bool, found *findings) {
 	slices.SortFunc(x.Topics, func(a, b StalledTopic) int {
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
-	if h := s.holding; h != nil && s.pending == nil {
+	if h := s.holdingSink; h != nil && s.pendingRowCounts == nil {
 		x.RoomBytes = new(h.report.Load().Room)
 	}
-	if retention := s.keeps.retention(); retention > 0 {
+	if retention := s.binlogRetention.retention(); retention > 0 {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
-	x.MarkingWaits = s.marksFull != nil
-	why := found.safe(s.whyBlocked(st, isolated, blocked))
+	x.MarkingWaits = s.snapshotWaitsForMarker != nil
+	why := found.withoutUnsafeSteps(s.whyBlocked(st, isolated, blocked))
 	x.Blocked = why.Line()
 	if onlyCopy != nil {
 		x.HeadroomSeconds, st.PurgeNear = new(0.0), onlyCopy.Error()
 		found.add(problem.From(problem.OnlyCopy, onlyCopy))
 	}
 	x.OthersFlow, st.Stall = x.Blocked == "", x
-	if h := s.holding; h != nil && (h.intakeIs(spoolFull) || h.budget.Refused()) {
+	if h := s.holdingSink; h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused()) {
 		st.CaughtUp = false
-		found.warnOfStall(st, why.After("reading has stopped for all topics, because "))
+		found.addStallWarning(st, why.After("reading has stopped for all topics, because "))
 	} else if h != nil && h.report.Load().Err != nil {
-		found.warnOfStall(st, spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
+		found.addStallWarning(st, spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
 	} else if isolated {
-		found.stallEffect = othersText(x, time.UnixMicro(s.progress.lastAck.Load()))
+		found.stallEffect = describeOtherTopics(x, time.UnixMicro(s.progress.lastAck.Load()))
 	}
 }
 
-// othersText calls the other topics flowing only if a record was acknowledged since the newest stall began.
-func othersText(x *StallStatus, lastAck time.Time) string {
+// describeOtherTopics calls the other topics flowing only if a record was acknowledged since the newest stall began.
+func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
 	switch {
 	case x.OthersFlow && time.Since(lastAck).Seconds() < x.Topics[len(x.Topics)-1].OldestSeconds:
 		return "the other topics are still being published"
@@ -160,15 +160,15 @@ func othersText(x *StallStatus, lastAck time.Time) string {
 // whyBlocked returns why the other topics are not being published. What is empty if they are.
 func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem {
 	var full error
-	if s.holding != nil {
-		full = s.holding.intake.Load().cause
+	if s.holdingSink != nil {
+		full = s.holdingSink.lastEnqueue.Load().cause
 	}
 	why := problem.Problem{Code: problem.PublishingStuck}
 	switch {
 	case full != nil:
 		return spoolProblem(full)
-	case s.holding != nil && s.holding.budget.Refused():
-		why.What, why.Steps = "the next transaction does not fit into limits.spool beside the waiting rows", endStallOrRaise
+	case s.holdingSink != nil && s.holdingSink.budget.Refused():
+		why.What, why.Steps = "the next transaction does not fit into limits.spool beside the waiting rows", stepsSpoolFull
 	case st.Halt != nil:
 		why.What = "the relay is halted"
 	case !st.PausedSince.IsZero():
@@ -183,7 +183,7 @@ func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem 
 		why.What = "the in-flight buffer is full"
 	case !st.Source.Connected:
 		why.What = "the source is not connected"
-	case st.Snapshot != nil && s.marksFull != nil && s.marksFull():
+	case st.Snapshot != nil && s.snapshotWaitsForMarker != nil && s.snapshotWaitsForMarker():
 		why.What = "the snapshot is waiting for its rows to be marked, and marking is waiting for the stall to end"
 	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // whatever the cause
 		why.What = "nothing is being published, although the relay has not read all rows yet"
@@ -191,7 +191,7 @@ func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem 
 	return why
 }
 
-var endStallOrRaise = problem.Steps{
+var stepsSpoolFull = problem.Steps{
 	problem.Do("resolve the stall"), problem.Do("or raise limits.spool and restart").Restarting(),
 }
 
@@ -200,7 +200,7 @@ func spoolProblem(err error) problem.Problem {
 	case errors.Is(err, spool.ErrFull):
 		return problem.New(problem.PublishingStuck,
 			"the waiting rows fill half of limits.spool, or all of it that open transactions are not using",
-			endStallOrRaise...)
+			stepsSpoolFull...)
 	case errors.Is(err, hold.ErrTopics):
 		return problem.From(problem.PublishingStuck, err)
 	}

@@ -137,20 +137,20 @@ func (r *Relay) Status() Status {
 		Name: r.o.Name, Instance: r.o.Instance, Role: RoleStandby, StartedAt: r.started,
 		PausedSince: r.pausing.paused(), LeaseHeld: lease.Held, LeaseErr: Sentence(lease.Err),
 	}
-	found := &findings{o: &r.o, onlyCopy: r.onlyCopy()}
+	found := &problemCollector{o: &r.o, purgedRowsErr: r.purgedRowsError()}
 	if h, since := r.halts.get(); h != nil {
 		halt := h.status()
 		halt.Since = since
 		st.Halt, st.Halted, st.HaltReason = &halt, h.Error(), halt.Reason
-		found.addComplete(h.problem(since))
+		found.addWithFlagsSet(h.problem(since))
 	}
 	if s == nil {
 		if storeErr != nil {
 			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.o.advice).Line()
 		}
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.failure()))
-		found.warn(&st, r.standbyWarnings()...)
-		found.block(&st, idleBlockers(&st, lease, waiting != notWaiting, evidence{probe: r.health.result(), store: storeErr}))
+		found.addWithWarning(&st, r.standbyWarnings()...)
+		found.setReadiness(&st, idleBlockers(&st, lease, waiting != notWaiting, evidence{probe: r.health.result(), store: storeErr}))
 		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
 			r.describeStandby(&st, lease, found)
 		}
@@ -166,9 +166,9 @@ func (r *Relay) Status() Status {
 		for _, part := range s.cleanups {
 			part.Describe(&st.Cleanup)
 		}
-		r.describeStored(&st, found)
+		r.describeStoredProblems(&st, found)
 		s.describeStrays(found)
-		found.block(&st, s.blockers(&st, in, e))
+		found.setReadiness(&st, s.blockers(&st, in, e))
 	}
 	if r.o.OpenPoller != nil {
 		st.Source.Mode, st.Source.ServerUUID = "poll", ""
@@ -183,7 +183,7 @@ func (r *Relay) Status() Status {
 }
 
 // describe fills in the fields that only an active instance has.
-func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found *findings) {
+func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found *problemCollector) {
 	caughtUp := s.progress.atEnd(3 * s.o.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role = RoleActive
@@ -191,10 +191,10 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		if quote.Terminal(w.Line()) == src.Stale {
 			w = w.Following([]problem.Code{problem.SourceStale, problem.MySQLUnavailable}, problem.Implied)
 		}
-		found.warn(st, w)
+		found.addWithWarning(st, w)
 	}
-	found.warn(st, problem.FromLines(sink.Warnings, sink.Problems, problem.Other)...)
-	found.warn(st, s.doubts.certain()...)
+	found.addWithWarning(st, problem.FromLines(sink.Warnings, sink.Problems, problem.Other)...)
+	found.addWithWarning(st, s.doubts.problems()...)
 	st.Source = SourceStatus{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
 		LastError: Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),
@@ -211,7 +211,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.o.Heartbeat
 	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
 	if blocked {
-		found.warn(st, bufferFull)
+		found.addWithWarning(st, bufferFull)
 	}
 	lag := s.lag(st, following, p)
 	if oldest, ok := s.stalls.held.Oldest(); ok {
@@ -226,11 +226,11 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		lag = time.Since(st.Snapshot.StartedAt) // the binlog since then is unread
 	}
 	st.LagSeconds = max(lag, src.ReplicaDelay, 0).Seconds()
-	if near, ok := s.keeps.purgeNear(max(lag, 0)); ok {
+	if near, ok := s.keeps.purgeNearProblem(max(lag, 0)); ok {
 		st.PurgeNear = near.Line()
 		found.add(near)
 	}
-	s.stalls.describe(st, blocked, found)
+	s.stalls.addToStatus(st, blocked, found)
 	if ack := s.progress.lastAck.Load(); ack > 0 {
 		st.LastAckedAt = time.UnixMicro(ack).UTC()
 	}

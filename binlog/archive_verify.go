@@ -22,22 +22,22 @@ import (
 
 // fileScan is what the GTID events of a file show.
 type fileScan struct {
-	gtids gtid.Set       // for MariaDB, with all lower numbers
-	open  gtid.GTID      // the transaction that the last event leaves unfinished, or zero
-	end   binlogfile.End // zero unless the scan has reached it
-	// kept is the first transaction that the server still had, if MySQL 8.0 or later gave it a commit time.
-	kept    Place
-	precise bool             // its transactions have commit times
-	jumps   int              // how often MariaDB leaves out numbers of a domain
-	newest  map[uint32]int64 // by domain
-	latest  uint32           // the latest time of a transaction that the server has executed
+	gtids      gtid.Set       // for MariaDB, with all lower numbers
+	unfinished gtid.GTID      // the transaction that the last event leaves unfinished, or zero
+	end        binlogfile.End // zero unless the scan has reached it
+	// firstUnpurged is the first transaction that the server still had, if MySQL 8.0 or later gave it a commit time.
+	firstUnpurged  Place
+	hasCommitTimes bool             // its transactions have commit times
+	sequenceJumps  int              // how often MariaDB leaves out numbers of a domain
+	newestByDomain map[uint32]int64 // by domain
+	latestCommit   uint32           // the latest time of a transaction that the server has executed
 }
 
 // scan reads the GTIDs of a file, or only the first. It stops at any damage, which a Reader will report.
 func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*fileScan, error) {
 	result := new(fileScan)
 	end, err := f.walk(ctx, func(ev *wire.Event) bool {
-		a.noteEvent(result, ev)
+		a.scanEvent(result, ev)
 		return !onlyFirst || result.gtids.IsEmpty()
 	})
 	if err != nil {
@@ -45,18 +45,18 @@ func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*f
 	}
 	result.end = end
 	if !onlyFirst { // MariaDB leaves one in the file when it crashes, and uses its GTID again
-		result.gtids.Remove(result.open)
+		result.gtids.Remove(result.unfinished)
 	}
 	return result, nil
 }
 
-func (a *archive) noteEvent(scan *fileScan, ev *wire.Event) {
+func (a *archive) scanEvent(scan *fileScan, ev *wire.Event) {
 	var head event.GTID
 	var err error
 	switch ev.Type {
 	case event.TypeMariaDBGTID:
 		if head.GTID, err = a.groupID(ev); err == nil {
-			scan.noteNumber(head.GTID)
+			scan.addSequenceNumber(head.GTID)
 			scan.gtids.AddRange(gtid.Range{UUID: head.GTID.UUID, First: 1, Last: head.GTID.Number})
 		}
 	case event.TypeGTID, event.TypeGTIDTagged:
@@ -65,66 +65,66 @@ func (a *archive) noteEvent(scan *fileScan, ev *wire.Event) {
 		}
 	case event.TypeXID, event.TypeXAPrepare, event.TypeTransactionPayload, event.TypeQuery, event.TypeQueryCompressed,
 		event.TypeIncident:
-		scan.open = gtid.GTID{}
+		scan.unfinished = gtid.GTID{}
 		return
 	default:
 		return
 	}
-	scan.open = head.GTID
+	scan.unfinished = head.GTID
 	if err != nil || !a.server.Executed.Contains(head.GTID) {
 		return
 	}
-	scan.precise = head.OriginalCommit != 0
-	scan.latest = max(scan.latest, uint32(commitTimeOf(&head, ev.Timestamp)/1e6))
-	if scan.kept.Micros == 0 && !a.purged.Contains(head.GTID) {
-		scan.kept = Place{Last: head.GTID, Micros: int64(head.OriginalCommit)}
+	scan.hasCommitTimes = head.OriginalCommit != 0
+	scan.latestCommit = max(scan.latestCommit, uint32(commitTimeOf(&head, ev.Timestamp)/1e6))
+	if scan.firstUnpurged.Micros == 0 && !a.purged.Contains(head.GTID) {
+		scan.firstUnpurged = Place{Last: head.GTID, Micros: int64(head.OriginalCommit)}
 	}
 }
 
-func (s *fileScan) noteNumber(id gtid.GTID) {
-	if s.newest == nil {
-		s.newest = map[uint32]int64{}
+func (s *fileScan) addSequenceNumber(id gtid.GTID) {
+	if s.newestByDomain == nil {
+		s.newestByDomain = map[uint32]int64{}
 	}
 	domain := domainOf(id.UUID)
-	if last := s.newest[domain]; last != 0 && last+1 < id.Number {
-		s.jumps++
+	if last := s.newestByDomain[domain]; last != 0 && last+1 < id.Number {
+		s.sequenceJumps++
 	}
-	s.newest[domain] = max(s.newest[domain], id.Number)
+	s.newestByDomain[domain] = max(s.newestByDomain[domain], id.Number)
 }
 
-// scanAll sets f.contents.
-func (a *archive) scanAll(ctx context.Context, f *archivedFile) (err error) {
+// ensureScanned sets f.contents.
+func (a *archive) ensureScanned(ctx context.Context, f *archivedFile) (err error) {
 	if f.contents == nil {
 		f.contents, err = a.scan(ctx, f, false)
 	}
 	return err
 }
 
-// namedAsOwn reports whether a file has the server's server_id and the name of one of its binlogs.
-func (a *archive) namedAsOwn(f *archivedFile) bool {
+// looksLikeOwnFile reports whether a file has the server's server_id and the name of one of its binlogs.
+func (a *archive) looksLikeOwnFile(f *archivedFile) bool {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
 	return f.Err == nil && f.ServerID == a.oldest.ServerID && f.Number != 0 && strings.HasSuffix(f.Base, base)
 }
 
-// choose returns the file to read next, or nil. It prefers the server's own, since a replica may have filtered rows.
-func (a *archive) choose(ctx context.Context, g *gtidState) (*archivedFile, error) {
-	switch f, err := a.nextChecked(ctx, g, true); {
+// chooseNextFile returns the file to read next, or nil. It prefers the server's own, since a replica may have filtered rows.
+func (a *archive) chooseNextFile(ctx context.Context, g *gtidState) (*archivedFile, error) {
+	switch f, err := a.nextVerifiedFile(ctx, g, true); {
 	case err != nil, f != nil && f.unproved == nil:
 		return f, err
 	case f != nil:
 		f.unproved = nil // another server's file may take its place
 	}
-	return a.nextChecked(ctx, g, false)
+	return a.nextVerifiedFile(ctx, g, false)
 }
 
-// nextChecked is next, without the files that are seen not to lead to the server.
-func (a *archive) nextChecked(ctx context.Context, g *gtidState, onlyOwn bool) (*archivedFile, error) {
+// nextVerifiedFile is next, without the files that are seen not to lead to the server.
+func (a *archive) nextVerifiedFile(ctx context.Context, g *gtidState, onlyOwn bool) (*archivedFile, error) {
 	for {
 		f := a.next(g, onlyOwn)
 		if f == nil || a.kind == gtid.KindFile || a.oldest.Number <= 1 {
 			return f, nil
 		}
-		if err := a.checkLast(ctx, f); err != nil {
+		if err := a.checkLastOwnFile(ctx, f); err != nil {
 			return nil, err
 		}
 		if err := a.checkFile(ctx, f, g.seen); err != nil {
@@ -141,46 +141,46 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 	if !f.usable() || f.stale { // a stale file can supply only a restored backup
 		return nil
 	}
-	if err := a.scanAll(ctx, f); err != nil {
+	if err := a.ensureScanned(ctx, f); err != nil {
 		return err
 	}
 	supplied := gtid.Minus(gtid.Intersect(&f.contents.gtids, a.logged), read)
 	if supplied.IsEmpty() {
 		return nil
 	}
-	own, generated := a.namedAsOwn(f), len(a.server.ownSpans(supplied, supplied)) > 0
+	own, generated := a.looksLikeOwnFile(f), len(a.server.newestOwnRanges(supplied, supplied)) > 0
 	if own && (f.MariaDB || generated) { // two servers may share a server_id
-		if err := a.checkLinks(ctx, f, read); err != nil || !f.usable() || f.unproved != nil {
+		if err := a.checkOwnFileChain(ctx, f, read); err != nil || !f.usable() || f.unproved != nil {
 			return err
 		}
-	} else if compared, err := a.checkKept(ctx, f); compared || err != nil {
+	} else if compared, err := a.compareUnpurgedCommit(ctx, f); compared || err != nil {
 		return err
 	}
 	have := read.Clone()
 	have.AddSet(&f.contents.gtids)
-	next := a.latestAfter(f, have)
+	next := a.latestSuccessor(f, have)
 	if next == nil { // a hole halts the Reader
 		return nil
 	}
 	// A former primary's file may end before the next begins. If they overlap, checkCommitTime compares precise times.
 	overlaps := !next.needs.ContainsSet(gtid.Intersect(&f.contents.gtids, a.server.Executed))
-	overlapIsComparedLater := f.contents.precise && next.File != &a.oldest
+	overlapIsComparedLater := f.contents.hasCommitTimes && next.File != &a.oldest
 	isOtherServers := !own && !generated
 	if isOtherServers && (!overlaps || overlapIsComparedLater) {
 		return nil
 	}
-	return a.checkReaches(ctx, f, next, have)
+	return a.checkLeadsTo(ctx, f, next, have)
 }
 
-func (a *archive) serversOldest() *archivedFile {
+func (a *archive) serverOldestFile() *archivedFile {
 	return &archivedFile{File: &a.oldest, needs: a.purged}
 }
 
-// latestAfter returns the file that was begun last of those that can be read after f, or nil. If f closes the gap, that
+// latestSuccessor returns the file that was begun last of those that can be read after f, or nil. If f closes the gap, that
 // is the server's oldest.
-func (a *archive) latestAfter(f *archivedFile, have *gtid.Set) (next *archivedFile) {
+func (a *archive) latestSuccessor(f *archivedFile, have *gtid.Set) (next *archivedFile) {
 	if have.ContainsSet(a.purged) {
-		return a.serversOldest()
+		return a.serverOldestFile()
 	}
 	for _, g := range a.files {
 		if g.usable() && have.ContainsSet(g.needs) && g.Created > cmp.Or(next, f).Created {
@@ -190,11 +190,11 @@ func (a *archive) latestAfter(f *archivedFile, have *gtid.Set) (next *archivedFi
 	return next
 }
 
-// checkReaches sets f.unproved unless f and the files that follow it lead to next or to the server, or have a
+// checkLeadsTo sets f.unproved unless f and the files that follow it lead to next or to the server, or have a
 // transaction from after next was begun. Otherwise there may have been a reset in between.
-func (a *archive) checkReaches(ctx context.Context, f, next *archivedFile, have *gtid.Set) error {
+func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have *gtid.Set) error {
 	for at := f; ; {
-		if err := a.scanAll(ctx, at); err != nil {
+		if err := a.ensureScanned(ctx, at); err != nil {
 			return err
 		}
 		have.AddSet(&at.contents.gtids)
@@ -202,26 +202,26 @@ func (a *archive) checkReaches(ctx context.Context, f, next *archivedFile, have 
 			return g.Err == nil && follows(g.File, at.File) && leadsTo(at.contents.end, g.Created) &&
 				have.ContainsSet(g.needs)
 		}
-		if at.contents.latest >= next.Created || leads(next) || leads(a.serversOldest()) {
+		if at.contents.latestCommit >= next.Created || leads(next) || leads(a.serverOldestFile()) {
 			return nil
 		}
 		after := a.find(leads)
 		if after == nil {
-			f.unproved = unprovedLoss(f, at, next)
+			f.unproved = unverifiedFileLoss(f, at, next)
 			return nil
 		}
 		at = after
 	}
 }
 
-// checkKept sets f.problem if the server has another transaction under a GTID of the file. It reports whether there was
+// compareUnpurgedCommit sets f.problem if the server has another transaction under a GTID of the file. It reports whether there was
 // one to compare.
-func (a *archive) checkKept(ctx context.Context, f *archivedFile) (bool, error) {
-	kept := f.contents.kept
+func (a *archive) compareUnpurgedCommit(ctx context.Context, f *archivedFile) (bool, error) {
+	kept := f.contents.firstUnpurged
 	if kept.Micros == 0 || a.purged.Contains(kept.Last) {
 		return false, nil
 	}
-	probe := commitProbe{ctx: ctx, login: a.login, server: a.server, span: single(kept.Last)}
+	probe := commitTimeProbe{ctx: ctx, login: a.login, server: a.server, gtids: single(kept.Last)}
 	micros, err := probe.commitTime(kept.Last.Number)
 	if err == nil && micros != 0 && micros != kept.Micros {
 		f.problem = foreignBecause("its transaction %s committed at %s, but the server's at %s",
@@ -230,22 +230,22 @@ func (a *archive) checkKept(ctx context.Context, f *archivedFile) (bool, error) 
 	return micros != 0, err
 }
 
-// checkLinks sets f.foreign if one of the server's files does not lead to the later ones. It sets f.unproved if only a
+// checkOwnFileChain sets f.foreign if one of the server's files does not lead to the later ones. It sets f.unproved if only a
 // missing file could show that, although no GTID is missing.
-func (a *archive) checkLinks(ctx context.Context, f *archivedFile, read *gtid.Set) error {
+func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *gtid.Set) error {
 	have := read.Clone()
 	for at := f; ; {
-		if err := a.scanAll(ctx, at); err != nil {
+		if err := a.ensureScanned(ctx, at); err != nil {
 			return err
 		}
 		have.AddSet(&at.contents.gtids)
-		next, refuted := a.link(at)
-		f.foreign = refuted
-		if refuted != nil || !have.ContainsSet(next.needs) { // a hole halts the Reader
+		next, mismatch := a.findSuccessor(at)
+		f.foreign = mismatch
+		if mismatch != nil || !have.ContainsSet(next.needs) { // a hole halts the Reader
 			return nil
 		}
 		if !follows(next.File, at.File) {
-			f.unproved = unprovedLoss(f, at, next)
+			f.unproved = unverifiedFileLoss(f, at, next)
 			return nil
 		}
 		at = next
@@ -255,28 +255,28 @@ func (a *archive) checkLinks(ctx context.Context, f *archivedFile, read *gtid.Se
 	}
 }
 
-// checkLast marks the files from f on as foreign if they end in one that does not lead to the server's oldest. Only
+// checkLastOwnFile marks the files from f on as foreign if they end in one that does not lead to the server's oldest. Only
 // MariaDB needs this: two of its servers with the same server_id have the same GTIDs.
-func (a *archive) checkLast(ctx context.Context, f *archivedFile) error {
+func (a *archive) checkLastOwnFile(ctx context.Context, f *archivedFile) error {
 	if a.kind != gtid.KindMariaDB || !a.precedesByNumber(f) {
 		return nil
 	}
-	var refuted error
+	var mismatch error
 	for _, last := range a.files {
 		if last.Err != nil || !follows(&a.oldest, last.File) {
 			continue
 		}
-		if err := a.scanAll(ctx, last); err != nil {
+		if err := a.ensureScanned(ctx, last); err != nil {
 			return err
 		}
-		refuted = a.contradiction(last, &a.oldest)
-		if refuted == nil {
+		mismatch = a.checkPrecedes(last, &a.oldest)
+		if mismatch == nil {
 			return nil
 		}
 	}
 	for _, g := range a.files {
 		if g.usable() && a.precedesByNumber(g) && g.Number >= f.Number {
-			g.foreign = refuted
+			g.foreign = mismatch
 		}
 	}
 	return nil
@@ -286,12 +286,12 @@ func (a *archive) precedesByNumber(f *archivedFile) bool {
 	return f.ServerID == a.oldest.ServerID && f.Number < a.oldest.Number
 }
 
-// link returns the next file after a scanned one, which may be the server's oldest, or why it leads to no copy of that.
-func (a *archive) link(f *archivedFile) (next *archivedFile, refuted error) {
-	later := []*archivedFile{a.serversOldest()}
+// findSuccessor returns the next file after a scanned one, which may be the server's oldest, or why it leads to no copy of that.
+func (a *archive) findSuccessor(f *archivedFile) (next *archivedFile, mismatch error) {
+	later := []*archivedFile{a.serverOldestFile()}
 	for _, g := range a.files {
 		older := g.Created < f.Created && !leadsTo(f.contents.end, g.Created) // that is the one from before a reset
-		if a.namedAsOwn(g) && g.usable() && a.precedesByNumber(g) && g.Number > f.Number && !older {
+		if a.looksLikeOwnFile(g) && g.usable() && a.precedesByNumber(g) && g.Number > f.Number && !older {
 			later = append(later, g)
 		}
 	}
@@ -300,16 +300,16 @@ func (a *archive) link(f *archivedFile) (next *archivedFile, refuted error) {
 		if g.Number != number {
 			continue
 		}
-		refuted = a.contradiction(f, g.File)
-		if refuted == nil {
+		mismatch = a.checkPrecedes(f, g.File)
+		if mismatch == nil {
 			return g, nil
 		}
 	}
-	return nil, refuted
+	return nil, mismatch
 }
 
-// contradiction returns why a scanned file cannot precede a later one of the same server, or nil.
-func (a *archive) contradiction(f *archivedFile, later *binlogfile.File) error {
+// checkPrecedes returns why a scanned file cannot precede a later one of the same server, or nil.
+func (a *archive) checkPrecedes(f *archivedFile, later *binlogfile.File) error {
 	end := f.contents.end
 	if follows(later, f.File) && end != (binlogfile.End{}) {
 		if err := a.checkEnd(f, end, later); err != nil {
@@ -327,8 +327,8 @@ func (a *archive) contradiction(f *archivedFile, later *binlogfile.File) error {
 	return nil
 }
 
-// unprovedLoss describes the rows that f would replace if it were from before a reset. The files end at last.
-func unprovedLoss(f, last, next *archivedFile) *loss.Loss {
+// unverifiedFileLoss describes the rows that f would replace if it were from before a reset. The files end at last.
+func unverifiedFileLoss(f, last, next *archivedFile) *loss.Loss {
 	return &loss.Loss{
 		Reason: loss.Purged, From: time.Unix(int64(f.Created), 0), To: time.Unix(int64(next.Created)+1, 0),
 		Detail: quote.Terminal(fmt.Sprintf("in source.binlog_dir, no file leads from %s to %s, so the first may be "+
@@ -336,8 +336,8 @@ func unprovedLoss(f, last, next *archivedFile) *loss.Loss {
 	}
 }
 
-// passedUnproved returns the possible loss if a position has passed a file that may not be of the server's history.
-func (a *archive) passedUnproved(position *gtid.Set) *loss.Loss {
+// unverifiedLossBefore returns the possible loss if a position has passed a file that may not be of the server's history.
+func (a *archive) unverifiedLossBefore(position *gtid.Set) *loss.Loss {
 	f := a.find(func(f *archivedFile) bool {
 		return f.unproved != nil && position.ContainsSet(gtid.Intersect(&f.contents.gtids, a.purged))
 	})

@@ -34,7 +34,7 @@ func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
 		snapshot bool
 		want     error
 	}{
-		"their binlog is purged":    {down, readThrough(11), false, errOnlyCopy},
+		"their binlog is purged":    {down, readThrough(11), false, errWaitingRowsPurged},
 		"earlier ones are purged":   {down, readThrough(10), false, nil},
 		"Kafka is taking them":      {nil, readThrough(11), false, nil},
 		"a snapshot can read again": {down, readThrough(11), true, nil},
@@ -49,8 +49,8 @@ func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
 		purged := func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return c.purged, nil }
 		s := &stalls{
 			o: &Options{Purged: purged}, tracker: tracker, held: hold.NewLedger(tracker, "", nil),
-			saved: &savedState{set: readThrough(10)}, keeps: &keptState{},
-			session: stallHooks{source: connectedSource}, sink: stalledSink{topics: c.stalled},
+			saved: &savedState{set: readThrough(10)}, binlogRetention: &headroomWatch{},
+			hooks: stallHooks{sourceStatus: connectedSource}, sink: stalledSink{topics: c.stalled},
 		}
 		r := &Relay{session: &session{o: s.o, stalls: s}}
 		if err := r.CanRestart(t.Context()); !errors.Is(err, c.want) {

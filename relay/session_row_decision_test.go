@@ -89,9 +89,9 @@ func TestTheFateOfARowUnderEveryCombinationOfExceptions(t *testing.T) {
 // The marker does not store every evident failure, since the rules find it again. They accept an oversized row.
 func TestTheCleanupIsToldOfEachOversizedRowThatIsGivenUp(t *testing.T) {
 	trial := &rowTrial{words: []string{"large", "gone"}}
-	e := exceptions{permit: trial.permit()}
+	e := rowDecider{permit: trial.permit()}
 
-	bad := e.foreseenPoison(&currentRow{from: origin{name: []byte(trialGTID.String())}}, nil)
+	bad := e.predictPoison(&currentRow{from: origin{name: []byte(trialGTID.String())}}, nil)
 	if bad == nil || bad.evident() {
 		t.Errorf("got %+v", bad)
 	}
@@ -199,9 +199,9 @@ func (r *rowTrial) session(routes *router.Router, m *metrics) *session {
 		stalls: &stalls{log: o.Logger, held: hold.NewLedger(tracker, "", r.stalled()), skips: r.topicSkips()},
 		poison: &poisonHandler{
 			o: o, metrics: m, skips: newRowSkips(nil),
-			failed:  func(_, _, _ string) { r.note("failed") },
-			skipped: func(string) { r.note("excused") },
-			dropped: func(*Poison) { r.note("listed") },
+			onFailed:  func(_, _, _ string) { r.note("failed") },
+			onSkipped: func(string) { r.note("excused") },
+			onDropped: func(*Poison) { r.note("listed") },
 		},
 	}
 

@@ -10,8 +10,8 @@ import (
 
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")
 
-// start returns the transactions before a file or, if there are none, its first one.
-func (a *archive) start(ctx context.Context, f *archivedFile) (_ *gtid.Set, err error) {
+// startingGTIDs returns the transactions before a file or, if there are none, its first one.
+func (a *archive) startingGTIDs(ctx context.Context, f *archivedFile) (_ *gtid.Set, err error) {
 	if !f.Before.IsEmpty() {
 		return f.Before, nil
 	}
@@ -23,9 +23,9 @@ func (a *archive) start(ctx context.Context, f *archivedFile) (_ *gtid.Set, err 
 	return &f.opening.gtids, nil
 }
 
-// noteReset finds the files from before a reset. A reset keeps the server's UUID, so it shows only where a file does
+// markFilesBeforeReset finds the files from before a reset. A reset keeps the server's UUID, so it shows only where a file does
 // not fit the server's own. Such files still hold the transactions of a restored backup.
-func (a *archive) noteReset(ctx context.Context) error {
+func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
 	var earlier, own []*archivedFile
 	var last *archivedFile       // of the own files before the server's, the one that starts furthest on
@@ -37,7 +37,7 @@ func (a *archive) noteReset(ctx context.Context) error {
 			continue
 		}
 		earlier = append(earlier, f)
-		if start, err := a.start(ctx, f); err != nil {
+		if start, err := a.startingGTIDs(ctx, f); err != nil {
 			return err
 		} else if gtid.Intersect(start, a.generated).IsEmpty() { // another server may have the same server_id
 			continue
@@ -48,7 +48,7 @@ func (a *archive) noteReset(ctx context.Context) error {
 		}
 	}
 	if a.noSample && last != nil {
-		if err := a.scanAll(ctx, last); err != nil {
+		if err := a.ensureScanned(ctx, last); err != nil {
 			return err
 		}
 	}
@@ -78,12 +78,12 @@ func (a *archive) contradictsServer(f *archivedFile) bool {
 	if f.Number >= a.oldest.Number {
 		return f.Number == a.oldest.Number || f.Number > a.newest
 	}
-	return f.contents != nil && a.contradiction(f, &a.oldest) != nil
+	return f.contents != nil && a.checkPrecedes(f, &a.oldest) != nil
 }
 
-// noteBackup places the transactions of a backup that the server was restored from. Its own files follow them without
+// accountForRestoredBackup places the transactions of a backup that the server was restored from. Its own files follow them without
 // listing them. The files of the server that the backup was taken from may hold them.
-func (a *archive) noteBackup(ctx context.Context, s *Server) error {
+func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error {
 	restored := new(gtid.Set)
 	for g := range a.unarchived.Ranges() {
 		if a.kind == gtid.KindMySQL || a.kind == gtid.KindMariaDB && g.First == 1 { // not what MariaDB left out later
@@ -94,32 +94,32 @@ func (a *archive) noteBackup(ctx context.Context, s *Server) error {
 		return nil
 	}
 	starts := map[*archivedFile]*gtid.Set{}
-	donors := map[uint32]bool{} // by server_id
+	backupOrigins := map[uint32]bool{} // by server_id
 	for _, f := range a.files {
 		if !f.usable() {
 			continue
 		}
-		start, err := a.start(ctx, f)
+		start, err := a.startingGTIDs(ctx, f)
 		if err != nil {
 			return err
 		}
 		starts[f] = gtid.Intersect(start, s.Executed)
 		for g := range restored.Ranges() {
 			if !gtid.Intersect(starts[f], setOf(g)).IsEmpty() {
-				donors[f.ServerID] = true
+				backupOrigins[f.ServerID] = true
 				a.unarchived.Subtract(setOf(g))
 			}
 		}
 	}
 	for f, start := range starts {
 		listsBackup := !gtid.Intersect(start, restored).IsEmpty()
-		mayBeOtherServers := f.ServerID != a.oldest.ServerID || donors[f.ServerID]
+		mayBeOtherServers := f.ServerID != a.oldest.ServerID || backupOrigins[f.ServerID]
 		if listsBackup || start.IsEmpty() && mayBeOtherServers {
 			continue
 		}
-		newest := newestBySource(start)
+		newest := newestBySequence(start)
 		for g := range restored.Ranges() {
-			if n, listed := newest[gtidSource{g.UUID, g.Tag}]; !listed || n > g.Last {
+			if n, listed := newest[gtidSequence{g.UUID, g.Tag}]; !listed || n > g.Last {
 				f.needs.AddRange(g)
 			}
 		}

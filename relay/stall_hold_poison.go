@@ -7,9 +7,9 @@ import (
 	"outbox-relay/router"
 )
 
-// refusal is a Poison in the spool. Only what the router or the encoder found gets there, or a sink's check that holds
+// spooledPoison is a Poison in the spool. Only what the router or the encoder found gets there, or a sink's check that holds
 // for every topic, which the sink makes again.
-type refusal struct {
+type spooledPoison struct {
 	Routed   router.Poison
 	Cause    string // of Routed
 	ID       []byte // these three may be invalid UTF-8
@@ -18,13 +18,13 @@ type refusal struct {
 	Size     int64
 }
 
-func describeRefusal(err error) []byte {
+func marshalPoison(err error) []byte {
 	own, isOwn := errors.AsType[*Poison](err)
 	routed, ok := errors.AsType[*router.Poison](err)
 	if !isOwn || !ok {
 		return nil
 	}
-	r := refusal{*routed, "", []byte(routed.ID), []byte(routed.Position), []byte(routed.Topic), own.Size}
+	r := spooledPoison{*routed, "", []byte(routed.ID), []byte(routed.Position), []byte(routed.Topic), own.Size}
 	r.Routed.Err = nil
 	if routed.Err != nil {
 		r.Cause = routed.Err.Error()
@@ -33,8 +33,8 @@ func describeRefusal(err error) []byte {
 	return b
 }
 
-func readRefusal(b []byte) *Poison {
-	var r refusal
+func unmarshalPoison(b []byte) *Poison {
+	var r spooledPoison
 	_ = json.Unmarshal(b, &r) // the spool has checked the bytes
 	r.Routed.ID = string(r.ID)
 	r.Routed.Position = string(r.Position)
@@ -42,7 +42,7 @@ func readRefusal(b []byte) *Poison {
 	if r.Cause != "" {
 		r.Routed.Err = errors.New(r.Cause)
 	}
-	bad := routedPoison(&r.Routed)
-	bad.Size = r.Size
-	return bad
+	poison := poisonFromRouter(&r.Routed)
+	poison.Size = r.Size
+	return poison
 }
