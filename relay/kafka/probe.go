@@ -17,6 +17,7 @@ var errNoBrokers = errors.New("the broker lists no brokers; it is probably still
 // write permission and connects to the topics' leaders, or to any advertised broker if none is known. It changes
 // nothing in the cluster and needs no callbacks. A missing topic is not an error. It blocks for the network.
 func Probe(ctx context.Context, o Options, topics []string) error {
+	o.Brokers = conn.ResponsiveFirst(o.Brokers)
 	s, err := o.clientSettings()
 	if err != nil {
 		return err
@@ -37,18 +38,22 @@ func Probe(ctx context.Context, o Options, topics []string) error {
 			}
 		}
 	}
-	if len(leaders) == 0 {
-		leaders[meta.Brokers[0].ID()] = true
-	}
+
+	var addrs []string
 	for _, b := range meta.Brokers {
-		if !leaders[b.ID()] {
-			continue
+		if leaders[b.ID()] || len(leaders) == 0 {
+			addrs = append(addrs, b.Addr())
 		}
-		l, err := conn.Dial(ctx, &s.conn, b.Addr(), controlRead, nil)
-		if err != nil {
-			return err
-		}
-		l.Close()
 	}
-	return nil
+	for _, addr := range conn.ResponsiveFirst(addrs) {
+		var l *conn.Link
+		if l, err = conn.Dial(ctx, &s.conn, addr, controlRead, nil); err == nil {
+			l.Close()
+		}
+		leaderFailed, anySuffices := err != nil && len(leaders) > 0, err == nil && len(leaders) == 0
+		if leaderFailed || anySuffices {
+			break
+		}
+	}
+	return err
 }

@@ -4,7 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -74,5 +77,28 @@ func TestProbeAndInspectWithoutTopicsAskForNoTopics(t *testing.T) {
 	}
 	if in, err := kafka.Inspect(t.Context(), o, nil); err != nil || len(in.Brokers) != len(brokers) {
 		t.Errorf("got %+v, %v", in, err)
+	}
+}
+
+// Rules whose topics come from the rows give the probe no topics, so it knows no leaders.
+func TestOneFrozenBrokerDoesNotFailAProbeWithoutLeaders(t *testing.T) {
+	t.Parallel()
+	for frozen := range 3 {
+		_, brokers := fake(t)
+		var dials atomic.Int32
+		o := kafka.Options{Brokers: slices.Concat(brokers[frozen:], brokers[:frozen])}
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			if addr == brokers[frozen] {
+				dials.Add(1)
+				return nil, os.ErrDeadlineExceeded
+			}
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		}
+
+		for range 2 {
+			if err := kafka.Probe(t.Context(), o, nil); err != nil || dials.Load() > 1 {
+				t.Errorf("frozen broker %d was dialed %d times: %v", frozen, dials.Load(), err)
+			}
+		}
 	}
 }

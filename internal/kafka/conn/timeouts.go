@@ -3,6 +3,7 @@ package conn
 import (
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -23,6 +24,16 @@ var slow = struct {
 	sync.Mutex
 	doublings map[string]int
 }{doublings: map[string]int{}}
+
+// ResponsiveFirst returns a copy of addrs in which the addresses that have timed out come last. A caller that connects
+// several times within one deadline would otherwise wait for the same frozen broker each time, for up to 10 s.
+func ResponsiveFirst(addrs []string) []string {
+	slow.Lock()
+	defer slow.Unlock()
+	return slices.SortedStableFunc(slices.Values(addrs), func(a, b string) int {
+		return slow.doublings[a] - slow.doublings[b]
+	})
+}
 
 // timeouts are the limits of one attempt to connect.
 type timeouts struct {

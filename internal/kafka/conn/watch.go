@@ -39,7 +39,7 @@ func StartWatch(ctx context.Context, o Options, topics []string, life time.Durat
 func (w *Watch) connect(ctx context.Context) []string {
 	alive, stop := context.WithTimeout(context.WithoutCancel(ctx), w.life)
 	w.stop = stop
-	for _, addr := range w.o.Bootstrap {
+	for _, addr := range ResponsiveFirst(w.o.Bootstrap) {
 		link, err := DialWithin(ctx, alive, &w.o, addr, watchRead)
 		if err != nil {
 			continue
