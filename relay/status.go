@@ -211,7 +211,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.o.Heartbeat
 	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
 	if blocked {
-		found.addWithWarning(st, bufferFull)
+		found.addWithWarning(st, readingStopped(s.stalls.exactlyOnce))
 	}
 	lag := s.lag(st, following, p)
 	if oldest, ok := s.stalls.held.Oldest(); ok {
@@ -237,10 +237,16 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 	st.LastError = cmp.Or(st.Halted, st.Checkpoint.Error, st.Source.LastError, st.Sink.LastError, st.LeaseErr)
 }
 
-const textBufferFull = "reading has stopped for all topics, because the in-flight buffer is full"
-
-var bufferFull = problem.New(problem.PublishingStuck,
-	textBufferFull+"; it continues once the waiting records are acknowledged").Following(problem.Stops, textBufferFull)
+// readingStopped describes a pump that waits for the sink. With exactly-once delivery, the pump waits for the commit
+// however little is in flight.
+func readingStopped(exactlyOnce bool) problem.Problem {
+	cause, end := "the in-flight buffer is full", "once the waiting records are acknowledged"
+	if exactlyOnce {
+		cause, end = "the open Kafka transaction cannot commit yet", "after the commit"
+	}
+	what := "reading has stopped for all topics, because " + cause
+	return problem.New(problem.PublishingStuck, what+"; it continues "+end).Following(problem.Stops, what)
+}
 
 // lag returns the age of the oldest unacknowledged transaction. Without one, it is 0 only while the source is known to
 // have nothing more. Otherwise it counts from the last acknowledged commit, or from when the relay was last caught up.
