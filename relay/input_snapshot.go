@@ -276,6 +276,10 @@ func (o *overlap) passed(ranges []gtid.Range) *overlap {
 	if !o.ended.IsEmpty() {
 		return o
 	}
+	if o.rows == 0 {
+		o.log.Info("binlog caught up with the end of the snapshot")
+		return nil
+	}
 	o.log.Info("binlog caught up with the end of the snapshot; some rows may have been published twice", "rows", o.rows)
 	return nil
 }

@@ -167,7 +167,9 @@ func (s *snapshotRun) verify(ctx context.Context) error {
 	res := &s.res
 	for _, r := range s.site.all() {
 		for line := range strings.SplitSeq(r.Log(), "\n") {
-			if _, rest, found := strings.Cut(line, `may have been published twice" rows=`); found {
+			if strings.Contains(line, `msg="binlog caught up with the end of the snapshot`) {
+				_, rest, _ := strings.Cut(line, " rows=")
+				res.Overlap = 0 // the line has no count if no row overlapped
 				_, _ = fmt.Sscan(rest, &res.Overlap)
 			}
 			if strings.Contains(line, `msg="snapshot ends`) {
