@@ -5,6 +5,7 @@ package kafkasink
 import (
 	"context"
 	"errors"
+	"time"
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/conn"
@@ -85,10 +86,10 @@ func (s *Sink) Stats() relay.SinkStats {
 		Records: in.InFlightRecords, Bytes: in.InFlightBytes, OldestAge: in.OldestAge, ParkedKeys: in.ParkedKeys,
 		Connected:   append([]string{}, in.Connected...), // nil would mean a sink without brokers
 		Unreachable: in.NoProducerID, LastAnswer: in.LastAnswer, Warnings: in.Warnings, Throttled: in.Throttled,
-		Problems: in.Problems, LastErr: in.LastError, UnreachableErr: in.NoProducerIDErr,
+		Problems: in.Problems, UnreachableErr: in.NoProducerIDErr,
 	}
-	if in.LastError != nil {
-		out.LastError = in.LastError.Error()
+	if in.LastError != nil && !recovered(&in, time.Now()) {
+		out.LastErr, out.LastError = in.LastError, in.LastError.Error()
 		out.Silent = len(in.Connected) == 0 && in.LastErrorAt.After(in.LastAnswer) &&
 			errors.As(in.LastError, new(*conn.Error))
 	}
@@ -97,6 +98,13 @@ func (s *Sink) Stats() relay.SinkStats {
 		out.Problems, out.Stalled = append(out.Problems, p), append(out.Stalled, quote.Terminal(p.Line()))
 	}
 	return out
+}
+
+// recovered reports whether the last error is over: a broker has responded since, every record that was waiting at the
+// time is acknowledged, and nothing holds back newer records.
+func recovered(s *kafka.Stats, now time.Time) bool {
+	hindered := len(s.Stalled) > 0 || s.Throttled || s.NoProducerID != ""
+	return !hindered && s.LastAnswer.After(s.LastErrorAt) && s.OldestAge < now.Sub(s.LastErrorAt)
 }
 
 // recordError translates an error of Publish or Refuse. A closed publisher's error is never about the record at hand,

@@ -225,7 +225,7 @@ func explainEnd(o *Options, l *Link, at string, err error) *Error {
 	switch {
 	case errors.Is(err, ErrCut), errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		return explained("timeout", at+" does not answer in time",
-			"check that the broker is running, and that its listener on this port matches kafka.tls.mode")
+			"check that the broker is up and not overloaded, and, if this port has never worked, check kafka.tls.mode")
 	case isClosed(err) && o.SASL.Mechanism == "" && l.answered:
 		return explained("login_wanted", at+" requires a login on this port, or closed the connection for another reason",
 			"set kafka.sasl, or see the broker's log")
