@@ -29,7 +29,8 @@ func (a *cli) checkACLs(source string, topics []string) error {
 		}
 		items = append(items, report.Items...)
 	}
-	takenOver, err := setup.TopicACLs(ctx, asked[0], topics, admin.Write, admin.DescribeConfigs, admin.Read)
+	planned, _ := check.MissingACLs(items) // the second call returns the same error
+	takenOver, err := setup.TopicACLs(ctx, asked[0], topics, planned, admin.Write, admin.DescribeConfigs, admin.Read)
 	if err != nil {
 		return err
 	}

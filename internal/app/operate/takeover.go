@@ -184,7 +184,7 @@ func (s OldSender) items(
 	}
 	if err != nil {
 		add(preflight.Failed, "records", "nothing was compared: "+err.Error(), "")
-		if acls, _ := setup.TopicACLs(ctx, cfg, s.Topics, admin.DescribeConfigs, admin.Read); len(acls) > 0 {
+		if acls, _ := setup.TopicACLs(ctx, cfg, s.Topics, nil, admin.DescribeConfigs, admin.Read); len(acls) > 0 {
 			item := &items[0]
 			item.Remedy, item.Commands, item.MissingACLs = "let the user read these topics, and run this again", acls, acls
 		}

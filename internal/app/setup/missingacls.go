@@ -19,9 +19,9 @@ func PublishingACLs(ctx context.Context, cfg *config.Config, topics []string) pr
 }
 
 // TopicACLs returns the commands that allow the operations on each topic that is known to deny one. Kafka cannot be
-// asked about a pattern, so those are left out.
+// asked about a pattern, so those are left out. So is a topic whose denied operations the planned commands allow.
 func TopicACLs(
-	ctx context.Context, cfg *config.Config, topics []string, operations ...string,
+	ctx context.Context, cfg *config.Config, topics, planned []string, operations ...string,
 ) (commands []string, _ error) {
 	named := slices.DeleteFunc(slices.Clone(topics), func(topic string) bool { return strings.ContainsAny(topic, "*?[") })
 	if len(named) == 0 || KafkaCommands(cfg).IAM { // with IAM, each command would replace the policy of the last
@@ -32,10 +32,13 @@ func TopicACLs(
 	if err != nil {
 		return nil, fmt.Errorf("cannot ask Kafka which ACLs are missing: %w", err)
 	}
+
+	writer := KafkaCommands(cfg)
 	for _, topic := range named {
-		if slices.ContainsFunc(operations, denied[topic].Has) {
+		missing := func(op string) bool { return denied[topic].Has(op) && !writer.Granted(planned, topic, op) }
+		if slices.ContainsFunc(operations, missing) {
 			a := admin.ACL{Resource: admin.Topic, Name: topic, Operations: operations}
-			commands = append(commands, KafkaCommands(cfg).Allow(a))
+			commands = append(commands, writer.Allow(a))
 		}
 	}
 	return commands, nil

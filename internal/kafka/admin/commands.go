@@ -114,6 +114,14 @@ func (c Commands) AllowRule(topic, operation string) string {
 	return c.Allow(a)
 }
 
+// Granted reports whether one of the commands adds an ACL of the configuration that allows an operation on a topic.
+func (c Commands) Granted(commands []string, topic, operation string) bool {
+	return slices.ContainsFunc(c.Needed(), func(a ACL) bool {
+		allows := a.Resource == Topic && a.covers(topic) && slices.Contains(a.Operations, operation)
+		return allows && slices.Contains(commands, c.Allow(a))
+	})
+}
+
 // Probe returns the name that shows whether the topics of AllowRule are closed already.
 func (c Commands) Probe(topic, operation string) string { return c.neededFor(topic, operation).Probe() }
 
