@@ -180,7 +180,9 @@ func (s OldSender) items(
 	ctx context.Context, cfg *config.Config, c *senderComparison, err error,
 ) (items []preflight.Item) {
 	add := func(state preflight.State, name, detail, remedy string) {
-		items = append(items, preflight.Item{Area: "old sender", Name: name, State: state, Detail: detail, Remedy: remedy})
+		items = append(items, preflight.Item{
+			Area: "existing publisher", Name: name, State: state, Detail: detail, Remedy: remedy,
+		})
 	}
 	if err != nil {
 		add(preflight.Failed, "records", "nothing was compared: "+err.Error(), "")
