@@ -229,7 +229,7 @@ groups:
             {{- $of := printf `and on (source) label_replace(vector(1), "source", %q, "", "")` $labels.source }}
             {{- range printf `sort_desc(topk(10, outbox_relay_stalled_age_seconds %s))` $of | query }}
             {{- $topic := .Labels.topic }}Topic {{ $topic }} has been waiting for {{ .Value | humanizeDuration }}
-            {{- range printf `outbox_relay_stalled_rows{topic=%q} %s` $topic $of | query }} (rows: {{ .Value }}+)
+            {{- range printf `outbox_relay_stalled_rows{topic=%q} %s` $topic $of | query }} (rows: at least {{ .Value }})
             {{- end }}.
             {{ end }}
             {{- range printf `outbox_relay_stall_blocks_others %s` $of | printf `max(%s)` | query }}

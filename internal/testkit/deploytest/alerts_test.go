@@ -314,7 +314,7 @@ func TestTheStallAlertNamesItsTopics(t *testing.T) {
 		},
 		"billing": {`stalled_rows topic="oder"`: one, `stalled_age_seconds topic="other"`: one, "stall_blocks_others": one},
 	}, "TopicStalled", tree{}, "Relay orders cannot publish to one or more Kafka topics",
-		"Topic oder has been waiting for 10m 0s (rows: 12+).\nOther topics are still being published.\n"+kept+
+		"Topic oder has been waiting for 10m 0s (rows: at least 12).\nOther topics are still being published.\n"+kept+
 			"The spool has room for another 1MiB of waiting rows.\n"+
 			"MySQL keeps the binlog of these rows for another 2h 0m 0s.\n"+step)
 
