@@ -35,7 +35,7 @@ func TopicACLs(
 
 	writer := KafkaCommands(cfg)
 	for _, topic := range named {
-		missing := func(op string) bool { return denied[topic].Has(op) && !writer.Granted(planned, topic, op) }
+		missing := func(op string) bool { return denied[topic].Has(op) && !admin.Granted(writer, planned, topic, op) }
 		if slices.ContainsFunc(operations, missing) {
 			a := admin.ACL{Resource: admin.Topic, Name: topic, Operations: operations}
 			commands = append(commands, writer.Allow(a))

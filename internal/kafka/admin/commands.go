@@ -115,7 +115,7 @@ func (c Commands) AllowRule(topic, operation string) string {
 }
 
 // Granted reports whether one of the commands adds an ACL of the configuration that allows an operation on a topic.
-func (c Commands) Granted(commands []string, topic, operation string) bool {
+func Granted(c Commands, commands []string, topic, operation string) bool {
 	return slices.ContainsFunc(c.Needed(), func(a ACL) bool {
 		allows := a.Resource == Topic && a.covers(topic) && slices.Contains(a.Operations, operation)
 		return allows && slices.Contains(commands, c.Allow(a))
