@@ -31,6 +31,16 @@ var movedToMySQL = strings.NewReplacer(
 	"outbox-relay/binlog.TableName", "TableName",
 )
 
+// renamedInternal gives the present names to the internal types of public fields, once movedQualifier has removed their
+// directories. No other module can name those types either.
+var renamedInternal = strings.NewReplacer(
+	"updated.Notice", "rowlist.TableRows",
+	"updated.List", "rowlist.List",
+	"mark.Options", "afterpublish.Options",
+	"poll.Hooks", "pendingrows.Hooks",
+	"poll.Poller", "pendingrows.Poller",
+)
+
 func TestMovedTypes(t *testing.T) {
 	t.Parallel()
 	for _, b := range append(since(t, third), current) {
@@ -58,7 +68,7 @@ func TestExportedGoNames(t *testing.T) {
 			changes += compare("-allow-internal", before, "./internal/kafka/"+moved)
 		}
 		for change := range strings.Lines(movedQualifier.ReplaceAllString(movedToMySQL.Replace(changes), "")) {
-			if m := typeChange.FindStringSubmatch(change); m != nil && m[1] == m[2] {
+			if m := typeChange.FindStringSubmatch(change); m != nil && renamedInternal.Replace(m[1]) == m[2] {
 				continue
 			}
 			// This constant names the newest checkpoint format, so it grows with each one.
