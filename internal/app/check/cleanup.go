@@ -44,7 +44,8 @@ func checkLeftovers(ctx context.Context, cfg *config.Config) []preflight.Item {
 		return nil
 	}
 	c, err := setup.ReadCheckpoint(ctx, cfg)
-	if err != nil || c.Polling || c.Snapshot != nil || afterpublish.HasDelayedDeletes(c.Marking) { // the relay lists what a delay leaves
+	// With a delayed delete, the relay itself lists the leftover rows.
+	if err != nil || c.Polling || c.Snapshot != nil || afterpublish.HasDelayedDeletes(c.Marking) {
 		return nil
 	}
 	var age time.Duration // every row counts while after_publish is about to be turned on

@@ -104,7 +104,8 @@ func (in *Inspector) Verifier(sources []*config.Config) *verify.Verifier {
 		Compile:       func(rules rulehistory.Rules) *verify.RuleSet { return in.compileEarlier(rules, visible) },
 		SkipsPoison:   func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicySkip },
 		HaltsOnPoison: func(rule int) bool { return setup.PoisonOfRule(cfg, rule).Policy == config.PolicyHalt },
-		IDHeaders:     IDHeaders(cfg), SharedIDs: len(sources) > 1 || len(in.rows.Tables) > 1, TempDir: setup.SpoolDir(in.readerConfig),
+		IDHeaders:     IDHeaders(cfg), SharedIDs: len(sources) > 1 || len(in.rows.Tables) > 1,
+		TempDir: setup.SpoolDir(in.readerConfig),
 	}
 	polling := setup.InMode(cfg, config.ModePoll)
 	foldCase := in.rows.FoldCase || cfg.Source.IgnoreTableCase

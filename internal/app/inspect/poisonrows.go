@@ -33,7 +33,8 @@ func CountStalledRows(ctx context.Context, cfg *config.Config, topic string) (*p
 }
 
 func countWith(
-	ctx context.Context, cfg *config.Config, read func(poisonread.Reader, *checkpoint.Checkpoint) (*poisonrows.Count, error),
+	ctx context.Context, cfg *config.Config,
+	read func(poisonread.Reader, *checkpoint.Checkpoint) (*poisonrows.Count, error),
 ) (*poisonrows.Count, error) {
 	c, err := setup.ReadCheckpoint(ctx, cfg)
 	if err != nil {

@@ -94,8 +94,8 @@ func PlanRenames(ctx context.Context, cfg *config.Config, c *checkpoint.Checkpoi
 	return p
 }
 
-// addUnwatchedRenamed adds the other tables that a rename has taken from their rules, and that now have some again. A new pattern
-// with from: snapshot reads its tables whole instead.
+// addUnwatchedRenamed adds the other tables that a rename has taken from their rules, and that now have some
+// again. A new pattern with from: snapshot reads its tables whole instead.
 func (p RenamePlan) addUnwatchedRenamed(cfg *config.Config, c *checkpoint.Checkpoint, known rulehistory.Renames) {
 	continues := func(rule config.Table) bool {
 		name := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}
@@ -103,7 +103,8 @@ func (p RenamePlan) addUnwatchedRenamed(cfg *config.Config, c *checkpoint.Checkp
 	}
 	for _, t := range known.Strays(c.Tables) {
 		followed := func(to router.TableName) bool { return to.Covers(t.To, t.FoldCase) }
-		if t.Dismissed || !t.Within(c.GTIDSet) || slices.ContainsFunc(slices.Collect(maps.Values(p.BeforeCheckpoint)), followed) {
+		if t.Dismissed || !t.Within(c.GTIDSet) ||
+			slices.ContainsFunc(slices.Collect(maps.Values(p.BeforeCheckpoint)), followed) {
 			continue
 		}
 		if slices.ContainsFunc(setup.RulesCovering(cfg, t.To, t.FoldCase), continues) {
@@ -125,8 +126,8 @@ func needsSearch(cfg *config.Config, watched []string, added []router.TableName)
 	return len(added) > 0 && (slices.ContainsFunc(watched, lostRule) || slices.ContainsFunc(added, refused))
 }
 
-// addUnreadUnwatchedRenamed adds the tables that addUnwatchedRenamed will find once the checkpoint has passed their renames. It leaves out
-// one that a new pattern covers too, since that table never waits for a rule.
+// addUnreadUnwatchedRenamed adds the tables that addUnwatchedRenamed will find once the checkpoint has passed their
+// renames. It leaves out one that a new pattern covers too, since that table never waits for a rule.
 func (p RenamePlan) addUnreadUnwatchedRenamed(
 	cfg *config.Config, watched []string, added []router.TableName, unread rulehistory.Renames,
 ) {
@@ -285,7 +286,7 @@ func (p RenamePlan) AsChecked(cfg *config.Config) *config.Config {
 	if cfg.Source.Polls() { // it needs no from anyway
 		return &checked
 	}
-	for _, to := range slices.Concat(slices.Collect(maps.Values(p.BeforeCheckpoint)), slices.Collect(maps.Values(p.unread))) {
+	for _, to := range slices.AppendSeq(slices.Collect(maps.Values(p.BeforeCheckpoint)), maps.Values(p.unread)) {
 		for i, t := range checked.Tables {
 			if setup.NameOf(t.Table) == to.String() {
 				checked.Tables[i].From = config.StartLatest

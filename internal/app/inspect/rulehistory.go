@@ -134,8 +134,8 @@ func (in *Inspector) readerFor(cfg *config.Config) *outboxread.Reader {
 
 // valueOf reduces a rule to routingOf and the value.
 func valueOf(t config.Table) config.Table {
-	t.Headers = slices.DeleteFunc(slices.Clone(t.Headers), func(in config.Header) bool {
-		return !CarriesID(in.Name, in.Value)
+	t.Headers = slices.DeleteFunc(slices.Clone(t.Headers), func(header config.Header) bool {
+		return !CarriesID(header.Name, header.Value)
 	})
 	t.Debezium.Additional = nil
 	t.CloudEvents.Extensions = nil

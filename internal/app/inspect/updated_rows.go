@@ -59,7 +59,8 @@ func (u *UpdatedRows) Named() *outboxread.IDSelection {
 
 // Add notes a row that is being published.
 func (u *UpdatedRows) Add(row *outboxread.Row) {
-	policy, _ := u.rules.PolicyOf(binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}, u.inspector.rows.FoldCase)
+	table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	policy, _ := u.rules.PolicyOf(table, u.inspector.rows.FoldCase)
 	if policy.Action != outbox.None {
 		u.published.Add(&row.Row)
 	}

@@ -58,7 +58,8 @@ var rules = []rule{
 		"internal/mysql/mysqlconn", "internal/mysql/mysqlsession",
 	}},
 	{name: "relay", imports: []string{
-		"binlog", "binlog/*", "router", "checkpoint", "snapshot", "internal/cleanup/afterpublish", "internal/table/pendingrows",
+		"binlog", "binlog/*", "router", "checkpoint", "snapshot",
+		"internal/cleanup/afterpublish", "internal/table/pendingrows",
 		"internal/mysql/mysqlsession", "internal/kafka/hold", "internal/kafka/stall", "internal/support/spool",
 		"internal/mysql/lease", "internal/resume", "internal/wiring", "internal/poisonrows",
 		"internal/table/rulehistory", "internal/table/rowdiff", "internal/mysql/ddl", "internal/problem/stored",
@@ -150,7 +151,8 @@ var rules = []rule{
 		"binlog/event", "router", "router/debezium", "internal/mysql/mysqlconn", "internal/mysql/catalog",
 	}},
 	{name: "internal/table/pendingrows", imports: []string{
-		"binlog", "binlog/*", "router", "internal/cleanup/afterpublish", "internal/mysql/mysqlsession", "internal/table/rowscan",
+		"binlog", "binlog/*", "router", "internal/cleanup/afterpublish", "internal/mysql/mysqlsession",
+		"internal/table/rowscan",
 		"internal/mysql/mysqlconn", "internal/mysql/primary", "internal/mysql/catalog", "internal/table/outbox",
 	}},
 	{name: "internal/readback/outboxread", imports: []string{
@@ -167,8 +169,8 @@ var rules = []rule{
 	{name: "internal/readback/verify", imports: []string{
 		"binlog", "binlog/*", "router", "checkpoint", "relay/kafka", "internal/support/extsort", "internal/kafka/kafkaread",
 		"internal/readback/outboxread", "internal/deadletter", "internal/kafka/republish",
-		"internal/mysql/jsonpath", "internal/cleanup/afterpublish", "internal/table/rulehistory", "internal/readback/prefilter",
-		"internal/table/outbox", "snapshot",
+		"internal/mysql/jsonpath", "internal/cleanup/afterpublish", "internal/table/rulehistory",
+		"internal/readback/prefilter", "internal/table/outbox", "snapshot",
 	}},
 	{name: "internal/repair/fix", imports: []string{
 		"binlog/gtid", "router", "checkpoint", "config", "relay", "internal/report", "internal/readback/outboxread",
@@ -269,7 +271,8 @@ func componentsAnd(layers ...string) []string {
 		"snapshot", "binlog", "binlog/*", "router", "router/*", "checkpoint", "checkpoint/*", "relay", "relay/*", "config",
 		"internal/adopt/*", "internal/cleanup/*", "internal/kafka/*", "internal/mysql/*", "internal/problem/*",
 		"internal/readback/*", "internal/repair/*", "internal/report", "internal/support/*", "internal/table/*",
-		"internal/wiring", "internal/resume", "internal/deadletter", "internal/deadletter/backlog", "internal/poisonrows",
+		"internal/wiring", "internal/resume", "internal/deadletter", "internal/deadletter/backlog",
+		"internal/poisonrows", "internal/poisonrows/poisonread",
 	}
 	for _, layer := range layers {
 		imports = append(imports, "internal/app/"+layer)
