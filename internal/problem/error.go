@@ -5,15 +5,20 @@ import (
 	"strings"
 )
 
-// ErrLocked is in the chain of every error for a wait on a lock in MySQL. [List] shows all such problems as one.
+// The code that detects an error is usually best placed to say how to resolve it, but the error passes through several
+// callers before it is shown as a Problem. The error types in this file carry the steps, and other facts about the
+// cause, through that chain of wrapped errors. From extracts them again, so nobody has to parse a message.
+
+// ErrLocked is wrapped by every error that is caused by waiting for a lock in MySQL. [List] merges the problems that
+// come from these errors into one problem.
 var ErrLocked = errors.New("another session holds a lock")
 
-// FailedLogin is in the chain of every error that a failed login to MySQL causes. [List] shows all such problems of one
-// user as one problem.
+// FailedLogin is wrapped by every error that is caused by a failed login to MySQL. [List] merges the problems that come
+// from these errors into one problem for each user.
 type FailedLogin struct {
 	Err  error
 	User string
-	// What and Steps describe the login itself, and not the work that needed it.
+	// What and Steps describe the failed login itself, and not the operation that needed the connection.
 	What  string
 	Steps Steps
 	// BacksOff is set if the relay waits before it tries the same login again.
@@ -24,19 +29,20 @@ func (e *FailedLogin) Error() string { return e.Err.Error() }
 
 func (e *FailedLogin) Unwrap() error { return e.Err }
 
-// Adviser is an error that has steps. Its message either ends with their Line after a semicolon, or leaves them out.
+// Adviser is an error that has steps which resolve it. Its message must either end with "; " and the Line of those
+// steps, or not contain the steps at all. From relies on that to separate the steps from the description.
 type Adviser interface {
 	error
 	Advice() Steps
 }
 
-// Error is an error with steps.
+// Error is the simplest Adviser. Its message is the message of Err, followed by the steps.
 type Error struct {
 	Err   error
 	Steps Steps
 }
 
-// Wrap returns err with steps.
+// Wrap returns an error that wraps err and has the given steps.
 func Wrap(err error, steps ...Step) error { return &Error{Err: err, Steps: steps} }
 
 func (e *Error) Error() string { return Problem{What: e.Err.Error(), Steps: e.Steps}.Line() }
@@ -46,10 +52,12 @@ func (e *Error) Unwrap() error { return e.Err }
 // Advice implements Adviser.
 func (e *Error) Advice() Steps { return e.Steps }
 
-// From returns err as a problem. The steps are those of the outermost Adviser that has any.
+// From converts err to a problem with the given code. The problem has the steps of the outermost Adviser in the error's
+// chain that has any steps. Its What is the error's message without those steps.
 func From(code Code, err error) Problem {
 	p := Problem{Code: code, What: err.Error(), Locked: errors.Is(err, ErrLocked)}
 	p.Login, _ = errors.AsType[*FailedLogin](err)
+
 	for len(p.Steps) == 0 {
 		adviser, ok := errors.AsType[Adviser](err)
 		if !ok {
@@ -57,21 +65,26 @@ func From(code Code, err error) Problem {
 		}
 		p.Steps, err = adviser.Advice(), errors.Unwrap(adviser)
 	}
-	// fmt.Errorf has copied the steps into the message of each wrapper.
+
+	// The Adviser's message may include the steps, and fmt.Errorf copies that message into every wrapping error. Remove
+	// the steps from What, so that they are not shown twice.
 	p.What = strings.Replace(p.What, "; "+p.Steps.Line(), "", 1)
 	return p
 }
 
-// HintSteps has the steps from which the released Hint field of an error was written. It keeps that error comparable.
+// HintSteps is for public error types that have a string field Hint from an earlier release. The error type keeps a
+// HintSteps beside that field, so that it can still return the structured steps from which the hint was written.
+// HintSteps holds a pointer, because a slice field would make the error type impossible to compare with ==.
 type HintSteps struct{ steps *Steps }
 
-// SetHint writes the steps to hint.
+// SetHint stores the steps as a single line in *hint, and returns the HintSteps to keep beside that field.
 func SetHint(hint *string, steps Steps) HintSteps {
 	*hint = steps.Line()
 	return HintSteps{&steps}
 }
 
-// StepsFor returns the kept steps, or hint as a step if it was not written from them.
+// StepsFor returns the steps for the current value of the Hint field. If the field still has the text that SetHint
+// wrote, those are the original steps. If other code has set the field, its text becomes the only step.
 func (k HintSteps) StepsFor(hint string) Steps {
 	if k.steps == nil || k.steps.Line() != hint {
 		return Hint(hint)
@@ -79,7 +92,8 @@ func (k HintSteps) StepsFor(hint string) Steps {
 	return *k.steps
 }
 
-// CodedError is an error whose source knows the code of its problem.
+// CodedError attaches a problem code to an error. It is for cases in which the function that returns the error can
+// choose the code, and the caller that creates the problem cannot.
 type CodedError struct {
 	Code Code
 	Err  error

@@ -7,35 +7,50 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// Restart is the step after a change that the relay does not notice.
+// The package that reports a problem gives it manual steps, such as running `verify` and then `dismiss`. For many
+// problems, the single command "outbox-relay fix ID" does all of that. The id is known only after [List] has run, so
+// the relay adds the `fix` steps afterwards, with the functions in this file.
+//
+// A manual step that `fix` replaces is usually not removed. It gets Step.ByHand, which hides the step on the screen but
+// keeps it in JSON. Each function's parameter complete adds the running relay's flags, such as --config, to a command.
+
+// Restart is the step that follows a change which the running relay does not detect.
 var Restart = Do("then restart").Restarting()
 
-// Reload is the step after a change for which a halted row only has to be tried again.
+// Reload is the step that follows a change after which the relay only has to retry the row at which it has halted.
 var Reload = Do("then reload").Restarting()
 
-// TopicCanHelp reports whether a change of its topic can make a row with that poison reason publishable.
+// TopicCanHelp reports whether a poison row with the given reason may become publishable through a change to its topic,
+// such as a higher size limit.
 func TopicCanHelp(reason string) bool {
 	return slices.Contains([]string{"too_large", "invalid_timestamp", "invalid_partition", "refused"}, reason)
 }
 
-// WithFix returns p, which must have its id, with the fix command among its steps if that can end it. complete adds
-// the flags of the run.
+// WithFix returns p with the `fix` commands that can resolve it among its steps. If `fix` cannot help, the steps are
+// unchanged. p must already have its id.
 func (p Problem) WithFix(complete func(command string) string) Problem {
 	command := "outbox-relay fix " + quote.Shell(p.ID)
 	traits := TraitsOf(p.Code)
 	hasOwnSteps := len(p.Steps) > 0 && p.Steps[0] != traits.DefaultStep
 
+	// canDiscard is true if p already has a step that discards rows, such as a skip. For a halt or a stall, `fix` is
+	// offered only in that case.
 	switch canDiscard := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && canDiscard:
+		// "fix --give-up" replaces the manual steps that discard the row.
 		p.Steps = append(p.Steps.withByHand(GiveUp), GiveUpRowStep(p.ID, complete))
 		if p.Countable {
 			p.Steps = append(p.Steps, GiveUpAllStep(p.ID, complete))
 		}
+
 		if TopicCanHelp(p.Reason) {
+			// `fix` retries the row itself, and would find no problem after a reload.
 			p.Steps = slices.DeleteFunc(p.Steps, func(s Step) bool { return s == Reload })
 		} else if i := slices.IndexFunc(p.Steps, isPublishStep); i >= 0 && p.fixCanPublishRow() {
-			p.Steps[i].ByHand = true // fix takes its place
+			p.Steps[i].ByHand = true // the step from FixRow replaces this step
 		}
+
+		// Correcting the row comes first if the row is probably wrong. Otherwise it is the last step that loses nothing.
 		if step, ok := p.FixRow(complete); ok && p.hasWrongValue() {
 			step.Text = "correct the row in its table, and run"
 			p.Steps = slices.Concat(Steps{step}, p.Steps.After("or, if your application writes such rows on purpose, "))
@@ -43,7 +58,7 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			p.Steps = p.Steps.insertBeforeGiveUp(step)
 		}
 	case p.Code == TopicStalled && canDiscard && p.Countable:
-		if !p.Steps.Has(Publish) { // a polling relay has its own way
+		if !p.Steps.Has(Publish) { // in poll mode, the problem already has a step that publishes the rows
 			const correct = "if the rows name a wrong topic, correct them in their table, and run"
 			p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish, correct, complete(command)).Restarting())
 		}
@@ -53,10 +68,12 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish,
 			"if this server replaces the original, continue and publish the rows from their tables with",
 			complete(command)).Restarting())
-	case p.Restored && canDiscard: // the other steps are for a relay that has exited
+	case p.Restored && canDiscard:
+		// Keep only the first and the last step. The steps between them are for a relay that has exited.
 		p.Steps = Steps{p.Steps[0], Run(Publish, "otherwise continue on this server, publish the missing rows "+
 			"and print the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
-	case p.Code == DeadLetters && hasOwnSteps && p.Steps[0].Kind == Fix: // that removes a cause
+	case p.Code == DeadLetters && hasOwnSteps && p.Steps[0].Kind == Fix:
+		// The first step removes one cause of the dead letters, so it must stay before `fix`.
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(p.Steps.withByHand(traits.kindsDoneByFix...), 1, step)
 	case p.Code == RowsPending && canDiscard:
@@ -65,7 +82,10 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			last.Command = complete(command + " --give-up")
 		}
 	case traits.fixText == "", p.Code == BinlogPurged && !canDiscard, p.Code == AuditUnknown && p.Reason != "":
+		// `fix` cannot resolve these problems, so their steps stay as they are. An AuditUnknown problem with a reason is
+		// about a table that the audit does not cover.
 	case !hasOwnSteps:
+		// `fix` replaces the code's default step.
 		p.Steps = Steps{Run(Fix, traits.fixText, complete(command))}
 	default:
 		step := Run(Fix, traits.fixText, complete(command))
@@ -73,7 +93,9 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		p.Steps = slices.Concat(Steps{step}, p.Steps.withByHand(traits.kindsDoneByFix...))
 	}
 
-	if p.Code == DeadLetters && hasOwnSteps { // a discard would leave the refused and the parked ones
+	// "fix --give-up" replaces "dead-letter discard", which would leave the dead letters that Kafka has refused and the
+	// dead letters of parked keys.
+	if p.Code == DeadLetters && hasOwnSteps {
 		step := Run(GiveUp, "to discard the dead letters that cannot be published, run", complete(command+" --give-up"))
 		p.Steps = append(p.Steps.withByHand(GiveUp), step)
 	}
@@ -93,7 +115,8 @@ func (p Problem) hasWrongValue() bool {
 // to find the row. If the relay has halted because too many keys are parked, the row is valid and fix cannot help.
 func (p Problem) fixCanPublishRow() bool { return len(p.Rows.FirstIDs) > 0 && p.Reason != "parked" }
 
-// FixRow returns the step that ends a halt by publishing its poison row, if fix can do that. p must have its id.
+// FixRow returns the step that resolves a halt by letting `fix` publish the poison row. ok is false if `fix` cannot
+// publish the row. p must already have its id.
 func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) {
 	var text string
 	switch {
@@ -101,38 +124,45 @@ func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) 
 		text = "after you have changed the topic or corrected the row, try again with"
 	case !p.fixCanPublishRow():
 		return Step{}, false
-	case p.Steps.Has(Publish): // only the binlog's copy is bad, so there is nothing to correct
+	case p.Steps.Has(Publish): // only the row's copy in the binlog is unusable, so there is nothing to correct
 		text = "to publish such rows from their table, run"
 	default:
 		text = "or correct the row in its table, and run"
 	}
+
 	return Run(Fix, text, complete("outbox-relay fix "+quote.Shell(p.ID))).Restarting(), true
 }
 
-// GiveUpRowStep returns the step that ends the halt with that id without its poison row, and leaves no other problem.
+// GiveUpRowStep returns the step that resolves the halt with the given id by discarding its poison row. Unlike a skip,
+// the step leaves no problem about the skipped row behind.
 func GiveUpRowStep(id string, complete func(command string) string) Step {
 	command := complete("outbox-relay fix " + quote.Shell(id) + " --give-up")
 	return Run(GiveUp, "to permanently discard only this row, run", command).Restarting()
 }
 
-// GiveUpAllStep returns the step that ends the halt with that id together with the following ones.
+// GiveUpAllStep returns the step that resolves the halt with the given id, and also the halts that later poison rows
+// would cause. The step discards every poison row that has not been corrected.
 func GiveUpAllStep(id string, complete func(command string) string) Step {
 	command := complete("outbox-relay fix " + quote.Shell(id) + " --give-up --all")
 	const text = "to permanently discard all bad rows that are not corrected, and publish the others, run"
 	return Run(GiveUp, text, command).Restarting()
 }
 
-// unreadReasons are those of the possible losses whose rows the relay could not read.
+// unreadReasons are the reasons for a possible loss in which the relay could not read the rows from the binlog.
 var unreadReasons = []loss.Reason{loss.Purged, loss.BinlogReset, loss.OtherServer, loss.Unlogged}
 
-// WithAnswer returns the result of WithFix with the step that answers the question of fix, if fix may have to ask
-// whether unpublished rows are deleted.
+// WithAnswer adds the step "fix --nothing-deleted" after the first step of p, which must be a result of WithFix.
+//
+// If the relay could not read some binlogs, `fix` recovers the rows from their tables. A missing id may then be a
+// rolled-back INSERT or a deleted row, so `fix` may ask whether anything deletes rows before they are published. The
+// flag answers that question in advance. For all other problems, WithAnswer returns p unchanged.
 func (p Problem) WithAnswer(complete func(command string) string) Problem {
 	halted := p.Code == BinlogPurged && p.Steps.Has(GiveUp)
 	lostUnreadRows := p.Code == PossibleLoss && slices.Contains(unreadReasons, loss.Reason(p.Reason))
 	if !halted && !lostUnreadRows {
 		return p
 	}
+
 	step := Run(Fix, "if you are sure that nothing deletes rows before they are published, "+
 		"then gaps in the ids come from rollbacks, and you can run this instead",
 		complete("outbox-relay fix "+quote.Shell(p.ID)+" --nothing-deleted"))
@@ -141,11 +171,13 @@ func (p Problem) WithAnswer(complete func(command string) string) Problem {
 	return p
 }
 
-// withByHand returns the steps with ByHand set for some kinds.
+// withByHand returns the steps with ByHand set on the steps of the given kinds, because `fix` does their work. A step
+// that restarts the relay stays visible, because `fix` cannot restart a relay. The exception is a step that discards
+// rows: it restarts the session through a skip, and `fix` can send a skip.
 func (s Steps) withByHand(kinds ...Kind) Steps {
 	s = slices.Clone(s)
 	for i := range s {
-		fixCan := !s[i].Restarts || s[i].Kind == GiveUp // it can skip, but restarts no relay
+		fixCan := !s[i].Restarts || s[i].Kind == GiveUp
 		if slices.Contains(kinds, s[i].Kind) && fixCan {
 			s[i].ByHand = true
 		}
@@ -153,7 +185,8 @@ func (s Steps) withByHand(kinds ...Kind) Steps {
 	return s
 }
 
-// insertBeforeGiveUp returns the steps with one more. They must have one that gives up.
+// insertBeforeGiveUp returns the steps with step inserted before the first step of the kind GiveUp. It panics if there
+// is no step of that kind.
 func (s Steps) insertBeforeGiveUp(step Step) Steps {
 	return slices.Insert(slices.Clone(s), slices.IndexFunc(s, func(s Step) bool { return s.Kind == GiveUp }), step)
 }

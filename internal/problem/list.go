@@ -11,38 +11,57 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// List returns the list of the relay with that name: each cause once, those that block first, each with an id and a
-// step. A problem that another explains becomes an effect of that one, and so do its rows. The result is never nil.
+// One fault usually makes several parts of the relay report a problem. For example, when Kafka is down, the publisher
+// reports the outage, and the audit reports that it cannot run. An operator should see one problem with one remedy, so
+// this file merges the reported problems: the outage is listed, and the audit's problem becomes one of its effects. The
+// relay calls List whenever it builds its status.
+
+// List merges the problems that were found in the named relay into a list that has each cause once. A problem that has
+// the same cause as a listed problem, or is caused by it, becomes an effect of the listed problem, and its rows are
+// counted there.
+//
+// Every problem in the result has an id and at least one step. Problems that block publishing come first. The result is
+// never nil.
 func List(relay string, found []Problem) []Problem {
+	// A cause has a more urgent code than its effects, so this order puts each cause into the list before its effects.
 	found = slices.Clone(found)
 	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(urgencyRank(a.Code), urgencyRank(b.Code)) })
-	list := []Problem{}
-	firstByCode := map[Code]int{} // where the first problem of a code went in list
-	tables := map[string]int{}    // likewise for a failing table, on which several kinds of work usually fail for one cause
 
-	otherTopics := map[int][]string{} // by index in list, the further topics that are stalled for the same reason
+	// In all three maps, the integers are indexes into list.
+	list := []Problem{}
+	firstByCode := map[Code]int{}     // the entry that is, or includes, the first problem of each code
+	tables := map[string]int{}        // the entry of each failing or renamed table
+	otherTopics := map[int][]string{} // for a stalled topic's entry, the other topics that stall for the same reason
+
 	for _, p := range found {
 		at, explained := indexOfCause(p, firstByCode)
 		sameLock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
 		sameFix := slices.IndexFunc(list, p.hasSameFix)
 		sameLogin := slices.IndexFunc(list, p.hasSameLogin)
+
 		switch same, listed := tables[p.Subject]; {
 		case explained:
+			// A listed problem has one of the codes in p.Follows.
 			list[at].addEffect(p)
 		case sameLogin >= 0:
 			at = sameLogin
 			list[at].addEffect(p)
 		case p.Login != nil:
+			// This is the first problem that a failed login of this user has caused.
 			at, list = len(list), append(list, p.asFailedLogin())
 		case listed && p.Code == TableFailing:
+			// When several kinds of work fail on one table, they usually have a single cause.
 			at = same
 			list[at].Includes = append(slices.Clip(list[at].Includes), p.Code)
 			list[at].Blocks = list[at].Blocks || p.Blocks
 			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
-		case sameLock >= 0: // a backup locks all tables, and stops several kinds of work on each
+		case sameLock >= 0:
+			// A backup locks all tables, and so blocks several kinds of work on each table.
 			at = sameLock
 			list[at].addEffect(p.asEffectOfLock())
-		case sameFix >= 0: // one missing ACL stalls each topic, and fails the audit
+		case sameFix >= 0:
+			// One action resolves both problems. For example, one missing ACL stalls every topic and also makes the audit fail.
+			// Further stalled topics are added to the entry's What below, instead of becoming effects.
 			at, p.AsEffect = sameFix, ""
 			if p.stallsLike(list[at]) {
 				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
@@ -57,26 +76,31 @@ func List(relay string, found []Problem) []Problem {
 				tables[p.Subject] = at
 			}
 		}
+
 		if _, seen := firstByCode[p.Code]; !seen {
 			firstByCode[p.Code] = at
 		}
 	}
+
 	for at, topics := range otherTopics {
 		list[at].What += "; the same applies to " + formatTopics(topics)
 	}
 
+	// addEffect has cleared Latent on every problem that has an effect, so this drops only the others.
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
 	_, onlyCopy := firstByCode[OnlyCopy]
 	for i := range list {
 		list[i].dropErrorNumbers()
 		list[i].addDefaultStep(onlyCopy)
 	}
+
 	assignIDs(relay, list)
 	slices.SortStableFunc(list, func(a, b Problem) int { return cmp.Compare(a.urgency(), b.urgency()) })
 	return list
 }
 
-// addDefaultStep gives p the advice of its code if it has no step. onlyCopy says that a restart would lose rows.
+// addDefaultStep gives p the default step of its code if p has no steps. onlyCopy is true if the relay holds the only
+// copy of some rows, which a restart would lose. A default step that restarts the relay is then replaced.
 func (p *Problem) addDefaultStep(onlyCopy bool) {
 	if len(p.Steps) > 0 {
 		return
@@ -89,12 +113,14 @@ func (p *Problem) addDefaultStep(onlyCopy bool) {
 	p.Steps = Steps{advice}
 }
 
+// hasSameLogin reports whether both problems are caused by a failed login of the same user.
 func (p Problem) hasSameLogin(other Problem) bool {
 	return p.Login != nil && other.Login != nil && p.Login.User == other.Login.User
 }
 
-// asFailedLogin returns the problem to list for the login that has caused p. While publishing continues on the open
-// connections, that is a warning about the login, and p is one of its effects.
+// asFailedLogin returns the entry to list for p, which is caused by a failed login. If p blocks publishing or reports
+// that MySQL is unavailable, the entry is p itself. Otherwise the relay is still publishing on its open connections, so
+// the entry is a warning about the login, with p as its effect.
 func (p Problem) asFailedLogin() Problem {
 	if !p.Blocks && p.Code != MySQLUnavailable {
 		effect := p
@@ -109,9 +135,11 @@ func (p Problem) asFailedLogin() Problem {
 	return p
 }
 
-// hasSameFix reports whether one command on a server ends both problems.
+// hasSameFix reports whether one action resolves both problems. That is the case if both have a Broad step, or if the
+// first step of both is the same command for a server, such as a GRANT statement.
 func (p Problem) hasSameFix(other Problem) bool {
-	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" { // a stored one is closed by its id
+	// A problem that already has an id, such as a stored problem, is resolved by that id, so it must stay visible.
+	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" {
 		return false
 	}
 	if slices.ContainsFunc(p.Steps, isBroad) && slices.ContainsFunc(other.Steps, isBroad) {
@@ -125,8 +153,8 @@ func (p Problem) hasSameFix(other Problem) bool {
 
 func isBroad(step Step) bool { return step.Broad }
 
-// broadFirst returns the steps for a problem that covers several subjects. The Broad step comes first, and the other
-// commands of the kind Fix are not shown, because they would resolve the problem for only one subject.
+// broadFirst returns the steps for an entry that covers several problems, such as several stalled topics. The Broad
+// step comes first. The other commands of the kind Fix are hidden, because each would resolve only one of the problems.
 func (s Steps) broadFirst() Steps {
 	i := slices.IndexFunc(s, isBroad)
 	if i < 0 {
@@ -157,9 +185,11 @@ func formatTopics(topics []string) string {
 	return quote.Plural(len(topics), "topic ", "topics ") + names
 }
 
-// errorNumber is what the MySQL drivers put before the server's own sentence. The log keeps it.
+// errorNumber matches the prefix that the MySQL drivers put before the server's message, such as "ERROR 1045 (28000):
+// ".
 var errorNumber = regexp.MustCompile(`(?:ERROR|Error|server error) \d{4}(?: \(\w{5}\))?: `)
 
+// dropErrorNumbers removes MySQL's error numbers from the texts of p. The log still has the numbers.
 func (p *Problem) dropErrorNumbers() {
 	p.What, p.Effects = errorNumber.ReplaceAllString(p.What, ""), slices.Clone(p.Effects)
 	for i, effect := range p.Effects {
@@ -167,7 +197,8 @@ func (p *Problem) dropErrorNumbers() {
 	}
 }
 
-// urgency is lowest for the problem to read first. Nothing may be restarted before an only copy is safe.
+// urgency returns 0 for a problem that an operator should read first, and 1 for any other. OnlyCopy is urgent even if
+// it does not block publishing, because it warns against the restart that the steps of other problems may suggest.
 func (p *Problem) urgency() int {
 	if p.Blocks || p.Code == OnlyCopy {
 		return 0
@@ -175,7 +206,8 @@ func (p *Problem) urgency() int {
 	return 1
 }
 
-// indexOfCause returns the index of the most urgent problem that explains p. A cause is more urgent than its effects.
+// indexOfCause returns the index in the list of the most urgent problem whose code is in p.Follows. firstByCode has the
+// index of each code that has been seen so far.
 func indexOfCause(p Problem, firstByCode map[Code]int) (at int, found bool) {
 	for _, code := range p.Follows {
 		if i, ok := firstByCode[code]; ok && (!found || i < at) {
@@ -185,7 +217,8 @@ func indexOfCause(p Problem, firstByCode map[Code]int) (at int, found bool) {
 	return at, found
 }
 
-// asEffectOfLock returns a table's problem with a text that names the table, but does not repeat the cause.
+// asEffectOfLock prepares p for being listed as an effect of a lock. For a failing table, it sets AsEffect to a text
+// that names the table and the consequence, without repeating that there is a lock.
 func (p Problem) asEffectOfLock() Problem {
 	if p.Code == TableFailing && len(p.Effects) > 0 {
 		p.AsEffect = "table " + p.Subject + ": " + p.Effects[0]
@@ -193,21 +226,27 @@ func (p Problem) asEffectOfLock() Problem {
 	return p
 }
 
+// addEffect merges another problem into p as an effect. A latent effect is dropped. Any other effect shows that p has
+// real consequences, so p stops being latent.
 func (p *Problem) addEffect(effect Problem) {
 	if effect.Latent {
 		return
 	}
+
 	p.Latent = false
 	p.Includes = slices.Concat(p.Includes, effect.Includes, []Code{effect.Code})
 	p.Blocks = p.Blocks || effect.Blocks
 	p.Rows.Count += effect.Rows.Count
 	p.Waited = max(p.Waited, effect.Waited)
+
 	if text := cmp.Or(effect.AsEffect, effect.What); text != Implied && !slices.Contains(p.Effects, text) {
 		p.Effects = append(slices.Clip(p.Effects), text)
 	}
 }
 
-// assignIDs gives an id to each problem that has none of its own.
+// assignIDs gives an id to each problem that has none. The id is a hash of fields that do not change while the problem
+// lasts, so a restarted relay and a standby compute the same id. A counter distinguishes problems in which all those
+// fields are equal.
 func assignIDs(relay string, list []Problem) {
 	seen := map[string]int{}
 	for i := range list {
@@ -215,6 +254,7 @@ func assignIDs(relay string, list []Problem) {
 		if p.ID != "" {
 			continue
 		}
+
 		key := fmt.Sprintf("%q %q %q %q %q", relay, p.Code, p.Reason, p.Topic, p.Subject)
 		sum := sha256.Sum256(fmt.Append(nil, key, seen[key]))
 		p.ID = fmt.Sprintf("%x", sum[:4])

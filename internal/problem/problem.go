@@ -1,5 +1,10 @@
-// Package problem is the one form of everything that needs an operator: what happened, and the steps that end it.
-// The parts stay separate values until they are printed, and no code decides anything from their text.
+// Package problem defines how the relay describes anything that needs an operator. A Problem says what happened, and
+// has the Steps that resolve it. Any package can create problems. [List] then merges them into the list that `status`,
+// the status page and `fix` use.
+//
+// The parts of a problem remain separate values until they are printed, and no code makes a decision based on their
+// text. Texts are written like Go errors, in lower case and without a full stop, so that they can be joined into one
+// line.
 package problem
 
 import (
@@ -10,48 +15,57 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// Problem is one cause, with what follows from it and the steps that end it. Its methods return copies.
+// Problem is one cause, together with its effects and the steps that resolve it. Its exported methods return modified
+// copies.
+//
+// The fields without a JSON name exist only in the process that has created the problem. They tell [List] how to merge
+// problems, and tell [Problem.WithFix] which `fix` commands to offer.
 type Problem struct {
-	// ID is short, and stays the same across a restart and a takeover. See [List].
+	// ID is a short identifier that stays the same across a restart and a failover. [List] assigns it, unless the problem
+	// already has an id, as a problem that is stored in the checkpoint does.
 	ID   string `json:"id"`
 	Code Code   `json:"code"`
-	// Reason narrows Code. It is the reason of a halt, a stall or a possible loss, or the name of a check.
+	// Reason refines Code. It is the reason for a halt, a stall or a possible loss, or the name of a check.
 	Reason string `json:"reason,omitempty"`
-	// What says what happened and where, without advice.
+	// What says what happened and where. It contains no advice.
 	What string `json:"what"`
-	// Blocks reports whether some or all publishing has stopped.
+	// Blocks is set if some or all publishing has stopped.
 	Blocks bool      `json:"blocks_publishing"`
 	Since  time.Time `json:"since,omitzero"`
 	Topic  string    `json:"topic,omitempty"`
 	Rows   Rows      `json:"rows,omitzero"`
-	// Effects are what follows from the problem, in addition to its [Problem.Impact].
+	// Effects describe the consequences of this problem, in addition to the general sentences of [Problem.Impact].
 	Effects []string `json:"effects,omitempty"`
 	Steps   Steps    `json:"steps,omitempty"`
 
-	// Subject tells problems of one code, reason and topic apart, such as by their table. It is part of the ID, so it
-	// must not contain counts or times.
+	// Subject distinguishes problems that have the same code, reason and topic. It is often a table's name. The ID is
+	// computed from it, so it must not contain counts or times.
 	Subject string `json:"-"`
-	// Follows are the codes of the problems that would explain this one. [List] then puts it under such a problem.
+	// Follows has the codes of the problems that can cause this problem. If a problem with one of these codes exists,
+	// [List] shows this problem as one of its effects instead of listing it separately.
 	Follows []Code `json:"-"`
-	// AsEffect replaces What when the problem is listed under another. It does not repeat the cause.
+	// AsEffect, if set, is shown instead of What when this problem is listed as an effect. It does not repeat the cause.
 	AsEffect string `json:"-"`
-	// Includes has the codes of the problems that are listed under this one.
+	// Includes has the codes of the problems that were merged into this problem.
 	Includes []Code `json:"-"`
-	// Latent is set for a cause that may still be brief. [List] keeps it only if it explains another problem.
+	// Latent is set for a condition that may still turn out to be brief, such as a connection that has just failed. [List]
+	// shows a latent problem only if it is the cause of a problem that is not latent.
 	Latent bool `json:"-"`
 	// Locked is set if the cause is [ErrLocked].
 	Locked bool `json:"-"`
-	// Login is the cause, if that is a failed login.
+	// Login is set if the cause is a failed login to MySQL.
 	Login *FailedLogin `json:"-"`
-	// Restored is set for a halt at a server whose history was restored or reset.
+	// Restored is set if the relay has halted because the server was restored or its binlog was reset.
 	Restored bool `json:"-"`
-	// Waited is how long the oldest of the rows has waited for a stalled topic.
+	// Waited is how long the oldest row has been waiting for a stalled topic.
 	Waited time.Duration `json:"-"`
-	// Countable is set for a halt or a stall whose rows fix can count, and so end together.
+	// Countable is set for a halt or a stall if `fix` can count all the affected rows in advance, and can therefore
+	// publish or discard them in one run.
 	Countable bool `json:"-"`
 }
 
-// Rows are the rows that Kafka lacks, or may lack, because of a problem: a count and the first ids, or a period.
+// Rows describes the rows that are missing from Kafka, or may be missing, because of a problem. It has either a count
+// and the first ids, or the period in which the rows were committed.
 type Rows struct {
 	Count    int64     `json:"count,omitempty"` // 0 if it is unknown
 	Table    string    `json:"table,omitempty"`
@@ -60,15 +74,17 @@ type Rows struct {
 	To       time.Time `json:"to,omitzero"`
 }
 
-// Implied is the AsEffect of a problem that adds nothing to its cause.
+// Implied is a special value of Problem.AsEffect. It adds no text to the effects of the cause, because the cause
+// already implies the problem.
 const Implied = "-"
 
-// New returns a problem with only its main parts.
+// New returns a problem with a code, a description and steps.
 func New(code Code, what string, steps ...Step) Problem {
 	return Problem{Code: code, What: what, Steps: steps}
 }
 
-// Line returns What and the steps as one message, for logs, errors and the released text fields.
+// Line returns What and the steps as a single line. It is used in logs, in errors, and in the text fields from earlier
+// releases, such as Status.Warnings.
 func (p Problem) Line() string {
 	if len(p.Steps) == 0 {
 		return p.What
@@ -76,7 +92,7 @@ func (p Problem) Line() string {
 	return p.What + "; " + p.Steps.Line()
 }
 
-// Lines returns the Line of each problem, safe to print.
+// Lines returns the Line of each problem, escaped so that it is safe to print on a terminal.
 func Lines(problems []Problem) []string {
 	var lines []string
 	for _, p := range problems {
@@ -85,13 +101,15 @@ func Lines(problems []Problem) []string {
 	return lines
 }
 
-// FromLines returns for each line the problem that it was written from, or else one without steps. Such lines come from
-// sources and sinks that know only the released text fields.
+// FromLines is the inverse of Lines. For each line, it returns the problem in known that has that Line. Any other line
+// becomes a problem with the given code and no steps. Those lines come from implementations of a source or a sink that
+// report only text, and no Problem values.
 func FromLines(lines []string, known []Problem, code Code) []Problem {
 	byLine := make(map[string]Problem, len(known))
 	for _, p := range known {
 		byLine[quote.Terminal(p.Line())] = p
 	}
+
 	var problems []Problem
 	for _, line := range lines {
 		p, ok := byLine[quote.Terminal(line)]
@@ -103,52 +121,57 @@ func FromLines(lines []string, known []Problem, code Code) []Problem {
 	return problems
 }
 
-// After returns p with words before What.
+// After returns p with words prepended to What.
 func (p Problem) After(words string) Problem {
 	p.What = words + p.What
 	return p
 }
 
-// Following returns p as a problem that those of the codes explain. asEffect may be empty.
+// Following returns p with Follows and AsEffect set, so that [List] shows p as an effect of a problem that has one of
+// the codes. asEffect may be empty.
 func (p Problem) Following(codes []Code, asEffect string) Problem {
 	p.Follows, p.AsEffect = codes, asEffect
 	return p
 }
 
-// Completed returns p with each command passed through complete.
+// Completed returns p with the command of each step passed through complete, which is usually [Flags.Complete].
 func (p Problem) Completed(complete func(command string) string) Problem {
 	p.Steps = p.Steps.Completed(complete)
 	return p
 }
 
-// Kind says what a step does. It is also the step's label.
+// Kind says what a step does. It is also printed as the step's label.
 type Kind string
 
+// The kinds of steps.
 const (
 	Fix     Kind = "fix"     // removes the cause, and loses nothing
 	Find    Kind = "find"    // only reads
-	Publish Kind = "publish" // sends rows
-	Finish  Kind = "finish"  // closes the problem after the other steps
-	GiveUp  Kind = "give up" // abandons rows
+	Publish Kind = "publish" // publishes rows
+	Finish  Kind = "finish"  // clears the problem after the other steps are done
+	GiveUp  Kind = "give up" // discards rows
 )
 
 // Step is one thing that an operator can do.
 type Step struct {
 	Kind Kind `json:"kind"`
-	// Text is an instruction without a command. If there is a Command, Text leads up to it, as "create it with" does.
+	// Text is the instruction, and never contains a command. If the step has a Command, Text introduces it, as in "create
+	// the topic with".
 	Text string `json:"text"`
-	// Command is whole and quoted, for a shell or for the mysql client.
+	// Command is a complete, correctly quoted command for a shell or for the mysql client. It may be empty.
 	Command string `json:"command,omitempty"`
-	// Restarts is set if the step ends the relay's session, as a restart, a reload and a skip do.
+	// Restarts is set if the step ends the relay's session, as a restart, a reload and a skip do. The relay omits these
+	// steps while ending the session would lose rows.
 	Restarts bool `json:"restarts,omitempty"`
-	// ByHand is set if another step does the same with less work, or if the step is unlikely to apply. [Steps.Shown]
-	// leaves such a step out.
+	// ByHand is set for a manual alternative: another step does the same with less work, or this step is unlikely to
+	// apply. The step appears in JSON, but [Steps.Shown] leaves it out.
 	ByHand bool `json:"by_hand,omitempty"`
-	// Broad is set if the step resolves every problem that has it, such as the problems of all topics without an ACL.
+	// Broad is set if this one step resolves all the problems that have it, as a step that grants every missing ACL
+	// resolves the problems of all topics.
 	Broad bool `json:"-"`
 }
 
-// Do returns a Fix step without a command.
+// Do returns a step of the kind Fix that has no command.
 func Do(text string) Step { return Step{Kind: Fix, Text: text} }
 
 // Run returns a step with a command.
@@ -166,7 +189,7 @@ func (s Step) Manual() Step {
 	return s
 }
 
-// Line returns the text and the command.
+// Line returns the step's text and command as a single line.
 func (s Step) Line() string {
 	if s.Command == "" || s.Text == "" {
 		return s.Text + s.Command
@@ -174,10 +197,10 @@ func (s Step) Line() string {
 	return s.Text + ": " + s.Command
 }
 
-// Steps are in the order in which to try them. Those that give up rows come last.
+// Steps are the steps of a problem, in the order in which to try them. Steps that discard rows come last.
 type Steps []Step
 
-// Hint returns text as the only step, or no step if it is empty.
+// Hint converts a plain text to a list with one step. It returns nil if text is empty.
 func Hint(text string) Steps {
 	if text == "" {
 		return nil
@@ -185,7 +208,7 @@ func Hint(text string) Steps {
 	return Steps{Do(text)}
 }
 
-// Line returns all steps as one message.
+// Line returns all steps as a single line, separated by semicolons.
 func (s Steps) Line() string {
 	lines := make([]string, len(s))
 	for i, step := range s {
@@ -194,7 +217,8 @@ func (s Steps) Line() string {
 	return Join(lines...)
 }
 
-// Join puts one semicolon between the parts of a message. An SQL statement brings its own.
+// Join joins the parts of a message with semicolons. If a part already ends with a semicolon, as an SQL statement does,
+// the semicolon is not doubled.
 func Join(parts ...string) string {
 	parts = slices.Clone(parts)
 	for i := range len(parts) - 1 {
@@ -203,10 +227,10 @@ func Join(parts ...string) string {
 	return strings.Join(parts, "; ")
 }
 
-// OneLine joins the lines of a message.
+// OneLine joins the lines of a text with semicolons.
 func OneLine(text string) string { return Join(strings.Split(text, "\n")...) }
 
-// After returns the steps with words before the first one's text.
+// After returns the steps with words prepended to the text of the first step.
 func (s Steps) After(words string) Steps {
 	s = slices.Clone(s)
 	if len(s) > 0 {
@@ -215,7 +239,7 @@ func (s Steps) After(words string) Steps {
 	return s
 }
 
-// Completed returns the steps with each command passed through complete.
+// Completed returns the steps with each command passed through complete, which is usually [Flags.Complete].
 func (s Steps) Completed(complete func(command string) string) Steps {
 	s = slices.Clone(s)
 	for i := range s {
@@ -226,12 +250,13 @@ func (s Steps) Completed(complete func(command string) string) Steps {
 	return s
 }
 
-// Has reports whether a step is of that kind.
+// Has reports whether any step is of the given kind.
 func (s Steps) Has(kind Kind) bool {
 	return slices.ContainsFunc(s, func(step Step) bool { return step.Kind == kind })
 }
 
-// Shown returns the steps for a screen: none by hand, and of those that give up only the first and those of fix.
+// Shown returns the steps to display to a person. It leaves out the ByHand steps. Of the remaining steps that discard
+// rows, it keeps the first step and any step that runs `outbox-relay fix`.
 func (s Steps) Shown() (shown Steps) {
 	for _, step := range s {
 		name, _ := commandName(step.Command)
@@ -243,7 +268,7 @@ func (s Steps) Shown() (shown Steps) {
 	return shown
 }
 
-// OnlyFixesShown returns the steps with ByHand set for all that are not of the kind Fix.
+// OnlyFixesShown returns the steps with ByHand set on every step whose kind is not Fix.
 func (s Steps) OnlyFixesShown() Steps {
 	s = slices.Clone(s)
 	for i := range s {
@@ -252,7 +277,7 @@ func (s Steps) OnlyFixesShown() Steps {
 	return s
 }
 
-// WithoutRestarts returns the steps that leave the relay's session running.
+// WithoutRestarts returns only the steps that leave the relay's session running.
 func (s Steps) WithoutRestarts() Steps {
 	return slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.Restarts })
 }

@@ -6,62 +6,73 @@ import (
 	"strings"
 )
 
-// Traits are what holds for all problems of one code.
+// This file has the table that defines the properties of each problem code: how urgent the code is, how it affects
+// publishing, whether rows are at risk, and what an operator or `fix` can do. The list of problems, the status page,
+// the metrics and `fix` all read this one table, so they cannot disagree about a code.
+
+// Traits are the properties that all problems of one code share.
 type Traits struct {
 	Code Code
-	// Title heads the problem on the page. By default it is the code in words.
+	// Title is the problem's heading on the status page. The default is the code, with spaces for underscores.
 	Title   string
 	Stop    StopKind
 	Missing MissingData
-	// RowsAtRisk is set if rows are at risk even while publishing goes on.
+	// RowsAtRisk is set if the problem puts rows at risk even though publishing may continue.
 	RowsAtRisk bool
-	// KeepsRowsPending is set if the problem explains why rows stay pending in their table.
+	// KeepsRowsPending is set if the problem can be the reason why rows stay pending in their table.
 	KeepsRowsPending bool
-	// DefaultStep is the step of a problem whose source knows no better one. It has no command, which would need the flags
-	// of the run.
+	// DefaultStep is shown for a problem that was reported without steps. It has no command, because [List] adds the step
+	// after the relay's flags, such as --config, have been added to the commands.
 	DefaultStep Step
 
-	// publishingText says what is still being published. If it is empty, [Problem.Impact] derives that from Problem.Blocks.
+	// publishingText says what is still being published. If it is empty, [Problem.Impact] chooses a general sentence from
+	// Problem.Blocks.
 	publishingText string
-	// riskText says whether data is at risk. It must be true in both modes, on a standby, and for every reason that
-	// riskByReason does not list.
-	riskText     string
+	// riskText says whether data is at risk. It must be true in binlog mode, in poll mode, on a standby, and for every
+	// Problem.Reason that riskByReason does not list.
+	riskText string
+	// riskByReason replaces riskText for particular values of Problem.Reason.
 	riskByReason map[string]string
 
-	// Fixable is set if the fix command works on the problem. For any other it prints the steps.
+	// Fixable is set if `outbox-relay fix` can work on the problem. For other problems, `fix` only prints the steps.
 	Fixable bool
-	// fixText leads up to the fix command, if that can end the problem without giving up rows.
+	// fixText is the text of the step that runs `fix`, if `fix` can resolve the problem without discarding rows.
+	// [Problem.WithFix] has its own texts for poison rows, stalled topics and copied or restored servers.
 	fixText string
-	// kindsDoneByFix are the kinds of steps that fix takes itself.
+	// kindsDoneByFix are the kinds of manual steps that `fix` performs itself. [Problem.WithFix] hides those steps.
 	kindsDoneByFix []Kind
 }
 
-// StopKind says how a problem keeps the checkpoint from advancing. It is zero for one that does not.
+// StopKind says how a problem keeps the checkpoint from advancing. It is zero if the problem does not do that.
 type StopKind int
 
 const (
-	Wait   StopKind = iota + 1 // until the cause is gone
-	Outage                     // until a server can be used again
-	Halt                       // until an operator acts
+	Wait   StopKind = iota + 1 // the relay continues once the cause is gone
+	Outage                     // the relay continues once it can use MySQL or Kafka again
+	Halt                       // the relay continues only after an operator has acted
 )
 
-// MissingData says what Kafka lacks because of a problem. It is zero if rows only wait, or are not affected.
+// MissingData says what is missing from Kafka because of a problem. It is zero if rows are only waiting, or are not
+// affected.
 type MissingData int
 
 const (
-	RowsMissing      MissingData = iota + 1 // the rows that the problem counts
-	UpdatesMissing                          // the current values of those rows, which another problem may count too
-	RowsMayBeMissing                        // possibly rows that nothing has counted
+	RowsMissing      MissingData = iota + 1 // the rows in Problem.Rows are missing
+	UpdatesMissing                          // their current values are missing; another problem may count the same rows
+	RowsMayBeMissing                        // an unknown number of rows may be missing
 )
 
+// These default steps are also used outside the table.
 var (
-	resolveStallFirst = Do("resolve the stall first; until then, a restart, a reload or a skip would lose the waiting rows")
-	seeLog            = Do("see the relay's log for the cause")
+	resolveStallFirst = Do(
+		"resolve the stall first; until then, a restart, a reload or a skip would lose the waiting rows")
+	seeLog = Do("see the relay's log for the cause")
 )
 
 const unknownRisk = "The relay cannot tell whether this puts rows at risk."
 
-// traitsTable has every code, the most urgent first. A cause must come before its effects.
+// traitsTable has a row for every code, with the most urgent code first. A code must come before the codes that it can
+// cause, because [List] processes problems in this order and merges each effect into a cause that is already listed.
 var traitsTable = []Traits{
 	{
 		Code: OnlyCopy, Title: "do not restart", RowsAtRisk: true,
@@ -79,7 +90,8 @@ var traitsTable = []Traits{
 		publishingText: allRowsWait,
 		riskText:       "Rows in the purged binlogs may be missing from Kafka. Do not delete them from their tables.",
 		DefaultStep:    Do("put a backup of the purged binlogs into source.binlog_dir, and restart").Restarting(),
-		fixText:        "unless you have a backup of the purged binlogs, continue and publish the rows from their tables with",
+
+		fixText: "unless you have a backup of the purged binlogs, continue and publish the rows from their tables with",
 	},
 	{
 		Code: ServerCopied, Stop: Halt, Missing: RowsMayBeMissing, Fixable: true,
@@ -147,8 +159,10 @@ var traitsTable = []Traits{
 	{
 		Code: TableRenamed, Missing: RowsMayBeMissing,
 		publishingText: "New rows of a renamed table are not being published. This problem does not affect other tables.",
-		riskText:       "Those rows are missing from Kafka until a rule covers the table, and MySQL must keep them until then.",
-		DefaultStep:    Do("add a rule for the new name, and reload").Restarting(),
+
+		riskText: "Those rows are missing from Kafka until a rule covers the table, and MySQL must keep them until then.",
+
+		DefaultStep: Do("add a rule for the new name, and reload").Restarting(),
 	},
 	{
 		Code: TableFailing, Title: "a table is failing",
@@ -162,7 +176,8 @@ var traitsTable = []Traits{
 		DefaultStep: Do("raise the binlog retention, and let the relay catch up"),
 	},
 	{
-		Code: PossibleLoss, Title: "rows may be missing", Missing: RowsMayBeMissing, RowsAtRisk: true, KeepsRowsPending: true, Fixable: true,
+		Code: PossibleLoss, Title: "rows may be missing", Missing: RowsMayBeMissing,
+		RowsAtRisk: true, KeepsRowsPending: true, Fixable: true,
 		riskText:       "Missing rows can be published as long as their table or the binlog still has them.",
 		DefaultStep:    Do("stop the jobs that delete outbox rows or purge binlogs, and restore the rows that are gone"),
 		fixText:        "to publish the rows that are missing from Kafka and resolve this problem, run",
@@ -261,8 +276,9 @@ var traitsTable = []Traits{
 		DefaultStep: Do("raise that limit in Kafka"),
 	},
 	{
-		Code:        RuleWarning,
-		riskText:    "If the rules are not what you intended, rows may be duplicated, left out or published in the wrong form.",
+		Code:     RuleWarning,
+		riskText: "If the rules are not what you intended, rows may be duplicated, left out or published in the wrong form.",
+
 		DefaultStep: Do("unless that is intended, correct the rules and reload").Restarting(),
 	},
 	{
@@ -278,7 +294,7 @@ var traitsTable = []Traits{
 	},
 }
 
-// Views of the table, mostly for Problem.Follows. Do not modify them.
+// These groups of codes are derived from the table, mostly for use in Problem.Follows. Do not modify them.
 var (
 	Codes              = CodesWhere(func(Traits) bool { return true })
 	Halts              = CodesWhere(func(t Traits) bool { return t.Stop == Halt })
@@ -297,7 +313,8 @@ func CodesWhere(match func(Traits) bool) (codes []Code) {
 	return slices.Clip(codes)
 }
 
-// TraitsOf returns a code's row of the table. The code of a newer relay is treated like Other.
+// TraitsOf returns the traits of a code, with the default Title filled in. An unknown code, which a newer relay may
+// report, gets the same risk and the same default step as Other.
 func TraitsOf(code Code) Traits {
 	t := Traits{Code: code, DefaultStep: seeLog, riskText: unknownRisk}
 	if i := urgencyRank(code); i < len(traitsTable) {
