@@ -1,4 +1,7 @@
-// Package checks has the result of a check, and the id by which code tells checks apart.
+// Package checks defines the results of the checks that test a relay's configuration against MySQL and Kafka. The
+// `check` command prints these results. A reload and a standby also run checks, and must recognize particular results
+// to decide whether the relay could publish. Each check therefore has an ID, so that no code depends on displayed text.
+// The checks themselves are in other packages, mostly in relay/preflight.
 package checks
 
 import (
@@ -11,7 +14,7 @@ import (
 // Part is the part of a relay that a check is about.
 type Part uint8
 
-// The parts. Other is any part that nothing is decided by.
+// These are the parts that code needs to distinguish. All remaining parts are Other.
 const (
 	Other Part = iota
 	Relay
@@ -23,40 +26,40 @@ const (
 	Marking
 )
 
-// Names of the checks that something is decided by.
+// These are the names of the checks that code needs to recognize. Each comment says what its check tests.
 const (
 	Login   = "login"
-	Table   = "table"   // one table fits its rules, or its after_publish
-	Tables  = "tables"  // a pattern matches tables
-	Brokers = "brokers" // the cluster responds
-	Topics  = "topics"  // the topics could be looked at
-	ACLs    = "ACLs"    // the brokers say what they deny
-	Schema  = "schema"  // a rule's subject is in the registry
+	Table   = "table"   // a table's columns fit its rules, or its after_publish
+	Tables  = "tables"  // a table pattern matches at least one table
+	Brokers = "brokers" // the Kafka cluster responds
+	Topics  = "topics"  // the topics can be inspected
+	ACLs    = "ACLs"    // the relay has the Kafka permissions that it needs
+	Schema  = "schema"  // a rule's subject exists in the Schema Registry
 
-	RowTopics  = "row topics"  // the topics of recent rows could be read from MySQL
+	RowTopics  = "row topics"  // the topics of recent rows can be read from MySQL
 	Position   = "position"    // the checkpoint can be read
 	Coverage   = "coverage"    // the audit can read the rows
-	CoverageOf = "coverage of" // which rows of one table it reads
+	CoverageOf = "coverage of" // which rows of one table the audit can read
 	SnapshotOf = "snapshot of" // a snapshot can read one table
 )
 
-// ID identifies a check. It does not depend on what was found, or on how that is displayed.
+// ID identifies a check. It does not depend on the check's result, or on how the result is displayed.
 type ID struct {
 	Part    Part
 	Name    string
-	Subject string // such as a table; may be empty
+	Subject string // what was checked, such as a table; may be empty
 }
 
-// Is reports whether id is that of the named check of a part, with any subject.
+// Is reports whether id has the given part and name, with any subject.
 func (id ID) Is(part Part, name string) bool { return id.Part == part && id.Name == name }
 
-// Label returns the usual displayed name.
+// Label returns the name under which the check is usually displayed: its name, followed by its subject.
 func (id ID) Label() string { return strings.TrimSuffix(id.Name+" "+id.Subject, " ") }
 
-// State grades a result, in the words of the check command.
+// State is the outcome of a check. Its values are the words that the `check` command prints.
 type State string
 
-// The states.
+// These are the possible states.
 const (
 	OK      State = "ok"
 	Warning State = "warning"
@@ -64,12 +67,13 @@ const (
 	Unknown State = "unknown"
 )
 
-// Result is a problem and a state. Its Reason is the name of the check. If the state is OK, What says what was found.
+// Result is the result of one check. The embedded Problem has the check's name in Reason, its description in What, and
+// the steps that correct a failure. If State is OK, nothing is wrong, and What only describes what the check has found.
 type Result struct {
 	problem.Problem
 
 	State State
-	// Tolerated is set for a failure in spite of which a relay would publish.
+	// Tolerated is set if the check has failed but a relay would publish anyway.
 	Tolerated bool
 }
 
@@ -78,33 +82,39 @@ func New(state State, name, subject, what string, steps ...problem.Step) Result 
 	return Result{State: state, Problem: problem.Problem{Reason: name, Subject: subject, What: what, Steps: steps}}
 }
 
-// Failure returns the result of a check that ended with err, with the steps that err has.
+// Failure returns the result of a check that has failed with err. The result includes any steps that err carries.
 func Failure(name, subject string, err error) Result {
 	p := problem.From("", err)
 	return New(Failed, name, subject, p.What, p.Steps...)
 }
 
-// RemedyAndCommands returns steps as the released fields of an item. A command stays in the remedy too, unless it is the only one
-// and comes last. One that gives up rows is only there, beside the text that says so.
+// RemedyAndCommands converts steps to the public fields Remedy and Commands of a preflight.Item, which date from an
+// earlier release. remedy has all the steps as one line, and commands has their commands.
+//
+// A command that discards rows is left out of commands, so that it appears only next to the text that warns about it.
+// Other commands appear in both results, with one exception: if commands has only the command of the last step, remedy
+// ends with that step's text alone, because the command is printed directly after it.
 func RemedyAndCommands(steps problem.Steps) (remedy string, commands []string) {
 	for _, step := range steps {
 		if step.Command != "" && step.Kind != problem.GiveUp {
 			commands = append(commands, step.Command)
 		}
 	}
+
 	if last := len(steps) - 1; len(commands) == 1 && steps[last].Command == commands[0] {
 		steps = append(steps[:last:last], problem.Do(steps[last].Text))
 	}
 	return steps.Line(), commands
 }
 
-// InitStep returns the step for a table that does not fit its rule.
+// InitStep returns the step for a table whose columns do not fit its rule. The step lets `init` write a new rule.
 func InitStep(table string) problem.Step {
 	return problem.Run(problem.Fix, "let init write a rule for these columns", "outbox-relay init "+quote.Shell(table))
 }
 
-// PatternRenameAdvice returns the end of the advice for a new rule without from. Only a pattern needs it, since the rule of a
-// single table follows a rename by itself.
+// PatternRenameAdvice returns a clause to append to the advice for a new rule that does not set "from". The clause
+// explains what to do if tables are being renamed so that they match the rule's pattern. If the rule is for a single
+// table, pattern is false and the result is empty, because the relay follows the rename of a single table by itself.
 func PatternRenameAdvice(pattern bool) string {
 	if !pattern {
 		return ""
