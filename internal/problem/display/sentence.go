@@ -9,12 +9,16 @@ import (
 )
 
 // The texts of a problem are written like Go errors, in lower case and without a full stop, because they are also
-// joined into errors and into the one-line fields of /status. This file turns them into sentences for people.
+// joined into errors and into the one-line fields of /status. This file turns them into sentences for people, without
+// changing anything that a reader might copy. For example, "the topic does not exist" becomes "The topic does not
+// exist.", but "kafka.brokers is wrong" keeps its lower-case k.
 
-// plainFirstWord does not match an identifier such as kafka.brokers, binlog_format, tables[0] or outbox-relay.
+// plainFirstWord matches an ordinary lower-case word at the start of a text. It does not match an identifier such as
+// kafka.brokers, binlog_format, tables[0] or outbox-relay.
 var plainFirstWord = regexp.MustCompile(`^[a-z]+(?:'s)?(?:[.,:;]? |$)`)
 
-// copiedLastWord matches a path, a flag or an assignment at the end of a text. A full stop would be copied with it.
+// copiedLastWord matches a path, a flag or an assignment at the end of a text. No full stop is added there, because a
+// reader would copy the full stop along with the word.
 var copiedLastWord = regexp.MustCompile(`(?:[/=@]| -)\S*$`)
 
 // Sentence returns text with a capital letter and a full stop, except where that would change an identifier.
@@ -26,6 +30,8 @@ func Sentence(text string) string {
 	return text + "."
 }
 
+// capitalized returns text with a capital first letter, unless text starts with an identifier or with a setting such as
+// "action: delete".
 func capitalized(text string) string {
 	word := plainFirstWord.FindString(text)
 	if word == "" || strings.HasSuffix(word, ": ") && quote.InSetting(text, len(word)-1) {
@@ -42,7 +48,8 @@ func Instruction(step problem.Step) string {
 	return capitalized(step.Text) + ":"
 }
 
-// Effects returns the impact of p and then its other effects, as sentences. list is the list that contains p.
+// Effects returns the sentences to show as the effects of p. The first two say what is still being published and
+// whether data is at risk, and p.Effects follow. list is the list that contains p.
 func Effects(p problem.Problem, list []problem.Problem) []string {
 	effects := p.Impact(list)
 	for _, effect := range p.Effects {
