@@ -13,7 +13,8 @@ func TestEarlyDeletesStaySmallAndSeldomChange(t *testing.T) {
 	if !d.With("app.o", start.Add(time.Hour)).Equal(d) || d.With("app.o", start.Add(EarlyDeleteInterval)).Equal(d) {
 		t.Error("a table is not noted once a day")
 	}
-	if !d.In("APP.o", start) || !d.In("", time.Time{}) || d.In("app.p", start) || d.In("app.o", start.Add(earlyDeleteLifetime)) {
+	if !d.In("APP.o", start) || !d.In("", time.Time{}) || d.In("app.p", start) ||
+		d.In("app.o", start.Add(earlyDeleteLifetime)) {
 		t.Errorf("%v covers the wrong tables or times", d)
 	}
 	for i := range 3 * maxEarlyDeleteTables {

@@ -12,14 +12,24 @@ import (
 	"strings"
 )
 
+// Problems identify rows by id, both in the checkpoint and in flags such as `verify --ids`. A primary key can have
+// several columns and contain any bytes, so this file defines a text form for one row's id and for a set of ids.
+//
+// For example, the set "4,7..9,eu/17" has the rows 4, 7, 8 and 9, and the row whose two key columns are "eu" and 17.
+// Consecutive numbers are kept as ranges, so a million consecutive AUTO_INCREMENT ids need only a few bytes.
+
 const (
 	// maxIDsText is the longest list that ParseIDs accepts, in bytes.
 	maxIDsText = 100 << 10
+	// plainBytes are the bytes that ID does not percent-encode.
 	plainBytes = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.:@#"
+	// emptyValue is how ID writes an empty column, so that an id is never the empty string.
 	emptyValue = "%"
 )
 
-// ID returns the id of a row from the texts of its key columns: percent-encoded, with slashes between them.
+// ID returns the id of a row, given the values of its key columns as text. The values are percent-encoded and joined
+// with slashes. For example, ID("a,b", "17") is "a%2Cb/17". A dot that is followed by another dot is encoded too, so
+// that an id cannot be mistaken for a range.
 func ID(values ...string) string {
 	var id []byte
 	for i, value := range values {
@@ -40,13 +50,15 @@ func ID(values ...string) string {
 	return string(id)
 }
 
-// SplitID is the inverse of ID. A percent sign without two hexadecimal digits stands for itself.
+// SplitID is the inverse of ID: it returns the values of the key columns. A percent sign that is not followed by two
+// hexadecimal digits is kept as it is.
 func SplitID(id string) []string {
 	values := strings.Split(id, "/")
 	for i, value := range values {
 		if value == emptyValue {
 			value = ""
 		}
+
 		parts := strings.Split(value, "%")
 		for n, part := range parts[1:] {
 			if c, _ := hex.DecodeString(part[:min(len(part), 2)]); len(c) == 1 {
@@ -60,16 +72,18 @@ func SplitID(id string) []string {
 	return values
 }
 
-// IDRange is the whole numbers from First to Last.
+// IDRange is the numeric ids from First to Last, inclusive.
 type IDRange struct{ First, Last uint64 }
 
-// IDs is an immutable set of results of ID. Its text is a list such as 4,7..9,eu/17.
+// IDs is an immutable set of row ids, each in the form that the function ID returns. The zero value is the empty set.
 type IDs struct {
-	Spans []IDRange // sorted and apart
-	Texts []string  // the ids that are no whole numbers, sorted
+	// Spans has the numeric ids as ranges. The ranges are sorted, and neither overlap nor touch.
+	Spans []IDRange
+	// Texts has all other ids, sorted. These include the ids of keys with several columns.
+	Texts []string
 }
 
-// NewIDs returns the set of some results of ID.
+// NewIDs returns the set of the given ids, which must be in the form that ID returns.
 func NewIDs(ids ...string) IDs {
 	var s IDs
 	for _, id := range ids {
@@ -79,14 +93,16 @@ func NewIDs(ids ...string) IDs {
 			s.Texts = append(s.Texts, id)
 		}
 	}
-	return s.union(IDs{})
+	return s.union(IDs{}) // sorts the ids and joins consecutive numbers
 }
 
-// NewIDRanges returns the set of some whole numbers. The spans may overlap and come in any order.
+// NewIDRanges returns the set of the numbers in the given ranges. The ranges may overlap, and may be in any order.
 func NewIDRanges(ranges []IDRange) IDs { return IDs{Spans: ranges}.union(IDs{}) }
 
-// Absent returns the numbers of a span that the set lacks.
+// Absent returns the numbers in the given range that are not in s. For example, if s is "4,7..9", the absent numbers in
+// the range 1..8 are "1..3,5..6".
 func (s IDs) Absent(of IDRange) (absent IDs) {
+	// The loop advances of.First past each range of s, so the variable "of" is always the part that remains to be checked.
 	for _, idRange := range s.Spans {
 		if idRange.First > of.Last {
 			break
@@ -99,17 +115,19 @@ func (s IDs) Absent(of IDRange) (absent IDs) {
 		}
 		of.First = max(of.First, idRange.Last+1)
 	}
+
 	if of.First <= of.Last {
 		absent.Spans = append(absent.Spans, of)
 	}
 	return absent
 }
 
-// ParseIDs reads the text of a set.
+// ParseIDs parses a set in the form that IDs.String returns, such as "4,7..9,eu/17". An empty text is an error.
 func ParseIDs(text string) (IDs, error) {
 	if len(text) > maxIDsText {
 		return IDs{}, fmt.Errorf("the list has %d bytes; the limit is %d", len(text), maxIDsText)
 	}
+
 	var ranges IDs
 	var single []string
 	for item := range strings.SplitSeq(text, ",") {
@@ -121,22 +139,25 @@ func ParseIDs(text string) (IDs, error) {
 		case item == "":
 			return IDs{}, errors.New("the list has an empty id")
 		case !isRange:
-			single = append(single, ID(SplitID(item)...))
+			single = append(single, ID(SplitID(item)...)) // normalizes the percent-encoding
 		case !firstOK || !lastOK || first > last:
 			return IDs{}, fmt.Errorf("%.64q is no range such as 7..9", item)
 		default:
 			ranges.Spans = append(ranges.Spans, IDRange{first, last})
 		}
 	}
+
 	return ranges.union(NewIDs(single...)), nil
 }
 
-// parseNumericID refuses leading zeros, because 07 and 7 are different ids in a text column.
+// parseNumericID returns the number that an id represents. An id with leading zeros is not numeric, because 07 and 7
+// are different ids in a text column.
 func parseNumericID(id string) (uint64, bool) {
 	n, err := strconv.ParseUint(id, 10, 64)
 	return n, err == nil && (id[0] != '0' || id == "0")
 }
 
+// union returns the ids of both sets. Its inputs need not be sorted, so it also serves to normalize a new set.
 func (s IDs) union(other IDs) IDs {
 	texts := slices.Concat(s.Texts, other.Texts)
 	slices.Sort(texts)
@@ -145,7 +166,8 @@ func (s IDs) union(other IDs) IDs {
 	return IDs{Spans: joinRanges(ranges, 1), Texts: slices.Compact(texts)}
 }
 
-// joinRanges joins each of the sorted spans with the next, if that begins at most step after it.
+// joinRanges joins each of the sorted ranges with the next range if the next range begins at most step after its end. A
+// step of 1 joins only ranges that overlap or touch. A larger step also adds the numbers between the joined ranges.
 func joinRanges(ranges []IDRange, step uint64) (joined []IDRange) {
 	for _, next := range ranges {
 		i := len(joined) - 1
@@ -158,13 +180,14 @@ func joinRanges(ranges []IDRange, step uint64) (joined []IDRange) {
 	return joined
 }
 
-// Has reports whether the set has a result of ID.
+// Has reports whether the set contains an id, which must be in the form that ID returns.
 func (s IDs) Has(id string) bool {
 	n, ok := parseNumericID(id)
 	if !ok {
 		_, found := slices.BinarySearch(s.Texts, id)
 		return found
 	}
+
 	i, _ := slices.BinarySearchFunc(s.Spans, n, func(s IDRange, n uint64) int { return cmp.Compare(s.Last, n) })
 	return i < len(s.Spans) && s.Spans[i].First <= n
 }
@@ -172,7 +195,7 @@ func (s IDs) Has(id string) bool {
 // IsZero reports whether the set is empty.
 func (s IDs) IsZero() bool { return len(s.Spans)+len(s.Texts) == 0 }
 
-// Count returns the size of the set. A span counts for at most 2³² ids.
+// Count returns the number of ids in the set. Each range counts as at most 2³² ids, so that the sum cannot overflow.
 func (s IDs) Count() int64 {
 	n := int64(len(s.Texts))
 	for _, idRange := range s.Spans {
@@ -181,7 +204,7 @@ func (s IDs) Count() int64 {
 	return n
 }
 
-// Column returns the distinct values that Texts have in one column of the key.
+// Column returns the distinct values of key column i among the ids in Texts, in sorted order.
 func (s IDs) Column(i int) []string {
 	distinct := map[string]bool{}
 	for _, id := range s.Texts {
@@ -192,6 +215,7 @@ func (s IDs) Column(i int) []string {
 	return slices.Sorted(maps.Keys(distinct))
 }
 
+// String returns the set as a comma-separated list, such as "4,7..9,eu/17".
 func (s IDs) String() string {
 	var items []string
 	for _, idRange := range s.Spans {
@@ -204,10 +228,10 @@ func (s IDs) String() string {
 	return strings.Join(append(items, s.Texts...), ",")
 }
 
-// MarshalText returns the list.
+// MarshalText returns the same list as String.
 func (s IDs) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText is ParseIDs.
+// UnmarshalText parses a list with ParseIDs.
 func (s *IDs) UnmarshalText(text []byte) (err error) {
 	*s, err = ParseIDs(string(text))
 	return err

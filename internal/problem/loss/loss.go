@@ -1,4 +1,10 @@
-// Package loss describes possible losses: records that rows may be missing from Kafka.
+// Package loss describes possible losses. A possible loss records that committed rows may be missing from Kafka, for
+// example because MySQL purged binlogs before the relay had read them. The checkpoint stores each loss until `fix` or
+// an operator dismisses it, and `verify` uses the loss's period, tables and ids to look for the missing rows.
+//
+// A checkpoint must stay small, so similar losses are merged. A merged loss may cover more rows than are missing, but
+// never fewer. For example, two losses with the same reason, for 10:00 to 10:05 and for 10:05:30 to 10:10, become one
+// loss for 10:00 to 10:10.
 package loss
 
 import (
@@ -10,22 +16,22 @@ import (
 	"time"
 )
 
-// Reason is the kind of a possible loss. It is stored, and is a metric label.
+// Reason is the kind of a possible loss. Its values are stored in checkpoints and used as metric labels.
 type Reason string
 
 const (
-	Purged         Reason = "purged"          // unread binlogs were purged, and the relay went on without them
-	Skipped        Reason = "skipped"         // transactions were passed unread, by the skip command or a policy
-	BinlogReset    Reason = "binlog_reset"    // the server's history was reset or restored, or diverged in a failover
+	Purged         Reason = "purged"          // unread binlogs were purged, and the relay continued without them
+	Skipped        Reason = "skipped"         // the skip command or a policy skipped transactions without reading them
+	BinlogReset    Reason = "binlog_reset"    // the server was reset or restored, or its binlog diverged in a failover
 	OtherServer    Reason = "other_server"    // the relay continued on an unrelated server
 	Unlogged       Reason = "unlogged"        // a server's binlog was off, or left out a watched table
-	StartLatest    Reason = "start_latest"    // a start without a checkpoint left out existing rows
-	UnwatchedTable Reason = "unwatched_table" // the checkpoint has a table that this instance's rules lack
+	StartLatest    Reason = "start_latest"    // a start without a checkpoint did not publish the existing rows
+	UnwatchedTable Reason = "unwatched_table" // the checkpoint has a table for which this instance has no rule
 	KafkaTruncated Reason = "kafka_truncated" // a partition lost acknowledged records, or its topic was re-created
-	KafkaCluster   Reason = "kafka_cluster"   // the configured brokers lead to another cluster
+	KafkaCluster   Reason = "kafka_cluster"   // the configured brokers belong to a different cluster than before
 	KafkaMarker    Reason = "kafka_marker"    // a broker may have dropped the commit marker of a Kafka transaction
-	Audit          Reason = "audit"           // the audit did not find rows in Kafka, or found other records for them
-	Unaudited      Reason = "unaudited"       // the audit could not check rows that would be deleted next
+	Audit          Reason = "audit"           // the audit found rows whose records are missing from Kafka or differ
+	Unaudited      Reason = "unaudited"       // the audit could not check rows that the cleanup would delete next
 )
 
 // Reasons lists every Reason.
@@ -36,52 +42,61 @@ var Reasons = []Reason{
 
 // Loss says which rows may be missing, and why.
 type Loss struct {
-	// ID is set by List.Add. It changes when the loss grows, so that nobody dismisses more than they have seen.
+	// ID is set by List.Add. It changes when the loss grows to cover more rows, so that an operator who dismisses an id
+	// cannot dismiss rows that were added after the operator last looked.
 	ID     string `json:"id"`
 	Reason Reason `json:"reason"`
-	// Detail says what happened, in one clause without advice. It holds no payload.
+	// Detail says what happened, in one clause and without advice. It never contains a row's payload.
 	Detail string `json:"detail"`
-	// From and To bound the commit times of the rows. From is zero if it is unknown. List.Add takes a zero To for now.
+	// From and To bound the commit times of the rows. From is zero if it is unknown. If To is zero, List.Add sets it to
+	// the current time.
 	From time.Time `json:"from,omitzero"`
 	To   time.Time `json:"to"`
-	// Open is set if the cause still held at To, so that later rows may be missing too.
+	// Open is set if the cause still existed at To, so that rows committed later may be missing too.
 	Open bool `json:"open,omitempty"`
-	// Tables and Topics narrow the loss. Empty means any.
+	// Tables and Topics limit the loss to some tables and topics. An empty list means that any may be affected.
 	Tables []string `json:"tables,omitempty"`
 	Topics []string `json:"topics,omitempty"`
-	// Rewind, if set, is a commit time from which the relay could publish the newest of the rows again, in order.
+	// Rewind, if set, is a commit time to which the checkpoint can be set back, so that the relay publishes the newest of
+	// the rows again, in order. It is set after a change to another Kafka cluster, which may be a lagging mirror.
 	Rewind time.Time `json:"rewind,omitzero"`
-	// Rows, if set, names all of the rows. A checkpoint stores it apart, where older relays ignore it.
+	// Rows, if set, identifies all the affected rows by their ids. A checkpoint stores Rows separately from the loss, in a
+	// field that older relays ignore.
 	Rows []Rows `json:"-"`
 }
 
-// OtherCluster returns the loss of a change from one Kafka cluster to another.
+// OtherCluster returns the loss to record when the brokers' cluster id has changed. from and to are the two ids.
 func OtherCluster(from, to string) Loss {
 	return Loss{Reason: KafkaCluster, Detail: fmt.Sprintf("kafka.brokers led to cluster %q and now leads to %q", from, to)}
 }
 
-// List is a bounded set of possible losses, oldest first. It is immutable: its methods return another one.
+// List is a bounded list of possible losses, oldest first. It is immutable: its exported methods return a new list.
 type List []Loss
 
 const (
-	maxLosses = 16  // more than there are reasons, so that two can always be merged
-	maxNames  = 20  // of tables or topics; a loss with more applies to any
-	maxDetail = 400 // bytes
-	// mergeGap is how close in time two losses of one reason must be to become one.
+	maxLosses = 16  // exceeds the number of reasons, so a full list always has two losses that can be merged
+	maxNames  = 20  // the limit for Tables and for Topics; a longer list is emptied, which means "any"
+	maxDetail = 400 // the length in bytes at which Detail is cut off
+	// mergeGap is the longest time between two losses with the same reason at which they are always merged.
 	mergeGap = time.Minute
 )
 
-// Add returns the list with l, merged into a similar loss if there is one.
+// Add returns the list with l added. Losses with the same reason are merged if they are at most mergeGap apart. If the
+// list is too long, the closest losses are merged even if they are further apart.
 func (s List) Add(l Loss, now time.Time) List {
+	// Round the period outwards to whole seconds.
 	l.To = cmp.Or(l.To, now).UTC().Add(time.Second - 1).Truncate(time.Second)
 	l.From = l.From.UTC().Truncate(time.Second)
-	if l.From.After(l.To) { // the server's clock is ahead
+	if l.From.After(l.To) { // the MySQL server's clock is ahead of the relay's clock
 		l.To = l.From
 	}
+
 	if len(l.Detail) > maxDetail {
 		l.Detail = l.Detail[:maxDetail] + "..."
 	}
 	l.Detail = strings.ToValidUTF8(l.Detail, "?")
+
+	// Merging l with itself normalizes its fields and computes its id.
 	out := append(slices.Clone(s), merge(l, l))
 	for {
 		i, j, gap := out.closestPair()
@@ -90,12 +105,14 @@ func (s List) Add(l Loss, now time.Time) List {
 			out.widenRowsToFit()
 			return out
 		}
+
 		out[i] = merge(out[i], out[j])
 		out = slices.Delete(out, j, j+1)
 	}
 }
 
-// AddAs is Add for a loss that operators already know by an id. The loss that covers it has that id until it grows.
+// AddAs is like Add, but keeps an id that operators have already seen. For example, skipping a halt records a loss
+// under the id of the halt. The loss that covers l, whether new or merged, has that id until it grows again.
 func (s List) AddAs(id string, l Loss, now time.Time) List {
 	out := s.Add(l, now)
 	i := slices.IndexFunc(out, func(changed Loss) bool { return changed.Reason == l.Reason && !s.Has(changed.ID) })
@@ -105,7 +122,8 @@ func (s List) AddAs(id string, l Loss, now time.Time) List {
 	return out
 }
 
-// ExpectedID returns the id that Add gives l if it merges it with no other, or "" if that depends on the time.
+// ExpectedID returns the id that Add gives l if l is not merged with another loss. It returns "" if l.To is zero,
+// because the id can then depend on when Add is called.
 func (l Loss) ExpectedID() string {
 	if l.To.IsZero() {
 		return ""
@@ -113,21 +131,22 @@ func (l Loss) ExpectedID() string {
 	return List{}.Add(l, l.To)[0].ID
 }
 
-// Without returns the list without the loss of that id.
+// Without returns the list without the loss that has the given id.
 func (s List) Without(id string) List {
 	return slices.DeleteFunc(slices.Clone(s), func(l Loss) bool { return l.ID == id })
 }
 
-// Has reports whether a loss has that id.
+// Has reports whether the list has a loss with the given id.
 func (s List) Has(id string) bool {
 	return slices.ContainsFunc(s, func(l Loss) bool { return l.ID == id })
 }
 
-// Select returns the loss with an id, or one that covers all losses of a reason.
+// Select returns the loss that has the given id. If idOrReason is a reason instead, Select returns a single loss that
+// covers all losses with that reason.
 func (s List) Select(idOrReason string) (selected Loss, found bool) {
 	for _, l := range s {
 		switch {
-		case l.ID != idOrReason && string(l.Reason) != idOrReason:
+		case l.ID != idOrReason && string(l.Reason) != idOrReason: // not selected
 		case found:
 			selected = merge(selected, l)
 		default:
@@ -137,14 +156,16 @@ func (s List) Select(idOrReason string) (selected Loss, found bool) {
 	return selected, found
 }
 
-// Equal reports whether both lists hold the same losses.
+// Equal reports whether both lists have the same losses. It compares the numbers of rows as well as the ids, because
+// WithoutPart removes rows from a loss without changing its id.
 func (s List) Equal(other List) bool {
 	return slices.EqualFunc(s, other, func(a, b Loss) bool {
-		return a.ID == b.ID && countRows(a.Rows) == countRows(b.Rows) // see WithoutPart
+		return a.ID == b.ID && countRows(a.Rows) == countRows(b.Rows)
 	})
 }
 
-// closestPair returns the two losses of one reason with the least time between them, or i == j if there are none.
+// closestPair returns the indexes i < j of the two losses that have the same reason and the least time between their
+// periods. gap is that time, and is negative if the periods overlap. If no two losses share a reason, i equals j.
 func (s List) closestPair() (i, j int, gap time.Duration) {
 	for b := range s {
 		for a := range b {
@@ -159,12 +180,14 @@ func (s List) closestPair() (i, j int, gap time.Duration) {
 	return i, j, gap
 }
 
-// merge returns a loss that covers a and b.
+// merge returns a loss that covers all rows of a and b, with a newly computed id. It keeps the reason and the detail of
+// a.
 func merge(a, b Loss) Loss {
 	const more = " (and similar events)"
 	if first := strings.TrimSuffix(a.Detail, more); first != b.Detail && a.Detail != b.Detail {
 		a.Detail = first + more
 	}
+
 	if b.From.Before(a.From) {
 		a.From = b.From
 	}
@@ -175,13 +198,16 @@ func merge(a, b Loss) Loss {
 		a.Rewind = b.Rewind
 	}
 	a.Rewind = a.Rewind.UTC().Truncate(time.Second)
+
 	a.Tables, a.Topics = union(a.Tables, b.Tables), union(a.Topics, b.Topics)
 	end := a.To.Unix()
 	a.Open = a.Open || b.Open
-	if a.Open { // a later To adds no rows
+	if a.Open { // an open loss already covers later rows, so a later To must not change its id
 		end = 0
 	}
 	a.Rows = mergeRows(a.Rows, b.Rows)
+
+	// The id is a hash of the fields that determine which rows the loss covers.
 	text := fmt.Appendf(nil, "%s %d %d %q %q%s", a.Reason, a.From.Unix(), end, a.Tables, a.Topics, a.RewindCommand())
 	for _, rows := range a.Rows {
 		text = append(text, rows.verifyFlags()...)
@@ -191,6 +217,8 @@ func merge(a, b Loss) Loss {
 	return a
 }
 
+// union merges two lists of tables or topics. An empty list means "any", so the result is empty if either list is
+// empty. The result is also empty if it would have more than maxNames names.
 func union(a, b []string) []string {
 	names := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 	if len(a) == 0 || len(b) == 0 || len(names) > maxNames {
@@ -208,8 +236,9 @@ func (l Loss) String() string {
 	if len(l.Tables) > 0 {
 		rows += " of " + strings.Join(l.Tables, ", ")
 	}
+
 	switch {
-	case l.Open && l.From.IsZero():
+	case l.Open && l.From.IsZero(): // the period has neither a start nor an end
 	case l.Open:
 		rows += " committed since " + l.From.Format(time.RFC3339)
 	case l.From.IsZero():
@@ -217,10 +246,11 @@ func (l Loss) String() string {
 	default:
 		rows += " committed from " + l.From.Format(time.RFC3339) + " to " + l.To.Format(time.RFC3339)
 	}
+
 	return l.Detail + "; " + rows + " may be missing from " + cmp.Or(strings.Join(l.Topics, ", "), "Kafka")
 }
 
-// RewindCommand returns the command that goes back to Rewind, or "".
+// RewindCommand returns the command that sets the checkpoint back to l.Rewind, or "" if Rewind is not set.
 func (l Loss) RewindCommand() string {
 	if l.Rewind.IsZero() {
 		return ""
@@ -228,7 +258,9 @@ func (l Loss) RewindCommand() string {
 	return "outbox-relay checkpoint set --time " + l.Rewind.Format(time.RFC3339)
 }
 
-// VerifyCommand returns the command that looks for the missing rows, without the flags that select a relay.
+// VerifyCommand returns the command that looks for the missing rows, without flags such as --config. If the loss has a
+// short and exact list of ids in one table, the command includes those ids. For any other list of ids, the command
+// refers to the loss by its id, and `verify` reads the ids from the checkpoint.
 func (l Loss) VerifyCommand() string {
 	command := "outbox-relay verify --since " + l.Since().Format(time.RFC3339)
 	switch {
@@ -240,36 +272,42 @@ func (l Loss) VerifyCommand() string {
 	return "outbox-relay verify --loss " + l.ID
 }
 
-// Since returns From, or a time before all rows if that is unknown.
+// Since returns From. If From is unknown, it returns the Unix epoch, which is before all rows.
 func (l Loss) Since() time.Time { return cmp.Or(l.From, time.Unix(0, 0)).UTC() }
 
-// Explains reports whether other is what the audit has found of l, a loss of binlogs or of records.
+// Explains reports whether l is the cause of other, a loss that the audit has reported. For example, after binlogs were
+// purged, the audit finds that rows from the purged period are missing. The relay then shows other as an effect of l.
 func (l Loss) Explains(other Loss) bool {
 	beginsWithin := !other.From.Before(l.From) && !other.From.After(l.To)
 	if l.OfBinlogs() {
 		return beginsWithin && (other.Reason == Audit || other.Reason == Unaudited)
 	}
 
-	// A loss of records has no known beginning, so it would take in every old finding.
+	// When Kafka has lost records, l has no known start, so every old loss from the audit would begin within l. Only
+	// losses that reach into the last hour of l, or beyond it, are therefore attributed to l.
 	ofRecords := l.Reason == KafkaTruncated || l.Reason == KafkaMarker
 	recent := !other.EndedBefore(l.To.Add(-time.Hour))
 	return ofRecords && beginsWithin && recent && other.Reason == Audit
 }
 
-// OfBinlogs reports whether binlogs are gone, for the audit as well as for the relay.
+// OfBinlogs reports whether the loss means that binlogs are gone, so that neither the relay nor the audit can read
+// them.
 func (l Loss) OfBinlogs() bool {
 	return l.Reason == Purged || l.Reason == BinlogReset || l.Reason == OtherServer
 }
 
-// IsTruncationOfAnyTopic reports whether l is a truncation that puts all topics in doubt.
+// IsTruncationOfAnyTopic reports whether l says that Kafka has lost records, without being limited to particular
+// topics.
 func IsTruncationOfAnyTopic(l Loss) bool { return l.Reason == KafkaTruncated && len(l.Topics) == 0 }
 
-// OfPublishedRows reports whether the doubt is about what Kafka has kept, and not about what the relay has read.
+// OfPublishedRows reports whether the loss concerns rows that the relay has read and published, but that Kafka may not
+// have kept. The other losses concern rows that the relay may never have read.
 func (l Loss) OfPublishedRows() bool {
 	return slices.Contains([]Reason{KafkaTruncated, KafkaCluster, KafkaMarker, Audit, Unaudited}, l.Reason)
 }
 
-// Covers reports whether l is other, or what has become of that by growing.
+// Covers reports whether l has the same reason as other and includes its whole period. A loss gets a new id when it
+// grows, so callers use Covers to recognize a loss that they have seen earlier.
 func (l Loss) Covers(other Loss) bool {
 	return l.Reason == other.Reason && !l.From.After(other.From) && !l.EndedBefore(other.To)
 }

@@ -8,16 +8,26 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// shownItems is how many ids or ranges of a table the detail of a narrowed loss lists.
+// When the audit finds rows that are missing from Kafka, it records a possible loss (the type Loss) with their ids.
+// `fix` may be able to publish only some of those rows. It then dismisses that part of the loss, so that the problem
+// lists only the rows that are still missing.
+//
+// A dismissal is sent to the relay as a single id, so PartID encodes the part as a string. For example, if the loss
+// 1a2b3c4d has the rows 4..9 of shop.outbox, dismissing "1a2b3c4d shop.outbox 4..7" leaves the rows 8 and 9.
+
+// shownItems is the largest number of ids or ranges that describeRemaining lists.
 const shownItems = 5
 
-// PartID returns the id by which some of a loss's rows are dismissed.
+// PartID returns the id that dismisses only the given rows of the loss with lossID.
 func PartID(lossID string, rows Rows) string {
 	return lossID + " " + ID(rows.Table) + " " + rows.IDs.String()
 }
 
-// WithoutPart returns the list without the rows of a PartID, and reports whether it had any. Their loss keeps its id.
-// It also keeps its last rows, because a loss that names none stands for all.
+// WithoutPart returns the list without the rows that partID, a result of PartID, identifies. The loss keeps its id. The
+// boolean result reports whether any rows were removed.
+//
+// WithoutPart refuses to remove all remaining rows of a loss, because a loss without ids means that any row may be
+// missing. It also refuses if the remaining ids would not fit into a checkpoint.
 func WithoutPart(s List, partID string) (List, bool) {
 	lossID, rest, _ := strings.Cut(partID, " ")
 	table, list, _ := strings.Cut(rest, " ")
@@ -42,18 +52,20 @@ func WithoutPart(s List, partID string) (List, bool) {
 
 	out := slices.Clone(s)
 	out[at].Rows, out[at].Detail = remaining, describeRemaining(remaining)
-	if out.storedIDBytes() > maxStoredIDBytes { // a range with holes is longer
+	if out.storedIDBytes() > maxStoredIDBytes { // removing ids can split a range, which makes the text longer
 		return s, false
 	}
 	return out, true
 }
 
-// CanDismissPart reports whether l names exactly the rows that the audit has found missing.
+// CanDismissPart reports whether individual rows of l can be dismissed. That requires a loss from the audit that has
+// the exact ids of all its missing rows.
 func CanDismissPart(l Loss) bool {
 	isInexact := func(r Rows) bool { return r.Wide || r.IDs.IsZero() }
 	return l.Reason == Audit && len(l.Rows) > 0 && !slices.ContainsFunc(l.Rows, isInexact)
 }
 
+// without returns the ids of s that are not in other.
 func (s IDs) without(other IDs) IDs {
 	remaining := IDs{Texts: slices.DeleteFunc(slices.Clone(s.Texts), other.Has)}
 	for _, idRange := range s.Spans {
@@ -62,6 +74,7 @@ func (s IDs) without(other IDs) IDs {
 	return remaining
 }
 
+// countRows returns the total number of ids in all the tables.
 func countRows(named []Rows) (n int64) {
 	for _, rows := range named {
 		n += rows.IDs.Count()
@@ -69,7 +82,7 @@ func countRows(named []Rows) (n int64) {
 	return n
 }
 
-// storedIDBytes returns how many bytes the ids of all losses take.
+// storedIDBytes returns the total length of the ids of all losses, as a checkpoint stores them.
 func (s List) storedIDBytes() (size int) {
 	for _, l := range s {
 		for _, rows := range l.Rows {
@@ -79,7 +92,8 @@ func (s List) storedIDBytes() (size int) {
 	return size
 }
 
-// describeRemaining returns the detail of a narrowed loss. The earlier one names rows that Kafka has now.
+// describeRemaining returns the new Detail of a loss after a partial dismissal. The previous Detail cannot be kept,
+// because it mentions rows that have since been published.
 func describeRemaining(remaining []Rows) string {
 	items := strings.Split(remaining[0].IDs.String(), ",")
 	shown := strings.Join(items[:min(len(items), shownItems)], ", ")
