@@ -1,5 +1,12 @@
-// Package rowlist lists the outbox rows whose event the binlog shows as an UPDATE, which is not published. Skipped rows
-// are listed in the same way, with their poison reasons.
+// Package rowlist implements row lists, which keep the ids of rows that need an operator. The relay publishes only
+// INSERTs, so an event that is written with an UPDATE does not reach Kafka. Neither does a skipped poison row. The
+// relay continues past those rows, so the checkpoint stores their ids until `fix` publishes them or an operator
+// dismisses them.
+//
+// More rows may be added while an operator is looking at the problem, and a dismissal must not remove those unseen
+// rows. A table's entries are therefore numbered, and the problem's id ends with the latest number. For example,
+// `status` shows the id 3ecad80a-2, and then a third row is added. Dismissing 3ecad80a-2 removes only the first two
+// rows.
 package rowlist
 
 import (
@@ -16,23 +23,25 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// The bounds of a List, which is part of every checkpoint.
+// These constants limit the size of a List, because it is saved with every checkpoint.
 const (
-	MaxRows    = 1000
-	maxIDBytes = 48 << 10 // of the ids
-	maxTables  = 100
-	maxTopics  = 8 // of one notice
+	MaxRows    = 1000     // the number of stored ids, in all tables together
+	maxIDBytes = 48 << 10 // the total length of the stored ids
+	maxTables  = 100      // the number of tables that are listed by name
+	maxTopics  = 8        // the length of TableRows.Topics
 )
 
-// Reason says why an UPDATE looks like an event.
+// Reason says why a row is listed. For an updated row, it is one of the constants below. For a skipped row, it is the
+// reason for the skip, such as the row's poison reason.
 type Reason string
 
-// The reasons.
+// These are the reasons why an UPDATE looks like an event. reasonTexts describes the first three.
 const (
 	NewKey       Reason = "new_key"
 	Placeholder  Reason = "placeholder"
 	PendingAgain Reason = "pending_again"
-	// FilledLater is a guess, so its rows have a list of their own.
+	// FilledLater means that a later transaction has changed the record of a recently inserted row. That may or may not be
+	// an event, so the checkpoint keeps these rows in a separate list.
 	FilledLater Reason = "filled_later"
 )
 
@@ -42,55 +51,62 @@ var reasonTexts = map[Reason]string{
 	PendingAgain: "set a marked row back to pending",
 }
 
-// Entry is one updated row, or several whose ids are unknown.
+// Entry is the input to a List. It reports either one row, or several rows whose individual ids were not kept.
 type Entry struct {
 	Table  string
 	Reason Reason
-	Key    []string // as in loss.Rows
-	ID     string   // a result of loss.ID, or empty
-	Rows   int64
-	Topic  string           // of the record before the update; empty if it is unknown
-	Trail  UnlistedChecksum // describes the ids of several rows; see Merge
+	Key    []string // the names of the key columns; nil if ID is the value of the column named id
+	ID     string   // in the form that loss.ID returns; empty if the row has no id, or if there are several rows
+	Rows   int64    // the number of rows
+	Topic  string   // the topic of the row's record before the update; empty if it is unknown
+	// Trail is the checksum of the rows' ids, if Merge has combined several rows into this entry.
+	Trail UnlistedChecksum
 }
 
-// TableRows is the updated rows of one table. Findings are numbered, so that a dismissal leaves the later ones.
+// TableRows is the row list of one table, and is shown as one problem. A row is "listed" if its id is stored in IDs,
+// and "unlisted" if it is only counted.
 type TableRows struct {
-	Table   string           `json:"table"` // empty for all tables beyond maxTables
-	Since   time.Time        `json:"since"`
+	Table   string           `json:"table"` // empty for the element that counts all tables beyond maxTables
+	Since   time.Time        `json:"since"` // when the first entry was added
 	Reasons []Reason         `json:"reasons"`
-	Last    int64            `json:"last"` // the number of the latest finding
-	Key     []string         `json:"key,omitempty"`
-	IDs     map[string]int64 `json:"ids,omitempty"` // each with the number of its latest finding
-	// Unlisted counts the updates of rows that have no id, or for which there was no room.
+	Last    int64            `json:"last"`          // the number of the latest entry; the first entry is 1
+	Key     []string         `json:"key,omitempty"` // as in Entry
+	IDs     map[string]int64 `json:"ids,omitempty"` // maps each listed id to the number of its latest entry
+	// Unlisted counts the rows that have no usable id, or for whose ids there was no room. LastUnlisted is the number of
+	// the latest entry that was counted there.
 	Unlisted     int64 `json:"unlisted,omitempty"`
 	LastUnlisted int64 `json:"last_unlisted,omitempty"`
-	// Trail is what is known of the unlisted rows' ids. Release 0.8.0 drops it.
+	// Trail is the checksum and the range of the unlisted rows' ids, with which `fix` can find those rows. Release 0.8.0
+	// drops this field when it saves a checkpoint.
 	Trail UnlistedChecksum `json:"trail,omitzero"`
-	// Topics are those of all findings so far. It is nil if any is unknown, or if they are too many.
+	// Topics has the topics of all entries so far. It is nil if any entry's topic is unknown, or if there are too many.
 	Topics []string `json:"topics,omitempty"`
 }
 
+// These suffixes restrict what List.Without removes for an id.
 const (
-	listedSuffix = "-listed" // ends an id that leaves the unlisted rows
-	rowSuffix    = "-row"    // ends one that leaves all other rows
+	listedSuffix = "-listed" // remove only the listed rows, and keep the count of unlisted rows
+	rowSuffix    = "-row"    // remove only the row with exactly this entry number
 )
 
+// idPrefix returns the part that all ids of t have in common. It depends on Since, so an old id does not match a list
+// that is later created for the same table.
 func (t *TableRows) idPrefix() string {
 	return fmt.Sprintf("%08x-", crc32.ChecksumIEEE(fmt.Append(nil, t.Table, t.Since.UnixNano())))
 }
 
-// ID returns the argument of List.Without for all the findings so far.
+// ID returns the id of the problem. Passing it to List.Without removes all rows that have been added so far.
 func (t *TableRows) ID() string { return t.idPrefix() + strconv.FormatInt(t.Last, 10) }
 
-// ListedID is like ID for the findings of Rows.
+// ListedID returns an id with which List.Without removes the listed rows so far, and keeps the unlisted rows.
 func (t *TableRows) ListedID() string { return t.ID() + listedSuffix }
 
-// RowID is like ID for one of the listed rows.
+// RowID returns an id with which List.Without removes only the listed row that has the given row id.
 func (t *TableRows) RowID(id string) string {
 	return t.idPrefix() + strconv.FormatInt(t.IDs[id], 10) + rowSuffix
 }
 
-// SameTableRows reports whether two ids are of one notice.
+// SameTableRows reports whether two problem ids belong to the same TableRows, even if it has grown in between.
 func SameTableRows(a, b string) bool {
 	prefix, _, _ := strings.Cut(a, "-")
 	return strings.HasPrefix(b, prefix+"-")
@@ -99,7 +115,7 @@ func SameTableRows(a, b string) bool {
 // Count returns the number of rows. An unlisted row counts once for each of its updates.
 func (t *TableRows) Count() int64 { return int64(len(t.IDs)) + t.Unlisted }
 
-// Within reports whether another notice lists every row of n.
+// Within reports whether every row of t is also listed in other. It returns false if t has unlisted rows.
 func (t *TableRows) Within(other TableRows) bool {
 	for id := range t.IDs {
 		if _, listed := other.IDs[id]; !listed {
@@ -114,7 +130,7 @@ func (t *TableRows) Rows() loss.Rows {
 	return loss.Rows{Table: t.Table, Key: t.Key, IDs: loss.NewIDs(slices.Collect(maps.Keys(t.IDs))...)}
 }
 
-// FirstIDs returns the few ids that a message shows.
+// FirstIDs returns the ids to show in a message: up to five listed ids, with the lowest entry numbers first.
 func (t *TableRows) FirstIDs() []string {
 	const shown = 5
 	var first []string
@@ -126,7 +142,7 @@ func (t *TableRows) FirstIDs() []string {
 	return first
 }
 
-// Named returns the count, the table and the first ids.
+// Named describes the rows for a message, as in "2 rows of shop.outbox (id 7, 9)".
 func (t *TableRows) Named() string {
 	rows := quote.Count(t.Count(), "row") + " of " + cmp.Or(t.Table, "other tables")
 	if ids := t.FirstIDs(); len(ids) > 0 {
@@ -138,12 +154,13 @@ func (t *TableRows) Named() string {
 	return rows
 }
 
-// Message says what happened to updated rows, and to which.
+// Message returns the description of the problem for a list of updated rows: which rows were updated, and how.
 func (t *TableRows) Message() string {
 	var reasons []string
 	for _, r := range t.Reasons {
 		reasons = append(reasons, cmp.Or(reasonTexts[r], string(r)))
 	}
+
 	text := fmt.Sprintf("an UPDATE of %s was not published; it %s", t.Named(), strings.Join(reasons, ", or "))
 	if t.Unlisted > 0 {
 		text += fmt.Sprintf("; the ids of %d are not stored, so the retention deletes no rows", t.Unlisted)
@@ -151,7 +168,7 @@ func (t *TableRows) Message() string {
 	return quote.Terminal(text)
 }
 
-// PublishCommand returns the command that publishes a table's listed rows.
+// PublishCommand returns the command that publishes the current values of a table's listed updated rows.
 func PublishCommand(table string) string {
 	return "outbox-relay replay --table " + quote.Shell(table) + " --updated"
 }
@@ -167,10 +184,12 @@ func (t *TableRows) VerifyCommand() string {
 	return "outbox-relay verify --from table --table " + quote.Shell(t.Table)
 }
 
-// List has at most one notice for each table. It is immutable.
+// List has the row lists of all tables, with at most one element for each table. It is immutable.
 type List []TableRows
 
-// Of returns the notice that may cover rows of a table, or nil. A rule may spell the table in another case.
+// Of returns the element that may have rows of a table, or nil. It looks for the exact name first, and then ignores
+// case, because a rule may spell the name differently. Finally it falls back to the element for the tables beyond
+// maxTables.
 func (l List) Of(table string) *TableRows {
 	i := l.index(table)
 	if i < 0 {
@@ -189,6 +208,7 @@ func (l List) index(table string) int {
 	return slices.IndexFunc(l, func(t TableRows) bool { return t.Table == table })
 }
 
+// clone returns a copy of l in which the IDs and the Reasons can be modified.
 func (l List) clone() List {
 	l = slices.Clone(l)
 	for i := range l {
@@ -200,12 +220,13 @@ func (l List) clone() List {
 	return l
 }
 
-// With returns the list with more findings.
+// With returns a copy of the list with the entries added. now becomes the Since of any table that is new to the list.
 func (l List) With(entries []Entry, now time.Time) List { return l.WithAtMost(MaxRows, entries, now) }
 
-// WithAtMost is With for a list that keeps fewer ids.
+// WithAtMost is like With, but stores at most maxIDs ids instead of MaxRows. Further rows are only counted.
 func (l List) WithAtMost(maxIDs int, entries []Entry, now time.Time) List {
 	l = l.clone()
+
 	var rows, size int
 	for _, t := range l {
 		rows += len(t.IDs)
@@ -213,13 +234,15 @@ func (l List) WithAtMost(maxIDs int, entries []Entry, now time.Time) List {
 			size += len(id)
 		}
 	}
+
 	for _, e := range entries {
 		if len(l) >= maxTables && l.index(e.Table) < 0 {
-			e = Entry{Reason: e.Reason, Rows: e.Rows}
+			e = Entry{Reason: e.Reason, Rows: e.Rows} // count the rows in the element without a table name
 		}
 		if l.index(e.Table) < 0 {
 			l = append(l, TableRows{Table: e.Table, Since: now.UTC(), Key: e.Key, IDs: map[string]int64{}})
 		}
+
 		t := &l[l.index(e.Table)]
 		if t.add(e, rows < maxIDs && size+len(e.ID) <= maxIDBytes) {
 			rows++
@@ -229,13 +252,15 @@ func (l List) WithAtMost(maxIDs int, entries []Entry, now time.Time) List {
 	return l
 }
 
-// add reports whether it has listed a new id, for which it needs room.
+// add adds an entry to t, and reports whether it has stored a new id. A new id is stored only if hasRoom is true.
+// Otherwise the entry's rows are counted as unlisted.
 func (t *TableRows) add(e Entry, hasRoom bool) bool {
 	t.addTopic(e.Topic)
 	t.Last++
 	if !slices.Contains(t.Reasons, e.Reason) {
 		t.Reasons = append(t.Reasons, e.Reason)
 	}
+
 	_, listed := t.IDs[e.ID]
 	hasUsableID := e.ID != "" && slices.Equal(e.Key, t.Key)
 	fits := listed || hasRoom
@@ -245,10 +270,13 @@ func (t *TableRows) add(e Entry, hasRoom bool) bool {
 		t.LastUnlisted = t.Last
 		return false
 	}
+
 	t.IDs[e.ID] = t.Last
 	return !listed
 }
 
+// addTopic adds an entry's topic to t.Topics. Once Topics has become nil because it would be incomplete, it stays nil.
+// addTopic must be called before t.Last is incremented, to distinguish that state from a new list.
 func (t *TableRows) addTopic(topic string) {
 	unknown := t.Last > 0 && t.Topics == nil
 	switch {
@@ -260,31 +288,37 @@ func (t *TableRows) addTopic(topic string) {
 	}
 }
 
-// Without returns the list without the findings of an id, and whether it had any.
+// Without returns the list without the rows that id covers, and reports whether any rows were removed. id is a result
+// of TableRows.ID, ListedID or RowID. Rows that were added or updated again after the id was made stay in the list.
 func (l List) Without(id string) (List, bool) {
 	i := slices.IndexFunc(l, func(t TableRows) bool { return strings.HasPrefix(id, t.idPrefix()) })
 	if i < 0 {
 		return l, false
 	}
+
 	number, onlyListed := strings.CutSuffix(strings.TrimPrefix(id, l[i].idPrefix()), listedSuffix)
 	number, onlyOne := strings.CutSuffix(number, rowSuffix)
 	through, err := strconv.ParseInt(number, 10, 64)
 	if err != nil || through > l[i].Last {
 		return l, false
 	}
+
 	remaining := l.clone()
 	t := &remaining[i]
 	maps.DeleteFunc(t.IDs, func(_ string, number int64) bool { return number == through || number < through && !onlyOne })
+	// The unlisted rows are only a count, so they can be removed only all together, and only if none is newer than id.
 	if !onlyListed && !onlyOne && t.LastUnlisted <= through {
 		t.Unlisted, t.Trail = 0, UnlistedChecksum{}
 	}
+
 	if t.Count() == 0 {
 		return slices.Delete(remaining, i, i+1), true
 	}
 	return remaining, t.Count() < l[i].Count()
 }
 
-// Equal reports whether two states of one list are the same.
+// Equal reports whether two versions of the same list are equal. Comparing ids and counts is enough, because adding a
+// row changes the id, and removing a row changes the count.
 func (l List) Equal(other List) bool {
 	return slices.EqualFunc(l, other, func(a, b TableRows) bool { return a.ID() == b.ID() && a.Count() == b.Count() })
 }
