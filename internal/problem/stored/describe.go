@@ -15,10 +15,18 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// Commands are those of a problem that /status also has as single fields. One that does not apply is empty.
+// A checkpoint stores only the facts about most problems, such as the period of a possible loss or the ids of skipped
+// rows. This file converts those facts to problem.Problem values, with a description and steps. A running relay and the
+// commands that read a checkpoint directly both use these functions, so they print the same text.
+//
+// The steps here are the manual ones. A running relay later adds the `fix` command with Problem.WithFix.
+
+// Commands has the commands of a stored problem individually, because /status also reports them as separate fields.
+// Rewind sets the checkpoint back, Find looks for the affected rows, Publish publishes them, and Dismiss clears the
+// problem. A command that does not apply is empty.
 type Commands struct{ Rewind, Find, Publish, Dismiss string }
 
-// Completed returns the commands with the flags that complete adds.
+// Completed returns the commands after passing each through complete, which adds flags such as --config.
 func (c Commands) Completed(complete func(command string) string) Commands {
 	for _, command := range []*string{&c.Rewind, &c.Find, &c.Publish, &c.Dismiss} {
 		if *command != "" {
@@ -30,7 +38,8 @@ func (c Commands) Completed(complete func(command string) string) Commands {
 
 func dismissCommand(id string) string { return "outbox-relay dismiss " + quote.Shell(id) }
 
-// LossCommands returns the commands of a possible loss. Publish is set only if the audit has found its rows missing.
+// LossCommands returns the commands for a possible loss. Publish is set only if the audit has already found that the
+// rows are missing. For other losses, the operator must look for the missing rows first.
 func LossCommands(l loss.Loss) Commands {
 	c := Commands{Rewind: l.RewindCommand(), Find: l.VerifyCommand(), Dismiss: dismissCommand(l.ID)}
 	if l.Reason == loss.Audit {
@@ -39,13 +48,15 @@ func LossCommands(l loss.Loss) Commands {
 	return c
 }
 
-// LossSteps returns the steps of a possible loss. The repair that follows a search is left out unless all is set.
+// LossSteps returns the steps for a possible loss. If c has no Publish command, the steps tell the operator to look for
+// the missing rows. includeRepair then adds a further step that publishes the rows which that search finds.
 func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 	if c.Rewind != "" {
 		steps = append(steps, problem.Run(problem.Publish,
 			"if this is a mirror that lags by less than an hour, stop the relay and publish the rows again in order with",
 			c.Rewind).Restarting())
 	}
+
 	if c.Publish != "" {
 		steps = append(steps, problem.Run(problem.Publish, "to publish the missing rows, run", c.Publish))
 	} else {
@@ -54,30 +65,37 @@ func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 	if c.Publish == "" && includeRepair {
 		steps = append(steps, problem.Run(problem.Publish, "to publish them, out of order, run", c.Find+" --repair"))
 	}
+
 	return append(steps, problem.Run(problem.Finish, "when you are done, clear this problem with", c.Dismiss))
 }
 
-// OfLoss returns a possible loss as a problem.
+// OfLoss converts a possible loss to a problem whose steps use the commands in c.
 func OfLoss(l loss.Loss, c Commands) problem.Problem {
 	p := problem.Problem{
 		ID: l.ID, Code: problem.PossibleLoss, Reason: string(l.Reason), What: quote.Terminal(l.String()),
 		Rows: problem.Rows{From: l.From, To: l.To}, Steps: c.LossSteps(true),
 	}
+
+	// Count only the rows that are known to be missing: those for which the audit has recorded exact ids. A Wide set of
+	// ids also covers other rows.
 	for _, rows := range l.Rows {
-		if l.Reason == loss.Audit && !rows.Wide { // the audit has looked for these
+		if l.Reason == loss.Audit && !rows.Wide {
 			p.Rows.Count += rows.IDs.Count()
 		}
 	}
+
 	if len(l.Tables) == 1 {
 		p.Rows.Table = l.Tables[0]
 	}
-	if l.Open {
+	if l.Open { // the cause may still exist, so the period has no end
 		p.Rows.To = time.Time{}
 	}
 	return p
 }
 
-// UpdatedCommands returns the commands of an entry of Checkpoint.Updated.
+// UpdatedCommands returns the commands for one table's list in Checkpoint.Updated, which has the rows whose event was
+// written with an UPDATE. Publish covers the rows whose ids are stored, and Find covers the rows that were only
+// counted.
 func UpdatedCommands(n *rowlist.TableRows) Commands {
 	c := Commands{Find: n.VerifyCommand(), Dismiss: dismissCommand(n.ID())}
 	if len(n.IDs) > 0 {
@@ -98,6 +116,7 @@ func (c Commands) UpdatedSteps() (steps problem.Steps) {
 		"to leave the updates unpublished, set the rule's on_update to ignore, or run", c.Dismiss))
 }
 
+// ofTableRows returns the problem for one table's row list, with the list's id, time and rows.
 func ofTableRows(n *rowlist.TableRows, code problem.Code, what string, steps problem.Steps) problem.Problem {
 	return problem.Problem{
 		ID: n.ID(), Code: code, Since: n.Since, What: what, Steps: steps,
@@ -105,11 +124,12 @@ func ofTableRows(n *rowlist.TableRows, code problem.Code, what string, steps pro
 	}
 }
 
+// ofUpdated converts one table's list in Checkpoint.Updated to a problem.
 func ofUpdated(n *rowlist.TableRows) problem.Problem {
 	return ofTableRows(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
 }
 
-// OfSkipped returns an entry of Checkpoint.Skipped as a problem.
+// OfSkipped converts one table's list in Checkpoint.Skipped to a problem.
 func OfSkipped(n *rowlist.TableRows) problem.Problem {
 	reasons := make([]string, len(n.Reasons))
 	for i, reason := range n.Reasons {
@@ -117,6 +137,7 @@ func OfSkipped(n *rowlist.TableRows) problem.Problem {
 	}
 	what := fmt.Sprintf("%s %s skipped (%s)",
 		n.Named(), quote.Plural(n.Count(), "was", "were"), strings.Join(reasons, ", "))
+
 	var steps problem.Steps
 	if len(n.IDs) > 0 {
 		steps = append(steps, problem.Run(problem.Publish,
@@ -131,9 +152,12 @@ func OfSkipped(n *rowlist.TableRows) problem.Problem {
 	return ofTableRows(n, problem.RowsSkipped, what, steps)
 }
 
+// ofFilled converts one table's list in Checkpoint.Filled to a problem. Those rows were updated soon after their
+// INSERT, by a later transaction.
 func ofFilled(n *rowlist.TableRows) problem.Problem {
 	what := quote.Terminal(fmt.Sprintf("a later transaction changed %s within a day of the INSERT; "+
 		"only the inserted values are published, and they may be placeholders", n.Named()))
+
 	var steps problem.Steps
 	if n.Table != "" {
 		steps = append(steps, problem.Run(problem.Find, "to see the rows that differ, run",
@@ -144,13 +168,16 @@ func ofFilled(n *rowlist.TableRows) problem.Problem {
 	return ofTableRows(n, problem.RowsFilled, what, steps)
 }
 
+// withFinishStep returns a problem from Checkpoint.Incidents with a final step that clears the problem.
 func withFinishStep(p problem.Problem) problem.Problem {
 	p.Steps = append(slices.Clip(p.Steps),
 		problem.Run(problem.Finish, "when you are done, clear this problem with", "outbox-relay fix "+quote.Shell(p.ID)))
 	return p
 }
 
-// OfUnwatchedRenames returns one problem for some renamed tables, at least one. watched are the rules' tables and patterns.
+// OfUnwatchedRenames returns a single problem for all the tables that a rename has left without a rule. renames must
+// not be empty. The problem describes the first table and counts the others. watched has the table names and patterns
+// of the current rules.
 func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) problem.Problem {
 	first := renames[0]
 	since := time.UnixMicro(first.Micros).UTC()
@@ -162,6 +189,9 @@ func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) 
 	if others := len(renames) - 1; others > 0 {
 		p.Effects = []string{"the rows of " + quote.Count(others, "other renamed table") + " are waiting too"}
 	}
+
+	// Choose the change to the rules that covers the table again. "from: latest" does not apply in poll mode. LeftBehind
+	// means that the table has not been renamed yet, but its pattern has already been replaced by a new one.
 	change := "add a rule for the new name, or a pattern with from: latest"
 	switch {
 	case first.LeftBehind() && first.Polled:
@@ -173,6 +203,7 @@ func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) 
 	case first.Polled:
 		change = "add a rule or a pattern for the new name"
 	}
+
 	p.Steps = problem.Steps{
 		problem.Run(problem.Fix, change+", and print the privileges that it needs with", "outbox-relay check"),
 		problem.Do("then reload; the waiting rows are published in order").Restarting(),
@@ -181,11 +212,13 @@ func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) 
 	return p
 }
 
+// describeRename says why a table has no rule, and where its new rows are waiting.
 func describeRename(t rulehistory.TableRename) string {
 	where := "binlog"
 	if t.Polled {
 		where = "table"
 	}
+
 	if t.LeftBehind() {
 		return fmt.Sprintf("%s has no rule, because its pattern was replaced before it was renamed, "+
 			"so its new rows wait in the %s", t.To, where)

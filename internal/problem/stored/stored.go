@@ -1,5 +1,9 @@
-// Package stored owns the problems that a checkpoint keeps until they are dismissed. Whatever shows, dismisses or
-// copies them goes through one table, so that no command can forget a kind.
+// Package stored handles the problems that a checkpoint keeps until they are dismissed, such as possible losses and
+// skipped rows. The relay could not detect these problems again after a restart, so they must never be dropped by
+// accident.
+//
+// Each kind of problem has its own field in checkpoint.Checkpoint. This file has one list of those kinds, and all code
+// that shows, dismisses or copies stored problems iterates over that list, so that no command can overlook a kind.
 package stored
 
 import (
@@ -15,13 +19,14 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// kind is one place in a checkpoint that holds problems. Its functions replace a field, and never change what that
-// refers to, because checkpoints share their lists.
+// kind has the operations on one field of a checkpoint. The functions may assign a new value to the field, but must
+// never modify the slice or map that is in it, because several checkpoints share those values.
 type kind struct {
 	describe func(c *checkpoint.Checkpoint) []problem.Problem
 	dismiss  func(c *checkpoint.Checkpoint, id string) (found bool)
 	copyTo   func(from, to *checkpoint.Checkpoint)
-	// equal is needed only for the kinds of a Session.
+	// equal reports whether the field is the same in both checkpoints, so that no save is needed. Only sessionKinds have
+	// this function.
 	equal func(a, b *checkpoint.Checkpoint) bool
 }
 
@@ -30,18 +35,21 @@ var (
 	skippedRows = rowListKind(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Skipped }, OfSkipped)
 	filledRows  = filledRowsKind()
 
-	// A running relay has other owners for the possible losses, which outlive a session, and for the renames.
+	// sessionKinds are the kinds that a Session maintains. A running relay keeps the other two kinds elsewhere: the
+	// possible losses must outlive a session, and the renamed tables are part of the rule history.
 	sessionKinds = []kind{generalProblems, skippedRows, updatedRows, filledRows, earlyDeletes, highestIDs}
 	allKinds     = slices.Concat([]kind{renamedTables, losses}, sessionKinds)
 )
 
-// Problems returns all problems of c. Their commands lack the flags of a run. c may be nil.
+// Problems returns all problems that are stored in c, which may be nil. Their commands do not yet have flags such as
+// --config.
 func Problems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, allKinds...) }
 
-// SessionProblems is Problems for the kinds that a Session keeps. c may be nil.
+// SessionProblems is like Problems, but returns only the kinds that a Session maintains. c may be nil.
 func SessionProblems(c *checkpoint.Checkpoint) []problem.Problem { return describe(c, sessionKinds...) }
 
-// NonAlerting is Problems for the kinds that raise no alert and hold nothing back. c may be nil.
+// NonAlerting is like Problems, but returns only the kinds that raise no alert and do not block the cleanup. c may be
+// nil.
 func NonAlerting(c *checkpoint.Checkpoint) []problem.Problem {
 	return describe(c, generalProblems, filledRows)
 }
@@ -50,13 +58,14 @@ func describe(c *checkpoint.Checkpoint, kinds ...kind) (problems []problem.Probl
 	if c == nil {
 		return nil
 	}
+
 	for _, k := range kinds {
 		problems = append(problems, k.describe(c)...)
 	}
 	return problems
 }
 
-// Dismiss removes the problem with that id from c, and reports whether there was one.
+// Dismiss removes the problem with the given id from c, and reports whether c had that problem.
 func Dismiss(c *checkpoint.Checkpoint, id string) bool { return dismiss(c, id, allKinds...) }
 
 func dismiss(c *checkpoint.Checkpoint, id string, kinds ...kind) (found bool) {
@@ -66,18 +75,21 @@ func dismiss(c *checkpoint.Checkpoint, id string, kinds ...kind) (found bool) {
 	return found
 }
 
-// Has reports whether Dismiss would find a problem. c may be nil.
+// Has reports whether c, which may be nil, has a problem with the given id. It tries to dismiss the id in a copy of c,
+// so it accepts exactly the same ids as Dismiss.
 func Has(c *checkpoint.Checkpoint, id string) bool {
 	return c != nil && Dismiss(new(*c), id)
 }
 
-// CopyProblems copies all problems to another checkpoint. The renamed tables take the whole RuleHistory along.
+// CopyProblems copies all stored problems from one checkpoint to another. It copies the whole RuleHistory, because the
+// renamed tables are stored there.
 func CopyProblems(from, to *checkpoint.Checkpoint) {
 	for _, k := range allKinds {
 		k.copyTo(from, to)
 	}
 }
 
+// losses is the kind for the possible losses.
 var losses = kind{
 	describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
 		for _, l := range c.Losses {
@@ -93,7 +105,8 @@ var losses = kind{
 	copyTo: func(from, to *checkpoint.Checkpoint) { to.Losses = from.Losses },
 }
 
-// rowListKind returns the kind of one list of rows.
+// rowListKind returns the kind for a field that holds row lists. field returns the address of that field, and the
+// function "of" converts one table's row list to a problem.
 func rowListKind(field func(*checkpoint.Checkpoint) *rowlist.List, of func(*rowlist.TableRows) problem.Problem) kind {
 	return kind{
 		describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
@@ -111,8 +124,9 @@ func rowListKind(field func(*checkpoint.Checkpoint) *rowlist.List, of func(*rowl
 	}
 }
 
-// filledRowsKind leaves out a notice whose rows are all listed as skipped. Kafka has no placeholders of those, and the
-// operator was told to correct them.
+// filledRowsKind returns the kind for Checkpoint.Filled, which lists rows that were updated soon after their INSERT, so
+// that Kafka may have only a placeholder. A table's list is not shown if all its rows are also listed as skipped. Those
+// rows were never published, and their updates are the corrections that the operator was asked to make.
 func filledRowsKind() kind {
 	k := rowListKind(func(c *checkpoint.Checkpoint) *rowlist.List { return &c.Filled }, ofFilled)
 	k.describe = func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
@@ -126,6 +140,8 @@ func filledRowsKind() kind {
 	return k
 }
 
+// generalProblems is the kind for Checkpoint.Incidents. That field holds complete problem.Problem values, which report
+// a lost checkpoint or a restored server.
 var generalProblems = kind{
 	describe: func(c *checkpoint.Checkpoint) (problems []problem.Problem) {
 		for _, p := range c.Incidents {
@@ -144,7 +160,9 @@ var generalProblems = kind{
 	},
 }
 
-// earlyDeletes are no problem themselves. They decide how a possible loss can end, so they go where that goes.
+// earlyDeletes is the kind for the tables in which rows are deleted before they are published. They are not a problem
+// themselves. But `fix` uses them to decide how a possible loss can be resolved, so they must be copied together with
+// the losses.
 var earlyDeletes = kind{
 	describe: func(*checkpoint.Checkpoint) []problem.Problem { return nil },
 	dismiss:  func(*checkpoint.Checkpoint, string) bool { return false },
@@ -152,7 +170,9 @@ var earlyDeletes = kind{
 	equal:    func(a, b *checkpoint.Checkpoint) bool { return a.EarlyDeletes.Equal(b.EarlyDeletes) },
 }
 
-// highestIDs are no problem either. They change with the position, so they need no save of their own.
+// highestIDs is the kind for the highest id of each table, with which the relay detects that MySQL 5.7 reuses ids. They
+// are not a problem either. They always count as equal, because they change only when the position advances, and that
+// causes a save anyway. The map is cloned because a Session modifies it in place.
 var highestIDs = kind{
 	describe: func(*checkpoint.Checkpoint) []problem.Problem { return nil },
 	dismiss:  func(*checkpoint.Checkpoint, string) bool { return false },
@@ -160,10 +180,11 @@ var highestIDs = kind{
 	equal:    func(_, _ *checkpoint.Checkpoint) bool { return true },
 }
 
-// maxGeneralProblems bounds Checkpoint.Incidents.
+// maxGeneralProblems limits the length of Checkpoint.Incidents.
 const maxGeneralProblems = 4
 
-// NewProblem returns a problem for Checkpoint.Incidents. Its id follows from the code and the key.
+// NewProblem returns a problem to pass to AddProblem. Its id is a hash of code and key, so an event that is detected
+// twice with the same key is stored only once.
 func NewProblem(code problem.Code, what, key string, steps ...problem.Step) *problem.Problem {
 	p := problem.New(code, what, steps...)
 	sum := sha256.Sum256(fmt.Append(nil, code, key))
@@ -171,16 +192,19 @@ func NewProblem(code problem.Code, what, key string, steps ...problem.Step) *pro
 	return &p
 }
 
-// AddProblem adds p to c, in place of the oldest incident if there is no room. It reports whether p is new.
+// AddProblem adds p to c.Incidents, and drops the oldest problem if that list is full. It returns false, and changes
+// nothing, if the list already has a problem with the same id.
 func AddProblem(c *checkpoint.Checkpoint, p problem.Problem) bool {
 	if c.Incidents.Has(p.ID) {
 		return false
 	}
+
 	kept := c.Incidents[max(len(c.Incidents)+1-maxGeneralProblems, 0):]
 	c.Incidents = append(slices.Clone(kept), p)
 	return true
 }
 
+// renamedTables is the kind for tables that a rename has left without a rule. All of them are shown as one problem.
 var renamedTables = kind{
 	describe: func(c *checkpoint.Checkpoint) []problem.Problem {
 		if renames := unwatchedRenamesOf(c); len(renames) > 0 {
@@ -199,6 +223,8 @@ var renamedTables = kind{
 	copyTo: func(from, to *checkpoint.Checkpoint) { to.RuleHistory = from.RuleHistory },
 }
 
+// unwatchedRenamesOf returns the renames in c's rule history that have left a table without a rule. It includes only
+// tables that have received rows since, and whose problem has not been dismissed.
 func unwatchedRenamesOf(c *checkpoint.Checkpoint) rulehistory.UnwatchedRenames {
 	return rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).Strays(c.Tables).WithRows()
 }
