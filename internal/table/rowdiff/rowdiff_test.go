@@ -84,7 +84,9 @@ func TestWhichDeletionsAreEarly(t *testing.T) {
 		"an older row beside a new one":   {inserted: row(2, "PENDING"), deleted: row(1, "PENDING")},
 	} {
 		d, early := newDetector(t, nil), false
-		d.options.Rules = outbox.Rules{{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: outbox.Policy{Action: c.action}}}
+		d.options.Rules = outbox.Rules{
+			{Table: binlog.TableName{Schema: "a", Name: "o"}, Policy: outbox.Policy{Action: c.action}},
+		}
 		d.OnEarlyDelete = func(string, time.Time) { early = true }
 		w, inserts := d.Watch().(*transactionWatch), c.inserted != nil
 		w.At(time.Now())

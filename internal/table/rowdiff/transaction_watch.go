@@ -13,46 +13,67 @@ import (
 	"outbox-relay/internal/table/rowid"
 )
 
+// This file classifies the updated rows of one transaction. The binlog reader calls Add for each updated row, Compare
+// with the rows that the transaction has inserted, and Commit if the transaction commits. Each update that looks like
+// an event becomes a rowlist.Entry, which has the row's id and the reason.
+//
+// The meaning of an update depends on whether the same transaction has inserted the row. For example, a transaction
+// inserts row 7 with the payload {} and then updates the payload. Add cannot tell that row 7 is new, so it saves the
+// change. Compare finds row 7 among the inserted rows, applies the change, gets a different record, and reports the row
+// as a placeholder.
+
 const (
-	// maxChangeBytes bounds the changes that wait for a comparison, in bytes.
+	// maxChangeBytes is the size of the saved changes at which Add asks the reader to call Compare early.
 	maxChangeBytes = 8 << 20
-	// cellSize and changeSize are their approximate overheads.
+	// cellSize and changeSize are the approximate sizes in bytes of a cell and of a rowChange, without their values.
 	cellSize   = 32
 	changeSize = 160
-	// maxCountsByTopic bounds the counts of findings, since topics can come from rows.
+	// maxCountsByTopic limits the merged entries that keep their topic; see addEntry. A topic's name can come from a
+	// column, so the number of topics has no other limit.
 	maxCountsByTopic = 32
 )
 
-// transactionWatch implements binlog.UpdateWatch.
+// transactionWatch collects the updates and deletions of one transaction. It implements binlog.UpdateWatch. If the
+// transaction does not commit, the reader drops the watch and nothing is reported.
 type transactionWatch struct {
 	detector      *Detector
-	entries       []rowlist.Entry
-	statementTime time.Time // of the latest statement
+	entries       []rowlist.Entry // the rows to report at the commit
+	statementTime time.Time       // the time of the latest statement
 
+	// These fields hold the changes that wait for Compare. A row's identity consists of its table and its key.
 	changes           []*rowChange
 	changesByIdentity map[string]*rowChange
-	changeBytes       int
+	changeBytes       int // the approximate memory that the changes use
 	identityBuffer    []byte
 
 	deletions []candidateDeletion // at most one for each table
 }
 
-// rowChange is what a transaction has done to a row that it may have inserted.
+// rowChange combines all updates of one row in a transaction that may also have inserted the row.
 type rowChange struct {
-	cells []event.Cell // the new values; the others are absent
-	// entryIfOlder applies if the row turns out to be from an earlier transaction. It may be nil.
+	cells []event.Cell // the new values of the changed columns; the cells of the other columns are absent
+	// entryIfOlder is the entry to report if the row turns out to have been inserted by an earlier transaction. It is nil
+	// if the updates are harmless in that case.
 	entryIfOlder *rowlist.Entry
 }
 
+// Add classifies the update of one row, given the row's images before and after the update. It may overwrite cells of
+// after. txHasInserted is true if this transaction has already inserted rows into the table. Add returns true if the
+// saved changes have grown so large that the reader should call Compare now.
 func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, txHasInserted bool) (full bool) {
 	t := w.detector.layoutOf(source)
 	if t == nil || t.ignoresUpdates {
 		return false
 	}
+
+	// A new key usually means a new row. For example, MySQL can log a REPLACE as an UPDATE of the replaced row.
 	if t.changesKey(before, after) && !w.keepsIDAndRecord(t, before, after) {
 		w.addEntry(w.newEntry(t, rowlist.NewKey, fillUnchanged(after, before)))
 		return false
 	}
+
+	// Classify the update on the assumption that an earlier transaction has inserted the row. If this transaction has
+	// inserted nothing into the table, that assumption is certainly true.
 	var entryIfOlder *rowlist.Entry
 	if t.returnsToPending(before, after) {
 		entryIfOlder = w.newEntry(t, rowlist.PendingAgain, fillUnchanged(after, before))
@@ -63,6 +84,9 @@ func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, 
 		w.addEntry(entryIfOlder)
 		return false
 	}
+
+	// Otherwise save the change for Compare. If the row is updated several times, the first entry is kept, except that
+	// PendingAgain replaces FilledLater, which is only a guess.
 	c := w.changeOf(t, before)
 	if entryIfOlder != nil && (c.entryIfOlder == nil || entryIfOlder.Reason == rowlist.PendingAgain) {
 		c.entryIfOlder = entryIfOlder
@@ -76,17 +100,21 @@ func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, 
 	return w.changeBytes >= maxChangeBytes
 }
 
-// keepsIDAndRecord reports whether a row keeps its id and its record under a new key. A mark does that in a table that is
-// partitioned by status.
+// keepsIDAndRecord reports whether an update leaves both the column id and the row's record unchanged. If so, a change
+// of the primary key is not a new event. For example, a table that is partitioned by status has the primary key (id,
+// status), so marking a row changes its key.
 func (w *transactionWatch) keepsIDAndRecord(t *tableLayout, before, after []event.Cell) bool {
-	return t.idColumn >= 0 && !mayChange(before[t.idColumn], after[t.idColumn]) && w.detector.sameRecord(t, before, fillUnchanged(after, before))
+	return t.idColumn >= 0 && !mayChange(before[t.idColumn], after[t.idColumn]) &&
+		w.detector.sameRecord(t, before, fillUnchanged(after, before))
 }
 
+// changeOf returns the saved change of the row with these cells, and adds an empty change if the row has none yet.
 func (w *transactionWatch) changeOf(t *tableLayout, cells []event.Cell) *rowChange {
 	w.identityBuffer = t.appendIdentity(w.identityBuffer[:0], cells)
 	if c := w.changesByIdentity[string(w.identityBuffer)]; c != nil && len(c.cells) == len(cells) {
 		return c
 	}
+
 	if w.changesByIdentity == nil {
 		w.changesByIdentity = map[string]*rowChange{}
 	}
@@ -97,7 +125,8 @@ func (w *transactionWatch) changeOf(t *tableLayout, cells []event.Cell) *rowChan
 	return c
 }
 
-// fillUnchanged gives after the cells of before that the update has left alone, and returns it.
+// fillUnchanged copies the cells of the unchanged columns from before into after, and returns after. The result is a
+// more complete row, because an after image may omit the columns that the update did not set.
 func fillUnchanged(after, before []event.Cell) []event.Cell {
 	for i := range after {
 		if !mayChange(before[i], after[i]) {
@@ -107,52 +136,69 @@ func fillUnchanged(after, before []event.Cell) []event.Cell {
 	return after
 }
 
+// Compare matches the saved changes and deletions with the rows that the transaction has inserted so far. It then drops
+// the saved changes to free their memory.
 func (w *transactionWatch) Compare(inserted iter.Seq[*binlog.Row]) {
 	if len(w.changes) == 0 && !w.hasUnconfirmedDeletions() {
 		return
 	}
+
 	for row := range inserted {
 		w.compareRow(row)
 	}
+
+	// compareRow has cleared the changes of the inserted rows, so any remaining entry belongs to an older row.
 	for _, c := range w.changes {
 		w.addEntry(c.entryIfOlder)
 	}
+
 	*w = transactionWatch{detector: w.detector, entries: w.entries, statementTime: w.statementTime, deletions: w.deletions}
 }
 
+// compareRow handles one inserted row. If the transaction has deleted the row, compareRow confirms that deletion as
+// early. If the transaction has updated the row so that its record differs from the inserted one, compareRow reports
+// the row as a placeholder.
 func (w *transactionWatch) compareRow(row *binlog.Row) {
 	t := w.detector.layoutOf(row.Table)
 	if t == nil {
 		return
 	}
+
 	w.identityBuffer = t.appendIdentity(w.identityBuffer[:0], row.Cells)
 	w.confirmDeletionOf(w.identityBuffer)
+
 	c := w.changesByIdentity[string(w.identityBuffer)]
 	if c == nil || len(c.cells) != len(row.Cells) {
 		return
 	}
+
 	delete(w.changesByIdentity, string(w.identityBuffer))
 	final := fillUnchanged(c.cells, row.Cells)
-	*c = rowChange{}
+	*c = rowChange{} // the row is new, so its entryIfOlder does not apply
 	if !w.detector.sameRecord(t, row.Cells, final) {
 		w.addEntry(w.newEntry(t, rowlist.Placeholder, final))
 	}
 }
 
-// newEntry returns nil if the rules ignore the row or its updates.
+// newEntry returns the entry that reports a row. It returns nil if the rules ignore the row or its updates.
 func (w *transactionWatch) newEntry(t *tableLayout, reason rowlist.Reason, cells []event.Cell) *rowlist.Entry {
 	if !w.detector.reportsUpdatesOf(t, cells) {
 		return nil
 	}
+
 	row, _ := rowid.Of(t.name, t.Columns, cells)
 	return &rowlist.Entry{Table: t.name, Reason: reason, Key: row.Key, ID: row.IDs.String(), Rows: 1}
 }
 
-// addEntry keeps a finding, unless it is nil. Findings that no list could hold are merged, to bound the memory.
+// addEntry keeps an entry for the commit, and does nothing if entry is nil.
+//
+// A row list stores at most rowlist.MaxRows ids, so further entries need not be kept individually. To bound the memory
+// of a large transaction, they are merged into one entry for each table, reason and topic, which counts their rows.
 func (w *transactionWatch) addEntry(entry *rowlist.Entry) {
 	if entry == nil {
 		return
 	}
+
 	if len(w.entries) >= rowlist.MaxRows {
 		counts := w.entries[rowlist.MaxRows:]
 		if len(counts) >= maxCountsByTopic {
@@ -166,9 +212,11 @@ func (w *transactionWatch) addEntry(entry *rowlist.Entry) {
 			return
 		}
 	}
+
 	w.entries = append(w.entries, *entry)
 }
 
+// Commit reports the early deletions and the entries of the transaction with the given GTID.
 func (w *transactionWatch) Commit(id gtid.GTID) {
 	w.reportEarlyDeletions()
 	if len(w.entries) > 0 {
