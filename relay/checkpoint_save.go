@@ -149,7 +149,8 @@ func (s *saver) build(
 	if s.auditState != nil {
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
 	}
-	losses, storedLosses := s.history.losses.openAndStored()                   // after p, so that it has every earlier loss
+	// After p, so that it has every earlier loss.
+	losses, storedLosses := s.history.losses.openAndStored()
 	listed, changed := s.problems.NextCheckpoint(s.history.last.Load())        // likewise
 	force = force || changed || topics.ids != s.history.storedTopicState().ids // offsets alone are not worth a save
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
@@ -163,8 +164,9 @@ func (s *saver) build(
 	}
 	c := &checkpoint.Checkpoint{
 		Name: s.o.Name, Tables: s.o.Tables, FencingToken: s.token, Instance: s.o.Instance, Time: time.Now(),
-		GTIDSet: p.Set, Begun: s.partial.remainingAfter(p.Set), Skips: s.skips.remainingAfter(p), TopicSkips: s.topicSkips.remainingAfter(p),
-		Columns: columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
+		GTIDSet: p.Set, Begun: s.partial.remainingAfter(p.Set), Skips: s.skips.remainingAfter(p),
+		TopicSkips: s.topicSkips.remainingAfter(p),
+		Columns:    columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
 		Origin: s.origin, Retired: retired, TopicIDs: topics.ids, TopicOffsets: topics.offsets,
 	}

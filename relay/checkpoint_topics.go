@@ -9,17 +9,30 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// This file stores and loads what shows that Kafka has lost records: the ids of the written topics, and some offsets.
+// Kafka can lose records that it has acknowledged: someone may delete and re-create a topic, or a broker may truncate a
+// partition. The publisher detects the first by a changed topic id, and the second by an offset that goes backwards.
+// For example, if a partition had reached offset 7 and a new record gets offset 5, then records were lost.
+//
+// To detect this across restarts too, the checkpoint stores the ids of the written topics and a sample of their
+// offsets. This file copies both from the publisher to each checkpoint, and back at the start of a session.
+// Options.TopicIDs (for the ids) and Options.Wiring.Topics (for the offsets) are two interfaces to the same state of
+// the publisher.
 
-// surveyWaitTimeout is how long a finding of the audit waits for a survey of the topics.
+// surveyWaitTimeout is the longest time that recordAuditLoss waits for a topic survey.
 const surveyWaitTimeout = 5 * time.Second
 
-// topicIDsAndOffsets has the values of Checkpoint.TopicIDs and Checkpoint.TopicOffsets.
+// topicIDsAndOffsets holds the values of Checkpoint.TopicIDs and Checkpoint.TopicOffsets. The publisher encodes both as
+// text, which this package does not interpret.
 type topicIDsAndOffsets struct{ ids, offsets string }
 
-// currentTopicState returns the values for the next checkpoint. A loss removes its evidence from them, so read the losses later.
+// currentTopicState returns the publisher's ids and offsets. The saver, which builds each checkpoint, calls it.
+//
+// The saver must read the list of possible losses after this call. When the publisher records a loss, it also forgets
+// the old id or offset that revealed the loss. In the opposite order, a loss that is recorded between the two reads
+// would leave no trace in the checkpoint: neither the loss, nor the old value from which to detect it again.
 func (s *saver) currentTopicState() (w topicIDsAndOffsets) {
-	// The ids come first, so that a re-created topic never has the offsets of the old one.
+	// Read the ids first. If a topic is re-created between the two reads, the opposite order would store the new topic's
+	// id with the old topic's offsets.
 	if s.o.TopicIDs != nil {
 		w.ids = s.o.TopicIDs.State()
 	}
@@ -29,6 +42,8 @@ func (s *saver) currentTopicState() (w topicIDsAndOffsets) {
 	return w
 }
 
+// storedTopicState returns the ids and offsets of h.last, the checkpoint that this process last loaded or saved. The
+// saver compares them with the current values to decide whether a save is needed.
 func (h *history) storedTopicState() topicIDsAndOffsets {
 	if c := h.last.Load(); c != nil {
 		return topicIDsAndOffsets{c.TopicIDs, c.TopicOffsets}
@@ -36,33 +51,42 @@ func (h *history) storedTopicState() topicIDsAndOffsets {
 	return topicIDsAndOffsets{}
 }
 
-// loadTopicState continues from the written topics of c.
+// loadTopicState gives the publisher the ids and offsets of c, the checkpoint from which a new session starts.
 func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
 	if r.o.TopicIDs != nil {
 		r.o.TopicIDs.Load(c.TopicIDs)
 	}
+
 	topics := r.o.Wiring.Topics
 	if topics == nil {
 		return
 	}
 
-	if c.Instance != r.o.Instance { // that instance may have reported what the offsets in memory would show
+	// The publisher's offsets stay in memory between sessions. If another instance has been active since, that instance
+	// may already have reported a truncation, which these outdated offsets would reveal a second time.
+	if c.Instance != r.o.Instance {
 		topics.ForgetEnds()
 	}
 
-	// The offsets may be older than an open truncation, and would show it again after its repair.
+	// Do not load the offsets while a possible loss reports a truncation that may affect any topic. The stored offsets may
+	// be from before that truncation, and would report it again after the operator has repaired it. The loss may be in
+	// this process's memory or in c.
 	openLosses, _ := r.history.losses.openAndStored()
 	if !slices.ContainsFunc(slices.Concat(openLosses, c.Losses), loss.IsTruncationOfAnyTopic) {
 		topics.LoadOffsets(c.TopicOffsets)
 	}
 }
 
-// recordAuditLoss records a loss that the audit has found. If a re-created topic is the cause, that is listed first.
+// recordAuditLoss records a possible loss that the audit reports.
+//
+// If the audit has found rows missing from Kafka, the cause may be a re-created topic. recordAuditLoss therefore first
+// waits for a topic survey, which records a re-created topic as a loss of its own. The operator then sees the cause
+// before the missing rows.
 func (s *session) recordAuditLoss(l loss.Loss) {
 	if topics := s.o.Wiring.Topics; topics != nil && l.Reason == loss.Audit {
 		ctx, cancel := context.WithTimeout(s.ended, surveyWaitTimeout)
 		defer cancel()
 		topics.AwaitSurvey(ctx)
 	}
-	s.lost(l)
+	s.lost(l) // adds l to the relay's list of possible losses
 }

@@ -28,7 +28,9 @@ type binlogInput struct {
 
 // openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
 func (s *session) openBinlog() error {
-	updates := &updatedRowRecorder{problems: s.saver.problems, log: s.log, metrics: s.metrics, pump: s.pump, readBeforeHalt: s.read}
+	updates := &updatedRowRecorder{
+		problems: s.saver.problems, log: s.log, metrics: s.metrics, pump: s.pump, readBeforeHalt: s.read,
+	}
 	detector := rowdiff.New(s.o.Updates, s.o.Router, updates.add)
 	detector.OnEarlyDelete = s.saver.problems.RecordEarlyDelete
 	start := s.tracker.Position()

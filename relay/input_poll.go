@@ -153,7 +153,8 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.sink.Flush()
 	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
 	p.progress.tableWaits.Store(max(p.WaitingSince().UnixMicro(), 0))
-	if skip := p.exceptions.skips.pollRequest; skip.isPending() && p.Passed() { // every row that was waiting has been claimed
+	// Every row that was waiting has been claimed.
+	if skip := p.exceptions.skips.pollRequest; skip.isPending() && p.Passed() {
 		if err := p.Settled(read); err != nil {
 			return err
 		}

@@ -105,8 +105,9 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemColle
 	ownFile := !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil
 	apart := ownFile || r.history.unshared.Load()
 	if st.Reason == "" && lease.Other && apart {
-		list.addWithWarning(st, problem.New(problem.StandbyUnfit, "the active instance does not use this standby's checkpoint store, "+
-			"so a failover would publish duplicates", sharingSteps...))
+		list.addWithWarning(st, problem.New(problem.StandbyUnfit,
+			"the active instance does not use this standby's checkpoint store, "+
+				"so a failover would publish duplicates", sharingSteps...))
 	}
 
 	if !st.PausedSince.IsZero() {

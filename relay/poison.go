@@ -16,32 +16,44 @@ import (
 	"outbox-relay/router"
 )
 
+// A poison row can never be published, for example because it is too large or has no valid topic. The router, the
+// schema encoder and Kafka can each reject a row. This file defines Poison, the error that describes all such
+// rejections, and poisonHandler, which decides what happens next: the relay halts, discards the row, or publishes a
+// dead letter instead. The poison policy of the row's rule decides, unless the operator has skipped the row or its
+// topic.
+//
+// The pump and the sink both call poisonHandler.apply, so a row is treated the same wherever it was rejected.
+
 // Poison describes a record that can never be published.
 type Poison struct {
-	Reason   string // from a fixed set, since it is a metric label
+	Reason   string // one of a fixed set of values, because it is a metric label
 	GTID     string
-	Table    string
-	ID       string // the row's id column, if it has one
-	Position string // gtid#n
+	Table    string // empty if the sink has failed as a whole, and no single row is the cause
+	ID       string // the value of the row's id column, if the table has one
+	Position string // GTID#n, where n is the row's number in its transaction
 	Topic    string
-	Size     int64 // of the whole row in bytes if its value was too large to keep; otherwise 0
+	Size     int64 // the size of the whole row in bytes, if it was too large to keep in memory; otherwise 0
 	Err      error
-	Hint     string // a remedy that loses nothing; if empty, one is derived from Reason and Err
+	Hint     string // advice that loses no rows; if empty, advice is derived from Reason and Err
 
-	hintSteps problem.HintSteps
-	rowName   poisonrows.Name // identifies a row that has no ID; unset if Kafka rejected the record after the pump had moved on
+	hintSteps problem.HintSteps // the steps from which Advise wrote Hint
+	// rowName identifies a row that has no ID by its primary key. It is unset if Kafka rejected the record, because the
+	// pump no longer has the row by then.
+	rowName poisonrows.Name
 }
 
-// Advise sets Hint from steps, whose commands then stay apart from their text.
+// Advise sets Hint to the text of steps. It also keeps the steps, so that their commands can be printed separately.
 func (p *Poison) Advise(steps ...problem.Step) { p.hintSteps = problem.SetHint(&p.Hint, steps) }
 
-// reasonParked marks a good record that follows a dead letter of its key.
+// reasonParked is the reason for a valid record whose key is parked. The record becomes a dead letter only so that it
+// does not overtake an earlier dead letter of its key.
 const reasonParked = "parked"
 
 // poisonFromRouter returns the Poison of a row that the router or the encoder has rejected.
 func poisonFromRouter(poison *router.Poison) *Poison {
 	p := &Poison{
-		Reason: string(poison.Reason), Position: poison.Position, Table: poison.Table, ID: poison.ID, Topic: poison.Topic, Err: poison,
+		Reason: string(poison.Reason), Position: poison.Position, Table: poison.Table, ID: poison.ID,
+		Topic: poison.Topic, Err: poison,
 	}
 	switch poison.Reason {
 	case router.ReasonRowTooLarge:
@@ -52,14 +64,14 @@ func poisonFromRouter(poison *router.Poison) *Poison {
 	return p
 }
 
-// fillGTID fills the GTID from the position.
+// fillGTID sets GTID from Position, unless GTID is already set.
 func (p *Poison) fillGTID() {
 	if p.GTID == "" {
 		p.GTID, _ = cutPosition(p.Position)
 	}
 }
 
-// idText returns ID as the commands spell it.
+// idText returns ID in the form that the commands print and accept. A binary id is converted to text.
 func (p *Poison) idText() string {
 	if utf8.ValidString(p.ID) {
 		return p.ID
@@ -67,13 +79,16 @@ func (p *Poison) idText() string {
 	return rowid.BytesText([]byte(p.ID))
 }
 
-// isPredictableFromBinlog reports whether fix can foresee this row, and all like it, from the binlog.
+// isPredictableFromBinlog reports whether fix can find this row, and all rows with the same fault, by reading the
+// binlog. That is true for a binlog row that is too large, or that the router or the encoder rejects. Kafka's other
+// rejections cannot be predicted.
 func (p *Poison) isPredictableFromBinlog() bool {
 	_, _, logged := parseRowPosition(p.Position)
 	return logged && (p.Reason == string(poisonrows.TooLarge) || errors.As(p.Err, new(*router.Poison)))
 }
 
-// cutPosition splits name#n. The name of a snapshot row may itself contain a #.
+// cutPosition splits a position of the form name#n. The name is a GTID, or identifies a row that was read with SELECT.
+// The latter contains the row's key, which may itself contain a #.
 func cutPosition(position string) (name, row string) {
 	i := strings.LastIndexByte(position, '#')
 	if i < 0 {
@@ -82,7 +97,8 @@ func cutPosition(position string) (name, row string) {
 	return position[:i], position[i+1:]
 }
 
-// sinkRejection is a sink's error that can describe itself without naming the row and the reason.
+// sinkRejection is a sink's error for a rejected record. Detail returns its message without the row and the reason,
+// which Poison.Error prints itself.
 type sinkRejection interface {
 	error
 	Detail() string
@@ -94,7 +110,7 @@ func (p *Poison) Unwrap() error { return p.Err }
 func (p *Poison) Error() string {
 	text := fmt.Sprintf("row of %s can never be published (%s)", p.Table, p.Reason)
 	switch {
-	case p.Table == "": // the sink's state, not a row
+	case p.Table == "": // the sink has failed as a whole
 		text = fmt.Sprintf("rows can not be published (%s)", p.Reason)
 	case p.ID != "":
 		text = fmt.Sprintf("row %s of %s can never be published (%s)", p.idText(), p.Table, p.Reason)
@@ -102,11 +118,12 @@ func (p *Poison) Error() string {
 	return text + p.detail()
 }
 
-// detail continues a message that has named the row and the reason.
+// detail returns the part of the error message that follows the row and the reason. It begins with ": " unless it is
+// empty.
 func (p *Poison) detail() (text string) {
 	cause := p.Err
 	var routed *router.Poison
-	if errors.As(cause, &routed) { // its own text would name the row and the reason again
+	if errors.As(cause, &routed) { // routed.Error() would repeat the row and the reason
 		if routed.Field != "" {
 			text += fmt.Sprintf(": tables[%d].%s", routed.Rule, routed.Field)
 		}
@@ -117,6 +134,7 @@ func (p *Poison) detail() (text string) {
 	} else if rejected, ok := errors.AsType[sinkRejection](cause); ok {
 		text, cause = text+": "+rejected.Detail(), rejected.Unwrap()
 	}
+
 	if cause != nil {
 		text += ": " + cause.Error()
 	}
@@ -126,7 +144,7 @@ func (p *Poison) detail() (text string) {
 // PoisonPolicy says what happens to the poison records of a rule.
 type PoisonPolicy struct {
 	Action PoisonAction
-	// Topic receives the dead letters, including those that Relay.Skip asks for.
+	// Topic is the dead-letter topic. It is also used if the operator asks Relay.Skip for a dead letter.
 	Topic string
 }
 
@@ -134,9 +152,10 @@ type PoisonPolicy struct {
 type PoisonAction uint8
 
 const (
-	// HaltAtPoison halts: nothing after the record is published in its partition, and no checkpoint passes it.
+	// HaltAtPoison halts the relay. No later record is published in the same partition, and the checkpoint does not
+	// advance past the row.
 	HaltAtPoison PoisonAction = iota
-	// SkipPoison drops, counts and logs the record.
+	// SkipPoison discards the record, and counts and logs it.
 	SkipPoison
 	// DeadLetterPoison publishes as much of the record as possible to another topic.
 	DeadLetterPoison
@@ -146,28 +165,35 @@ const (
 type poisonHandler struct {
 	o       *Options
 	metrics *metrics
-	skips   *rowSkips
-	// onFailed reports a skipped or dead-lettered row to whatever marks rows, before the row counts as acknowledged.
+	skips   *rowSkips // the operator's skips of single rows
+
+	// onFailed tells the marker or the poller that a row was discarded or became a dead letter. It must be called before
+	// the row counts as acknowledged, or the row would be marked as published.
 	onFailed func(position, reason, message string)
-	// onReproducibleFailure, if not nil, is called instead if the rules or a skip of a topic explain the failure.
+	// onReproducibleFailure, if not nil, is called instead of onFailed if the marker can find the failure again by routing
+	// the row. That is the case if the rules reject the row, or a skip of its topic covers it.
 	onReproducibleFailure func(position, reason, message string)
-	// onSkipped reports such a row to the audit, unless a dead letter explains its absence. Rules can change.
+	// onSkipped tells the audit not to expect the row in Kafka. The audit cannot derive that from the rules, which may
+	// change. onSkipped is not called for a dead letter that the policy made, because the audit finds that dead letter.
 	onSkipped func(position string)
-	// onDropped lists a row that no topic gets.
+	// onDropped adds a discarded row to the checkpoint's row list of skipped rows.
 	onDropped func(*Poison)
-	// correctedPositions is history.corrected. It may be nil.
+	// correctedPositions has, as its keys, the positions of the rows that fix publishes from their table. It may be nil.
 	correctedPositions *sync.Map
 }
 
-// policy returns the rule's policy, or what the operator chose for this row.
+// policy returns the policy for a poison row. That is the policy of the given rule, unless the operator has skipped the
+// row or its topic. byOperator is true in that case.
 func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy, byOperator bool) {
 	if h.o.PoisonPolicy != nil {
 		policy = h.o.PoisonPolicy(int(rule))
 	}
+
 	skip := h.skips.find(poison.Position, poison.Table, poison.ID)
 	if withTopic, ok := errors.AsType[topicSkippedError](poison.Err); ok {
 		skip = &checkpoint.Skip{DeadLetter: withTopic.deadLetter}
 	}
+
 	switch {
 	case skip == nil:
 	case !skip.DeadLetter:
@@ -178,32 +204,40 @@ func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy,
 	return policy, skip != nil
 }
 
-// apply implements SinkHooks.Judge.
+// apply applies the policy to the poison record rec, and logs, counts and reports the result. It returns a dead letter
+// to publish instead of rec, or drop == true if rec is discarded. If it returns neither, the caller must halt the
+// relay. apply implements SinkHooks.Judge.
 func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *router.Record, drop bool) {
 	poison.fillGTID()
 	policy, byOperator := h.policy(poison, rec.Rule)
 	if policy.Action != SkipPoison && policy.Action != DeadLetterPoison {
 		return nil, false
 	}
+
 	deadLettering := policy.Action == DeadLetterPoison
 	if deadLettering && isDeadLetter(rec, policy.Topic) {
+		// rec is itself a dead letter, which the dead-letter topic has rejected. Its row has been reported already.
 		instead = fallbackDeadLetter(rec, poison, time.Now())
 		if instead != nil && instead.Value == nil && rec.Value != nil {
 			h.warnValueLost(poison)
 		}
 		return instead, false
 	}
+
 	h.reportFailure(poison)
 	if byOperator || !deadLettering {
 		h.onSkipped(poison.Position)
 	}
-	if !byOperator && poison.Reason != reasonParked { // a halt has counted its row
+	// A row that the operator skipped was counted when it halted the relay, and a parked row is not poison itself.
+	if !byOperator && poison.Reason != reasonParked {
 		h.metrics.poison.WithLabelValues(poison.Reason).Inc()
 	}
+
 	attrs := []any{
 		"reason", poison.Reason, "gtid", poison.GTID, "position", poison.Position,
 		"table", poison.Table, "id", poison.idText(), "topic", poison.Topic, "err", poison.Err,
 	}
+
 	if !deadLettering {
 		if !byOperator || !h.takeCorrected(poison) {
 			h.o.Logger.Warn("poison record skipped", attrs...)
@@ -211,6 +245,7 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 		h.onDropped(poison)
 		return nil, true
 	}
+
 	h.metrics.deadLetters.WithLabelValues(poison.Reason).Inc()
 	if h.o.DeadLetters != nil {
 		h.o.DeadLetters.Added(policy.Topic)
@@ -218,13 +253,16 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 	if poison.Reason != reasonParked {
 		h.o.Logger.Warn("poison record becomes a dead letter", append(attrs, "dead_letter_topic", policy.Topic)...)
 	}
+	// If the router rejected the row before it had built the value, the dead letter has no value. For a valid row of a
+	// skipped topic, a nil value is the row's real value.
 	if rec.Value == nil && poison.Reason != reasonTopicSkipped && errors.As(poison.Err, new(*router.Poison)) {
 		h.warnValueLost(poison)
 	}
 	return newDeadLetter(rec, poison, policy.Topic, h.o.Name, time.Now()), false
 }
 
-// takeCorrected reports whether fix publishes the table's version of the row in place of this record.
+// takeCorrected reports whether fix publishes this row from its table, in which case no warning is needed. It removes
+// the row from correctedPositions.
 func (h *poisonHandler) takeCorrected(poison *Poison) (found bool) {
 	if h.correctedPositions != nil {
 		_, found = h.correctedPositions.LoadAndDelete(poison.Position)
@@ -232,7 +270,7 @@ func (h *poisonHandler) takeCorrected(poison *Poison) (found bool) {
 	return found
 }
 
-// reportFailure calls failed or onReproducibleFailure.
+// reportFailure reports a failed row to onReproducibleFailure if possible, and otherwise to onFailed.
 func (h *poisonHandler) reportFailure(poison *Poison) {
 	failed := h.onFailed
 	if h.onReproducibleFailure != nil && poison.evident() {

@@ -13,36 +13,53 @@ import (
 	"outbox-relay/router"
 )
 
-// Headers of a dead letter, behind those of the record.
+// This file builds dead letters. A dead letter is a copy of a poison row's record that goes to the dead-letter topic,
+// so that the relay can continue. It has the record's key, value and headers, followed by headers that say why the
+// record failed and where it was meant to go. Redrive later uses those headers to restore the original record.
+//
+// For example, Kafka rejects a record for the topic orders as too large. Its dead letter gets the headers
+// dead-letter-reason=too_large and dead-letter-topic=orders. If the dead-letter topic rejects that record too,
+// fallbackDeadLetter removes the value, and the row can then be published only from its table. poisonHandler.apply,
+// which applies the poison policy, calls both newDeadLetter and fallbackDeadLetter.
+
+// These headers follow the headers of the original record. Every dead letter has the first seven.
 const (
-	headerReason = "dead-letter-reason"
-	headerError  = "dead-letter-error"
-	headerTopic  = "dead-letter-topic"
-	headerTable  = "dead-letter-table"
-	headerSize   = "dead-letter-size"
-	headerHash   = "dead-letter-sha256"
-	// headerRelay tells the letters of relays apart that share a topic.
-	headerRelay = "dead-letter-relay"
-	// headerTimestamp is there only if the record had a timestamp that its topic refused: then that of the letter is when it was made.
+	headerReason = "dead-letter-reason" // a code, such as too_large
+	headerError  = "dead-letter-error"  // the error message
+	headerTopic  = "dead-letter-topic"  // the topic that the record was meant for
+	headerTable  = "dead-letter-table"  // the row's table
+	headerSize   = "dead-letter-size"   // the value's size in bytes, or the row's if the row was too large to read
+	headerHash   = "dead-letter-sha256" // the SHA-256 of the value; null if there was no value
+	headerRelay  = "dead-letter-relay"  // the relay's name, because several relays can share a dead-letter topic
+
+	// headerTimestamp has the record's original timestamp, if Kafka rejected that timestamp. The dead letter's own
+	// timestamp is then the time at which the dead letter was made.
 	headerTimestamp = "dead-letter-timestamp"
-	// headerPosition takes the place of router.PositionHeader where the record has none: so its headers are, when it is published again, what they were.
+	// headerPosition has the row's position in the binlog, if the rule omits the usual router.PositionHeader from its
+	// records. Redrive keeps router.PositionHeader but removes headerPosition, so either way the restored record has
+	// exactly its original headers.
 	headerPosition = "dead-letter-position"
-	// headerPartition is there only if the rule chose the partition.
+	// headerPartition has the partition, if the rule chose one explicitly.
 	headerPartition = "dead-letter-partition"
-	// headerSubject and headerRule are there only if the value did not fit its schema, and so is not framed yet.
+	// headerSubject and headerRule have the Schema Registry subject and the index of the rule, if the value has not been
+	// encoded with its schema, for example because it did not fit. A redrive needs both to encode the value.
 	headerSubject = "dead-letter-subject"
 	headerRule    = "dead-letter-rule"
-	// headerID is there only if Redrive refuses the dead letter, because older releases would publish this header too.
+	// headerID has the row's id, if the record cannot be restored from the dead letter. See addRowIDHeader.
 	headerID = "dead-letter-id"
 )
 
-// newDeadLetter makes the dead letter of a record, which shares its bytes: a sink copies what it takes. Key, value and headers are the record's; what could not be made of it is missing.
+// newDeadLetter returns the dead letter of rec for the dead-letter topic named topic. poison describes why rec was
+// rejected. If the router could not build a part of rec, such as the value, the dead letter does not have that part
+// either. The result shares its bytes with rec, which is safe because a sink copies every record that it accepts.
 func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, now time.Time) *router.Record {
 	out := &router.Record{
 		Topic: topic, Partition: router.AnyPartition, PartitionKey: rec.PartitionKey,
 		Key: rec.Key, Value: rec.Value, TimestampMillis: rec.TimestampMillis,
 		Table: rec.Table, Rule: rec.Rule, ID: rec.ID, Position: rec.Position, Trace: rec.Trace,
 	}
+
+	// The dead-letter topic would probably reject an invalid timestamp too.
 	timestampIsInvalid := poison.Reason == string(router.ReasonInvalidTimestamp)
 	if timestampIsInvalid {
 		out.TimestampMillis = now.UnixMilli()
@@ -51,6 +68,8 @@ func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, 
 	addHeader := func(key string, value []byte) {
 		out.Headers = append(out.Headers, router.Header{Key: key, Value: value, Null: value == nil})
 	}
+
+	// Copy the record's headers. The position is set aside, because it must be the last header.
 	position := []byte(poison.Position)
 	for _, h := range rec.Headers {
 		if h.Key == router.PositionHeader {
@@ -60,6 +79,7 @@ func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, 
 		addHeader(h.Key, h.Value)
 	}
 
+	// Add the headers that every dead letter has.
 	addHeader(headerReason, []byte(poison.Reason))
 	text := poison.Reason
 	if poison.Err != nil {
@@ -77,6 +97,8 @@ func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, 
 	addHeader(headerHash, hash)
 	addHeader(headerRelay, []byte(relayName))
 
+	// Add what Redrive needs to restore this particular record. If the router rejected the timestamp, the row has no
+	// usable timestamp to keep.
 	routerErr, rejectedByRouter := errors.AsType[*router.Poison](poison.Err)
 	if timestampIsInvalid && !rejectedByRouter {
 		addHeader(headerTimestamp, strconv.AppendInt(nil, rec.TimestampMillis, 10))
@@ -92,6 +114,7 @@ func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, 
 		addHeader(headerRule, []byte(strconv.Itoa(routerErr.Rule)))
 	}
 
+	// rec.Position is set only if the rule omits router.PositionHeader.
 	if rec.Position != nil {
 		addHeader(headerPosition, rec.Position)
 	} else {
@@ -101,7 +124,12 @@ func newDeadLetter(rec *router.Record, poison *Poison, topic, relayName string, 
 	return out
 }
 
-// addRowIDHeader adds the id to a dead letter that only its row can end, unless a header has it already.
+// addRowIDHeader adds headerID to a dead letter from which Redrive cannot restore the record. Such a row must be
+// published from its table, and the id is needed to find the row there. Nothing is added if a header already has the
+// id.
+//
+// Other dead letters must not get headerID. Older releases do not know this header, so their Redrive would copy it into
+// the restored record.
 func addRowIDHeader(dead *router.Record) {
 	hasID := func(h router.Header) bool {
 		isIDHeader := h.Key == "id" || h.Key == headerID
@@ -115,10 +143,10 @@ func addRowIDHeader(dead *router.Record) {
 	}
 
 	id := router.Header{Key: headerID, Value: dead.ID}
-	dead.Headers = slices.Insert(slices.Clone(dead.Headers), len(dead.Headers)-1, id) // the position stays the last
+	dead.Headers = slices.Insert(slices.Clone(dead.Headers), len(dead.Headers)-1, id) // the position stays the last header
 }
 
-// isDeadLetter reports whether a record is one that newDeadLetter made for the topic.
+// isDeadLetter reports whether rec is a dead letter that is addressed to the given dead-letter topic.
 func isDeadLetter(rec *router.Record, topic string) bool {
 	return rec.Topic == topic && hasHeader(rec, headerReason)
 }
@@ -127,18 +155,22 @@ func hasHeader(rec *router.Record, key string) bool {
 	return slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return h.Key == key })
 }
 
-// fallbackDeadLetter makes a dead letter of one that its topic refuses, nil if nothing is left to try.
+// fallbackDeadLetter is called when the dead-letter topic has rejected the dead letter dead, for the reason in poison.
+// It returns a changed copy to try next, or nil if no change is left to try. The relay halts in that case.
 func fallbackDeadLetter(dead *router.Record, poison *Poison, now time.Time) *router.Record {
 	out := *dead
 	switch {
 	case poison.Reason == string(router.ReasonInvalidTimestamp) && !hasHeader(dead, headerTimestamp):
+		// Move the rejected timestamp to a header, before the position. The copy gets the current time below.
 		timestamp := router.Header{Key: headerTimestamp, Value: strconv.AppendInt(nil, out.TimestampMillis, 10)}
-		out.Headers = slices.Insert(slices.Clone(out.Headers), len(out.Headers)-1, timestamp) // the position stays the last
-	case out.Value == nil:
+		out.Headers = slices.Insert(slices.Clone(out.Headers), len(out.Headers)-1, timestamp)
+	case out.Value == nil: // the value has been removed already, or there never was one
 		return nil
 	default:
+		// The usual cause is the size, so remove the value. The headers still have its size and its hash.
 		out.Value = nil
 	}
+
 	out.TimestampMillis = now.UnixMilli()
 	addRowIDHeader(&out)
 	return &out

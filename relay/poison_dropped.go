@@ -7,9 +7,13 @@ import (
 	"outbox-relay/internal/problem/stored"
 )
 
-// This file lists the rows that the poison policy or an operator has skipped, or whose dead letters have expired.
+// A row that the poison policy or an operator discards never reaches Kafka. So that the row is not forgotten, the
+// checkpoint keeps its id in a row list (Checkpoint.Skipped), and the status shows that list as a problem until the
+// operator resolves it. The rows of expired dead letters are in the same list. This file adds discarded rows to the
+// list, through the saver, which builds the session's checkpoints.
 
-// recordDroppedRow records a skipped row by its id, or by its primary key if the table has no id column.
+// recordDroppedRow adds a discarded row to the next checkpoint. The row is identified by its id, or by its primary key
+// if the table has no id column. If neither is known, the row is only counted.
 func (s *saver) recordDroppedRow(poison *Poison) {
 	found := rowlist.Entry{Table: poison.Table, Reason: rowlist.Reason(poison.Reason), Rows: 1}
 	if poison.ID != "" {
@@ -17,8 +21,10 @@ func (s *saver) recordDroppedRow(poison *Poison) {
 	} else if poison.rowName.Key != "" {
 		found.Key, found.ID = loss.SplitID(poison.rowName.Key), poison.rowName.ID
 	}
+
 	s.problems.RecordSkipped(found)
 }
 
-// DescribeSkipped returns an entry of Checkpoint.Skipped as a problem, without the flags of a run.
+// DescribeSkipped returns the problem for one table's entry in Checkpoint.Skipped. The problem's commands do not
+// include the flags with which the relay was started, such as --config.
 func DescribeSkipped(n *rowlist.TableRows) problem.Problem { return stored.OfSkipped(n) }

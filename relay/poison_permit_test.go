@@ -24,11 +24,13 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		want         permitResult
 		forgetsStall bool
 	}{
-		"corrected":                  {state: poisonrows.Corrected, topic: "orders", want: permitReplacesRow},
-		"corrected to another topic": {state: poisonrows.Corrected, topic: "other", want: permitReplacesRow, forgetsStall: true},
-		"given up":                   {state: poisonrows.Gone, want: permitOmitsRow},
-		"a stored skip":              {state: poisonrows.Corrected, topic: "orders", skip: server + "2#0"},
-		"the policy dead_letter":     {state: poisonrows.Gone, policy: DeadLetterPoison},
+		"corrected": {state: poisonrows.Corrected, topic: "orders", want: permitReplacesRow},
+		"corrected to another topic": {
+			state: poisonrows.Corrected, topic: "other", want: permitReplacesRow, forgetsStall: true,
+		},
+		"given up":               {state: poisonrows.Gone, want: permitOmitsRow},
+		"a stored skip":          {state: poisonrows.Corrected, topic: "orders", skip: server + "2#0"},
+		"the policy dead_letter": {state: poisonrows.Gone, policy: DeadLetterPoison},
 	} {
 		id, _ := gtid.Parse(server + "2")
 		published, _ := gtid.ParseSet(server + "1")
@@ -47,7 +49,9 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		}
 		current.row.Table = &event.Table{Schema: "app", Name: "o"}
 
-		row := poisonrows.Row{Insert: poisonrows.Insert{Name: poisonrows.NameOf(&current.row), GTID: server + "2"}, State: c.state}
+		row := poisonrows.Row{
+			Insert: poisonrows.Insert{Name: poisonrows.NameOf(&current.row), GTID: server + "2"}, State: c.state,
+		}
 		read := func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 			if c.topic == "" {
 				return []poisonrows.TableVersion{{}}, nil

@@ -9,28 +9,45 @@ import (
 	"outbox-relay/router"
 )
 
-// DeadLetterInfo is what the headers of a dead letter say.
+// A dead letter is a poison row's record with extra dead-letter-* headers, which say why the record failed and where it
+// was meant to go. This file reads those headers, and restores the original record so that "outbox-relay redrive" can
+// publish it. A dead letter may be incomplete, for example if its value was too large for the dead-letter topic.
+// Redrive refuses such a dead letter, because consumers would get a wrong event. poison_deadletter.go writes the
+// headers.
+
+// DeadLetterInfo holds the values of a dead letter's headers.
 type DeadLetterInfo struct {
+	// Reason and Error say why the row failed. Table, ID and Position identify the row.
 	Reason, Error, Table, ID, Position string
-	Relay                              string // its name, empty in letters of before there was that header
-	Topic                              string // empty where the row gives none
-	Size                               int64  // of the value in bytes, or of the row where the value could not be had
-	Hash                               string // SHA-256 of the value, empty for a null one and where the value could not be had
-	Timestamp                          int64  // of the record in milliseconds, where that of the letter is another one; else -1
-	Partition                          int32  // that the row asked for; router.AnyPartition where the partitioner chooses
+	// Relay is the name of the relay that wrote the dead letter. It is empty if an older release did so.
+	Relay string
+	// Topic is the topic that the record was meant for. It is empty if the rule could not derive one from the row.
+	Topic string
+	// Size is the size of the value in bytes, or of the whole row if the row was too large to read.
+	Size int64
+	// Hash is the SHA-256 of the value. It is empty if the value was null or could not be built.
+	Hash string
+	// Timestamp is the record's original timestamp in milliseconds, if the dead letter has another. Otherwise it is -1.
+	Timestamp int64
+	// Partition is the partition that the rule chose, or router.AnyPartition if the partitioner chooses.
+	Partition int32
 }
 
-// redrivableReasons are the reasons for which the record was complete: only its topic refused it, or nobody.
-// Stored redrive offsets depend on this set: a dead letter before one counts as published if [Redrive] accepts it.
+// redrivableReasons are the poison reasons for which a dead letter can contain the complete record. Either Kafka or the
+// schema rejected the record, or the record was valid and was set aside because of its key or its topic.
+//
+// Changing this set changes the meaning of stored data. A redrive stores the offset that it has reached in the
+// dead-letter topic, and a dead letter before that offset counts as published if [Redrive] accepts it.
 var redrivableReasons = map[string]bool{
-	"too_large": true, "invalid_timestamp": true, "invalid_partition": true, "refused": true, "policy_violation": true, reasonParked: true,
+	"too_large": true, "invalid_timestamp": true, "invalid_partition": true, "refused": true,
+	"policy_violation": true, reasonParked: true,
 	string(router.ReasonSchemaMismatch): true, reasonTopicSkipped: true,
 }
 
-// maxTimestamp is the last one that is published, in the year 2262.
+// maxTimestamp is the latest timestamp that can be published, in milliseconds. It is in the year 2262.
 const maxTimestamp = math.MaxInt64 / int64(time.Millisecond)
 
-// ReadDeadLetter reads the headers of a dead letter; false if it is none.
+// ReadDeadLetter returns the values of the dead-letter headers of rec. It returns false if rec is not a dead letter.
 func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 	d := DeadLetterInfo{Partition: router.AnyPartition, Timestamp: -1, ID: string(rec.ID)}
 	hasTopicHeader := false
@@ -67,8 +84,10 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 	return d, d.Reason != "" && hasTopicHeader
 }
 
-// Redrive makes of a dead letter the record that it was: key, value, headers and timestamp, to its topic and the partition that the row asked for. The error says why it cannot be.
-// If the result has a Subject, its value is not framed yet and must pass through the [Encoder].
+// Redrive restores the original record from a dead letter: its topic, partition, key, value, headers and timestamp. It
+// publishes nothing. It returns an error if the dead letter does not contain the complete record.
+//
+// If the result has a Subject, its value has not been encoded with its schema yet, and must go through the [Encoder].
 func Redrive(rec *router.Record) (*router.Record, error) {
 	d, ok := ReadDeadLetter(rec)
 	partitionUnknown := d.Reason == string(router.ReasonInvalidPartition) && d.Partition == router.AnyPartition
@@ -80,9 +99,11 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 		return nil, fmt.Errorf("the row produced no complete record (%s)", d.Reason)
 	case d.Timestamp > maxTimestamp:
 		return nil, fmt.Errorf("its timestamp of %d ms is out of range", d.Timestamp)
-	case rec.Value == nil && (d.Size > 0 || d.Hash != ""): // an empty value is none that is null
+	case rec.Value == nil && (d.Size > 0 || d.Hash != ""):
+		// The original record had a value, which the dead letter has lost. An empty value has the size 0, but has a hash.
 		return nil, fmt.Errorf("its value of %d bytes did not fit the dead-letter topic", d.Size)
 	}
+
 	out := *rec
 	out.Topic = d.Topic
 	out.Table = d.Table
@@ -91,6 +112,8 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 	if d.Timestamp >= 0 {
 		out.TimestampMillis = d.Timestamp
 	}
+
+	// Keep the original headers, and remove the headers that were added for the dead letter.
 	for _, h := range rec.Headers {
 		switch h.Key {
 		case headerReason, headerError, headerTopic, headerTable, headerSize, headerHash, headerRelay, headerTimestamp,

@@ -11,23 +11,30 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// problemCollector collects the problems of one Status.
+// Relay.Status reports what is wrong as one list of problems. Many components contribute to that list, and some advice
+// is safe only in view of the whole: for example, "restart" must not be suggested while a restart would lose rows. Each
+// call of Status therefore creates a problemCollector, lets every component add its problems, and then calls finish.
+// The collector removes unsafe steps, adds the relay's flags (such as --config) to each command, and adds the details
+// of a stall to the problem that causes it.
+
+// problemCollector collects the problems for one call of Relay.Status.
 type problemCollector struct {
 	o *Options
-	// purgedRowsErr is the result of Relay.purgedRowsErr, taken once so that all parts of the Status agree.
+	// purgedRowsErr is set if MySQL has purged the binlog of rows that wait for a stalled topic, so that a restart would
+	// lose them. It is read once, so that all parts of the Status agree.
 	purgedRowsErr error
 	problems      []problem.Problem
-	// earlyDeletes are those of the stored checkpoint.
+	// earlyDeletes has the tables in which someone has deleted rows that may have been unpublished. It comes from the
+	// stored checkpoint.
 	earlyDeletes loss.EarlyDeletes
 
-	// What a stall means for the other topics, and the steps that would give them room.
-	stallEffect string
-	stallSteps  problem.Steps
-	// previouslyWrittenTopics are the stalled topics that have acknowledged records earlier.
+	stallEffect string        // a phrase that says how a stall affects the other topics
+	stallSteps  problem.Steps // if the spool is full or failing, the steps that let the other topics continue
+	// previouslyWrittenTopics are the stalled topics for which Kafka has acknowledged records before.
 	previouslyWrittenTopics []string
 }
 
-// withoutUnsafeSteps drops the steps that would lose rows now.
+// withoutUnsafeSteps returns p without the steps that restart the session, if a restart would lose rows.
 func (c *problemCollector) withoutUnsafeSteps(p problem.Problem) problem.Problem {
 	if errors.Is(c.purgedRowsErr, errWaitingRowsPurged) {
 		p.Steps = p.Steps.WithoutRestarts()
@@ -35,38 +42,43 @@ func (c *problemCollector) withoutUnsafeSteps(p problem.Problem) problem.Problem
 	return p
 }
 
-// addWithFlagsSet adds a problem whose commands have their flags.
+// addWithFlagsSet adds a problem whose commands already include the relay's flags.
 func (c *problemCollector) addWithFlagsSet(p problem.Problem) {
 	c.problems = append(c.problems, c.withoutUnsafeSteps(p))
 }
 
+// add adds problems, after it has added the relay's flags to their commands.
 func (c *problemCollector) add(problems ...problem.Problem) {
 	for _, p := range problems {
 		c.addWithFlagsSet(p.Completed(c.o.advice))
 	}
 }
 
-// addWithWarning adds problems that are among st.Warnings too.
+// addWithWarning is like add, but also appends the problems' text to st.Warnings.
 func (c *problemCollector) addWithWarning(st *Status, problems ...problem.Problem) {
 	before := len(c.problems)
 	c.add(problems...)
 	st.Warnings = append(st.Warnings, problem.Lines(c.problems[before:])...)
 }
 
-// addStallWarning adds a warning that the list shows as a part of the longest stall.
+// addStallWarning appends p to st.Warnings. In the list of problems, p gets no entry of its own: addStallEffects shows
+// it as an effect of the stall.
 func (c *problemCollector) addStallWarning(st *Status, p problem.Problem) {
 	p = c.withoutUnsafeSteps(p)
 	st.Warnings = append(st.Warnings, quote.Terminal(p.Line()))
 	c.stallEffect, c.stallSteps = p.What, p.Steps
 }
 
-// setReadiness sets the readiness of st, and adds its problems before the others of their code.
+// setReadiness takes the reasons why the instance is not ready, and sets st.Cause and st.Reason from the first. It also
+// adds the reasons as problems, ahead of those collected so far, so that they come first among problems of the same
+// code.
 func (c *problemCollector) setReadiness(st *Status, reasons []blocker) {
 	st.Cause, st.Reason = firstReason(c.o, st, reasons)
+
 	others := c.problems
 	c.problems = nil
 	for _, b := range reasons {
-		if b.Code != "" {
+		if b.Code != "" { // an instance that is still starting is not ready, but has no problem
 			c.add(b.Problem)
 		}
 	}
@@ -76,66 +88,84 @@ func (c *problemCollector) setReadiness(st *Status, reasons []blocker) {
 var stdoutOnlyProblem = problem.New(problem.StdoutOnly,
 	"this run only prints records: nothing reaches Kafka, and no relay that publishes can use the same http.address")
 
-// finish sets st.Problems. It must be the last change of st.
+// finish adds the remaining problems, and sets st.Problems. The rest of st must be complete.
 func (c *problemCollector) finish(st *Status) {
 	if c.o.SinkType == "stdout" {
 		c.add(stdoutOnlyProblem)
 	}
-	uncounted := c.deadLettersUncounted(st) // before their problems are read
+
+	// Check this before reading the dead letters' problems. If the count finished between the two calls, the opposite
+	// order would present an incomplete list as complete.
+	uncounted := c.deadLettersUncounted(st)
 	if c.o.DeadLetters != nil && st.Role == RoleActive {
 		c.add(c.o.DeadLetters.Problems()...)
 	}
 	if c.o.PendingRows != nil && st.Role == RoleActive {
+		// The argument says whether the relay has caught up. Until then, it is normal that rows are pending.
 		c.add(c.o.PendingRows.Problems(st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds())...)
 	}
+
 	if st.Stall != nil {
 		c.addWaitingRows(st)
 	}
+
+	// List sorts the problems, gives them ids, and merges each problem into the problem that causes it.
 	st.Problems = problem.List(st.Name, c.problems)
 	for i, p := range st.Problems {
 		st.Problems[i] = p.WithFix(c.o.advice)
+		// WithAnswer suggests "fix --nothing-deleted", which would be wrong if rows are known to have been deleted.
 		if !c.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
 			st.Problems[i] = st.Problems[i].WithAnswer(c.o.advice)
 		}
 	}
+
 	if st.Stall != nil {
 		c.addStallEffects(st.Stall, st.Problems)
 	}
+
 	if st.Audit != nil {
 		st.Audit.qualify(st.Problems)
 	}
+
+	// An empty list means that nothing is wrong, which is not known before the dead letters are counted. nil means that
+	// there is no list.
 	if uncounted && len(st.Problems) == 0 {
 		st.Problems = nil
 	}
 }
 
-// deadLettersUncounted reports whether dead letters from before the start may be unlisted. A standby lists none.
+// deadLettersUncounted reports whether the list may be incomplete, because the dead letters from before the relay's
+// start have not been counted yet. It is false for a standby, which never lists dead letters.
 func (c *problemCollector) deadLettersUncounted(st *Status) bool {
 	backlog := c.o.Wiring.DeadLetters
 	return backlog != nil && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
 }
 
-// addWaitingRows adds to each stalled topic its rows, and the ways to do without the topic.
+// addWaitingRows adds to the problem of each stalled topic the number of waiting rows. If the topic can be skipped, it
+// also adds the steps that resolve the stall without making the topic work.
 func (c *problemCollector) addWaitingRows(st *Status) {
 	x := st.Stall
 	topics := make(map[string]StalledTopic, len(x.Topics))
 	for _, t := range x.Topics {
 		topics[t.Topic] = t
 	}
+
 	for i := range c.problems {
 		p := &c.problems[i]
 		t, waits := topics[p.Topic]
 		if p.Code != problem.TopicStalled || !waits || slices.Contains(p.Follows, problem.PoisonRow) {
 			continue
 		}
-		delete(topics, p.Topic) // it may also wait for its schema
+
+		delete(topics, p.Topic) // count the rows once, even if the topic has a second problem for its schema
 		p.Rows.Count, p.Waited = int64(t.Rows), wholeSeconds(t.OldestSeconds)
 		if t.SkipCommand == "" {
 			continue
 		}
 
 		p.Steps, p.Countable = slices.Clip(p.Steps), st.Snapshot == nil
-		if st.Source.Mode == "poll" || st.Snapshot != nil { // these read the rows as they are then
+		// Polling and snapshots read the rows from the table again after a restart, so they would see an UPDATE.
+		if st.Source.Mode == "poll" || st.Snapshot != nil {
 			const correct = "if the rows name a wrong topic, correct them in their table with one UPDATE, and restart"
 			p.Steps = append(p.Steps, problem.Step{Kind: problem.Publish, Text: correct, Restarts: true})
 		}
@@ -144,8 +174,9 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 	}
 }
 
-// addStallEffects says in each problem how many rows wait because of it, in all of its topics. It adds what holds for all
-// stalled topics to the first problem that keeps rows waiting.
+// addStallEffects adds to each problem in list the number of rows that wait because of it, over all of its topics. The
+// facts that concern the stall as a whole, such as the room in the spool, are added only to the first problem that
+// keeps rows waiting.
 func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Problem) {
 	for i := range list {
 		p := &list[i]
@@ -153,7 +184,9 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, fmt.Sprintf("at least %s waiting, the oldest for %s",
 				quote.Counted(p.Rows.Count, "row is", "rows are"), quote.Span(p.Waited)))
 		}
-		if p.Reason == "not_authorized" && slices.Contains(c.previouslyWrittenTopics, p.Topic) { // the rows are not at fault
+		// A topic that has accepted records before is not misspelled. Its ACLs are the cause, so the steps that change or
+		// discard rows are not shown.
+		if p.Reason == "not_authorized" && slices.Contains(c.previouslyWrittenTopics, p.Topic) {
 			p.Steps = p.Steps.OnlyFixesShown()
 		}
 	}
@@ -164,6 +197,7 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 	if i < 0 {
 		return
 	}
+
 	p := &list[i]
 	if c.stallEffect != "" {
 		p.Effects = append(p.Effects, c.stallEffect)
@@ -183,11 +217,13 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 			"MySQL keeps the binlog of the waiting rows for another "+quote.Span(wholeSeconds(*x.HeadroomSeconds)))
 	}
 
+	// Insert the steps for the spool before the final steps that discard rows. The first of stallSteps is "resolve the
+	// stall", which p already covers.
 	last := len(p.Steps)
 	for last > 0 && p.Steps[last-1].Kind == problem.GiveUp {
 		last--
 	}
-	if len(c.stallSteps) > 1 { // the first is to end the stall
+	if len(c.stallSteps) > 1 {
 		p.Steps = slices.Insert(slices.Clone(p.Steps), last, c.stallSteps[1:]...)
 	}
 }

@@ -10,20 +10,30 @@ import (
 	"outbox-relay/internal/problem/rowlist"
 )
 
-// An operator corrects an unpublished row with an UPDATE, which looks like a placeholder that is filled in. Such a row
-// is left to the problem that lists it as unpublished. It stays in Checkpoint.Filled, because its inserted values can
-// still reach Kafka: once a misspelled topic is created, the stall ends and the UPDATE is an edit of a delivered row.
+// The relay publishes only INSERTs. If an application inserts a placeholder and fills it in with a later UPDATE,
+// consumers miss the final values, so the checkpoint lists such rows in Checkpoint.Filled and the status reports them.
+// An operator who corrects an unpublished row also runs an UPDATE, and the row gets into the same list. But a halt, a
+// stall, a skip or a dead letter already reports that row. This file hides the second report from the status.
+//
+// The row stays in the checkpoint, because its inserted values can still reach Kafka. For example, a row waits for the
+// misspelled topic "oder", and the operator corrects the row. If someone then creates "oder", the inserted values are
+// published and the stall ends. The UPDATE is then an unpublished change of a delivered row, and must be reported.
 
-// withoutCorrectedRows returns a copy of c for the list of problems. st must have its halt and its stall.
+// withoutCorrectedRows returns a copy of c whose Filled omits the rows that another problem already reports. The copy
+// is only for display. st.Halt and st.Stall must already be set.
 func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *checkpoint.Checkpoint {
 	shown := *c
 	shown.Filled = nil
 	for _, n := range c.Filled {
+		// n lists the updated rows of one table. Hide all of them if each of their topics is covered by another problem.
 		mayHaveRows := func(topic string) bool { return !o.topicRowsAlreadyListed(topic, n.Table, c, st) }
 		if n.Topics != nil && !slices.ContainsFunc(n.Topics, mayHaveRows) {
 			continue
 		}
-		if st.haltsAtLargeRowOf(n.Table) { // it has read on, perhaps as far as the UPDATE that has shrunk many such rows
+
+		// Kafka rejects an oversized row only after the pump has read further. The pump may even have read the operator's
+		// UPDATE that shrank many such rows, while the halt reports only one of them.
+		if st.haltsAtLargeRowOf(n.Table) {
 			continue
 		}
 
@@ -36,15 +46,17 @@ func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *ch
 	return &shown
 }
 
+// haltsAtLargeRowOf reports whether the relay is halted at a row of the table that is too large for its topic.
 func (st *Status) haltsAtLargeRowOf(table string) bool {
 	return st.Halt != nil && st.Halt.PoisonReason == string(poisonrows.TooLarge) && st.Halt.Table == table
 }
 
-// topicRowsAlreadyListed reports whether a topic has never taken a record, and a problem lists rows that have waited for one.
-// That needs no ids, so it holds for any number of rows.
+// topicRowsAlreadyListed reports whether another problem covers all of a table's rows for a topic. That is the case if
+// Kafka has never acknowledged a record for the topic, and its rows are either waiting or were skipped with the topic.
+// The check needs no row ids, so it works even if there are more rows than a row list can store.
 func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Checkpoint, st *Status) bool {
 	written := o.Wiring.Topics
-	if written == nil || c.TopicIDs != "" && !written.Lacks(topic) {
+	if written == nil || c.TopicIDs != "" && !written.Lacks(topic) { // the topic may have been written
 		return false
 	}
 
@@ -57,9 +69,12 @@ func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Chec
 	return o.Wiring.DeadLetters != nil && slices.Contains(o.Wiring.DeadLetters.Reasons(), reasonTopicSkipped)
 }
 
-// rowAlreadyListed reports whether the halt, the skipped rows or a waiting dead letter have the id of one of n's rows.
+// rowAlreadyListed reports whether the row with that id, from the row list n, is the halted row, is listed as skipped,
+// or has a pending dead letter.
 func (o *Options) rowAlreadyListed(n *rowlist.TableRows, id string, c *checkpoint.Checkpoint, st *Status) bool {
-	if n.Key != nil { // they name rows by the column id, which need not be unique then
+	// n identifies its rows by a primary key other than the id column. The other problems use the id column, which need
+	// not be unique in such a table, so the two cannot be compared.
+	if n.Key != nil {
 		return false
 	}
 
@@ -69,7 +84,10 @@ func (o *Options) rowAlreadyListed(n *rowlist.TableRows, id string, c *checkpoin
 	if skipped := c.Skipped.Of(n.Table); skipped != nil && skipped.IDs[id] > 0 {
 		return true
 	}
+
+	// MayWait is true for every id, even "", if the ids of some pending dead letters are unknown. Its answer for a real id
+	// then proves nothing.
 	deadLetters := o.Wiring.DeadLetters
-	allNamed := deadLetters != nil && !deadLetters.MayWait(n.Table, "") // otherwise any row may have one
+	allNamed := deadLetters != nil && !deadLetters.MayWait(n.Table, "")
 	return allNamed && deadLetters.MayWait(n.Table, loss.SplitID(id)[0])
 }

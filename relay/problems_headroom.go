@@ -18,26 +18,34 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// headroomInterval is how often the distance to the oldest binlog is asked for.
+// MySQL purges old binlogs whether or not the relay has read them. If it purges the binlog at the checkpoint's
+// position, a restart cannot read the rows after the checkpoint. This file warns before that happens. The "headroom" is
+// the margin that remains: how much binlog the source keeps before the position, and for how long it keeps a binlog.
+//
+// Each session runs a headroomWatch, which queries the headroom periodically and exports it as metrics. Relay.Status
+// calls purgeNearProblem. For example, with a retention of 24 hours, it reports a relay that is 13 hours behind.
+
+// headroomInterval is how often the headroom is queried while the relay is not connected to the source.
 const headroomInterval = 30 * time.Second
 
-// purgeWarningDivisor is the part of the retention after which a position is in danger: half of it is left for a person to act.
+// purgeWarningDivisor sets the lag at which the relay warns: the retention divided by this number. Half of the
+// retention then remains for an operator to act.
 const purgeWarningDivisor = 2
 
-// headroomWatch is what the source keeps of its binlog, as far as it was asked.
+// headroomWatch queries the headroom, and keeps the latest result.
 type headroomWatch struct {
 	o            *Options
 	log          *slog.Logger
-	saved        *savedState
-	tracker      *checkpoint.Tracker
-	held         *hold.Ledger
+	saved        *savedState         // describes the stored checkpoint
+	tracker      *checkpoint.Tracker // has the position up to which rows are acknowledged or held
+	held         *hold.Ledger        // has the held rows of stalled topics
 	sourceStatus func() binlog.Status
 
 	mu          sync.Mutex
-	kept        binlog.Kept
-	keptIsKnown bool         // kept is of this session
-	login       binlog.Login // of the server that was connected last
-	serverUUID  string       // its UUID
+	kept        binlog.Kept  // the result of the last successful query
+	keptIsKnown bool         // whether a query has succeeded in this session
+	login       binlog.Login // the address and credentials of the server that was connected last
+	serverUUID  string       // the UUID of that server
 }
 
 // retention returns how long the source keeps its binlogs, or 0 if that is unknown.
@@ -47,7 +55,8 @@ func (w *headroomWatch) retention() time.Duration {
 	return w.kept.Retention
 }
 
-// lastServer returns the login and the UUID of the server that was connected last. src is the present state.
+// lastServer returns the login and the UUID of the server that the binlog reader is connected to, or was connected to
+// last. src is the reader's current status, from which lastServer updates what it remembers.
 func (w *headroomWatch) lastServer(src binlog.Status) (login binlog.Login, uuid string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -57,13 +66,14 @@ func (w *headroomWatch) lastServer(src binlog.Status) (login binlog.Login, uuid 
 	return w.login, w.serverUUID
 }
 
-// run asks how much binlog the source keeps before the stored position. It goes on while the session is
-// halted or paused, when it matters most. The metrics are absent while they are unknown, for example without the
-// privilege to list binlogs.
+// run queries the headroom and updates the metrics until ctx ends. It continues while the session is halted or paused,
+// because a purge is most dangerous then. A metric is absent while its value is unknown, for example if the account may
+// not list the binlogs.
 func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 	if w.o.Distance == nil {
 		return
 	}
+
 	distance := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "outbox_relay_binlog_distance_bytes",
 		Help: "Bytes of binlog that the source keeps before the stored position.",
@@ -72,6 +82,8 @@ func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 		Name: "outbox_relay_binlog_retention_seconds",
 		Help: "How long the source keeps a closed binlog file; absent if it has no such setting or does not show it.",
 	})
+
+	// show sets a gauge, and registers or unregisters it so that it is exported only if want is true.
 	shown := map[prometheus.Gauge]bool{}
 	show := func(g prometheus.Gauge, v float64, want bool) {
 		g.Set(v)
@@ -83,51 +95,64 @@ func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 			shown[g] = false
 		}
 	}
+
 	warned := false
 	for wait := time.Second; backoff.Sleep(ctx, wait) == nil; {
 		kept, err := w.queryHeadroom(ctx)
 		wait = headroomInterval
-		if err == nil && w.sourceStatus().Connected { // a relay that reads is far from a purge
+		if err == nil && w.sourceStatus().Connected { // a relay that is reading is far from a purge
 			wait *= 4
 		}
 		if errors.Is(err, errHeadroomUnknown) {
-			wait = time.Second // nobody was asked
+			wait = time.Second // no query was sent, so an early retry costs nothing
 		}
+
 		var refused *binlog.SourceError
 		if errors.As(err, &refused) && !warned {
 			w.log.Warn("cannot read the binlog retention headroom", "err", err)
 			warned = true
 		}
+
 		show(distance, float64(kept.Before), err == nil)
 		show(retention, kept.Retention.Seconds(), err == nil && kept.Retention > 0)
 	}
 }
 
+// errHeadroomUnknown means that the headroom cannot be queried yet, because the server or the position on it is
+// unknown.
 var errHeadroomUnknown = errors.New("not known")
 
+// queryHeadroom asks the source for the headroom of the stored checkpoint, and stores the result in w.kept.
 func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) {
 	w.saved.mu.Lock()
 	file, pos, server := w.saved.file, w.saved.pos, w.saved.server
 	w.saved.mu.Unlock()
 	src := w.sourceStatus()
-	// A first position has no coordinates, and a stall can keep it for long. Any others show the retention.
+
+	// The first checkpoint has no binlog file and offset, and a stall can keep that checkpoint for a long time. The
+	// tracker's position then serves to find out the retention. Its distance from the oldest binlog is not the
+	// checkpoint's distance, so that part of the result is set to 0 below.
 	_, stalled := w.held.Oldest()
 	usesTrackerPosition := stalled && file == ""
 	if usesTrackerPosition {
 		p := w.tracker.Position()
 		file, pos, server = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
 	}
+
 	login, at := w.lastServer(src)
-	if login.Address == "" { // paused since the start: a purge comes nearer all the same
+	if login.Address == "" { // the session has been paused since its start, but MySQL still purges
 		login, at = src.Login, server
 	}
-	if file == "" || login.Address == "" || at != server { // after a failover the next save tells the position there
+	// A file and an offset are valid only on their own server. After a failover, wait for the next checkpoint.
+	if file == "" || login.Address == "" || at != server {
 		return binlog.Kept{}, errHeadroomUnknown
 	}
+
 	kept, err := w.o.Distance(ctx, login, file, pos)
 	if usesTrackerPosition {
 		kept.Before = 0
 	}
+
 	if err == nil {
 		w.mu.Lock()
 		w.kept, w.keptIsKnown = kept, true
@@ -136,11 +161,12 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 	return kept, err
 }
 
-// purgeNearProblem says why the binlogs that a restart needs may soon be purged, or returns false. lag is the age of the
-// position.
+// purgeNearProblem returns a problem and true if MySQL may soon purge binlogs that a restart would need. lag is the age
+// of the checkpoint's position.
 func (w *headroomWatch) purgeNearProblem(lag time.Duration) (problem.Problem, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	p := problem.New(problem.PurgeNear, "", problem.Do("let the relay catch up, or raise the retention: "+
 		"binlog_expire_logs_seconds, or binlog retention hours on RDS, or expire_logs_days on MySQL 5.7"))
 	switch kept := w.kept; {
@@ -149,10 +175,13 @@ func (w *headroomWatch) purgeNearProblem(lag time.Duration) (problem.Problem, bo
 		p.What = fmt.Sprintf("the source keeps binlogs for %s and the relay is %s behind, "+
 			"so binlogs that it needs may be purged in %s",
 			quote.Span(kept.Retention), quote.Span(lag), quote.Span(kept.Retention-lag))
-	case kept.Oldest && kept.Purged && lag > 3*w.o.Heartbeat: // one that follows may pass through the oldest one
+	case kept.Oldest && kept.Purged && lag > 3*w.o.Heartbeat:
+		// The condition includes the lag, because a relay that keeps up may also be in the oldest binlog for a moment.
 		p.What = fmt.Sprintf("the relay's position is in the oldest binlog that the source keeps, %s from its beginning, "+
 			"so the next purge would remove it", quote.Bytes(kept.Before))
 	}
+
+	// If needed binlogs are already purged, this problem is shown as an effect of that one.
 	return p.Following([]problem.Code{problem.OnlyCopy, problem.BinlogPurged}, "more binlogs may soon be purged"),
 		p.What != ""
 }

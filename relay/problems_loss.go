@@ -19,16 +19,26 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// PossibleLoss is a record in /status that rows may be missing from Kafka. It stays until it is dismissed.
+// A possible loss is a problem which says that committed rows may be missing from Kafka, for example because MySQL
+// purged unread binlogs. It must stay visible until an operator dismisses it, even across restarts, so it is stored in
+// the checkpoint. This file keeps the list of possible losses (lossState), shows it in the status and the metrics, and
+// implements "outbox-relay dismiss". It also detects one cause itself: a change of the Kafka cluster (clusterWatch).
+//
+// Any component can call Relay.recordLoss, and must do so before the position advances past the affected rows. Each
+// save reads the list after the position, so no stored position is past a loss that is not stored.
+
+// PossibleLoss is a possible loss as /status shows it, with the commands that resolve it. It stays until it is
+// dismissed.
 type PossibleLoss struct {
 	loss.Loss
 
 	Message string `json:"message"`         // what happened, and which rows may be missing
-	Verify  string `json:"verify_command"`  // looks for the rows
-	Dismiss string `json:"dismiss_command"` // removes this record
-	// Repeat publishes the last hour of the rows again, for a Kafka mirror that lags. It is empty for other losses.
+	Verify  string `json:"verify_command"`  // looks for the rows in Kafka
+	Dismiss string `json:"dismiss_command"` // removes this possible loss
+	// Repeat is the command that publishes the last hour of rows again after a change of the Kafka cluster, in case the
+	// mirror between the clusters lagged. It is empty for other losses.
 	Repeat string `json:"rewind_command,omitempty"`
-	// Repair publishes the rows. It is set only if the audit has found them missing.
+	// Repair is the command that publishes the rows. It is set only if the audit has found them missing.
 	Repair string `json:"repair_command,omitempty"`
 }
 
@@ -37,7 +47,7 @@ func (p PossibleLoss) Warning() string {
 	return fmt.Sprintf("possible loss %s: %s; %s", p.ID, p.Message, p.commands().LossSteps(false).Line())
 }
 
-// Problem returns the loss for the list of problems.
+// Problem returns the loss as an entry for Status.Problems.
 func (p PossibleLoss) Problem() problem.Problem {
 	found := stored.OfLoss(p.Loss, p.commands())
 	found.What = p.Message
@@ -48,34 +58,40 @@ func (p PossibleLoss) commands() stored.Commands {
 	return stored.Commands{Rewind: p.Repeat, Find: p.Verify, Publish: p.Repair, Dismiss: p.Dismiss}
 }
 
-// DescribeLoss returns l with its commands. complete, if not nil, adds flags to them.
+// DescribeLoss returns l with its message and its commands. complete, if not nil, adds flags such as --config to each
+// command.
 func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
 	c := stored.LossCommands(l)
 	if complete != nil {
 		c = c.Completed(complete)
 	}
+
 	p := PossibleLoss{Loss: l, Message: quote.Terminal(l.String()), Verify: c.Find, Repeat: c.Rewind, Dismiss: c.Dismiss}
-	if c.Publish != "" { // released with the flags of the run before --repair
+	// This JSON field keeps the form of earlier releases, in which --repair comes after the added flags.
+	if c.Publish != "" {
 		p.Repair = p.Verify + " --repair"
 	}
 	return p
 }
 
-// lossState is a process's view of the possible losses. Safe for concurrent use.
+// lossState has the possible losses of one relay. It outlives sessions, and is safe for concurrent use.
 type lossState struct {
 	mu      sync.Mutex
-	open    loss.List // what the next checkpoint holds
-	stored  loss.List // what the store holds; nil unless this instance is the leader
-	unsaved loss.List // the part of open that must outlive the session, because no checkpoint has it yet
+	open    loss.List // the current losses, which the next checkpoint will contain
+	stored  loss.List // the losses in the stored checkpoint; nil unless this instance is active
+	unsaved loss.List // the new losses that no checkpoint contains yet, which must survive the end of a session
 }
 
-// add records l and returns the loss that now covers it, if that is new or has grown.
+// add records l, which may be merged into an existing loss. If the list has changed, add returns the new or extended
+// loss and true.
 func (s *lossState) add(l loss.Loss) (changed loss.Loss, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now, before := time.Now(), s.open
 	s.open, s.unsaved = s.open.Add(l, now), s.unsaved.Add(l, now)
 	for _, l := range s.open {
+		// A loss gets a new id when it is extended.
 		if !before.Has(l.ID) {
 			changed, ok = l, true
 		}
@@ -83,7 +99,8 @@ func (s *lossState) add(l loss.Loss) (changed loss.Loss, ok bool) {
 	return changed, ok
 }
 
-// setLoaded takes over the losses of a checkpoint, or none when the instance stops being the leader.
+// setLoaded replaces the list with the losses of a loaded checkpoint, and adds the unsaved losses again. stored is nil
+// when the instance stops being active.
 func (s *lossState) setLoaded(stored loss.List) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -93,6 +110,7 @@ func (s *lossState) setLoaded(stored loss.List) {
 	}
 }
 
+// setSaved records that a checkpoint with these losses has been saved.
 func (s *lossState) setSaved(stored loss.List) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,7 +120,8 @@ func (s *lossState) setSaved(stored loss.List) {
 	}
 }
 
-// dismiss removes a loss, or a part of one, from the next checkpoint, and reports whether there was one.
+// dismiss removes a loss from the next checkpoint, and reports whether the id was known. An id can also refer to some
+// of the rows of a loss, and then only those rows are removed.
 func (s *lossState) dismiss(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,19 +131,22 @@ func (s *lossState) dismiss(id string) bool {
 		return true
 	}
 
+	// If an earlier call has removed the loss and the save is still outstanding, a repeated call succeeds too.
 	dismissalIsBeingStored := s.stored.Has(id) && s.unsaved == nil
 	found := s.open.Has(id) || dismissalIsBeingStored
 	s.open = s.open.Without(id)
 	return found
 }
 
+// openAndStored returns the current losses, and the losses in the stored checkpoint.
 func (s *lossState) openAndStored() (open, stored loss.List) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.open, s.stored
 }
 
-// recordLoss records a possible loss. Every checkpoint that is built afterwards holds it. Safe for concurrent use.
+// recordLoss records a possible loss, and asks for an early save. Every checkpoint that is built afterwards contains
+// the loss. recordLoss is safe for concurrent use.
 func (r *Relay) recordLoss(l loss.Loss) {
 	if s := r.currentSession(); s != nil {
 		l = s.extendToUnauditedRows(l)
@@ -135,12 +157,14 @@ func (r *Relay) recordLoss(l loss.Loss) {
 	}
 }
 
-// extendToUnauditedRows widens a loss of binlogs to the rows that the audit has not read back. Those were in the same binlogs,
-// so the audit can no longer notice that Kafka has lost them.
+// extendToUnauditedRows returns l, extended back to the rows that the audit has not checked yet, if l is a loss of
+// binlogs. The audit would have read those rows from the same binlogs, so it can no longer notice if they are missing
+// from Kafka.
 func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 	if s.auditor == nil || !l.OfBinlogs() {
 		return l
 	}
+
 	audit := s.auditor.Status()
 	if through := cmp.Or(audit.Through, audit.Since); !through.IsZero() && through.Before(l.From) {
 		l.From = through
@@ -148,8 +172,11 @@ func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 	return l
 }
 
-// extendHaltLoss gives a halt the period, and so the id, of the possible loss that a skip would record. It leaves the
-// source's error alone: a retry may return the same one, while the status reads it through the previous halt.
+// extendHaltLoss applies extendToUnauditedRows to the loss that skipping the halt h would record. The id of a loss
+// depends on its time range, so the halt then shows the same range and id as the later loss.
+//
+// The result goes into h.widened, and the binlog reader's error in h is not modified. A retry may return the same error
+// value, which the status may be reading concurrently through the previous halt.
 func (r *Relay) extendHaltLoss(h *HaltError) {
 	unread := h.unread()
 	if s := r.currentSession(); unread != nil && s != nil {
@@ -161,7 +188,8 @@ func (r *Relay) logLoss(l loss.Loss) {
 	r.log.Warn("rows may be missing from Kafka", "reason", string(l.Reason), "id", l.ID, "detail", l.String())
 }
 
-// describeLosses adds the possible losses to st.
+// describeLosses adds the possible losses to st and to found. A loss that another loss explains gets no problem of its
+// own. For example, rows that the audit found missing after a truncation are shown as an effect of the truncation.
 func (r *Relay) describeLosses(st *Status, found *problemCollector) {
 	open, _ := r.history.losses.openAndStored()
 	for _, l := range open {
@@ -173,7 +201,7 @@ func (r *Relay) describeLosses(st *Status, found *problemCollector) {
 	}
 }
 
-// problemWithEffects is Problem with those of the open losses that p explains.
+// problemWithEffects returns p.Problem(), with each of the open losses that p explains added as an effect.
 func (p PossibleLoss) problemWithEffects(open loss.List) problem.Problem {
 	found := p.Problem()
 	for _, l := range open {
@@ -191,13 +219,16 @@ type Dismisser interface {
 	Dismiss(ctx context.Context, id string) (string, error)
 }
 
-// Dismiss removes the possible loss or the other stored problem with that id. It blocks until the checkpoint no longer
-// holds it, or until ctx ends. Safe for concurrent use.
+// Dismiss removes the possible loss or other problem with that id, and returns a message for the operator. For a
+// problem that is stored in the checkpoint, Dismiss blocks until a checkpoint without the problem is saved, or until
+// ctx ends. It is safe for concurrent use.
 func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	losses := &r.history.losses
 	if !r.active() {
 		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the active instance")
 	}
+
+	// The id may belong to another kind of problem than a possible loss.
 	if r.hasStoredProblem(id) {
 		return r.dismissStoredProblem(ctx, id)
 	}
@@ -208,15 +239,18 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 		if audit.DismissUnknown(id) {
 			return "dismissed " + quote.Terminal(id), nil
 		}
+		// The audit's warning about unknown rows ends for the rows that are part of the dismissed loss.
 		if open, _ := losses.openAndStored(); open.Has(id) {
 			l, _ := open.Select(id)
 			audit.LossDismissed(l)
 		}
 	}
+
 	if !losses.dismiss(id) {
 		return "", fmt.Errorf("nothing was dismissed: no possible loss has the id %q; a halt, a stall or an outage "+
 			"cannot be dismissed, and an id changes when its problem gains rows, so see outbox-relay status", id)
 	}
+
 	r.saveSoon()
 	for {
 		if open, stored := losses.openAndStored(); r.active() && open.Equal(stored) && !stored.Has(id) {
@@ -241,44 +275,52 @@ func (c *lossCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, reason := range loss.Reasons {
 		counts[reason] = 0
 	}
+
 	open, _ := c.losses.openAndStored()
 	for _, l := range open {
 		counts[l.Reason]++
 	}
+
 	for reason, n := range counts {
 		ch <- prometheus.MustNewConstMetric(lossesDesc, prometheus.GaugeValue, n, string(reason))
 	}
 }
 
-// mirrorLag is how far the advised rewind goes back after a change of cluster. The relay cannot know a mirror's lag.
+// mirrorLag is how much the operator is advised to publish again after a change of the Kafka cluster. A mirror may not
+// have copied the latest records to the new cluster, and the relay cannot find out the mirror's real lag.
 const mirrorLag = time.Hour
 
-// clusterWatch notices that the sink publishes to another Kafka cluster than the checkpoint names.
+// clusterWatch detects that the relay publishes to another Kafka cluster than the checkpoint was saved for. The rows
+// before the checkpoint may then exist only in the old cluster, so clusterWatch records a possible loss.
 type clusterWatch struct {
-	currentCluster func() string // may be nil
+	currentCluster func() string // returns the id of the publisher's cluster, or "" if unknown; may be nil
 	recordLoss     func(loss.Loss)
-	canRewind      bool // the input has a position
+	canRewind      bool // false in poll mode, which has no position to rewind
 
 	mu sync.Mutex
-	id string
-	// positionTime is the commit time of the position, or a later time. Rows up to saved may have gone to that cluster too:
-	// those of a snapshot, and those that a stalled topic does not hold back.
+	id string // the id of the cluster that was seen last
+	// positionTime is the commit time of the stored position or, if that is unknown, the time of the save. A rewind is
+	// measured from positionTime. The loss extends to savedAt, the time of the save, because the old cluster may also have
+	// rows from after the position: those of a snapshot, and those published while another topic was stalled.
 	positionTime, savedAt time.Time
 }
 
 func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
-	w := &clusterWatch{currentCluster: r.o.KafkaCluster, recordLoss: r.recordLoss, canRewind: r.o.OpenPoller == nil, id: c.KafkaCluster}
+	w := &clusterWatch{
+		currentCluster: r.o.KafkaCluster, recordLoss: r.recordLoss, canRewind: r.o.OpenPoller == nil, id: c.KafkaCluster,
+	}
 	w.noteSaved(c)
 	return w
 }
 
-// check returns the cluster for the next checkpoint, after it has recorded a change as a possible loss.
+// check returns the cluster id for the next checkpoint. If the cluster has changed, it first records a possible loss.
 func (w *clusterWatch) check() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.currentCluster == nil {
 		return w.id
 	}
+
 	id := cmp.Or(w.currentCluster(), w.id)
 	if w.id != "" && id != w.id {
 		l := loss.OtherCluster(w.id, id)
@@ -292,12 +334,12 @@ func (w *clusterWatch) check() string {
 	return id
 }
 
-// noteSaved notes a checkpoint that was saved.
+// noteSaved takes the times for a future loss from c, the latest stored checkpoint.
 func (w *clusterWatch) noteSaved(c *checkpoint.Checkpoint) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.positionTime, w.savedAt = cmp.Or(c.Last.CommitTime(), c.Time), c.Time
-	if w.positionTime.After(w.savedAt) { // the server's clock is ahead
+	if w.positionTime.After(w.savedAt) { // MySQL's clock is ahead of the relay's
 		w.savedAt = w.positionTime
 	}
 }

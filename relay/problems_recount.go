@@ -10,12 +10,19 @@ import (
 	"outbox-relay/internal/wiring"
 )
 
-// pendingRows lists the tables whose rows stay pending although the relay has passed them.
+// Some problems are not stored, but come from a periodic count: pending dead letters, and leftover rows. Removing such
+// a problem would not help, because the next count would report it again. Relay.Dismiss therefore uses this file to
+// repeat the count at once, and succeeds only if the problem has disappeared.
+
+// pendingRows counts the leftover rows of each table, and reports them as problems. caughtUp tells Problems whether the
+// relay is up to date, because a relay that is behind is expected to have old pending rows.
 type pendingRows interface {
 	wiring.Recounter
 	Problems(caughtUp bool) []problem.Problem
 }
 
+// unknownRows returns the audit's warning about rows that it could not check, so that Dismiss can remove that warning.
+// It returns nil if no audit is running.
 func (r *Relay) unknownRows() wiring.UnknownRows {
 	s := r.currentSession()
 	if s == nil || s.auditor == nil || r.o.Wiring.UnknownRowsOf == nil {
@@ -24,7 +31,8 @@ func (r *Relay) unknownRows() wiring.UnknownRows {
 	return r.o.Wiring.UnknownRowsOf(s.auditor)
 }
 
-// recounterFor returns what has counted the listed problem with that id, or nil.
+// recounterFor returns the component whose count produced the problem with that id. It returns nil if there is no such
+// problem, or if the problem does not come from a count.
 func (r *Relay) recounterFor(id string) (c wiring.Recounter) {
 	for _, p := range r.Status().Problems {
 		switch {
@@ -38,7 +46,7 @@ func (r *Relay) recounterFor(id string) (c wiring.Recounter) {
 	return c
 }
 
-// dismissAfterRecount is Dismiss for a problem that ends only with its cause.
+// dismissAfterRecount repeats the count of c, and returns an error if the problem with that id is still listed.
 func (r *Relay) dismissAfterRecount(ctx context.Context, c wiring.Recounter, id string) (string, error) {
 	c.Recount(ctx)
 	if slices.ContainsFunc(r.Status().Problems, func(p problem.Problem) bool { return p.ID == id }) {

@@ -20,8 +20,15 @@ import (
 	"outbox-relay/router"
 )
 
-// UpdatedRows is a warning in /status about rows of one table whose event was written with an UPDATE. It stays until
-// they are published or it is dismissed.
+// This file reports two kinds of writes to an outbox table that do not halt the relay, but that mislead consumers. The
+// code that reads the binlog for the pump calls both detectors, and both store their problems in the checkpoint.
+//
+// The relay publishes only INSERTs, so consumers never get values that an application writes with an UPDATE.
+// updatedRowRecorder lists such rows. duplicateWatch detects INSERTs that repeat earlier events or ids: a dump that is
+// loaded into the table, or ids that MySQL 5.7 assigns again after a restart.
+
+// UpdatedRows is a warning in /status about the rows of one table whose event was written with an UPDATE. The warning
+// stays until the rows are published or the operator dismisses it.
 type UpdatedRows struct {
 	ID       string    `json:"id"`
 	Table    string    `json:"table"`
@@ -29,12 +36,12 @@ type UpdatedRows struct {
 	FirstIDs []string  `json:"first_ids,omitempty"`
 	Since    time.Time `json:"since"`
 	Message  string    `json:"message"`
-	Publish  string    `json:"publish_command,omitempty"` // for the rows whose ids are stored
-	Verify   string    `json:"verify_command,omitempty"`  // finds the others
+	Publish  string    `json:"publish_command,omitempty"` // publishes the rows whose ids are stored
+	Verify   string    `json:"verify_command,omitempty"`  // finds the rows whose ids are not stored
 	Dismiss  string    `json:"dismiss_command"`
 }
 
-// DescribeUpdated returns n with its commands. complete adds flags to them.
+// DescribeUpdated returns the warning for the row list n. complete adds flags such as --config to each command.
 func DescribeUpdated(n *rowlist.TableRows, complete func(string) string) UpdatedRows {
 	c := stored.UpdatedCommands(n).Completed(complete)
 	return UpdatedRows{
@@ -46,7 +53,7 @@ func DescribeUpdated(n *rowlist.TableRows, complete func(string) string) Updated
 // Warning returns the line for Status.Warnings.
 func (u UpdatedRows) Warning() string { return u.Problem().Line() }
 
-// Problem returns the rows for the list of problems.
+// Problem returns the warning as an entry for Status.Problems.
 func (u UpdatedRows) Problem() problem.Problem {
 	return problem.Problem{
 		ID: u.ID, Code: problem.RowsUpdated, What: u.Message, Since: u.Since,
@@ -55,14 +62,15 @@ func (u UpdatedRows) Problem() problem.Problem {
 	}
 }
 
-// updatedRowRecorder lists, counts and logs the updated rows of a session. Safe for concurrent use.
+// updatedRowRecorder adds a session's updated rows to the checkpoint's row lists, and counts and logs them. It is safe
+// for concurrent use.
 type updatedRowRecorder struct {
-	problems       *stored.Session
+	problems       *stored.Session // the problems for the next checkpoint
 	log            *slog.Logger
 	metrics        *metrics
-	pump           *pump        // only for add, which runs on its goroutine
-	readBeforeHalt *gtid.Set    // by the halted session before this one; may be nil
-	lastWarnedAt   atomic.Int64 // Unix time of the last warning
+	pump           *pump        // used only by add, which runs on the pump's goroutine
+	readBeforeHalt *gtid.Set    // the transactions that the previous, halted session has read; may be nil
+	lastWarnedAt   atomic.Int64 // the Unix time of the last warning in the log
 }
 
 // ignoresUpdates reports whether all rules of a table have on_update: ignore.
@@ -71,17 +79,24 @@ func (o *Options) ignoresUpdates(table string) bool {
 	return err == nil && o.Updates.Silences(name, true)
 }
 
-// add records the findings of a transaction, before any checkpoint can pass it.
+// add records the updated rows of the transaction id. It must be called before a checkpoint can advance past that
+// transaction.
+//
+// Entries with the reason FilledLater are rows that a later transaction changed soon after their INSERT. That may be a
+// placeholder being filled in, but it is only a guess.
 func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
+	// If an earlier session has read this transaction, its FilledLater entries are already stored. Adding them again
+	// would count a row twice if the row list has only counted that row, without storing its id.
 	readBeforeHalt := u.readBeforeHalt != nil && u.readBeforeHalt.Contains(id)
-	if readBeforeHalt || u.pump.exceptions.wasReadDuringStall(id) { // rows without a stored id would be counted twice
+	if readBeforeHalt || u.pump.exceptions.wasReadDuringStall(id) {
 		all = slices.DeleteFunc(all, func(f rowlist.Entry) bool { return f.Reason == rowlist.FilledLater })
 	}
 
 	u.problems.RecordUpdated(all...)
+
 	var found []rowlist.Entry
 	for _, f := range all {
-		if f.Reason == rowlist.FilledLater { // only a guess, so no metric or log warns of it
+		if f.Reason == rowlist.FilledLater { // a guess does not justify a metric or a log warning
 			continue
 		}
 		found = append(found, f)
@@ -90,6 +105,8 @@ func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
 	if len(found) == 0 {
 		return
 	}
+
+	// Log at most one warning a minute.
 	if now := time.Now(); now.Sub(time.Unix(u.lastWarnedAt.Load(), 0)) >= time.Minute {
 		u.lastWarnedAt.Store(now.Unix())
 		u.log.Warn("an UPDATE of an outbox row is not published; see outbox-relay status",
@@ -97,12 +114,15 @@ func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
 	}
 }
 
-// adviseIfUpdated replaces the remedy if err is a halt at a placeholder, since no rule can publish the final values.
+// adviseIfUpdated replaces the advice in err, if err is a halt at a poison row that is listed as updated. The INSERT of
+// that row was a placeholder. The usual advice to change the rules would not help, because the final values are not in
+// the INSERT.
 func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 	halt, ok := errors.AsType[*HaltError](err)
 	if !ok || halt.Poison == nil {
 		return
 	}
+
 	table := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()
 	named, _ := rowid.Of(table, row.Table.Columns, row.Cells)
 	if n := u.problems.Updated().Of(table); n != nil && n.IDs[named.IDs.String()] > 0 {
@@ -119,28 +139,35 @@ func (st *Status) countUpdated() (rows int64) {
 	return rows
 }
 
-// duplicateWatch notices rows in the binlog that repeat earlier events, or their ids. They are published all the same.
+// duplicateWatch detects binlog rows that repeat earlier events or reuse their ids. It reports a problem, but the rows
+// are still published.
 type duplicateWatch struct {
 	o        *Options
 	log      *slog.Logger
-	problems *stored.Session
+	problems *stored.Session // the problems for the next checkpoint
 
 	highestIDs     map[string]uint64 // the highest id of each table in this session
-	lastDumpCommit time.Time         // the commit of the last row from a dump
+	lastDumpCommit time.Time         // the commit time of the last row that came from a dump
 }
 
-// pauseBetweenDumps separates two loads of a dump.
+// pauseBetweenDumps is the time without loaded rows after which further loaded rows count as another dump.
 const pauseBetweenDumps = time.Minute
 
-// observeRow looks at a row of tx, whose record has that table and id.
+// observeRow checks the current row of tx, after its record has been enqueued. table and idText are from that record.
 func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction, table string, idText []byte) {
 	id, highest := integerID(idText), w.highestIDs[table]
 	if id > highest {
 		w.highestIDs[table] = id
 	}
-	if tx.RowLoaded() && (highest == 0 || id <= highest) { // an import of new events repeats nothing
+
+	// RowLoaded recognizes a dump by the session flags that dump tools set. If the id is above all ids seen so far, the
+	// rows are an import of new events, and no duplicates.
+	if tx.RowLoaded() && (highest == 0 || id <= highest) {
 		w.reportLoadedDump(table, tx, highest)
 	}
+
+	// After a restart, MySQL 5.7 sets AUTO_INCREMENT from the rows that are still in the table, so it can reuse the ids of
+	// deleted rows. ReviewIDs returns a problem if a restart explains why an id went back.
 	if tx.FromMySQL57() && id > 0 && w.o.ReviewIDs != nil {
 		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
 		if before, wentBack := w.problems.RecordHighestID(table, row); wentBack {
@@ -149,12 +176,14 @@ func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction,
 	}
 }
 
-// integerID returns 0 for any other id. It runs for every row, and the errors of strconv allocate.
+// integerID parses a decimal id, and returns 0 if text is anything else. It does not use strconv, whose errors
+// allocate, because it runs for every row.
 func integerID(text []byte) (id uint64) {
-	const maxDigits = 19 // more could overflow
+	const maxDigits = 19 // more digits could overflow
 	if len(text) > maxDigits {
 		return 0
 	}
+
 	for _, digit := range text {
 		if digit < '0' || digit > '9' {
 			return 0
@@ -164,7 +193,8 @@ func integerID(text []byte) (id uint64) {
 	return id
 }
 
-// reportLoadedDump lists one problem for a dump, however many tables and transactions it has. highest is 0 if it is unknown.
+// reportLoadedDump stores a problem for a loaded dump. It stores only one, however many tables and transactions the
+// dump has. highest is the table's highest id before this row, or 0 if that is unknown.
 func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, highest uint64) {
 	at := time.UnixMicro(tx.CommitMicros).UTC()
 	continues := at.Sub(w.lastDumpCommit) < pauseBetweenDumps
@@ -172,6 +202,7 @@ func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, 
 	if continues {
 		return
 	}
+
 	what := fmt.Sprintf("a dump was loaded into %s at %s; its rows are published like new ones, even if they are marked",
 		table, at.Format(time.RFC3339))
 	raise := problem.Do("if the dump is older than the last event, raise AUTO_INCREMENT above that event's id")
@@ -182,6 +213,7 @@ func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, 
 		raise, problem.Do("tell the owners of the consumers that these rows are duplicates")))
 }
 
+// storeProblem adds p to the next checkpoint, and logs p if it is new. p may be nil.
 func (w *duplicateWatch) storeProblem(p *problem.Problem) {
 	if p != nil && w.problems.AddProblem(*p) {
 		w.log.Warn("consumers get events or ids again; see outbox-relay status",

@@ -13,31 +13,43 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// This file connects a session with the problems that its checkpoint stores. Package stored owns their lists.
+// Some problems describe a past event, such as skipped rows, updated rows or a restored server. The relay could not
+// detect them again after a restart, so the checkpoint stores them until they are resolved or dismissed. Package stored
+// maintains those lists. This file connects them to the relay: it adds a problem at the start of a session, shows the
+// stored problems in the status, and dismisses them. Possible losses are stored too, but problems_loss.go handles them.
+//
+// r.history.last, which most functions here read, is the checkpoint that this process last loaded or saved.
 
-// checkBehindKafka adds to c what Options.Review finds. first says that the store had no checkpoint.
+// checkBehindKafka adds a problem to c, the checkpoint from which a session is about to start, if Kafka already has
+// records from after c. That happens if the checkpoint was lost or the server was restored. Options.Review does the
+// comparison. first is true if the store had no checkpoint.
 func (l *loader) checkBehindKafka(ctx context.Context, c *checkpoint.Checkpoint, first bool) {
 	r := l.relay
 	if r.o.Review == nil {
 		return
 	}
+
 	if found := r.o.Review(ctx, c, first); found != nil && stored.AddProblem(c, *found) {
 		r.log.Warn("the checkpoint is behind Kafka; see outbox-relay status",
 			"code", string(found.Code), "detail", found.What)
 	}
 }
 
-// DescribeIncidents returns the problems of c.Incidents and c.Filled. Their commands lack the flags of a run. c may be
-// nil.
+// DescribeIncidents returns the problems in c.Incidents (such as a lost checkpoint or a restored server) and in
+// c.Filled (rows that were updated soon after their INSERT). Their commands do not include the flags with which the
+// relay was started, such as --config. c may be nil.
 func DescribeIncidents(c *checkpoint.Checkpoint) []problem.Problem { return stored.NonAlerting(c) }
 
-// describeStoredProblems adds the problems that commands find in the checkpoint, apart from the possible losses. It must follow
-// describeAudit, which never passes the checkpoint.
+// describeStoredProblems adds the problems of the stored checkpoint, other than possible losses, to st and found.
+//
+// It must be called after describeAudit. The audit never advances past the stored checkpoint, so in this order the
+// status includes the stored problems of all rows that it shows as audited.
 func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 	c := r.history.last.Load()
 	if c == nil {
 		return
 	}
+
 	found.add(stored.SessionProblems(r.o.withoutCorrectedRows(c, st))...)
 	for _, n := range c.Updated {
 		u := DescribeUpdated(&n, r.o.advice)
@@ -46,17 +58,22 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 	}
 }
 
-// hasStoredProblem reports whether id would dismiss a stored problem other than a possible loss.
+// hasStoredProblem reports whether id refers to a stored problem other than a possible loss.
 func (r *Relay) hasStoredProblem(id string) bool {
-	if s := r.currentSession(); s != nil && s.strays().HaveID(id) { // they are listed before they are stored
+	// s.strays() has the outbox tables that were renamed to a name that no rule watches. The status lists them even before
+	// a checkpoint stores them.
+	if s := r.currentSession(); s != nil && s.strays().HaveID(id) {
 		return true
 	}
+
 	c := r.history.last.Load()
 	return stored.Has(c, id) && !c.Losses.Has(id)
 }
 
-// dismissStoredProblem is Dismiss for such an id.
+// dismissStoredProblem removes the problem with that id. It blocks until a checkpoint without the problem has been
+// saved, or until ctx ends.
 func (r *Relay) dismissStoredProblem(ctx context.Context, id string) (string, error) {
+	// The dismissal is repeated in each round, because a new session may have loaded the problem again.
 	for r.hasStoredProblem(id) {
 		if s := r.currentSession(); s != nil {
 			s.saver.problems.Dismiss(id)
@@ -64,6 +81,7 @@ func (r *Relay) dismissStoredProblem(ctx context.Context, id string) (string, er
 				s.saver.rules.Dismiss(renamedTables)
 			}
 		}
+
 		r.saveSoon()
 		if backoff.Sleep(ctx, 100*time.Millisecond) != nil {
 			return "", r.dismissalNotStored()
@@ -72,6 +90,7 @@ func (r *Relay) dismissStoredProblem(ctx context.Context, id string) (string, er
 	return "dismissed " + quote.Terminal(id), nil
 }
 
+// dismissalNotStored returns the error for a dismissal that was not saved in time.
 func (r *Relay) dismissalNotStored() error {
 	return errors.New("the dismissal is not stored yet, so a restart would forget it: " +
 		cmp.Or(r.Status().Checkpoint.Error, "the save has not finished"))

@@ -202,7 +202,9 @@ func TestAPartlyPublishedTransactionContinuesAtItsFirstUnpublishedRow(t *testing
 			{Table: "app.o", Preset: "none", Topic: "orders", Key: "{k}", Value: "v"},
 		}})
 		s.in.repeats.o = s.o
-		s.in.partial = partialTransactions{{Begun: checkpoint.Begun{GTID: trialGTID.String(), Rows: c.rows, CommitMicros: c.micros}}}
+		s.in.partial = partialTransactions{
+			{Begun: checkpoint.Begun{GTID: trialGTID.String(), Rows: c.rows, CommitMicros: c.micros}},
+		}
 		if c.replica {
 			tx.Last = gtid.GTID{}
 		}

@@ -13,49 +13,59 @@ import (
 	"outbox-relay/router"
 )
 
-// rowAction is what becomes of a routed row.
+// The pump normally publishes each row as its rule says. The exceptions come from earlier events: a rejection by Kafka,
+// a stall in the previous session, a skip of a topic, or a permit from fix. Several exceptions can apply to one row,
+// and applying them in the wrong order would lose or duplicate the row. This file therefore decides them in one place.
+//
+// For each row, the pump calls haltIfKnownPoison, routes the row, calls decide, and carries out the returned action.
+// The argument currentRow holds the row (row), its transaction or batch (from) and its Kafka record (rec).
+
+// rowAction is what the pump does with a routed row.
 type rowAction uint8
 
 const (
-	actionPublish   rowAction = iota // its record is complete
-	actionIgnore                     // the rules do not want it
-	actionOmit                       // it was published already, or fix has given it up
-	actionSkipTopic                  // it is sound, but the operator has given it up with its topic
-	actionReject                     // it has no complete record, so the poison policy applies
+	actionPublish   rowAction = iota // the record is complete, and is published
+	actionIgnore                     // no rule matches the row, and the table ignores such rows
+	actionOmit                       // the row is already published, or a permit discards it
+	actionSkipTopic                  // the row is valid, but the operator has skipped its topic
+	actionReject                     // the row has no complete record, so the poison policy applies
 )
 
-// rowDecision is a fate with its reasons.
+// rowDecision is an action, with the details that the pump needs to carry it out.
 type rowDecision struct {
 	action rowAction
-	cause  error                 // of actionReject
-	skip   *checkpoint.TopicSkip // covers the row's topic; a rejected row may have one too
+	cause  error                 // for actionReject, the error of the router or the encoder
+	skip   *checkpoint.TopicSkip // the skip that covers the row; set for actionSkipTopic, and possibly for actionReject
 }
 
+// hasRecord reports whether the pump goes on to process the row's record, which may end as a dead letter.
 func (d rowDecision) hasRecord() bool { return d.action != actionIgnore && d.action != actionOmit }
 
-// rowDecider has all that can keep a row from being published as its rule says. Usually none applies. The first that
-// does decides:
+// rowDecider applies the exceptions to each row. Usually none applies. They are checked in this order:
 //
-//  1. Known poison halts, before the row is routed. Kafka has refused it inside a transaction, and would again.
-//  2. Rereading after a stall leaves out what the earlier session has dealt with. Anything below would deal with it a
-//     second time, and list or publish it twice.
-//  3. A skip of its topic gives up a sound row. That precedes framing, since a missing schema may be what has stalled
-//     the topic. A rejected row was not waiting for the topic, so it keeps its own poison policy.
-//  4. The permit of fix replaces or leaves out a row that would halt the relay. That follows framing, since a schema
-//     may be what rejects the row. The replacement may have another topic, so it meets 3 again. It does not meet 2,
-//     which would take it for published if that topic was flowing.
+//  1. A known poison row halts the relay before the row is routed. With exactly-once delivery, Kafka rejected this row
+//     in the previous session, and sending it again would abort another Kafka transaction.
+//  2. A row that an earlier session processed during a stall is omitted. The later steps would process the row a second
+//     time, and so publish it or list it as skipped twice.
+//  3. A valid row that is covered by a skip of its topic is skipped. This step comes before the value is encoded with
+//     its schema, because an unavailable schema may be the cause of the stall. A row that the router rejects was never
+//     waiting for the topic, so its own poison policy applies instead.
+//  4. If a row would halt the relay and is listed in the permit, the row is replaced by its corrected version or
+//     omitted. This step comes after encoding, because the schema may be what rejects the row. The corrected row may
+//     have another topic, so step 3 is repeated for it. Step 2 is not repeated: if the new topic was not stalled, step
+//     2 would wrongly conclude that the corrected row had been published.
 //
-// The pump's goroutine uses it.
+// Only the pump's goroutine uses a rowDecider.
 type rowDecider struct {
-	knownPoison  *knownPoison  // may be nil
-	rereadFilter *rereadFilter // nil unless rows are to be left out after a stall
-	skips        *topicSkips
-	permit       *poisonrows.PermitCursor // nil unless rows that fix has counted are ahead
+	knownPoison  *knownPoison             // for step 1; may be nil
+	rereadFilter *rereadFilter            // for step 2; nil if there are no rows to omit
+	skips        *topicSkips              // for step 3
+	permit       *poisonrows.PermitCursor // for step 4; nil if no row of a permit remains to be read
 
-	encoder *retryingEncoder // nil without Options.Encoder
-	poison  *poisonHandler
-	held    *hold.Ledger
-	pulse   *pulse
+	encoder *retryingEncoder // encodes values with their schema; nil without Options.Encoder
+	poison  *poisonHandler   // has the poison policies, and reports failed rows
+	held    *hold.Ledger     // tracks how far each topic is published during a stall
+	pulse   *pulse           // tells the watchdog when the pump is waiting for a server
 	log     *slog.Logger
 }
 
@@ -66,19 +76,20 @@ func newRowDecider(s *session) rowDecider {
 	}
 }
 
-// beginTransaction precedes each step of the binlog.
+// beginTransaction must be called for each result of the binlog reader, before its rows. It drops the filter of step 2
+// once the session has read past the earlier stall.
 func (r *rowDecider) beginTransaction(tx *binlog.Transaction) {
 	if r.rereadFilter != nil {
 		r.rereadFilter = r.rereadFilter.beginTransaction(tx)
 	}
 }
 
-// wasReadDuringStall reports whether the earlier session has read a transaction during its stall.
+// wasReadDuringStall reports whether an earlier session already read the transaction during a stall.
 func (r *rowDecider) wasReadDuringStall(id gtid.GTID) bool {
 	return r.rereadFilter != nil && r.rereadFilter.replay.Seen(id)
 }
 
-// haltIfKnownPoison returns a *HaltError if a row is known poison, and otherwise nil.
+// haltIfKnownPoison returns a *HaltError if Kafka rejected the current row in the previous session, and otherwise nil.
 func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 	if r.knownPoison.reached(c.from.name, c.row.Number) {
 		return &HaltError{Poison: r.knownPoison.poison, commitMicros: c.from.commitMicros}
@@ -86,10 +97,11 @@ func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 	return nil
 }
 
-// decide takes the results of a row's routing. It frames or replaces c.rec, and may block for the network to do so.
+// decide applies steps 2 to 4 to the current row. outcome and routeErr are the results of routing the row. decide may
+// encode or replace c.rec, and may block for the network to do so.
 func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.Outcome, routeErr error) rowDecision {
 	skip, publishedBeforeSkip := r.skips.find(&c.rec, &c.from, c.row.Number)
-	rereads := r.rereadFilter != nil && outcome != 0
+	rereads := r.rereadFilter != nil && outcome != 0 // 0 means an error other than a poison row
 	if rereads && r.rereadFilter.alreadyPublished(c.rec.Topic, routeErr, publishedBeforeSkip, c.from.name, c.row.Number) {
 		return rowDecision{action: actionOmit}
 	}
@@ -101,6 +113,7 @@ func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.O
 	case router.Routed:
 		d = r.skipOrEncode(ctx, &c.rec, skip)
 	}
+
 	if r.permit == nil || d.action == actionSkipTopic {
 		return d
 	}
@@ -115,7 +128,8 @@ func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.O
 	return d
 }
 
-// skipOrEncode decides on a record that its rule has accepted. skip may be nil.
+// skipOrEncode decides on a record that the router has accepted. If skip is not nil, the row is skipped. Otherwise the
+// record is encoded with its schema, if it has one, and is rejected if that fails.
 func (r *rowDecider) skipOrEncode(ctx context.Context, rec *router.Record, skip *checkpoint.TopicSkip) rowDecision {
 	if skip != nil {
 		return rowDecision{action: actionSkipTopic, skip: skip}
@@ -134,13 +148,14 @@ func (r *rowDecider) skipOrEncode(ctx context.Context, rec *router.Record, skip 
 type permitResult uint8
 
 const (
-	permitNotApplied permitResult = iota // the poison policy applies
-	permitOmitsRow
-	permitReplacesRow // the current record is now that of the corrected row
+	permitNotApplied  permitResult = iota // the permit does not change the decision
+	permitOmitsRow                        // the row is discarded, or its corrected version is already published
+	permitReplacesRow                     // c.rec has been replaced by the record of the corrected row
 )
 
-// applyPermit takes the error of a row's routing or framing, or nil. A stored skip and any policy but halt go first.
-// See internal/poisonrows/DESIGN.md.
+// applyPermit applies step 4. cause is the error from routing or encoding the row, or nil. The permit applies only to a
+// row that would halt the relay, so a stored skip of the row and any other poison policy take precedence. See
+// internal/poisonrows/DESIGN.md.
 func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error) permitResult {
 	poison := r.predictPoison(c, cause)
 	if poison == nil {
@@ -154,20 +169,23 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 		Name: poisonrows.NameOf(&c.row), GTID: string(c.from.name), Number: c.row.Number,
 		CommitMicros: c.from.readMicros, Reason: router.Reason(poison.Reason),
 	}
+
 	log := r.log.With("reason", poison.Reason, "position", poison.Position, "table", poison.Table, "id", poison.idText())
 	r.pulse.enter(phaseWaiting)
 	state, rec, err := r.permit.ConsumeRow(ctx, insert)
 	if err != nil {
 		log.Warn("cannot read the corrected version of a poison row", "err", err)
 	}
-	if state == "" {
+
+	if state == "" { // the permit does not allow this row, so the relay halts
 		return permitNotApplied
 	}
 	if r.permit.IsLast(insert) {
 		r.permit = nil
 	}
 
-	// Kafka never gets the inserted values, which are all that the marker and the audit read.
+	// The marker and the audit read only the INSERT from the binlog, and Kafka never gets the inserted values. Both must
+	// therefore treat the row as skipped, even if its corrected version is published.
 	r.poison.reportFailure(poison)
 	r.poison.onSkipped(poison.Position)
 	if state.IsLost() {
@@ -177,6 +195,9 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 		return permitOmitsRow
 	}
 
+	// After a crash during a stall, step 2 would look at the INSERT's topic, and could omit the row although its corrected
+	// record was still waiting for another topic. Rerouted prevents that: until the checkpoint has advanced past this
+	// transaction, a restart omits no rows.
 	if rec.Topic != validTopicOrEmpty(poison.Topic) {
 		r.held.Rerouted(c.from.id)
 	}
@@ -185,11 +206,13 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 	return permitReplacesRow
 }
 
-// errOversized must not be a *router.Poison. The marker would count on the rules to find that failure again, and since
-// they accept the row, the cleanup would delete it.
+// errOversized is the cause for a row that fix has found too large for its topic. It must not be a *router.Poison. The
+// marker does not store such failures, because it expects to find them again by routing the row. But the rules accept
+// an oversized row, so the cleanup would treat the row as published and delete it.
 var errOversized = errors.New("its inserted values exceed the limit of its topic")
 
-// predictPoison returns why a row cannot be published as it was inserted, or nil.
+// predictPoison returns the reason why the current row cannot be published with its inserted values, or nil. Either the
+// router or the encoder has rejected the row (cause), or the permit lists the row as too large for its topic.
 func (r *rowDecider) predictPoison(c *currentRow, cause error) *Poison {
 	if routed, rejected := errors.AsType[*router.Poison](cause); rejected {
 		return poisonFromRouter(routed)

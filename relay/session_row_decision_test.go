@@ -253,7 +253,9 @@ func (r *rowTrial) topicSkips() topicSkips {
 }
 
 func (r *rowTrial) permit() *poisonrows.PermitCursor {
-	insert := poisonrows.Insert{Name: poisonrows.Name{Table: "app.o"}, GTID: trialGTID.String(), Reason: router.ReasonNullKey}
+	insert := poisonrows.Insert{
+		Name: poisonrows.Name{Table: "app.o"}, GTID: trialGTID.String(), Reason: router.ReasonNullKey,
+	}
 	if r.has("misfit") {
 		insert.Reason = router.ReasonSchemaMismatch
 	} else if r.has("large") {

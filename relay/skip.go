@@ -19,18 +19,30 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
+// A halted relay publishes nothing until the cause is gone, or until an operator runs "outbox-relay skip POSITION".
+// This file implements that command. planSkip derives from the halt (a HaltError) what a skip would change in the
+// checkpoint. The halt's message is written from the same plan, so a skip does exactly what the operator was told.
+//
+// Relay.Skip leaves a skipRequest in haltState, which holds the relay's current halt, and the halted session ends. The
+// next session applies the request to the checkpoint, and saves the checkpoint before it reads anything. So no row is
+// discarded before the operator's decision is durable.
+
 // Skipper is a relay whose halts can be skipped. *Relay implements it.
 type Skipper interface {
 	Skip(ctx context.Context, position string, deadLetter bool) (string, error)
 }
 
-// Skip ends the current halt. position must be the one that the halt names (HaltStatus.Position). With newDeadLetter, a
-// poison row goes to its dead-letter topic instead of being dropped. Skip blocks until the decision is in the
-// checkpoint; if ctx ends first, the request stays pending. Safe for concurrent use.
+// Skip resolves the current halt by skipping its cause, and returns a message for the operator. position must equal the
+// halt's HaltStatus.Position. If deadLetter is set, a poison row goes to its dead-letter topic instead of being
+// discarded.
+//
+// Skip blocks until the skip is stored in the checkpoint. If ctx ends first, Skip returns an error, but the request
+// stays pending. It is safe for concurrent use.
 func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
+
 	var warning string
 	if h, _ := r.halts.get(); deadLetter && h != nil && h.Poison != nil {
 		var err error
@@ -38,15 +50,19 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 			return "", err
 		}
 	}
+
+	// If fix sent the request, it publishes the row from its table, so the relay must not log the row as discarded.
 	repair := poisonrows.IsRepair(ctx)
 	if h, _ := r.halts.get(); repair && h != nil && h.Poison != nil {
 		r.history.corrected.Store(position, true)
 	}
+
 	req, err := r.halts.requestSkip(position, deadLetter, repair)
 	if err != nil {
 		r.history.corrected.Delete(position)
 		return "", err
 	}
+
 	if !req.await(ctx) {
 		s := r.Status()
 		why := cmp.Or(s.Checkpoint.Error, s.LeaseErr, strings.Join(s.Sink.Stalled, "; "), s.Sink.LastError)
@@ -59,33 +75,34 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 	return fmt.Sprintf("skipped %s: the relay will %s", quote.Terminal(position), req.plan.effect+warning), nil
 }
 
-// errSkipRequested restarts a halted session. The next one stores the skip together with its fencing token.
+// errSkipRequested ends a session because of a skip. The next session stores the skip with its first save.
 var errSkipRequested = errors.New("the operator skipped the halt")
 
-// missingCheckpointPosition is the position that names a lost checkpoint.
+// missingCheckpointPosition is the position that the operator passes to skip a halt caused by a lost checkpoint.
 const missingCheckpointPosition = "missing-checkpoint"
 
-// skipPlan is what skipping a halt does to the checkpoint.
+// skipPlan describes how skipping a halt changes the checkpoint.
 type skipPlan struct {
-	position string // what the operator must name; empty if the halt cannot be skipped
-	effect   string // completes "to ..."
+	position string // the argument that the operator must pass; empty if the halt cannot be skipped
+	effect   string // a phrase for the operator that can follow "to", such as "discard only this row"
 
-	row                   *checkpoint.Skip
-	addGTIDs, removeGTIDs *gtid.Set
-	possibleLoss          *loss.Loss // the rows that the skip may pass without naming them
-	// forgetColumns is set if the transactions may include DDL, which would invalidate the stored column layouts.
+	row                   *checkpoint.Skip // the single row to skip, or nil
+	addGTIDs, removeGTIDs *gtid.Set        // the transactions to add to the position, or to remove from it; may be nil
+	possibleLoss          *loss.Loss       // describes rows that the skip may discard without reading them; may be nil
+	// forgetColumns is set if the skipped transactions may include DDL, which would make the checkpoint's column layouts
+	// wrong.
 	forgetColumns bool
-	// forgetCoordinates is set if the source would otherwise find the same gap again, from the stored binlog coordinates or
-	// by asking for the last transaction once more.
+	// forgetCoordinates is set if the checkpoint's binlog file, offset and last transaction must be removed. The binlog
+	// reader would otherwise resume from them, and run into the same error again.
 	forgetCoordinates bool
-	// isRetry is set if the halted row is only to be tried again, perhaps with a permit.
+	// isRetry is set if nothing is skipped, and the halted row is only tried again. See Relay.Retry.
 	isRetry bool
-	permit  *poisonrows.Permit
-	// isRepair is set if fix publishes the rows from their table, so that the skip does not drop them.
+	permit  *poisonrows.Permit // may accompany a retry
+	// isRepair is set if fix publishes the skipped rows from their table, so the rows are not lost.
 	isRepair bool
 }
 
-// kind says whether the skip may abandon rows.
+// kind returns the label of the step that offers this skip: GiveUp if the skip may discard rows, and otherwise Fix.
 func (p skipPlan) kind() problem.Kind {
 	if p.row != nil || p.addGTIDs != nil || p.possibleLoss != nil {
 		return problem.GiveUp
@@ -93,11 +110,13 @@ func (p skipPlan) kind() problem.Kind {
 	return problem.Fix
 }
 
+// planSkip returns the plan for skipping h. The plan's position is empty if h cannot be skipped.
 func planSkip(h *HaltError) skipPlan {
 	row := func(position, table, id string) skipPlan {
 		skip := &checkpoint.Skip{Position: position, Table: table, ID: []byte(id), CommitMicros: h.commitMicros}
 		return skipPlan{position: position, effect: "discard only this row", row: skip}
 	}
+
 	var (
 		source  *binlog.SourceError
 		columns *columnsError
@@ -106,11 +125,14 @@ func planSkip(h *HaltError) skipPlan {
 	switch {
 	case h.Poison != nil && h.Poison.Position != "":
 		return row(h.Poison.Position, h.Poison.Table, h.Poison.ID)
-	case errors.As(h.Source, &columns):
+	case errors.As(h.Source, &columns): // the rules do not fit the columns of one row
 		return row(columns.position, columns.table, "")
-	case h.lastStored() != nil:
-		return skipPlan{position: missingCheckpointPosition, effect: "continue from the last stored position in the current store"}
+	case h.lastStored() != nil: // the store has lost the checkpoint, but this process has a copy
+		return skipPlan{
+			position: missingCheckpointPosition, effect: "continue from the last stored position in the current store",
+		}
 	case errors.As(h.Source, &lost) && lost.stoodBy:
+		// This instance took over without a checkpoint. The effect is that of "checkpoint set"; see commandToResolve.
 		return skipPlan{effect: "publish everything in the binlogs again, once this instance is stopped"}
 	case errors.As(h.Source, &source) && !h.atStart:
 		return planSourceSkip(source).withPossibleLoss(h.unread(), source.Reason)
@@ -118,21 +140,24 @@ func planSkip(h *HaltError) skipPlan {
 	return skipPlan{}
 }
 
+// planSourceSkip returns the plan for skipping an error of the binlog reader.
 func planSourceSkip(e *binlog.SourceError) skipPlan {
 	plan := skipPlan{forgetColumns: true, forgetCoordinates: true}
 	switch {
-	case e.Lost != nil && !e.Lost.IsEmpty():
+	case e.Lost != nil && !e.Lost.IsEmpty(): // the relay has read transactions that this server does not have
 		plan.position, plan.removeGTIDs = e.Lost.String(), e.Lost
 		plan.effect = "remove these GTIDs from the checkpoint and publish whatever this server has under them"
-	case e.Missing != nil && !e.Missing.IsEmpty():
+	case e.Missing != nil && !e.Missing.IsEmpty(): // the server cannot deliver transactions that the relay has not read
 		plan.position, plan.addGTIDs = e.Missing.String(), e.Missing
 		plan.effect = "discard the outbox rows of these transactions"
-	case e.At != "":
+	case e.At != "": // a transaction has no GTID, so a file and an offset identify it
 		plan.position = e.At
 		plan.effect = "discard the outbox rows of the transactions that have no GTID"
-	default:
-		set, err := gtid.ParseSet(e.GTID)                     // two GTIDs for an XA transaction
-		if one, notOne := gtid.Parse(e.GTID); notOne == nil { // as a set, "0-1-42" would include all before it
+	default: // the reader cannot process one transaction
+		// e.GTID is parsed as a set, because an XA transaction has two GTIDs. A single GTID is parsed by itself, because as a
+		// set, MariaDB's "0-1-42" would also include all earlier transactions.
+		set, err := gtid.ParseSet(e.GTID)
+		if one, notOne := gtid.Parse(e.GTID); notOne == nil {
 			set = new(gtid.Set)
 			set.Add(one)
 		}
@@ -147,7 +172,9 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 	return plan
 }
 
-// withPossibleLoss adds the possible loss. Only GTIDs that were lost in a failover can be skipped without one.
+// withPossibleLoss returns p with the possible loss that the skip must record. unread is the binlog reader's
+// description of the rows that may be lost. If unread is nil, a general description is used. The exception is a skip
+// that only removes GTIDs which were lost in a failover: that skip discards no rows, and records no loss.
 func (p skipPlan) withPossibleLoss(unread *loss.Loss, cause binlog.Reason) skipPlan {
 	p.possibleLoss = unread
 	switch {
@@ -163,27 +190,33 @@ func (p skipPlan) withPossibleLoss(unread *loss.Loss, cause binlog.Reason) skipP
 	return p
 }
 
-// dmlReasons occur only in transactions that change rows.
+// dmlReasons are the errors of the binlog reader that occur only in transactions that change rows. Skipping such a
+// transaction cannot skip DDL.
 var dmlReasons = []binlog.Reason{
 	binlog.ReasonColumnsUnknown, binlog.ReasonTableNames, binlog.ReasonStatementWrite,
 	binlog.ReasonUnknownXA, binlog.ReasonSpoolFull, binlog.ReasonCompression,
 }
 
-// commandToResolve returns the command that ends h, or "" if only its remedy does.
+// commandToResolve returns the command that gets the relay past h. It returns "" if there is none, so that the operator
+// has to remove the cause.
 func (o *Options) commandToResolve(h *HaltError) string {
+	// A relay that exits at the halt cannot receive a skip, so the operator must restore the lost checkpoint directly.
 	if last := h.lastStored(); last != nil && o.exitsOn(h) {
 		return o.advice("outbox-relay checkpoint set " + quote.Shell(last.GTIDSet.String()))
 	}
 	if lost, ok := errors.AsType[*lostCheckpoint](h.Source); ok && lost.stoodBy {
 		return o.advice("outbox-relay checkpoint set ''")
 	}
+
 	word := planSkip(h).position
 	if word == "" {
 		return ""
 	}
-	if name, _ := cutPosition(word); quote.Shell(name) != name { // a # inside a word needs no quotes
+	// The shell treats a # inside a word literally, so the suffix #n alone is no reason to quote the position.
+	if name, _ := cutPosition(word); quote.Shell(name) != name {
 		word = quote.Shell(word)
 	}
+
 	command := "outbox-relay skip " + word
 	if o.SkipCommand != nil {
 		return o.SkipCommand(command)
@@ -191,24 +224,26 @@ func (o *Options) commandToResolve(h *HaltError) string {
 	return command
 }
 
-// skipRequest is a skip that was accepted.
+// skipRequest is a skip or a retry that has been accepted. It waits for the next session to store it.
 type skipRequest struct {
 	halt       *HaltError
 	plan       skipPlan
 	deadLetter bool
-	acceptedAt time.Time // when it was accepted
-	lossID     string    // for plan.unread; empty to derive it
-	// published counts the acknowledged rows of the halted transaction, if known. Used by Run's goroutine only.
+	acceptedAt time.Time
+	lossID     string // the id for plan.possibleLoss; if empty, the id is derived from the loss
+	// published counts the rows of the halted transaction that Kafka has acknowledged, if that number is known. The next
+	// session does not publish those rows again. Only the goroutine of Relay.Run uses this field.
 	published checkpoint.Begun
-	// readBeforeHalt has the transactions whose UPDATEs the checkpoint lists, or is nil. Kafka refuses a row only after the pump
-	// has gone on, so the next session reads them again.
+	// readBeforeHalt has the transactions that the halted session has read, or is nil. Kafka rejects a row only after the
+	// pump has read further, so the next session reads some transactions again. The checkpoint already lists the rows that
+	// those transactions updated, and they must not be counted twice.
 	readBeforeHalt *gtid.Set
 
 	done chan struct{} // closed once the skip is stored or has failed
 	err  error
 }
 
-// await reports whether the request is done before ctx ends.
+// await waits until the request is done. It returns false if ctx ends first.
 func (r *skipRequest) await(ctx context.Context) bool {
 	select {
 	case <-r.done:
@@ -218,7 +253,8 @@ func (r *skipRequest) await(ctx context.Context) bool {
 	}
 }
 
-// apply changes c. Applying it twice has no further effect.
+// apply makes the planned changes to c. Applying a request twice has no further effect, so a failed save can be
+// retried.
 func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 	p := r.plan
 	if p.row != nil {
@@ -228,6 +264,9 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 	if r.published.Rows > 0 {
 		setPartialTransaction(c, r.published)
 	}
+
+	// c.Stalled says which rows after the position were published during a stall. It is unreliable once the position is
+	// edited. Removing it can only cause duplicates.
 	if p.row == nil && !p.isRetry {
 		c.Stalled = nil
 	}
@@ -241,6 +280,7 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 	if p.possibleLoss != nil {
 		c.Losses = c.Losses.AddAs(r.lossID, *p.possibleLoss, r.acceptedAt)
 	}
+
 	if p.forgetColumns {
 		c.Columns = nil
 	}
@@ -251,7 +291,8 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 	}
 }
 
-// logAndCount counts and logs a stored skip.
+// logAndCount logs a request that has been stored. It counts the request in the metric of skips, unless the request is
+// a retry that discards no rows.
 func (r *skipRequest) logAndCount(log *slog.Logger, m *metrics) {
 	h := r.halt.status()
 	if p := r.plan.permit; p != nil {
@@ -263,24 +304,28 @@ func (r *skipRequest) logAndCount(log *slog.Logger, m *metrics) {
 			"position", h.Position, "rows", len(p.Rows), "given_up", lost)
 		return
 	}
+
 	if r.plan.isRetry {
 		log.Info("trying the halted row again", "position", h.Position, "table", h.Table, "id", h.ID)
 		return
 	}
+
 	m.skips.WithLabelValues(h.Reason).Inc()
 	if r.plan.isRepair {
 		log.Info("continuing after the halt; fix publishes its rows from their table",
 			"reason", h.Reason, "position", h.Position)
 		return
 	}
+
 	log.Warn("halt skipped by the operator",
 		"reason", h.Reason, "position", h.Position, "table", h.Table, "id", h.ID, "effect", r.plan.effect)
 }
 
-// requestSkip accepts a skip of the current halt, or joins the same pending one.
+// requestSkip accepts a skip of the current halt. If an identical skip is already pending, it returns that request.
 func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skipRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	h := s.current
 	switch {
 	case s.skip != nil && !s.skip.plan.isRetry && s.skip.plan.position == position && s.skip.deadLetter == deadLetter:
@@ -290,6 +335,7 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 	case h == nil:
 		return nil, errors.New("nothing was skipped: this instance is not halted; see outbox-relay status")
 	}
+
 	plan := planSkip(h)
 	plan.isRepair = repair
 	switch {
@@ -309,15 +355,20 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 				"keep the row in MySQL, since redrive cannot restore the value"
 		}
 	}
+
 	return s.setPendingSkip(plan, deadLetter), nil
 }
 
-// setPendingSkip makes a plan for the current halt pending. The caller holds mu.
+// setPendingSkip creates the request for a plan, and wakes the halted session. The caller must have locked s.mu.
 func (s *haltState) setPendingSkip(plan skipPlan, deadLetter bool) *skipRequest {
-	s.skip = &skipRequest{halt: s.current, plan: plan, deadLetter: deadLetter, acceptedAt: time.Now(), done: make(chan struct{})}
+	s.skip = &skipRequest{
+		halt: s.current, plan: plan, deadLetter: deadLetter, acceptedAt: time.Now(), done: make(chan struct{}),
+	}
 	if plan.possibleLoss != nil && plan.possibleLoss.Reason == loss.Purged {
+		// The possible loss keeps the id under which the status has listed the halt.
 		s.skip.lossID = problem.List(s.o.Name, []problem.Problem{s.current.cause()})[0].ID
 	}
+
 	close(s.requested)
 	return s.skip
 }
@@ -329,13 +380,14 @@ func (s *haltState) skipRequested() <-chan struct{} {
 	return s.requested
 }
 
+// pendingSkip returns the request that is accepted but not stored yet, or nil.
 func (s *haltState) pendingSkip() *skipRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.skip
 }
 
-// finishSkip reports the outcome of the pending skip, if there is one. No session may be running.
+// finishSkip completes the pending request, if there is one, with the result err. No session may be running.
 func (s *haltState) finishSkip(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

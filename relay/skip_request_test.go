@@ -197,7 +197,9 @@ func TestASkipOfARowLastsUntilTheRowIsPassed(t *testing.T) {
 	} {
 		skips := newRowSkips([]checkpoint.Skip{c.skip})
 		skips.dropStale([]byte(trialGTID.String()), 100)
-		if got := skips.remainingAfter(checkpoint.Position{Set: readThrough(c.through), Snapshot: c.snapshot}); len(got) != c.want {
+		if got := skips.remainingAfter(
+			checkpoint.Position{Set: readThrough(c.through), Snapshot: c.snapshot},
+		); len(got) != c.want {
 			t.Errorf("%s: the skips are %+v", name, got)
 		}
 	}
@@ -212,7 +214,9 @@ func TestAPermitEndsWithItsLastTransaction(t *testing.T) {
 	}
 
 	l.permit = permit
-	l.relay.o.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) { return nil, nil }
+	l.relay.o.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+		return nil, nil
+	}
 	got := []bool{applies(10), applies(10), applies(11), applies(10)}
 	if want := []bool{true, true, false, false}; !slices.Equal(got, want) {
 		t.Errorf("the permit applies to the sessions %v, want %v", got, want)

@@ -11,8 +11,16 @@ import (
 	"outbox-relay/checkpoint"
 )
 
-// rowSkips are the skipped rows of the checkpoint that a session loaded. A skip is consulted only for a row that would
-// halt the relay, so it never drops one that can be published. One goroutine changes them; any may read them.
+// A checkpoint's position consists of whole transactions, but two of its lists refer to single rows after the position.
+// Checkpoint.Skips has the poison rows that the operator has skipped. Checkpoint.Begun has the transactions whose first
+// rows are already published. Without these lists, a new session would halt at the same row again, or publish
+// duplicates. This file holds both lists during a session. The pump looks rows up in them, and each new checkpoint
+// keeps the entries that remainingAfter returns. A row's position has the form GTID#n, where n is its number in the
+// transaction.
+
+// rowSkips are the operator's skips of single rows, from the checkpoint that the session loaded. A skip is looked up
+// only for a row that cannot be published, so a row that has become publishable is never discarded. Only one goroutine
+// may change the list, but any goroutine may read it.
 type rowSkips struct {
 	list atomic.Pointer[[]checkpoint.Skip]
 }
@@ -23,7 +31,7 @@ func newRowSkips(list []checkpoint.Skip) *rowSkips {
 	return s
 }
 
-// find returns the skip of a row, or nil.
+// find returns the skip of the row with that position, table and id, or nil.
 func (s *rowSkips) find(position, table, id string) *checkpoint.Skip {
 	list := *s.list.Load()
 	for i := range list {
@@ -34,7 +42,9 @@ func (s *rowSkips) find(position, table, id string) *checkpoint.Skip {
 	return nil
 }
 
-// dropStale forgets the skips that were meant for another transaction with this GTID. Call it before the first row.
+// dropStale removes the skips that were made for another transaction with the same GTID, which a server can reuse after
+// a failover or a restore. The commit time tells the two transactions apart. id is the text of the GTID. Call dropStale
+// before the first row of each transaction.
 func (s *rowSkips) dropStale(id []byte, commitMicros int64) {
 	if len(*s.list.Load()) > 0 {
 		s.remove(func(skip checkpoint.Skip) bool {
@@ -44,7 +54,7 @@ func (s *rowSkips) dropStale(id []byte, commitMicros int64) {
 	}
 }
 
-// remove forgets the matching skips, and reports whether there were any.
+// remove removes the matching skips, and reports whether there were any.
 func (s *rowSkips) remove(match func(checkpoint.Skip) bool) bool {
 	list := *s.list.Load()
 	found := slices.ContainsFunc(list, match)
@@ -54,7 +64,9 @@ func (s *rowSkips) remove(match func(checkpoint.Skip) bool) bool {
 	return found
 }
 
-// remainingAfter returns the skips that p has not passed. Those of snapshot rows expire when the snapshot ends.
+// remainingAfter returns the skips that a checkpoint at p must keep. The skip of a binlog row is kept until p contains
+// its transaction, and the skip of a snapshot row until the snapshot ends. The skip of a polled row is always kept
+// here, because session.forgetSkip removes it once the table records the failure.
 func (s *rowSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Skip) {
 	for _, skip := range *s.list.Load() {
 		name, _ := cutPosition(skip.Position)
@@ -69,15 +81,18 @@ func (s *rowSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Skip)
 	return out
 }
 
-// partialTransactions are the partially published transactions of the checkpoint that a session loaded. Immutable.
+// partialTransactions are the partially published transactions of the checkpoint that the session loaded. The list is
+// immutable.
 type partialTransactions []partialTransaction
 
 type partialTransaction struct {
 	checkpoint.Begun
-	id gtid.GTID
+	id gtid.GTID // Begun.GTID, parsed
 }
 
-// loadPartialTransactions reads them from c. Their row counts are valid only for the tables that c was saved with.
+// loadPartialTransactions returns the partially published transactions of c. Their row counts include only the rows of
+// the tables that were watched when c was saved. With other tables, a count would refer to other rows, so the function
+// fails if there is such a transaction and tables differs from c.Tables.
 func loadPartialTransactions(c *checkpoint.Checkpoint, tables []string) (partialTransactions, error) {
 	var out partialTransactions
 	for _, b := range c.Begun {
@@ -87,6 +102,7 @@ func loadPartialTransactions(c *checkpoint.Checkpoint, tables []string) (partial
 		}
 		out = append(out, partialTransaction{b, id})
 	}
+
 	stored := slices.Sorted(slices.Values(c.Tables))
 	if len(out) > 0 && !slices.Equal(slices.Sorted(slices.Values(tables)), stored) {
 		return nil, fmt.Errorf("%w: the checkpoint is inside transaction %s and counts its rows in the tables %s; "+
@@ -96,8 +112,9 @@ func loadPartialTransactions(c *checkpoint.Checkpoint, tables []string) (partial
 	return out, nil
 }
 
-// publishedRowCount returns how many rows of a transaction are already published. The commit time detects a reused GTID.
-// It is 0 on a replica of MySQL 5.7 or MariaDB.
+// publishedRowCount returns how many of the first rows of a transaction are already published. id is the text of its
+// GTID. If the commit time differs from the stored time, the source has reused the GTID, and the result is 0. That
+// check is left out if either time is 0, which means unknown, as on a replica of MySQL 5.7 or MariaDB.
 func (ps partialTransactions) publishedRowCount(id []byte, commitMicros int64, log *slog.Logger) int {
 	for i := range ps {
 		p := &ps[i]
@@ -114,7 +131,7 @@ func (ps partialTransactions) publishedRowCount(id []byte, commitMicros int64, l
 	return 0
 }
 
-// remainingAfter returns those that position does not contain.
+// remainingAfter returns the transactions that position does not contain yet, and that a checkpoint must keep.
 func (ps partialTransactions) remainingAfter(position *gtid.Set) (out []checkpoint.Begun) {
 	for _, p := range ps {
 		if !position.Contains(p.id) {

@@ -14,71 +14,89 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// stalls owns a session's stalled topics: their waiting records, their status and their skips. Every session has one,
-// even if its sink cannot isolate a topic.
+// A topic is stalled when Kafka accepts no records for it, for example because the topic does not exist. Those records
+// would fill the in-flight buffer of the sink (the Kafka publisher), and the pump would then stop for all topics. To
+// prevent that, the relay "isolates" the topic: a holdingSink in front of the real sink moves the topic's records to
+// the spool, and "releases" them to the real sink when the stall ends. The checkpoint stays before the oldest held row,
+// so a crash loses nothing.
+//
+// This file defines stalls, through which the session uses all of this. The other stall*.go files have the details.
+
+// stalls manages the stalled topics of one session: their held rows, their status and the operator's skips of topics.
+// Every session has a stalls value, even if its sink cannot isolate topics. The methods then do little or nothing.
 type stalls struct {
 	o               *Options
 	log             *slog.Logger
-	pausing         *pausing
-	tracker         *checkpoint.Tracker
-	progress        *progress
-	saved           *savedState
-	poison          *poisonHandler
-	binlogRetention *headroomWatch
+	pausing         *pausing            // whether the operator has paused the relay
+	tracker         *checkpoint.Tracker // counts the unacknowledged records of each transaction
+	progress        *progress           // wraps the tracker, and wakes the pump when the tracker has room
+	saved           *savedState         // describes the stored checkpoint
+	poison          *poisonHandler      // applies the poison policy to released records
+	binlogRetention *headroomWatch      // reports how long the source keeps its binlogs
 	hooks           stallHooks
 
-	held        *hold.Ledger        // of the waiting records, which the tracker has passed
-	loadedStall *checkpoint.Stalled // of the loaded checkpoint; may be nil
-	skips       topicSkips
-	skipRequest atomic.Pointer[topicSkipRequest] // a skip for the next session
-	purged      atomic.Pointer[gtid.Set]         // by the source, as of the last refreshPurged
+	// held counts the held records until Kafka acknowledges them. The tracker treats a held record as acknowledged and
+	// advances past it, so a position that is safe to store must come from held.
+	held *hold.Ledger
+	// loadedStall describes the stall that was in progress when the loaded checkpoint was saved. It may be nil.
+	loadedStall *checkpoint.Stalled
+	skips       topicSkips                       // the skips of topics that this session applies
+	skipRequest atomic.Pointer[topicSkipRequest] // a new skip, which the next session will apply
+	purged      atomic.Pointer[gtid.Set]         // the transactions that the source has purged, as last queried
 
-	// Marking and polling set these before the session runs. Each may be nil.
-	failures               failedRowTracker
+	// The marker or the poller sets these fields before the session runs. Each may be nil.
+	failures               failedRowTracker      // the marker's list of rows to mark as failed
 	snapshotWaitsForMarker func() bool           // reports whether a snapshot waits for its rows to be marked
-	onRecordHeld           func(from, to uint64) // sees a record get a sequence number of held
-	pendingRowCounts       func() map[string]int // rows of stalled topics that stay in their tables
+	onRecordHeld           func(from, to uint64) // tells the poller a held record's old and new sequence number
+	pendingRowCounts       func() map[string]int // counts, by stalled topic, the rows that the poller leaves pending
 
-	// Set by open.
-	sink        stall.Sink       // nil unless the session's sink is isolating
+	// wrapSink sets these fields.
+	sink        stall.Sink       // reports the real sink's stalled topics; nil if that sink cannot do so
 	holdingSink *holdingSink     // nil unless stalled topics are isolated
-	encoder     *retryingEncoder // nil without Options.Encoder
+	encoder     *retryingEncoder // encodes values with their schema; nil without Options.Encoder
 	exactlyOnce bool
 }
 
-// stallHooks connect stalls to their session.
+// stallHooks are the functions of the session that stalls calls.
 type stallHooks struct {
-	acked         func(seqs []uint64)
-	poisoned      func(*Poison)
-	recordLoss    func(loss.Loss)
+	acked         func(seqs []uint64) // counts records as acknowledged
+	poisoned      func(*Poison)       // halts the relay at a poison row
+	recordLoss    func(loss.Loss)     // records a possible loss
 	endSession    func(cause error)
-	allowed       func() bool
-	lastSaveError func() error
+	allowed       func() bool  // reports whether this instance may publish and save
+	lastSaveError func() error // saves the session's final checkpoint, and returns the error
 	sourceStatus  func() binlog.Status
 }
 
-// wrapSink returns the Sink for the pump: a holding in front of sink if topics can be isolated, and otherwise sink itself.
-// encoder may be nil.
+// wrapSink returns the Sink that the pump must use. That is a holdingSink in front of sink if topics can be isolated,
+// and otherwise sink itself. encoder may be nil.
 func (s *stalls) wrapSink(sink Sink, encoder *retryingEncoder) Sink {
 	s.encoder = encoder
 	_, s.exactlyOnce = sink.(Transactional)
+
 	topics, ok := sink.(isolatingSink)
 	if !ok {
 		return sink
 	}
+
 	s.sink = topics.Isolator()
 	s.skips.sink = s.sink
+
+	// With exactly-once delivery, a Kafka transaction commits for all topics or for none, so no topic can be isolated.
 	if s.o.Isolation == nil || s.exactlyOnce {
 		return sink
 	}
+
 	s.holdingSink = newHoldingSink(s, sink)
 	if encoder != nil && s.o.Isolation.Encoder != nil {
+		// With a second encoder for held records, a record can also wait in the spool for an unavailable schema.
 		encoder.holding = s.holdingSink
 	}
 	return s.holdingSink
 }
 
-// run releases waiting records and follows the source's purges. It blocks until ctx ends, unless it has neither job.
+// run starts the background work and waits for it: releasing held records, encoding held records whose schema was
+// unavailable, and watching for purged binlogs. run blocks until ctx ends, or returns at once if none of this applies.
 func (s *stalls) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	if s.holdingSink != nil {
@@ -93,14 +111,15 @@ func (s *stalls) run(ctx context.Context) {
 	wg.Wait()
 }
 
-// close frees the spool once the session's goroutines have ended.
+// close frees the spool. The session's goroutines must have ended.
 func (s *stalls) close() {
 	if s.holdingSink != nil {
 		s.holdingSink.holder.Close()
 	}
 }
 
-// shareSpool makes a source wait while stalled topics take the space that a transaction needs.
+// shareSpool returns the binlog reader's hooks, changed so that the reader and the held rows share one limit on disk
+// space. If a large transaction does not fit beside the held rows, the reader waits until their space is free.
 func (s *stalls) shareSpool(hooks SourceHooks) SourceHooks {
 	if h := s.holdingSink; h != nil {
 		allowed := hooks.Allowed
@@ -110,7 +129,9 @@ func (s *stalls) shareSpool(hooks SourceHooks) SourceHooks {
 	return hooks
 }
 
-// recordHeld lets the tracker pass a record that the ledger has taken over.
+// recordHeld is called when s.held has begun to count a record. from is the record's sequence number in the tracker,
+// and to is its new number in s.held. recordHeld acknowledges the record in the tracker, so that a long stall does not
+// fill the tracker.
 func (s *stalls) recordHeld(from, to uint64) {
 	if s.onRecordHeld != nil {
 		s.onRecordHeld(from, to)
@@ -118,7 +139,8 @@ func (s *stalls) recordHeld(from, to uint64) {
 	s.progress.advanced(s.tracker.Acked([]uint64{from}))
 }
 
-// ackHeldRecords takes the acknowledgements of records that have waited, and returns those that belong to the tracker.
+// ackHeldRecords takes the sequence numbers of records that Kafka has acknowledged. It accounts for the records that
+// were held, and returns the other numbers, which the caller must pass to the tracker.
 func (s *stalls) ackHeldRecords(seqs []uint64) []uint64 {
 	if s.holdingSink == nil {
 		return seqs
@@ -126,18 +148,23 @@ func (s *stalls) ackHeldRecords(seqs []uint64) []uint64 {
 	return s.holdingSink.ackHeldRecords(seqs)
 }
 
-// notePoisonHalt notes that a partition has halted at p.
+// notePoisonHalt is called when the sink has halted a partition at the poison row p. It decides whether held records
+// may still be released.
 func (s *stalls) notePoisonHalt(p *Poison) {
 	if s.holdingSink == nil {
 		return
 	}
+
+	// A poison row in a topic without held rows does not affect the order of the held rows, so releases continue. They
+	// stop if the poison row's topic has held rows, or if the sink has failed as a whole (p.Table is then empty).
 	s.holdingSink.releaseState.enter(otherTopicHalted)
-	if p.Table == "" || s.held.Has(p.Topic) { // another topic's row stops no release
+	if p.Table == "" || s.held.Has(p.Topic) {
 		s.holdingSink.releaseState.enter(haltedAtPoison)
 	}
 }
 
-// drain is sink.Drain that includes the held records. Unless patient is set, it does not wait for isolated topics.
+// drain waits until Kafka has acknowledged all records, including the held records. Unless waitForStalled is set, it
+// returns an error instead of waiting for isolated topics.
 func (s *stalls) drain(ctx context.Context, sink Sink, waitForStalled bool) error {
 	if s.holdingSink == nil {
 		return sink.Drain(ctx)
@@ -145,7 +172,8 @@ func (s *stalls) drain(ctx context.Context, sink Sink, waitForStalled bool) erro
 	return s.holdingSink.drain(ctx, waitForStalled)
 }
 
-// addWaitsToStats adds the waits that the sink does not know of to stats. Safe for concurrent use.
+// addWaitsToStats adds to stats the waits that the real sink cannot report: held records, unavailable schemas, and a
+// stall from before this session. It is safe for concurrent use.
 func (s *stalls) addWaitsToStats(stats *SinkStats) {
 	if s.holdingSink != nil {
 		s.holdingSink.addWaitsToStats(stats)

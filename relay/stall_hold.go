@@ -15,18 +15,30 @@ import (
 	"outbox-relay/router"
 )
 
-// Isolation lets other topics flow while some are stalled. It is built from a configuration.
+// Records for a stalled topic would fill the in-flight buffer of the sink (the Kafka publisher) and stop all other
+// topics. This file puts a holdingSink between the pump and that sink, which sets such records aside in the spool.
+//
+// A hold.Holder keeps one queue in the spool for each stalled partition. While a partition is stalled or its queue is
+// not empty, the partition's new records join the queue, so each key stays in order. To "release" a record is to move
+// it from the front of its queue to the sink. stalls.run starts the two goroutines that release records: runEncoder for
+// queues with records that have yet to be encoded with their schema, and runReleaser for all other queues.
+
+// Isolation holds the settings that let the relay publish other topics while some topics are stalled. The daemon builds
+// it from its configuration.
 type Isolation struct {
 	hold.Limits
 
-	// Spool bounds the disk space of stalled topics and open transactions together.
+	// Spool is the most disk space, in bytes, that held rows and open transactions may use together.
 	Spool int64
-	// Rules is a fingerprint of everything that decides a row's topic and outcome.
-	Rules            string
+	// Rules is a fingerprint of all settings that decide a row's topic, and whether the row is published.
+	Rules string
+	// DeadLetterTopics are never spooled, because the sink itself keeps dead letters in order.
 	DeadLetterTopics []string
-	// Encoder is a second Options.Encoder, for the records that waited for their schema.
+	// Encoder is a second instance of Options.Encoder, for the held records whose schema was unavailable. An Encoder
+	// serves only one goroutine, and the pump uses the first instance.
 	Encoder Encoder
-	// Router is a second Options.Router, with which marking finds failed rows again. It may be nil.
+	// Router is a second instance of Options.Router. The marker routes rows with it to find out again which rows failed.
+	// It may be nil.
 	Router *router.Router
 }
 
@@ -38,13 +50,14 @@ func (o *Options) rulesFingerprint() string {
 	return o.Isolation.Rules
 }
 
-// isolatingSink is implemented by a Sink whose topics can stall one by one.
+// isolatingSink is a Sink that can report its stalled topics and hand back their records.
 type isolatingSink interface{ Isolator() stall.Sink }
 
 const (
-	// stallCheckInterval is how often stalls are looked at while there are any. It also bounds how long the pump keeps the turn.
+	// stallCheckInterval is how often the sink's stalls are checked while there are any. It also limits how long the pump
+	// keeps holdingSink.mu while it waits for room in the sink.
 	stallCheckInterval = 50 * time.Millisecond
-	// releaseBatchSize is how many records are released in one turn.
+	// releaseBatchSize is how many records are released before holdingSink.mu is unlocked for the pump.
 	releaseBatchSize = 64
 )
 
@@ -54,23 +67,24 @@ var (
 	errReleasedPoison = errors.New("a released record is poison")
 )
 
-// holdingSink is the pump's Sink under Options.Isolation. It passes records on to the session's sink, except those that
-// must wait in a hold.Holder. Two goroutines release them: one frames records with their schema, the other does the
-// rest.
+// holdingSink is the Sink that the pump uses if Options.Isolation is set. It passes each record to the embedded real
+// sink, unless the record must wait in the spool.
 type holdingSink struct {
 	Sink
 
-	stalls      *stalls
-	held        *hold.Ledger
-	budget      *spool.Budget
-	canceledCtx context.Context // makes the sink refuse instead of blocking
+	stalls      *stalls         // the owner, which connects h to the session
+	held        *hold.Ledger    // counts the held records, and keeps the checkpoint before them
+	budget      *spool.Budget   // the disk space that held rows share with the binlog reader
+	canceledCtx context.Context // makes the real sink return at once, instead of blocking, when it is full
 
-	mu     sync.Mutex // guards holder and the sink's Publish and Refuse
+	// mu guards holder, and every call of the real sink's Publish and Refuse. A new record therefore cannot overtake a
+	// record that is being moved between the spool and the sink.
+	mu     sync.Mutex
 	holder *hold.Holder
 
-	report       atomic.Pointer[hold.Report]
-	lastEnqueue  atomic.Pointer[enqueueResult]
-	releaseState atomicReleaseState
+	report       atomic.Pointer[hold.Report]   // the latest state of holder, readable without mu
+	lastEnqueue  atomic.Pointer[enqueueResult] // whether the pump's latest record found room
+	releaseState atomicReleaseState            // whether a halt or an error has stopped the releases
 	wakeReleaser chan struct{}
 	wakeEncoder  chan struct{}
 }
@@ -79,6 +93,7 @@ func newHoldingSink(s *stalls, sink Sink) *holdingSink {
 	o := s.o.Isolation
 	expired, cancel := context.WithCancel(context.Background())
 	cancel()
+
 	h := &holdingSink{
 		Sink: sink, stalls: s, held: s.held, budget: spool.NewBudget(o.Spool), canceledCtx: expired,
 		wakeReleaser: make(chan struct{}, 1), wakeEncoder: make(chan struct{}, 1),
@@ -87,12 +102,14 @@ func newHoldingSink(s *stalls, sink Sink) *holdingSink {
 		Limits: o.Limits, Sink: s.sink, Ledger: s.held, Budget: h.budget, DeadLetterTopics: o.DeadLetterTopics,
 		Origin: rowTopic, Describe: marshalPoison, Moved: s.recordHeld,
 	})
+
 	h.report.Store(h.holder.Report())
 	h.lastEnqueue.Store(resultAccepted)
 	return h
 }
 
-// rowTopic returns the topic of the row that a record or dead letter was made of, or "" if it has no valid one.
+// rowTopic returns the topic that the record's row was routed to. For a dead letter, that is the row's original topic,
+// or "" if the row has no valid topic.
 func rowTopic(rec *router.Record) string {
 	if info, ok := ReadDeadLetter(rec); ok {
 		return validTopicOrEmpty(info.Topic)
@@ -107,31 +124,38 @@ func validTopicOrEmpty(name string) string {
 	return name
 }
 
-// Publish implements Sink. A record that still has its Subject waits for its schema.
+// Publish implements Sink. If rec.Subject is still set, the value has not been encoded with its schema yet, and the
+// record is held until the schema is available.
 func (h *holdingSink) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
 	return h.Refuse(ctx, rec, seq, nil)
 }
 
-// Refuse implements Sink.
+// Refuse implements Sink. With a nil poison, it also implements Publish. It blocks until the record is in the spool or
+// in the real sink, or until ctx ends.
 func (h *holdingSink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
+	// The first attempt does not block, and needs no timer.
 	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, poison)
 	for errors.Is(err, errNoRoom) && ctx.Err() == nil {
-		// The buffer may be full of records that have stalled meanwhile, so the turn must pass on.
+		// The sink may be full of records whose topic has just stalled. runReleaser needs mu to move those records to the
+		// spool, so each attempt blocks only briefly and then unlocks mu.
 		attempt, cancel := context.WithTimeout(ctx, stallCheckInterval)
 		err = h.holdOrEnqueue(attempt, rec, seq, poison)
+		// A full spool fails at once, so wait here to avoid a busy loop.
 		if h.lastEnqueueIs(enqueueSpoolFull) {
 			h.Flush()
 			<-attempt.Done()
 		}
 		cancel()
 	}
+
 	if errors.Is(err, errNoRoom) {
 		return ctx.Err()
 	}
 	return err
 }
 
-// holdOrEnqueue holds a record or passes it to the sink. It returns errNoRoom if the spool is full, or the sink until ctx ends.
+// holdOrEnqueue puts a record in the spool if the record must wait, and otherwise passes it to the real sink. It
+// returns errNoRoom if the spool is full, or if the real sink stays full until ctx ends.
 func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -150,7 +174,7 @@ func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq
 	return err
 }
 
-// hold puts a record in the spool. The turn is held.
+// hold puts a record in the spool, or returns errNoRoom. The caller must have locked mu.
 func (h *holdingSink) hold(rec *router.Record, seq uint64, poison *Poison) error {
 	r := hold.Record{Record: rec, Seq: seq}
 	if poison != nil {
@@ -162,42 +186,49 @@ func (h *holdingSink) hold(rec *router.Record, seq uint64, poison *Poison) error
 	}
 
 	h.setLastEnqueue(resultAccepted)
-	if r.Unframed() { // the sink has not woken tend
+	// The sink wakes runReleaser when a topic stalls. A record that only waits for its schema never reached the sink, so
+	// runReleaser must be woken here.
+	if r.Unframed() {
 		async.Notify(h.wakeReleaser)
 	}
 	return nil
 }
 
 func (h *holdingSink) setLastEnqueue(now *enqueueResult) {
-	if h.lastEnqueue.Load() != now { // a store costs more, and most rows change nothing
+	if h.lastEnqueue.Load() != now { // a store costs more than a load, and most rows do not change the result
 		h.lastEnqueue.Store(now)
 	}
 }
 
-// lastEnqueueIs reports the state of the intake. Safe for concurrent use.
+// lastEnqueueIs reports whether the pump's latest attempt to enqueue a record had the given result. It is safe for
+// concurrent use.
 func (h *holdingSink) lastEnqueueIs(state enqueueState) bool {
 	return h.lastEnqueue.Load().state == state
 }
 
+// enqueue passes a record to the real sink. It returns errNoRoom if the sink stays full until ctx ends.
 func (h *holdingSink) enqueue(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) (err error) {
 	if poison != nil {
 		err = h.Sink.Refuse(ctx, rec, seq, poison)
 	} else {
 		err = h.Sink.Publish(ctx, rec, seq)
 	}
+
 	if err != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		return errNoRoom
 	}
 	return err
 }
 
-// runReleaser follows the sink's stalls and releases records, until ctx ends.
+// runReleaser moves the records of newly stalled partitions to the spool, and releases the records of partitions that
+// have recovered. It blocks until ctx ends.
 func (h *holdingSink) runReleaser(ctx context.Context) {
 	tick := time.NewTicker(stallCheckInterval)
 	defer tick.Stop()
 
-	unflushed := 0 // released records
+	unflushed := 0 // the number of records released since the last Flush
 	for idle := true; ctx.Err() == nil; {
+		// While nothing is stalled or held, sleep without the ticker.
 		if idle {
 			tick.Stop()
 			select {
@@ -208,6 +239,7 @@ func (h *holdingSink) runReleaser(ctx context.Context) {
 			tick.Reset(stallCheckInterval)
 			idle = h.refreshStalls()
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
@@ -218,7 +250,7 @@ func (h *holdingSink) runReleaser(ctx context.Context) {
 		released := h.releaseBatch()
 		unflushed += released
 		if released == releaseBatchSize {
-			async.Notify(h.wakeReleaser)
+			async.Notify(h.wakeReleaser) // more records may be ready, so do not wait for the next tick
 		} else if unflushed > 0 {
 			h.Flush()
 			unflushed = 0
@@ -226,16 +258,20 @@ func (h *holdingSink) runReleaser(ctx context.Context) {
 	}
 }
 
+// refreshStalls brings the holder up to date with the sink's stalls, which moves stalled records from the sink to the
+// spool. It then updates h.report. idle is true if nothing is stalled or held.
 func (h *holdingSink) refreshStalls() (idle bool) {
 	h.mu.Lock()
 	h.holder.Tend(time.Now())
 	report, idle := h.holder.Report(), h.holder.Idle()
 	h.mu.Unlock()
+
 	h.logChanges(h.report.Swap(report), report)
 	async.Notify(h.wakeEncoder)
 	return idle
 }
 
+// logChanges logs when spooling begins, ends or fails.
 func (h *holdingSink) logChanges(before, now *hold.Report) {
 	switch log := h.stalls.log; {
 	case before.Spooled == 0 && now.Spooled > 0:
@@ -243,14 +279,17 @@ func (h *holdingSink) logChanges(before, now *hold.Report) {
 	case before.Spooled > 0 && len(now.Topics) == 0:
 		log.Info("all spooled rows are released")
 	}
+
 	if before.Err == nil && now.Err != nil {
 		h.stalls.log.Warn("cannot spool the rows of stalled topics; all topics will wait once memory is full", "err", now.Err)
 	}
 }
 
+// releaseBatch releases up to releaseBatchSize records that need no encoding, and returns their number.
 func (h *holdingSink) releaseBatch() (released int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	for ; released < releaseBatchSize; released++ {
 		next := h.nextToRelease(false)
 		if next == nil || !h.release(next, nil) {
@@ -260,7 +299,8 @@ func (h *holdingSink) releaseBatch() (released int) {
 	return released
 }
 
-// runEncoder releases the lanes that have records without their schema, until ctx ends.
+// runEncoder releases the queues that contain records which have yet to be encoded with their schema. Encoding may wait
+// for the Schema Registry, and must not delay the other queues. runEncoder blocks until ctx ends.
 func (h *holdingSink) runEncoder(ctx context.Context) {
 	for async.Wait(ctx, h.wakeEncoder) == nil {
 		for ctx.Err() == nil && h.encodeAndReleaseNext(ctx) {
@@ -270,6 +310,8 @@ func (h *holdingSink) runEncoder(ctx context.Context) {
 	}
 }
 
+// encodeAndReleaseNext releases one record for runEncoder, and first encodes the record if necessary. It returns true
+// if the caller should try the next record, which includes the case that this record's schema is still unavailable.
 func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) {
 	h.mu.Lock()
 	next := h.nextToRelease(true)
@@ -277,6 +319,8 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	if next == nil {
 		return false
 	}
+
+	// Encode without mu, so that a slow Schema Registry does not block the pump.
 	var err error
 	if next.Unframed() {
 		err = h.stalls.o.Isolation.Encoder.Encode(ctx, next.Record.Record)
@@ -285,8 +329,9 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 		if ctx.Err() == nil {
 			h.awaitSchema(next.Topic, err)
 		}
-		return true // other lanes may have their schema
+		return true // the schemas of other topics may be available
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if poison, ok := errors.AsType[*router.Poison](err); ok {
@@ -295,11 +340,13 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	return h.release(next, nil)
 }
 
-// awaitSchema makes a topic's records wait for its schema.
+// awaitSchema records that a topic's schema is unavailable. The topic's records are then held, and the schema is
+// requested again after a delay.
 func (h *holdingSink) awaitSchema(topic string, cause error) {
 	h.mu.Lock()
 	first := h.holder.AwaitSchema(topic, cause, time.Now())
 	h.mu.Unlock()
+
 	if first {
 		h.stalls.log.Warn("cannot get the schema of a record; retrying", "topic", topic, "err", cause)
 	}
@@ -312,36 +359,44 @@ func (h *holdingSink) awaitsSchema(topic string) bool {
 	return h.holder.AwaitsSchema(topic)
 }
 
-// nextToRelease returns a record to release, or nil. The turn is held.
+// nextToRelease returns a record that can be released, or nil. If framing is set, it chooses among the queues of
+// runEncoder, and otherwise among the other queues. The caller must have locked mu.
 func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
 	if h.releaseState.isStopped() || !h.stalls.pausing.paused().IsZero() {
 		return nil
 	}
+
 	next, err := h.holder.Next(framing, time.Now())
-	if err != nil { // the source still has its records
+	// The spool cannot be read. A new session reads the held rows from the source again.
+	if err != nil {
 		h.stalls.hooks.endSession(&restart{cause: err})
 	}
 	return next
 }
 
-// release passes a record to the sink, under the poison policy as in the pump. The turn is held.
+// release passes a held record to the real sink without blocking. If the record is poison, release applies the poison
+// policy, as the pump would. poison is the encoder's rejection of the record, or nil. release returns false if the sink
+// is full or the policy halts the relay. The caller must have locked mu.
 func (h *holdingSink) release(next *hold.Next, poison *Poison) bool {
 	err := h.holder.Release(next, func(r hold.Record) error {
-		if r.Refusal != nil {
+		if r.Refusal != nil { // the record was already known to be poison when it was spooled
 			poison = unmarshalPoison(r.Refusal)
 		}
+
+		// The loop repeats if the policy replaces the record with a dead letter, which the sink may reject too.
 		for rec := r.Record; ; poison = nil {
 			err := h.enqueue(h.canceledCtx, rec, r.Seq, poison)
 			rejected, ok := errors.AsType[*Poison](err)
 			if !ok {
 				return err
 			}
+
 			var drop bool
 			rec, drop = h.stalls.poison.apply(rejected, rec)
 			if drop {
 				h.stalls.hooks.acked([]uint64{r.Seq})
 				return nil
-			} else if rec == nil {
+			} else if rec == nil { // the policy is to halt
 				h.releaseState.enter(haltedAtPoison)
 				h.stalls.hooks.poisoned(rejected)
 				return errReleasedPoison
@@ -351,52 +406,65 @@ func (h *holdingSink) release(next *hold.Next, poison *Poison) bool {
 	return err == nil
 }
 
-// trim is hold.Holder.Trim. The caller must acknowledge the records.
+// trim removes all records but the first from each queue, and returns the sequence numbers of the removed records. The
+// poller calls trim when too many rows are held, and later reads those rows from their tables again. The caller must
+// acknowledge the returned numbers.
 func (h *holdingSink) trim() ([]uint64, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	seqs, err := h.holder.Trim()
 	if err != nil {
 		h.releaseState.enter(spoolFailed)
 		return nil, &restart{cause: err}
 	}
+
 	h.report.Store(h.holder.Report())
 	return seqs, nil
 }
 
-// ackHeldRecords returns the sequence numbers that belong to the tracker.
+// ackHeldRecords accounts for the held records among the acknowledged seqs. It returns the other numbers, which belong
+// to the tracker.
 func (h *holdingSink) ackHeldRecords(seqs []uint64) []uint64 {
 	trackerSeqs := h.held.Acked(seqs)
 	if len(trackerSeqs) < len(seqs) {
+		// The size of released but unacknowledged records is limited, so an acknowledgement may allow more releases.
 		async.Notify(h.wakeReleaser)
 		async.Notify(h.wakeEncoder)
 	}
 	return trackerSeqs
 }
 
-// drain is Sink.Drain that includes the held records. Unless patient is set, it does not wait for stalled topics.
+// drain waits until Kafka has acknowledged all records, including the held records. After a halt at a poison row, it
+// waits only for the real sink.
+//
+// Unless waitForStalled is set, drain does not wait for a stall to end. During a stall it returns errOnlyStalled once
+// the other topics are done, or after Options.DrainTimeout.
 func (h *holdingSink) drain(ctx context.Context, waitForStalled bool) error {
 	for began := time.Now(); ctx.Err() == nil; {
 		attempt, cancel := context.WithTimeout(ctx, stallCheckInterval)
 		err := h.Drain(attempt)
 		waiting := attempt.Err() != nil
 		cancel()
+
 		_, hasHeldRows := h.held.Oldest()
 		switch {
 		case err != nil && !waiting:
 			return err
 		case err == nil && (!hasHeldRows || h.releaseState.hasPoisonHalt()):
 			return nil
-		case !waitForStalled && h.report.Load().Stalled() && (h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.o.DrainTimeout):
+		case !waitForStalled && h.report.Load().Stalled() &&
+			(h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.o.DrainTimeout):
 			return errOnlyStalled
 		case err == nil:
+			// The real sink is empty, but held records remain. Give the releases some time.
 			_ = backoff.Sleep(ctx, stallCheckInterval/5)
 		}
 	}
 	return ctx.Err()
 }
 
-// onlyStalledTopicsRemain reports whether only stalled topics have records left.
+// onlyStalledTopicsRemain reports whether every unacknowledged record belongs to a topic that is still stalled.
 func (h *holdingSink) onlyStalledTopicsRemain() bool {
 	for _, t := range h.report.Load().Topics {
 		if !t.Stalled {

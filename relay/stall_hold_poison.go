@@ -7,41 +7,56 @@ import (
 	"outbox-relay/router"
 )
 
-// spooledPoison is a Poison in the spool. Only what the router or the encoder found gets there, or a sink's check that holds
-// for every topic, which the sink makes again.
+// A poison row of a stalled topic waits in the spool with the topic's other rows, so that its key stays in order. The
+// poison policy applies only when the row leaves the spool. The spool stores bytes, so this file converts the row's
+// Poison (the error that explains why the row cannot be published) to JSON and back. holdingSink calls both functions.
+
+// spooledPoison is the JSON form of a Poison that was caused by a router.Poison, which is the error of the router and
+// of the schema encoder.
 type spooledPoison struct {
-	Routed   router.Poison
-	Cause    string // of Routed
-	ID       []byte // these three may be invalid UTF-8
+	Routed router.Poison // without its Err, which JSON cannot represent
+	Cause  string        // the text of Routed.Err
+
+	// These fields repeat strings of Routed as bytes. The strings may be invalid UTF-8, which JSON would alter.
+	ID       []byte
 	Position []byte
 	Topic    []byte
-	Size     int64
+
+	Size int64 // Poison.Size
 }
 
+// marshalPoison encodes a *Poison for the spool. It returns nil if no router.Poison caused err. The only other poison
+// that reaches the spool comes from a check that the sink applies to every topic. That result need not be stored,
+// because the sink repeats the check when it gets the record again.
 func marshalPoison(err error) []byte {
 	own, isOwn := errors.AsType[*Poison](err)
 	routed, ok := errors.AsType[*router.Poison](err)
 	if !isOwn || !ok {
 		return nil
 	}
+
 	r := spooledPoison{*routed, "", []byte(routed.ID), []byte(routed.Position), []byte(routed.Topic), own.Size}
 	r.Routed.Err = nil
 	if routed.Err != nil {
 		r.Cause = routed.Err.Error()
 	}
+
 	b, _ := json.Marshal(r)
 	return b
 }
 
+// unmarshalPoison decodes a result of marshalPoison.
 func unmarshalPoison(b []byte) *Poison {
 	var r spooledPoison
-	_ = json.Unmarshal(b, &r) // the spool has checked the bytes
+	_ = json.Unmarshal(b, &r) // cannot fail, because the spool has checked that the bytes are intact
+
 	r.Routed.ID = string(r.ID)
 	r.Routed.Position = string(r.Position)
 	r.Routed.Topic = string(r.Topic)
 	if r.Cause != "" {
 		r.Routed.Err = errors.New(r.Cause)
 	}
+
 	poison := poisonFromRouter(&r.Routed)
 	poison.Size = r.Size
 	return poison

@@ -2,55 +2,68 @@ package relay
 
 import "sync/atomic"
 
-// This file names the states of a holding: how it takes records, and how it releases them.
+// A holdingSink stands between the pump and the Kafka publisher (the real sink). It keeps the records of stalled topics
+// in the spool, and "releases" them to the real sink when the stall ends. This file defines its two states, which other
+// goroutines read without a lock. enqueueResult tells the status why the pump is waiting. releaseState stops the
+// releases after a halt or a spool error, because a release could then publish a key's records out of order.
 
 // enqueueResult is the result of the pump's latest attempt to enqueue a record.
 type enqueueResult struct {
 	state enqueueState
-	cause error // of enqueueSpoolFull
+	cause error // why the spool refused the record; set only with enqueueSpoolFull
 }
 
 type enqueueState uint8
 
 const (
-	enqueueAccepted  enqueueState = iota // the pump goes on
-	enqueueSinkFull                      // it waits for acknowledgements, or for stalled records to leave the in-flight buffer
-	enqueueSpoolFull                     // it waits for held records to be released
+	// enqueueAccepted means that the spool or the real sink took the record, so the pump continues.
+	enqueueAccepted enqueueState = iota
+	// enqueueSinkFull means that the real sink's in-flight buffer is full. The pump waits for acknowledgements, or for
+	// stalled records to move from that buffer to the spool.
+	enqueueSinkFull
+	// enqueueSpoolFull means that the spool is full. The pump waits for held records to be released.
+	enqueueSpoolFull
 )
 
-// These need no allocation.
+// These results are shared, so that enqueueing a record does not allocate.
 var (
 	resultAccepted = &enqueueResult{state: enqueueAccepted}
 	resultSinkFull = &enqueueResult{state: enqueueSinkFull}
 )
 
-// releaseState says whether held records are released. Only a new session returns to releasing.
+// releaseState determines whether held records are released. It consists of two bits that are set but never cleared, so
+// only a new session returns to the state releasing.
 //
 //	releasing ──▶ otherTopicHalted ──▶ haltedAtPoison
 //	    └───────▶ spoolFailed ───────────┘
 type releaseState uint32
 
 const (
+	// releasing is the normal state.
 	releasing releaseState = 0
-	// otherTopicHalted follows a halt in a topic that has no held records. Releases go on, but a drain does not wait for them.
+	// otherTopicHalted means that the relay has halted at a poison row of a topic without held records. Releases continue,
+	// but a drain (the wait for all acknowledgements at the end of a session) does not wait for them.
 	otherTopicHalted releaseState = 1
-	// spoolFailed follows an error of the spool. Nothing more is released, and the session restarts.
+	// spoolFailed means that the spool has returned an error. Nothing more is released, and the session restarts.
 	spoolFailed releaseState = 2
-	// haltedAtPoison follows a halt that held records must not pass. It has the effects of both.
+	// haltedAtPoison means that the relay has halted at a poison row that held records must not overtake. It has the
+	// effects of both bits: nothing more is released, and a drain does not wait for held records.
 	haltedAtPoison = otherTopicHalted | spoolFailed
 )
 
-// atomicReleaseState holds a releaseState. Safe for concurrent use.
+// atomicReleaseState is a releaseState that is safe for concurrent use.
 type atomicReleaseState struct{ state atomic.Uint32 }
 
-// enter moves on to a state, and never back.
+// enter adds the bits of s to the state.
 func (a *atomicReleaseState) enter(s releaseState) { a.state.Or(uint32(s)) }
 
+// isStopped reports whether releases have stopped for the rest of the session.
 func (a *atomicReleaseState) isStopped() bool {
 	s := releaseState(a.state.Load())
 	return s != releasing && s != otherTopicHalted
 }
 
+// hasPoisonHalt reports whether the state includes a halt at a poison row.
 func (a *atomicReleaseState) hasPoisonHalt() bool {
 	s := releaseState(a.state.Load())
 	return s == otherTopicHalted || s == haltedAtPoison

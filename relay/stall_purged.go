@@ -10,31 +10,40 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// These mean that a new session could not read the waiting rows again.
+// The rows that wait for a stalled topic are not stored durably: a new session reads them from the binlog again. If a
+// stall lasts so long that MySQL purges that binlog, the running session may have the only copy, and a restart, a
+// reload or a skip would lose the rows. This file detects that state, so that reloads and skips can be refused and the
+// status can warn. During a stall, it periodically asks the source which transactions are purged, and compares the
+// answer with the stored checkpoint. Most methods are on stalls, which manages the stalled topics of one session.
+
+// These errors mean that a new session could not read the waiting rows again.
 var (
-	errWaitingRowsPurged = problem.Wrap(errors.New("the source has purged the binlog of rows that wait for stalled topics, "+
-		"so a restart, reload or skip would lose them"),
+	errWaitingRowsPurged = problem.Wrap(errors.New(
+		"the source has purged the binlog of rows that wait for stalled topics, "+
+			"so a restart, reload or skip would lose them"),
 		problem.Do("first make those topics accept the rows, even if you delete a topic afterwards"))
-	errPurgedRowsHalted = problem.Wrap(errors.New("the source has purged the binlog of rows that wait for stalled topics, "+
-		"and one of those rows has halted the relay, so skipping it would lose the others"),
+	errPurgedRowsHalted = problem.Wrap(errors.New(
+		"the source has purged the binlog of rows that wait for stalled topics, "+
+			"and one of those rows has halted the relay, so skipping it would lose the others"),
 		problem.Do("keep the rows in their tables, restart, and follow the advice for purged binlogs"))
 )
 
-// purgedQueryTimeout bounds the question what the source has purged.
+// purgedQueryTimeout limits the query for the source's purged transactions.
 const purgedQueryTimeout = 10 * time.Second
 
-// CanRestart returns an error if this instance holds rows of stalled topics that its source no longer has. It may block
-// for the network. Safe for concurrent use.
+// CanRestart returns an error if ending the session would lose rows, because the source has purged the binlog of rows
+// that wait for stalled topics. It may block for the network. It is safe for concurrent use.
 func (r *Relay) CanRestart(ctx context.Context) error {
 	s := r.currentSession()
 	if s == nil || s.o.Purged == nil {
 		return nil
 	}
+
 	s.stalls.refreshPurged(ctx)
 	return s.stalls.purgedRowsError()
 }
 
-// purgedRowsErr is CanRestart by the source's last response. It does not block.
+// purgedRowsError is like CanRestart, but uses the result of the last query and so does not block.
 func (r *Relay) purgedRowsError() error {
 	if s := r.currentSession(); s != nil {
 		return s.stalls.purgedRowsError()
@@ -42,25 +51,28 @@ func (r *Relay) purgedRowsError() error {
 	return nil
 }
 
-// watchPurges follows the source's purges during stalls, until ctx ends.
+// watchPurges calls refreshPurged periodically until ctx ends.
 func (s *stalls) watchPurges(ctx context.Context) {
 	for backoff.Sleep(ctx, headroomInterval) == nil {
 		s.refreshPurged(ctx)
 	}
 }
 
-// refreshPurged does nothing unless rows wait. If the source does not respond, its last response stays.
+// refreshPurged queries the source for its purged transactions, and stores them in s.purged. It does nothing unless
+// rows are waiting for a stalled topic. If the query fails, the previous result remains.
 func (s *stalls) refreshPurged(ctx context.Context) {
 	src := s.hooks.sourceStatus()
 	login, _ := s.binlogRetention.lastServer(src)
-	if login.Address == "" { // halted since the start
+	if login.Address == "" { // the session has never been connected, because it halted at its start
 		login = src.Login
 	}
+
 	_, hasHeldRows := s.held.Oldest()
 	rowsWait := hasHeldRows || s.inFlightRowsStalled()
 	if !rowsWait || login.Address == "" {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, purgedQueryTimeout)
 	defer cancel()
 	if purged, err := s.o.Purged(ctx, login, s.restartPosition()); err == nil {
@@ -68,32 +80,40 @@ func (s *stalls) refreshPurged(ctx context.Context) {
 	}
 }
 
-// restartPosition returns where the next session would begin.
+// restartPosition returns the position of the stored checkpoint, at which the next session would begin.
 func (s *stalls) restartPosition() *gtid.Set {
 	s.saved.mu.Lock()
 	defer s.saved.mu.Unlock()
 	return s.saved.set
 }
 
-// inFlightRowsStalled reports whether a stalled topic holds up the transactions in flight. They wait there, and not in the
-// spool, under exactly-once and while no broker responds.
+// inFlightRowsStalled reports whether rows are waiting for a stalled topic in the publisher's in-flight buffer instead
+// of the spool. That happens with exactly-once delivery, and while no broker responds.
 func (s *stalls) inFlightRowsStalled() bool {
 	p := s.tracker.Position()
 	binlogRowsInFlight := p.InFlight > 0 && !p.Snapshot.Reading()
 	return (s.exactlyOnce || binlogRowsInFlight) && len(s.waitingTopics()) > 0
 }
 
-// purgedRowsErr returns an error if the source has purged a transaction that a stall keeps the checkpoint from passing.
+// purgedRowsError returns an error if the source has purged a transaction that the checkpoint cannot advance past
+// because of a stall. It does not block.
+//
+// For example, a stall keeps the checkpoint at transaction 100, the relay has read up to 500, and MySQL has purged up
+// to 300. A new session would need 101 to 300, so the held rows of those transactions would be lost.
 func (s *stalls) purgedRowsError() error {
 	purged := s.purged.Load()
 	if purged == nil {
 		return nil
 	}
+
+	// The tracker advances past held rows. If its position contains a part of the gap, this session has read that part.
 	gap := gtid.Minus(purged, s.restartPosition())
 	gapWasRead := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap)
 	heldRowsPurged := gapWasRead && s.holdingSink != nil
+
 	switch {
 	case heldRowsPurged && s.holdingSink.releaseState.isStopped():
+		// The halt has stopped the publishing of held rows, so ending the stall would not save them.
 		return errPurgedRowsHalted
 	case heldRowsPurged, !gap.IsEmpty() && s.inFlightRowsStalled():
 		return errWaitingRowsPurged

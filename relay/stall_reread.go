@@ -14,26 +14,39 @@ import (
 	"outbox-relay/router"
 )
 
-// failedRowTracker is implemented by whatever keeps the failures of rows beyond the position; see poisonHandler.failed.
+// During a stall, the checkpoint's position stays before the oldest held row, while the relay continues to publish the
+// other topics. A new session reads the binlog from that position, and would publish those topics' rows a second time.
+// To avoid the duplicates, Checkpoint.Stalled records how far each topic was published, and the pump asks the
+// rereadFilter in this file which rows to omit.
+//
+// For example, the topic orders stalled after transaction 100, and the other topics were published through 500. From
+// the transactions 101 to 500, the new session publishes only the rows of orders. From 501 on, it publishes all rows.
+
+// failedRowTracker is implemented by the marker. The marker remembers which rows were skipped or became dead letters,
+// so that it can mark them as failed once the checkpoint has advanced past them. If the pump processes such a row
+// again, the row may succeed, so the remembered failure must be removed.
 type failedRowTracker interface {
-	// ForgetFailure forgets the failure of a row that is published again, and RetryAll those of whole transactions.
+	// ForgetFailure removes the failure of the row at a position.
 	ForgetFailure(position string)
+	// ForgetFailuresIn removes the failures of all rows in the transactions.
 	ForgetFailuresIn(transactions *gtid.Set)
 }
 
-// rereadFilter leaves out the rows that were published beyond the checkpoint's position during a stall.
+// rereadFilter identifies the rows after the checkpoint's position that an earlier session published during a stall.
 type rereadFilter struct {
-	replay     *hold.Replay
-	failures   failedRowTracker // may be nil
-	skips      []checkpoint.TopicSkip
+	replay     *hold.Replay           // answers questions about Checkpoint.Stalled
+	failures   failedRowTracker       // nil without a marker
+	skips      []checkpoint.TopicSkip // the operator's skips of stalled topics
 	log        *slog.Logger
 	recordLoss func(loss.Loss)
 
-	currentGTID gtid.GTID // of the current transaction
-	omittedRows int64     // left out
+	currentGTID gtid.GTID // the transaction that is being read; zero if none of its rows may be omitted
+	omittedRows int64     // counted for the log
 }
 
-// dropOutdatedStall drops what c says about stalled topics, unless this instance would route the rows as its writer did.
+// dropOutdatedStall removes c.Stalled if it cannot be used to omit rows, which at worst causes duplicates. With other
+// rules, a row may have another topic than in the earlier session. With an unfinished snapshot, a second SELECT may
+// return other rows. The loader, which prepares the checkpoint for each new session, calls this method.
 func (l *loader) dropOutdatedStall(c *checkpoint.Checkpoint) {
 	if c.Stalled == nil {
 		return
@@ -47,13 +60,15 @@ func (l *loader) dropOutdatedStall(c *checkpoint.Checkpoint) {
 	}
 }
 
-// addLoadedStallToStats keeps a session from being ready until its position has passed the rows that were waiting in the
-// loaded checkpoint. Until it has read them, the sink knows of no stall.
+// addLoadedStallToStats reports a stall in stats until the position has advanced past the rows that were waiting when
+// the loaded checkpoint was saved. The sink notices the stall only after the new session has read those rows again, and
+// until then the relay would wrongly appear to be ready.
 func (s *stalls) addLoadedStallToStats(stats *SinkStats) {
 	stalled := s.loadedStall
 	if stalled == nil || len(stalled.Waiting) == 0 {
 		return
 	}
+
 	p := s.held.Position()
 	if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
 		stats.stall(problem.New(problem.TopicStalled,
@@ -61,25 +76,31 @@ func (s *stalls) addLoadedStallToStats(stats *SinkStats) {
 	}
 }
 
-// newRereadFilter returns nil unless the session has rows to leave out.
+// newRereadFilter returns the filter for a session, or nil if the session has no rows to omit.
 func newRereadFilter(s *stalls) *rereadFilter {
 	replay := s.held.Replay()
 	if replay == nil {
 		return nil
 	}
+
 	topics := replay.Topics()
 	s.log.Info("reading the binlog again for the rows of stalled topics", "topics", topics[:min(len(topics), 20)])
-	return &rereadFilter{replay: replay, failures: s.failures, skips: s.skips.stored, log: s.log, recordLoss: s.hooks.recordLoss}
+	return &rereadFilter{
+		replay: replay, failures: s.failures, skips: s.skips.stored, log: s.log, recordLoss: s.hooks.recordLoss,
+	}
 }
 
-// beginTransaction precedes a step of the source. It returns r, or nil once no more rows are to be left out.
+// beginTransaction must be called for each result of the binlog reader, before its rows. It returns r while rows may
+// have to be omitted, and nil once the filter has finished. The cases that do not return finish the filter.
 func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 	switch {
-	case tx.Lost != nil:
-	case len(tx.Ranges) == 0:
+	case tx.Lost != nil: // the source has lost transactions, and may use their GTIDs for other rows
+	case len(tx.Ranges) == 0: // tx is only a notification, without a transaction
 		return r
-	case !r.replay.Read(tx.Ranges, tx.CommitMicros):
-	case r.replay.Reused(tx.Last, tx.CommitMicros): // which a clock that went back has hidden so far
+	case !r.replay.Read(tx.Ranges, tx.CommitMicros): // tx is later than everything that the earlier session read
+	case r.replay.Reused(tx.Last, tx.CommitMicros):
+		// The source has used a known GTID for another transaction, so rows that were omitted may have been new. The previous
+		// case normally detects reused GTIDs by their later commit time, but not if the clock went back.
 		r.recordLoss(loss.Loss{
 			Reason: loss.BinlogReset,
 			Detail: fmt.Sprintf("the source has reused GTIDs up to %s, whose rows the relay assumed to be published", tx.Last),
@@ -90,28 +111,38 @@ func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 		r.currentGTID = tx.GTID
 		return r
 	}
+
+	// unread has the transactions that the earlier session read and this session has not found. Their GTIDs may be used
+	// for other rows, so their failures are removed.
 	if unread := r.replay.End(); r.failures != nil {
 		for _, skip := range r.skips {
-			if skip.Listed != nil { // the next session may leave out a spared row, and would take it for published
+			// Keep the failures in the transactions that a skip lists. The next session may omit rows there without processing
+			// them, and a failed row whose failure is forgotten would be marked as published.
+			if skip.Listed != nil {
 				unread.Subtract(skip.Listed)
 			}
 		}
 		r.failures.ForgetFailuresIn(unread)
 	}
+
 	r.log.Info("the binlog has been read again; all topics continue", "rows_already_published", r.omittedRows)
 	return nil
 }
 
-// alreadyPublished reports whether a row of the current transaction is to be left out. topic and err are from its routing.
-// spared says that a skip of its topic has found it no longer waiting.
+// alreadyPublished reports whether a row of the current transaction must be omitted. topic and err are the results of
+// routing the row. publishedBeforeSkip is true if the operator skipped the row's topic, but this row was no longer
+// waiting by then. name is the text of the transaction's GTID, and row is the row's number in the transaction.
 func (r *rereadFilter) alreadyPublished(topic string, err error, publishedBeforeSkip bool, name []byte, row int) bool {
 	if poison, ok := errors.AsType[*router.Poison](err); ok {
-		topic = validTopicOrEmpty(poison.Topic) // as rowTopic finds it in the dead letter
+		topic = validTopicOrEmpty(poison.Topic) // during the stall, the row's dead letter was counted under this topic
 	}
+
 	if r.replay.Published(r.currentGTID, topic) || publishedBeforeSkip && r.replay.Seen(r.currentGTID) {
 		r.omittedRows++
 		return true
 	}
+
+	// The row will be processed a second time, so a failure from the first time no longer applies.
 	if r.failures != nil && r.replay.Seen(r.currentGTID) {
 		r.failures.ForgetFailure(fmt.Sprintf("%s#%d", name, row))
 	}

@@ -17,17 +17,32 @@ import (
 	"outbox-relay/router"
 )
 
-// reasonTopicSkipped marks a good record that the operator has given up with its topic.
+// If a stalled topic will never work, for example because its name is misspelled, the operator can discard its waiting
+// rows with "outbox-relay skip --topic". This file carries out that request:
+//
+//  1. Relay.SkipTopic checks the request and stops the session.
+//  2. stalls.restartForTopicSkip describes the waiting rows in a checkpoint.TopicSkip. (stalls manages the stalled
+//     topics of one session.)
+//  3. The loader, which starts each session, stores the skip in the checkpoint: planTopicSkip, completeTopicSkip.
+//  4. The new session reads the rows again, and discards each row that the skip covers.
+//
+// No row is discarded before the skip is stored, and a crash only repeats step 4. Poll mode has no position, so it
+// stores no skip. There the new session scans the tables once, and marks the topic's rows as failed.
+
+// reasonTopicSkipped is the poison reason of a valid row that was waiting for a topic which the operator skipped.
 const reasonTopicSkipped = "topic_skipped"
 
-// TopicSkipper is a relay that can give up the rows of a stalled topic. *Relay implements it.
+// TopicSkipper is a relay that can discard the rows of a stalled topic. *Relay implements it.
 type TopicSkipper interface {
 	SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error)
 }
 
-// SkipTopic drops the rows that are waiting for a stalled topic, or with newDeadLetter sends them to their dead-letter
-// topic. Later rows wait again. It blocks until the decision is in the checkpoint, or in poll mode until the rows are
-// marked as failed. Safe for concurrent use.
+// SkipTopic discards the rows that are waiting for a stalled topic. If deadLetter is set, it sends them to their
+// dead-letter topic instead. Later rows for the topic are not affected, and wait again. The result is a message for the
+// operator.
+//
+// SkipTopic blocks until the skip is stored in the checkpoint or, in poll mode, until the rows are marked as failed. It
+// is safe for concurrent use.
 func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (string, error) {
 	s := r.currentSession()
 	if s == nil {
@@ -42,20 +57,24 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
+
 	var warning string
 	if deadLetter {
 		var err error
+		// Each rule has its own dead-letter topic, so check the topic of a waiting row's rule.
 		row := &Poison{Err: &router.Poison{Rule: s.stalls.waitingRowRule(topic)}}
 		if warning, err = r.o.checkDeadLetter(ctx, row); err != nil {
 			return "", err
 		}
 	}
+
 	req := &topicSkipRequest{done: make(chan struct{}), permit: poisonrows.PermitFromContext(ctx)}
 	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.rulesFingerprint()
 	if !s.stalls.skipRequest.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")
 	}
 	s.stop()
+
 	select {
 	case <-req.done:
 	case <-ctx.Done():
@@ -66,20 +85,22 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 		req.finish(fmt.Errorf("skipped only %s in the time allowed; run the command again",
 			quote.Count(req.rows.Load(), "row")))
 	}
+
 	if req.err != nil {
 		return "", req.err
 	}
 	return quote.Terminal(req.resultMessage() + warning), nil
 }
 
-// rowsToSkip returns the number of rows that wait for a topic, or why they cannot be skipped.
+// rowsToSkip returns the number of rows that are waiting for a topic, and an error if they cannot be skipped.
 func (s *stalls) rowsToSkip(topic string) (int, error) {
 	t := s.waitingTopics()[topic]
 	t.Name = topic
 	return t.Records, s.checkSkippable(t)
 }
 
-// waitingRowRule returns the rule of a row that waits for a topic or its schema, or router.NoRule.
+// waitingRowRule returns the index of the rule of any row that is waiting for the topic or for its schema. It returns
+// router.NoRule if it finds no such row.
 func (s *stalls) waitingRowRule(topic string) int {
 	if w := s.encoder.waiting(); w != nil && w.topic == topic {
 		return int(w.rule)
@@ -87,6 +108,7 @@ func (s *stalls) waitingRowRule(topic string) int {
 	if t := s.waitingTopics()[topic]; t.SchemaErr != nil {
 		return int(t.SchemaRule)
 	}
+
 	rule := int(router.NoRule)
 	if s.sink != nil {
 		s.sink.Unacknowledged(func(rec *router.Record) {
@@ -98,7 +120,7 @@ func (s *stalls) waitingRowRule(topic string) int {
 	return rule
 }
 
-// checkSkippable returns why the waiting rows of a topic cannot be skipped, or nil.
+// checkSkippable returns an error if the waiting rows of a topic cannot be skipped.
 func (s *stalls) checkSkippable(t hold.TopicReport) error {
 	switch o := s.o.Isolation; {
 	case !t.Stalled:
@@ -111,20 +133,20 @@ func (s *stalls) checkSkippable(t hold.TopicReport) error {
 	return nil
 }
 
-// topicSkipRequest is a call of SkipTopic. The session stops, and the next one reads the rows again and gives them up.
+// topicSkipRequest carries one call of SkipTopic from the session that stops to the next session.
 type topicSkipRequest struct {
-	checkpoint.TopicSkip
+	checkpoint.TopicSkip // Through stays nil in poll mode
 
-	permit         *poisonrows.Permit // the rows that fix has counted; may be nil
-	rows           atomic.Int64
-	unfinishedGTID string // the transaction that was being read, or ""
+	permit         *poisonrows.Permit // the waiting rows that fix has counted; nil unless fix sent the request
+	rows           atomic.Int64       // the number of skipped rows, for the result message
+	unfinishedGTID string             // the transaction that the stopped session had read only in part, or ""
 
 	once sync.Once
 	done chan struct{} // closed once the skip is stored or has failed
 	err  error
 }
 
-// finish reports the outcome. The first call counts. r may be nil.
+// finish completes the request with the result err. Only the first call has an effect. r may be nil.
 func (r *topicSkipRequest) finish(err error) {
 	if r != nil {
 		r.once.Do(func() {
@@ -134,7 +156,7 @@ func (r *topicSkipRequest) finish(err error) {
 	}
 }
 
-// isPending reports whether r, which may be nil, has no outcome yet.
+// isPending reports whether the request has yet to be finished. It returns false if r is nil.
 func (r *topicSkipRequest) isPending() bool {
 	if r == nil {
 		return false
@@ -147,17 +169,19 @@ func (r *topicSkipRequest) isPending() bool {
 	}
 }
 
-// extendToPermit extends the skip to the rows that fix has counted and the relay has not read. Under exactly-once, or with
-// a full spool, it stops reading soon after a stall begins.
+// extendToPermit extends the skip to the rows that fix has counted but the relay has not read yet. Such rows exist with
+// exactly-once delivery or a full spool, because the relay then stops reading soon after a stall begins.
 func (r *topicSkipRequest) extendToPermit() {
 	if r.permit == nil {
 		return
 	}
+
 	r.Through = r.Through.Clone()
 	r.Through.AddSet(r.permit.Through)
 	r.LatestMicros = max(r.LatestMicros, r.permit.Rows[len(r.permit.Rows)-1].CommitMicros)
 }
 
+// resultMessage describes the completed skip to the operator.
 func (r *topicSkipRequest) resultMessage() string {
 	text := fmt.Sprintf("skipped %s of topic %s", quote.Count(r.rows.Load(), "waiting row"), r.Topic)
 	if r.Snapshot {
@@ -166,6 +190,7 @@ func (r *topicSkipRequest) resultMessage() string {
 	if r.unfinishedGTID != "" {
 		text += ", and any more in transaction " + r.unfinishedGTID
 	}
+
 	if r.DeadLetter {
 		return text + ": they go to the dead-letter topic; later rows wait again"
 	}
@@ -173,10 +198,13 @@ func (r *topicSkipRequest) resultMessage() string {
 		"later rows wait again"
 }
 
-// restartForTopicSkip follows the end of a session. If SkipTopic has stopped it, it returns a restart that carries the skip,
-// and otherwise err. unfinished is the transaction in which the pump ended.
+// restartForTopicSkip is called after every session, with the error that ended the session. If no skip was requested,
+// it returns err. Otherwise it fills in which rows the skip covers, and returns a *restart: an error that makes the
+// relay start the next session, and that carries the request there. If the skip has become impossible, the request
+// fails. unfinished is the transaction that the pump had read only in part, if any.
 func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished checkpoint.Begun) error {
-	req := s.skipRequest.Swap(&topicSkipRequest{}) // which refuses later ones
+	// The empty request makes later calls of SkipTopic on this session fail.
+	req := s.skipRequest.Swap(&topicSkipRequest{})
 	if req == nil {
 		return err
 	}
@@ -184,12 +212,15 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		req.finish(errors.New("nothing was skipped: the relay is stopping; run the command again"))
 		return err
 	}
+
 	again, ok := errors.AsType[*restart](err)
 	if !ok {
 		again = &restart{cause: errSkipRequested}
 	}
+
+	// Check the topic again, because the stall may have ended while the session was stopping.
 	if s.holdingSink != nil {
-		s.holdingSink.refreshStalls() // counts the rows
+		s.holdingSink.refreshStalls() // updates the counts of waiting rows
 	}
 	rows, refused := s.rowsToSkip(req.Topic)
 	if refused == nil && s.holdingSink != nil && s.o.OpenPoller == nil {
@@ -199,10 +230,13 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		req.finish(fmt.Errorf("nothing was skipped: %w", refused))
 		return again
 	}
+
 	again.topicSkip = req
-	if s.o.OpenPoller != nil { // the next session counts the rows
+	if s.o.OpenPoller != nil { // in poll mode, the next session finds and counts the rows
 		return again
 	}
+
+	// The skip covers the transactions that the session has read, including the unfinished transaction.
 	_, read := s.tracker.Mark()
 	req.rows.Store(int64(rows))
 	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.held.Latest(), s.progress.inSnapshot.Load()
@@ -211,20 +245,30 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		req.Through.Add(id)
 		extendSkipToUnread(&req.TopicSkip, unfinished)
 	}
+
+	// In the Listed transactions, the skip applies only from each partition's first waiting row. The transactions that the
+	// permit adds were never read, so there the skip applies to all rows of the topic.
 	req.Listed = req.Through
 	req.extendToPermit()
-	if s.held.Progress("").Position.Snapshot.Reading() { // it has been read to its end, and some rows wait
+
+	// The pump may have finished a snapshot while some of the snapshot's rows are still held.
+	if s.held.Progress("").Position.Snapshot.Reading() {
 		req.Snapshot = true
 	}
 	return again
 }
 
-// recordFirstWaitingRows notes in a skip where the waiting rows begin, once the session has ended with the given error. The next
-// one leaves out the earlier rows, so the stored checkpoint must have their failures.
+// recordFirstWaitingRows stores in skip the position of the first waiting row of each partition. The session must have
+// ended, with the error ended.
+//
+// The next session omits the topic's rows before those positions, so it will not notice if any of them was a poison
+// row. The marker must find such failures in the stored checkpoint. The skip is therefore refused unless the final save
+// succeeds.
 func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error) error {
 	if ended != nil || !s.hooks.allowed() || s.hooks.lastSaveError() != nil {
 		return errors.New("the checkpoint could not be saved; see outbox-relay status, and run the command again")
 	}
+
 	skip.Partitions = s.waitingTopics()[skip.Topic].Count
 	err := s.holdingSink.holder.Unpublished(skip.Topic, func(rec *router.Record) { extendSkipToRecord(skip, s.sink, rec) })
 	if err != nil {
@@ -233,8 +277,9 @@ func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error)
 	return nil
 }
 
-// planTopicSkip adds the pending skip to the checkpoint that is about to be claimed, and removes those that were made
-// under other rules. It must follow dropOutdatedStall.
+// planTopicSkip adds the pending skip to c, the checkpoint that the new session is about to save. It also removes the
+// skips that were made under other rules, because the present rules may route rows to the topic that were never
+// waiting. It must run after dropOutdatedStall, because extendSkipToDuplicates depends on c.Stalled.
 func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
 	c.TopicSkips = slices.DeleteFunc(slices.Clone(c.TopicSkips), func(s checkpoint.TopicSkip) bool {
 		stale := s.Rules != l.relay.o.rulesFingerprint()
@@ -243,35 +288,44 @@ func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
 		}
 		return stale
 	})
+
+	// An earlier attempt to start the session may have stored the skip already.
 	if r := l.topicSkip; r.isPending() && r.Through != nil && !slices.ContainsFunc(c.TopicSkips, r.matches) {
 		c.TopicSkips = append(c.TopicSkips, r.TopicSkip)
 	}
+
 	for i := range c.TopicSkips {
 		extendSkipToDuplicates(&c.TopicSkips[i], c)
 	}
 }
 
+// matches reports whether s is the stored form of this request.
 func (r *topicSkipRequest) matches(s checkpoint.TopicSkip) bool {
 	return s.Topic == r.Topic && s.Through.Equal(r.Through) && s.Snapshot == r.Snapshot
 }
 
-// completeTopicSkip ends the pending skip once s has claimed the checkpoint. In poll mode, s ends it.
+// completeTopicSkip logs and finishes the pending skip, after the new session s has saved its first checkpoint. In poll
+// mode it hands the request to s instead, which finishes the request after one scan of the tables.
 func (l *loader) completeTopicSkip(s *session) {
 	r := l.topicSkip
 	if !r.isPending() {
 		return
 	}
+
 	s.metrics.skips.WithLabelValues(reasonTopicSkipped).Inc()
 	if r.permit != nil {
+		// fix publishes these rows from their table, so the relay must not log them as discarded.
 		for _, row := range r.permit.Rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished) {
 			l.relay.history.corrected.Store(row.Position(), true)
 		}
 	}
+
 	if r.permit != nil && len(r.permit.Rows.Lost()) == 0 {
 		s.log.Info("no longer waiting for a topic; fix publishes the corrected rows from their table", "topic", r.Topic)
 	} else {
 		s.log.Warn("the operator skipped the waiting rows of a topic", "topic", r.Topic, "dead_letter", r.DeadLetter)
 	}
+
 	if r.Through == nil {
 		s.stalls.skips.pollRequest = r
 	} else {
@@ -279,16 +333,18 @@ func (l *loader) completeTopicSkip(s *session) {
 	}
 }
 
-// topicSkippedError is the cause of a Poison that a TopicSkip covers. It overrides the poison policy.
+// topicSkippedError wraps the cause of a Poison that comes from a skip of a topic. It makes the poison handler follow
+// the operator's choice instead of the rule's poison policy.
 type topicSkippedError struct {
 	error
 
-	deadLetter bool
+	deadLetter bool // whether the row becomes a dead letter instead of being discarded
 }
 
 func (e topicSkippedError) Unwrap() error { return e.error }
 
-// topicSkipPoison returns the Poison that gives up a sound row.
+// topicSkipPoison returns a Poison for the pump's current row, which is valid but covered by skip. The code that
+// handles poison rows then discards the row or makes a dead letter of it.
 func topicSkipPoison(c *currentRow, skip *checkpoint.TopicSkip) *Poison {
 	rec := &c.rec
 	refused := poisonFromRouter(&router.Poison{

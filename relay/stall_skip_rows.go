@@ -18,20 +18,28 @@ import (
 	"outbox-relay/router"
 )
 
-// This file decides which rows a checkpoint.TopicSkip covers.
+// When the operator skips a stalled topic, the checkpoint gets a checkpoint.TopicSkip, and the next session reads the
+// binlog again. This file decides which rows the skip covers. It must cover every row that was waiting, and should
+// cover no row that Kafka already had. The skip's field Through has the transactions that the relay had read. Listed is
+// the part of Through in which the waiting rows are known exactly: they begin at the positions in First, by partition.
+//
+// For example, Through and Listed are the transactions 1 to 20, and First says that partition 0 waited from 12#3 (row 3
+// of transaction 12). In that partition, row 12#2 was published, 12#3 and 20#0 are skipped, and 21#0 waits again.
 
-// topicSkips are the skips of topics that a session applies. They do not change while it runs.
+// topicSkips are the skips of topics that a session applies. The set of skips does not change while the session runs.
 type topicSkips struct {
-	stored             []checkpoint.TopicSkip
-	pollRequest        *topicSkipRequest // applies to every row while it is open
-	sink               stall.Sink        // knows the records' lanes; may be nil
-	checkCanMarkFailed func() error      // reports whether the current polled row can be recorded as skipped
+	stored             []checkpoint.TopicSkip // from the loaded checkpoint
+	pollRequest        *topicSkipRequest      // in poll mode, covers every row of its topic until the request is finished
+	sink               stall.Sink             // computes a record's partition; may be nil
+	checkCanMarkFailed func() error           // returns an error if the current polled row cannot be marked as failed
 }
 
-// find returns the skip that covers row n of from, or nil. spared reports that a skip has found the row no longer
-// waiting.
+// find returns the skip that covers the record rec, or nil. The record's row has the number n in the transaction or
+// batch from. If no skip covers the row, publishedBeforeSkip reports whether the row is in the transactions of a skip
+// of its topic, but was no longer waiting when the operator made that skip.
 func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, publishedBeforeSkip bool) {
 	if r := s.pollRequest; r.isPending() && r.Topic == rec.Topic {
+		// In poll mode, the mark in the table is the only record of the skip. If it cannot be written, the skip ends.
 		if err := s.checkCanMarkFailed(); err != nil {
 			r.finish(fmt.Errorf("skipped %s and no more: %w", quote.Count(r.rows.Load(), "row"), err))
 			return nil, false
@@ -39,14 +47,16 @@ func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoin
 		r.rows.Add(1)
 		return &r.TopicSkip, false
 	}
+
 	for i := range s.stored {
 		switch skip := &s.stored[i]; {
 		case skip.Topic != rec.Topic:
-		case from.batch != nil:
+		case from.batch != nil: // the row comes from a SELECT, not from the binlog
 			if skip.Snapshot {
 				return skip, false
 			}
 		case !skip.Through.Contains(from.id) || from.readMicros > skip.LatestMicros:
+		// The row is within the skip's transactions. (The previous case excludes a reused GTID by its later commit time.)
 		case s.rowWasWaiting(skip, rec, from.id, n):
 			return skip, false
 		default:
@@ -56,13 +66,15 @@ func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoin
 	return nil, publishedBeforeSkip
 }
 
-// rowWasWaiting reports whether a row of skip.Through may have been waiting when the skip was made.
+// rowWasWaiting reports whether row n of the transaction id, which is in skip.Through, may have been waiting when the
+// skip was made. If the skip has no exact information, the result is true.
 func (s *topicSkips) rowWasWaiting(skip *checkpoint.TopicSkip, rec *router.Record, id gtid.GTID, n int) bool {
-	return s.sink == nil || skip.Listed == nil || !skip.Listed.Contains(id) || isAtOrAfterAny(skip.First[unknownPartition], id, n) ||
+	return s.sink == nil || skip.Listed == nil || !skip.Listed.Contains(id) ||
+		isAtOrAfterAny(skip.First[unknownPartition], id, n) ||
 		isAtOrAfterAny(skip.First[hold.Lane(s.sink, rec, skip.Partitions)], id, n)
 }
 
-// remainingAfter returns the skips that p has not passed.
+// remainingAfter returns the skips that a checkpoint at p must keep, because they may cover rows after p.
 func (s *topicSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.TopicSkip) {
 	for _, skip := range s.stored {
 		skip.Snapshot = skip.Snapshot && p.Snapshot.Reading()
@@ -74,10 +86,12 @@ func (s *topicSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Top
 	return out
 }
 
-// unknownPartition is the key of TopicSkip.First for rows whose lane is unknown.
+// unknownPartition is the key in TopicSkip.First for waiting rows whose partition is unknown. Its positions apply to
+// all partitions.
 const unknownPartition = -1
 
-// parseRowPosition splits the position of a binlog row. It returns false for a selected row.
+// parseRowPosition splits a position of the form GTID#n. It returns false for a row from a snapshot or from polling,
+// whose position has no GTID.
 func parseRowPosition(position string) (id gtid.GTID, n int, ok bool) {
 	name, row := cutPosition(position)
 	id, err := gtid.Parse(name)
@@ -85,8 +99,9 @@ func parseRowPosition(position string) (id gtid.GTID, n int, ok bool) {
 	return id, n, err == nil
 }
 
-// isAtOrAfterAny reports whether row n of a transaction is at or after one of the positions. It compares GTIDs, since another
-// server may have the transactions in another order.
+// isAtOrAfterAny reports whether row n of the transaction id is at or after any of the positions. It compares only
+// GTIDs with the same UUID and tag, because after a failover the new server may have transactions of different UUIDs in
+// another order.
 func isAtOrAfterAny(positions []string, id gtid.GTID, n int) bool {
 	return slices.ContainsFunc(positions, func(position string) bool {
 		first, row, _ := parseRowPosition(position)
@@ -95,40 +110,47 @@ func isAtOrAfterAny(positions []string, id gtid.GTID, n int) bool {
 	})
 }
 
-// extendSkipFrom makes a skip cover the row at a position, and the later rows of its lane.
+// extendSkipFrom makes a skip cover the row at position, and the later rows of the same partition.
 func extendSkipFrom(skip *checkpoint.TopicSkip, partition int32, position string) {
 	if id, n, ok := parseRowPosition(position); ok && !isAtOrAfterAny(skip.First[partition], id, n) {
-		first := map[int32][]string{} // checkpoints share the old one
+		first := map[int32][]string{} // a copy, because earlier checkpoints share the old map
 		maps.Copy(first, skip.First)
 		first[partition] = append(slices.Clip(first[partition]), position)
 		skip.First = first
 	}
 }
 
-// extendSkipToUnread makes a skip cover the rest of a partially published transaction.
+// extendSkipToUnread makes a skip cover the remaining rows of b, a transaction whose first b.Rows rows were processed.
 func extendSkipToUnread(skip *checkpoint.TopicSkip, b checkpoint.Begun) {
 	extendSkipFrom(skip, unknownPartition, fmt.Sprintf("%s#%d", b.GTID, b.Rows))
 }
 
-// extendSkipToRecord adds a record that Kafka has not acknowledged to a skip, if it stands for a row of its topic.
+// extendSkipToRecord makes a skip cover the row of an unacknowledged record, if that row was routed to the skip's
+// topic. The record may be the row's dead letter.
 func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router.Record) {
 	if info, ok := ReadDeadLetter(rec); ok && info.Topic == skip.Topic {
 		extendSkipFrom(skip, unknownPartition, info.Position)
 	}
+
 	if rec.Topic == skip.Topic {
 		position := rec.Position
-		if position == nil {
+		if position == nil { // the position is then in the record's last header
 			position = rec.Headers[len(rec.Headers)-1].Value
 		}
 		extendSkipFrom(skip, hold.Lane(sink, rec, skip.Partitions), string(position))
 	}
 }
 
-// extendSkipToDuplicates makes a skip cover all rows of its topic that c would publish again.
+// extendSkipToDuplicates makes a skip cover all rows of its topic that a session starting from c would publish again.
+//
+// A session omits the rows that were published before the skip only in the transactions of c.Stalled, because the
+// marker keeps no failures of rows beyond those. Elsewhere, such rows would be sent to the stalled topic again, and
+// would wait there. Removing their transactions from skip.Listed makes the skip cover them.
 func extendSkipToDuplicates(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
 	if skip.Listed == nil {
 		return
 	}
+
 	republished := gtid.Minus(skip.Listed, c.GTIDSet)
 	if c.Stalled != nil {
 		republished.Subtract(c.Stalled.Through)
@@ -139,30 +161,40 @@ func extendSkipToDuplicates(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint
 			extendSkipToUnread(skip, b)
 		}
 	}
+
 	skip.Listed = gtid.Minus(skip.Listed, republished)
 }
 
-// newFailureClassifier implements afterpublish.Options.Evident. It classifies a row as pump.publish does.
-func (s *stalls) newFailureClassifier(stored []checkpoint.TopicSkip, renames afterpublish.Renames) afterpublish.FailureClassifier {
+// newFailureClassifier returns a function with which the marker finds out whether a binlog row failed. The function
+// routes the row as the pump does. It returns the poison reason if the rules reject the row or one of the stored skips
+// covers it, and otherwise "". The marker thus need not remember each of these failures during a long stall.
+func (s *stalls) newFailureClassifier(
+	stored []checkpoint.TopicSkip, renames afterpublish.Renames,
+) afterpublish.FailureClassifier {
 	routes, skips := s.o.Isolation.Router, topicSkips{stored: stored, sink: s.sink}
 	var rec router.Record
 	var table *event.Table
 	var binding *router.Binding
+
 	return func(tx *binlog.Transaction, row *binlog.Row) (string, error) {
 		if row.Table != table {
 			table = row.Table
-			binding, _ = renames.Bind(routes, table) // the pump has halted at such rows, and they were skipped
+			// If the rules do not fit the table, the pump has halted at these rows, and the operator has skipped them.
+			binding, _ = renames.Bind(routes, table)
 		}
 		if binding == nil {
 			return "", nil
 		}
+
 		outcome, err := routes.Route(binding, row.Cells, metaOf(row, tx.GTIDText, tx.CommitMicros), row.Number, &rec)
 		if poison, ok := errors.AsType[*router.Poison](err); ok {
 			return string(poison.Reason), nil
 		} else if outcome != router.Routed {
 			return "", err
 		}
-		// Without the commit time: another server may report a later one, and the row would count as published.
+
+		// The origin has no commit time on purpose. Another server may report a later time for the same transaction. The skip
+		// would then not match, and the marker would treat a discarded row as published.
 		if skip, _ := skips.find(&rec, &origin{id: tx.GTID}, row.Number); skip != nil {
 			return reasonTopicSkipped, nil
 		}

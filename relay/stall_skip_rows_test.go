@@ -70,7 +70,8 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 				extendSkipToRecord(&skip, digitSink{}, record(row))
 			}
 			if c.letter != "" {
-				extendSkipToRecord(&skip, digitSink{}, newDeadLetter(record(c.letter), &Poison{Reason: "r"}, "dead", "n", time.Now()))
+				extendSkipToRecord(&skip, digitSink{},
+					newDeadLetter(record(c.letter), &Poison{Reason: "r"}, "dead", "n", time.Now()))
 			}
 			c.stored.GTIDSet = readThrough(10)
 			extendSkipToDuplicates(&skip, &c.stored)

@@ -82,7 +82,8 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 			l.planTopicSkip(next) // as after a save with an unknown outcome
 			l.completeTopicSkip(s.session)
 
-			if (request.err != nil) != c.refused || request.isPending() != c.polls || (s.stalls.skips.pollRequest != nil) != c.polls {
+			if (request.err != nil) != c.refused || request.isPending() != c.polls ||
+				(s.stalls.skips.pollRequest != nil) != c.polls {
 				t.Errorf("the request is open: %t, and its error is %v", request.isPending(), request.err)
 			}
 			if len(next.TopicSkips) != int(min(c.through, 1)) {
@@ -169,7 +170,8 @@ func TestOtherTopicsAndServersDoNotWidenASkip(t *testing.T) {
 	} {
 		extendSkipToRecord(&skip, digitSink{}, rec)
 	}
-	extendSkipToDuplicates(&skip, &checkpoint.Checkpoint{GTIDSet: readThrough(10), Begun: []checkpoint.Begun{{GTID: server + ":21"}}})
+	extendSkipToDuplicates(&skip,
+		&checkpoint.Checkpoint{GTIDSet: readThrough(10), Begun: []checkpoint.Begun{{GTID: server + ":21"}}})
 	if len(skip.First) != 1 || !slices.Equal(skip.First[0], []string{trialRow}) {
 		t.Errorf("the first waiting rows are %v", skip.First)
 	}

@@ -17,15 +17,23 @@ import (
 	"outbox-relay/internal/support/spool"
 )
 
+// When a topic stalls, the operator needs to know how many rows are waiting, whether the other topics are still being
+// published, and how long that can continue. This file computes the answers for Relay.Status and for the metrics.
+//
+// Its methods are on stalls, which manages the stalled topics of one session, and on holdingSink, which moves their
+// records to the spool. A stalled topic is "isolated" if its records wait in the spool, where they block no other
+// topic. That is not possible with exactly-once delivery, or while no broker responds.
+
 // StallStatus describes the topics whose rows are waiting.
 type StallStatus struct {
-	Topics []StalledTopic `json:"topics"` // the longest wait first
-	// OthersFlow reports whether the other topics are being published. If not, Blocked says why.
+	Topics []StalledTopic `json:"topics"` // sorted so that the longest wait is first
+	// OthersFlow reports whether the other topics are being published. If they are not, Blocked has the reason.
 	OthersFlow bool   `json:"others_flow"`
 	Blocked    string `json:"blocked,omitempty"`
 	// MarkingWaits reports whether after_publish waits for the stall to end, even for the rows of other topics.
 	MarkingWaits bool `json:"marking_waits,omitempty"`
-	// RoomBytes is how much more the spool can take before the other topics stop. It is nil where there is no spool.
+	// RoomBytes is how much more the spool can take before the other topics stop. It is nil if the topics cannot be
+	// isolated, and in poll mode.
 	RoomBytes *int64 `json:"room_bytes,omitempty"`
 	// HeadroomSeconds is how long the source will keep the binlog of the waiting rows, or nil if that is unknown.
 	HeadroomSeconds *float64 `json:"binlog_headroom_seconds,omitempty"`
@@ -34,12 +42,13 @@ type StallStatus struct {
 // StalledTopic is a topic whose rows are waiting.
 type StalledTopic struct {
 	Topic         string  `json:"topic"`
-	Partitions    []int32 `json:"partitions,omitempty"` // the stalled ones, unless all are
-	Rows          int     `json:"rows"`                 // that have been read and are waiting
+	Partitions    []int32 `json:"partitions,omitempty"` // the stalled partitions; empty if all are stalled
+	Rows          int     `json:"rows"`                 // the rows that have been read and are waiting
 	OldestSeconds float64 `json:"oldest_seconds"`
-	// Recovered is set once the stall has ended, while its rows are being published.
+	// Recovered is set if the stall has ended, and the waiting rows are still being published.
 	Recovered bool `json:"recovered,omitempty"`
-	// SkipCommand gives up the waiting rows. It is empty if a broker is the cause.
+	// SkipCommand is the command that discards the waiting rows. It is empty if they cannot be skipped, or if a broker and
+	// not the topic is the cause.
 	SkipCommand string `json:"skip_command,omitempty"`
 }
 
@@ -53,12 +62,16 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 			topics[t.Name] = hold.TopicReport{Topic: t, Stalled: true}
 		}
 	}
+
+	// The pump itself may be waiting for a schema. Its record is in neither the spool nor the sink.
 	if w := s.encoder.waiting(); w != nil {
 		t := topics[w.topic]
 		t.Topic = stall.Topic{Name: w.topic, Rejected: true, Records: t.Records + 1, Oldest: cmp.Or(t.Oldest, w.since)}
 		t.Stalled, t.Denied = true, true
 		topics[w.topic] = t
 	}
+
+	// In poll mode, most waiting rows stay in their tables.
 	if s.pendingRowCounts != nil {
 		for name, rows := range s.pendingRowCounts() {
 			if t, ok := topics[name]; ok {
@@ -70,13 +83,15 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	return topics
 }
 
-// addWaitsToStats adds the held records and the waits for a schema to stats. Safe for concurrent use.
+// addWaitsToStats adds the held records, and the topics whose schema is unavailable, to stats. It is safe for
+// concurrent use.
 func (h *holdingSink) addWaitsToStats(stats *SinkStats) {
 	report := h.report.Load()
 	stats.Records += report.Spooled
 	if oldest, ok := h.held.Oldest(); ok {
 		stats.Records, stats.OldestAge = max(stats.Records, 1), max(stats.OldestAge, time.Since(oldest))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(report.Topics)) {
 		if t := report.Topics[name]; t.SchemaErr != nil {
 			stats.awaitSchema(name, t.SchemaSince, t.SchemaErr)
@@ -90,26 +105,32 @@ func (h *holdingSink) awaitsAnySchema() bool {
 		func(t hold.TopicReport) bool { return t.SchemaErr != nil })
 }
 
-// bufferFull reports whether the pump has long been waiting for the in-flight buffer. oldest is SinkStats.OldestAge.
+// bufferFull reports whether the pump has been waiting a long time for room in the in-flight buffer, as opposed to room
+// in the spool. oldest is the age of the oldest unacknowledged record.
 func (s *stalls) bufferFull(oldest time.Duration) bool {
 	if !s.progress.blocked(oldest) {
 		return false
 	}
+
 	return s.holdingSink == nil || s.holdingSink.lastEnqueueIs(enqueueSinkFull) || s.tracker.InFlight() >= s.o.MaxInFlight
 }
 
-// addToStatus sets st.Stall. blocked says that the pump waits for the sink.
+// addToStatus sets st.Stall if any topic has waiting rows, and adds the related problems and warnings to found. blocked
+// is true if the pump is waiting for room in the in-flight buffer.
 func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) {
 	topics := s.waitingTopics()
 	if len(topics) == 0 {
 		return
 	}
+
 	x, isolated, onlyCopy := &StallStatus{}, false, found.purgedRowsErr
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
 			one.OldestSeconds = max(time.Since(t.Oldest), 0).Seconds()
 		}
+		// Offer a skip only if the topic itself is the cause. If the binlog of waiting rows is purged (onlyCopy), the running
+		// session has their only copy, and a skip would lose them by restarting the session.
 		if t.Denied && s.checkSkippable(t) == nil && onlyCopy == nil {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
@@ -119,9 +140,11 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 		x.Topics = append(x.Topics, one)
 		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
+
 	slices.SortFunc(x.Topics, func(a, b StalledTopic) int {
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
+
 	if h := s.holdingSink; h != nil && s.pendingRowCounts == nil {
 		x.RoomBytes = new(h.report.Load().Room)
 	}
@@ -129,13 +152,17 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
 	x.MarkingWaits = s.snapshotWaitsForMarker != nil
+
 	why := found.withoutUnsafeSteps(s.whyBlocked(st, isolated, blocked))
 	x.Blocked = why.Line()
 	if onlyCopy != nil {
+		// The binlog of the waiting rows is already purged, so no time is left.
 		x.HeadroomSeconds, st.PurgeNear = new(0.0), onlyCopy.Error()
 		found.add(problem.From(problem.OnlyCopy, onlyCopy))
 	}
 	x.OthersFlow, st.Stall = x.Blocked == "", x
+
+	// Describe the effect on the other topics. A full or failing spool is also a warning.
 	if h := s.holdingSink; h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused()) {
 		st.CaughtUp = false
 		found.addStallWarning(st, why.After("reading has stopped for all topics, because "))
@@ -146,7 +173,8 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 	}
 }
 
-// describeOtherTopics calls the other topics flowing only if a record was acknowledged since the newest stall began.
+// describeOtherTopics returns a phrase about the topics that are not stalled. It says that they are being published
+// only if Kafka has acknowledged a record since the newest stall began. If they are merely idle, it returns "".
 func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
 	switch {
 	case x.OthersFlow && time.Since(lastAck).Seconds() < x.Topics[len(x.Topics)-1].OldestSeconds:
@@ -157,12 +185,15 @@ func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
 	return "the other topics have stopped, because " + x.Blocked
 }
 
-// whyBlocked returns why the other topics are not being published. What is empty if they are.
+// whyBlocked returns the reason why the topics that are not stalled are not being published. The result's What is empty
+// if nothing blocks them. isolated is true if any waiting topic is isolated, and blocked is true if the pump is waiting
+// for room in the in-flight buffer.
 func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem {
 	var full error
 	if s.holdingSink != nil {
 		full = s.holdingSink.lastEnqueue.Load().cause
 	}
+
 	why := problem.Problem{Code: problem.PublishingStuck}
 	switch {
 	case full != nil:
@@ -185,7 +216,7 @@ func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem 
 		why.What = "the source is not connected"
 	case st.Snapshot != nil && s.snapshotWaitsForMarker != nil && s.snapshotWaitsForMarker():
 		why.What = "the snapshot is waiting for its rows to be marked, and marking is waiting for the stall to end"
-	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // whatever the cause
+	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // no progress, for a cause that is not listed above
 		why.What = "nothing is being published, although the relay has not read all rows yet"
 	}
 	return why
@@ -195,6 +226,7 @@ var stepsSpoolFull = problem.Steps{
 	problem.Do("resolve the stall"), problem.Do("or raise limits.spool and restart").Restarting(),
 }
 
+// spoolProblem returns the problem for an error with which the spool has refused a record.
 func spoolProblem(err error) problem.Problem {
 	switch {
 	case errors.Is(err, spool.ErrFull):
@@ -208,7 +240,7 @@ func spoolProblem(err error) problem.Problem {
 		problem.Do("resolve the stall"), problem.Do("or make limits.spool_dir writable, and free space in it"))
 }
 
-// stallCollector exports Status.Stall.
+// stallCollector exports Status.Stall as Prometheus metrics.
 type stallCollector struct{ status func() Status }
 
 var (
@@ -222,7 +254,7 @@ var (
 		"1 while a topic is stalled and the other topics are not being published.", nil, nil)
 )
 
-// maxStalledLabels bounds the topics that have a series. The one that has waited longest is always among them.
+// maxStalledLabels limits the number of topics that have their own series. The topics with the longest waits are kept.
 const maxStalledLabels = 1000
 
 func (stallCollector) Describe(ch chan<- *prometheus.Desc) {
@@ -235,6 +267,7 @@ func (c stallCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 	}
+
 	x, blocks := cmp.Or(c.status().Stall, &StallStatus{OthersFlow: true}), 1.0
 	if x.OthersFlow {
 		blocks = 0

@@ -150,7 +150,8 @@ func (r *Relay) Status() Status {
 		}
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.failure()))
 		found.addWithWarning(&st, r.standbyWarnings()...)
-		found.setReadiness(&st, idleBlockers(&st, lease, waiting != notWaiting, evidence{probe: r.health.result(), store: storeErr}))
+		found.setReadiness(&st,
+			idleBlockers(&st, lease, waiting != notWaiting, evidence{probe: r.health.result(), store: storeErr}))
 		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
 			r.describeStandby(&st, lease, found)
 		}
