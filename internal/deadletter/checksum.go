@@ -10,7 +10,17 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// digest identifies a message by its place and its content. Another message at the same offset has another digest.
+// This file checks that the stored states still belong to the messages in the dead-letter topic. The states are stored
+// by offset, and offsets can mislead: another tool can move the group's offset, and after a truncation Kafka gives old
+// offsets to new messages. A dead letter could then appear to be redriven although it was never published, and redrive
+// would delete its outbox row.
+//
+// So each partition's state (partitionState, in progress.go) also has two checksums: one of the redriven dead letters
+// and one of the discarded dead letters. Open verifies both when it creates a Queue, which is the type that reads and
+// changes the states. Package redrive asks AckStatus before it marks or deletes a row.
+
+// digest is a hash of a message's partition, offset and content. A different message at the same offset has a different
+// digest.
 type digest uint64
 
 func digestOf(message kafka.Letter) digest {
@@ -20,11 +30,13 @@ func digestOf(message kafka.Letter) digest {
 	for _, h := range rec.Headers {
 		text = fmt.Appendf(text, " %q %q", h.Key, h.Value)
 	}
+
 	sum := sha256.Sum256(text)
 	return digest(binary.BigEndian.Uint64(sum[:]))
 }
 
-// HashOf is like the header dead-letter-sha256.
+// HashOf returns the SHA-256 of a value as the relay writes it in the header dead-letter-sha256: in hexadecimal, or ""
+// for a null value.
 func HashOf(value []byte) string {
 	if value == nil {
 		return ""
@@ -33,21 +45,24 @@ func HashOf(value []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Ack says when Kafka acknowledged the record of a dead letter. A row is marked or deleted on no other evidence.
+// Ack says whether Kafka has acknowledged the redriven record of a dead letter, and when. Redrive marks or deletes a
+// row only after such an acknowledgement, and never because of the committed offset alone.
 type Ack uint8
 
 const (
-	NotAcked     Ack = iota
-	AckedEarlier     // a receipt proves it
-	AckedNow         // to this Queue
+	NotAcked     Ack = iota // no acknowledgement is known
+	AckedEarlier            // in an earlier run, as the stored checksum confirms
+	AckedNow                // while this Queue was open
 )
 
-// setChecksum stands for the dead letters of one partition that Kafka has acknowledged, or that were discarded. Offsets
-// only suggest which those are, because other messages can take them. The digests must give the same sum.
+// setChecksum is the checksum of a set of dead letters in one partition: either the redriven or the discarded ones. The
+// stored offsets say which dead letters should be in the set, and the checksum confirms that the messages at those
+// offsets are still the same.
 type setChecksum struct {
-	From int64  `json:"from"` // the offset of the first
-	Sum  digest `json:"sum"`  // the XOR of their digests; 0 if there are none
-	// The published dead letters before this offset have finished their rows, and prove nothing about later rows.
+	From int64  `json:"from"` // the lowest offset in the set
+	Sum  digest `json:"sum"`  // the XOR of the members' digests; 0 for an empty set
+	// MatchedBefore is used only for the redriven set. The rows of the redriven dead letters before this offset are
+	// already marked or deleted. Those dead letters must not be matched to a later row with the same content.
 	MatchedBefore int64 `json:"spent,omitempty"`
 }
 
@@ -58,9 +73,15 @@ func (c *setChecksum) add(offset int64, d digest) {
 	c.Sum ^= d
 }
 
-// verify compares a receipt with the items of a partition, of which some are claimed to be its own. It returns their
-// digests, or clears the receipt if they do not fit. altered is set if retention does not explain that.
-func (c *setChecksum) verify(entries []entrySummary, isMember func(entrySummary) bool) (verified []digest, altered bool) {
+// verify recomputes the checksum from entries, which are the dead letters that the partition retains, in offset order.
+// isMember reports whether the stored offsets put an entry in the set.
+//
+// If the checksum matches, verify returns the digests of the members. Otherwise it resets c. A mismatch is expected
+// once Kafka's retention has deleted the oldest member, so altered is set only if the partition still goes back to
+// c.From.
+func (c *setChecksum) verify(
+	entries []entrySummary, isMember func(entrySummary) bool,
+) (verified []digest, altered bool) {
 	if c.Sum == 0 {
 		return nil, false
 	}
@@ -81,18 +102,24 @@ func (c *setChecksum) verify(entries []entrySummary, isMember func(entrySummary)
 	return nil, altered
 }
 
-// verifyChecksums finds the dead letters that earlier runs have published, and drops the receipts that do not fit.
+// verifyChecksums verifies both checksums of each partition. It records the redriven dead letters that are confirmed as
+// AckedEarlier, and remembers the altered partitions for Warnings.
 func (q *Queue) verifyChecksums() {
 	for partition, p := range q.progress.partitions {
 		entries := q.summaries[partition]
-		verified, redrivenAltered := p.PublishedChecksum.verify(entries, func(entry entrySummary) bool { return p.stateOf(entry) == Redriven })
-		_, discardedAltered := p.DiscardedChecksum.verify(entries, func(entry entrySummary) bool { return p.stateOf(entry).IsStoredAsDiscard() })
+		verified, redrivenAltered := p.PublishedChecksum.verify(entries,
+			func(entry entrySummary) bool { return p.stateOf(entry) == Redriven })
+		_, discardedAltered := p.DiscardedChecksum.verify(entries,
+			func(entry entrySummary) bool { return p.stateOf(entry).IsStoredAsDiscard() })
 
 		for _, d := range verified {
 			q.acked[d] = AckedEarlier
 		}
+
 		if redrivenAltered {
-			p.PublishedAhead = nil // other messages may have these offsets now
+			// PublishedAhead marks dead letters after the committed offset as redriven. Other messages may have those
+			// offsets by now, so they become pending again.
+			p.PublishedAhead = nil
 		}
 		if redrivenAltered || discardedAltered {
 			q.alteredPartitions = append(q.alteredPartitions, partition)
@@ -101,15 +128,19 @@ func (q *Queue) verifyChecksums() {
 	}
 }
 
-// AckStatus returns the evidence that a dead letter's record was published, and whether a row has used that up.
+// AckStatus returns whether Kafka has acknowledged the redriven record of a dead letter. alreadyMatched is set if the
+// dead letter's row has already been marked or deleted, as recorded by StoreMatchedThrough.
 func (q *Queue) AckStatus(message kafka.Letter) (_ Ack, alreadyMatched bool) {
-	return q.acked[digestOf(message)], message.Offset < q.progress.partitions[message.Partition].PublishedChecksum.MatchedBefore
+	return q.acked[digestOf(message)],
+		message.Offset < q.progress.partitions[message.Partition].PublishedChecksum.MatchedBefore
 }
 
-// StoreMatchedThrough stores that the redriven dead letters of a partition, up to and including one, have been matched to their rows.
+// StoreMatchedThrough stores that the rows of a partition's redriven dead letters, up to and including last, have been
+// marked or deleted.
 func (q *Queue) StoreMatchedThrough(last Location) error {
 	p := q.progress.partitions[last.Partition]
-	p.PublishedChecksum.MatchedBefore = min(last.Offset+1, p.offset) // one may wait there
+	// Stop at the committed offset, because the dead letter there may be pending and must still be matched later.
+	p.PublishedChecksum.MatchedBefore = min(last.Offset+1, p.offset)
 	q.progress.partitions[last.Partition] = p
 
 	next, err := q.nextPartitionState(last.Partition, nil, maxMetadataBytes)
@@ -119,7 +150,7 @@ func (q *Queue) StoreMatchedThrough(last Location) error {
 	return q.commitState(last.Partition, next)
 }
 
-// Warnings names the partitions in which the states of the dead letters may be wrong.
+// Warnings returns a warning for each partition whose stored states may be wrong because a checksum did not match.
 func (q *Queue) Warnings() (warnings []string) {
 	for _, p := range slices.Sorted(slices.Values(q.alteredPartitions)) {
 		warnings = append(warnings, fmt.Sprintf("partition %d of topic %s does not fit what redrive has stored: "+

@@ -1,5 +1,11 @@
-// Package deadletter owns the states of a relay's dead letters, and the order in which they are published. It does no
-// I/O: the topic and the publisher are behind [Log] and [Sender]. DESIGN.md has the stored form and its reasons.
+// Package deadletter defines the states of a relay's dead letters, and the order in which they are published. A dead
+// letter is the record of a poison row, which the relay has written to a separate topic so that it can continue.
+//
+// Kafka cannot change or delete a single message, so a dead letter stays in its topic after it is resolved, and its
+// state is stored in a consumer group. The commands and the running relay all get the states from this package, so that
+// they agree. The package does no I/O: Kafka is behind [TopicStore] and [Sender]. See DESIGN.md.
+//
+// This file defines the states, and parses a message of the dead-letter topic into an [Entry].
 package deadletter
 
 import (
@@ -18,27 +24,32 @@ import (
 	"outbox-relay/router"
 )
 
-// State is what has become of a dead letter.
+// State says whether a dead letter is resolved, and how.
 type State uint8
 
 const (
-	// Pending is the first state. The dead letter is listed as a problem until it enters another.
+	// Pending is the first state. The relay reports a problem for as long as a dead letter is pending.
 	Pending State = iota
-	// Redriven is entered once Kafka has acknowledged the dead letter's own record. It is final.
+	// Redriven means that Kafka has acknowledged the record that the dead letter contains, in the topic for which the
+	// record was meant. This state is final.
 	Redriven
-	// Repaired is entered once Kafka has the row in another way, usually from its table after a correction. It is final.
+	// Repaired means that the row has reached Kafka in another way, usually because fix has published the corrected row
+	// from its table. This state is final.
 	Repaired
-	// Discarded is entered only at an operator's request. It becomes Repaired if the row is published after all.
+	// Discarded means that an operator has decided not to publish the row. The state changes to Repaired if the row is
+	// published after all.
 	Discarded
 )
 
-// IsPending reports whether an operator has yet to see to the dead letter.
+// IsPending reports whether the dead letter is still unresolved.
 func (s State) IsPending() bool { return s == Pending }
 
-// ExplainsMissingRow reports whether the dead letter explains why Kafka lacks its row. Otherwise such a row is lost.
+// ExplainsMissingRow reports whether a dead letter in this state is a known reason for its row to be missing from
+// Kafka. In the other states the row was published, so a missing record means that the row is lost.
 func (s State) ExplainsMissingRow() bool { return s == Pending || s == Discarded }
 
-// IsStoredAsDiscard reports whether the dead letter has ended without its own record being sent.
+// IsStoredAsDiscard reports whether the consumer group lists a dead letter in this state as discarded. Repaired dead
+// letters are listed too, so that older releases, which do not have that state, never redrive them.
 func (s State) IsStoredAsDiscard() bool { return s == Repaired || s == Discarded }
 
 // Location identifies a message in the dead-letter topic.
@@ -60,37 +71,39 @@ func ParseLocation(text string) (Location, error) {
 	return Location{int32(partition), int64(offset)}, nil
 }
 
-// Entry describes a dead letter without its value.
+// Entry describes a dead letter. It omits the value, which can be large. The embedded DeadLetterInfo has the contents
+// of the dead letter's headers: the row's table, id and position, the original topic, and the reason for the failure.
 type Entry struct {
 	relay.DeadLetterInfo
 
 	Location  Location
-	Time      time.Time
+	Time      time.Time // the timestamp of the message, in UTC
 	Key       string
-	ValueKept bool
+	ValueKept bool // the message has a value; the relay omits a value that is too large for the dead-letter topic
 	State     State
-	// IdempotencyKey is the value of that header, or empty.
+	// IdempotencyKey is the value of the header idempotency_key, or empty.
 	IdempotencyKey string
-	// Unpublishable says why its own record can never be sent; nil if that is complete.
+	// Unpublishable is nil if the dead letter is "complete", which means that it contains the whole record and can be
+	// redriven. Otherwise Unpublishable says why the record cannot be rebuilt.
 	Unpublishable error
-	// ParksKey is set while later rows of its key follow it into the dead-letter topic.
+	// ParksKey is set while this dead letter makes the relay send later rows with its key to the dead-letter topic too.
 	ParksKey bool
 
-	orderKey orderKey // zero if its topic or key is unknown
+	orderKey orderKey // zero if the original topic or the key is unknown
 }
 
-// orderKey is what the rows have in common whose order is promised.
+// orderKey identifies the rows that must be published in order: those with the same topic and the same key.
 type orderKey struct{ topic, key string }
 
-// IsParked reports whether it is a dead letter only because an earlier row of its key is one.
+// IsParked reports whether the row became a dead letter only because an earlier row with its key is a dead letter.
 func (e *Entry) IsParked() bool { return e.Reason == kafka.ReasonParked }
 
-// String names the dead letter on one line that is safe to print.
+// String describes the dead letter in one line that is safe to print on a terminal.
 func (e *Entry) String() string {
 	return quote.Terminal(fmt.Sprintf("%s (row %q of %s at %s)", e.Location, e.ID, e.Table, e.Position))
 }
 
-// DescribeRow names its row, with the reason.
+// DescribeRow returns the table and the id of the row, and the reason why the row became a dead letter.
 func (e *Entry) DescribeRow() string {
 	if e.ID == "" {
 		return fmt.Sprintf("%s (%s)", e.Table, e.Reason)
@@ -98,26 +111,30 @@ func (e *Entry) DescribeRow() string {
 	return fmt.Sprintf("%s id %s (%s)", e.Table, e.ID, e.Reason)
 }
 
-// Options say whose dead letters are read, and from where.
+// Options select the dead letters of one relay in one topic.
 type Options struct {
 	Relay string // the relay's name
-	Topic string
+	Topic string // the dead-letter topic
 	// ParksKeys is set if a rule with park_keys uses the topic.
 	ParksKeys bool
-	// IDHeaders returns the headers whose value is the id of a table's rows, besides "id". It may be nil.
+	// IDHeaders returns the names of the headers, other than "id", in which a table's records carry the row's id.
+	// IDHeaders may be nil.
 	IDHeaders func(table string) []string
 }
 
-// Group returns the consumer group that holds the state of a relay's dead letters.
+// Group returns the name of the consumer group that stores the states of a relay's dead letters.
 func Group(relayName string) string { return "outbox-relay." + relayName + ".redrive" }
 
-// Parse reads the headers of a message and reports whether it is a dead letter of the relay. Topics may be shared.
+// Parse reads the headers of a message, and reports whether the message is a dead letter of the named relay. Several
+// relays can share a dead-letter topic. Older releases wrote no relay name, so a dead letter without a name matches
+// every relay.
 func Parse(relayName string, message *router.Record) (relay.DeadLetterInfo, bool) {
 	info, ok := relay.ReadDeadLetter(message)
 	return info, ok && (info.Relay == "" || info.Relay == relayName)
 }
 
-// parseEntry returns what a message says itself, or nil if it is not a dead letter of the relay.
+// parseEntry builds the Entry of a message, or returns nil if the message is not a dead letter of the relay. It does
+// not set State and ParksKey, which depend on what the consumer group has stored.
 func (o *Options) parseEntry(message kafka.Letter) *Entry {
 	rec := message.Record
 	info, ok := Parse(o.Relay, rec)
@@ -141,7 +158,8 @@ func (o *Options) parseEntry(message kafka.Letter) *Entry {
 	return e
 }
 
-// rowIDOf returns the id that a record gives its row, or "".
+// rowIDOf looks for the row's id in the headers of a record, and then in a CloudEvent in the record's value. It returns
+// "" if the record has no id.
 func (o *Options) rowIDOf(rec *router.Record, table string) string {
 	id := headerOf(rec, "id")
 	if id != "" || o.IDHeaders == nil {
@@ -156,13 +174,14 @@ func (o *Options) rowIDOf(rec *router.Record, table string) string {
 		return id
 	}
 
-	// The router begins a structured CloudEvent with these attributes, after the frame of any schema.
+	// A structured CloudEvent has its id in the value. The router always begins the JSON with these two attributes, but a
+	// schema's prefix may come first.
 	_, rest, _ := bytes.Cut(rec.Value, []byte(`{"specversion":"1.0","id":`))
-	_ = json.NewDecoder(bytes.NewReader(rest)).Decode(&id) // any other value has none
+	_ = json.NewDecoder(bytes.NewReader(rest)).Decode(&id) // id stays empty if the value is not a CloudEvent
 	return id
 }
 
-// IdempotencyKey returns the value of that header of a record, or "".
+// IdempotencyKey returns the value of a record's idempotency_key header, or "".
 func IdempotencyKey(rec *router.Record) string { return headerOf(rec, "idempotency_key") }
 
 func headerOf(rec *router.Record, name string) string {

@@ -9,34 +9,53 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// Progress is the stored state of one topic's dead letters. Every reader gets its states from here.
+// This file defines how the states of dead letters are stored. A consumer group offers only one committed offset and
+// about 4 KB of metadata for each partition. So the offset says how far the dead letters are redriven, and JSON in the
+// metadata lists the exceptions. A dead letter is "complete" if it contains its whole record. Otherwise it is
+// "unpublishable", and the offset does not affect its state, because it cannot be redriven.
+//
+// For example, a partition has complete dead letters at the offsets 0 to 4. With the committed offset 3 and the
+// metadata {"discarded":[1,4]}, 0 and 2 are redriven, 1 and 4 are discarded, and 3 is pending. stateOf decodes the
+// state of one dead letter, and withResolved encodes the states of a partition when Queue (queue.go) saves a change.
+
+// Progress has the stored states of the dead letters in one topic. All code that needs the state of a dead letter gets
+// it from Classify.
 type Progress struct {
 	options    Options
 	partitions map[int32]partitionState
 }
 
-// partitionState is the stored state of one partition: the committed offset, and the JSON of [kafka.Place.Note].
+// partitionState is what the consumer group stores for one partition. The exported fields are the JSON in the metadata
+// ([kafka.Place.Note]).
 type partitionState struct {
-	// offset is that before which a complete dead letter is redriven, unless it is discarded. The relay releases a
-	// parked key once it is after the key's last dead letter.
+	// offset is the committed offset. Every complete dead letter before it is redriven, unless it is listed as discarded.
+	// The relay releases a parked key once this offset is past the key's last dead letter.
 	offset int64
-	// PublishedAhead has a higher offset for the dead letters of some topics. Releases that ignore it publish them again.
+	// PublishedAhead has, for some original topics, a higher offset up to which their dead letters are redriven. This lets
+	// other topics continue while one topic's dead letter keeps the committed offset back. Older releases ignore this
+	// field, and publish those dead letters again.
 	PublishedAhead map[string]int64 `json:"published_ahead,omitempty"`
 
-	// UnpublishableBefore discards every unpublishable dead letter before this offset, however many there are.
+	// UnpublishableBefore marks every unpublishable dead letter before this offset as discarded, so that any number of
+	// them take constant space.
 	UnpublishableBefore int64 `json:"unpublishable_before,omitempty"`
-	// DiscardedOffsets are the other discarded ones, in order.
+	// DiscardedOffsets lists the other discarded dead letters, in ascending order.
 	DiscardedOffsets []int64 `json:"discarded,omitempty"`
-	// Overflow has, by reason, the discarded ones for which Offsets has no room.
+	// Overflow has further discarded dead letters as compact ranges, when listing them all in DiscardedOffsets would take
+	// too much space. Its key is the reason for the dead letter.
 	Overflow map[string]offsetSet `json:"discarded_runs,omitempty"`
-	// Repaired says which of the discarded ones are not given up.
+	// Repaired says which of the dead letters that the three fields above mark as discarded are in fact repaired. Storing
+	// them as discarded keeps older releases from redriving them.
 	Repaired offsetSet `json:"repaired,omitempty"`
 
+	// The checksums of the redriven and of the discarded dead letters show whether the offsets above still refer to the
+	// same messages. See checksum.go.
 	PublishedChecksum setChecksum `json:"published_receipt,omitzero"`
 	DiscardedChecksum setChecksum `json:"discarded_receipt,omitzero"`
 }
 
-// NewProgress decodes the result of [kafka.Letters.Places]. Without places, all dead letters wait.
+// NewProgress decodes the committed offsets and their metadata, as returned by [kafka.Letters.Places]. If nothing is
+// stored for a partition, all its dead letters are pending.
 func NewProgress(o Options, stored map[int32]kafka.Place) (*Progress, error) {
 	p := &Progress{options: o, partitions: map[int32]partitionState{}}
 	for partition, s := range stored {
@@ -50,7 +69,8 @@ func NewProgress(o Options, stored map[int32]kafka.Place) (*Progress, error) {
 	return p, nil
 }
 
-// Classify returns the entry of a message, or nil if it is not a dead letter of the relay.
+// Classify returns the Entry of a message, with its state. It returns nil if the message is not a dead letter of the
+// relay.
 func (p *Progress) Classify(message kafka.Letter) *Entry {
 	e := p.options.parseEntry(message)
 	if e == nil {
@@ -59,17 +79,19 @@ func (p *Progress) Classify(message kafka.Letter) *Entry {
 
 	stored := p.partitions[message.Partition]
 	e.State = stored.stateOf(summaryOf(e))
+
+	// The relay reads only the committed offset, so a dead letter before that offset no longer parks its key.
 	keyCanBeParked := p.options.ParksKeys && e.orderKey != orderKey{}
 	e.ParksKey = keyCanBeParked && e.State.IsPending() && message.Offset >= stored.offset
 	return e
 }
 
-// entrySummary is what the stored state needs to know of a dead letter.
+// entrySummary has the fields of an Entry that are needed to decode and encode its state.
 type entrySummary struct {
 	offset             int64
-	topic, reason      string
+	topic, reason      string // the original topic, and why the row became a dead letter
 	complete, parksKey bool
-	digest             digest
+	digest             digest // the hash of the message, for the checksums; set by Queue.Read
 }
 
 func summaryOf(e *Entry) entrySummary {
@@ -78,6 +100,7 @@ func summaryOf(e *Entry) entrySummary {
 	}
 }
 
+// stateOf returns the stored state of a dead letter.
 func (p *partitionState) stateOf(entry entrySummary) State {
 	_, listed := slices.BinarySearch(p.DiscardedOffsets, entry.offset)
 	discardedInBulk := !entry.complete && entry.offset < p.UnpublishableBefore
@@ -94,13 +117,21 @@ func (p *partitionState) stateOf(entry entrySummary) State {
 	return Pending
 }
 
-// withResolved returns the place after some dead letters have entered new states, by offset. It is built from the items that
-// the partition retains, so expired ones drop out. end is the offset after its last message.
+// withResolved returns the state to store after the changes in resolved, which maps offsets to new states. It rebuilds
+// the state from entries, the dead letters that the partition retains, so expired dead letters no longer take space.
+// end is the offset after the partition's last message.
 //
-// With overflow, Offsets has only those that an older release would otherwise publish.
-func (p *partitionState) withResolved(resolved map[int64]State, entries []entrySummary, end int64, overflow bool) partitionState {
-	next := partitionState{offset: end, PublishedAhead: map[string]int64{}, Overflow: map[string]offsetSet{}, PublishedChecksum: p.PublishedChecksum}
-	discardedInBulk := true // no unpublishable one has waited so far
+// If overflow is set, discarded dead letters go into Overflow where that is safe. Older releases ignore Overflow, so a
+// complete dead letter after the committed offset stays in DiscardedOffsets: those releases would otherwise publish it.
+func (p *partitionState) withResolved(
+	resolved map[int64]State, entries []entrySummary, end int64, overflow bool,
+) partitionState {
+	next := partitionState{
+		offset: end, PublishedAhead: map[string]int64{}, Overflow: map[string]offsetSet{},
+		PublishedChecksum: p.PublishedChecksum,
+	}
+	// UnpublishableBefore can advance only until the first unpublishable dead letter that is pending.
+	discardedInBulk := true
 
 	for _, entry := range entries {
 		state := cmp.Or(resolved[entry.offset], p.stateOf(entry))
@@ -110,6 +141,7 @@ func (p *partitionState) withResolved(resolved map[int64]State, entries []entryS
 		switch {
 		case state.IsPending():
 			discardedInBulk = discardedInBulk && entry.complete
+			// The offset must stop here if moving on would mark this dead letter as redriven, or release its key.
 			if entry.complete || entry.parksKey {
 				next.offset = min(next.offset, entry.offset)
 			}
@@ -117,6 +149,7 @@ func (p *partitionState) withResolved(resolved map[int64]State, entries []entryS
 			if !beforeOffset {
 				next.PublishedAhead[entry.topic] = entry.offset + 1
 			}
+		// In the remaining cases, the dead letter is discarded or repaired.
 		case !entry.complete && discardedInBulk:
 			next.UnpublishableBefore = entry.offset + 1
 		case overflow && (beforeOffset || !entry.complete):
@@ -132,11 +165,14 @@ func (p *partitionState) withResolved(resolved map[int64]State, entries []entryS
 			next.DiscardedChecksum.add(entry.offset, entry.digest)
 			next.Repaired = next.Repaired.add(entry.offset, state == Repaired)
 		}
+		// This checksum is carried over and only extended, so that it covers just the records that Kafka has acknowledged,
+		// and not every dead letter that the offset has moved past.
 		if resolved[entry.offset] == Redriven {
 			next.PublishedChecksum.add(entry.offset, entry.digest)
 		}
 	}
 
+	// Close the open ranges, so that they do not cover dead letters that arrive later.
 	next.Repaired = next.Repaired.add(end, false)
 	for reason, r := range next.Overflow {
 		next.Overflow[reason] = r.add(end, false)

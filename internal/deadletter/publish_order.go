@@ -2,34 +2,53 @@ package deadletter
 
 import "outbox-relay/router"
 
-// attempt is a waiting dead letter with all that can be done for it.
+// This file decides, for one pending dead letter at a time, whether it may be published yet. If a dead letter stays
+// pending and a later one with the same key were published, consumers would get the key's events out of order.
+// publishOrder therefore remembers the dead letters that have stayed pending, and blocks the later ones that depend on
+// them. For example, if Kafka refuses offset 3 with key A, then under park_keys offset 4 with key A is not sent.
+//
+// RedriveRun (redrive_run.go) calls process for each pending dead letter, in offset order. A dead letter is "complete"
+// if it contains its whole record. Publishing that record makes it Redriven, and publishing the corrected row from the
+// table instead makes it Repaired.
+
+// attempt is a pending dead letter (the Entry), together with the records that may be published for it. RepairOptions
+// has what fix adds: the corrected row's record, and whether to postpone or discard the dead letter.
 type attempt struct {
 	*Entry
 	RepairOptions
 
-	records    []*router.Record // to try: its own and then its stand-in, as far as they exist and are not refused already
-	prepareErr error            // one of them is left out
+	// records are tried in order: first the dead letter's own record, then the corrected row's record. A record is omitted
+	// if it does not exist, or if it was refused while it was being prepared.
+	records    []*router.Record
+	prepareErr error // why a record was omitted, or nil
 }
 
-// partitionTopic is the complete dead letters of one partition and one original topic. One offset stores how far they are
-// redriven, so none is redriven after one that stays. A few may pass it as repaired, which is stored for each.
+// partitionTopic identifies the complete dead letters that are in the same partition of the dead-letter topic and have
+// the same original topic. A single stored offset records how far such a group is redriven. So if one of them stays
+// pending, no later one can be stored as Redriven. A limited number of later ones may still be published, and are then
+// stored as Repaired, because that state is stored for each dead letter separately.
 type partitionTopic struct {
 	partition int32
 	topic     string
 }
 
-// publishOrder remembers what the dead letters that stay hold back.
+// publishOrder tracks which keys and topics are blocked by dead letters that have stayed pending during a run.
 type publishOrder struct {
-	parksKeys     bool // Options.ParksKeys
+	parksKeys     bool // a rule with park_keys uses the dead-letter topic
 	blockedKeys   map[orderKey]bool
 	blockedTopics map[partitionTopic]bool
-	// sentCorrected has the stand-ins that were sent. A row that failed twice needs nothing for its second dead letter.
-	sentCorrected    map[*router.Record]bool
-	outOfOrderBudget int // how many more may pass in their lanes
+	// sentCorrected has the records of corrected rows that were published. A row that failed twice has two dead letters
+	// which share one such record, and nothing needs to be sent for the second.
+	sentCorrected map[*router.Record]bool
+	// outOfOrderBudget is how many more dead letters may be resolved although their partitionTopic is blocked. Each takes
+	// space in the consumer group's metadata, which is limited.
+	outOfOrderBudget int
 }
 
-// process gives a dead letter its turn, and returns its next state. why is set if it has failed, and nil if it was not
-// tried. err says nothing about the dead letter, like that of an outage.
+// process publishes a dead letter with send unless the dead letter is blocked, and returns its next state.
+//
+// failure says why the dead letter could not be published. It is nil after a success, and also if nothing was tried.
+// err is an error that is not specific to the dead letter, such as an outage, and the caller must then stop.
 func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (state State, failure, err error) {
 	if o.sentCorrected[a.Corrected] {
 		return Repaired, nil, nil
@@ -37,24 +56,36 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 
 	topic := partitionTopic{a.Location.Partition, a.Topic}
 	complete := a.Unpublishable == nil
-	blockedByKey := o.blockedKeys[a.orderKey] && (o.parksKeys || a.IsParked())
-	// A correction can move a row to a key that is parked.
-	blockedByNewKey := o.parksKeys && a.Corrected != nil && o.blockedKeys[orderKey{a.Corrected.Topic, string(a.Corrected.OrderingKey())}]
 
+	// An earlier pending dead letter with the same key blocks this one if keys are parked, or were parked when this dead
+	// letter was written.
+	blockedByKey := o.blockedKeys[a.orderKey] && (o.parksKeys || a.IsParked())
+	// The operator's correction can give the row another topic or key, which may be blocked too.
+	blockedByNewKey := o.parksKeys && a.Corrected != nil &&
+		o.blockedKeys[orderKey{a.Corrected.Topic, string(a.Corrected.OrderingKey())}]
+
+	// In a blocked partitionTopic, a dead letter may go ahead only if fix has supplied its row's record from the table,
+	// its key is not blocked, and there is space left to store its state.
 	outOfOrder := o.blockedTopics[topic] && complete
 	mayGoAhead := a.Corrected != nil && !o.blockedKeys[a.orderKey] && o.outOfOrderBudget > 0
 	blockedByTopic := outOfOrder && !mayGoAhead
 
 	state, failure, err = a.trySend(blockedByKey || blockedByNewKey || blockedByTopic, send)
+
 	if state == Repaired && a.Corrected != nil {
 		o.sentCorrected[a.Corrected] = true
 	}
+
 	if outOfOrder && !state.IsPending() {
 		o.outOfOrderBudget--
 	}
+	// Storing Redriven would also cover the earlier dead letter that is still pending. See partitionTopic.
 	if outOfOrder && state == Redriven {
 		state = Repaired
 	}
+
+	// A dead letter that stays pending blocks its key, if the key is known. If the dead letter is complete, it also blocks
+	// its partitionTopic.
 	if state.IsPending() {
 		o.blockedKeys[a.orderKey] = a.orderKey != orderKey{}
 		o.blockedTopics[topic] = o.blockedTopics[topic] || complete
@@ -62,6 +93,9 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 	return state, failure, err
 }
 
+// trySend sends the attempt's records in order until Kafka accepts one. The results are those of process. With GiveUp,
+// the dead letter is discarded if no record can be published. A blocked dead letter is not tried, so it is discarded
+// only if it has no record to try.
 func (a *attempt) trySend(blocked bool, send func(*router.Record) error) (_ State, failure, err error) {
 	switch {
 	case a.Delivered:

@@ -11,36 +11,51 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
+// This file has Queue, through which the dead-letter commands and fix read dead letters and change their states. The
+// states of each partition are stored in a consumer group, as one committed offset and a JSON note in that offset's
+// metadata (partitionState, in progress.go). A commit replaces the whole note. Queue therefore keeps a summary of every
+// dead letter that it has read, and rebuilds the note from those summaries for each change. Brokers limit the size of
+// the metadata, so a change that does not fit fails with ErrMetadataFull.
+
 const (
-	// maxMetadataBytes leaves room for the closing mark within the 4,096 bytes of offset metadata that brokers accept by default.
+	// maxMetadataBytes limits the JSON note. Brokers accept 4,096 bytes of offset metadata by default, and the remaining
+	// bytes are for the prefix "closing;", which a redrive adds while it is finishing.
 	maxMetadataBytes = 4080
-	// reservedForRedrive is the part of it that End leaves for the progress of a Pass.
+	// reservedForRedrive is the number of bytes that Resolve leaves free, so that a later redrive can still store its
+	// progress.
 	reservedForRedrive = 400
 )
 
-// ErrMetadataFull means that Kafka has no room for the states of a partition. It has more once the oldest dead letters end.
+// ErrMetadataFull means that the states of a partition do not fit into the offset metadata. Resolving the oldest
+// pending dead letters frees space.
 var ErrMetadataFull = errors.New("too many dead letters would be resolved while an earlier one is still pending")
 
-// TopicStore is a dead-letter topic with its consumer group. [kafka.Letters] implements it.
+// TopicStore gives access to a dead-letter topic and its consumer group. [kafka.Letters] implements it.
 type TopicStore interface {
+	// Read calls receive for the selected messages, partition by partition and in offset order.
 	Read(ctx context.Context, what kafka.Reading, receive func(kafka.Letter) error) error
+	// Places returns the committed offset and the note of each partition.
 	Places(ctx context.Context) (map[int32]kafka.Place, error)
+	// Annotate commits the offset and the note of one partition.
 	Annotate(partition int32, offset int64, metadata string) error
 }
 
-// Queue reads and changes the states of one relay's dead letters in a topic. One goroutine uses it, and only one Queue
-// at a time may change them. Its methods block for the Log.
+// Queue reads and changes the states of one relay's dead letters in one topic. It is not safe for concurrent use, and
+// only one Queue at a time may change those states. Its methods block while they call the TopicStore.
 type Queue struct {
-	progress   *Progress
+	progress   *Progress // the stored states
 	topic      TopicStore
-	summaries  map[int32][]entrySummary // by partition, as far as it was read
-	endOffsets map[int32]int64          // the offset after that
+	summaries  map[int32][]entrySummary // by partition, the dead letters that were read so far
+	endOffsets map[int32]int64          // by partition, the offset after the last message that was read
 
-	acked             map[digest]Ack
-	alteredPartitions []int32 // partitions whose receipt does not fit, although none of its dead letters has expired
+	// acked has the dead letters whose records Kafka is known to have acknowledged, by the hash of their message.
+	acked map[digest]Ack
+	// alteredPartitions are the partitions whose stored checksum does not match their dead letters, although Kafka's
+	// retention does not explain the difference. See checksum.go.
+	alteredPartitions []int32
 }
 
-// Open reads the stored state and the topic.
+// Open reads the stored states and the whole topic, and verifies that the states still belong to the topic's messages.
 func Open(ctx context.Context, o Options, topic TopicStore) (*Queue, error) {
 	offsets, err := topic.Places(ctx)
 	if err != nil {
@@ -51,10 +66,14 @@ func Open(ctx context.Context, o Options, topic TopicStore) (*Queue, error) {
 		return nil, err
 	}
 
-	q := &Queue{progress: progress, topic: topic, summaries: map[int32][]entrySummary{}, endOffsets: map[int32]int64{}, acked: map[digest]Ack{}}
+	q := &Queue{
+		progress: progress, topic: topic,
+		summaries: map[int32][]entrySummary{}, endOffsets: map[int32]int64{}, acked: map[digest]Ack{},
+	}
 	if err := q.List(ctx, func(*Entry) error { return nil }); err != nil {
 		return nil, err
 	}
+
 	q.verifyChecksums()
 	return q, nil
 }
@@ -64,7 +83,7 @@ func (q *Queue) List(ctx context.Context, visit func(*Entry) error) error {
 	return q.Read(ctx, kafka.Reading{All: true}, func(e *Entry, _ kafka.Letter) error { return visit(e) })
 }
 
-// Read is like List for a part of the topic, and with the messages.
+// Read is like List, but it reads only the part of the topic that what selects, and also passes each message to visit.
 func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry, kafka.Letter) error) error {
 	return q.topic.Read(ctx, what, func(message kafka.Letter) error {
 		p := message.Partition
@@ -75,6 +94,7 @@ func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry,
 		if e == nil {
 			return nil
 		}
+
 		if isNew {
 			summary := summaryOf(e)
 			summary.digest = digestOf(message)
@@ -84,20 +104,24 @@ func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry,
 	})
 }
 
-// Selection names some dead letters.
+// Selection selects the dead letters for Resolve.
 type Selection struct {
 	Locations     []Location
-	Unpublishable bool // all without a complete record
+	Unpublishable bool // also selects every dead letter that does not contain a complete record
 }
 
-// Resolve lets dead letters enter Repaired or Discarded, and returns their names, also with an error. Repeating it is
-// harmless. If a location holds no dead letter of the relay, or a redriven one, nothing changes.
+// Resolve changes the selected dead letters to newState, which must be Repaired or Discarded. It publishes nothing, and
+// is safe to repeat. It returns a description of each dead letter that it has changed, even together with an error.
+// With dryRun, it returns the same descriptions but stores nothing.
+//
+// If a selected location has no dead letter of the relay, or has a redriven one, Resolve fails and changes nothing.
 func (q *Queue) Resolve(ctx context.Context, s Selection, newState State, dryRun bool) (names []string, err error) {
 	selected, err := q.selectEntries(ctx, s, newState)
 	if err != nil {
 		return nil, err
 	}
 
+	// Build the states of all partitions before committing any, so that nothing changes if one does not fit.
 	next := map[int32]partitionState{}
 	for partition, entries := range selected {
 		resolved := map[int64]State{}
@@ -122,7 +146,8 @@ func (q *Queue) Resolve(ctx context.Context, s Selection, newState State, dryRun
 	return names, nil
 }
 
-// selectEntries returns the selected dead letters that can enter a state, by partition.
+// selectEntries returns, by partition, the selected dead letters that can change to newState. Those are the pending and
+// the discarded ones, unless they are in newState already.
 func (q *Queue) selectEntries(ctx context.Context, s Selection, newState State) (map[int32][]*Entry, error) {
 	unseen := map[Location]bool{}
 	for _, l := range s.Locations {
@@ -154,7 +179,9 @@ func (q *Queue) selectEntries(ctx context.Context, s Selection, newState State) 
 	return selected, nil
 }
 
-// nextPartitionState returns the place of a partition after some dead letters have ended, with a note of at most room bytes.
+// nextPartitionState returns the state to store for a partition after the changes in resolved, which maps offsets to
+// new states. It first tries to list each discarded offset, which older releases can read too. If the JSON then exceeds
+// maxBytes, it tries the compact encoding as ranges, and otherwise fails with ErrMetadataFull.
 func (q *Queue) nextPartitionState(partition int32, resolved map[int64]State, maxBytes int) (partitionState, error) {
 	current := q.progress.partitions[partition]
 	for _, overflow := range []bool{false, true} {
@@ -163,10 +190,12 @@ func (q *Queue) nextPartitionState(partition int32, resolved map[int64]State, ma
 			return next, err
 		}
 	}
-	return partitionState{}, fmt.Errorf("in partition %d of topic %s, %w", partition, q.progress.options.Topic, ErrMetadataFull)
+
+	return partitionState{}, fmt.Errorf("in partition %d of topic %s, %w",
+		partition, q.progress.options.Topic, ErrMetadataFull)
 }
 
-// commitState commits the place of a partition.
+// commitState commits a partition's state to Kafka and, if that succeeds, updates the Queue's own copy.
 func (q *Queue) commitState(partition int32, next partitionState) error {
 	metadata, err := json.Marshal(next)
 	if err == nil {
@@ -178,12 +207,14 @@ func (q *Queue) commitState(partition int32, next partitionState) error {
 	return err
 }
 
-// saveProgress stores the new states of some dead letters of a partition, and moves its offset as far as it may go.
+// saveProgress stores the new states of some dead letters of a partition, and advances the committed offset as far as
+// the pending dead letters allow. It commits nothing if there is no new state and the offset would not advance.
 func (q *Queue) saveProgress(partition int32, resolved map[int64]State) error {
 	next, err := q.nextPartitionState(partition, resolved, maxMetadataBytes)
 	if err != nil {
 		return err
 	}
+
 	if len(resolved) == 0 && next.offset <= max(q.progress.partitions[partition].offset, 0) {
 		return nil
 	}

@@ -11,20 +11,24 @@ import (
 	"outbox-relay/router"
 )
 
-// A pass takes the waiting dead letters in the order of their topic, which is that of their commits. For each it sends
-// the dead letter's own record, or else a stand-in from its table. One that stays holds back the later ones of its key.
+// This file publishes the pending dead letters of a Queue (queue.go), for the commands redrive and fix. A run takes
+// them in offset order, which is the order in which their rows were committed. For each, it sends the record that the
+// dead letter contains. If that fails and fix has supplied the corrected row, it sends the corrected row. A dead letter
+// that stays pending blocks the later ones with its key; publishOrder (publish_order.go) makes those decisions.
 //
-// For example, a parked key has 1 (bad headers), 2 (sound), 3 (too large) and 4 (sound), and only row 1 is corrected.
-// The pass sends the stand-in of 1 and the record of 2. Kafka refuses 3, which holds back 4. If the operator gives up,
-// 3 ends and 4 is sent. A dead letter is given up only in its turn, when all that could be sent for it has failed.
+// For example, a parked key has the dead letters 1 (invalid headers), 2 (valid), 3 (too large) and 4 (valid), and the
+// operator has corrected only row 1. The run sends the corrected row 1 and the record of 2. Kafka refuses 3, which
+// blocks 4. With --give-up, 3 is discarded, but only after every record for it has failed, and 4 is then sent.
 
-// A batch is saved at once, so it bounds the duplicates after a crash.
+// These constants limit a batch by its number of dead letters and by the size of their values. The states are saved
+// after each batch, so a crash duplicates at most one batch.
 const batchDeadLetters, batchBytes = 500, 16 << 20
 
-// maxOutOfOrder is how many dead letters the stored state surely has room for, while an earlier one waits.
+// maxOutOfOrder limits how many dead letters are resolved while an earlier one is pending. Each then needs its own
+// entry in the consumer group's metadata, and this many are sure to fit.
 const maxOutOfOrder = 300
 
-// RefusedError is the error of a record that no retry can publish.
+// RefusedError wraps the error of a record that cannot be published, however often it is retried.
 type RefusedError struct{ Err error }
 
 func (e *RefusedError) Error() string { return e.Err.Error() }
@@ -32,69 +36,79 @@ func (e *RefusedError) Unwrap() error { return e.Err }
 
 func isRefusal(err error) bool { return errors.As(err, new(*RefusedError)) }
 
-// Sender publishes records. Any error but a [RefusedError] ends a pass.
+// Sender publishes records. A [RefusedError] affects only one record, and any other error ends the run.
 type Sender interface {
-	// Prepare gives a record its final bytes, and refuses it if that needs no attempt.
+	// Prepare encodes a record with its schema, if it needs that. It returns a RefusedError if it can tell without sending
+	// the record that publishing would fail.
 	Prepare(ctx context.Context, rec *router.Record) error
-	// Send publishes records in order, and returns those that Kafka has acknowledged, also with an error. Nothing
-	// follows a refused record into its partition.
+	// Send publishes records in order. It returns the records that Kafka has acknowledged, even together with an error.
+	// After a record is refused, no later record of the call is sent to the same partition.
 	Send(ctx context.Context, records ...*router.Record) (acked []*router.Record, err error)
 }
 
-// RepairOptions is what may be done for a dead letter, besides sending its own record. The zero value is nothing.
+// RepairOptions says what a run may do with one dead letter, besides sending the record that the dead letter contains.
+// The zero value allows nothing else.
 type RepairOptions struct {
-	Delivered bool           // Kafka has its row already
-	Postponed bool           // nothing may be sent in this pass
-	Corrected *router.Record // of its row; the copies of one dead letter share it, and it is sent once
-	GiveUp    bool           // if neither record can be published
+	Delivered bool // the row is already in Kafka, so the dead letter is stored as repaired and nothing is sent
+	Postponed bool // the dead letter must stay pending in this run
+	// Corrected is the record of the row as it is in its table now, or nil. If a row has several dead letters, they
+	// share this pointer, and the record is sent only once.
+	Corrected *router.Record
+	GiveUp    bool // discard the dead letter if neither its own record nor Corrected can be published
 }
 
-// Plan says what a pass does. The zero value redrives. The functions may be nil.
+// Plan configures a run. The zero value is a plain redrive. Each function may be nil.
 type Plan struct {
-	// DryRun sends and stores nothing, and assumes that Kafka takes each prepared record.
-	DryRun        bool
+	// DryRun sends and stores nothing, and assumes that Kafka would accept each record that Prepare accepts.
+	DryRun bool
+	// RepairOptions is called for each pending dead letter.
 	RepairOptions func(*Entry) RepairOptions
-	// OnFailure gets each dead letter that fails, given up or not, with the reason.
+	// OnFailure is called for each dead letter that cannot be published, whether or not it is then discarded.
 	OnFailure func(e *Entry, failure error)
-	// OnRepaired gets the dead letters that this pass has published as repaired, before that is stored.
+	// OnRepaired is called with the dead letters that a batch has published and will store as repaired, before their
+	// states are stored.
 	OnRepaired func([]*Entry)
 }
 
-// Result counts what has become of the waiting dead letters.
+// Result counts the dead letters that were pending, by what the run did with them.
 type Result struct {
-	Published int // by their own records
-	Repaired  int // as repaired, usually by their stand-ins
-	Delivered int // before the pass
+	Published int // redriven: their own records were published
+	Repaired  int // published and stored as repaired, usually as corrected rows
+	Delivered int // their rows were in Kafka before the run
 	Discarded int
 
-	// These stay.
+	// These dead letters are still pending. Unpublishable ones have no complete record, Refused ones failed with a
+	// RefusedError, and Blocked ones were not tried, because they were postponed or an earlier dead letter is pending.
 	Unpublishable, Refused, Blocked int
 }
 
-// Resolved returns how many no longer wait.
+// Resolved returns the number of dead letters that are no longer pending.
 func (r Result) Resolved() int { return r.Published + r.Repaired + r.Delivered + r.Discarded }
 
-// Remaining returns how many still do.
+// Remaining returns the number of dead letters that are still pending.
 func (r Result) Remaining() int { return r.Unpublishable + r.Refused + r.Blocked }
 
-// RedriveRun is one command's work on a Queue.
+// RedriveRun publishes the pending dead letters of a Queue for one command.
 type RedriveRun struct {
-	Result Result // so far
+	Result Result // the totals of all calls of Run so far
 
 	queue      *Queue
 	sender     Sender
 	plan       Plan
 	order      publishOrder
-	batch      []*attempt              // of one partition
-	valueBytes int                     // of its values
-	sent       map[*router.Record]bool // of its records
-	// sendsInBulk is set while Kafka refuses nothing. Otherwise records are sent one by one, because a refusal leaves others
-	// acknowledged out of turn, which a later pass may repeat.
+	batch      []*attempt              // the dead letters for the next flush, all from one partition
+	valueBytes int                     // the total size of the batch's values
+	sent       map[*router.Record]bool // the batch's records that Kafka has acknowledged
+	// sendsInBulk is set if the previous batch had no error. The next batch is then sent in a single call, which is
+	// faster. Otherwise, and in the first batch, records are sent one by one. That is safer, because after a refusal in a
+	// bulk send, Kafka may have acknowledged later records that cannot be stored as redriven. A later run may duplicate
+	// those records.
 	sendsInBulk bool
 }
 
-// NewRedriveRun sends nothing yet.
+// NewRedriveRun returns a run that publishes through sender. Nothing is sent until Run is called.
 func (q *Queue) NewRedriveRun(sender Sender, plan Plan) *RedriveRun {
+	// The discarded offsets after the committed offset already use a part of the space for out-of-order states.
 	budget := maxOutOfOrder
 	for _, p := range q.progress.partitions {
 		beforeOffset, _ := slices.BinarySearch(p.DiscardedOffsets, p.offset)
@@ -110,7 +124,8 @@ func (q *Queue) NewRedriveRun(sender Sender, plan Plan) *RedriveRun {
 	}
 }
 
-// ReachedEnd reports whether the stored offsets are after all that was read, so that the relay can release every key.
+// ReachedEnd reports whether each partition's committed offset is past every message that the Queue has read. The relay
+// can then release all parked keys.
 func (q *Queue) ReachedEnd() bool {
 	for partition, end := range q.endOffsets {
 		if q.progress.partitions[partition].offset < end {
@@ -120,14 +135,17 @@ func (q *Queue) ReachedEnd() bool {
 	return true
 }
 
-// Run takes the dead letters that a part of the topic has now. Progress up to an error is saved.
+// Run processes the pending dead letters in the part of the topic that what selects. It does not wait for new dead
+// letters, but can be called again. If it fails, the progress up to the error is saved.
 func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 	err := p.queue.Read(ctx, what, func(e *Entry, message kafka.Letter) error { return p.addToBatch(ctx, e, message) })
 	if err == nil {
 		err = p.flush(ctx)
 	}
 
-	for partition := range p.queue.endOffsets { // its last messages may be another relay's
+	// Advance each offset past any messages at the end of the partition that were in no batch, such as the dead letters of
+	// another relay.
+	for partition := range p.queue.endOffsets {
 		if err == nil && !p.plan.DryRun {
 			err = p.queue.saveProgress(partition, nil)
 		}
@@ -135,10 +153,13 @@ func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 	return err
 }
 
+// addToBatch prepares the records of a pending dead letter and adds it to the batch. It first flushes the batch if that
+// is full or belongs to another partition.
 func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Letter) error {
 	if !e.State.IsPending() {
 		return nil
 	}
+
 	nextPartition := len(p.batch) > 0 && p.batch[0].Location.Partition != e.Location.Partition
 	if nextPartition || len(p.batch) == batchDeadLetters || p.valueBytes >= batchBytes {
 		if err := p.flush(ctx); err != nil {
@@ -150,7 +171,8 @@ func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Let
 	if p.plan.RepairOptions != nil {
 		a.RepairOptions = p.plan.RepairOptions(e)
 	}
-	own, _ := relay.Redrive(message.Record) // e.Unpublishable has the error
+
+	own, _ := relay.Redrive(message.Record) // own is nil after an error, which is already in e.Unpublishable
 	for _, rec := range []*router.Record{own, a.Corrected} {
 		if rec == nil {
 			continue
@@ -170,7 +192,8 @@ func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Let
 	return nil
 }
 
-// flush takes the batch, and stores its states.
+// flush publishes the batch, and stores the new states of its dead letters. It also stores the states that were reached
+// before an error.
 func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 	batch := p.batch
 	p.batch, p.valueBytes = nil, 0
@@ -179,6 +202,8 @@ func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 	}
 
 	defer clear(p.sent)
+	// A bulk send only publishes the records ahead of time. The loop below still decides each state, and sends any record
+	// that was not acknowledged. So a refusal can be ignored here: the loop will get it again.
 	inBulk := p.sendsInBulk
 	p.sendsInBulk = true
 	if inBulk {
@@ -191,6 +216,7 @@ func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 	var repaired []*Entry
 	for _, a := range batch {
 		state, failure, err := p.order.process(a, func(rec *router.Record) error {
+			// After the bulk send has failed, send nothing more, but still accept the records that were acknowledged.
 			if failed != nil && !p.sent[rec] {
 				return failed
 			}
@@ -220,10 +246,12 @@ func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 	return errors.Join(failed, p.queue.saveProgress(batch[0].Location.Partition, resolved))
 }
 
-// predictRecords returns the records that a batch sends if Kafka refuses none.
+// predictRecords returns the records that the batch will send if Kafka refuses none. It simulates the batch on a copy
+// of p.order.
 func (p *RedriveRun) predictRecords(batch []*attempt) (records []*router.Record) {
 	trial := p.order
-	trial.blockedKeys, trial.blockedTopics, trial.sentCorrected = maps.Clone(trial.blockedKeys), maps.Clone(trial.blockedTopics), maps.Clone(trial.sentCorrected)
+	trial.blockedKeys, trial.blockedTopics, trial.sentCorrected = maps.Clone(trial.blockedKeys),
+		maps.Clone(trial.blockedTopics), maps.Clone(trial.sentCorrected)
 	for _, a := range batch {
 		_, _, _ = trial.process(a, func(rec *router.Record) error {
 			records = append(records, rec)
@@ -233,7 +261,7 @@ func (p *RedriveRun) predictRecords(batch []*attempt) (records []*router.Record)
 	return records
 }
 
-// send publishes those of some records that are not sent yet.
+// send publishes the given records, except for those that Kafka has already acknowledged in this batch.
 func (p *RedriveRun) send(ctx context.Context, records ...*router.Record) error {
 	records = slices.DeleteFunc(records, func(rec *router.Record) bool { return p.sent[rec] })
 	if len(records) == 0 || p.plan.DryRun {
@@ -246,8 +274,10 @@ func (p *RedriveRun) send(ctx context.Context, records ...*router.Record) error 
 	}
 	p.sendsInBulk = p.sendsInBulk && err == nil
 	return err
+
 }
 
+// recordResult adds a processed dead letter to p.Result, and reports its failure, if any, to Plan.OnFailure.
 func (p *RedriveRun) recordResult(a *attempt, failure error) {
 	switch r := &p.Result; {
 	case a.State == Redriven:
