@@ -1,4 +1,10 @@
-// Package backlog counts the waiting dead letters of a running relay, and notices those that expire.
+// Package backlog counts the pending dead letters of a running relay. The relay continues after it has written a dead
+// letter, so without this count nothing would remind an operator that a row is still unpublished.
+//
+// [Backlog.Run] periodically reads each dead-letter topic, and the consumer group in which the commands store which
+// dead letters are resolved. It keeps a count for each partition, so that it usually reads only the new messages. The
+// counts become metrics (this file) and problems (problems.go). The package also reports pending dead letters that
+// Kafka's retention deletes (expired.go), and keeps the group's offsets from expiring (renew_offsets.go).
 package backlog
 
 import (
@@ -23,10 +29,11 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// pauseFactor is how many times as long as a measurement took the next one waits, up to as many intervals.
+// pauseFactor limits the load that counting causes. After a count that took 100 ms, Run pauses for at least 20 times as
+// long, which is 2 s. The pause is never longer than 20 of Run's intervals.
 const pauseFactor = 20
 
-// maxReasons is more than the relay has reasons for a dead letter.
+// maxReasons bounds the distinct reasons in a summary. The relay has fewer reasons for a dead letter than this.
 const maxReasons = 50
 
 var (
@@ -36,18 +43,19 @@ var (
 		"Age of the oldest waiting dead letter by its record timestamp; 0 without one.", []string{"topic"}, nil)
 )
 
-// pendingSummary describes some pending dead letters.
+// pendingSummary summarizes a set of pending dead letters, such as those of a partition or of a topic.
 type pendingSummary struct {
 	count         int
-	unpublishable int
-	parksKeys     bool // one of them
-	oldest        time.Time
-	reasons       []string           // each once, and at most maxReasons
-	examples      []deadletter.Entry // at most maxExamples
-	largest       *deadletter.Entry  // of those that were too large for their topics; may be nil
-	rows          []pendingRows      // by partition; only for a whole topic
+	unpublishable int                // how many have no complete record, and so cannot be redriven
+	parksKeys     bool               // at least one parks its key
+	oldest        time.Time          // the earliest record timestamp
+	reasons       []string           // distinct, and at most maxReasons
+	examples      []deadletter.Entry // at most maxExamples, to name in the problem
+	largest       *deadletter.Entry  // the largest that was too large for its original topic, or nil
+	rows          []pendingRows      // the outbox rows, by partition; set only in the summary of a topic
 }
 
+// merge adds the dead letters of more to s. It does not merge the field rows.
 func (s *pendingSummary) merge(more pendingSummary) {
 	if s.count == 0 || more.count > 0 && more.oldest.Before(s.oldest) {
 		s.oldest = more.oldest
@@ -55,6 +63,7 @@ func (s *pendingSummary) merge(more pendingSummary) {
 	if s.largest == nil || more.largest != nil && more.largest.Size > s.largest.Size {
 		s.largest = more.largest
 	}
+
 	s.count += more.count
 	s.unpublishable += more.unpublishable
 	s.parksKeys = s.parksKeys || more.parksKeys
@@ -67,53 +76,61 @@ func (s *pendingSummary) merge(more pendingSummary) {
 	}
 }
 
+// summaryOf returns the summary of a single dead letter.
 func summaryOf(e *deadletter.Entry) pendingSummary {
-	s := pendingSummary{count: 1, parksKeys: e.ParksKey, oldest: e.Time, reasons: []string{e.Reason}, examples: []deadletter.Entry{*e}}
+	s := pendingSummary{
+		count: 1, parksKeys: e.ParksKey, oldest: e.Time, reasons: []string{e.Reason}, examples: []deadletter.Entry{*e},
+	}
 	if e.Unpublishable != nil {
 		s.unpublishable = 1
 	}
-	if e.Reason == kafka.ReasonTooLarge && e.Hash != "" { // a row beyond limits.row has no hash
+	// A dead letter has no hash if its row exceeded the relay's own limits.row. A higher topic limit would not help.
+	if e.Reason == kafka.ReasonTooLarge && e.Hash != "" {
 		s.largest = e
 	}
 	return s
 }
 
-// partitionCount is the pending dead letters of a partition, as far as it was read.
+// partitionCount summarizes the pending dead letters in the part of a partition that has been read.
 type partitionCount struct {
 	pendingSummary
 
-	cursor    kafka.LetterCursor
-	committed kafka.Place // at that time
-	rows      pendingRows
+	cursor    kafka.LetterCursor // how far the partition has been read
+	committed kafka.Place        // the group's offset and metadata at the last count
+	rows      pendingRows        // the outbox rows of the pending dead letters
 
-	renewedAt time.Time // when its renewal was last due; zero before the first
+	renewedAt time.Time // when renewing the committed offset was last due; zero at first
 }
 
-// Backlog lists a relay's pending dead letters, and exports their number and age. A metric that it cannot measure is
-// absent. It implements relay.DeadLetterBacklog.
+// Backlog reports a relay's pending dead letters as problems, and exports their number and age as metrics. The metrics
+// of a topic are absent while the topic cannot be read. Backlog implements relay.DeadLetterBacklog.
 type Backlog struct {
 	Kafka kafka.Options
-	Relay string
-	// Commands writes those that change a topic.
+	Relay string // the relay's name
+	// Commands builds the commands for a Kafka administrator that the problems print.
 	Commands admin.Commands
-	// Topics returns the topics to measure. Run calls it until it succeeds, and again for a dead letter if there was none.
+	// Topics returns the dead-letter topics to count. Run calls it until it succeeds. If the result was empty, Run calls
+	// it again once the relay has written a dead letter.
 	Topics func(context.Context) ([]string, error)
-	// ParksKeys reports whether later rows of a key follow its dead letter to that topic.
+	// ParksKeys reports whether a rule with park_keys uses a dead-letter topic. It may be nil.
 	ParksKeys func(topic string) bool
-	// IDHeaders is that of deadletter.Options.
+	// IDHeaders returns the headers that carry the id of a table's rows, as in deadletter.Options.
 	IDHeaders func(table string) []string
 	Logger    *slog.Logger
 
-	countMu       sync.Mutex   // keeps an older count from replacing a newer one
-	counted       atomic.Bool  // all topics, since Run began
-	accessDenied  atomic.Bool  // the last count lacked an ACL
-	renewInterval atomic.Int64 // how often the progress of redrive is stored again, as a time.Duration
+	countMu       sync.Mutex   // serializes the counts, so that an older result cannot replace a newer one
+	counted       atomic.Bool  // the current call of Run has counted all topics at least once
+	accessDenied  atomic.Bool  // the last count failed because an ACL is missing
+	renewInterval atomic.Int64 // how often the group's offsets are committed again, as a time.Duration
 
+	// forMetrics has the summary of each topic that the last count could read.
 	forMetrics atomic.Pointer[map[string]pendingSummary]
-	lastKnown  atomic.Pointer[map[string]pendingSummary] // like shown, but with the last count of a topic that cannot be read
-	// lastAddedAt is when the relay last made a dead letter that no count may have seen, in Unix nanoseconds; or 0.
+	// lastKnown is like forMetrics, but keeps the previous summary of a topic that could not be read.
+	lastKnown atomic.Pointer[map[string]pendingSummary]
+	// lastAddedAt is the time of the last call of Added, in Unix nanoseconds. It is reset to 0 once a count is assumed to
+	// include that dead letter.
 	lastAddedAt    atomic.Int64
-	lastAddedTopic atomic.Pointer[string] // its topic
+	lastAddedTopic atomic.Pointer[string] // the topic in the last call of Added
 
 	onExpired atomic.Pointer[func(...rowlist.Entry)]
 }
@@ -130,6 +147,7 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 	if forMetrics == nil {
 		return
 	}
+
 	for topic, s := range *forMetrics {
 		var age time.Duration
 		if s.count > 0 {
@@ -140,16 +158,18 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// Added implements relay.DeadLetterBacklog.
+// Added tells the Backlog that the relay is about to write a dead letter to topic, so that Run counts again soon. It
+// implements relay.DeadLetterBacklog.
 func (b *Backlog) Added(topic string) {
 	b.lastAddedTopic.Store(&topic)
 	b.lastAddedAt.Store(time.Now().UnixNano())
 }
 
-// Counted reports whether Problems includes the dead letters from before this call of Run.
+// Counted reports whether the current call of Run has counted all topics. Until then, Problems may omit dead letters
+// that were written before Run began.
 func (b *Backlog) Counted() bool { return b.counted.Load() }
 
-// Reasons returns those of the dead letters that were last counted.
+// Reasons returns the reasons for which the rows in the last count became dead letters.
 func (b *Backlog) Reasons() (reasons []string) {
 	if lastKnown := b.lastKnown.Load(); lastKnown != nil {
 		for _, topic := range *lastKnown {
@@ -159,7 +179,8 @@ func (b *Backlog) Reasons() (reasons []string) {
 	return reasons
 }
 
-// MayWait reports whether a row may have a waiting dead letter. That is true of all rows before the first count.
+// MayWait reports whether a row may have a pending dead letter. The result is true whenever the Backlog cannot be sure:
+// before the first count, and if the table has more dead letters than the Backlog remembers by id.
 func (b *Backlog) MayWait(table, id string) bool {
 	if !b.Counted() {
 		return true
@@ -173,21 +194,24 @@ func (b *Backlog) MayWait(table, id string) bool {
 	return false
 }
 
-// Run measures until ctx ends, and may then be called again. It measures at once and then once per interval, or once
-// per soon until it first succeeds, after a dead letter, and while some are waiting. It also keeps Kafka from
-// forgetting the progress of redrive.
+// Run counts the dead letters until ctx ends, and may then be called again. It counts at once, and then once per
+// interval. It uses shortInterval instead until the first count succeeds, while access is denied, and while dead
+// letters are pending or one has just been added. Run also renews the offsets of the consumer group.
 func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration) {
 	defer b.counted.Store(false)
 	defer b.accessDenied.Store(false)
 	defer b.forMetrics.Store(nil)
 	b.renewInterval.Store(int64(renewalIntervals * interval))
-	var counts map[string]map[int32]*partitionCount
+
+	var counts map[string]map[int32]*partitionCount // by topic and partition; nil until the topics are known
 	first := true
+
 	for failing, wait := false, time.Duration(0); b.sleepUntilAdded(ctx, wait) == nil; {
 		started, added := time.Now(), b.lastAddedAt.Load()
 		if counts == nil || len(counts) == 0 && added != 0 {
 			counts = b.findTopics(ctx)
 		}
+
 		count, err := b.countAllTopics(ctx, counts)
 		if err != nil && !failing && ctx.Err() == nil {
 			b.Logger.Warn("cannot count the waiting dead letters; retrying", "err", err.Error())
@@ -197,15 +221,21 @@ func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration
 		if countedAll {
 			b.counted.Store(true)
 		}
-		// A dead letter is added before Kafka has it. Without one, it may have been redriven already.
+
+		// Added is called before Kafka has the dead letter, so a count of zero may simply be too early. If the count is still
+		// zero a whole interval later, assume that the dead letter has already been redriven.
 		if count > 0 || countedAll && started.Sub(time.Unix(0, added)) > interval {
 			b.lastAddedAt.CompareAndSwap(added, 0)
 		}
+
 		mayHavePending := count > 0 || b.lastAddedAt.Load() != 0 || !b.Counted()
 		if wait = interval; mayHavePending || b.accessDenied.Load() {
 			wait = shortInterval
 		}
-		if first { // it has read whole topics, so its duration says nothing of the next
+
+		// Pause in proportion to the duration of the count; a new dead letter does not shorten this pause. The first count is
+		// exempt, because it has read the whole topics and later counts read only the new messages.
+		if first {
 			first = false
 			continue
 		}
@@ -217,7 +247,8 @@ func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration
 	}
 }
 
-// Recount counts at once, after a command has published or discarded dead letters. Safe beside Run.
+// Recount counts all topics from their beginning, without waiting for Run. The relay calls it after a command has
+// published or discarded dead letters. It is safe to call while Run is running.
 func (b *Backlog) Recount(ctx context.Context) {
 	added := b.lastAddedAt.Load()
 	if counts := b.findTopics(ctx); counts != nil {
@@ -227,7 +258,8 @@ func (b *Backlog) Recount(ctx context.Context) {
 	}
 }
 
-// sleepUntilAdded ends early once there is a dead letter that no count has seen.
+// sleepUntilAdded sleeps for wait. It checks once a second for a dead letter that was added but is not counted yet, and
+// then returns early. It returns an error only if ctx has ended.
 func (b *Backlog) sleepUntilAdded(ctx context.Context, wait time.Duration) error {
 	const step = time.Second
 	for ; wait > 0; wait -= step {
@@ -238,7 +270,8 @@ func (b *Backlog) sleepUntilAdded(ctx context.Context, wait time.Duration) error
 	return ctx.Err()
 }
 
-// findTopics returns nil after an error. The publisher reports an outage.
+// findTopics returns an empty count for each dead-letter topic, or nil if Topics fails. It does not log the error,
+// because the publisher already reports an outage.
 func (b *Backlog) findTopics(ctx context.Context) map[string]map[int32]*partitionCount {
 	topics, err := b.Topics(ctx)
 	if err != nil {
@@ -251,38 +284,49 @@ func (b *Backlog) findTopics(ctx context.Context) map[string]map[int32]*partitio
 	return counts
 }
 
-// countAllTopics returns the number of waiting dead letters in the topics that it can read.
-func (b *Backlog) countAllTopics(ctx context.Context, counts map[string]map[int32]*partitionCount) (count int, failed error) {
+// countAllTopics updates counts, and stores the summaries for the metrics and the problems. It returns the number of
+// pending dead letters in the topics that it could read, and the errors of the other topics.
+func (b *Backlog) countAllTopics(
+	ctx context.Context, counts map[string]map[int32]*partitionCount,
+) (count int, failed error) {
 	b.countMu.Lock()
 	defer b.countMu.Unlock()
+
 	forMetrics, lastKnown := map[string]pendingSummary{}, map[string]pendingSummary{}
 	if before := b.lastKnown.Load(); before != nil {
 		maps.Copy(lastKnown, *before)
 	}
+
 	for topic, partitions := range counts {
 		total, err := b.countTopic(ctx, topic, partitions)
 		absent := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
+		// If the topic has been deleted, the pending dead letters of the previous count were deleted with it.
 		if absent {
 			for _, pc := range partitions {
 				b.reportExpired(pc.rows.expiredRows(pendingRows{}))
 			}
 			clear(partitions)
 		}
-		if err == nil || absent { // the first dead letter may create it
+
+		// An absent topic counts as empty, because it may be created only when the first dead letter is written.
+		if err == nil || absent {
 			forMetrics[topic], lastKnown[topic] = total, total
 			count += total.count
 		} else {
 			failed = errors.Join(failed, err)
 		}
 	}
+
 	b.accessDenied.Store(permission.Lacked(failed))
 	b.forMetrics.Store(&forMetrics)
 	b.lastKnown.Store(&lastKnown)
 	return count, failed
 }
 
-// countTopic brings the tallies of a topic up to date.
-func (b *Backlog) countTopic(ctx context.Context, topic string, partitions map[int32]*partitionCount) (total pendingSummary, err error) {
+// countTopic updates the count of each partition of a topic, renews the offsets that are due, and returns the total.
+func (b *Backlog) countTopic(
+	ctx context.Context, topic string, partitions map[int32]*partitionCount,
+) (total pendingSummary, err error) {
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
 	client, err := kafka.OpenLetters(ctx, b.Kafka, topic, deadletter.Group(b.Relay))
@@ -305,26 +349,32 @@ func (b *Backlog) countTopic(ctx context.Context, topic string, partitions map[i
 	for partition, committed := range offsets {
 		pc := cmp.Or(partitions[partition], &partitionCount{})
 		partitions[partition] = pc
+
 		unchanged := committed == pc.committed
 		if err := b.countPartition(ctx, client, progress, partition, committed, pc); err != nil {
 			return total, err
 		}
+		// Renew only an offset that has not changed since the previous count. Otherwise a command may be running, and the
+		// renewal could overwrite its progress.
 		if unchanged {
 			b.renewOffsetIfDue(ctx, client, partition, pc)
 		}
+
 		total.merge(pc.pendingSummary)
-		total.rows = append(total.rows, pendingRows{listed: slices.Clone(pc.rows.listed), countByTable: maps.Clone(pc.rows.countByTable)})
+		total.rows = append(total.rows,
+			pendingRows{listed: slices.Clone(pc.rows.listed), countByTable: maps.Clone(pc.rows.countByTable)})
 	}
 	return total, nil
 }
 
-// countPartition brings the tally of a partition up to date. After an error it is unchanged.
+// countPartition adds a partition's new dead letters to pc. If the stored states have changed or Kafka has deleted
+// messages, client.Follow restarts at the oldest message, and the result replaces pc. After an error, pc is unchanged.
 func (b *Backlog) countPartition(
 	ctx context.Context, client *kafka.Letters, progress *deadletter.Progress,
 	partition int32, committed kafka.Place, pc *partitionCount,
 ) error {
 	var found pendingSummary
-	var rows, seenBefore pendingRows
+	var rows, seenBefore pendingRows // seenBefore has those of rows that the previous count may have included
 	cursor := pc.cursor
 	restarted, err := client.Follow(ctx, partition, committed, &cursor, func(message kafka.Letter) error {
 		if e := progress.Classify(message); e != nil && e.State.IsPending() {
@@ -339,12 +389,16 @@ func (b *Backlog) countPartition(
 	if err != nil {
 		return err
 	}
+
 	if restarted {
-		if committed == pc.committed || committed.Offset < 0 { // nothing was redriven or discarded
+		// If no command has stored new states, a pending dead letter can only have disappeared because Kafka deleted it. A
+		// negative offset means that the group has stored nothing.
+		if committed == pc.committed || committed.Offset < 0 {
 			b.reportExpired(pc.rows.expiredRows(seenBefore))
 		}
 		*pc = partitionCount{renewedAt: pc.renewedAt}
 	}
+
 	pc.cursor, pc.committed = cursor, committed
 	pc.merge(found)
 	pc.rows.merge(rows)

@@ -42,7 +42,9 @@ func TestWhichRowsMayHaveAWaitingDeadLetter(t *testing.T) {
 	}
 
 	var rows pendingRows
-	rows.merge(pendingRows{listed: []deadLetterRow{{0, "few", "1"}}, countByTable: map[string]int64{"few": 1, "many": 500}})
+	rows.merge(pendingRows{
+		listed: []deadLetterRow{{0, "few", "1"}}, countByTable: map[string]int64{"few": 1, "many": 500},
+	})
 	b.lastKnown.Store(&map[string]pendingSummary{"dead": {rows: []pendingRows{{}, rows}}})
 	b.counted.Store(true)
 	for row, want := range map[[2]string]bool{

@@ -12,12 +12,18 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// maxExamples is how many dead letters a problem names.
+// This file turns the last count of pending dead letters into the problems that "outbox-relay status" shows. The
+// Backlog (backlog.go) counts in the background and keeps a pendingSummary for each dead-letter topic, so this code
+// does no I/O. There is one problem for each topic with pending dead letters, and a warning if a missing ACL prevents
+// the count.
+
+// maxExamples is how many dead letters a problem lists in its description.
 const maxExamples = 5
 
-// Problems implements relay.DeadLetterBacklog.
+// Problems returns the current problems. It implements relay.DeadLetterBacklog.
 func (b *Backlog) Problems() []problem.Problem {
-	// A relay that makes no dead letters may see a topic of that name, but needs no ACL for it.
+	// Warn about denied access only if the configuration requires the ACL for the consumer group of redrive. A relay that
+	// writes no dead letters may still find a topic with the dead-letter topic's name, but does not need to read it.
 	isRedriveACL := func(a admin.ACL) bool { return a.Resource == admin.Group && !a.Optional() }
 	if !b.accessDenied.Load() || !slices.ContainsFunc(b.Commands.Needed(), isRedriveACL) {
 		return b.pendingProblems()
@@ -31,7 +37,7 @@ func (b *Backlog) Problems() []problem.Problem {
 	})
 }
 
-// pendingProblems returns one problem for each topic with waiting dead letters.
+// pendingProblems returns one problem for each topic with pending dead letters.
 func (b *Backlog) pendingProblems() (problems []problem.Problem) {
 	if known := b.lastKnown.Load(); known != nil {
 		for _, topic := range slices.Sorted(maps.Keys(*known)) {
@@ -42,6 +48,8 @@ func (b *Backlog) pendingProblems() (problems []problem.Problem) {
 			}
 		}
 	}
+
+	// If the relay has written a dead letter that no count has found yet, report it without waiting for the count.
 	if topic := b.lastAddedTopic.Load(); len(problems) == 0 && topic != nil && b.lastAddedAt.Load() != 0 {
 		return []problem.Problem{{
 			Code:  problem.DeadLetters,
@@ -53,9 +61,10 @@ func (b *Backlog) pendingProblems() (problems []problem.Problem) {
 	return problems
 }
 
-// raiseSizeLimitSteps returns the step that lets a dead letter's own topic take it. e may be nil.
+// raiseSizeLimitSteps returns the step that raises the size limit of a dead letter's original topic far enough for the
+// dead letter to be redriven. It returns no step if e is nil.
 func (b *Backlog) raiseSizeLimitSteps(e *deadletter.Entry) problem.Steps {
-	const keyAndHeaders = 64 << 10
+	const keyAndHeaders = 64 << 10 // an allowance in bytes, because e.Size covers only the value
 	if e == nil {
 		return nil
 	}
@@ -63,10 +72,12 @@ func (b *Backlog) raiseSizeLimitSteps(e *deadletter.Entry) problem.Steps {
 		b.Commands.AllowSize(e.Topic, int(e.Size)+keyAndHeaders))}
 }
 
+// asProblem returns the problem for the pending dead letters of one dead-letter topic.
 func (s *pendingSummary) asProblem(topic string) problem.Problem {
 	p := problem.Problem{
 		Code: problem.DeadLetters, Topic: topic, Since: s.oldest.UTC(), Rows: problem.Rows{Count: int64(s.count)},
 	}
+
 	var named []string
 	for _, e := range s.examples {
 		if e.ID != "" {
@@ -77,18 +88,23 @@ func (s *pendingSummary) asProblem(topic string) problem.Problem {
 	if s.count > len(named) {
 		named = append(named, "...")
 	}
+
 	p.What = fmt.Sprintf("%s %s in topic %s: %s", quote.Count(s.count, "row"),
 		quote.Plural(s.count, "is a dead letter", "are dead letters"), topic, strings.Join(named, ", "))
 	if s.parksKeys {
 		p.Effects = []string{"later rows with the same keys become dead letters too, so that they stay in order"}
 	}
+
 	command := func(verb string) string { return "outbox-relay dead-letter " + verb + " --topic " + quote.Shell(topic) }
 	p.Steps = problem.Steps{problem.Run(problem.Find, "to see the causes, run", command("list"))}
-	if s.unpublishable == 0 { // only fix can publish the others
+	// Suggest redrive only if every dead letter contains a complete record. The rows of the other dead letters can be
+	// published only by fix, which reads them from their tables.
+	if s.unpublishable == 0 {
 		p.Steps = append(p.Steps, problem.Run(problem.Publish, "resolve each cause, and then redrive the dead letters with",
 			command("redrive")))
 		return p
 	}
+
 	p.Steps = append(p.Steps, problem.Run(problem.GiveUp,
 		fmt.Sprintf("to discard the %s without a complete record, run", quote.Count(s.unpublishable, "dead letter")),
 		command("discard --unpublishable")))

@@ -7,22 +7,33 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// renewalIntervals is after how many intervals of a Backlog the progress of redrive is stored again.
+// This file keeps the states of dead letters from expiring. The states are stored as the committed offsets and metadata
+// of a consumer group, which Kafka deletes after offsets.retention.minutes without a commit. Dead letters that were
+// redriven or discarded would then be pending again. The Backlog, which periodically counts the pending dead letters
+// (backlog.go), therefore commits the same values again from time to time.
+
+// renewalIntervals is the time between two renewals, as a multiple of the interval of Backlog.Run. With the default
+// settings, that is about an hour.
 const renewalIntervals = 120
 
-// renewOffsetIfDue stores a partition's progress again if that is due. Kafka would otherwise forget it after
-// offsets.retention.minutes, and dead letters that were redriven or discarded would be pending again.
+// renewOffsetIfDue commits a partition's offset and metadata again, unchanged, if the renewal is due. pc has the values
+// that the last count has read. Nothing is committed while a redrive is finishing (Closing), or if the group has no
+// offset for the partition.
 //
-// Kafka cannot compare and set an offset. So call it only for a place that two counts have seen. It reads the place
-// again right before it writes. If it still undoes a command's step, those dead letters are only listed again.
+// Kafka has no compare-and-set for offsets, so the commit could overwrite the progress of a command that is running. To
+// make that unlikely, the caller must have seen the same values in two consecutive counts, and this function reads them
+// once more just before it commits. If it still overwrites progress, the affected dead letters only become pending
+// again.
 func (b *Backlog) renewOffsetIfDue(ctx context.Context, client *kafka.Letters, partition int32, pc *partitionCount) {
 	if pc.committed.Closing || time.Since(pc.renewedAt) < time.Duration(b.renewInterval.Load()) {
 		return
 	}
+
 	pc.renewedAt = time.Now()
 	if pc.committed.Offset < 0 {
 		return
 	}
+
 	offsets, err := client.Places(ctx)
 	if err == nil && offsets[partition] == pc.committed {
 		err = client.Annotate(partition, pc.committed.Offset, pc.committed.Note)
