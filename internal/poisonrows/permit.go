@@ -11,38 +11,54 @@ import (
 	"outbox-relay/internal/kafka/recordsize"
 )
 
+// This file builds the permit that fix sends to a halted relay, and carries it from the HTTP request to the relay. fix
+// starts from a Count, which lists the poison rows after the checkpoint. Each Row (row.go) has a state that says
+// whether the operator has corrected it in its table. A "lost" row has no version that can be published, so the relay
+// can move past it only by discarding it, and the operator must ask for that.
+//
+// For example, a count has the rows 1 (corrected), 2 (corrected), 3 (still poison) and 4 (corrected). The permit
+// normally lists only 1 and 2, so the relay publishes those and halts again at 3. If the operator has chosen to discard
+// rows, the permit lists all four, and the relay discards 3.
+
 const (
-	// MaxRows bounds a count, and so the memory of a permit.
+	// MaxRows is the largest number of rows in a count. It bounds the memory that a permit takes.
 	MaxRows = 50_000
-	// MaxPermitBytes bounds the JSON of a permit.
+	// MaxPermitBytes is the largest size of a permit's JSON that ReadPermit accepts.
 	MaxPermitBytes = 32 << 20
 )
 
-// Count is what the binlog has after a checkpoint.
+// Count is the result of searching the binlog after a checkpoint for poison rows.
 type Count struct {
-	// Rows are those at which the relay would halt. More is set if further ones follow.
+	// Rows are the rows at which the relay would halt, in commit order. HasMore is set if there are more than MaxRows.
 	Rows    Rows
 	HasMore bool
-	// Through has the transactions that were read.
+	// Through is the server's set of executed transactions at the end of the count.
 	Through *gtid.Set
-	// ResumesPermit is set if an earlier permit has covered some of them.
+	// ResumesPermit is set if an earlier permit covered transactions after the checkpoint, for example because the relay
+	// restarted while it was applying that permit.
 	ResumesPermit bool
 	// LargestRecord has the size of each topic's largest record, in bytes.
 	LargestRecord map[string]int
-	// Limits are those of the topics for which rows are TooLarge.
+	// Limits has the size limit of each topic for which a record was too large.
 	Limits map[string]recordsize.Limit
 }
 
-// Permit lets a relay pass some rows. It publishes the corrected ones, and leaves out the others.
+// Permit lists the poison rows that a relay may move past without halting. The relay publishes the table's version of
+// each row in the state Corrected, and publishes nothing for the other listed rows.
 type Permit struct {
 	Rows Rows `json:"rows"`
-	// These are as in Count.
+	// Through and Limits are copied from the Count. The relay stores them in its rule history, so that verify and the
+	// audit can later explain why the inserted values are not in Kafka.
 	Through *gtid.Set                   `json:"through"`
 	Limits  map[string]recordsize.Limit `json:"limits,omitempty"`
 }
 
-// FirstWaitingIndex returns the index of the first row that a relay has not passed, if it is halted at c.Rows[halt]. Each
-// partition stops at its own oversized row, and the halt names the one whose broker has responded first.
+// FirstWaitingIndex returns the index of the first row that the relay has not moved past, given that its halt reports
+// c.Rows[halt].
+//
+// That is usually halt itself. However, Kafka refuses oversized records after they were sent, so several partitions can
+// each stop at their own oversized row. The halt reports the row whose broker responded first, which may not be the
+// earliest. In that case the result is the first oversized row.
 func (c *Count) FirstWaitingIndex(halt int) int {
 	refused := slices.IndexFunc(c.Rows[:halt], func(r Row) bool { return r.Reason == TooLarge })
 	if refused >= 0 && c.Rows[halt].Reason == TooLarge {
@@ -51,11 +67,12 @@ func (c *Count) FirstWaitingIndex(halt int) int {
 	return halt
 }
 
-// BuildPermit returns the permit for a relay that waits at c.Rows[first], and its part from that row on. Unless giveUp is
-// set, it ends before the first row that would be lost.
+// BuildPermit returns the permit for a relay that is waiting at c.Rows[first]. remaining has the permit's rows from
+// that row on. Unless giveUp is set, the permit ends before the first lost row.
 //
-// The relay has passed the rows before the first, but reads them again if a stalled topic has kept its checkpoint back.
-// No plan names them, so none of them is given up.
+// The permit also lists the corrected rows before c.Rows[first]. The relay has already moved past them, but it reads
+// them again if a stalled topic has kept its checkpoint back. Lost rows before c.Rows[first] are never listed, because
+// fix does not show them to the operator, who therefore has not agreed to discard them.
 func (c *Count) BuildPermit(first int, giveUp bool) (_ *Permit, remaining Rows) {
 	remaining = c.Rows[first:]
 	if end := slices.IndexFunc(remaining, func(r Row) bool { return r.State.IsLost() }); end >= 0 && !giveUp {
@@ -66,7 +83,7 @@ func (c *Count) BuildPermit(first int, giveUp bool) (_ *Permit, remaining Rows) 
 	return &Permit{Rows: rows, Through: c.Through, Limits: c.Limits}, remaining
 }
 
-// ReadPermit decodes the JSON of a permit.
+// ReadPermit decodes and validates the JSON of a permit.
 func ReadPermit(r io.Reader) (*Permit, error) {
 	var p Permit
 	if err := json.NewDecoder(io.LimitReader(r, MaxPermitBytes)).Decode(&p); err != nil {
@@ -83,12 +100,13 @@ func ReadPermit(r io.Reader) (*Permit, error) {
 
 type permitKey struct{}
 
-// WithPermit returns a context for relay.Retrier or relay.TopicSkipper, whose released methods take no permit.
+// WithPermit returns a context that carries a permit to relay.Retrier or relay.TopicSkipper. The permit cannot be a
+// parameter, because those interfaces are public and their methods must not change.
 func WithPermit(ctx context.Context, p *Permit) context.Context {
 	return context.WithValue(ctx, permitKey{}, p)
 }
 
-// PermitFromContext returns the permit of a request, or nil.
+// PermitFromContext returns the permit that WithPermit has stored in ctx, or nil.
 func PermitFromContext(ctx context.Context) *Permit {
 	p, _ := ctx.Value(permitKey{}).(*Permit)
 	return p
@@ -96,7 +114,8 @@ func PermitFromContext(ctx context.Context) *Permit {
 
 type repairKey struct{}
 
-// WithRepair returns a context for relay.Skipper, which says that fix publishes the skipped rows from their table.
+// WithRepair returns a context for relay.Skipper. It tells the relay that fix publishes the skipped rows from their
+// table, so the skip does not mean that they are discarded.
 func WithRepair(ctx context.Context) context.Context {
 	return context.WithValue(ctx, repairKey{}, true)
 }

@@ -7,38 +7,48 @@ import (
 	"outbox-relay/router"
 )
 
-// One read of the tables has at most BatchRows rows, and ends with the row that reaches batchBytes.
+// This file applies a permit while the binlog is being read. The relay's pump calls ConsumeRow for each poison row, and
+// replay uses the cursor in the same way. A permit contains no row values, so the cursor reads the listed rows from
+// their tables, in batches to save round trips.
+//
+// A row may have changed since fix counted it and showed it to the operator. For example, a row that was to be
+// discarded may have been corrected since. The cursor therefore compares each row's checksum with the checksum in the
+// permit, and returns ErrRowChanged if they differ. The relay then halts, and fix counts again.
+
+// These constants limit one read of the tables. A batch ends after BatchRows rows, or with the row that brings its
+// total size to batchBytes.
 const (
 	BatchRows  = 500
 	batchBytes = 4 << 20
 )
 
-// TableVersion is what a table has now under the key of a rejected row.
+// TableVersion describes the row that a table has now under the primary key of a poison row.
 type TableVersion struct {
-	// Sum is a checksum of the row's values, or 0 if there is no row.
+	// Sum is a checksum of the row's values, or 0 if the table has no such row.
 	Sum uint64
-	// Record has yet to be framed. It is nil unless the row is corrected, and as it was counted.
+	// Record is the row's record, which is not yet encoded with a schema. It is nil unless the row was counted as
+	// Corrected and has not changed since.
 	Record *router.Record
 }
 
-// VersionReader returns the version of each row. It blocks for the network.
+// VersionReader returns the TableVersion of each of the rows, in the same order. It blocks while it queries MySQL.
 type VersionReader func(context.Context, Rows) ([]TableVersion, error)
 
-// ErrRowChanged means that the operator has not seen a row as it is now.
+// ErrRowChanged means that a row differs from the version that was counted, so the permit does not apply to it.
 var ErrRowChanged = errors.New("the row has changed since it was counted")
 
-// PermitCursor applies a permit to the rows that a relay reads. One goroutine uses it.
+// PermitCursor applies a permit to the rows that a relay reads. It is not safe for concurrent use.
 type PermitCursor struct {
-	rows         Rows
-	indexes      map[Insert]int
-	oversized    map[RowPosition]bool
+	rows         Rows                 // the permit's rows, in commit order
+	indexes      map[Insert]int       // the index of each INSERT in rows
+	oversized    map[RowPosition]bool // the rows whose reason is TooLarge
 	readVersions VersionReader
 
-	firstIndex int            // the index of versions[0]
-	versions   []TableVersion // of the next rows
+	firstIndex int            // the index in rows to which versions[0] belongs
+	versions   []TableVersion // the part of the last batch that is not consumed yet
 }
 
-// NewPermitCursor reads nothing yet.
+// NewPermitCursor returns a cursor for a permit. It does not call read until a row is consumed.
 func NewPermitCursor(permit *Permit, read VersionReader) *PermitCursor {
 	c := &PermitCursor{rows: permit.Rows, indexes: map[Insert]int{}, oversized: map[RowPosition]bool{}, readVersions: read}
 	for i, r := range permit.Rows {
@@ -50,19 +60,23 @@ func NewPermitCursor(permit *Permit, read VersionReader) *PermitCursor {
 	return c
 }
 
-// IsOversized reports whether a row of a transaction was counted as TooLarge. It allocates nothing.
+// IsOversized reports whether the permit lists a row as too large for its topic. The rules accept such a row, so its
+// position is the only way to recognize it before Kafka refuses it. The pump calls IsOversized for every valid row, so
+// it must not allocate.
 func (c *PermitCursor) IsOversized(gtid []byte, number int) bool {
 	return c.oversized[RowPosition{string(gtid), number}]
 }
 
-// ConsumeRow returns the state in which the permit has an INSERT, or "" if the relay must halt at it. For a corrected row it
-// also returns the record to publish, which the caller then owns.
+// ConsumeRow looks up an INSERT in the permit, and returns the state of its row. For a row in the state Corrected, it
+// also returns the record to publish, which the caller then owns. The state is "" if the permit does not list the
+// INSERT or if there is an error, and the relay must then halt at the row.
 func (c *PermitCursor) ConsumeRow(ctx context.Context, insert Insert) (State, *router.Record, error) {
 	i, permitted := c.indexes[insert]
 	if !permitted {
 		return "", nil, nil
 	}
 
+	// Unless the row's version has been read already, read a batch that starts at this row.
 	if i < c.firstIndex || i >= c.firstIndex+len(c.versions) {
 		versions, err := c.readVersions(ctx, firstBatch(c.rows[i:]))
 		if err != nil {
@@ -70,9 +84,13 @@ func (c *PermitCursor) ConsumeRow(ctx context.Context, insert Insert) (State, *r
 		}
 		c.firstIndex, c.versions = i, versions
 	}
-	row, current := &c.rows[i], c.versions[i-c.firstIndex]
-	c.firstIndex, c.versions = i+1, c.versions[i+1-c.firstIndex:] // each is used once, because framing changes it
 
+	// Remove the version from the batch. The caller modifies the record when it encodes it with a schema, so the same
+	// record must not be returned twice.
+	row, current := &c.rows[i], c.versions[i-c.firstIndex]
+	c.firstIndex, c.versions = i+1, c.versions[i+1-c.firstIndex:]
+
+	// A corrected row that is unchanged can still have no record, if the reader's rules reject it.
 	unroutable := row.State == Corrected && current.Record == nil
 	if current.Sum != row.Sum || unroutable {
 		return "", nil, ErrRowChanged
@@ -80,9 +98,10 @@ func (c *PermitCursor) ConsumeRow(ctx context.Context, insert Insert) (State, *r
 	return row.State, current.Record, nil
 }
 
-// IsLast reports whether the permit has no row after an INSERT.
+// IsLast reports whether insert is the permit's last row, after which the cursor is no longer needed.
 func (c *PermitCursor) IsLast(insert Insert) bool { return insert == c.rows[len(c.rows)-1].Insert }
 
+// firstBatch returns the leading rows that fit into one read of the tables.
 func firstBatch(rows Rows) Rows {
 	size := 0
 	for i, r := range rows {
