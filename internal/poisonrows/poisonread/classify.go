@@ -9,8 +9,17 @@ import (
 	"outbox-relay/router"
 )
 
-// ClassifyByRouting prepares rows for Versions, and leaves those alone that no table has. A row counts as corrected once the rules
-// route it. The caller must still ask its schema and its topic, and rule out that its key was used again.
+// This file finds out whether poison rows have been corrected. A poisonrows.Row starts as an INSERT from the binlog.
+// The Reader (reader.go) looks the row up in its table by primary key, and the row's state is then set from the table's
+// version. replay calls ClassifyByRouting, and the count for fix (count.go) calls classifyInBatches with stricter
+// checks.
+
+// ClassifyByRouting sets the state of each row that is still in its table: Corrected if the rules produce a record from
+// the table's version, and otherwise StillPoison. It also stores the checksum with which ReadVersions later detects a
+// change. A row that is not in its table is left unchanged.
+//
+// The caller must still check that the record fits its schema and its topic, and that the table's row is not a newer
+// row that has reused the primary key.
 func (r Reader) ClassifyByRouting(ctx context.Context, all poisonrows.Rows) error {
 	var rec router.Record
 	return r.classifyInBatches(ctx, all, func(_ context.Context, row *poisonrows.Row, version *outboxread.Row) error {
@@ -23,7 +32,7 @@ func (r Reader) ClassifyByRouting(ctx context.Context, all poisonrows.Rows) erro
 }
 
 // classifyInBatches reads the table's version of each row, stores its checksum and size in the row, and calls classify
-// to set the row's state. A row that its table does not have is left unchanged.
+// to set the row's state. A row that is not in its table is left unchanged.
 func (r Reader) classifyInBatches(
 	ctx context.Context, all poisonrows.Rows, classify func(context.Context, *poisonrows.Row, *outboxread.Row) error,
 ) error {

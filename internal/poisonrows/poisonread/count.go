@@ -15,8 +15,16 @@ import (
 	"outbox-relay/router"
 )
 
-// CountPoisonRows reads the binlog after a checkpoint, and then the rows in their tables that would halt the relay. halts reports
-// whether a rule's policy is halt. The caller sets Through and Resumes.
+// This file counts the poison rows that lie ahead of a halted relay, so that fix can show them all and resolve them
+// with one permit. It has two steps. First it reads the binlog after the checkpoint, and collects each INSERT that the
+// relay could not publish. Then the Reader (reader.go) looks those rows up in their tables, and each gets a state:
+// Corrected, StillPoison or Gone.
+//
+// A primary key can be used again, for example after a TRUNCATE. If a poison row has id 7 and a later INSERT also has
+// id 7, the table's row 7 is not a correction of the poison row. The poison row then counts as Gone.
+
+// CountPoisonRows returns the rows after a checkpoint at which the relay would halt, with their states. haltsOnPoison
+// reports whether the poison policy of a rule is to halt. The caller must set Through and ResumesPermit in the result.
 func (r Reader) CountPoisonRows(
 	ctx context.Context, from *checkpoint.Checkpoint, haltsOnPoison func(rule int) bool,
 ) (*poisonrows.Count, error) {
@@ -24,27 +32,31 @@ func (r Reader) CountPoisonRows(
 	return c.run(ctx, c.haltReason)
 }
 
-// CountStalledRows is Count for the rows that wait for a topic. One is corrected if it has another topic now.
-func (r Reader) CountStalledRows(ctx context.Context, from *checkpoint.Checkpoint, topic string) (*poisonrows.Count, error) {
+// CountStalledRows is like CountPoisonRows, but counts the rows that are waiting for a stalled topic. Such a row counts
+// as corrected if the table's version can be published to another topic.
+func (r Reader) CountStalledRows(
+	ctx context.Context, from *checkpoint.Checkpoint, topic string,
+) (*poisonrows.Count, error) {
 	c := counter{Reader: r, from: from, stalledTopic: topic}
 	return c.run(ctx, c.stallReason)
 }
 
+// counter has the state of one count.
 type counter struct {
 	Reader
 
 	from          *checkpoint.Checkpoint
-	haltsOnPoison func(rule int) bool // for Count
-	stalledTopic  string              // for CountStalledRows
+	haltsOnPoison func(rule int) bool // set only by CountPoisonRows
+	stalledTopic  string              // set only by CountStalledRows
 
 	count        *poisonrows.Count
-	newestByName map[poisonrows.Name]poisonrows.Insert // the counted rows whose keys no later INSERT has
-	limits       map[string]recordsize.Limit           // by topic
-	meter        recordsize.Meter
-	rec          router.Record
+	newestByName map[poisonrows.Name]poisonrows.Insert // the counted rows whose keys no later INSERT has reused
+	limits       map[string]recordsize.Limit           // the size limits that were read so far, by topic
+	meter        recordsize.Meter                      // measures a record as the publisher would encode it
+	rec          router.Record                         // reused for each row
 }
 
-// run counts the INSERTs for which why returns a reason.
+// run collects the INSERTs for which reasonOf returns a reason, and then sets their states from their tables.
 func (c *counter) run(
 	ctx context.Context, reasonOf func(context.Context, *outboxread.Row) (router.Reason, error),
 ) (*poisonrows.Count, error) {
@@ -66,16 +78,19 @@ func (c *counter) run(
 	return c.count, nil
 }
 
-// haltReason returns "" unless the relay would halt at an INSERT.
+// haltReason returns the reason why the relay would halt at an INSERT, or "" if it would not halt. It also records the
+// size of each topic's largest record.
 func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.Reason, error) {
 	routed, err := c.Rules.Record(ctx, row, &c.rec)
 	poison, rejected := errors.AsType[*router.Poison](err)
 	switch {
 	case rejected && c.haltsOnPoison(poison.Rule):
 		return poison.Reason, nil
-	case rejected:
+	case rejected: // the rule's poison policy handles the row without a halt
 		return "", nil
 	case !routed, row.HandledDuringStall(c.from, c.rec.Topic):
+		// The rules ignore the row, or building its record failed with err, or the relay has already handled the row
+		// while another topic's stall kept the checkpoint back.
 		return "", err
 	}
 
@@ -87,11 +102,12 @@ func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.R
 	return poisonrows.TooLarge, nil
 }
 
-// stallReason returns "" unless an INSERT waits for the stalled topic. It frames nothing: that topic may have no schema.
+// stallReason returns poisonrows.Stalled if an INSERT is waiting for the stalled topic, and otherwise "". It does not
+// encode the record, because a missing schema may be the cause of the stall.
 func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Reason, error) {
 	outcome, err := c.Rules.Route(row, row.Micros, &c.rec)
 	switch {
-	case outcome == 0:
+	case outcome == 0: // the rules could not be applied to the row's table
 		return "", err
 	case outcome != router.Routed, c.rec.Topic != c.stalledTopic, row.HandledDuringStall(c.from, c.stalledTopic):
 		return "", nil
@@ -99,7 +115,8 @@ func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Re
 	return poisonrows.Stalled, nil
 }
 
-// isTooLarge measures a framed record, and notes the limit that it exceeds.
+// isTooLarge reports whether a record exceeds the size limit of its topic, and if so adds that limit to the count. The
+// record must already be encoded with its schema.
 func (c *counter) isTooLarge(ctx context.Context, rec *router.Record) bool {
 	limit, known := c.limits[rec.Topic]
 	if !known && c.TopicLimit != nil {
@@ -114,7 +131,8 @@ func (c *counter) isTooLarge(ctx context.Context, rec *router.Record) bool {
 	return exceeds
 }
 
-// addInsert takes an INSERT. If it has a reason, it counts as gone until its table shows otherwise.
+// addInsert is called for every INSERT, so that it can detect reused keys. If reason is not empty, it adds the row to
+// the count. The row starts as Gone, and classify changes the state if the row is found in its table.
 func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 	name := poisonrows.NameOf(&row.Row)
 	delete(c.newestByName, name)
@@ -127,10 +145,10 @@ func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 	}
 	skipped := slices.ContainsFunc(c.from.Skips, func(s checkpoint.Skip) bool { return s.Position == insert.Position() })
 	switch {
-	case skipped:
+	case skipped: // the relay applies a stored skip before a permit, so it will not halt here
 	case len(c.count.Rows) == poisonrows.MaxRows:
 		c.count.HasMore = true
-	case name.ID == "":
+	case name.ID == "": // a row without a key cannot be looked up, so it can never count as corrected
 		c.count.Rows = append(c.count.Rows, poisonrows.Row{Insert: insert, State: poisonrows.StillPoison})
 	default:
 		counted := poisonrows.Row{Insert: insert, State: poisonrows.Gone}
@@ -142,8 +160,10 @@ func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 	}
 }
 
-// classify takes what a table has under the key of a counted row. After a TRUNCATE, that can be a newer row.
+// classify sets the state of a counted row from version, the row that the table has under the same key. The row is
+// Corrected if that version has a valid record which fits its topic and does not go to the stalled topic.
 func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *outboxread.Row) error {
+	// If a later INSERT has reused the key, version is a different row, and the counted row stays Gone.
 	if c.newestByName[row.Name] != row.Insert {
 		return nil
 	}
@@ -154,6 +174,7 @@ func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *ou
 		err = c.Rules.Encode(ctx, &c.rec)
 	}
 
+	// The size is measured with the replay header (republish.Marked), because the relay adds it to a corrected row.
 	switch {
 	case hasRecord && err == nil && !c.isTooLarge(ctx, republish.Marked(&c.rec, time.Now())):
 		row.State = poisonrows.Corrected

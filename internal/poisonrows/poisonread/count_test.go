@@ -134,7 +134,9 @@ func TestARowIsCountedOnlyOnEvidence(t *testing.T) {
 }
 
 func TestACountEndsAtItsLimit(t *testing.T) {
-	c := counter{from: new(checkpoint.Checkpoint), count: &poisonrows.Count{Rows: make(poisonrows.Rows, poisonrows.MaxRows-1)}}
+	c := counter{
+		from: new(checkpoint.Checkpoint), count: &poisonrows.Count{Rows: make(poisonrows.Rows, poisonrows.MaxRows-1)},
+	}
 	for _, wantMore := range []bool{false, true} {
 		_ = each("=", true, func(row *outboxread.Row) error {
 			c.addInsert(row, router.ReasonNullKey)
@@ -175,7 +177,8 @@ func TestOnlyARowThatIsCorrectedAndRoutedGetsARecord(t *testing.T) {
 	}
 
 	s.table = "1=k 2=k 3=ignored"
-	if got := statesOf(count, r.ClassifyByRouting(t.Context(), count.Rows)); got != "1 corrected, 2 corrected, 3 still_bad, 4 gone" {
+	if got := statesOf(count,
+		r.ClassifyByRouting(t.Context(), count.Rows)); got != "1 corrected, 2 corrected, 3 still_bad, 4 gone" {
 		t.Errorf("the survey has found %q", got)
 	}
 

@@ -1,4 +1,10 @@
-// Package poisonread reads the rows that stand in for rejected INSERTs. Package poisonrows decides what becomes of them.
+// Package poisonread reads poison rows from the binlog, and their current versions from their tables. The binlog keeps
+// the values that were inserted, so an operator's correction can only be found by looking the row up by its primary
+// key. Package poisonrows defines the results, and decides what happens to each row.
+//
+// fix uses this package to count the poison rows (count.go), and replay uses it to find corrected rows (classify.go).
+// This file has the lookup that both share, and ReadVersions, which builds the records of the corrected rows when the
+// relay or a replay is about to publish them.
 package poisonread
 
 import (
@@ -23,7 +29,8 @@ import (
 	"outbox-relay/router"
 )
 
-// Server has the methods of an outboxread.Reader that block for MySQL.
+// Server has the methods of outboxread.Reader that read from MySQL. ReadAfter visits the rows that the binlog has after
+// a checkpoint, and ReadTable visits the selected rows of a table.
 type Server interface {
 	ReadAfter(context.Context, *checkpoint.Checkpoint, outboxread.Selection, func(*outboxread.Row) error) error
 	ReadTable(
@@ -31,17 +38,20 @@ type Server interface {
 	) (outboxread.TimeSource, error)
 }
 
-// Reader reads one source. One goroutine uses it.
+// Reader reads the poison rows of one source. It is not safe for concurrent use.
 type Reader struct {
-	Rules  *outboxread.Reader
+	Rules  *outboxread.Reader // turns rows into records, and lists the watched tables
 	Server Server
-	// IDHeaders are as in verify.Verifier. Count does not need them.
+	// IDHeaders are the headers in which a record can carry its row's id, as in verify.Verifier. Only ReadVersions uses
+	// them.
 	IDHeaders []string
-	// TopicLimit returns what a topic takes now, and may block for Kafka. Only counts use it. It may be nil.
+	// TopicLimit returns a topic's current size limit, and may block while it asks Kafka. Only the counts use it. If it is
+	// nil, no record counts as too large.
 	TopicLimit func(ctx context.Context, topic string) recordsize.Limit
 }
 
-// ReadVersions implements poisonrows.Read.
+// ReadVersions returns the checksum of each row as it is in its table now, or 0 if the row is gone. For a row that was
+// counted as corrected and has not changed since, it also returns the record. It is a poisonrows.VersionReader.
 func (r Reader) ReadVersions(ctx context.Context, rows poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 	versions, now := make([]poisonrows.TableVersion, len(rows)), time.Now()
 	err := r.forEachTableVersion(ctx, rows, func(i int, row *outboxread.Row) error {
@@ -58,17 +68,24 @@ func (r Reader) ReadVersions(ctx context.Context, rows poisonrows.Rows) ([]poiso
 	return versions, err
 }
 
-// correctedRecord returns poisonrows.Version.Record. A record without an id keeps the position that has its row's key, since
-// nothing else would let fix mark that row, or the sweeper delete it.
-func (r Reader) correctedRecord(insert *poisonrows.Insert, row *outboxread.Row, now time.Time) (*router.Record, error) {
+// correctedRecord builds the record of a corrected row, where row is the table's version and insert is the original
+// INSERT. The record has the INSERT's commit time and the replay header, and is not yet encoded with a schema. The
+// result is nil if the rules reject or ignore the row.
+func (r Reader) correctedRecord(
+	insert *poisonrows.Insert, row *outboxread.Row, now time.Time,
+) (*router.Record, error) {
+	// The record replaces the INSERT, so it normally has the INSERT's binlog position.
 	var rec router.Record
 	atInsert := *row
 	atInsert.Position, atInsert.Number = []byte(insert.GTID), insert.Number
 	outcome, err := r.Rules.Route(&atInsert, insert.CommitMicros, &rec)
 
+	// A record without an id is built again with the position of the table's row, which contains the primary key. Nothing
+	// else would link the record to its row, so fix could not mark the row and the sweeper could not delete it.
 	if outcome == router.Routed && !verify.HasRowID(&rec, r.IDHeaders) {
 		outcome, err = r.Rules.Route(row, insert.CommitMicros, &rec)
-		rec.Position = []byte(insert.Position()) // if Kafka refuses it, the relay halts at the INSERT
+		// The headers are already built. This field only makes the relay halt at the INSERT if Kafka refuses the record.
+		rec.Position = []byte(insert.Position())
 	}
 	if outcome != router.Routed {
 		return nil, err
@@ -79,12 +96,17 @@ func (r Reader) correctedRecord(insert *poisonrows.Insert, row *outboxread.Row, 
 	return marked, nil
 }
 
-// forEachTableVersion visits what the tables have under the keys of some rows.
-func (r Reader) forEachTableVersion(ctx context.Context, rows poisonrows.Rows, visit func(int, *outboxread.Row) error) error {
+// forEachTableVersion looks up rows in their tables by primary key. For each row that exists, it calls visit with the
+// index in rows and the table's version. If several of the rows have the same key, each is visited with the same
+// version. A table that no longer exists is treated as empty.
+func (r Reader) forEachTableVersion(
+	ctx context.Context, rows poisonrows.Rows, visit func(int, *outboxread.Row) error,
+) error {
 	indexes := map[poisonrows.Name][]int{}
 	for i := range rows {
 		indexes[rows[i].Name] = append(indexes[rows[i].Name], i)
 	}
+
 	scan := outboxread.Scan{ConnCache: new(outboxread.ConnCache)}
 	defer scan.ConnCache.Close()
 
@@ -98,6 +120,7 @@ func (r Reader) forEachTableVersion(ctx context.Context, rows poisonrows.Rows, v
 		s := outboxread.Selection{IDs: outboxread.NewIDSelection(named)}
 		_, err = r.Server.ReadTable(ctx, table, s, scan, func(row *outboxread.Row) error {
 			name := nameByKey(named, row)
+			// A table without a primary key is searched by its id column, which may not be unique.
 			if seen[name] {
 				return fmt.Errorf("several rows have the id %s", name.ID)
 			}
@@ -117,8 +140,9 @@ func (r Reader) forEachTableVersion(ctx context.Context, rows poisonrows.Rows, v
 	return nil
 }
 
-// findTable returns a table by the name that its INSERTs have. One that is not listed may be dropped or denied, and reading
-// it shows which.
+// findTable returns the watched table with the given name, as the binlog spells it. It prefers an exact match to one
+// that ignores case. If no table matches, the table may have been dropped, or access to it may be denied. findTable
+// then returns a Table with only the name, so that the attempt to read it shows which is the case.
 func (r Reader) findTable(text string) (*outboxread.Table, error) {
 	name, err := router.ParseTableName(text)
 	tables := r.Rules.Tables
@@ -135,7 +159,8 @@ func (r Reader) findTable(text string) (*outboxread.Table, error) {
 	return &tables[i], nil
 }
 
-// nameByKey names a table's row by the key that its INSERT had.
+// nameByKey returns the Name of a row that was read from a table. It uses the key columns in named, which are those
+// that identified the row in its INSERT, so that the two names can be compared.
 func nameByKey(named loss.Rows, row *outboxread.Row) poisonrows.Name {
 	if named.Key == nil {
 		return poisonrows.Name{Table: named.Table, ID: loss.ID(string(row.ID))}
@@ -148,7 +173,8 @@ func nameByKey(named loss.Rows, row *outboxread.Row) poisonrows.Name {
 	return poisonrows.Name{Table: named.Table, Key: loss.ID(named.Key...), ID: loss.ID(values...)}
 }
 
-// checksumOf is the same in every process, and never 0.
+// checksumOf returns a checksum of a row's values. It uses no random seed, because the relay compares its result with
+// that of fix, which is another process. The result is never 0, which stands for a missing row.
 func checksumOf(cells []event.Cell) uint64 {
 	h := fnv.New64a()
 	for _, c := range cells {
