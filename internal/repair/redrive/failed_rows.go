@@ -20,14 +20,21 @@ import (
 	"outbox-relay/router"
 )
 
-// Outbox is the tables whose rows have become dead letters.
+// This file applies after_publish to the outbox rows of redriven dead letters. When a row becomes a dead letter, the
+// relay leaves the row in its table, usually marked as failed. After the redrive, the row should be marked as published
+// or deleted. The commands call MarkRows for that, on the Queue (queue.go) through which they have published.
 //
-// A dead letter does not hold its row's primary key. So each failed row is routed again, and counts as published if its
-// record is that of a published dead letter. That also proves that the row has not been rewritten since.
+// A dead letter does not contain its row's primary key, so rows are matched by content. Each failed row is routed
+// again, and counts as published if the resulting record equals that of a dead letter which Kafka has acknowledged.
+// This also shows that the row has not been changed since. The comparison first groups rows and dead letters by a
+// fingerprint, and then compares their headers. A wrong match could delete an unpublished row, so a row stays failed if
+// in doubt.
+
+// Outbox gives access to the tables whose rows have become dead letters, and to the rules that build their records.
 type Outbox struct {
-	Rows    *afterpublish.FailedRows
+	Rows    *afterpublish.FailedRows // reads the failed rows, and marks or deletes them
 	Routes  router.Options
-	Encoder relay.Encoder // may be nil
+	Encoder relay.Encoder // encodes a value with its schema; may be nil
 	// MarkDelay is how long the relay may take to mark the row of a dead letter as failed.
 	MarkDelay time.Duration
 }
@@ -35,15 +42,18 @@ type Outbox struct {
 // MarkResult counts what MarkRows did.
 type MarkResult struct {
 	Rows int // marked as published, or deleted
-	// Unmatched dead letters were published through this Queue, and no failed row is known to be theirs.
+	// Unmatched counts the dead letters that were published through this Queue, but for which no failed row was found.
 	Unmatched int
-	// Ambiguous rows have no id and stay failed: an equal record was published, but perhaps for another row.
+	// Ambiguous counts the rows that stay failed because their records have no id. An identical record was published, but
+	// it may have come from another row.
 	Ambiguous int
-	// Unconfirmed rows stay failed: the group's offset is after their dead letters, but no receipt covers them.
+	// Unconfirmed counts the rows that stay failed because their dead letters may not have been published. The consumer
+	// group's offset is past those dead letters, but the checksum that a redrive stores does not confirm them.
 	Unconfirmed int
 }
 
-// fingerprint is a hash of what a row and its dead letter have in common.
+// fingerprint is a hash of what a row and its dead letter have in common: the table, the topic, the key, the row's
+// identity and the value. headerHashes uses the same type for the hash of one header.
 type fingerprint [16]byte
 
 func fingerprintOf(table, topic string, key []byte, identity, valueHash string) fingerprint {
@@ -51,7 +61,9 @@ func fingerprintOf(table, topic string, key []byte, identity, valueHash string) 
 	return fingerprint(sum[:])
 }
 
-// rowIdentityOf returns the identity that a record's headers give to its row; empty if there is none.
+// rowIdentityOf returns a text that identifies the row of a record, taken from the id header. For a structured
+// CloudEvent it returns a constant, because the id is in the value and so is covered by the value's hash. It returns ""
+// if the record has no id.
 func rowIdentityOf(rec *router.Record) string {
 	for _, h := range rec.Headers {
 		if (h.Key == "id" || h.Key == "ce_id") && len(h.Value) > 0 {
@@ -64,23 +76,31 @@ func rowIdentityOf(rec *router.Record) string {
 	return ""
 }
 
-// deadLetter is what matching needs of a dead letter.
+// deadLetter has the properties of a dead letter that are needed to match it to a row.
 type deadLetter struct {
-	location                deadletter.Location
-	position, table         string
-	published, publishedNow bool  // fresh: by this Queue
-	redrivenByOffset        bool  // by the group's offset, which alone does not prove that it was published
-	alreadyMatched          bool  // it has finished its row
-	hasNoRowID              bool  // nothing in it identifies its row
-	timestamp               int64 // the rejected one, else -1: the topic may have replaced that of the dead letter itself
-	headers                 headerHashes
-	headerNames             []string // of the headers that it is published with
+	location        deadletter.Location
+	position, table string // of its row; the table is in lower case
+
+	// published is set if Kafka has acknowledged the redriven record, and publishedNow if that happened through this
+	// Queue instead of in an earlier run.
+	published, publishedNow bool
+	// redrivenByOffset is set if the consumer group's offset marks the dead letter as redriven. That alone does not
+	// show that it was published, because another tool can move the offset.
+	redrivenByOffset bool
+	alreadyMatched   bool // the stored state says that its row has been marked or deleted
+	hasNoRowID       bool // nothing in the dead letter identifies its row
+
+	// timestamp is the original record's timestamp if the dead letter has it in a header, and otherwise -1. The dead
+	// letter's own timestamp cannot be compared, because the topic may have replaced it.
+	timestamp   int64
+	headers     headerHashes // of the redriven record
+	headerNames []string     // of the redriven record
 }
 
-// headerHashes has the hashes of some headers, and of what chooses the partition.
+// headerHashes has one hash for each header of a record, and one for the record's partition and partition key.
 type headerHashes []fingerprint
 
-// runIDHeader of the debezium preset has another value in every process.
+// runIDHeader is a header of the debezium preset. It is not compared, because its value differs in every process.
 const runIDHeader = "__debezium.context.runId"
 
 func hashHeaders(rec *router.Record) (set headerHashes) {
@@ -91,12 +111,14 @@ func hashHeaders(rec *router.Record) (set headerHashes) {
 		sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", h.Key, h.Value))
 		set = append(set, fingerprint(sum[:]))
 	}
+
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %q", rec.Partition, rec.PartitionKey))
 	return append(set, fingerprint(sum[:]))
 }
 
 func (s headerHashes) isMissing(header fingerprint) bool { return !slices.Contains(s, header) }
 
+// headerNames returns the names of a record's headers, except for the position header.
 func headerNames(rec *router.Record) (names []string) {
 	for _, h := range rec.Headers {
 		if h.Key != router.PositionHeader {
@@ -106,12 +128,13 @@ func headerNames(rec *router.Record) (names []string) {
 	return names
 }
 
-// candidateRow is a failed row with the headers that its dead letter must have.
+// candidateRow is a failed row that has the fingerprint of a dead letter. The fields say what else a dead letter must
+// have in order to match the row.
 type candidateRow struct {
-	version         afterpublish.RowVersion
-	requiredHeaders headerHashes
-	allowedHeaders  []string // of the headers that its dead letter may have
-	timestamp       int64    // -1 if it depends on the transaction
+	version         afterpublish.RowVersion // identifies the row and its values for MarkOrDelete
+	requiredHeaders headerHashes            // the dead letter must have all of these
+	allowedHeaders  []string                // the dead letter must have no header with another name
+	timestamp       int64                   // -1 if the timestamp depends on the transaction, and so is unknown
 }
 
 func (c candidateRow) matches(l deadLetter) bool {
@@ -121,9 +144,10 @@ func (c candidateRow) matches(l deadLetter) bool {
 		!slices.ContainsFunc(l.headerNames, isUnexpected)
 }
 
-// deadLetterIndex are the dead letters that have a complete record, in order.
+// deadLetterIndex has the dead letters by fingerprint, in the order in which they were read.
 type deadLetterIndex map[fingerprint][]deadLetter
 
+// readDeadLetters reads and indexes all dead letters of the relay, in any state.
 func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 	all := deadLetterIndex{}
 	err := q.Read(ctx, kafka.Reading{All: true}, func(e *deadletter.Entry, message kafka.Letter) error {
@@ -131,9 +155,13 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 		acked, alreadyMatched := q.AckStatus(message)
 		l.redrivenByOffset, l.alreadyMatched = e.State == deadletter.Redriven, alreadyMatched
 		l.published, l.publishedNow = acked != deadletter.NotAcked, acked == deadletter.AckedNow
+
 		if rec, err := relay.Redrive(message.Record); err == nil {
 			l.headers, l.headerNames = hashHeaders(rec), headerNames(rec)
 		}
+
+		// If the row was read by polling or by a snapshot, its position has its table and primary key, which identify the row
+		// better than any header.
 		identity := rowIdentityOf(message.Record)
 		for _, prefix := range []string{"poll:", "snapshot:"} {
 			if name, ok := strings.CutPrefix(e.Position, prefix); ok {
@@ -141,6 +169,9 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 			}
 		}
 		l.hasNoRowID = identity == ""
+
+		// A CloudEvent may contain the commit time, which cannot be rebuilt from the row. So it is also indexed without its
+		// time.
 		hashes := []string{cmp.Or(deadletter.HashOf(message.Record.Value), e.Hash)}
 		if isCloudEvent(message.Record.Value) {
 			hashes = append(hashes, hashWithoutTime(message.Record.Value))
@@ -154,13 +185,18 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 	return all, err
 }
 
-// allRowsArePublished reports whether so many rows with one fingerprint are all published. Such rows cannot be told apart, so the
-// latest dead letter of every position must be published, and each row needs a position of its own.
+// allRowsArePublished reports whether the dead letters in equal show that a number of identical rows were all
+// published. Identical rows cannot be told apart, so either all of them count as published or none does.
+//
+// Each row has its own position, but can have several dead letters, for example after a crash. So there must be at
+// least as many positions as rows, and the latest dead letter of each position must be published. For example, if two
+// identical rows have failed and only one of their dead letters was redriven, both rows stay failed.
 func allRowsArePublished(equal []deadLetter, rows int) bool {
 	published := map[string]bool{}
 	for _, l := range equal {
 		published[l.position] = l.published
 	}
+
 	for _, ok := range published {
 		if !ok {
 			return false
@@ -169,19 +205,26 @@ func allRowsArePublished(equal []deadLetter, rows int) bool {
 	return len(published) >= rows
 }
 
-// matchRows returns those of the rows with one fingerprint whose headers were published too, and their dead letters.
+// matchRows takes the dead letters (equal) and the failed rows that share one fingerprint. It returns the rows that
+// have published dead letters with matching headers, and the dead letters that it has used for them. matched has the
+// positions of the dead letters that this call of MarkRows has already used.
 //
-// An anonymous dead letter would fit every later row with the same record too. So it counts only once: in the run that
-// has published it, and until its position is matched.
-func matchRows(equal []deadLetter, rows []candidateRow, matched map[string]bool) (confirmed []afterpublish.RowVersion, used []deadLetter) {
+// A dead letter without a row id would also match every later row with the same content. It is therefore used only in
+// the run that has published it, and only once.
+func matchRows(
+	equal []deadLetter, rows []candidateRow, matched map[string]bool,
+) (confirmed []afterpublish.RowVersion, used []deadLetter) {
 	if !allRowsArePublished(equal, len(rows)) {
 		return nil, nil
 	}
+
+	// Rows with the same fingerprint can still differ in their headers or timestamp. Group the identical ones.
 	groups := map[string][]candidateRow{}
 	for _, row := range rows {
 		key := fmt.Sprintf("%x %q %d", row.requiredHeaders, row.allowedHeaders, row.timestamp)
 		groups[key] = append(groups[key], row)
 	}
+
 	for _, group := range groups {
 		var own []deadLetter
 		for _, l := range equal {
@@ -201,14 +244,16 @@ func matchRows(equal []deadLetter, rows []candidateRow, matched map[string]bool)
 	return confirmed, used
 }
 
-// MarkRows finishes the failed rows of all published dead letters, including those of earlier runs. It connects to
-// MySQL only if there are such dead letters. The result is valid with an error too.
+// MarkRows marks or deletes the failed rows of all published dead letters, including those that earlier runs have
+// published. It connects to MySQL only if there are redriven dead letters. The result is valid even with an error.
 func (q *Queue) MarkRows(ctx context.Context, o Outbox) (MarkResult, error) {
-	matched := map[string]bool{} // by position
+	matched := map[string]bool{} // the positions of the dead letters that were matched to a row
 	result, err := q.markRowsOnce(ctx, o, matched)
 	if err != nil || result.Unmatched == 0 {
 		return result, err
 	}
+
+	// The relay may not have marked the rows of its latest dead letters as failed yet. Wait, and try once more.
 	if err := backoff.Sleep(ctx, o.MarkDelay); err != nil {
 		return result, err
 	}
@@ -217,18 +262,24 @@ func (q *Queue) MarkRows(ctx context.Context, o Outbox) (MarkResult, error) {
 	return later, err
 }
 
+// markRowsOnce matches the failed rows to the dead letters, and marks or deletes the matched rows. It adds the
+// positions of the dead letters that it has used to matched.
 func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]bool) (result MarkResult, err error) {
 	all, err := q.readDeadLetters(ctx)
 	if err != nil {
 		return result, err
 	}
+
 	rows, tables, err := o.findCandidateRows(ctx, all)
-	if err == nil && len(rows) > 0 { // a row may have failed since the topic was read
+	// Read the topic again, because a row may have failed since the first read. Without its pending dead letter, that row
+	// could be matched to the published dead letter of an identical row.
+	if err == nil && len(rows) > 0 {
 		all, err = q.readDeadLetters(ctx)
 	}
 	if err != nil {
 		return result, err
 	}
+
 	var confirmed []afterpublish.RowVersion
 	for f, equal := range rows {
 		versions, used := matchRows(all[f], equal, matched)
@@ -242,6 +293,8 @@ func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]b
 			matched[l.position] = true
 		}
 	}
+
+	// Count by position, because the index can have several entries for one row.
 	unmatched := map[string]bool{}
 	for _, equal := range all {
 		for _, l := range equal {
@@ -251,6 +304,7 @@ func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]b
 		}
 	}
 	result.Unmatched = len(unmatched)
+
 	result.Rows, err = o.Rows.MarkOrDelete(ctx, confirmed)
 	if err == nil && len(confirmed) > 0 && result.Rows == len(confirmed) {
 		err = q.storeMatchedOffsets(all, matched)
@@ -258,7 +312,8 @@ func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]b
 	return result, err
 }
 
-// findCandidateRows returns the failed rows that have the fingerprint of a dead letter, and the tables that it has searched.
+// findCandidateRows reads the failed rows of each table that has a redriven dead letter. It returns the rows that have
+// the fingerprint of any dead letter, and the lower-case names of the tables that it has searched.
 func (o *Outbox) findCandidateRows(
 	ctx context.Context, all deadLetterIndex,
 ) (rows map[fingerprint][]candidateRow, searched map[string]bool, err error) {
@@ -271,10 +326,12 @@ func (o *Outbox) findCandidateRows(
 	if len(wanted) == 0 {
 		return nil, nil, nil
 	}
+
 	tables, err := o.Rows.Tables(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	rows = map[fingerprint][]candidateRow{}
 	searched = map[string]bool{}
 	for _, table := range tables {
@@ -283,6 +340,7 @@ func (o *Outbox) findCandidateRows(
 			continue
 		}
 		searched[name] = true
+
 		r := failedRowRouter{Outbox: o}
 		if err := o.Rows.Each(ctx, table, func(row *afterpublish.FailedRow) error {
 			fingerprints, err := r.possibleFingerprints(ctx, row)
@@ -297,18 +355,23 @@ func (o *Outbox) findCandidateRows(
 	return rows, searched, nil
 }
 
-// failedRowRouter makes the records of one table's failed rows.
+// failedRowRouter rebuilds the records of one table's failed rows. A row's commit time and binlog position are not
+// stored in the table. So the row is routed more than once with different made-up values, and whatever differs between
+// the results is left out of the comparison.
 type failedRowRouter struct {
 	*Outbox
 
 	router             *router.Router
-	binding            *router.Binding
-	cells              []event.Cell // of the row, without those that marking changes
-	rec, comparisonRec router.Record
+	binding            *router.Binding // the rules for the table; set at the first row
+	cells              []event.Cell    // the current row, without the columns that marking has changed
+	rec, comparisonRec router.Record   // the current row's record, built with two different sets of made-up values
 }
 
-// possibleFingerprints returns those that the dead letter of a row can have.
-func (r *failedRowRouter) possibleFingerprints(ctx context.Context, row *afterpublish.FailedRow) (fingerprints []fingerprint, err error) {
+// possibleFingerprints returns the fingerprints that the dead letter of a row could have. It returns none if the row's
+// record cannot be rebuilt, and the row then stays failed.
+func (r *failedRowRouter) possibleFingerprints(
+	ctx context.Context, row *afterpublish.FailedRow,
+) (fingerprints []fingerprint, err error) {
 	if r.binding == nil {
 		routes := r.Routes
 		routes.FoldCase = routes.FoldCase || row.Table.FoldCase
@@ -319,29 +382,40 @@ func (r *failedRowRouter) possibleFingerprints(ctx context.Context, row *afterpu
 			return nil, err
 		}
 	}
-	// The values that these columns had before marking are unknown.
+
+	// Marking the row as failed has overwritten some columns. Their original values are unknown, so treat them as absent.
 	r.cells = slices.Clone(row.Cells)
 	for _, i := range row.MarkingColumns {
 		r.cells[i] = event.Cell{State: event.CellAbsent}
 	}
+
+	// If the rule uses an absent column, the router reports an error but still builds the rest of the record. The row can
+	// still be matched, unless the value itself needs the column. The value is then nil, and must not be mistaken for a
+	// tombstone.
 	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
 	poison, _ := errors.AsType[*router.Poison](problem)
 	columnIsMissing := poison != nil && poison.Reason == router.ReasonMissingColumn
 	if outcome != router.Routed && !columnIsMissing {
 		return nil, nil
 	}
-	if poison != nil && r.rec.Value == nil { // not a tombstone: the value needs such a column
+	if poison != nil && r.rec.Value == nil {
 		return nil, nil
 	}
+
+	// Route the row with another commit time, to find out whether the value depends on that time.
 	_, _ = r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 2e9}, 0, &r.comparisonRec)
-	hashes, identities := []string{deadletter.HashOf(r.rec.Value)}, []string{"row " + string(row.Name), rowIdentityOf(&r.rec)}
+
+	hashes, identities := []string{deadletter.HashOf(r.rec.Value)},
+		[]string{"row " + string(row.Name), rowIdentityOf(&r.rec)}
 	switch {
-	case !bytes.Equal(r.rec.Value, r.comparisonRec.Value): // it holds the commit time, which is unknown too
+	case !bytes.Equal(r.rec.Value, r.comparisonRec.Value):
+		// The value contains the commit time. It can be compared only if that is the time attribute of a CloudEvent.
 		if !isCloudEvent(r.rec.Value) || hashWithoutTime(r.rec.Value) != hashWithoutTime(r.comparisonRec.Value) {
 			return nil, nil
 		}
 		hashes = []string{hashWithoutTime(r.rec.Value)}
-	case r.rec.Subject != "" && r.Encoder != nil: // a dead letter is framed unless its schema was the cause
+	case r.rec.Subject != "" && r.Encoder != nil:
+		// The dead letter has the value as encoded with its schema, unless the schema rejected it. Allow for both.
 		err := r.Encoder.Encode(ctx, &r.rec)
 		if _, mismatch := errors.AsType[*router.Poison](err); err != nil && !mismatch {
 			return nil, err
@@ -349,8 +423,11 @@ func (r *failedRowRouter) possibleFingerprints(ctx context.Context, row *afterpu
 		hashes = append(hashes, deadletter.HashOf(r.rec.Value))
 		identities = append(identities, rowIdentityOf(&r.rec))
 	}
+
 	for _, identity := range identities {
 		for _, hash := range hashes {
+			// If the table cannot record a failure, its pending rows are searched, and such a row may never have failed.
+			// Matching it by content alone would be unsafe, so it needs an identity.
 			if identity != "" || !row.Pending {
 				fingerprints = append(fingerprints, fingerprintOf(r.rec.Table, r.rec.Topic, r.rec.Key, identity, hash))
 			}
@@ -359,14 +436,17 @@ func (r *failedRowRouter) possibleFingerprints(ctx context.Context, row *afterpu
 	return fingerprints, nil
 }
 
-// newCandidate requires those of the row's headers that do not depend on its transaction. One that needs a marked
-// column is left out of the record, so no dead letter with it fits. It must follow fingerprints.
+// newCandidate returns the candidateRow for the row that was last passed to possibleFingerprints. The required headers
+// are those that do not depend on the row's transaction. A header that needs a column which marking has overwritten is
+// absent from the rebuilt record, so a dead letter with that header never matches.
 func (r *failedRowRouter) newCandidate(row *afterpublish.FailedRow) candidateRow {
-	_, _ = r.router.Route(r.binding, r.cells, router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.comparisonRec)
+	_, _ = r.router.Route(r.binding, r.cells,
+		router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.comparisonRec)
 	timestamp := r.rec.TimestampMillis
 	if timestamp != r.comparisonRec.TimestampMillis {
 		timestamp = -1
 	}
+
 	return candidateRow{
 		timestamp:       timestamp,
 		version:         row.Version(),
@@ -377,15 +457,16 @@ func (r *failedRowRouter) newCandidate(row *afterpublish.FailedRow) candidateRow
 
 func isCloudEvent(value []byte) bool { return bytes.HasPrefix(value, []byte(`{"specversion":`)) }
 
-// hashWithoutTime leaves out the time of a structured CloudEvent.
+// hashWithoutTime returns the hash of a structured CloudEvent without its time attribute.
 func hashWithoutTime(value []byte) string {
 	before, rest, _ := bytes.Cut(value, []byte(`,"time":"`))
 	_, after, _ := bytes.Cut(rest, []byte(`"`))
 	return "timeless " + deadletter.HashOf(slices.Concat(before, after))
 }
 
-// storeMatchedOffsets stores how far the published dead letters have been matched to their rows. It stops at one that has not,
-// because the relay may have yet to mark its row as failed.
+// storeMatchedOffsets stores, for each partition, how far the published dead letters have been matched to their rows,
+// so that later runs do not match them to other rows. It stops at the first dead letter that has no row yet, because
+// the relay may still be about to mark that row as failed.
 func (q *Queue) storeMatchedOffsets(all deadLetterIndex, matched map[string]bool) error {
 	newlyPublished := map[int32][]deadLetter{}
 	for _, equal := range all {

@@ -1,5 +1,7 @@
-// Package redrive connects the dead letters of one relay to Kafka and to their tables: it lists them, publishes them
-// and marks their rows. Package deadletter decides on their states.
+// Package redrive connects the dead letters of one relay to Kafka and MySQL, for the dead-letter commands and fix.
+// Package deadletter decides on the states of dead letters and on the order in which they are published, but does no
+// I/O. This package opens the dead-letter topic and the consumer group that stores those states (this file), publishes
+// the records (publish.go, sender.go), and then marks or deletes their outbox rows (failed_rows.go).
 package redrive
 
 import (
@@ -11,30 +13,33 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// stopTimeout bounds the wait for acknowledgements after an error or a signal.
+// stopTimeout limits the wait for outstanding acknowledgements after an error or a signal.
 const stopTimeout = 4 * time.Second
 
-// Options say whose dead letters to open.
+// Options select the relay and the dead-letter topic, and say how to connect to Kafka.
 type Options struct {
 	deadletter.Options
 
 	Kafka kafka.Options
-	// Encoder frames the values that did not fit their schema when they were first published. It may be nil.
+	// Encoder encodes the values that did not fit their schema when the relay first tried to publish them. It may be nil.
 	Encoder relay.Encoder
 }
 
-// Queue is a [deadletter.Queue] with its connections.
+// Queue is a [deadletter.Queue] together with its connections to Kafka.
 type Queue struct {
 	*deadletter.Queue
 
-	SinkWarnings []string // of the last Publish
+	SinkWarnings []string // the Kafka publisher's warnings during the last call of Publish
 
 	options    Options
-	topic      *kafka.Letters
-	disconnect func()
+	topic      *kafka.Letters // the client for the dead-letter topic and its consumer group
+	disconnect func()         // cancels the context of the connections
 }
 
-// Open connects and reads the stored state. Connections outlive ctx by a few seconds, so that progress can be saved.
+// Open connects to Kafka, and reads the dead letters and their stored states. The caller must close the Queue.
+//
+// The connections stay open for a few seconds after ctx ends. An interrupted command can therefore still store which
+// dead letters it has published, and the next run does not duplicate them.
 func Open(ctx context.Context, o Options) (*Queue, error) {
 	connected, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(2*stopTimeout, cancel) })
@@ -45,6 +50,7 @@ func Open(ctx context.Context, o Options) (*Queue, error) {
 		q.disconnect()
 		return nil, err
 	}
+
 	if q.Queue, err = deadletter.Open(ctx, o.Options, q.topic); err != nil {
 		q.Close()
 		return nil, err
@@ -54,14 +60,15 @@ func Open(ctx context.Context, o Options) (*Queue, error) {
 
 // Close closes the connections.
 func (q *Queue) Close() {
-	_ = q.topic.Close() // every write was confirmed when it was made
+	_ = q.topic.Close() // an error loses nothing, because each commit has already been confirmed
 	q.disconnect()
 }
 
-// ReadProgress returns the stored state without reading the topic.
+// ReadProgress returns the stored states from the consumer group, without reading the dead letters themselves.
 func ReadProgress(ctx context.Context, o Options) (*deadletter.Progress, error) {
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
+
 	topic, err := kafka.OpenLetters(ctx, o.Kafka, o.Topic, deadletter.Group(o.Relay))
 	if err != nil {
 		return nil, err

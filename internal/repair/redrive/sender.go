@@ -15,27 +15,36 @@ import (
 	"outbox-relay/router"
 )
 
-// ackTimeout bounds one wait for Kafka's acknowledgements.
+// This file sends redriven records through the same Kafka sink that the relay uses. The sink is asynchronous: it takes
+// records with sequence numbers, and reports acknowledgements and refusals through callbacks. A redrive run needs a
+// blocking call that returns exactly which records Kafka has acknowledged, because only those may be stored as
+// redriven. kafkaSender adapts the sink to that interface, deadletter.Sender. Queue.Publish creates one for each run.
+//
+// If Kafka refuses a record that was sent alone, the sink drops the record and stays usable. If the record was one of
+// several, the sink halts its partition, so that no later record overtakes it. The next Send then starts a new sink.
+
+// ackTimeout limits how long one Send waits for Kafka's acknowledgements.
 const ackTimeout = 2 * time.Minute
 
 var errNoAck = fmt.Errorf("the brokers did not acknowledge the dead letters within %v", ackTimeout)
 
-// kafkaSender implements deadletter.Sender. It connects on demand.
+// kafkaSender implements deadletter.Sender. It starts its sink when the first record is sent.
 type kafkaSender struct {
 	options        *Options
 	dryRun         bool
-	existingTopics []string // the sorted topics; nil if missing ones are created
-	warnings       []string
+	existingTopics []string // sorted; nil if missing topics are created automatically
+	warnings       []string // the sink's warnings, saved when it is stopped
 
-	sink     *kafkasink.Sink // may be nil
-	stopSink func()          // returns once it has stopped
+	sink     *kafkasink.Sink // nil while no sink is running
+	stopSink func()          // stops the sink, and waits until it has stopped
 
-	mu            sync.Mutex // guards the rest against the sink's callbacks
-	firstSequence uint64     // the sequence number of records[0]
+	// mu guards the fields below, which describe the current Send and are also used by the sink's callbacks.
+	mu            sync.Mutex
+	firstSequence uint64 // the sequence number of records[0]
 	records       []*router.Record
 	acked         []*router.Record
-	refusal       error
-	abort         context.CancelCauseFunc // ends the present Send
+	refusal       error                   // the RefusedError, if a record was refused
+	abort         context.CancelCauseFunc // ends the current Send
 }
 
 func newKafkaSender(ctx context.Context, o *Options, dryRun bool) (s *kafkaSender, err error) {
@@ -46,13 +55,15 @@ func newKafkaSender(ctx context.Context, o *Options, dryRun bool) (s *kafkaSende
 	return s, err
 }
 
-// Prepare refuses a record for whose topic the sink would wait, and frames a value that its schema has rejected before.
+// Prepare implements deadletter.Sender. It refuses a record whose topic does not exist and would not be created,
+// because the sink would keep waiting for that topic. A record has a Subject if its schema rejected the value the first
+// time, and Prepare then encodes the value again.
 func (s *kafkaSender) Prepare(ctx context.Context, rec *router.Record) error {
 	_, exists := slices.BinarySearch(s.existingTopics, rec.Topic)
 	switch {
 	case !exists && s.existingTopics != nil:
 		return &deadletter.RefusedError{Err: fmt.Errorf("topic %s does not exist, or ACLs hide it", rec.Topic)}
-	case rec.Subject == "", s.dryRun: // framing may register a schema
+	case rec.Subject == "", s.dryRun: // a dry run must not encode, because encoding may register a schema
 		return nil
 	case s.options.Encoder == nil:
 		return &deadletter.RefusedError{Err: errors.New("its value needs a schema, and no rule has one")}
@@ -65,11 +76,13 @@ func (s *kafkaSender) Prepare(ctx context.Context, rec *router.Record) error {
 	return err
 }
 
-// Send implements deadletter.Sender. After ctx has ended it waits a few seconds for what it has sent.
+// Send implements deadletter.Sender. If ctx ends, Send still waits a few seconds for the acknowledgements of the
+// records that are in flight.
 func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acked []*router.Record, _ error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
+
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	defer time.AfterFunc(ackTimeout, func() { abort(errNoAck) }).Stop()
@@ -82,6 +95,7 @@ func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acke
 	if err := s.connect(ctx); err != nil {
 		return nil, err
 	}
+
 	if err := s.publish(ctx); err != nil || ctx.Err() != nil {
 		abort(err)
 		err = s.drainAfterAbort(ctx)
@@ -93,7 +107,8 @@ func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acke
 	return s.acked, s.refusal
 }
 
-// publish stops at a record that the sink itself refuses.
+// publish passes the records to the sink, and waits for their acknowledgements. If the sink refuses a record
+// immediately, the records after it are not sent.
 func (s *kafkaSender) publish(ctx context.Context) error {
 	for i, rec := range s.records {
 		err := s.sink.Publish(ctx, rec, s.firstSequence+uint64(i))
@@ -108,11 +123,16 @@ func (s *kafkaSender) publish(ctx context.Context) error {
 	return s.sink.Drain(ctx)
 }
 
-// drainAfterAbort ends the sink after a Send was aborted, and returns the cause.
+// drainAfterAbort waits for the records that are still in flight after a Send was aborted, and then stops the sink. It
+// returns the cause of the abort, together with any stall that the sink reports.
 func (s *kafkaSender) drainAfterAbort(aborted context.Context) error {
 	defer s.disconnect()
 	err := context.Cause(aborted)
-	wait := ackTimeout // the pass goes on after a refusal, so nothing may stay in flight
+
+	// After a refusal the run continues, and would send a record again whose outcome is unknown. So wait the full time for
+	// all outcomes, and end the run with errNoAck if that fails. Any other error ends the run anyway, so wait only
+	// briefly.
+	wait := ackTimeout
 	if !errors.As(err, new(*deadletter.RefusedError)) {
 		wait = stopTimeout
 		for _, stall := range s.sink.Stats().Stalled {
@@ -128,6 +148,7 @@ func (s *kafkaSender) drainAfterAbort(aborted context.Context) error {
 	return err
 }
 
+// connect starts a sink unless one is running. The sink outlives ctx, and runs until disconnect is called.
 func (s *kafkaSender) connect(ctx context.Context) error {
 	if s.sink != nil {
 		return nil
@@ -158,18 +179,23 @@ func (s *kafkaSender) disconnect() {
 	}
 }
 
+// recordAcks is the sink's callback for acknowledged sequence numbers.
 func (s *kafkaSender) recordAcks(numbers []uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	// The sink also acknowledges a record that handleRefusal has dropped, although Kafka does not have that record.
 	if dropped := s.refusal != nil && len(s.records) == 1; dropped {
 		return
 	}
+
 	for _, n := range numbers {
 		s.acked = append(s.acked, s.records[n-s.firstSequence])
 	}
 }
 
-// handleRefusal drops a refused record that is sent alone, so that the sink can go on. Any other halts its partition.
+// handleRefusal records that a record was refused. If the record was sent alone, it tells the sink to drop the record,
+// so that the sink stays usable. Otherwise the sink halts the record's partition, which aborts the Send.
 func (s *kafkaSender) handleRefusal(poison *relay.Poison, _ *router.Record) (_ *router.Record, drop bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,6 +209,8 @@ func (s *kafkaSender) abortSend(cause error) {
 	s.abort(cause)
 }
 
+// refusalOf converts the sink's error for a poison record to a deadletter.RefusedError. It prefers the publisher's own
+// error, if there is one.
 func refusalOf(poison *relay.Poison) error {
 	if cause, ok := errors.AsType[*kafka.PoisonError](poison); ok {
 		return &deadletter.RefusedError{Err: cause}
