@@ -14,16 +14,32 @@ import (
 	"outbox-relay/router"
 )
 
-// unroutableError is about a row that is no poison, but has no rules that fit it or no topic to go to.
+// This file builds the record that a replay publishes for one row. An old INSERT may not be publishable as it is: it
+// may be a poison row, predate a column that the current rules use, or go to a topic that no longer exists. One such
+// row should not end the whole replay. So the code tries the corrected row from the table if there is one, then the row
+// as it was read with the current rules, and then the rules from the time of the INSERT.
+//
+// The Replayer (replay.go) calls buildOriginalOrCorrected for each row, and passes the results to its selector
+// (selector.go). The selector has the request and the result of the current read, and counts the rows that are left
+// out.
+
+// unroutableError is the error of a row that is not a poison row, but whose columns do not fit the rules or whose topic
+// does not exist.
 type unroutableError struct {
 	error
 
-	reason string
+	reason string // "columns" or "no_topic"
 }
 
-// buildRecord is outboxread.Reader.Record, with the rules of its time for an INSERT that lacks a column of today's. If a
-// table itself lacks one, today's rules are wrong, and that ends the replay.
-func (r *Replayer) buildRecord(ctx context.Context, s *selector, row *outboxread.Row, rec *router.Record) (bool, error) {
+// buildRecord fills rec with the record of a row, and returns false if the rules ignore the row or there is an error.
+//
+// If an INSERT from the binlog is missing a column that the current rules use, buildRecord applies the rules from the
+// time of the INSERT. If the columns still do not fit, it returns an unroutableError. For a row that was read from a
+// table, a missing column means that the current rules are wrong, so the error is returned unchanged and ends the
+// replay.
+func (r *Replayer) buildRecord(
+	ctx context.Context, s *selector, row *outboxread.Row, rec *router.Record,
+) (bool, error) {
 	routed, err := r.Rows.Record(ctx, row, rec)
 	if err == nil || !row.FromBinlog {
 		return routed, err
@@ -34,7 +50,7 @@ func (r *Replayer) buildRecord(ctx context.Context, s *selector, row *outboxread
 			s.result.warn(fmt.Sprintf("rows of %s that were written before column %q existed use the rules of that time; "+
 				"--from table applies the current rules", missing.Table, missing.Column))
 			routed, err = earlier.Record(ctx, row, rec)
-			rec.Rule = router.NoRule // the publisher would take it for an index of today's rules
+			rec.Rule = router.NoRule // the publisher would mistake an index of the earlier rules for one of the current rules
 		}
 	}
 
@@ -45,7 +61,9 @@ func (r *Replayer) buildRecord(ctx context.Context, s *selector, row *outboxread
 	return routed, err
 }
 
-// buildOriginalOrCorrected is record, with the table's row in the place of an INSERT that cannot be published.
+// buildOriginalOrCorrected is like buildRecord, but it also checks the record against its topic, and prefers the
+// corrected row if Plan has found one for the INSERT. It collects the INSERTs that cannot be published in s.corrected,
+// so that Plan can look for their corrected rows.
 func (r *Replayer) buildOriginalOrCorrected(
 	ctx context.Context, s *selector, row *outboxread.Row, rec *router.Record,
 ) (routed bool, _ error) {
@@ -65,14 +83,18 @@ func (r *Replayer) buildOriginalOrCorrected(
 		return false, err
 	}
 
+	// There is no corrected row that can be published, so use the row as it was read.
 	routed, err = r.buildRecord(ctx, s, row, rec)
 	if routed {
 		err = r.checkTopic(ctx, s, rec)
 	}
+
 	if row.FromBinlog && s.corrected != nil && isUnpublishable(err) {
 		s.corrected.addPoisonRow(row)
 	}
-	if errors.Is(err, errTooLarge) { // Kafka has the last word
+
+	// A record that seems too large is sent anyway, because only Kafka can tell for certain.
+	if errors.Is(err, errTooLarge) {
 		err = nil
 	}
 	return routed, err
@@ -80,12 +102,13 @@ func (r *Replayer) buildOriginalOrCorrected(
 
 var errTooLarge = errors.New("the record is too large for its topic")
 
-// isUnpublishable reports whether an error is about one row alone.
+// isUnpublishable reports whether an error affects only one row, so that the replay can continue.
 func isUnpublishable(err error) bool {
 	return errors.Is(err, errTooLarge) || errors.As(err, new(*router.Poison)) || errors.As(err, new(unroutableError))
 }
 
-// checkTopic returns errTooLarge, or an unroutableError if a record's topic is absent and would not be created.
+// checkTopic checks a record against the topic to which it would be sent. It returns an unroutableError if the topic
+// does not exist and would not be created, and errTooLarge if the record exceeds the topic's size limit.
 func (r *Replayer) checkTopic(ctx context.Context, s *selector, rec *router.Record) error {
 	name := cmp.Or(s.Topic, rec.Topic)
 	t, cached := s.topics[name]
@@ -94,18 +117,20 @@ func (r *Replayer) checkTopic(ctx context.Context, s *selector, rec *router.Reco
 		t, err = r.Cluster.Describe(ctx, name)
 		switch {
 		case kafkaread.Denied(err):
-			t.Partitions = 1 // Plan names all ACLs at once
+			t.Partitions = 1 // assume that the topic exists; Plan later reports all missing ACLs together
 		case err != nil && t.Partitions == 0:
 			return err
 		}
 		s.topics[name] = t
 	}
 
-	// Plan fails without the topic that the operator has named, and without any for rows that will then be marked.
+	// A missing topic normally affects only its own rows. But the topic is required if the operator has named it, or if
+	// the caller uses OnPublish and will treat all the rows as published. Plan fails later if a required topic is missing.
 	required := name == cmp.Or(s.Topic, s.OnlyTopic) || r.OnPublish != nil
 	if t.Partitions == 0 && !required && !r.createsTopics() {
 		return unroutableError{errNoTopic(name), "no_topic"}
 	}
+
 	if r.meter.Exceeds(rec, recordsize.LimitOf(t.MaxMessage, r.Kafka.MaxRequestSize, r.Kafka.Compression)) {
 		return errTooLarge
 	}
@@ -120,8 +145,10 @@ func errNoTopic(name string) error {
 	return fmt.Errorf("topic %s does not exist; create it, or set kafka.create_topics.enabled", name)
 }
 
-// AsOfEncoder encodes rows that existed at a time. A record from a table has the current time, so the Encoder would
-// otherwise pause and look for a newer schema at each row that does not fit.
+// AsOfEncoder wraps the schema Encoder for rows that already existed at the time At. When a record does not fit its
+// schema and has a recent timestamp, the Encoder pauses and looks for a newer schema. A record that is built from a
+// table has the current time, so that pause would occur for every row that does not fit. AsOfEncoder avoids the pauses
+// by limiting the timestamp to At while the record is encoded.
 type AsOfEncoder struct {
 	Encoder relay.Encoder
 	At      time.Time

@@ -13,28 +13,38 @@ import (
 	"outbox-relay/router"
 )
 
-// corrected finds the tables' rows for the INSERTs that cannot be published. A first pass adds those INSERTs, survey
-// looks them up, and later passes ask for their records in the same order.
+// This file lets a replay publish a corrected row from its table, in place of an INSERT that cannot be published. The
+// binlog has only the inserted values, so the replay would otherwise leave out a row that the operator has corrected.
+//
+// A row is looked up by its primary key, and keys can be reused, for example after a TRUNCATE. If a poison row has id 7
+// and a later INSERT also has id 7, the table's row 7 is a different row, and must not be published as the correction.
+
+// correctedRows finds the corrected rows for one replay. It works in three steps. While Replayer.Plan first reads the
+// binlog, addPoisonRow collects the INSERTs that cannot be published. lookUpInTables then gives each row a state:
+// Corrected, StillPoison or Gone. During each later read of the binlog, correctedRecord returns the record to publish
+// in place of an INSERT.
 type correctedRows struct {
 	reader   poisonread.Reader
-	rows     poisonrows.Rows
-	indexes  map[poisonrows.RowPosition]int // in rows
-	lookedUp bool
-	versions *poisonrows.PermitCursor // once they are surveyed
+	rows     poisonrows.Rows                // the INSERTs that cannot be published, in commit order
+	indexes  map[poisonrows.RowPosition]int // the index of each INSERT in rows
+	lookedUp bool                           // lookUpInTables has succeeded, so the states in rows are valid
+	versions *poisonrows.PermitCursor       // reads the corrected rows in batches; set by lookUpInTables
 }
 
 func positionOf(row *outboxread.Row) poisonrows.RowPosition {
 	return poisonrows.RowPosition{GTID: string(row.Position), Number: row.Number}
 }
 
-// currentName follows the renames of a row's table.
+// currentName returns the table and primary key of a binlog row. If the table has been renamed since the INSERT, the
+// result has the table's current name.
 func (c *correctedRows) currentName(row *outboxread.Row) poisonrows.Name {
 	name := poisonrows.NameOf(&row.Row)
 	name.Table = router.TableName(c.reader.Rules.TableOf(row)).String()
 	return name
 }
 
-// addPoisonRow notes an INSERT that cannot be published.
+// addPoisonRow collects an INSERT that cannot be published. The row starts as Gone, until it is found in its table. The
+// call has no effect after the lookup, for a row without a key, or once poisonrows.MaxRows rows are collected.
 func (c *correctedRows) addPoisonRow(row *outboxread.Row) {
 	name, at := c.currentName(row), positionOf(row)
 	if c.lookedUp || name.ID == "" || len(c.rows) == poisonrows.MaxRows {
@@ -46,23 +56,30 @@ func (c *correctedRows) addPoisonRow(row *outboxread.Row) {
 	c.rows = append(c.rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
 }
 
-// lookUpInTables finds out what has become of the rows. After an error, none has a stand-in or counts as deleted.
+// lookUpInTables sets the state of each collected row from its table. If it fails, no row counts as corrected or as
+// deleted.
 func (c *correctedRows) lookUpInTables(ctx context.Context, selected outboxread.Selection) error {
 	err := c.reader.ClassifyByRouting(ctx, c.rows)
 	if err == nil && len(c.rows.In(poisonrows.Gone)) < len(c.rows) {
 		err = c.detectReusedKeys(ctx, selected)
 	}
-	c.lookedUp, c.versions = err == nil, poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: c.rows}, c.reader.ReadVersions)
+
+	// No permit is sent to the relay here. The cursor is used only to read the rows in batches and to detect changes.
+	c.lookedUp, c.versions = err == nil,
+		poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: c.rows}, c.reader.ReadVersions)
 	return err
 }
 
-// detectReusedKeys counts a row as gone if any later INSERT has its key, selected or not. It must follow the read of the
-// tables. If a key is used again even later, the row's checksum differs.
+// detectReusedKeys reads the binlog to its end, and sets a row to Gone if a later INSERT has the same key, even if the
+// replay does not select that INSERT. It must be called after the tables were read, so that the binlog includes every
+// row that was seen there. If a key is reused later still, the row's checksum changes, which correctedRecord detects.
 func (c *correctedRows) detectReusedKeys(ctx context.Context, selected outboxread.Selection) error {
+	// MySQL shows a committed row a moment before it lists the transaction as executed.
 	if err := backoff.Sleep(ctx, outboxread.CommitDelay); err != nil {
 		return err
 	}
 
+	// A part of the binlog that cannot be read could hide a reused key, so it makes the lookup fail.
 	var unreadErr error
 	source := c.reader.Rules
 	source.OnUnreadable = func(l loss.Loss) { unreadErr = errors.New("their ids may have been used again: " + l.Detail) }
@@ -83,7 +100,7 @@ func (c *correctedRows) detectReusedKeys(ctx context.Context, selected outboxrea
 	return cmp.Or(err, unreadErr)
 }
 
-// hasState reports whether the survey has found an INSERT's row in a state. s may be nil.
+// hasState reports whether the lookup has found the row of an INSERT to be in the given state. c may be nil.
 func (c *correctedRows) hasState(row *outboxread.Row, state poisonrows.State) bool {
 	if c == nil || !c.lookedUp {
 		return false
@@ -92,7 +109,8 @@ func (c *correctedRows) hasState(row *outboxread.Row, state poisonrows.State) bo
 	return listed && c.rows[i].State == state
 }
 
-// correctedRecord returns the unframed record of an INSERT's row, or nil unless that is corrected and as it was surveyed.
+// correctedRecord returns the record of the corrected row for an INSERT. The record is not yet encoded with a schema.
+// The result is nil if the row is not corrected, or has changed since the lookup.
 func (c *correctedRows) correctedRecord(ctx context.Context, row *outboxread.Row) (*router.Record, error) {
 	if !c.hasState(row, poisonrows.Corrected) {
 		return nil, nil

@@ -1,4 +1,12 @@
-// Package replay publishes past outbox rows again.
+// Package replay publishes past outbox rows again, for the replay command and for fix. It reads the rows from the
+// binlog or from their tables, builds their records with the relay's rules, and adds a header that marks each as a
+// replay.
+//
+// Published records cannot be taken back, so a replay has two phases. [Replayer.Plan] reads the rows without
+// publishing, counts them, and checks the topics and ACLs. [Replayer.Run] then reads the rows again and publishes them.
+// Both use forEachRecord, which builds each row's record (build_record.go) and asks a selector (selector.go) whether to
+// publish it. If an INSERT cannot be published but the row was corrected in its table, the corrected row is published
+// instead (corrected_rows.go).
 package replay
 
 import (
@@ -25,20 +33,21 @@ import (
 	"outbox-relay/router"
 )
 
-// Header marks each record of a replay.
+// Header is the name of the header that marks each record of a replay.
 const Header = republish.Header
 
-// From says where rows are read.
+// From says where a replay reads its rows.
 type From uint8
 
-// The origins of rows.
+// The places from which rows can be read.
 const (
-	// FromAuto reads the binlog for a time range without a condition, and otherwise the tables. It fails if those may
-	// have lost selected rows.
+	// FromAuto reads the binlog if the request has a start time and no SQL condition, and the source is not in poll mode.
+	// Otherwise it reads the tables. If the cleanup may have deleted selected rows from those tables, the replay fails or
+	// warns.
 	FromAuto From = iota
-	// FromTable reads the tables, and so accepts that deleted rows are left out.
+	// FromTable reads the tables. By choosing it, the operator accepts that deleted rows are left out.
 	FromTable
-	// FromBinlog reads the binlog. A condition must have the form of outboxread.Equality.
+	// FromBinlog reads the binlog. MySQL cannot evaluate a condition there, so only "column = 'value'" is supported.
 	FromBinlog
 )
 
@@ -47,48 +56,49 @@ type Request struct {
 	outboxread.Selection
 
 	From      From
-	OnlyTopic string // leaves out rows whose rule names another topic
-	Topic     string // receives all records, instead of the rules' topics
+	OnlyTopic string // if set, only the rows that their rule sends to this topic are replayed
+	Topic     string // if set, all records go to this topic instead of the topics of their rules
 	Rate      int    // records per second; 0 for no limit
 }
 
 // Replayer replays rows of one source.
 type Replayer struct {
-	Rows     *outboxread.Reader
-	Cluster  *kafkaread.Cluster
-	Kafka    kafka.Options
-	Progress *outboxread.Progress
-	Polls    func(context.Context) bool // whether the relay's checkpoint is that of poll mode
-	// EarlierRules returns a reader with the rules that the relay had for a row of the binlog, or nil.
+	Rows     *outboxread.Reader         // reads the rows and builds their records
+	Cluster  *kafkaread.Cluster         // describes the topics
+	Kafka    kafka.Options              // configures the publisher
+	Progress *outboxread.Progress       // reports the current phase and the number of rows read
+	Polls    func(context.Context) bool // reports whether the relay's checkpoint was written in poll mode
+	// EarlierRules returns a reader with the rules that applied when a row of the binlog was written, or nil if those
+	// rules are unknown.
 	EarlierRules func(context.Context, *outboxread.Row) *outboxread.Reader
-	// MissingACLs returns the steps that grant what publishing to some topics is known to lack.
+	// MissingACLs returns the steps that grant the ACLs which are known to be missing for publishing to the topics.
 	MissingACLs func(ctx context.Context, topics []string) problem.Steps
-	// Publishing, if not nil, sees each row that Run publishes, before Kafka has it. Kafka has them all only if Run
-	// returns no error.
+	// OnPublish, if not nil, is called for each row just before Run publishes it. The rows are certain to be in Kafka only
+	// if Run then returns no error.
 	OnPublish func(*outboxread.Row)
-	// IDHeaders are as in poisonread.Reader.
+	// IDHeaders are the headers in which a record can carry its row's id, as in poisonread.Reader.
 	IDHeaders []string
 
-	corrected *correctedRows // of the last Plan
+	corrected *correctedRows // the corrected rows that the last Plan has found
 	meter     recordsize.Meter
 }
 
 // Result counts the rows of a replay.
 type Result struct {
-	From      string           `json:"from"` // binlog or table
-	Records   int64            `json:"records"`
-	Topics    map[string]int64 `json:"topics"`
-	Published int64            `json:"published"`
-	Ignored   int64            `json:"ignored"`
-	Poison    int64            `json:"poison"`
+	From      string           `json:"from"`      // "binlog" or "table"
+	Records   int64            `json:"records"`   // the rows that are selected for publishing
+	Topics    map[string]int64 `json:"topics"`    // Records, by topic
+	Published int64            `json:"published"` // the records that Kafka has acknowledged
+	Ignored   int64            `json:"ignored"`   // the rows that the rules ignore
+	Poison    int64            `json:"poison"`    // the rows that a rule or a schema rejects
 	Warnings  []string         `json:"warnings,omitempty"`
-	// Undated counts the rows of tables that have no time, and so were left out of the range.
+	// Undated counts the table rows that were left out of a time range because their time column has no value.
 	Undated int64 `json:"undated"`
-	// Incomplete is set if rows that may be in the selection were left out; Warnings say why.
+	// Incomplete is set if rows that may belong to the selection were left out. Warnings has the reasons.
 	Incomplete bool `json:"incomplete"`
-	// Unroutable counts the rows whose topic does not exist, or whose columns fit no rules.
+	// Unroutable counts the rows whose topic does not exist, or whose columns do not fit the rules.
 	Unroutable int64 `json:"unroutable"`
-	// Unsent names the poison and unroutable rows, and those that Kafka has rejected.
+	// Unsent lists the poison rows, the unroutable rows, and the rows whose records Kafka has rejected.
 	Unsent []*UnsentGroup `json:"unsent,omitempty"`
 }
 
@@ -103,13 +113,17 @@ func (r *Result) warnIncomplete(warning string) {
 	r.Incomplete = true
 }
 
-// Plan reads the rows and publishes nothing. It fails if an ACL is missing, or a topic that the replay requires.
+// Plan reads and counts the rows, and publishes nothing. It fails if an ACL is missing, or if a topic that the replay
+// requires does not exist. It also finds the corrected rows that a later Run publishes.
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	q.Rate = 0
 	r.corrected = &correctedRows{
 		reader:  poisonread.Reader{Rules: r.Rows, Server: r.Rows, IDHeaders: r.IDHeaders},
 		indexes: map[poisonrows.RowPosition]int{},
 	}
+
+	// The first count collects the INSERTs that cannot be published. If there are any, look for their corrected rows, and
+	// count again with those.
 	plan, err := r.countRows(ctx, q)
 	if err == nil && len(r.corrected.rows) > 0 {
 		r.Progress.Begin("looking for corrected rows")
@@ -143,6 +157,7 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	return plan, nil
 }
 
+// countRows reads the rows as Run would, and returns the counts without publishing anything.
 func (r *Replayer) countRows(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("counting rows")
 	s, err := newSelector(q, r.Rows.Binlog == nil)
@@ -155,7 +170,9 @@ func (r *Replayer) countRows(ctx context.Context, q Request) (Result, error) {
 	return s.result, err
 }
 
-// checkTargetTopic takes the result of describing a topic. It returns an error if the replay could not write to it.
+// checkTargetTopic checks a topic to which the replay would publish. t and err are the results of describing the topic,
+// where zero partitions without an error mean that the topic does not exist. checkTargetTopic returns an error if the
+// replay could not write to the topic, and adds a warning to plan if the topic may be compacted.
 func (r *Replayer) checkTargetTopic(plan *Result, name string, t kafkaread.Topic, err error) error {
 	switch {
 	case err != nil && t.Partitions == 0:
@@ -174,8 +191,9 @@ func (r *Replayer) checkTargetTopic(plan *Result, name string, t kafkaread.Topic
 // ErrRejected means that a replay has reached its end, but Kafka has rejected some of its records.
 var ErrRejected = errors.New("Kafka has rejected rows")
 
-// Run publishes the rows, and goes on after those that cannot be sent. The result is valid with an error too.
-// The corrected rows that Plan has found take the places of their INSERTs.
+// Run publishes the selected rows. It continues after a row that cannot be published, and lists that row in
+// Result.Unsent. If Plan has found a corrected row for an INSERT, Run publishes that row in place of the INSERT. The
+// result is valid even with an error.
 func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("publishing rows")
 	s, err := newSelector(q, r.Rows.Binlog == nil)
@@ -191,7 +209,7 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 		s.unsent.add(rec.Table, rowName(rec.Trace), poison.Reason, poison)
 	}
 
-	// The burst makes up for timers that fire late.
+	// The burst allows 10 ms worth of records at once, so that timers that fire late do not lower the rate.
 	limit := rate.NewLimiter(cmp.Or(rate.Limit(q.Rate), rate.Inf), max(q.Rate/100, 1))
 	err = r.forEachRecord(ctx, s, func(row *outboxread.Row, rec *router.Record) error {
 		if r.OnPublish != nil {
@@ -203,9 +221,12 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 				return err
 			}
 		}
+
+		// Trace carries the row's name to OnSkip, in case Kafka rejects the record.
 		rec.Trace = []byte(s.nameOf(row))
 		return p.Publish(rec)
 	})
+
 	err = cmp.Or(err, p.Drain())
 	p.Close()
 
@@ -216,7 +237,11 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	return s.result, err
 }
 
-func (r *Replayer) forEachRecord(ctx context.Context, s *selector, publish func(*outboxread.Row, *router.Record) error) error {
+// forEachRecord reads the rows, builds their records, and calls publish for each row that s selects. The record is
+// reused for the next row.
+func (r *Replayer) forEachRecord(
+	ctx context.Context, s *selector, publish func(*outboxread.Row, *router.Record) error,
+) error {
 	s.corrected, s.topics = r.corrected, map[string]kafkaread.Topic{}
 	var rec router.Record
 	err := r.readRows(ctx, s, func(row *outboxread.Row) error {
@@ -231,16 +256,20 @@ func (r *Replayer) forEachRecord(ctx context.Context, s *selector, publish func(
 	return cmp.Or(err, s.finish())
 }
 
-// checkBinlogCoversRange fails if the tables have a history that the binlog lacks, although nothing was purged.
+// checkBinlogCoversRange handles a time range that starts before the oldest binlog file. Even if no binlog was purged,
+// the tables can have older rows, for example after a restore from a backup. The replay would miss those rows without
+// any sign. So checkBinlogCoversRange fails if the request has a start time and such rows exist, and otherwise warns.
 func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *Result) error {
 	begin, err := r.Rows.OldestBinlogTime(ctx)
 	if err != nil || !q.Since.Before(begin) {
 		return err
 	}
+
 	if q.Since.IsZero() {
 		plan.warn("rows from before the binlog are left out: it begins at " + begin.UTC().Format(time.RFC3339))
 		return nil
 	}
+
 	r.Progress.Begin("looking for rows that are older than the binlog")
 	text := "it begins at " + begin.UTC().Format(time.RFC3339)
 	switch older, err := r.Rows.HasRowOlderThanBinlog(ctx, q.Selection, begin); {
@@ -253,9 +282,10 @@ func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *
 	return nil
 }
 
-// withBinlogAdvice adds advice to an error of reading the binlog.
+// withBinlogAdvice adds advice to an error which means that the binlog is purged or unreadable. It returns any other
+// error unchanged.
 func withBinlogAdvice(err error) error {
-	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // its hint is for the relay
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // drop its hint, which is meant for a halted relay
 		err = errors.New("cannot read the binlog: " + outboxread.HaltCause(halt))
 	} else if !errors.Is(err, outboxread.ErrPurged) {
 		return err
@@ -263,12 +293,14 @@ func withBinlogAdvice(err error) error {
 	return fmt.Errorf("%w; choose a later time, or add --from table to replay the rows that are still in the table", err)
 }
 
+// readRows calls visit for each row of the request, from the binlog or from the tables as s has chosen.
 func (r *Replayer) readRows(ctx context.Context, s *selector, visit func(*outboxread.Row) error) error {
 	if s.result.From == "binlog" {
 		r.Rows.OnUnreadable = s.warnUnreadBinlog
 		defer func() { r.Rows.OnUnreadable = nil }()
 		return withBinlogAdvice(r.Rows.ReadBinlog(ctx, s.Selection, visit))
 	}
+
 	for i := range r.Rows.Tables {
 		if t := &r.Rows.Tables[i]; s.Covers(t.Name) {
 			if err := r.readTable(ctx, t, s, visit); err != nil {
@@ -279,12 +311,14 @@ func (r *Replayer) readRows(ctx context.Context, s *selector, visit func(*outbox
 	return nil
 }
 
+// readTable calls visit for each row of a table that matches the request and is certain to be in its time range.
 func (r *Replayer) readTable(
 	ctx context.Context, t *outboxread.Table, s *selector, visit func(*outboxread.Row) error,
 ) error {
 	if err := s.beginTable(t); err != nil {
 		return err
 	}
+
 	how := outboxread.Scan{InOrder: true, ChunkRows: s.Rate}
 	dating, err := r.Rows.ReadTable(ctx, t, s.Selection, how, func(row *outboxread.Row) error {
 		if !s.inRange(t, row) {

@@ -15,29 +15,39 @@ import (
 	"outbox-relay/router"
 )
 
+// This file decides where a replay reads its rows, and which of them it publishes. An operator who asks for a replay
+// assumes that it is complete, so rows must not be left out silently. They can be missing because they are poison rows,
+// because the cleanup has deleted them from their table, or because their time is unknown. The selector counts such
+// rows, and adds a warning to the Result or fails the replay.
+//
+// The Replayer (replay.go) creates a selector for each read of the rows, from the Request that has the command's flags.
+// It calls selectRow for each row and finish at the end. For a table, it also calls beginTable, inRange and endTable.
+
 const (
-	maxTopics       = 10_000
-	maxPoisonListed = 20 // with their whole errors
+	maxTopics       = 10_000 // a replay fails if its rows have more topics
+	maxPoisonListed = 20     // the number of poison rows that get a warning with their full error
 )
 
-// selector decides which of the rows that one pass reads are published, and accounts for the others. It does no I/O.
+// selector decides which rows of one read are published, and counts the others. It does no I/O.
 type selector struct {
 	Request
 
-	isPollMode bool // the source is in poll mode
+	isPollMode bool // the source is configured for poll mode
 	result     Result
-	unsent     unsentCollector
+	unsent     unsentCollector // the rows that could not be published
 
-	corrected *correctedRows             // may be nil
-	topics    map[string]kafkaread.Topic // that were described
+	corrected *correctedRows             // the states of the poison rows in their tables; may be nil
+	topics    map[string]kafkaread.Topic // caches the descriptions of topics for Replayer.checkTopic
 
-	rowsFound           int64
-	rowsMayBeDeleted    bool                           // a table that was read may have lost selected rows
-	targetHasOwnRows    bool                           // a rule sends rows to Request.Topic
-	hasRedirectedRows   bool                           // a rule sends rows elsewhere
-	rowsByTimeCertainty map[outboxread.TimeMatch]int64 // of the rows of the table that is being read
+	rowsFound           int64                          // the number of calls of selectRow
+	rowsMayBeDeleted    bool                           // the cleanup may have deleted selected rows from a table
+	targetHasOwnRows    bool                           // a selected row's rule sends it to Request.Topic
+	hasRedirectedRows   bool                           // a selected row's rule sends it to another topic
+	rowsByTimeCertainty map[outboxread.TimeMatch]int64 // counts the current table's rows by the result of the time check
 }
 
+// newSelector chooses between the binlog and the tables, and stores the choice in result.From. polls says whether the
+// source is in poll mode. It returns an error if the request asks for the binlog but cannot be served from it.
 func newSelector(q Request, polls bool) (*selector, error) {
 	s := &selector{Request: q, isPollMode: polls, result: Result{From: "binlog", Topics: map[string]int64{}}}
 	suitsBinlog := q.Where == "" && !q.Since.IsZero() && !polls
@@ -55,17 +65,21 @@ func newSelector(q Request, polls bool) (*selector, error) {
 	return s, nil
 }
 
-// selectRow reports whether a row is published, given the results of building its record. It sets the record's topic.
+// selectRow reports whether a row is to be published, and counts the row in the result. routed and err are the results
+// of building rec; routed is false without an error if the rules ignore the row. If the request has a Topic, selectRow
+// redirects rec to that topic. It returns an error only if the replay must stop.
 func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed bool, err error) (bool, error) {
 	s.rowsFound++
 	result := &s.result
 	poison, isPoison := errors.AsType[*router.Poison](err)
 	unroutable, isUnroutable := errors.AsType[unroutableError](err)
 	topicUnknown := err != nil && rec.Topic == ""
+
 	switch {
 	case err != nil && !isPoison && !isUnroutable:
 		return false, err
 	case s.OnlyTopic != "" && rec.Topic != s.OnlyTopic && !topicUnknown:
+		// A failed row whose topic is unknown may belong to OnlyTopic, so it is reported by a later case.
 		return false, nil
 	case isPoison:
 		s.unsent.add(rec.Table, s.nameOf(row), string(poison.Reason), err)
@@ -87,10 +101,12 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 	case !row.Ordered:
 		result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")
 	}
+
 	s.targetHasOwnRows = s.targetHasOwnRows || rec.Topic == s.Topic
 	if rec.Topic != s.Topic {
 		rec.Topic, s.hasRedirectedRows = cmp.Or(s.Topic, rec.Topic), true
 	}
+
 	result.Records++
 	result.Topics[rec.Topic]++
 	if len(result.Topics) > maxTopics {
@@ -99,6 +115,8 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 	return true, nil
 }
 
+// nameOf returns the name under which a row is listed if it cannot be published. The name shows whether the row is
+// known to be deleted, because no command can then publish it from its table.
 func (s *selector) nameOf(row *outboxread.Row) rowName {
 	if s.corrected.hasState(row, poisonrows.Gone) {
 		return deletedPrefix + nameOf(row)
@@ -115,44 +133,54 @@ func (s *selector) finish() error {
 		}
 		s.result.warnIncomplete(text)
 	}
+
 	switch {
-	case s.rowsFound > 0 || s.Where == "":
+	case s.rowsFound > 0 || s.Where == "": // only a condition that matches nothing is suspicious
 	case s.From == FromBinlog:
 		return fmt.Errorf("no row of the binlog has exactly that value in a column %q", s.IDColumn)
 	case s.From == FromAuto && s.rowsMayBeDeleted:
 		return s.deletedRowsError()
 	}
-	if s.targetHasOwnRows && s.hasRedirectedRows { // the operator has probably taken --topic for a filter
+
+	// If some of the rows belong to the topic anyway, the operator has probably mistaken --topic for a filter.
+	if s.targetHasOwnRows && s.hasRedirectedRows {
 		return fmt.Errorf("--topic would mix rows of other topics into %s; to replay only its own, use --only-topic", s.Topic)
 	}
 	return nil
 }
 
-// warnUnreadBinlog notes the first part of the binlog that does not show its rows.
+// warnUnreadBinlog is called for a part of the binlog whose rows cannot be read. It adds a warning only if the result
+// is not yet incomplete, so only the first such part is reported.
 func (s *selector) warnUnreadBinlog(l loss.Loss) {
 	if !s.result.Incomplete {
 		s.result.warnIncomplete("rows that the binlog does not show are left out: " + l.Detail)
 	}
 }
 
-// beginTable notes the rows that a table may no longer have. It returns an error if the replay must not begin.
+// beginTable is called before a table is read. If the cleanup may have deleted selected rows from the table, it adds a
+// warning, or returns an error if the replay must not go ahead.
 func (s *selector) beginTable(t *outboxread.Table) error {
 	const deleted = "rows that after_publish has deleted are not replayed from the table"
 	s.rowsByTimeCertainty = map[outboxread.TimeMatch]int64{}
 	if !t.MayHaveDeleted(s.Since) {
 		return nil
 	}
+
 	s.rowsMayBeDeleted = true
 	column, _, _ := outboxread.ParseEquality(s.Where)
 	switch {
-	case s.IDs != nil, s.From == FromAuto && strings.EqualFold(column, "id"): // finish notices an absent row
+	case s.IDs != nil, s.From == FromAuto && strings.EqualFold(column, "id"):
+		// The rows are selected by id, so finish can tell whether any is missing.
 	case s.From == FromTable:
+		// The operator has chosen the table, and so has accepted that deleted rows are left out.
 		s.result.warn(deleted)
 	case s.Where == "":
 		s.result.warnIncomplete(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
 	case t.Policy.Action == outbox.Delete:
+		// Published rows are deleted, so the condition would probably find only a part of the intended rows.
 		return s.deletedRowsError()
 	default:
+		// Published rows are marked, and only the old ones are deleted.
 		s.result.warn(deleted + "; " + s.deletedRowsAdvice())
 	}
 	return nil
@@ -163,7 +191,7 @@ func (s *selector) deletedRowsError() error {
 		s.deletedRowsAdvice() + ", or add --from table to replay the rows that remain")
 }
 
-// deletedRowsAdvice says how to replay the selected rows that are no longer in their tables.
+// deletedRowsAdvice returns the advice on how to replay selected rows that are no longer in their tables.
 func (s *selector) deletedRowsAdvice() string {
 	advice := "to read the binlog, add --from binlog"
 	if s.isPollMode {
@@ -175,27 +203,34 @@ func (s *selector) deletedRowsAdvice() string {
 	return advice
 }
 
-// inRange reports whether a row of a table is certain to be in the time range.
+// inRange reports whether a row of a table is certain to be in the requested time range. It counts the rows for
+// endTable.
 func (s *selector) inRange(t *outboxread.Table, row *outboxread.Row) bool {
+	// If the range applies to the time of publication, a row that the poller has not published yet has no time. Such a row
+	// is in no range, so it needs no warning.
 	isUndatedAndUnpublished := row.TimeMatch == outboxread.TimeMissing && row.State != outboxread.Published
 	if s.isPollMode && isUndatedAndUnpublished && t.MarksTimeIn(s.TimeColumn) {
-		return false // polling has not published it, so it is in no range
+		return false
 	}
 	s.rowsByTimeCertainty[row.TimeMatch]++
 	return row.TimeMatch == outboxread.TimeInRange
 }
 
-// endTable notes the rows that inRange has left out in doubt.
+// endTable is called after a table is read. It warns about the rows that inRange has left out although they may be in
+// the range: rows without a time, and rows that would be in the range in another time zone. dating says which column
+// and time zone were used.
 func (s *selector) endTable(t *outboxread.Table, dating outboxread.TimeSource) {
 	if n := s.rowsByTimeCertainty[outboxread.TimeMissing]; n > 0 {
 		s.result.Undated += n
 		s.result.warnIncomplete(fmt.Sprintf("%s of table %s %s no %s and %s left out; select them with --where alone",
 			quote.Count(n, "row"), t.Name, quote.Plural(n, "has", "have"), dating.Column, quote.Plural(n, "is", "are")))
 	}
+
 	if s.rowsByTimeCertainty[outboxread.TimeInOtherZone] > 0 {
 		zone := fmt.Sprintf("%s is read in the server's time zone (%s), and other rows are in the range in another zone; "+
 			"set poll.time_zone", dating.Column, dating.AssumedZone)
-		// Marking writes its column in that zone, so an empty range is no sign of a wrong one.
+		// If no row at all is in the range, the assumed time zone is probably wrong, so the result is incomplete. That does
+		// not apply to the column that the relay writes when it marks a row, because the relay uses the assumed zone.
 		if s.rowsByTimeCertainty[outboxread.TimeInRange] == 0 && !t.MarksTimeIn(dating.Column) {
 			s.result.warnIncomplete(zone)
 		}
