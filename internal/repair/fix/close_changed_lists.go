@@ -11,24 +11,34 @@ import (
 	"outbox-relay/router"
 )
 
-// This file ends the lists of changed rows that corrections leave behind.
+// When an operator corrects poison rows with an UPDATE, the relay may put those rows on a list of changed rows (the
+// problem rows_filled). Once fix has published the corrected rows, that list is a false alarm, and this file closes it.
+//
+// close_related.go removes rows from a list by their ids. This file handles the two cases in which that is not enough:
+// a long list, which stores only a count and a checksum (Trail) for its later, "unlisted" rows, and a list whose rows
+// the cleanup has already deleted. The methods belong to problemRun, the state of the work on one problem. A row is
+// "repaired" if fix, replay or verify --repair has published it.
 
-// backlogTimeout is how long the relay may take to read and store the UPDATEs that were made before a run.
+// backlogTimeout is how long fix waits for the relay to read the UPDATEs that were made before the run, and to store
+// the resulting lists.
 const backlogTimeout = 10 * time.Second
 
-// closeListsOfCorrected follows the publishing of skipped rows or dead letters. The UPDATE that has corrected them lists
-// them as changed, but only once the relay has read it. So call it before rows are taken off that list by their ids.
+// closeListsOfCorrected closes the long lists of changed rows after this run has published corrected rows. It first
+// waits for the relay to read the correcting UPDATEs, because the rows are not listed before that. Call it before rows
+// are removed from those lists by their ids.
 func (pr *problemRun) closeListsOfCorrected(ctx context.Context) {
 	if pr.result.Published == 0 {
 		return
 	}
 
-	_ = pr.awaitBacklogBriefly(ctx) // the next fix closes what is listed later
+	_ = pr.awaitBacklogBriefly(ctx) // if rows are listed later, the next run of fix closes their list
 	if c, err := pr.Source.Checkpoint(ctx); err == nil {
 		pr.closeLongChangedLists(ctx, c, false)
 	}
 }
 
+// awaitBacklogBriefly waits for at most backlogTimeout until the relay has caught up with the binlog. Reaching the
+// timeout is not an error.
 func (pr *problemRun) awaitBacklogBriefly(ctx context.Context) error {
 	waiting, cancel := context.WithTimeout(ctx, backlogTimeout)
 	defer cancel()
@@ -38,8 +48,9 @@ func (pr *problemRun) awaitBacklogBriefly(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// closeLongChangedLists closes the lists of changed rows that lack ids, and that this run may have published. resumes is
-// set if it has finished the work of an earlier run.
+// closeLongChangedLists closes each list of changed rows in c that has unlisted rows and is completely repaired. The
+// check reads the whole table, so it is made only if this run has published at least as many rows as are unlisted.
+// resumes waives that condition. It is set if this run has finished the work of an earlier run.
 func (pr *problemRun) closeLongChangedLists(ctx context.Context, c *checkpoint.Checkpoint, resumes bool) {
 	for _, list := range c.Filled {
 		enough := resumes || pr.result.Published >= list.Unlisted
@@ -49,14 +60,18 @@ func (pr *problemRun) closeLongChangedLists(ctx context.Context, c *checkpoint.C
 	}
 }
 
-// isLongListRepaired reports whether n has changed rows whose ids are not stored, and commands have published all of n's
-// rows. Unless the checksum of the trail identifies them, every row that could be one of them needs a proof. Deleted
-// rows cannot be compared, so commands must also have published at least as many rows as n counts.
+// isLongListRepaired reports whether a list of changed rows has unlisted rows, and all of its rows are repaired. It
+// compares the whole table with Kafka. kind selects the column of deliveryStates, which says which statuses are
+// acceptable. Three conditions must hold:
+//   - Every row whose id the list stores has an acceptable status.
+//   - Every row that could be an unlisted row has an acceptable status, or the repaired rows match the checksum.
+//   - At least as many rows were repaired as the list counts. This covers deleted rows, which cannot be compared.
 func (pr *problemRun) isLongListRepaired(ctx context.Context, list *rowlist.TableRows, kind rowKind) bool {
 	table, err := router.ParseTableName(list.Table)
 	if err != nil || list.Unlisted == 0 {
 		return false
 	}
+
 	r, err := pr.compare(ctx, verify.Request{
 		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses(),
 	})
@@ -88,19 +103,21 @@ func (pr *problemRun) isLongListRepaired(ctx context.Context, list *rowlist.Tabl
 	return err == nil && len(r.Totals().IncompleteReasons) == 0 && listedVerified && unlistedVerified && enough
 }
 
-// wasRepairedAndDeleted reports whether commands have published all of n's changed rows, although the cleanup has deleted
-// some since. The binlog still connects those with their records.
+// wasRepairedAndDeleted reports whether all rows of a list of changed rows were repaired, and the cleanup has since
+// deleted some of them. The list must store all of its ids.
 func (pr *problemRun) wasRepairedAndDeleted(ctx context.Context, list *rowlist.TableRows) bool {
 	if list.Unlisted > 0 || !pr.deletesRows() {
 		return false
 	}
 
+	// Some rows must be gone from the table, and the rows that remain must all be repaired.
 	q := requestByIDs(list.Rows())
 	kept, err := pr.compareAndSummarize(ctx, q)
 	if rows := kept.totals.Rows; err != nil || rows >= list.Count() || int64(len(kept.repairedIDs)) < rows {
 		return false
 	}
 
+	// The binlog still has the deleted rows, so a comparison that includes the binlog can find their records.
 	q.From = verify.FromAuto
 	all, err := pr.compareAndSummarize(ctx, q)
 	return err == nil && allDelivered(&all.totals) && len(all.relayed) == 0

@@ -16,10 +16,18 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
-// This file takes rows off the list of problems once a command has settled them. Its errors are not reported: the
-// rows are published, and the problem stays listed with its steps.
+// One row can be part of several problems. For example, a row can have a dead letter and also be on the list of changed
+// rows, because the operator has corrected it. This file closes the problems whose rows have reached Kafka through
+// other work, so that the operator does not have to run fix for each of them. It runs after fix has published rows for
+// one problem, and after replay, verify --repair and redrive. Job is one run of fix, and problemRun is its work on one
+// problem.
+//
+// Most errors are ignored here. The rows are already published, and a problem that cannot be closed simply stays listed
+// with its steps.
 
-// Recount has a running relay look again at its problems of one code, which it would otherwise do a little later.
+// Recount makes a running relay check its problems with the given code again now, instead of at its next periodic
+// check. Use it only for the problems that the relay finds by counting, which are pending rows and dead letters. For
+// those codes, a dismissal only triggers a new count.
 func Recount(ctx context.Context, r Relay, code problem.Code) {
 	st, err := r.Status()
 	if err != nil {
@@ -32,23 +40,25 @@ func Recount(ctx context.Context, r Relay, code problem.Code) {
 	}
 }
 
-// Published describes what a command has just sent to the rules' topics.
+// Published describes the work of a command that has just published rows to their topics.
 type Published struct {
-	Since time.Time // when it began
-	// Redriven is set if it has ended dead letters itself, so that their rows are not known here.
+	Since time.Time // when the command began to publish
+	// Redriven is set if the command was a redrive. It has then resolved its dead letters itself, so FinishPublishing
+	// cannot tell which rows were published.
 	Redriven bool
 }
 
-// FinishPublishing follows any other command that has published rows. It ends the dead letters and the listed rows that Kafka now
-// has, marks or deletes those rows, and has the relay count again. It returns how many it has marked or deleted, also
-// with an error. It needs no Operator.
+// FinishPublishing is called after a command other than fix has published rows. It closes the dead letters and the
+// entries of row lists whose rows are now in Kafka, marks or deletes those rows, and makes the relay count again. It
+// returns the number of marked or deleted rows, even with an error. It does not use Job.Operator, which may be nil.
 func (j *Job) FinishPublishing(ctx context.Context, p Published) (changed int64, err error) {
 	defer Recount(ctx, j.Relay, problem.RowsPending)
 	defer Recount(ctx, j.Relay, problem.DeadLetters)
 
 	var rows []loss.Rows
 	if !p.Redriven {
-		_ = j.Source.WithLock(ctx, func() error { // a running fix ends them itself
+		// If the lock is taken, the running fix will close the dead letters itself.
+		_ = j.Source.WithLock(ctx, func() error {
 			rows = j.closeDeliveredDeadLetters(ctx, p.Since)
 			return nil
 		})
@@ -60,6 +70,7 @@ func (j *Job) FinishPublishing(ctx context.Context, p Published) (changed int64,
 		changed, err = changed+n, cmp.Or(err, markErr)
 	}
 
+	// After a redrive, the published rows are unknown, so a nil selection considers all rows for deletion.
 	named := outboxread.NewIDSelection(rows...)
 	if p.Redriven {
 		named = nil
@@ -68,7 +79,9 @@ func (j *Job) FinishPublishing(ctx context.Context, p Published) (changed int64,
 	return changed + deleted, cmp.Or(err, deleteErr)
 }
 
-// closeRelatedProblems is the part of Settle that is left after a fixer, which marks and deletes by its own plan.
+// closeRelatedProblems closes the dead letters and the entries of row lists whose rows a resolver has published since
+// the given time. Unlike FinishPublishing, it does not mark or delete rows, because the resolver's own plan covers
+// that.
 func (pr *problemRun) closeRelatedProblems(ctx context.Context, since time.Time) {
 	if pr.problem.Code != problem.DeadLetters && len(pr.closeDeliveredDeadLetters(ctx, since)) > 0 {
 		Recount(ctx, pr.Relay, problem.DeadLetters)
@@ -76,6 +89,7 @@ func (pr *problemRun) closeRelatedProblems(ctx context.Context, since time.Time)
 	pr.dismissRepairedRows(ctx)
 }
 
+// markDelivered marks those of the given rows that are in Kafka, and returns their number.
 func (j *Job) markDelivered(ctx context.Context, rows loss.Rows) (int64, error) {
 	q := requestByIDs(rows)
 	q.PreparesMarking = true
@@ -87,7 +101,8 @@ func (j *Job) markDelivered(ctx context.Context, rows loss.Rows) (int64, error) 
 	return r.MarkDelivered(ctx)
 }
 
-// closeDeliveredDeadLetters stores as repaired the dead letters whose rows were published since some time, and returns those rows.
+// closeDeliveredDeadLetters finds the dead letters whose rows have been published since the given time, and stores
+// their state as repaired. It returns their rows.
 func (j *Job) closeDeliveredDeadLetters(ctx context.Context, since time.Time) []loss.Rows {
 	var closed []*deadletter.Entry
 	topics, _ := j.Source.DeadLetterTopics(ctx)
@@ -110,14 +125,16 @@ func (j *Job) closeDeliveredDeadLetters(ctx context.Context, since time.Time) []
 	return deadLetterRows(closed)
 }
 
-// deliveredDeadLetters first reads only the new records. It reads the older ones for the rows that it has found, because
-// they show whether an id was used again.
+// deliveredDeadLetters returns the pending or discarded dead letters of q whose rows have been published since the
+// given time. It returns nil after an error.
 func (j *Job) deliveredDeadLetters(ctx context.Context, q DeadLetters, since time.Time) []*deadletter.Entry {
 	list, err := listDeadLetters(ctx, q, deadletter.State.ExplainsMissingRow)
 	if err != nil {
 		return nil
 	}
 
+	// The first comparison reads only the new records, which is fast and rules out most dead letters. The second reads the
+	// older records too, for the remaining rows, because those records show whether an id was reused.
 	for _, from := range []time.Time{since, {}} {
 		p := deadLetterPlan{deadLetterBatch: list}
 		err := p.findRows(ctx, j, list.entries, from)
@@ -131,13 +148,14 @@ func (j *Job) deliveredDeadLetters(ctx context.Context, q DeadLetters, since tim
 	return list.entries
 }
 
-// dismissRepairedRows takes the skipped and the changed rows off their lists, as far as commands have published them. It returns
-// those rows.
+// dismissRepairedRows removes the repaired rows from the lists of skipped and changed rows. It returns all the stored
+// rows of each list in which it has found a repaired row.
 func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 	c, err := j.Source.Checkpoint(ctx)
 	if err != nil {
 		return nil
 	}
+
 	for _, n := range skippedAndFilledLists(c) {
 		ids, err := j.repairedListedIDs(ctx, &n, verify.HaltedAt{})
 		if err != nil {
@@ -147,6 +165,7 @@ func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 			rows = append(rows, n.Rows())
 		}
 
+		// A long list also counts rows whose ids it does not store. The whole list is closed only if those are repaired too.
 		if len(ids) == len(n.IDs) && j.unlistedAreRepaired(ctx, &n) {
 			_ = j.Relay.Dismiss(ctx, n.ID())
 		} else {
@@ -160,7 +179,8 @@ func skippedAndFilledLists(c *checkpoint.Checkpoint) []rowlist.TableRows {
 	return slices.Concat(skippedRows.listsIn(c), filledRows.listsIn(c))
 }
 
-// dismissRows takes some of a notice's rows off its list.
+// dismissRows removes the rows with the given ids from the row list n. If these are all the ids that n stores, a single
+// request is enough.
 func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []string) {
 	if len(ids) > 0 && len(ids) == len(n.IDs) {
 		_ = r.Dismiss(ctx, n.ListedID())
@@ -171,11 +191,13 @@ func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []strin
 	}
 }
 
-// repairedListedIDs returns the listed rows whose current values a repair or a replay has published.
+// repairedListedIDs returns the ids in the row list n whose current values were published by fix, replay or verify
+// --repair. If h is not the zero value, Kafka is read only from the time that h gives.
 func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h verify.HaltedAt) (ids []string, _ error) {
 	if len(n.IDs) == 0 {
 		return nil, nil
 	}
+
 	q := requestByIDs(n.Rows())
 	q.ListedStatuses, q.Halted = verify.Statuses(), h
 	r, err := j.Source.Compare(ctx, q)
@@ -183,7 +205,9 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 		return nil, err
 	}
 	defer r.Close()
-	published := map[string]bool{} // by id, which several rows may share
+
+	// Several rows may share an id. The id counts as published only if all of those rows are repaired.
+	published := map[string]bool{}
 	var all int
 	err = r.Each(ctx, func(f verify.Finding) error {
 		id := f.ListedID()
@@ -197,35 +221,44 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 	if err != nil {
 		return nil, err
 	}
-	for id := range n.IDs { // the cleanup may have been faster
+
+	// A row has no finding if the cleanup has already deleted it. It still counts if this job has published it.
+	for id := range n.IDs {
 		if _, found := published[id]; !found && n.Key == nil {
 			published[id] = j.publishedFromTable[listedRowID(n.Table, "", id)]
 		}
 	}
 
-	// If the list names rows by another key than their id column, the findings match no id. Such rows close together.
+	// If the list identifies its rows by a key other than their id column, the findings match none of its ids. Such rows
+	// can only be closed together, when every compared row is repaired.
 	t := r.Totals()
 	whole := len(t.IncompleteReasons) == 0 && int64(all) == t.Rows
 	ids = slices.Sorted(maps.Keys(n.IDs))
 	return slices.DeleteFunc(ids, func(id string) bool { return !whole && !published[id] }), nil
 }
 
-// closeAuditLosses dismisses the audit's possible losses whose rows Kafka now has.
+// closeAuditLosses closes the possible losses that the audit has opened, if their rows are now in Kafka. If only some
+// rows of a loss are repaired, it removes those rows from the loss.
 func (j *Job) closeAuditLosses(ctx context.Context) {
 	c, err := j.Source.Checkpoint(ctx)
 	if err != nil {
 		return
 	}
+
 	for _, l := range c.Losses {
 		if l.Reason != loss.Audit {
 			continue
 		}
+
 		q := verify.RequestForLoss(l)
 		r, err := j.Source.Compare(ctx, q)
 		if err != nil {
 			return
 		}
 		r.Close()
+
+		// If the loss does not name its rows by id, the comparison must also be complete, or it could have missed deleted
+		// rows.
 		t := r.Totals()
 		if (q.IDs != nil || !t.Incomplete) && allDelivered(t) {
 			_ = j.Relay.Dismiss(ctx, l.ID)

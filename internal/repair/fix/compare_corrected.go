@@ -12,22 +12,31 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
-// This file compares the counted rows of a halt or a stall with Kafka.
+// To resolve a halt or a stall, fix reads the affected INSERTs from the binlog and looks each row up in its table. The
+// result is a list of poisonrows.Row. This file compares the corrected rows of that list with Kafka. Before publishing,
+// the comparison reveals rows that are already in Kafka, and rows whose new topic does not exist. After publishing, it
+// verifies delivery. The callers are poison_permit.go and the stall files.
+//
+// Job is one run of the fix command, and problemRun is its work on one problem.
 
-// correctedRowsRequest compares the corrections of some rows, at least one. Kafka has none from before the first INSERT.
+// correctedRowsRequest returns a request that compares the table's versions of rows with Kafka. rows must be in binlog
+// order and must not be empty. No record of these rows can be older than the first INSERT, so the request does not read
+// Kafka from before that time.
 func correctedRowsRequest(rows poisonrows.Rows) verify.Request {
 	q := requestByIDs(rows.ByTable()...)
 	q.DetectsChangedRows, q.Halted.Since = true, time.UnixMicro(rows[0].CommitMicros)
 	return q
 }
 
-// compareCorrectedRows returns what Kafka has of some corrected rows, also with an error. It may mark them, but never
-// publishes one.
+// compareCorrectedRows compares corrected rows with Kafka, and returns the finding for each row under its INSERT. After
+// an error, it returns the findings that it has so far. If marks is set, it also marks the delivered rows. It never
+// publishes a row.
 func (pr *problemRun) compareCorrectedRows(
 	ctx context.Context, rows poisonrows.Rows, marks bool,
 ) (map[poisonrows.Insert]verify.Finding, error) {
 	found := map[poisonrows.Insert]verify.Finding{}
 	for some := range slices.Chunk(rows, maxComparedIDs) {
+		// A finding has only a table and an id, so build a map that leads back to the INSERT.
 		inserts := map[rowID]poisonrows.Insert{}
 		for _, r := range some {
 			inserts[newRowID(r.Table, r.ID)] = r.Insert
@@ -57,7 +66,8 @@ func (pr *problemRun) compareCorrectedRows(
 	return found, nil
 }
 
-// missingTopicError leaves a problem open because of a corrected row whose finding has NoTopic. then are further steps.
+// missingTopicError returns the error that keeps a problem open because a corrected row would go to a topic that does
+// not exist. f is the row's finding. The steps in then are printed after the advice to create the topic.
 func missingTopicError(row *poisonrows.Row, f *verify.Finding, then problem.Steps) error {
 	return &openError{
 		why: fmt.Sprintf("the corrected row %s of %s would go to topic %s, which does not exist", f.ID, f.Table,
@@ -67,14 +77,18 @@ func missingTopicError(row *poisonrows.Row, f *verify.Finding, then problem.Step
 	}
 }
 
-// rememberPublished remembers published rows, since the cleanup may delete them before their corrections are unlisted.
+// rememberPublished records that corrected rows have been published. The UPDATE that corrected a row may also put the
+// row on the relay's list of changed rows. If the cleanup deletes the row before fix has removed it from that list, a
+// comparison can no longer find the row, and fix relies on this record instead.
 func (j *Job) rememberPublished(rows poisonrows.Rows) {
 	for _, r := range rows {
 		j.publishedFromTable[listedRowID(r.Table, r.Key, r.ID)] = true
 	}
 }
 
-// listedRowID takes two results of loss.ID. key is empty for the column id, by which dead letters name their rows too.
+// listedRowID returns the key of a row in Job.publishedFromTable. key has the names of the columns that identify the
+// row, and id has their values, both encoded by loss.ID. If the row is identified by its id column, key is empty, and
+// the result is the same as for a dead letter of that row.
 func listedRowID(table, key, id string) rowID {
 	if key == "" {
 		return newRowID(table, loss.SplitID(id)[0])

@@ -14,11 +14,19 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// This file carries out the plans for dead letters. A deadletter.Pass keeps their order, and stores their states.
+// This file resolves dead_letters. A dead letter is resolved when its own record is redriven, when its row is published
+// from the table instead, when its row turns out to be in Kafka already, or when the operator discards it.
+//
+// fix works in rounds, to limit its memory. Each round looks up the rows of a batch of dead letters, and makes a
+// deadLetterPlan (dead_letters_plan.go), which gives each dead letter a rowState that says how its row can help.
+// DeadLetters.Publish then applies the plan. That method keeps the dead letters in order and stores their new states.
+// problemRun is the state of the work on one problem.
 
+// resolveDeadLetters resolves the pending dead letters of the problem's topic.
 func (pr *problemRun) resolveDeadLetters(ctx context.Context) error {
 	topics := []string{pr.problem.Topic}
-	if pr.problem.Topic == "" { // the relay has not counted them yet
+	// The problem has no topic if the relay has not counted the dead letters yet.
+	if pr.problem.Topic == "" {
 		var err error
 		if topics, err = pr.Source.DeadLetterTopics(ctx); err != nil {
 			return err
@@ -26,18 +34,21 @@ func (pr *problemRun) resolveDeadLetters(ctx context.Context) error {
 	}
 	defer pr.closeListsOfCorrected(ctx)
 
+	// Plan, confirm, publish and verify. Each round of drainDeadLetterTopic performs these steps.
 	var errs []error
 	for _, topic := range topics {
 		errs = append(errs, pr.drainDeadLetterTopic(ctx, topic))
 	}
 
+	// Close. The problem disappears when the relay counts no pending dead letters.
 	if !pr.DryRun {
 		Recount(ctx, pr.Relay, problem.DeadLetters)
 	}
 	return errors.Join(errs...)
 }
 
-// drainDeadLetterTopic takes rounds for as long as they leave fewer dead letters.
+// drainDeadLetterTopic runs rounds until the topic has no pending dead letters. It stops early if a round fails, or
+// does not reduce their number.
 func (pr *problemRun) drainDeadLetterTopic(ctx context.Context, topic string) error {
 	q, err := pr.Source.OpenDeadLetters(ctx, topic)
 	if err != nil {
@@ -46,6 +57,7 @@ func (pr *problemRun) drainDeadLetterTopic(ctx context.Context, topic string) er
 	defer q.Close()
 
 	for before := -1; ; {
+		// Listing the pending dead letters also verifies the result of the previous round.
 		waiting, err := listDeadLetters(ctx, q, deadletter.State.IsPending)
 		switch {
 		case err != nil, waiting.total == 0:
@@ -66,25 +78,28 @@ func (pr *problemRun) drainDeadLetterTopic(ctx context.Context, topic string) er
 	}
 }
 
-// deadLetterRound is the work on one plan.
+// deadLetterRound is the state of one round, which makes and applies a plan for one batch of dead letters.
 type deadLetterRound struct {
 	*problemRun
 
 	queue         DeadLetters
 	plan          deadLetterPlan
-	resolvedCount int // dead letters
+	resolvedCount int // the number of dead letters that this round has resolved
 
-	// After the last pass:
+	// These fields describe the latest call of applyPlan.
 	lastResult   deadletter.Result
-	failed       []*deadletter.Entry // they have failed in their turn; at most maxBatchSize
-	firstFailure error               // of the first
+	failed       []*deadletter.Entry // the dead letters that were tried and failed; at most maxBatchSize
+	firstFailure error               // why failed[0] has failed
 }
 
-// planAndRepairRows makes the plan, and first repairs the rows that cannot stand in.
+// planAndRepairRows makes the round's plan. Some rows cannot simply be sent in their dead letter's turn, for example
+// because a correction has changed their key (rowNeedsRepair). The function publishes those rows from their tables
+// first, and then plans again, so that the plan sees them as delivered.
 func (r *deadLetterRound) planAndRepairRows(ctx context.Context) error {
 	if err := r.makePlan(ctx); err != nil {
 		return err
 	}
+
 	entries := r.plan.withState(r.plan.entries, rowNeedsRepair)
 	if len(entries) == 0 {
 		return nil
@@ -93,10 +108,12 @@ func (r *deadLetterRound) planAndRepairRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r.plan.whyUnrepaired = found.why
 	return r.makePlan(ctx)
 }
 
+// makePlan looks up the rows of the batch and classifies them. It replaces any earlier plan of this round.
 func (r *deadLetterRound) makePlan(ctx context.Context) error {
 	defer r.Operator.ShowProgress("")()
 	p := &r.plan
@@ -111,7 +128,8 @@ func (r *deadLetterRound) makePlan(ctx context.Context) error {
 	return err
 }
 
-// publishAndClose publishes what it can, and then asks about the rest. It returns nil if another round may get further.
+// publishAndClose publishes the dead letters that can be published, and then asks the operator about the others. It
+// returns nil if none remain, or if another round may make progress.
 func (r *deadLetterRound) publishAndClose(ctx context.Context) error {
 	if err := r.confirmAndPublish(ctx); err != nil {
 		return err
@@ -125,6 +143,7 @@ func (r *deadLetterRound) publishAndClose(ctx context.Context) error {
 		return err
 	}
 
+	// A failure is not final if this round has made progress, and has left some rows for the next round.
 	unread := r.plan.total > len(r.plan.entries) || len(r.plan.withState(r.failed, rowUnread)) > 0
 	hasMore := unread || len(r.plan.withState(r.plan.entries, rowPostponed)) > 0
 	needsAnotherRound := hasMore && r.resolvedCount > 0
@@ -134,7 +153,9 @@ func (r *deadLetterRound) publishAndClose(ctx context.Context) error {
 	return r.failureError()
 }
 
+// confirmAndPublish shows what the plan would do, asks the operator to confirm, and applies the plan.
 func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
+	// A dry run provides the numbers for the plan.
 	if err := r.applyPlan(ctx, true); err != nil || r.lastResult.Resolved() == 0 {
 		return err
 	}
@@ -148,12 +169,15 @@ func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 			" in order (newer rows that were not parked have been published ahead of them)",
 			"if a dead letter is incomplete or Kafka rejects it, publish the row from its table instead")
 	}
+
+	// Do not ask again if the operator has already confirmed a plan and nothing more will be sent.
 	if alreadyConfirmed := r.lastResult.Resolved() == r.lastResult.Delivered && r.confirmed; !alreadyConfirmed {
 		if err := r.confirm(ctx, "%s", strings.Join(parts, "; ")); err != nil {
 			return err
 		}
 	}
 
+	// comparisons[0] is the comparison of the rows that are still in their tables.
 	if r.lastResult.Delivered > 0 {
 		if err := r.confirmAndMark(ctx, r.plan.comparisons[0]); err != nil {
 			return err
@@ -162,7 +186,9 @@ func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 	return r.applyPlan(ctx, false)
 }
 
-// closeMatchedByID takes delivered rows for those of the dead letters, if the operator says that none was deleted unpublished.
+// closeMatchedByID handles the failed dead letters for which Kafka has a row with the same id, but nothing shows that
+// it is the same row. It resolves them if the operator states that no unpublished rows were deleted, because the ids
+// then cannot have been reused.
 func (r *deadLetterRound) closeMatchedByID(ctx context.Context) error {
 	var rows []verify.Finding
 	for _, e := range r.plan.withState(r.failed, rowMatchedByID) {
@@ -183,7 +209,9 @@ func (r *deadLetterRound) closeMatchedByID(ctx context.Context) error {
 	return r.applyPlan(ctx, false)
 }
 
-// discardFailed ends the dead letters that have failed. Each of those behind them gets its own turn first.
+// discardFailed implements --give-up. It asks the operator to confirm, and applies the plan again with permission to
+// discard. The dead letters that were blocked behind a discarded one are tried first, and are discarded only if they
+// fail too.
 func (r *deadLetterRound) discardFailed(ctx context.Context) error {
 	entries := slices.DeleteFunc(slices.Clone(r.failed), func(e *deadletter.Entry) bool { return !r.plan.mayDiscard(e) })
 	if len(entries) == 0 {
@@ -193,7 +221,8 @@ func (r *deadLetterRound) discardFailed(ctx context.Context) error {
 	plan := fmt.Sprintf("discard %s that cannot be published: %s",
 		quote.Count(len(entries), "dead letter"), describeDeadLetters(entries))
 	if r.lastResult.Blocked > 0 {
-		plan += fmt.Sprintf("; then publish the %d waiting behind, and discard only those that also fail", r.lastResult.Blocked)
+		plan += fmt.Sprintf("; then publish the %d waiting behind, and discard only those that also fail",
+			r.lastResult.Blocked)
 	}
 	if err := r.confirm(ctx, "%s", plan); err != nil {
 		return err
@@ -202,15 +231,16 @@ func (r *deadLetterRound) discardFailed(ctx context.Context) error {
 	return r.applyPlan(ctx, false)
 }
 
-// applyPlan gives each waiting dead letter its turn, or only foresees the result.
+// applyPlan tries to resolve each pending dead letter in order, and records the outcome in r. With dryRun, it only
+// predicts the outcome, and changes nothing.
 func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	var discarded []*deadletter.Entry
 	r.failed, r.firstFailure = nil, nil
 	report := func(e *deadletter.Entry, why error) {
 		switch {
-		case !e.State.IsPending():
+		case !e.State.IsPending(): // the dead letter has failed and was discarded
 			discarded = append(discarded, e)
-		case len(r.failed) == maxBatchSize:
+		case len(r.failed) == maxBatchSize: // keep no more entries, to limit memory
 		case len(r.failed) == 0:
 			r.failed, r.firstFailure = []*deadletter.Entry{e}, why
 		default:
@@ -251,10 +281,12 @@ func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	return err
 }
 
-// warnOfSmallerRows names the rows that were made smaller, although their topics have taken the inserted values after
-// all. The relay does not list the edits of such large rows.
+// warnOfSmallerRows warns if an oversized row was redriven with its original values, although the operator has made the
+// row smaller in its table. That happens if the topic's limit was raised too. The relay does not report UPDATEs of such
+// large rows, so the operator would otherwise not learn that the correction is unpublished.
 func (r *deadLetterRound) warnOfSmallerRows(ctx context.Context) {
-	const timestampSlack = 16 // bytes by which a value can differ that holds its time
+	// A value that contains a timestamp can differ by this many bytes without having been edited.
+	const timestampSlack = 16
 	smaller := func(e *deadletter.Entry) bool {
 		tableVersion := r.plan.remedy(e).Corrected
 		return e.Reason == "too_large" && tableVersion != nil && int64(len(tableVersion.Value)+timestampSlack) < e.Size
@@ -264,7 +296,8 @@ func (r *deadLetterRound) warnOfSmallerRows(ctx context.Context) {
 	}
 
 	var entries []*deadletter.Entry
-	_ = r.queue.List(ctx, func(e *deadletter.Entry) error { // the next listing reports its error
+	// An error is ignored here, because the next round lists the dead letters again and reports it.
+	_ = r.queue.List(ctx, func(e *deadletter.Entry) error {
 		if e.State == deadletter.Redriven && smaller(e) {
 			entries = append(entries, e)
 		}
@@ -279,15 +312,19 @@ func (r *deadLetterRound) warnOfSmallerRows(ctx context.Context) {
 	}
 }
 
-// markGracePeriod is how long an interrupted fix may take to mark the rows that it has published.
+// markGracePeriod is how long fix continues to mark published rows after it has been interrupted.
 const markGracePeriod = 2 * time.Second
 
+// markPublishedRows marks the rows that were published from their tables in place of the given dead letters. It is
+// called before the new states of the dead letters are stored. If fix is killed in between, the dead letters are still
+// pending, and the next run finds their rows in Kafka.
 func (r *deadLetterRound) markPublishedRows(ctx context.Context, entries []*deadletter.Entry) error {
 	acked := map[rowID]bool{}
 	for _, e := range entries {
 		acked[rowIDOf(e)], r.publishedFromTable[rowIDOf(e)] = true, true
 	}
 
+	// markCtx is canceled markGracePeriod after ctx, so that an interrupt does not leave published rows unmarked.
 	markCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(markGracePeriod, cancel) })()
@@ -298,7 +335,8 @@ func (r *deadLetterRound) markPublishedRows(ctx context.Context, entries []*dead
 	return err
 }
 
-// failureError describes the first dead letter that has failed.
+// failureError returns the error that keeps the problem open. It explains why the first failed dead letter could not be
+// published, either from its own record or from its row. r.failed must not be empty.
 func (r *deadLetterRound) failureError() error {
 	e := r.failed[0]
 	parts := []string{fmt.Sprintf("%s cannot be published: %s",
@@ -313,12 +351,14 @@ func (r *deadLetterRound) failureError() error {
 		parts = append(parts, why)
 	}
 	if r.lastResult.Blocked > 0 {
-		parts = append(parts, quote.Counted(r.lastResult.Blocked, "later dead letter is waiting", "later dead letters are waiting")+
-			", so that the order is preserved")
+		parts = append(parts,
+			quote.Counted(r.lastResult.Blocked, "later dead letter is waiting", "later dead letters are waiting")+
+				", so that the order is preserved")
 	}
 	return staysOpen(strings.Join(parts, "; "), r.failureSteps(e)...)
 }
 
+// failureSteps returns the steps that the operator can take for a failed dead letter.
 func (r *deadLetterRound) failureSteps(e *deadletter.Entry) problem.Steps {
 	correction := correctRowAdvice
 	switch state := r.plan.states[e.Location]; {
@@ -330,14 +370,15 @@ func (r *deadLetterRound) failureSteps(e *deadletter.Entry) problem.Steps {
 		correction = "correct the row's topic, or insert the event again as a new row and discard the old one"
 	}
 
-	// The problem lists the steps that remove a cause before that of fix.
+	// The problem's own steps begin with those of the kind Fix. The last of these runs fix, and the earlier ones remove a
+	// cause, such as a size limit. Keep only the earlier ones.
 	listed := r.problem.Steps
 	causes := max(slices.IndexFunc(listed, func(s problem.Step) bool { return s.Kind != problem.Fix })-1, 0)
 	return slices.Concat(listed[:causes], r.rerunSteps(correction),
 		problem.Steps{r.giveUpStep("to discard the dead letters that cannot be published, run")})
 }
 
-// describeDeadLetters names the rows of the first few dead letters.
+// describeDeadLetters lists the rows of the first few dead letters, for a message.
 func describeDeadLetters(entries []*deadletter.Entry) string {
 	var names []string
 	for _, e := range entries[:min(len(entries), maxShownRows)] {

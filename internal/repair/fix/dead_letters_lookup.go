@@ -12,20 +12,28 @@ import (
 	"outbox-relay/router"
 )
 
-// This file gathers what the tables, the binlog and Kafka know of some dead letters. It changes nothing.
+// A dead letter's own record may be incomplete, or Kafka may reject it again. Its row may also have been published in
+// another way. So before fix publishes dead letters, it needs to know the state of their rows. This file reads a batch
+// of dead letters, looks their rows up in the tables (or in the binlog, if they are deleted), and compares the rows
+// with Kafka. It changes nothing. dead_letters_plan.go decides what to do with the result.
 
-// These bound the memory of one round of fix.
+// These constants limit the memory that fix uses for one batch: the number of dead letters, and the total size of the
+// records that are built from their rows.
 const maxBatchSize, maxTableVersionBytes = 10_000, 32 << 20
 
-// deadLetterBatch is the first dead letters of a topic in some states.
+// deadLetterBatch has the first dead letters of a topic that are in the wanted states.
 type deadLetterBatch struct {
 	entries []*deadletter.Entry // at most maxBatchSize
-	total   int                 // of all
-	// latest has, for each row of first, the last dead letter in any state with its id.
+	total   int                 // the number of dead letters in those states, including those beyond the batch
+	// latest has, for each row id in entries, the newest dead letter with that id, in any state. If that is a different
+	// dead letter, the id may have been reused.
 	latest map[rowID]*deadletter.Entry
 }
 
-func listDeadLetters(ctx context.Context, q DeadLetters, wanted func(deadletter.State) bool) (l deadLetterBatch, err error) {
+// listDeadLetters reads all dead letters of q, and returns the first batch of those whose state is wanted.
+func listDeadLetters(
+	ctx context.Context, q DeadLetters, wanted func(deadletter.State) bool,
+) (l deadLetterBatch, err error) {
 	l.latest = map[rowID]*deadletter.Entry{}
 	err = q.List(ctx, func(e *deadletter.Entry) error {
 		id := rowIDOf(e)
@@ -46,7 +54,8 @@ func listDeadLetters(ctx context.Context, q DeadLetters, wanted func(deadletter.
 	return l, err
 }
 
-// deadLetterRows returns the rows of those dead letters that name theirs.
+// deadLetterRows returns the ids of the dead letters' rows, grouped by table. It omits dead letters that have no row
+// id.
 func deadLetterRows(entries []*deadletter.Entry) (rows []loss.Rows) {
 	ids := map[string][]string{}
 	for _, e := range entries {
@@ -54,20 +63,23 @@ func deadLetterRows(entries []*deadletter.Entry) (rows []loss.Rows) {
 			ids[e.Table] = append(ids[e.Table], loss.ID(e.ID))
 		}
 	}
+
 	for _, table := range slices.Sorted(maps.Keys(ids)) {
 		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(ids[table]...)})
 	}
 	return rows
 }
 
-// tableRowsRequest compares the rows of dead letters as their tables have them now.
+// tableRowsRequest returns a request that compares the table's versions of the dead letters' rows with Kafka. A row
+// counts as missing even though it has a dead letter.
 func tableRowsRequest(entries []*deadletter.Entry) verify.Request {
 	q := requestByIDs(deadLetterRows(entries)...)
 	q.IgnoresDeadLetters, q.DetectsChangedRows = true, true
 	return q
 }
 
-// deletedRowsRequest compares their INSERTs. A dead letter usually has the time of its row's commit, or a later one.
+// deletedRowsRequest is like tableRowsRequest, but reads the rows' INSERTs from the binlog. A dead letter's time is
+// usually the commit time of its row, but can be later. So the request starts an hour before the oldest dead letter.
 func deletedRowsRequest(entries []*deadletter.Entry) verify.Request {
 	byTime := func(a, b *deadletter.Entry) int { return a.Time.Compare(b.Time) }
 	q := tableRowsRequest(entries)
@@ -77,10 +89,11 @@ func deletedRowsRequest(entries []*deadletter.Entry) verify.Request {
 	return q
 }
 
-// rowLookup is the rows of some dead letters.
+// rowLookup has what was found out about the rows of a batch of dead letters. Call close to release it.
 type rowLookup struct {
 	rows tableRows
-	// comparisons are that of the tables, and then that of the binlog for deleted rows, as far as they were needed.
+	// comparisons has up to two elements: the comparison of the rows in the tables, and then the comparison of the deleted
+	// rows from the binlog, if that was needed.
 	comparisons []Comparison
 }
 
@@ -90,12 +103,15 @@ func (l *rowLookup) close() {
 	}
 }
 
-// findRows fills l. If since is set, it may miss the records from before then.
+// findRows looks up the rows of the dead letters and compares them with Kafka. It tries the tables first, and then the
+// binlog for the rows that it has not found. Poll mode has no binlog. If since is not zero, records from before that
+// time may be overlooked, which makes the comparison faster.
 func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.Entry, since time.Time) error {
 	l.rows = tableRows{}
 	for _, request := range []func([]*deadletter.Entry) verify.Request{tableRowsRequest, deletedRowsRequest} {
 		entries = slices.DeleteFunc(slices.Clone(entries), func(e *deadletter.Entry) bool {
-			forgotten := len(l.comparisons) > 0 && !e.State.IsPending() // given up and deleted; not worth the binlog
+			// If a dead letter is discarded and its row is deleted too, the row is not worth a search of the binlog.
+			forgotten := len(l.comparisons) > 0 && !e.State.IsPending()
 			return e.ID == "" || l.rows[rowIDOf(e)] != nil || forgotten
 		})
 		if len(entries) == 0 {
@@ -116,7 +132,8 @@ func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.
 	return nil
 }
 
-// addTableVersions builds the records of the rows that Kafka lacks.
+// addTableVersions builds the record of each row that is missing from Kafka, so that the record can be sent in place of
+// the row's dead letter. Once the records reach maxTableVersionBytes, the remaining rows are left for a later batch.
 func (l *rowLookup) addTableVersions(ctx context.Context) error {
 	bytes := 0
 	for _, c := range l.comparisons {

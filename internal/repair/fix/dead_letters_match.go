@@ -9,25 +9,31 @@ import (
 	"outbox-relay/router"
 )
 
-// A dead letter may be an event's only copy. It ends only if its own row is in Kafka, and ids are used again.
+// A dead letter may be the only copy of an event, so fix may close it as delivered only if its own row is in Kafka. The
+// row's id is not enough to show that, because ids can be reused. For example, row 7 gets a dead letter, the table is
+// truncated, and the relay publishes a new row 7. Kafka then has a row 7, but not the dead letter's event.
+//
+// This file decides whether the row that has a dead letter's id today is the dead letter's own row.
+// dead_letters_lookup.go fills tableRows from a comparison with Kafka, and dead_letters_plan.go calls match.
 
-// rowID has the table in lower case, because a dead letter has its rule's spelling.
+// rowID identifies a row by its table and id. The table name is in lower case, because a dead letter spells the name as
+// its rule does, which may differ from MySQL's spelling.
 type rowID struct{ table, id string }
 
 func newRowID(table, id string) rowID   { return rowID{strings.ToLower(table), id} }
 func rowIDOf(e *deadletter.Entry) rowID { return newRowID(e.Table, e.ID) }
 
-// tableRows are the rows that have the ids of some dead letters now.
+// tableRows has the rows that currently have the ids of some dead letters.
 type tableRows map[rowID]*tableRow
 
-// tableRow is one of them. A nil one is absent.
+// tableRow describes one row and its state in Kafka. A nil *tableRow means that no row with the id was found.
 type tableRow struct {
-	topic, key, valueHash, idempotencyKey string // of its record
+	topic, key, valueHash, idempotencyKey string // from the record that the rules build for the row
 
-	finding      verify.Finding
-	findingCount int // more than 1 if several rows share the id
+	finding      verify.Finding // the result of comparing the row with Kafka
+	findingCount int            // more than 1 if several rows share the id
 
-	tableVersion *router.Record // what a repair would publish; may be nil
+	tableVersion *router.Record // the record that a repair would publish; nil if it was not built
 }
 
 func (t tableRows) getOrAdd(id rowID) *tableRow {
@@ -37,13 +43,16 @@ func (t tableRows) getOrAdd(id rowID) *tableRow {
 	return t[id]
 }
 
+// addRecord stores the parts of a row's record that match compares with a dead letter.
 func (t tableRows) addRecord(table, id string, rec *router.Record) {
 	row := t.getOrAdd(newRowID(table, id))
 	row.topic, row.key, row.idempotencyKey = rec.Topic, string(rec.Key), deadletter.IdempotencyKey(rec)
 	row.valueHash = deadletter.HashOf(rec.Value)
 }
 
-// addFinding keeps the finding that proves least.
+// addFinding stores a row's finding. If several rows share the id, it keeps the finding that is least favorable to
+// closing the dead letter: a row that is not delivered comes first, and then a row that the relay has published by
+// itself.
 func (t tableRows) addFinding(f verify.Finding) error {
 	row := t.getOrAdd(newRowID(f.Table, f.ID))
 	row.findingCount++
@@ -51,43 +60,56 @@ func (t tableRows) addFinding(f verify.Finding) error {
 	if row.findingCount == 1 || provesLess {
 		row.finding = f
 	}
-	if row.findingCount > 1 { // the record may be another row's
+
+	// With several rows, the stored record may belong to the wrong row, so it must not be used for matching.
+	if row.findingCount > 1 {
 		row.valueHash, row.idempotencyKey = "", ""
 	}
 	return nil
 }
 
-// rowMatch says whether a row is that of a dead letter with its id.
+// rowMatch says whether a row is the one for which a dead letter with the same id was written.
 type rowMatch int
 
 const (
-	sameRow    rowMatch = iota
-	otherRow            // a newer one
-	sameIDOnly          // it may be the corrected one or a newer one
+	sameRow    rowMatch = iota // the dead letter's own row
+	otherRow                   // a newer row that has reused the id
+	sameIDOnly                 // either the dead letter's row after a correction, or a newer row
 )
 
-// match compares a dead letter with the row. latest is the last dead letter with that id.
+// match decides whether r is the row of the dead letter e. latest is the newest dead letter with the same row id, which
+// may be e itself.
 func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
 	_, logged := transactionOf(e)
 	hasKeys := r.idempotencyKey != "" && e.IdempotencyKey != ""
 	switch {
+	// If both have an idempotency key, the keys decide.
 	case hasKeys && r.idempotencyKey == e.IdempotencyKey:
 		return sameRow
 	case hasKeys:
 		return otherRow
+
+	// If the dead letter's row came from the binlog, positions decide. A record or a newer dead letter from another
+	// position belongs to a second INSERT with the same id.
 	case logged && r.finding.PublishedByRelay && r.finding.Origin == verify.OriginOf(e.Position):
 		return sameRow
 	case logged && (r.finding.PublishedByRelay || latest.Position != e.Position):
 		return otherRow
+
+	// The row still has the dead letter's value and key.
 	case e.Hash != "" && r.valueHash == e.Hash && (r.key == e.Key || e.Key == ""):
 		return sameRow
-	case !r.finding.PublishedByRelay && latest.Hash == e.Hash: // the relay has not published the row, so it is the one that failed
+
+	// The relay has not published the row, and no newer dead letter has another value. A newer row would have led to one
+	// or the other, so this is the row that failed.
+	case !r.finding.PublishedByRelay && latest.Hash == e.Hash:
 		return sameRow
 	}
 	return sameIDOnly
 }
 
-// transactionOf returns false for a row that was read from its table, whose position is only its key.
+// transactionOf returns the transaction that inserted a dead letter's row. It returns false if the relay read the row
+// from its table, because the dead letter's position is then the row's key instead of a GTID.
 func transactionOf(e *deadletter.Entry) (gtid.GTID, bool) {
 	text, _, _ := strings.Cut(e.Position, "#")
 	transaction, err := gtid.Parse(text)

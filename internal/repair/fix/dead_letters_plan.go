@@ -7,33 +7,57 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
-// rowState is what its row can do for a dead letter.
+// This file decides how each dead letter of a batch can be resolved with the help of its row. For example, the dead
+// letter of an oversized row may not contain the value, and then cannot be redriven. If the operator has since made the
+// row smaller, fix can publish the table's version in its place. The file only makes decisions, and does no I/O.
+//
+// The input comes from dead_letters_lookup.go: a deadLetterBatch has the dead letters, and a rowLookup has a tableRow
+// for each row that was found, with the result of comparing that row with Kafka. dead_letters.go applies the plan in
+// one "round" for each batch.
+
+// rowState says how a dead letter's row can help to resolve the dead letter. The order of the constants matters to
+// mayDiscard.
 type rowState uint8
 
 const (
-	rowUnread          rowState = iota // it is left to the next round, or has changed since its comparison
-	rowDelivered                       // Kafka has it
-	rowPublishable                     // its record is sent if that of the dead letter cannot be
-	rowNeedsRepair                     // a repair must publish it, before the dead letters are planned again
-	rowNeedsProblemID                  // Kafka has its id with other values, so it stands in only if the operator asks
-	rowPostponed                       // it is repaired once the older dead letters of its new key have ended
-	rowNotYetCheckable                 // it is too early to know whether Kafka has it
+	// rowUnread means that the row's record was not built. The row is left for the next round, or has changed since it was
+	// compared.
+	rowUnread rowState = iota
+	// rowDelivered means that the row is already in Kafka.
+	rowDelivered
+	// rowPublishable means that the table's version is sent if the dead letter's own record cannot be published.
+	rowPublishable
+	// rowNeedsRepair means that the row cannot be sent in its dead letter's turn. fix publishes it from its table first,
+	// as verify --repair would, and then plans again.
+	rowNeedsRepair
+	// rowNeedsProblemID means that Kafka has a record with the row's id and different values. The row is published only if
+	// the operator gives fix the problem's id.
+	rowNeedsProblemID
+	// rowPostponed is like rowNeedsRepair, but the row has to wait for older dead letters that have its new key.
+	rowPostponed
+	// rowNotYetCheckable means that it is too early to tell whether the row is in Kafka.
+	rowNotYetCheckable
 
-	// With these, a dead letter whose own record fails can be given up.
+	// In the remaining states, the row cannot help. If the dead letter's own record fails too, --give-up may discard it.
 
-	rowMatchedByID   // only its id connects the dead letter with a delivered row
-	rowIDReused      // a newer row has its id
-	rowGone          // it is deleted, or the dead letter does not name it
-	rowUnpublishable // it still has no record, or none that may be published
+	rowMatchedByID   // a row with this id is in Kafka, but it may be a different row
+	rowIDReused      // a newer row has the id
+	rowGone          // the row is deleted, or the dead letter has no row id
+	rowUnpublishable // the row still has no record that may be published
 )
 
-// classify decides for one dead letter. latest is the last one with its id, and named is incident.named.
+// classify returns the state of the row r for the dead letter e. r is nil if the row was not found. latest is the
+// newest dead letter with the same row id. chosenByID is set if the operator has given the problem's id. premature is
+// set if the comparison could not classify some rows yet, for example because an open Kafka transaction hides records.
 func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature bool) rowState {
 	if r == nil || r.findingCount == 0 {
 		return rowGone
 	}
+
 	f, match := &r.finding, r.match(e, latest)
-	// A repair does not overwrite a newer value in a compacted topic. A parked key has none.
+	// Sending the row in the dead letter's turn is not always safe. In a compacted topic, the row could overwrite a newer
+	// value of its key, which only a full repair guards against. A parked key cannot have a newer value. A full repair is
+	// also needed if the row belongs elsewhere in the order, or may not be the dead letter's row.
 	needsGuard := f.TopicIsCompacted && !e.ParksKey
 	needsRepair := needsGuard || r.changedTopicOrKey(e) || match == sameIDOnly || r.findingCount > 1
 
@@ -50,6 +74,7 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 		return rowUnpublishable
 	case f.Status == verify.Different && !chosenByID:
 		return rowNeedsProblemID
+	// Unpublishable is set if the dead letter's own record can never be sent, so that only the row can resolve it.
 	case needsRepair && e.Unpublishable != nil:
 		return rowNeedsRepair
 	case match == sameIDOnly, r.findingCount > 1:
@@ -60,8 +85,9 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 	return rowPublishable
 }
 
-// changedTopicOrKey reports whether a correction has given the row of an unpublishable dead letter another topic or key. The
-// place of that dead letter then says nothing about its order, which only the table knows.
+// changedTopicOrKey reports whether the dead letter's own record cannot be sent, and a correction has given its row a
+// different topic or key. The dead letter's offset then says nothing about the row's order within its new key. Only the
+// table has that order.
 func (r *tableRow) changedTopicOrKey(e *deadletter.Entry) bool {
 	if r == nil || r.topic == "" || e.Unpublishable == nil {
 		return false
@@ -69,32 +95,38 @@ func (r *tableRow) changedTopicOrKey(e *deadletter.Entry) bool {
 	return r.topic != e.Topic || r.key != e.Key
 }
 
-// deadLetterPlan is what one round of fix can do for the waiting dead letters of a topic.
+// deadLetterPlan says what one round can do for a batch of pending dead letters.
 type deadLetterPlan struct {
 	deadLetterBatch
 	rowLookup
 
-	states map[deadletter.Location]rowState // of first
-	giveUp bool
-	// whyUnrepaired says why a repair has left rows out, or is empty.
+	states map[deadletter.Location]rowState // the state for each dead letter of the batch
+	giveUp bool                             // the operator has agreed to discard the failed dead letters
+	// whyUnrepaired explains why the repair of the rows in the state rowNeedsRepair has left some out. It is empty
+	// otherwise.
 	whyUnrepaired string
-	// postponesUnread is set if Kafka may well have the rows that were not looked up, because it has others.
+	// postponesUnread is set if the dead letters beyond the batch must wait for a later round. Some rows of the batch are
+	// already in Kafka, so later rows may be too, and redriving their dead letters unchecked would duplicate them.
 	postponesUnread bool
 }
 
+// classifyRows fills p.states from the rows that were looked up.
 func (p *deadLetterPlan) classifyRows(chosenByID bool) {
 	premature := len(p.comparisons) > 0 && p.comparisons[0].Totals().PrematureReason != ""
 	p.states = map[deadletter.Location]rowState{}
 	for _, e := range p.entries {
 		p.states[e.Location] = p.rows[rowIDOf(e)].classify(e, p.latest[rowIDOf(e)], chosenByID, premature)
 	}
+
 	p.postponesUnread = p.total > len(p.entries) && len(p.withState(p.entries, rowDelivered)) > 0
 	p.postponeBehindParkedKeys()
 }
 
-// postponeBehindParkedKeys lets a row that was corrected to a parked key wait for the older dead letters of that key.
+// postponeBehindParkedKeys postpones each row that was corrected to a parked key, if an older dead letter of that key
+// is in the batch. For example, row 5 has a dead letter with the key A, and row 9 had no key and was corrected to A.
+// Repairing row 9 at once would publish it ahead of row 5.
 func (p *deadLetterPlan) postponeBehindParkedKeys() {
-	parking := map[[2]string]*deadletter.Entry{} // the first of each topic and key
+	parking := map[[2]string]*deadletter.Entry{} // the first dead letter of each topic and key
 	for _, e := range slices.Backward(p.entries) {
 		if e.ParksKey && !p.rows[rowIDOf(e)].changedTopicOrKey(e) {
 			parking[[2]string{e.Topic, e.Key}] = e
@@ -110,16 +142,20 @@ func (p *deadLetterPlan) postponeBehindParkedKeys() {
 	}
 }
 
-// mayPrecede reports whether the row of one dead letter may have been committed before that of another.
+// mayPrecede reports whether the row of a may have been committed before the row of b. It returns true if the order is
+// unknown.
 func mayPrecede(a, b *deadletter.Entry) bool {
 	first, aLogged := transactionOf(a)
 	second, bLogged := transactionOf(b)
 	if aLogged && bLogged && first.UUID == second.UUID {
 		return first.Number <= second.Number
 	}
-	return !a.Time.After(b.Time) || !a.ValueKept // without its value, it has the time at which it was written
+
+	// A dead letter without its value has the time at which it was written, which may be later than its row's commit.
+	return !a.Time.After(b.Time) || !a.ValueKept
 }
 
+// withState returns the dead letters among entries whose rows have the given state.
 func (p *deadLetterPlan) withState(entries []*deadletter.Entry, state rowState) (found []*deadletter.Entry) {
 	for _, e := range entries {
 		if p.states[e.Location] == state {
@@ -129,15 +165,17 @@ func (p *deadLetterPlan) withState(entries []*deadletter.Entry, state rowState) 
 	return found
 }
 
-// mayDiscard reports whether a pass has tried all that can be done for a dead letter. That is never so for one that has
-// arrived since the plan.
+// mayDiscard reports whether --give-up may discard a dead letter that fails, because fix has no other way left to
+// publish it. In the state rowPublishable, a failure means that the table's version was rejected too. The result is
+// false for a dead letter that has arrived since the plan was made.
 func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 	state := p.states[e.Location]
 	repairFailed := state == rowNeedsRepair && p.whyUnrepaired != ""
 	return state == rowPublishable || repairFailed || state >= rowMatchedByID
 }
 
-// remedy implements deadletter.Plan.Remedy.
+// remedy tells the package deadletter what it may do for a dead letter besides sending the dead letter's own record. It
+// is used as deadletter.Plan.RepairOptions.
 func (p *deadLetterPlan) remedy(e *deadletter.Entry) deadletter.RepairOptions {
 	state, planned := p.states[e.Location]
 	unknown := p.postponesUnread && !planned
@@ -150,7 +188,8 @@ func (p *deadLetterPlan) remedy(e *deadletter.Entry) deadletter.RepairOptions {
 	return r
 }
 
-// whyRowUnusable says why its row does not end a dead letter, or "" if it was tried.
+// whyRowUnusable explains to the operator why a failed dead letter could not be resolved through its row. It returns ""
+// if the table's version was tried, because the failure itself is then the explanation.
 func (p *deadLetterPlan) whyRowUnusable(e *deadletter.Entry) string {
 	switch state := p.states[e.Location]; {
 	case state == rowPublishable:

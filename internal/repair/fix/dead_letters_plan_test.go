@@ -40,7 +40,9 @@ func TestWhatARowProvesAboutADeadLetter(t *testing.T) {
 		"the same event":     {letter: letter(polled, "a", "x"), row: inKafka(polled, "b", "x"), want: rowDelivered},
 		"a row polled again": {letter: letter(polled, "a", ""), row: inKafka(polled, "a", ""), want: rowDelivered},
 
-		"a polled row with other values": {letter: letter(polled, "a", ""), row: inKafka(polled, "b", ""), want: rowMatchedByID},
+		"a polled row with other values": {
+			letter: letter(polled, "a", ""), row: inKafka(polled, "b", ""), want: rowMatchedByID,
+		},
 		"the repaired row of a later dead letter": {
 			letter: letter(logged, "a", ""), latest: letter(later, "a", ""), row: inKafka("", "a", ""), want: rowIDReused,
 		},
@@ -70,9 +72,11 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		"still bad":               {finding: verify.Finding{Status: verify.Missing}, want: rowUnpublishable, mayGiveUp: true},
 		"other values":            {finding: different, want: rowNeedsProblemID},
 		"other values, by name":   {finding: different, named: true, want: rowPublishable, mayGiveUp: true},
-		"an open transaction":     {finding: verify.Finding{Status: verify.Unknown}, premature: true, want: rowNotYetCheckable},
-		"compacted":               {finding: compacted, want: rowNeedsRepair},
-		"compacted and parked":    {finding: compacted, parks: true, want: rowPublishable, mayGiveUp: true},
+		"an open transaction": {
+			finding: verify.Finding{Status: verify.Unknown}, premature: true, want: rowNotYetCheckable,
+		},
+		"compacted":            {finding: compacted, want: rowNeedsRepair},
+		"compacted and parked": {finding: compacted, parks: true, want: rowPublishable, mayGiveUp: true},
 	} {
 		e := &deadletter.Entry{Unpublishable: io.EOF, ParksKey: c.parks}
 		row := &tableRow{finding: c.finding, findingCount: 1}

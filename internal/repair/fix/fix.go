@@ -1,5 +1,9 @@
-// Package fix ends the problems that a relay lists. It only decides: the reading, publishing and asking are behind the
-// interfaces of ports.go. DESIGN.md has the rules.
+// Package fix implements the command "outbox-relay fix", which resolves the problems that a running relay reports. A
+// Job fetches the relay's list of problems, and calls one resolver function for each problem. A typical resolver
+// publishes the rows that are missing from Kafka, verifies that they have arrived, and then closes the problem.
+//
+// The package only makes the decisions. It reaches the relay, MySQL, Kafka and the operator through the interfaces in
+// ports.go. DESIGN.md has a worked example and the rules.
 package fix
 
 import (
@@ -19,15 +23,27 @@ import (
 )
 
 const (
-	statusInterval         = 100 * time.Millisecond // between two requests for the status
-	deadLetterCountTimeout = 20 * time.Second       // for a relay's first count of its dead letters
+	statusInterval         = 100 * time.Millisecond // the pause between two requests for the relay's status
+	deadLetterCountTimeout = 20 * time.Second       // how long a new relay may take to count its dead letters
 )
 
-// resolver works on one problem. It calls incident.agree before it changes anything, and returns nil once the problem is
-// closed or the result of staysOpen if the operator must act.
+// resolver is a function that works on one problem. It must call problemRun.confirm before it changes anything. It
+// returns nil if the problem is resolved, an error made by staysOpen if the operator has to act, and any other error if
+// the work has failed.
 type resolver func(*problemRun, context.Context) error
 
-// resolvers implements the codes that are problem.Traits.Fixable.
+// resolvers has the resolver for each problem code that the package problem declares as Fixable.
+//
+// The resolvers share five steps, although some need only a few of the steps and some repeat them:
+//  1. Plan: find out what has to change, usually by comparing the problem's rows with their records in Kafka.
+//  2. Confirm: show the plan and ask the operator to agree (problemRun.confirm). A dry run stops here.
+//  3. Publish: send the missing rows to Kafka, or make the relay send them.
+//  4. Verify: check that the rows have arrived. Any reason why a row could still be missing becomes a lossRisk.
+//  5. Close: tell the relay to dismiss the problem (problemRun.closeProblem). If a lossRisk remains, this needs
+//     --give-up, or the operator's assurance that no rows were deleted. A halt or a stall is not dismissed, because it
+//     disappears when the relay continues.
+//
+// problemRun.publishAndVerify performs steps 1 to 4 for a given set of rows, and most resolvers call it.
 var resolvers = map[problem.Code]resolver{
 	problem.PoisonRow:      (*problemRun).resolvePoisonRow,
 	problem.Halted:         (*problemRun).resolveHalt,
@@ -49,17 +65,22 @@ func isFixable(p problem.Problem) bool { return problem.TraitsOf(p.Code).Fixable
 
 // Request is what the operator has asked for.
 type Request struct {
-	// ID chooses one problem. Without it, fix takes all that need no decision about their rows.
-	ID     string
+	// ID selects one problem. If ID is empty, fix goes through all problems, but does not publish rows that may have been
+	// left out or changed on purpose.
+	ID string
+	// DryRun shows the plans and changes nothing.
 	DryRun bool
+	// GiveUp allows fix to discard the rows that it cannot publish, and to close a problem although rows may be lost.
 	GiveUp bool
-	// All extends GiveUp from the row of a halt to all counted rows that are not corrected.
+	// All extends GiveUp from the poison row at which the relay is halted to all uncorrected poison rows that fix finds
+	// after it in the binlog.
 	All bool
-	// NothingDeleted answers the question whether the rows in doubt can have been deleted. It needs an ID.
+	// NothingDeleted answers no, in advance, when fix would ask whether rows could have been deleted from their tables. It
+	// requires ID.
 	NothingDeleted bool
 }
 
-// Job is a Request for one source.
+// Job is one run of a Request against the relay of one source.
 type Job struct {
 	Request
 
@@ -67,31 +88,39 @@ type Job struct {
 	Relay    Relay
 	Source   Source
 	Operator Operator
-	// CompleteCommand adds the flags of the run to a printed command.
+	// CompleteCommand adds the flags of this run, such as --config, to a command that is printed for the operator.
 	CompleteCommand func(command string) string
-	// BeginRepair, if not nil, tells the relay's log that the work on a problem begins. end reports the result.
+	// BeginRepair tells the relay that the work on a problem begins, so that the relay can log it. The returned function
+	// reports the result. BeginRepair may be nil.
 	BeginRepair func(id string) (end func(report.Repair))
 
-	publishedFromTable map[rowID]bool // the rows that it has published in place of their dead letters or INSERTs
+	// publishedFromTable has the rows whose table's version was published during this job, in place of a dead letter or a
+	// poison INSERT. The cleanup may delete such a row at once, and then no comparison can find it.
+	publishedFromTable map[rowID]bool
 }
 
 // Outcome sums up a Job.
 type Outcome struct {
-	Found   bool // the relay had a problem that the request selects
+	Found   bool // the relay had at least one problem that the request selects
 	Remains bool // the operator has more to do
 }
 
-// Run takes the selected problems in turn. An error in one does not keep it from the next.
+// Run works on each problem that the request selects, in the order of the relay's list. If the work on one problem
+// fails, Run continues with the next, and returns all the errors together.
 func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	j.publishedFromTable = map[rowID]bool{}
+
 	st, err := j.awaitCountedStatus(ctx)
 	if err != nil {
 		return o, err
 	}
+
 	isStandby := st.Role != relay.RoleActive && st.Halt == nil && st.Ready
 	if j.ID == "" && isStandby {
 		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active instance", j.Config.Name)
 	}
+
+	// Select from the relay's list, and add the tables with leftover rows that the relay has not reported.
 	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }
 	selected := slices.DeleteFunc(slices.Clone(report.List(st)), unwanted)
 	var unlisted []problem.Problem
@@ -103,6 +132,8 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	}
 	selected = append(selected, unlisted...)
 	o.Found = len(selected) > 0
+
+	// The lock keeps two runs of fix from publishing the same rows. A run that changes nothing needs no lock.
 	work := func() (err error) {
 		o.Remains, err = j.runEach(ctx, selected, unlisted)
 		return err
@@ -115,7 +146,9 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	return o, err
 }
 
-// awaitCountedStatus waits for a relay that has just started, until it knows whether it has problems.
+// awaitCountedStatus returns the relay's status. A relay that has just started cannot tell whether it has problems
+// until it has counted its dead letters, and its Status.Problems is nil until then. The function waits for that count,
+// unless the relay already reports some problem.
 func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
 	for deadline := time.Now().Add(deadLetterCountTimeout); time.Now().Before(deadline); {
 		st, err := j.Relay.Status()
@@ -131,8 +164,11 @@ func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
 		j.Config.Name)
 }
 
-// runEach asks for the list after each problem, since one fix may end others. unlisted are those of selected
-// that the relay need not have.
+// runEach works on the selected problems one after another, and reports whether the operator has more to do. It fetches
+// the status again before each problem, because resolving one problem may resolve others too.
+//
+// unlisted has the selected problems that fix has found by itself. They count as open even if the relay does not list
+// them.
 func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem) (remains bool, _ error) {
 	var errs []error
 	for _, listed := range selected {
@@ -140,12 +176,16 @@ func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem)
 		if err != nil || ctx.Err() != nil {
 			return remains, errors.Join(append(errs, err, context.Cause(ctx))...)
 		}
+
 		p, open := findCurrentProblem(now, listed)
 		if !open && slices.ContainsFunc(unlisted, func(p problem.Problem) bool { return p.ID == listed.ID }) {
 			p, open = listed, true
 		}
+
 		if open {
-			if j.GiveUp { // no more than the operator has seen
+			// A problem that has gained rows has a new id. --give-up keeps the old id, so that it cannot discard rows which the
+			// operator has not seen.
+			if j.GiveUp {
 				p.ID = listed.ID
 			}
 			pr := &problemRun{Job: j, status: now, problem: p}
@@ -164,12 +204,15 @@ func findProblem(st *relay.Status, match func(problem.Problem) bool) (problem.Pr
 	return problem.Problem{}, false
 }
 
-// findCurrentProblem returns a problem as the relay lists it now, with another id if it has gained rows.
+// findCurrentProblem looks up a problem from an earlier status in the status st. If the problem has gained rows in the
+// meantime, the result has a different id. The second result is false if the problem is no longer open.
 func findCurrentProblem(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
 	if p, found := findProblem(st, func(p problem.Problem) bool { return p.ID == old.ID }); found {
 		return p, true
 	}
-	if old.Code == problem.PossibleLoss { // it may be listed under another
+
+	// Search all possible losses, because the list of problems may show this loss only as an effect of another problem.
+	if old.Code == problem.PossibleLoss {
 		was := loss.Loss{Reason: loss.Reason(old.Reason), From: old.Rows.From, To: old.Rows.To}
 		for _, l := range st.PossibleLosses {
 			if l.Covers(was) {
@@ -178,6 +221,9 @@ func findCurrentProblem(st *relay.Status, old problem.Problem) (problem.Problem,
 		}
 		return problem.Problem{}, false
 	}
+
+	// The id of a row list keeps its prefix when the list grows. The audit's unknown rows are a single problem, so the
+	// code and the empty reason are enough to identify it.
 	return findProblem(st, func(p problem.Problem) bool {
 		unknown := old.Code == problem.AuditUnknown && old.Reason == ""
 		return p.Code == old.Code && p.Reason == old.Reason && (unknown || rowlist.SameTableRows(p.ID, old.ID))

@@ -62,7 +62,8 @@ func TestWhenAParkedDeadLetterWithALaterTimeGoesFirst(t *testing.T) {
 			countedServer + ":4#0", func(e *deadletter.Entry, _ tableRows) { e.ParksKey = false }, rowNeedsRepair,
 		},
 		"its row has moved": {
-			countedServer + ":4#0", func(e *deadletter.Entry, rows tableRows) { rows.getOrAdd(rowIDOf(e)).topic = "u" }, rowNeedsRepair,
+			countedServer + ":4#0", func(e *deadletter.Entry, rows tableRows) { rows.getOrAdd(rowIDOf(e)).topic = "u" },
+			rowNeedsRepair,
 		},
 	} {
 		moved := &deadletter.Entry{Unpublishable: io.EOF}

@@ -12,9 +12,17 @@ import (
 	"outbox-relay/relay"
 )
 
+// This file resolves the halts that are not caused by a poison row: halted, binlog_purged and server_copied. fix can
+// only make the relay skip whatever caused such a halt. If the skip leaves transactions unread, the relay records a
+// possible loss. fix then continues with that loss, and publishes the missed rows from their tables.
+//
+// The methods belong to problemRun, the state of the work on one problem, whose field status is the relay's latest
+// status. leaveToOperator keeps the problem open and prints its steps. poison.go also uses the helpers for skipping.
+
 const waitingForRelay = "waiting for the relay to continue"
 
-// resolveHalt continues on a restored server, or skips a halt under --give-up. Every other way out needs a restart.
+// resolveHalt resolves the problem "halted". If the server was restored, it lets the relay continue on that server. It
+// skips any other halt only with --give-up, because the other ways to resolve a halt need a restart of the relay.
 func (pr *problemRun) resolveHalt(ctx context.Context) error {
 	switch err := pr.checkHaltSkippable(); {
 	case err != nil:
@@ -25,20 +33,24 @@ func (pr *problemRun) resolveHalt(ctx context.Context) error {
 		return pr.leaveToOperator()
 	}
 
+	// Plan and confirm. The plan is the relay's own description of what the skip does.
 	before := pr.status
 	if err := pr.confirmAndSkipHalt(ctx, before.Halt.Effect); err != nil {
 		return err
 	}
 	pr.result.GaveUp = true
 
+	// Publish, verify and close, if the skip has opened a possible loss.
 	return pr.repairNewLoss(ctx, before)
 }
 
-// checkHaltSkippable returns the reason why the problem stays open if its halt cannot be skipped now.
+// checkHaltSkippable returns nil if the relay's halt can be skipped now. Otherwise it returns an error that keeps the
+// problem open.
 func (pr *problemRun) checkHaltSkippable() error {
 	switch {
 	case !pr.canSkipHalt():
 		return pr.leaveToOperator()
+	// With exactly-once delivery, the relay cannot leave a halt while rows are waiting for a stalled topic.
 	case pr.haltAwaitsStall() && pr.skippableHeldRows() > 0:
 		return staysOpen("Kafka has not yet acknowledged the rows that precede the halt",
 			pr.rerunSteps("resolve the stall first")...)
@@ -53,10 +65,11 @@ func (pr *problemRun) confirmAndSkipHalt(ctx context.Context, plan string) error
 	return pr.skipHalt(ctx)
 }
 
-// checkpointDelay is how long the relay may take to store what it has just done.
+// checkpointDelay returns how long the relay may take to save a checkpoint that includes what it has just done.
 func (j *Job) checkpointDelay() time.Duration { return 2*j.Config.Checkpoint.Interval + time.Second }
 
-// resolvePurgedBinlog continues after purged binlogs, and publishes their rows from the tables.
+// resolvePurgedBinlog resolves binlog_purged. It moves the relay past the gap, and publishes the gap's rows from their
+// tables. skipHaltAndRepair performs all five steps, from plan to close.
 func (pr *problemRun) resolvePurgedBinlog(ctx context.Context) error {
 	if !pr.canSkipHalt() {
 		return pr.leaveToOperator()
@@ -68,8 +81,8 @@ func (pr *problemRun) resolvePurgedBinlog(ctx context.Context) error {
 		"resume publishing after the gap in the binlog, and then publish the missed rows that are still in the tables")
 }
 
-// continueOnRestoredServer continues on a server that lacks transactions which the relay has read. Only the operator knows that no
-// other server has them.
+// continueOnRestoredServer lets the relay continue on a server that no longer has some transactions which the relay has
+// read. It requires the problem's id, because only the operator can know that no other server has those transactions.
 func (pr *problemRun) continueOnRestoredServer(ctx context.Context) error {
 	if !pr.chosenByID() {
 		return pr.leaveToOperator()
@@ -78,21 +91,29 @@ func (pr *problemRun) continueOnRestoredServer(ctx context.Context) error {
 		"resume publishing from this server, and then publish the rows in its tables that are missing from Kafka")
 }
 
-// skipHaltAndRepair skips the halt, and works on the possible loss that this records.
+// skipHaltAndRepair skips the halt, and then repairs the possible loss that the skip opens. plan describes both actions
+// to the operator.
 func (pr *problemRun) skipHaltAndRepair(ctx context.Context, plan string) error {
+	// Plan and confirm the skip.
 	before := pr.status
 	if err := pr.confirmAndSkipHalt(ctx, plan); err != nil {
 		return err
 	}
+
+	// After a restore, the relay also reports server_restored, whose steps the operator has to take by hand. Show that
+	// problem at the end.
 	restored := func(p problem.Problem) bool { return p.Code == problem.ServerRestored }
 	if p, found := findProblem(pr.status, restored); found {
 		pr.followUp = &followUp{problem: p}
 	}
 
+	// Publish, verify and close.
 	return pr.repairNewLoss(ctx, before)
 }
 
-// resolveCopiedServer takes another server for the replacement of the original. Only the operator knows that it is not a copy.
+// resolveCopiedServer resolves server_copied, by accepting a different server as the replacement of the original. It
+// requires the problem's id, because only the operator can know that the server is not a copy which runs beside the
+// original. After a warning, the five steps are those of resolvePurgedBinlog.
 func (pr *problemRun) resolveCopiedServer(ctx context.Context) error {
 	if !pr.chosenByID() {
 		return pr.leaveToOperator()
@@ -103,27 +124,33 @@ func (pr *problemRun) resolveCopiedServer(ctx context.Context) error {
 	return pr.resolvePurgedBinlog(ctx)
 }
 
-// canSkipHalt is false too while a skip would lose the only copy of waiting rows.
+// canSkipHalt reports whether the relay is halted at a position that can be skipped. It returns false while the spool
+// has the only copy of some rows, because a skip starts a new session, which would lose those rows.
 func (pr *problemRun) canSkipHalt() bool {
 	return pr.status.Halt != nil && pr.status.Halt.Position != "" && !pr.holdsOnlyCopy()
 }
 
+// holdsOnlyCopy reports whether the relay lists only_copy: the binlog of some held rows has been purged, so the spool
+// may have their only copy.
 func (pr *problemRun) holdsOnlyCopy() bool {
 	_, listed := findProblem(pr.status, func(p problem.Problem) bool { return p.Code == problem.OnlyCopy })
 	return listed
 }
 
-// skipHalt returns once the relay has gone on, or has met another problem that stops it.
+// skipHalt tells the relay to skip its halt. It returns once the relay has started its next session, or has met another
+// problem that stops it.
 func (pr *problemRun) skipHalt(ctx context.Context) error {
 	position := pr.status.Halt.Position
 	if err := pr.Relay.Skip(position); err != nil {
 		return err
 	}
+
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	for {
 		if err := pr.refreshStatus(ctx); err != nil {
 			return err
 		}
+
 		st := pr.status
 		passed := st.Halt == nil || st.Halt.Position != position
 		if passed && st.Cause != relay.CauseStarting {
@@ -132,7 +159,7 @@ func (pr *problemRun) skipHalt(ctx context.Context) error {
 	}
 }
 
-// refreshStatus asks for the status again, after a short pause.
+// refreshStatus pauses briefly and then updates pr.status. Because of the pause, callers can poll with it in a loop.
 func (pr *problemRun) refreshStatus(ctx context.Context) error {
 	if err := backoff.Sleep(ctx, statusInterval); err != nil {
 		return err
@@ -144,7 +171,9 @@ func (pr *problemRun) refreshStatus(ctx context.Context) error {
 	return err
 }
 
-// repairNewLoss continues with the possible loss that a skip has recorded, if there is one.
+// repairNewLoss repairs the possible loss that a skip has opened, if there is one. That loss becomes the problem of
+// this run. before is the status from before the skip. A new loss that the audit has opened is unrelated to the skip,
+// and is ignored.
 func (pr *problemRun) repairNewLoss(ctx context.Context, before *relay.Status) error {
 	for _, l := range pr.status.PossibleLosses {
 		known := slices.ContainsFunc(before.PossibleLosses, func(old relay.PossibleLoss) bool { return old.ID == l.ID })

@@ -14,13 +14,24 @@ import (
 	"outbox-relay/router"
 )
 
-// deleteLeftovers applies action: delete to the rows of a table, or of all, that are due and that Kafka has. With
-// discardFailed it also deletes those that would be listed. It returns the rows that stay.
-func (pr *problemRun) deleteLeftovers(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
+// With action: delete, rows that were part of a problem can stay in their table after they have reached Kafka. This
+// file deletes such leftover rows. It compares the rows that are due for deletion with Kafka, and deletes only those
+// whose records it finds, unless the operator discards the others with --give-up.
+//
+// The methods belong to problemRun, the state of the work on one problem. The resolver for rows_pending calls
+// deleteLeftovers, and cleanUp runs after any problem has been resolved.
+
+// deleteLeftovers deletes the rows that are due for deletion and are in Kafka. It covers one table, or all tables if
+// table is the zero value. If giveUp is set, it also deletes the leftover rows that were not found in Kafka. The result
+// describes the leftover rows that remain.
+func (pr *problemRun) deleteLeftovers(
+	ctx context.Context, table router.TableName, giveUp bool,
+) (verify.RemainingRows, error) {
 	if !pr.deletesRows() {
 		return verify.RemainingRows{}, nil
 	}
 
+	// One comparison covers a limited number of rows, so repeat it for as long as rows are being deleted.
 	for {
 		before := pr.result.Deleted
 		left, err := pr.deleteLeftoverBatch(ctx, table, giveUp)
@@ -30,15 +41,18 @@ func (pr *problemRun) deleteLeftovers(ctx context.Context, table router.TableNam
 	}
 }
 
-// deletesRows reports whether a rule has action: delete in binlog mode.
+// deletesRows reports whether the relay runs in binlog mode and has a rule with action: delete.
 func (j *Job) deletesRows() bool {
 	deletes := func(t config.Table) bool { return t.AfterPublish.Action == config.ActionDelete }
 	return !j.Config.Source.Polls() && slices.ContainsFunc(j.Config.Tables, deletes)
 }
 
-// deleteLeftoverBatch is deleteLeftovers for one comparison. It waits for the last possible loss to be closed, because a proof
-// may rest on the rows that are still in their tables.
-func (pr *problemRun) deleteLeftoverBatch(ctx context.Context, table router.TableName, giveUp bool) (verify.RemainingRows, error) {
+// deleteLeftoverBatch does the work of deleteLeftovers for the rows of one comparison. It deletes nothing while a
+// possible loss is open, because the repair of that loss may need the rows that are still in their tables to show that
+// no row is missing.
+func (pr *problemRun) deleteLeftoverBatch(
+	ctx context.Context, table router.TableName, giveUp bool,
+) (verify.RemainingRows, error) {
 	done := pr.Operator.ShowProgress("")
 	r, err := pr.Source.CompareLeftovers(ctx, table, pr.cleanupRows)
 	done()
@@ -53,12 +67,16 @@ func (pr *problemRun) deleteLeftoverBatch(ctx context.Context, table router.Tabl
 	}
 	defer r.Close()
 
+	// Ask for confirmation. Deleting rows that may be missing from Kafka needs a plan of its own. Deleting delivered rows
+	// is covered by any plan that the operator has already confirmed.
 	left, noun := r.Remaining(), "delivered row"
 	giveUp = giveUp && left.Count > 0
 	switch {
 	case giveUp:
 		noun = "row"
-		risk := lossRisk{why: "these rows may be missing from Kafka, for example " + left.Example, whyTooEarly: r.Totals().PrematureReason}
+		risk := lossRisk{
+			why: "these rows may be missing from Kafka, for example " + left.Example, whyTooEarly: r.Totals().PrematureReason,
+		}
 		_, err = pr.confirmRisk(ctx, risk, "permanently delete "+quote.Count(left.Count, noun))
 	case r.DeletableCount() == 0:
 		return left, nil
@@ -80,8 +98,9 @@ func (pr *problemRun) deleteLeftoverBatch(ctx context.Context, table router.Tabl
 	if err != nil {
 		return left, fmt.Errorf("cannot delete the %ss: %w", noun, err)
 	}
+
 	switch {
-	case n == 0: // the relay has been faster
+	case n == 0: // the relay has deleted the rows first
 	case giveUp:
 		pr.printf("Deleted %s.", quote.Count(n, noun))
 	case pr.result.GaveUp:
@@ -92,17 +111,23 @@ func (pr *problemRun) deleteLeftoverBatch(ctx context.Context, table router.Tabl
 	return r.Remaining(), nil
 }
 
-// cleanUp follows a problem that was closed. Its errors leave the rows to be listed, and do not open the problem again.
+// cleanUp deletes the delivered rows that are due, after a problem has been resolved. An error is only a warning and
+// does not reopen the problem, because the relay will report the leftover rows later.
 func (pr *problemRun) cleanUp(ctx context.Context) {
 	if pr.DryRun || !pr.confirmed || pr.result.Deleted > 0 {
 		return
 	}
+
+	// While the relay is halted, it has not read all the UPDATEs that corrected the poison rows. It may still list those
+	// rows as changed, and fix needs the rows in their tables to close that list.
 	if pr.problem.Code == problem.PoisonRow && pr.status.Halt != nil {
-		return // the relay may yet list the UPDATEs that have corrected the rows, and only the rows can end that
+		return
 	}
+	// During a stall, the relay may have to read the corrected rows from their tables again.
 	if pr.problem.Code == problem.PoisonRow && pr.skipRereadsPermitRows(ctx) {
 		return
 	}
+
 	if _, err := pr.deleteLeftovers(ctx, router.TableName{}, false); err != nil {
 		pr.printf("Warning: %v.", err)
 	}

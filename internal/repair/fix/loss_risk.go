@@ -14,20 +14,34 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// lossRisk says why Kafka may lack rows although fix has done what it can. The zero value is none.
+// Closing a problem is dangerous, because afterwards nothing reports its rows and the cleanup may delete them. This
+// file decides whether a problem may be closed. verifyComparison turns a comparison of rows with Kafka into a lossRisk,
+// which is a reason why rows may still be missing. closeProblem closes the problem if there is no risk, or if the
+// operator rules the risk out or accepts it. The resolvers call both through problemRun, the state of the work on one
+// problem.
+//
+// For example, a table has the ids 16 and 18, both rows are in Kafka, and the binlog of that time is gone. Row 17 was
+// either rolled back or deleted, so fix asks the operator whether anything could have deleted rows.
+
+// lossRisk describes why rows may still be missing from Kafka after fix has done what it can. The zero value means that
+// there is no risk.
 type lossRisk struct {
+	// why is the explanation for the operator.
 	why string
-	// question is set if only a deletion could hide a row, so that the operator's answer ends the doubt.
+	// question is set if a row can be missing only if it was deleted from its table. The operator can then rule out the
+	// risk by answering no.
 	question *deletionQuestion
-	// hasPoisonRows is set if rows are still in their tables, but cannot be published as they are.
+	// hasPoisonRows is set if some rows are still in their tables, but cannot be published until they are corrected.
 	hasPoisonRows bool
-	// whyTooEarly says why it is too early to give up, or is empty.
+	// whyTooEarly, if not empty, explains why the rows cannot be checked yet. Even --give-up is then refused, because it
+	// could discard rows that a later run would publish.
 	whyTooEarly string
 }
 
 func (risk lossRisk) isZero() bool { return risk.why == "" }
 
-// plus adds another doubt. An answer ends the sum only if it would end both.
+// plus combines two risks. The result keeps a question only if both risks have the same question, so that an answer
+// about some rows cannot close the problem for other rows.
 func (risk lossRisk) plus(other lossRisk) lossRisk {
 	if risk.isZero() || other.isZero() {
 		return cmp.Or(risk, other)
@@ -42,10 +56,10 @@ func (risk lossRisk) plus(other lossRisk) lossRisk {
 	return risk
 }
 
-// deletionQuestion asks whether the rows in doubt can have been deleted.
+// deletionQuestion asks the operator whether rows could have been deleted from their tables.
 type deletionQuestion struct {
 	text        string
-	meaningOfNo string // what the answer "no" states
+	meaningOfNo string // what the operator asserts by answering no
 }
 
 var (
@@ -61,12 +75,17 @@ var (
 	}
 )
 
-// riskWithQuestion returns q, unless the relay has seen the answer for one of some tables.
-func (pr *problemRun) riskWithQuestion(ctx context.Context, why string, q *deletionQuestion, tables ...string) (lossRisk, error) {
+// riskWithQuestion returns a risk that the operator can rule out by answering q. If the relay has seen unpublished rows
+// being deleted from one of the tables since the problem began, the answer is known to be yes. The risk then has no
+// question, and only --give-up closes the problem.
+func (pr *problemRun) riskWithQuestion(
+	ctx context.Context, why string, q *deletionQuestion, tables ...string,
+) (lossRisk, error) {
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
 		return lossRisk{}, err
 	}
+
 	since := cmp.Or(pr.problem.Rows.From, pr.problem.Since)
 	for _, table := range tables {
 		if c.EarlyDeletes.In(table, since) {
@@ -76,7 +95,7 @@ func (pr *problemRun) riskWithQuestion(ctx context.Context, why string, q *delet
 	return lossRisk{why: why, question: q}, nil
 }
 
-// closeProblem closes the problem, if there is no doubt or the operator ends it.
+// closeProblem tells the relay to dismiss the problem, provided that confirmRisk allows it.
 func (pr *problemRun) closeProblem(ctx context.Context, risk lossRisk) error {
 	gaveUp, err := pr.confirmRisk(ctx, risk, "resolve the problem")
 	if err == nil {
@@ -86,9 +105,13 @@ func (pr *problemRun) closeProblem(ctx context.Context, risk lossRisk) error {
 	return err
 }
 
-// confirmRisk returns nil if an action may go ahead in spite of a doubt. Only --give-up abandons rows.
+// confirmRisk decides whether an action may go ahead despite a risk, and asks the operator where necessary. action
+// describes the action for the plan, for example "resolve the problem". The error is nil if the action may go ahead.
+// gaveUp is set if the operator accepts a loss of rows, which requires --give-up.
 func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action string) (gaveUp bool, _ error) {
 	switch q := risk.question; {
+	// There is no risk, so the operator only has to have confirmed some plan. A dry run that previews all steps has not
+	// sent its rows, so it cannot state that they are in Kafka.
 	case risk.isZero() && pr.confirmed:
 		return false, nil
 	case risk.isZero() && pr.previewsAllSteps() && pr.GiveUp:
@@ -97,9 +120,13 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 		return false, errDryRun
 	case risk.isZero():
 		return false, pr.confirm(ctx, "%s, because the rows are in Kafka", action)
+
+	// There is a risk. This case comes first, because no flag or answer may override it.
 	case risk.whyTooEarly != "":
 		return false, staysOpen("the rows cannot be checked yet, because "+risk.whyTooEarly,
 			pr.rerunSteps("resolve that cause first")...)
+
+	// The operator rules the risk out with --nothing-deleted, accepts it with --give-up, or rules it out at the prompt.
 	case q != nil && pr.NothingDeleted:
 		pr.printf("Note: %s.", risk.why)
 		err := pr.confirm(ctx, "%s, because you have confirmed that %s", action, q.meaningOfNo)
@@ -110,6 +137,8 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 	case q != nil && !pr.DryRun && pr.Operator.AnswersNo(ctx, "Note: "+risk.why+".", q.text):
 		pr.result.NothingDeleted = true
 		return false, nil
+
+	// The risk remains, so the problem stays open.
 	case q != nil:
 		return false, staysOpen(risk.why,
 			pr.fixStep(problem.Finish, "if "+q.meaningOfNo+", resolve the problem with", " --nothing-deleted"),
@@ -120,8 +149,11 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 	return false, staysOpen(risk.why, pr.giveUpStep("to accept that these rows may be lost, run"))
 }
 
-// verifyComparison says why a comparison does not prove that Kafka has all rows of its request.
+// verifyComparison returns the risk that remains after the comparison r, which was made for the request q. The risk is
+// zero if r accounts for every row that q selects.
 func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q verify.Request) (lossRisk, error) {
+	// Collect the rows whose status keeps the problem open. A dry run that previews all steps assumes that its planned
+	// rows were published.
 	var open unverifiedRows
 	err := r.Each(ctx, func(f verify.Finding) error {
 		planned := pr.previewsAllSteps() && f.Repairable && !f.NoTopic
@@ -134,6 +166,8 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 		return lossRisk{}, err
 	}
 
+	// Add the rows that could not be compared at all. If a possible loss does not name its rows by id, that includes rows
+	// which may have been deleted without a trace.
 	t := r.Totals()
 	risk := open.risk().plus(uncheckedRowsRisk(t))
 	if t.Incomplete && q.IDs == nil && q.Loss != nil {
@@ -150,10 +184,10 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 	return risk, nil
 }
 
-// unverifiedRows sums up the rows whose statuses keep a problem open.
+// unverifiedRows summarizes the rows whose status keeps a problem open.
 type unverifiedRows struct {
 	count                          int
-	example                        string
+	example                        string // describes the first of the rows
 	hasPoisonRows, hasInFlightRows bool
 }
 
@@ -162,7 +196,8 @@ func (o *unverifiedRows) add(f *verify.Finding) {
 		o.example = fmt.Sprintf("%s id %s (%s: %s)", f.Table, f.ID, f.Status.Words(), f.Detail)
 	}
 	o.count++
-	o.hasPoisonRows = o.hasPoisonRows || slices.Contains([]verify.Status{verify.Missing, verify.Skipped, verify.Ignored}, f.Status)
+	o.hasPoisonRows = o.hasPoisonRows ||
+		slices.Contains([]verify.Status{verify.Missing, verify.Skipped, verify.Ignored}, f.Status)
 	o.hasInFlightRows = o.hasInFlightRows || f.Status == verify.InFlight
 }
 
@@ -177,7 +212,8 @@ func (o *unverifiedRows) risk() (risk lossRisk) {
 	return risk
 }
 
-// uncheckedRowsRisk covers the named rows that were not found, among others.
+// uncheckedRowsRisk returns the risk from the rows that a comparison could not examine, such as rows that were
+// requested by id and were not found.
 func uncheckedRowsRisk(t *verify.Report) lossRisk {
 	if len(t.IncompleteReasons) == 0 {
 		return lossRisk{}
@@ -185,15 +221,19 @@ func uncheckedRowsRisk(t *verify.Report) lossRisk {
 	return lossRisk{why: "some rows cannot be checked: " + strings.Join(t.IncompleteReasons, "; ")}
 }
 
-// maxShownTables is how many tables a doubt about deleted rows describes.
+// maxShownTables is the number of tables that deletedRowsRisk describes individually.
 const maxShownTables = 5
 
-// deletedRowsRisk returns the doubt about the rows of a loss that are in neither a table nor the binlog.
+// deletedRowsRisk returns the risk that the possible loss l includes rows which are no longer in a table or in the
+// binlog. The risk is zero if the comparison can rule that out for every table, for example because the AUTO_INCREMENT
+// ids are continuous.
 func (pr *problemRun) deletedRowsRisk(ctx context.Context, r Comparison, l loss.Loss) (lossRisk, error) {
 	gaps, err := r.UnverifiedTables(ctx)
 	if err != nil || len(gaps) == 0 {
 		return lossRisk{}, err
 	}
+
+	// Describe what was checked, and why each table may have lost rows.
 	parts := []string{"the rows that are still in the tables are in Kafka, but deleted rows cannot be checked"}
 	if since := r.Totals().BinlogSince; !since.IsZero() && l.OfPublishedRows() {
 		parts[0] = "all rows written since the binlog began at " + since.Format(time.RFC3339) +
@@ -211,11 +251,15 @@ func (pr *problemRun) deletedRowsRisk(ctx context.Context, r Comparison, l loss.
 		parts = append(parts, "deleted rows cannot be ruled out in "+quote.Count(more, "more table")+" either")
 	}
 	why := strings.Join(parts, "; ")
+
+	// Choose the question. If the relay's own cleanup may have deleted the rows, there is nothing to ask. If the loss is
+	// about records that Kafka once had, the deletion of any row matters. Otherwise, only unpublished rows matter.
 	switch i := slices.IndexFunc(gaps, func(g verify.UnverifiedTable) bool { return g.CleanupMayHaveDeleted }); {
 	case i >= 0:
 		return lossRisk{why: why + "; after_publish deletes the published rows of " + gaps[i].Table}, nil
 	case l.OfPublishedRows():
-		return pr.riskWithQuestion(ctx, why+"; a rolled-back transaction also leaves a gap in the ids", publishedDeletedQuestion, tables...)
+		return pr.riskWithQuestion(ctx, why+"; a rolled-back transaction also leaves a gap in the ids",
+			publishedDeletedQuestion, tables...)
 	}
 	why += "; a rolled-back transaction also leaves a gap in the ids, and the relay itself deletes only rows that it " +
 		"has published"

@@ -13,8 +13,17 @@ import (
 	"outbox-relay/router"
 )
 
-// shouldFindLeftovers reports whether a run calls findLeftoverProblems. While the relay lists a problem with rows or with
-// marking, that explains why rows are pending.
+// This file resolves rows_pending, which reports leftover rows: rows that the cleanup should have marked or deleted,
+// but that are still pending. Such a row may be in Kafka, may have been left out on purpose, or may be lost. So fix
+// compares the rows with Kafka, marks or deletes the delivered rows, and publishes the others only if it is given the
+// problem's id. The relay does not notice all leftover rows, so Job.Run also calls findLeftoverProblems.
+//
+// Job is one run of the fix command, and problemRun is its work on one problem. The deletion is in leftovers.go.
+
+// shouldFindLeftovers reports whether this run should search the tables for leftover rows. The relay must be active and
+// ready, and must not be taking a snapshot. There is no search if the operator's id matches a listed problem. There is
+// also none while the relay lists a problem with rows or with marking, because that already explains why rows are
+// pending.
 func (j *Job) shouldFindLeftovers(st *relay.Status, selected []problem.Problem) bool {
 	explains := func(p problem.Problem) bool {
 		return j.ID != "" || isFixable(p) || p.Code == problem.MarkingFailing || p.Code == problem.TableFailing
@@ -22,14 +31,16 @@ func (j *Job) shouldFindLeftovers(st *relay.Status, selected []problem.Problem) 
 	return st.Role == relay.RoleActive && st.Ready && st.Snapshot == nil && !slices.ContainsFunc(selected, explains)
 }
 
-// findLeftoverProblems returns the problems of pending rows that check warns of, and that the relay does not list: their
-// table has no index to find them by, or they are still young. Each has the id under which the relay would list it.
+// findLeftoverProblems returns a rows_pending problem for each table that has leftover rows. These are the tables that
+// the check command warns about. The relay may not list them, because a table has no index for finding pending rows, or
+// because the rows are still recent. Each problem has the id under which the relay would list it.
 func (j *Job) findLeftoverProblems(ctx context.Context) ([]problem.Problem, error) {
 	defer j.Operator.ShowProgress("looking for leftover rows")()
 	tables, err := j.Source.TablesWithLeftovers(ctx, j.checkpointDelay())
 	if err != nil {
 		return nil, fmt.Errorf("cannot look for leftover rows: %w", err)
 	}
+
 	var found []problem.Problem
 	for _, table := range tables {
 		found = append(found, problem.Problem{
@@ -40,13 +51,17 @@ func (j *Job) findLeftoverProblems(ctx context.Context) ([]problem.Problem, erro
 	return problem.List(j.Config.Name, found), nil
 }
 
-// resolvePendingRows marks or deletes the pending rows that Kafka has. The others were left out on purpose, or else are lost.
-// Under action: delete, --give-up deletes them.
+// resolvePendingRows resolves rows_pending by marking or deleting the pending rows that are in Kafka. With the
+// problem's id, it first publishes the missing rows. With --give-up and action: delete, it deletes the missing rows
+// instead.
 func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	table, err := router.ParseTableName(pr.problem.Rows.Table)
 	if err != nil {
 		return err
 	}
+
+	// Plan, confirm, publish and verify. This also marks the delivered rows. If isCleanupOnly is true, nothing is
+	// published. Otherwise, Strict makes a row count as missing even if the relay has left it out on purpose.
 	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable}
 	q.OnlyUnmarked, q.Strict = true, !pr.isCleanupOnly()
 
@@ -55,6 +70,7 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 		return err
 	}
 
+	// Delete the delivered rows, or all leftover rows with --give-up.
 	left, err := pr.deleteLeftovers(ctx, table, pr.GiveUp)
 	switch {
 	case err != nil:
@@ -65,9 +81,11 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 		return errDryRun
 	}
 
+	// Close. This problem cannot be dismissed. It disappears when the table has no leftover rows, so check that.
 	if stays, err := pr.verifyStillPending(ctx); err != nil || !stays {
 		return err
 	}
+
 	why := "rows that the rules left out are still pending"
 	if left.Count > 0 {
 		why = "the table still contains " + quote.Count(left.Count, "row") + ", for example " + left.Example
@@ -76,8 +94,14 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	return staysOpen(why, pr.pendingSteps(&found.totals, left, publish)...)
 }
 
-// pendingSteps returns the steps for rows that stay. None is the command that has just run.
-func (pr *problemRun) pendingSteps(found *verify.Report, left verify.RemainingRows, publish string) (steps problem.Steps) {
+// pendingSteps returns the steps for rows that are still pending. The steps never include the command that has just
+// run. found is the comparison of the pending rows, left describes the rows that fix could not delete, and publish is
+// the text for the step that publishes the rows.
+func (pr *problemRun) pendingSteps(
+	found *verify.Report, left verify.RemainingRows, publish string,
+) (steps problem.Steps) {
+	// fix never publishes rows that may be older than the relay's first start. If all absent rows are that old, running
+	// fix with the id would not help.
 	absent := found.Rows - found.Counts[verify.Delivered] - found.Counts[verify.InFlight]
 	onlyInherited := found.MayPredateRelay > 0 && found.MayPredateRelay == absent
 	if pr.isCleanupOnly() && !pr.result.GaveUp && !onlyInherited {
@@ -99,21 +123,27 @@ func (pr *problemRun) pendingSteps(found *verify.Report, left verify.RemainingRo
 	return append(steps, problem.Do(unneeded+"mark or delete them; see docs/run/cleanup.md"))
 }
 
+// verifyStillPending reports whether the problem's table still has leftover rows.
 func (pr *problemRun) verifyStillPending(ctx context.Context) (bool, error) {
 	same := func(p problem.Problem) bool { return p.ID == pr.problem.ID }
+	// If the relay does not list the problem, fix has found it by searching the tables, and has to search again.
 	if _, listed := findProblem(pr.status, same); !listed {
 		left, err := pr.findLeftoverProblems(ctx)
 		return slices.ContainsFunc(left, same), err
 	}
+
 	Recount(ctx, pr.Relay, problem.RowsPending)
 	err := pr.refreshStatus(ctx)
 	_, listed := findProblem(pr.status, same)
 
-	// A possible loss takes pending rows off the list, and keeps them. Creating their topic again opens one.
+	// While a possible loss is open, the relay does not report pending rows, although they stay in their tables. A
+	// possible loss can open during this run, for example if the rows' topic was created again. Report that loss, so that
+	// the operator does not take the rows for resolved.
 	isLoss := func(p problem.Problem) bool { return p.Code == problem.PossibleLoss }
 	if p, found := findProblem(pr.status, isLoss); found && !listed {
-		pr.followUp = &followUp{p, "this possible loss was found while fix was running, and rows stay in their tables until it " +
-			"is resolved"}
+		pr.followUp = &followUp{p,
+			"this possible loss was found while fix was running, and rows stay in their tables until it " +
+				"is resolved"}
 	}
 	return listed, err
 }

@@ -16,34 +16,48 @@ import (
 	"outbox-relay/relay"
 )
 
-// The INSERT of a row that was corrected in its table stays poison. Where no permit of counted.go can pass it, fix
-// publishes the table's row while the relay is still halted, which keeps the order of its key, and then skips the
-// INSERT. If it is interrupted in between, the next run finds the record and only skips.
+// This file resolves a halt at a poison row. Correcting the row in its table is not enough, because the relay reads the
+// original INSERT from the binlog. fix tries three methods at each halt, in this order:
+//  1. It sends a permit, with which the relay publishes many corrected rows by itself (poison_permit.go).
+//  2. It publishes the corrected row from its table, and then makes the relay skip the INSERT. The relay is still
+//     halted while the row is published, so the order of the row's key is kept. If fix is interrupted before the skip,
+//     the next run finds the record in Kafka and only skips.
+//  3. It makes the relay retry the INSERT, in case a rule or a topic has changed (poison_retry.go).
+//
+// problemRun is the state of the work on one problem. Its field status is the relay's latest status.
 
-// earlierRowsTimeout is how long Kafka may take for the rows before a halt.
+// earlierRowsTimeout is how long fix waits for Kafka to acknowledge the rows that precede a halt. It also limits other
+// waits for the relay.
 const earlierRowsTimeout = 30 * time.Second
 
-// duplicatesWarning is the price of a new session after Kafka has refused a row.
+// duplicatesWarning is added to a plan if Kafka itself has rejected the poison row. Other partitions have accepted
+// later rows by then, and the relay's next session publishes those rows again.
 const duplicatesWarning = "later rows that already reached other partitions will be duplicated"
 
-// resolvePoisonRow publishes a poison row that can now be published, or discards the row with --give-up.
+// resolvePoisonRow resolves poison_row. It publishes the row if that has become possible, or discards the row with
+// --give-up. publishPoisonRows and giveUpRow each perform the five steps, from plan to close.
 func (pr *problemRun) resolvePoisonRow(ctx context.Context) error {
 	if err := pr.checkHaltSkippable(); err != nil {
 		return err
 	}
+
 	if pr.GiveUp && !pr.All {
 		return newPoisonRun(pr).giveUpRow(ctx)
 	}
 	return newPoisonRun(pr).publishPoisonRows(ctx)
 }
 
-// publishPoisonRows ends the halt, and the following ones at rows that were corrected too.
+// publishPoisonRows resolves the current halt, and the following halts for as long as their rows can be published. With
+// --give-up --all, it also discards the uncorrected rows.
 func (c *poisonRun) publishPoisonRows(ctx context.Context) error {
+	// The checkpoint shows which rows were already listed as skipped or changed before this run. Continue without it if it
+	// cannot be read, because a retry of the halt needs no privileges.
 	before, err := c.Source.Checkpoint(ctx)
 	if err != nil {
-		before = new(checkpoint.Checkpoint) // a retry needs no privileges
+		before = new(checkpoint.Checkpoint)
 	}
 
+	// Plan, confirm and publish.
 	publish := c.publishHaltByHalt
 	if c.All {
 		publish = c.giveUpAll
@@ -52,6 +66,7 @@ func (c *poisonRun) publishPoisonRows(ctx context.Context) error {
 		return err
 	}
 
+	// If the relay has halted again, report the new halt as a separate problem.
 	switch p := c.currentHalt(); {
 	case p.Code == problem.PoisonRow:
 		p.Steps = c.haltSteps()
@@ -63,10 +78,13 @@ func (c *poisonRun) publishPoisonRows(ctx context.Context) error {
 		c.followUp = &followUp{p, "the relay has halted again"}
 	}
 
+	// Verify and close.
 	return c.closeAndVerifyCorrected(ctx, before)
 }
 
-// publishHaltByHalt takes the halts in turn, until one is at a row that is not corrected.
+// publishHaltByHalt resolves one halt after another. It stops when the relay is no longer halted at a poison row, or is
+// halted at a row that cannot be published. That row causes an error if fix has retried it without success, or if it is
+// the first row and is still too large.
 func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 	start := c.status.Halt.Position
 	for halts := 0; ; halts++ {
@@ -77,24 +95,33 @@ func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 			return nil
 		}
 
+		// First try a permit. If a row is known to be still too large, stop: a retry would fail again, and would only
+		// duplicate the rows in other partitions.
 		halt := *c.status.Halt
 		advanced, err := c.publishWithPermit(ctx, &halt)
-		if row := c.firstOversizedRow(&halt); err == nil && row != nil { // a retry would only repeat the other partitions
+		if row := c.firstOversizedRow(&halt); err == nil && row != nil {
 			if halt.Position != start {
 				return nil
 			}
 			return staysOpen(whyTooLarge(row), c.haltSteps()...)
 		}
+
+		// Next, try to publish the corrected row from its table.
 		if err == nil && !advanced {
 			c.suggestBulkSteps(ctx, &halt)
 			advanced, err = c.publishCorrectedRow(ctx, &halt)
 		}
+
+		// Finally, retry the INSERT. That is pointless at a halt which arose during this run, because the relay has just
+		// tried the row.
 		if err == nil && !advanced {
-			if halts > 0 && halt.Position != start { // the relay has just tried it
+			if halts > 0 && halt.Position != start {
 				return nil
 			}
 			err = c.confirmAndRetry(ctx, &halt)
 		}
+
+		// Let the relay catch up, or run into the next poison row.
 		if err == nil {
 			err = c.awaitBacklog(ctx)
 		}
@@ -107,7 +134,8 @@ func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 	}
 }
 
-// awaitSkipped returns once the relay has met a skipped row again, or has halted. Only then does it list the row.
+// awaitSkipped waits until the relay has applied the skip of a halt's row, or has halted again. The relay puts the row
+// on the list of skipped rows only when it reads the row again, and fix cannot remove the row from that list earlier.
 func (pr *problemRun) awaitSkipped(ctx context.Context, halt *relay.HaltStatus) error {
 	ofRow := func(s checkpoint.Skip) bool { return s.Position == halt.Position }
 	for deadline := time.Now().Add(earlierRowsTimeout); pr.status.Halt == nil && time.Now().Before(deadline); {
@@ -119,11 +147,14 @@ func (pr *problemRun) awaitSkipped(ctx context.Context, halt *relay.HaltStatus) 
 			return err
 		}
 	}
-	return nil // if it is listed later, the next fix closes that
+	return nil // if the row is listed later, the next run of fix closes that problem
 }
 
-// awaitEarlierRows returns once Kafka has the rows before a halt that a rule has caused. If Kafka refuses one of them,
-// the relay halts at that row instead. It does not wait for those that a stall holds.
+// awaitEarlierRows waits until Kafka has acknowledged the rows that precede the halt. A rule rejects a row at once,
+// while earlier rows may still be in flight. If Kafka rejects one of those rows, the relay moves its halt to that row.
+//
+// The function does not wait if Kafka itself has rejected the halt's row (problem.TopicCanHelp), and it does not wait
+// for the held rows of a stalled topic.
 func (pr *problemRun) awaitEarlierRows(ctx context.Context) error {
 	for deadline := time.Now().Add(earlierRowsTimeout); ; {
 		halt := pr.status.Halt
@@ -144,15 +175,20 @@ func (pr *problemRun) earlierRowsError() error {
 		pr.statusStep("to see what is delaying them, run"))
 }
 
-// poisonRun are the rows that one run has published in place of their INSERTs.
+// poisonRun is the state of the work on a halt at a poison row, and on the halts that follow it.
 type poisonRun struct {
 	*problemRun
 	permitState
 
-	correctedIDs         map[string][]string // by table
+	// correctedIDs has, for each table, the ids of the corrected rows that fix has published without a permit.
+	correctedIDs map[string][]string
+	// correctionsConfirmed is set once the operator has agreed to publish this and all later corrected rows.
 	correctionsConfirmed bool
-	halted               verify.HaltedAt // since the earliest of their commits
-	compareErr           error           // of the comparison of the latest halt's row
+	// halted has the earliest commit time of the rows that this run has handled. Those rows can have no older record, so
+	// comparisons need not read Kafka from before that time.
+	halted verify.HaltedAt
+	// compareErr is the error from the latest search for a corrected row, or nil.
+	compareErr error
 }
 
 func newPoisonRun(pr *problemRun) *poisonRun {
@@ -161,7 +197,8 @@ func newPoisonRun(pr *problemRun) *poisonRun {
 	return c
 }
 
-// whyHalted returns why, unless the row may have been corrected after all.
+// whyHalted returns the reason to print for a halt that remains. That is why, unless the search for a corrected version
+// has failed. The row may then have been corrected after all, so the reason reports that failure instead.
 func (c *poisonRun) whyHalted(why string) string {
 	if c.compareErr == nil {
 		return why
@@ -170,10 +207,13 @@ func (c *poisonRun) whyHalted(why string) string {
 		"version failed: " + c.compareErr.Error()
 }
 
-// findCorrectedRow returns the comparison of a halt's row if that was corrected, and otherwise nil. The caller closes it.
-// sent is set if a command has published the row already.
+// findCorrectedRow checks whether the row of a halt has been corrected in its table. If so, it returns a comparison of
+// that row with Kafka, which the caller must close. Otherwise it returns nil. sent is set if the corrected row has
+// already been published, for example by a run of fix that was interrupted.
 func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus) (_ Comparison, sent bool, _ error) {
-	if halt.GTID == "" || halt.ID == "" { // a row from a table is read again, and one without an id cannot be found
+	// Without a GTID, the relay has read the row from its table, so a retry will read the corrected version. Without an
+	// id, the row cannot be looked up.
+	if halt.GTID == "" || halt.ID == "" {
 		return nil, false, nil
 	}
 
@@ -195,15 +235,19 @@ func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus
 	return r, sent, nil
 }
 
-// publishCorrectedRow ends a halt if its row was corrected, and reports whether it was.
+// publishCorrectedRow publishes the corrected version of a halt's row from its table, and makes the relay skip the
+// INSERT. It reports whether the relay has moved past the row. It returns false and no error if the row is not
+// corrected, or if that cannot be checked.
 func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
 	r, sent, err := c.findCorrectedRow(ctx, halt)
 	c.compareErr = err
 	if r == nil {
-		return false, ctx.Err() // a retry needs none of the privileges of a comparison
+		// A failed comparison is not fatal, because the caller can still retry the halt, which needs fewer privileges.
+		return false, ctx.Err()
 	}
 	defer r.Close()
 
+	// The corrected row must not reach Kafka ahead of earlier rows that are still in flight.
 	overtakes := !problem.TopicCanHelp(halt.PoisonReason) && c.status.Sink.InFlightRecords > 0
 	if overtakes {
 		return false, c.earlierRowsError()
@@ -219,7 +263,10 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 			return false, err
 		}
 		c.correctionsConfirmed = true
-		// If the topic was changed as well, a skip would publish the inserted values after the corrected ones.
+
+		// Kafka has rejected the row, and the operator may have changed the topic as well as the row. A skip applies only if
+		// the INSERT fails again, so the relay would then publish the inserted values after the corrected ones. Retry the
+		// INSERT first to find out.
 		if problem.TopicCanHelp(halt.PoisonReason) {
 			advanced, err := c.retryHalt(ctx, halt)
 			if err == nil && advanced {
@@ -255,30 +302,36 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 	return true, c.skipHalt(ctx)
 }
 
-// trackEarliestCommit notes the commit time of a row, before the row itself.
+// trackEarliestCommit lowers c.halted.Since to the commit time t of a row. Call it before the row is added to
+// correctedIDs or deliveredRows, because it recognizes the first row by both being empty.
 func (c *poisonRun) trackEarliestCommit(t time.Time) {
 	if len(c.correctedIDs)+len(c.deliveredRows) == 0 || t.Before(c.halted.Since) {
 		c.halted.Since = t
 	}
 }
 
-// currentHalt returns the relay's present halt.
+// currentHalt returns the problem that describes the relay's halt, or the zero value if the relay is not halted.
 func (pr *problemRun) currentHalt() problem.Problem {
 	p, _ := findProblem(pr.status, func(p problem.Problem) bool { return slices.Contains(problem.Halts, p.Code) })
 	return p
 }
 
-// closeAndVerifyCorrected takes the corrected rows off the list of skipped rows, and reads them back. before is the checkpoint from
-// before the first skip.
+// closeAndVerifyCorrected finishes the work after the halts are resolved. Skipping an INSERT has put its row on the
+// list of skipped rows, and the correcting UPDATE may have put the row on the list of changed rows. The function
+// removes the published rows from both lists, and verifies their delivery. before is the checkpoint from before the
+// first skip.
 func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpoint.Checkpoint) error {
-	if c.resumesEarlierPermit { // nothing names the earlier rows
+	// An earlier run has published some of the rows, and their ids and commit times are unknown here. So neither the
+	// comparisons nor the cleanup can be limited to this run's rows.
+	if c.resumesEarlierPermit {
 		c.halted, c.cleanupRows = verify.HaltedAt{}, nil
 	}
 
 	after, err := c.Source.Checkpoint(ctx)
 	if err != nil || len(after.Skipped)+len(after.Filled) == 0 {
-		return nil // they stay listed
+		return nil // nothing is listed, or else the rows stay listed
 	}
+
 	c.closeLongChangedLists(ctx, after, c.resumesEarlierPermit)
 	done := c.Operator.ShowProgress("")
 	c.dismissCorrectedRows(ctx, before, after)
@@ -287,6 +340,7 @@ func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpo
 	var rows []loss.Rows
 	for _, table := range slices.Sorted(maps.Keys(c.correctedIDs)) {
 		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(c.correctedIDs[table]...)})
+
 		// A long list stores only a checksum of its later ids, so those rows can only be closed together.
 		n := after.Skipped.Of(table)
 		isNewLongList := n != nil && n.Unlisted > 0 && before.Skipped.Of(table) == nil
@@ -298,6 +352,7 @@ func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpo
 		return nil
 	}
 
+	// Verify the rows that fix has published itself. verifyPermit has already checked the rows of permits.
 	q := requestByIDs(rows...)
 	q.Halted, c.cleanupRows = c.halted, q.IDs
 	found, err := c.publishAndVerify(ctx, q)
@@ -307,14 +362,19 @@ func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpo
 	return err
 }
 
-// dismissCorrectedRows is dismissRepairedRows for the rows of this run's halts. The records of other rows may be much older.
+// dismissCorrectedRows removes the rows that this run has published or discarded from the lists of skipped and changed
+// rows. before and after are the checkpoints from the start and the end of the run.
+//
+// Unlike dismissRepairedRows, it ignores the rows that were listed earlier for other reasons. Their records may be much
+// older, so comparing them would read much more of Kafka.
 func (c *poisonRun) dismissCorrectedRows(ctx context.Context, before, after *checkpoint.Checkpoint) {
 	for _, n := range skippedAndFilledLists(after) {
 		own := n
 		own.IDs = maps.Clone(n.IDs)
 		for _, earlier := range skippedAndFilledLists(before) {
 			for id := range earlier.IDs {
-				ofThisRun := slices.Contains(c.correctedIDs[n.Table], id) || c.publishedFromTable[listedRowID(n.Table, loss.ID(n.Key...), id)]
+				ofThisRun := slices.Contains(c.correctedIDs[n.Table], id) ||
+					c.publishedFromTable[listedRowID(n.Table, loss.ID(n.Key...), id)]
 				if earlier.Table == n.Table && !ofThisRun {
 					delete(own.IDs, id)
 				}
@@ -329,14 +389,17 @@ func (c *poisonRun) dismissCorrectedRows(ctx context.Context, before, after *che
 	}
 }
 
-// awaitBacklog returns once the relay has stored a position after all that is committed now, or has stopped again.
+// awaitBacklog waits until the relay's checkpoint includes every transaction that is committed now. It also returns if
+// the relay halts, or if the relay has been idle or blocked for long enough to save a checkpoint.
 func (pr *problemRun) awaitBacklog(ctx context.Context) error {
-	if pr.Config.Source.Polls() { // it reads corrected rows as they are now
+	// In poll mode, the relay reads the current values of rows, so there are no old INSERTs or UPDATEs to wait for.
+	if pr.Config.Source.Polls() {
 		return nil
 	}
+
 	defer pr.Operator.ShowProgress(waitingForRelay)()
-	committed, _ := pr.Source.Executed(ctx) // without it, the relay must get idle
-	var idle time.Time
+	committed, _ := pr.Source.Executed(ctx) // if this fails, wait until the relay is idle
+	var idle time.Time                      // since when the relay has been idle or blocked; zero while it is busy
 	for {
 		st := pr.status
 		stored, err := gtid.ParseSet(st.Checkpoint.GTIDSet)
@@ -350,7 +413,9 @@ func (pr *problemRun) awaitBacklog(ctx context.Context) error {
 		case idle.IsZero():
 			idle = time.Now()
 		case time.Since(idle) > pr.checkpointDelay(), !blocked && st.Checkpoint.SavedAt.After(idle):
-			return nil // a checkpoint on the source never contains its own save
+			// A checkpoint that is stored in the source database never includes the transaction that saved it, so storedAll may
+			// never become true.
+			return nil
 		}
 		if err := pr.refreshStatus(ctx); err != nil {
 			return err
@@ -358,7 +423,7 @@ func (pr *problemRun) awaitBacklog(ctx context.Context) error {
 	}
 }
 
-// haltedRowRequest compares the row of a halt.
+// haltedRowRequest returns a request that compares the table's version of a halt's row with Kafka.
 func haltedRowRequest(halt *relay.HaltStatus) verify.Request {
 	return requestByIDs(loss.Rows{Table: halt.Table, IDs: loss.NewIDs(loss.ID(halt.ID))})
 }

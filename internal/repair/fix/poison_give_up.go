@@ -14,21 +14,32 @@ import (
 	"outbox-relay/relay"
 )
 
-// giveUpRow implements --give-up at a poison row. As with --all, a row that was corrected is published instead.
+// This file implements "fix ID --give-up" for a halt at a poison row. It makes the relay skip that one row. The relay
+// then puts the row on its list of skipped rows, which would be a new problem, so fix also removes the row from that
+// list. A row that the operator has corrected is published instead of being discarded.
+//
+// resolvePoisonRow (poison.go) calls giveUpRow. poisonRun and the problemRun that it embeds are the state of that work,
+// and their field status is the relay's latest status.
+
+// giveUpRow discards the row at which the relay is halted, unless the row has been corrected and can be published.
 func (c *poisonRun) giveUpRow(ctx context.Context) error {
+	// Plan. Unlike the skip command, fix does not leave the row listed for a later repair, so the plan says "permanently".
 	halt := *c.status.Halt
-	plan := "permanently " + halt.Effect // unlike skip, fix does not leave the row listed for a later repair
+	plan := "permanently " + halt.Effect
 
 	corrected, err := c.isCorrected(ctx, &halt)
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case err != nil: // a skip needs none of the privileges of a comparison
+	// Continue without the check, because a skip needs fewer privileges than a comparison.
+	case err != nil:
 		plan += fmt.Sprintf(", even if it has been corrected (fix could not check that: %v)", err)
 	case corrected:
 		c.printf("Row %s of %s has been corrected, so fix will try to publish it instead of discarding it.", halt.ID,
 			halt.Table)
 		err = c.publishPoisonRows(ctx)
+
+		// Go on to discard the row only if its corrected version was rejected too.
 		open, _ := errors.AsType[*openError](err)
 		if open == nil || open.rejectedPosition != halt.Position {
 			return err
@@ -39,6 +50,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 		plan += "; " + duplicatesWarning
 	}
 
+	// Confirm and skip. The attempt to publish may have moved the relay to another halt, which the operator has not seen.
 	before := c.status
 	if !c.canSkipHalt() || before.Halt.Position != halt.Position {
 		return staysOpen("no rows were discarded, because the halt has changed",
@@ -52,6 +64,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 		c.printf("Discarded row %s of %s.", halt.ID, halt.Table)
 	}
 
+	// Close. If the relay has halted at the next poison row, show that halt too.
 	err = c.dismissDiscardedRow(ctx, before)
 	if err == nil && c.refreshStatus(ctx) == nil && c.currentHalt().Code == problem.PoisonRow {
 		c.followUp = &followUp{problem: c.currentHalt()}
@@ -60,7 +73,8 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 	return err
 }
 
-// isCorrected reports whether its table has a version of a halt's row that may be published.
+// isCorrected reports whether the table has a version of a halt's row that can be published. It uses the count of the
+// poison rows in the binlog if that includes the row, and otherwise looks the row up individually.
 func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
 	if at := c.indexOfHaltedRow(ctx, halt); at >= 0 {
 		return !c.count.Rows[at].State.IsLost(), nil
@@ -73,8 +87,10 @@ func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bo
 	return r != nil, err
 }
 
-// dismissDiscardedRow takes a row that was given up off the list of skipped rows. The relay lists it only once it has met
-// the row again, and never if the row has become publishable. before is the status at the halt.
+// dismissDiscardedRow removes a discarded row from the list of skipped rows. before is the status at the row's halt.
+//
+// The relay lists the row only when its next session reads the row again, so the function polls the checkpoint until
+// then. If the row has become publishable in the meantime, the relay publishes the row and never lists it.
 func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Status) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	halt, id := before.Halt, loss.ID(before.Halt.ID)
@@ -83,13 +99,16 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 			pr.statusStep("to see how to resolve that, run"))
 	}
 
-	busy := time.Now() // when the relay last had work
+	busy := time.Now() // when the relay was last seen with work to do
 	for deadline := busy.Add(earlierRowsTimeout + pr.checkpointDelay()); time.Now().Before(deadline); {
 		c, err := pr.Source.Checkpoint(ctx)
 		if err != nil {
 			return mayBeListed(err.Error())
 		}
 
+		// A list does not always have the row under the halt's id. It may only count the row (Unlisted), or identify its rows
+		// by other columns (Key). Such a list is closed only if it has a single row and began after the halt, so that no
+		// other skipped row is closed by mistake.
 		if list := c.Skipped.Of(halt.Table); list != nil {
 			hasOneRowWithoutID := list.Count() == 1 && (list.Unlisted == 1 || list.Key != nil)
 			mayHideRow := list.LastUnlisted == list.Last || list.Key != nil
@@ -103,6 +122,8 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 			}
 		}
 
+		// The row is not listed. Stop waiting once the relay has used up the skip, or has saved a checkpoint well after it
+		// became idle.
 		if !pr.status.CaughtUp || pr.status.Sink.InFlightRecords > 0 {
 			busy = time.Now()
 		}
@@ -118,7 +139,8 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 	return mayBeListed("the relay has not moved past the row yet")
 }
 
-// dismissWithRetry tries until a deadline, because the next bad row may make the relay start a new session just now.
+// dismissWithRetry dismisses a problem, and retries until the deadline. A dismissal can fail for a moment, because the
+// next poison row may be making the relay start a new session.
 func (pr *problemRun) dismissWithRetry(ctx context.Context, id string, deadline time.Time) error {
 	for {
 		err := pr.Relay.Dismiss(ctx, id)

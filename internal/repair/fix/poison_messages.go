@@ -12,9 +12,15 @@ import (
 	"outbox-relay/relay"
 )
 
-// This file has what fix says about many bad rows.
+// One faulty deploy can write thousands of poison rows. This file builds what fix prints about them: a summary of the
+// rows, the plan, and the steps that resolve many halts at once. It changes nothing.
+//
+// The input is a poisonrows.Count, called "the count". It lists the poison rows in the binlog after the checkpoint, and
+// says whether each row is corrected, still poison, or deleted from its table. The callers are the resolvers for poison
+// rows and stalled topics. problemRun and poisonRun are the state of their work.
 
-// printCount describes the counted rows from the first on, unless the problem says it all.
+// printCount summarizes the rows of a count, starting at the index first. description completes a heading such as "500
+// rows ...". Nothing is printed for a single row that still exists, because the problem already describes that row.
 func (pr *problemRun) printCount(count *poisonrows.Count, first int, description string) {
 	rows := count.Rows[first:]
 	if len(rows) == 1 && rows[0].State != poisonrows.Gone {
@@ -31,7 +37,8 @@ func (pr *problemRun) printCount(count *poisonrows.Count, first int, description
 	pr.printRowGroups("deleted", rows.In(poisonrows.Gone))
 }
 
-// printRowGroups prints a line for each table and reason, with the first ids.
+// printRowGroups prints one line for each combination of table and poison reason, with a few of the ids. state is the
+// word that describes the rows, such as "corrected". After maxShownRows groups, the remaining rows share one line.
 func (pr *problemRun) printRowGroups(state string, rows poisonrows.Rows) {
 	var groups []string
 	ids := map[string][]string{}
@@ -71,6 +78,7 @@ func (pr *problemRun) printPublishedAndDiscarded(published, discarded poisonrows
 	}
 }
 
+// whyTooLarge explains why a row keeps a halt at an oversized row from being resolved.
 func whyTooLarge(r *poisonrows.Row) string {
 	if r.State == poisonrows.Gone {
 		return fmt.Sprintf("row %s of %s was too large for its topic, and has since been deleted", rowLabel(r), r.Table)
@@ -78,6 +86,7 @@ func whyTooLarge(r *poisonrows.Row) string {
 	return fmt.Sprintf("row %s of %s still cannot be published", rowLabel(r), r.Table)
 }
 
+// rowLabel returns the row's id, or its binlog position if it has no id.
 func rowLabel(r *poisonrows.Row) string {
 	if r.ID == "" {
 		return r.Position()
@@ -85,7 +94,8 @@ func rowLabel(r *poisonrows.Row) string {
 	return r.ID
 }
 
-// describePermitPlan describes a permit for some rows, which the others follow.
+// describePermitPlan returns the plan for a permit that covers rows. others are the poison rows that follow and that
+// the permit does not cover, so the relay will halt at the first of them.
 func describePermitPlan(rows, others poisonrows.Rows) string {
 	var parts []string
 	if n := len(rows.In(poisonrows.Corrected)); n > 0 {
@@ -103,7 +113,9 @@ func describePermitPlan(rows, others poisonrows.Rows) string {
 	return strings.Join(parts, "; ")
 }
 
-// haltSteps returns the steps of the present halt, as far as a count knows them better than the relay.
+// haltSteps returns the steps for the current halt. The relay sees only the row at which it is halted, so its steps are
+// improved with the count, if there is one. The result has the size limit that fits all waiting rows, and offers
+// --give-up --all only if the count includes the halt's row and at least one other row.
 func (c *poisonRun) haltSteps() problem.Steps {
 	p, halt := c.currentHalt(), c.status.Halt
 	if c.count == nil || halt == nil {
@@ -127,7 +139,8 @@ func withoutGiveUpAll(steps problem.Steps) problem.Steps {
 	})
 }
 
-// suggestBulkSteps shows the quicker ways, at the second halt of a run that no permit can end.
+// suggestBulkSteps prints faster alternatives when fix has to resolve halts one at a time, because no permit can cover
+// their rows. It prints them only at the second such halt, which is the first sign that there may be many.
 func (c *poisonRun) suggestBulkSteps(ctx context.Context, halt *relay.HaltStatus) {
 	if c.indexOfHaltedRow(ctx, halt) >= 0 {
 		return
@@ -144,8 +157,9 @@ func (c *poisonRun) suggestBulkSteps(ctx context.Context, halt *relay.HaltStatus
 	c.Operator.ShowSteps(c.bulkSteps(halt))
 }
 
-// bulkSteps returns the changes that end a halt and all like it, where no permit can.
+// bulkSteps returns the changes that resolve a halt and all similar halts without a permit.
 func (c *poisonRun) bulkSteps(halt *relay.HaltStatus) (steps problem.Steps) {
+	// A halt has no GTID if the relay has read the row from its table. A retry then sees any correction or deletion.
 	if halt.GTID == "" {
 		steps = append(steps, problem.Do("to resolve all of these halts at once, correct or delete the bad rows, "+
 			"and then run fix"))
@@ -157,13 +171,14 @@ func (c *poisonRun) bulkSteps(halt *relay.HaltStatus) (steps problem.Steps) {
 		"set poison.park_keys to keep each key's rows in order"))
 }
 
-// raiseLimitStep returns the step with which the topic of a halt takes its largest waiting row, if size is the cause.
+// raiseLimitStep returns the step that raises the size limit of a halt's topic enough for its largest waiting row.
+// large is false if there is no count, or if the halt was not caused by the size of the inserted row.
 func (c *poisonRun) raiseLimitStep(halt *relay.HaltStatus) (_ problem.Step, large bool) {
 	if halt.PoisonReason != string(poisonrows.TooLarge) || c.count == nil {
 		return problem.Step{}, false
 	}
 	if at := c.count.Rows.Index(halt.Position); at >= 0 && c.count.Rows[at].Reason != poisonrows.TooLarge {
-		return problem.Step{}, false // only its correction is too large
+		return problem.Step{}, false // the inserted row fits, and only the corrected version is too large
 	}
 
 	size := c.count.LargestRecord[halt.Topic]

@@ -15,29 +15,42 @@ import (
 	"outbox-relay/relay"
 )
 
-// This file ends the halts of all rows that a rule, a schema or a size limit rejects, with one permit for the relay.
+// One faulty deploy can write thousands of poison rows, and each of them would halt the relay. This file resolves all
+// those halts with one permit. First, fix reads ahead in the binlog and looks each poison row up in its table. The
+// result is "the count" (poisonrows.Count). fix then sends the counted rows to the relay as a permit, and the relay
+// publishes each corrected row in place of its INSERT. Finally, fix verifies how far the relay has got.
+//
+// This works for rows that are rejected by a rule, a schema or a size limit. poisonRun (poison.go) is the state of the
+// work on the halts. It calls publishWithPermit first at each halt, and handles the row individually if that fails.
 
 const (
-	// maxComparedIDs bounds the ids in the SQL of one comparison.
+	// maxComparedIDs limits the number of ids in the SQL statement of one comparison.
 	maxComparedIDs = 10_000
-	// maxUnusedPermits is how many permits may end nothing before a run takes the rows one by one. Release 0.7.0 ignores them.
+	// maxUnusedPermits is the number of permits that may have no effect before fix handles the rows one at a time. A relay
+	// of release 0.7.0 ignores permits.
 	maxUnusedPermits = 2
 )
 
-// permitState is the part of a run that uses permits.
+// permitState is the part of a poisonRun that keeps track of permits.
 type permitState struct {
-	count                *poisonrows.Count // nil before the first, and after a permit
-	countErr             error
-	unusedPermits        int  // permits
-	resumesEarlierPermit bool // an earlier permit has published rows of this incident
-	uncountedHalts       int  // halts
+	count                *poisonrows.Count // nil until the rows are counted, and again after each permit
+	countErr             error             // why the count failed; fix does not count again after that
+	unusedPermits        int               // the number of permits that the relay has not used
+	resumesEarlierPermit bool              // a permit from an earlier run has already covered some of the rows
+	uncountedHalts       int               // the number of halts that no permit could resolve
 
-	published                    map[poisonrows.Insert]bool // by the relay, during this run
+	// published has the corrected rows that the relay has published during this run, so that none is counted twice.
+	published map[poisonrows.Insert]bool
+	// deliveredRows has the permits' rows that are in Kafka, and discardedRows has those that the relay has discarded.
 	deliveredRows, discardedRows poisonrows.Rows
 }
 
-// indexOfHaltedRow returns the index of a halt's row in c.count, or -1 if no permit can end that halt. Kafka's other refusals
-// are not counted, and neither are rows from a table, which a retry reads again.
+// indexOfHaltedRow returns the index of a halt's row in c.count.Rows. It counts the poison rows first, unless the
+// existing count reaches that row.
+//
+// It returns -1 if no permit can resolve the halt. That is the case if Kafka has rejected the row for a reason other
+// than its size, which a count cannot predict, or if the relay has read the row from its table, where a retry will read
+// it again. It is also the case after the count has failed, or after too many unused permits.
 func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *relay.HaltStatus) int {
 	id, err := gtid.Parse(halt.GTID)
 	if err != nil || c.countErr != nil || c.unusedPermits == maxUnusedPermits {
@@ -58,9 +71,12 @@ func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *relay.HaltStatus
 	return at
 }
 
-// publishWithPermit gives the relay a permit from the row of its halt on, and reports whether it has. The relay has then
-// passed those rows, or has halted again.
+// publishWithPermit sends the relay a permit that starts at the row of its halt, and reports whether it has done so. It
+// waits until the relay has moved past the permit's rows or has halted again. Without --all, the permit ends before the
+// first row that is not corrected.
 func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
+	// Plan. If several partitions have rejected oversized rows, the first waiting row may precede the halt's row. Lost
+	// returns the rows that a permit would discard, because they are uncorrected or deleted.
 	at := c.indexOfHaltedRow(ctx, halt)
 	if at < 0 {
 		return false, ctx.Err()
@@ -74,6 +90,8 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 	if err := c.checkCorrectedInKafka(ctx, first); err != nil {
 		return false, err
 	}
+
+	// Confirm. ahead has the permit's rows that the relay has yet to handle.
 	permit, ahead := c.count.BuildPermit(first, c.All)
 	if !c.correctionsConfirmed {
 		plan := describePermitPlan(ahead, c.count.Rows[first+len(ahead):]) + c.stallDuplicatesWarning()
@@ -85,6 +103,7 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 		}
 	}
 
+	// Publish and verify. The count is out of date afterwards.
 	defer func() { c.count = nil }()
 	if err := c.Relay.Permit(halt.Position, permit); err != nil {
 		return false, err
@@ -96,7 +115,9 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 	return true, err
 }
 
-// firstOversizedRow returns the first row that keeps a permit from ending a halt at an oversized row, or nil.
+// firstOversizedRow applies to a halt at a row that is too large. It returns the first waiting row, up to the halt's
+// row, that is uncorrected or deleted and therefore prevents a permit. It returns nil if there is no such row, or if
+// the halt has another cause.
 func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *poisonrows.Row {
 	if c.count == nil {
 		return nil
@@ -112,14 +133,18 @@ func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *poisonrows.Row {
 	return nil
 }
 
-// checkCorrectedInKafka finds the corrected rows that replay has already published. It refuses a row whose new topic does not
-// exist, since the relay would stall with that version even if the row is corrected again.
+// checkCorrectedInKafka compares the corrected rows of the count with Kafka, starting at the index at. A row that
+// replay has already published gets the state AlreadyPublished, so that the relay does not duplicate it. If a corrected
+// row would go to a topic that does not exist, the problem stays open. The relay would stall with that version of the
+// row, even if the operator corrected the row again.
 //
-// A record from an earlier permit does not count. After a crash the relay repeats the earlier rows of its key, so it
-// has to repeat that one too.
+// A record from an earlier permit does not count as published. After a crash, the relay publishes the earlier rows of
+// the same key again, so it has to publish the corrected row again too in order to keep the key's order.
 func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 	rows := c.count.Rows
-	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(poisonrows.Corrected), false) // a permit needs no Read on the topics
+
+	// Errors are ignored, because a permit should also work for a user who may not read the topics.
+	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(poisonrows.Corrected), false)
 
 	for i := at; i < len(rows); i++ {
 		switch f, compared := found[rows[i].Insert]; {
@@ -132,8 +157,11 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 	return ctx.Err()
 }
 
-// verifyPermit waits until the relay is done with the rows of a permit, and settles those that it has passed.
+// verifyPermit waits until the relay has handled the rows of a permit, or has stopped. It then verifies and marks the
+// corrected rows, and records which rows were published and which were discarded. from is the halt at which the permit
+// was sent.
 func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, rows poisonrows.Rows) error {
+	// Wait for the transaction of the permit's last row. stopped is set if the wait ends without a result.
 	stopped := c.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID})
 	if stopped == nil {
 		stopped = c.awaitEarlierRows(ctx)
@@ -148,15 +176,19 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	c.trackEarliestCommit(time.UnixMicro(rows[0].CommitMicros))
 	c.resumesEarlierPermit = c.resumesEarlierPermit || c.count.ResumesPermit
 
-	found, err := c.compareCorrectedRows(ctx, rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished), !c.skipRereadsPermitRows(ctx))
+	// Compare and mark the corrected rows. Marking is postponed if the relay will have to read the rows again.
+	found, err := c.compareCorrectedRows(ctx, rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished),
+		!c.skipRereadsPermitRows(ctx))
 	if err != nil && ctx.Err() == nil {
 		c.printf("Warning: could not verify the delivery of the corrected rows, or could not mark them: %v.", err)
 	}
 
-	if err := c.refreshStatus(ctx); err != nil { // a halt is shown before the position is stored
+	// The relay reports a halt before it has stored its position, so fetch the status once more.
+	if err := c.refreshStatus(ctx); err != nil {
 		return err
 	}
 
+	// A corrected row counts as published if the relay has moved past it, or if its record was found in Kafka.
 	var published poisonrows.Rows
 	processed := c.countProcessed(rows)
 	for i, r := range rows {
@@ -175,13 +207,18 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	c.addDiscarded(int64(len(rows[:processed].Lost())))
 	c.deliveredRows = slices.Concat(c.deliveredRows, published, rows.In(poisonrows.AlreadyPublished))
 	c.cleanupRows = outboxread.NewIDSelection(c.deliveredRows.ByTable()...)
+
+	// If every corrected row has arrived, the wait failed only because a stall of another topic keeps the checkpoint from
+	// advancing.
 	if len(published) == len(rows.In(poisonrows.Corrected)) && isOpenError(stopped) {
-		return nil // another topic's stall keeps the checkpoint back
+		return nil
 	}
 	return stopped
 }
 
-// permitWasUnused reports whether the relay has halted without using a permit. Kafka may then refuse any of its rows first.
+// permitWasUnused reports whether the relay has halted again without using the permit for rows. The relay is then
+// either at the same halt as before (from), or at any of the permit's oversized rows, because Kafka may reject those in
+// any order.
 func (c *poisonRun) permitWasUnused(from *relay.HaltStatus, rows poisonrows.Rows) bool {
 	halt := c.status.Halt
 	if halt == nil {
@@ -192,8 +229,9 @@ func (c *poisonRun) permitWasUnused(from *relay.HaltStatus, rows poisonrows.Rows
 	return refused || halt.Position == from.Position
 }
 
-// awaitOtherPartitions follows a halt that Kafka has caused, which is shown while earlier rows are still on their way.
-// It waits a little for the checkpoint to contain a transaction. It never will if the refused row is part of that.
+// awaitOtherPartitions waits briefly for the checkpoint to include a transaction, if the relay has halted because Kafka
+// rejected a row. The relay reports such a halt while earlier rows are still in flight to other partitions. The wait is
+// limited, because the checkpoint will never include the transaction if the rejected row is part of it.
 func (c *poisonRun) awaitOtherPartitions(ctx context.Context, transaction string) {
 	id, _ := gtid.Parse(transaction)
 	for deadline := time.Now().Add(c.checkpointDelay()); time.Now().Before(deadline); {
@@ -205,7 +243,8 @@ func (c *poisonRun) awaitOtherPartitions(ctx context.Context, transaction string
 	}
 }
 
-// appendDiscardedIDs adds those of a list's ids that this run has given up. A correction that was not enough has listed them.
+// appendDiscardedIDs appends to ids the rows of the list n that this run has discarded. A discarded row is on the list
+// of changed rows if the operator has updated it, but the update did not make it publishable.
 func (c *poisonRun) appendDiscardedIDs(n *rowlist.TableRows, ids []string) []string {
 	for _, r := range c.discardedRows {
 		if r.Table == n.Table && n.IDs[r.ID] > 0 && !slices.Contains(ids, r.ID) {
@@ -215,14 +254,16 @@ func (c *poisonRun) appendDiscardedIDs(n *rowlist.TableRows, ids []string) []str
 	return ids
 }
 
-// countProcessed returns how many of some rows the relay is known to have passed.
+// countProcessed returns how many of a permit's rows, from the first on, the relay is known to have moved past.
 func (c *poisonRun) countProcessed(rows poisonrows.Rows) (n int) {
+	// If the relay has halted at a counted row and no topic is stalled, it has handled all rows before that row.
 	if halt := c.status.Halt; halt != nil && c.status.Stall == nil {
 		if at := c.count.Rows.Index(halt.Position); at >= 0 {
 			return min(max(at-c.count.Rows.Index(rows[0].Position()), 0), len(rows))
 		}
 	}
 
+	// Otherwise, rely on the transactions that the checkpoint includes.
 	stored, err := gtid.ParseSet(c.status.Checkpoint.GTIDSet)
 	for ; err == nil && n < len(rows); n++ {
 		if id, err := gtid.Parse(rows[n].GTID); err != nil || !stored.Contains(id) {
@@ -232,7 +273,8 @@ func (c *poisonRun) countProcessed(rows poisonrows.Rows) (n int) {
 	return n
 }
 
-// giveUpAll implements --give-up --all. It uses one count, so it drops no row that its plan has not had.
+// giveUpAll implements --give-up --all, which publishes the corrected rows and discards the other poison rows. It sends
+// only one permit, from one count, so it cannot discard a row that the operator has not seen in the plan.
 func (c *poisonRun) giveUpAll(ctx context.Context) error {
 	halt := *c.status.Halt
 	permitted, err := c.publishWithPermit(ctx, &halt)
@@ -246,6 +288,7 @@ func (c *poisonRun) giveUpAll(ctx context.Context) error {
 			c.currentHalt().Steps...)
 	}
 
+	// No permit was possible.
 	why := "--all works only for rows read from the binlog that are rejected by a rule or a schema, " +
 		"or that exceed a size limit which fix can read"
 	if c.countErr != nil {

@@ -43,7 +43,9 @@ func deployed(letters string) *world {
 			h.PoisonReason = "too_large"
 		} else {
 			insert := poisonrows.Insert{Name: poisonrows.Name{Table: h.Table, ID: h.ID}, GTID: h.GTID, Reason: "null_key"}
-			state := map[rune]poisonrows.State{'c': poisonrows.Corrected, 'b': poisonrows.StillPoison, 'g': poisonrows.Gone}[letter]
+			state := map[rune]poisonrows.State{
+				'c': poisonrows.Corrected, 'b': poisonrows.StillPoison, 'g': poisonrows.Gone,
+			}[letter]
 			w.counted = append(w.counted, poisonrows.Row{Insert: insert, State: state})
 		}
 		w.halts = append(w.halts, h)

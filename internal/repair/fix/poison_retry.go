@@ -11,11 +11,18 @@ import (
 	"outbox-relay/relay"
 )
 
-// This file has the relay try the row of its halt again, and follows that row.
+// A poison row can become publishable without being changed, for example after its topic's size limit was raised. This
+// file makes a halted relay retry the row. The request returns before the outcome is known, so fix then polls the
+// relay's status until the row is published or the relay has halted again.
+//
+// The main caller is poison.go. poisonRun and the problemRun that it embeds are the state of the work on the halt.
+// Their field status is the relay's latest status, which refreshStatus updates after a short pause.
 
-// confirmAndRetry returns nil once the relay has published the row of its halt.
+// confirmAndRetry asks the operator to confirm, and then makes the relay retry the row of its halt. It returns nil if
+// the relay is no longer halted at that row. Otherwise the problem stays open.
 func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *relay.HaltStatus) error {
 	plan := "retry the row with the rules that the relay is currently using" + c.stallDuplicatesWarning()
+	// TopicCanHelp is true if Kafka, and not a rule, has rejected the row.
 	if problem.TopicCanHelp(halt.PoisonReason) {
 		plan += "; " + duplicatesWarning
 	}
@@ -30,11 +37,13 @@ func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *relay.HaltStatus)
 	return staysOpen(c.whyHalted("the row still cannot be published"), c.haltSteps()...)
 }
 
-// retryHalt has the relay try the row of its halt again, and reports whether it has got past it.
+// retryHalt makes the relay retry the row of its halt, and waits for the outcome. advanced is false if the relay has
+// halted at the same row again.
 func (pr *problemRun) retryHalt(ctx context.Context, halt *relay.HaltStatus) (advanced bool, _ error) {
 	if err := pr.Relay.Retry(halt.Position); err != nil {
 		return false, err
 	}
+
 	err := pr.awaitRow(ctx, halt)
 	if err == nil {
 		err = pr.awaitEarlierRows(ctx)
@@ -42,7 +51,9 @@ func (pr *problemRun) retryHalt(ctx context.Context, halt *relay.HaltStatus) (ad
 	return pr.status.Halt == nil || pr.status.Halt.Position != halt.Position, err
 }
 
-// awaitRow returns nil once the relay has passed the row of a halt, or has halted again.
+// awaitRow waits until the relay has published the row of a halt, or has halted again, and returns nil in both cases.
+// If another problem blocks publishing for too long, it returns an error that keeps the problem open. To wait for an
+// arbitrary transaction, callers pass a HaltStatus that has only a GTID.
 func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	row := &retriedRow{problemRun: pr, halt: halt}
@@ -50,12 +61,14 @@ func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) erro
 		if err := pr.refreshStatus(ctx); err != nil || pr.status.Halt != nil {
 			return err
 		}
+
 		if p, blocked := findProblem(pr.status, func(p problem.Problem) bool { return p.Blocks }); blocked {
 			if time.Since(unblocked) > pr.blockedTimeout(p) {
 				return staysOpen("fix cannot confirm that the row was published: "+p.What, p.Steps...)
 			}
 			continue
 		}
+
 		if advanced, err := row.isPublished(ctx); err != nil || advanced {
 			return err
 		}
@@ -63,8 +76,9 @@ func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) erro
 	}
 }
 
-// blockedTimeout returns how long a problem may block the relay before it counts as more than a moment of the retry. A
-// new session has to start, and a refused row stops its partition before the relay halts.
+// blockedTimeout returns how long awaitRow tolerates a problem p that blocks publishing. It allows more time in three
+// cases that are a normal part of a retry: Kafka has rejected a row, which looks like a stall until the relay halts;
+// the new session is still starting; or the relay is catching up on the topics that are not stalled.
 func (pr *problemRun) blockedTimeout(p problem.Problem) time.Duration {
 	halting := p.Code == problem.TopicStalled && p.Reason == "poison"
 	if halting || pr.status.Cause == relay.CauseStarting || pr.otherTopicsAreBusy() {
@@ -73,36 +87,42 @@ func (pr *problemRun) blockedTimeout(p problem.Problem) time.Duration {
 	return pr.checkpointDelay()
 }
 
-// retriedRow follows the row of a halt after its retry.
+// retriedRow checks whether the row of a halt has been published after a retry.
 type retriedRow struct {
 	*problemRun
 
 	halt    *relay.HaltStatus
-	lookups int
+	lookups int // how often the row was found to be still in flight; determines the next pause
 }
 
+// isPublished reports whether the relay has published the row. For a row from the binlog, the checkpoint shows that. A
+// row that the relay has read from its table has no GTID, and has to be looked up.
 func (row *retriedRow) isPublished(ctx context.Context) (bool, error) {
 	wanted, parseErr := gtid.Parse(row.halt.GTID)
 	if stored, err := gtid.ParseSet(row.status.Checkpoint.GTIDSet); err == nil && parseErr == nil {
 		return stored.Contains(wanted), nil
 	}
+
 	waits, err := row.isInFlight(ctx)
 	return !waits, err
 }
 
-// isInFlight reports whether a row that was read from its table is still on its way. If a lookup shows that, it pauses,
-// longer each time.
+// isInFlight reports whether a row that the relay has read from its table is still waiting to be published. Each lookup
+// is a comparison with Kafka, so after a positive result the function pauses, and longer each time.
 func (row *retriedRow) isInFlight(ctx context.Context) (bool, error) {
-	if row.halt.ID == "" { // it cannot be looked up
+	// A row without an id cannot be looked up. Assume that it is in flight for as long as the relay is busy.
+	if row.halt.ID == "" {
 		return !row.status.CaughtUp || row.status.Sink.InFlightRecords > 0 || row.status.Snapshot != nil, nil
 	}
+
 	q := haltedRowRequest(row.halt)
-	q.Halted.Since = row.halt.Since // only a record of this retry matters
+	q.Halted.Since = row.halt.Since // only a record from this retry matters, so older records are not read
 	r, err := row.Source.Compare(ctx, q)
 	if err != nil {
 		return false, err
 	}
 	r.Close()
+
 	if r.Totals().Counts[verify.InFlight] == 0 {
 		return false, nil
 	}

@@ -9,11 +9,23 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
-// deliberateLossReasons are the possible losses whose rows the operator may have meant to leave out.
+// This file resolves the problems possible_loss and audit_unknown, which both mean that some committed rows may be
+// missing from Kafka. fix compares the rows with Kafka, publishes the missing rows, and closes the problem.
+//
+// The methods belong to problemRun, the state of the work on one problem. publishAndVerify (publish.go) returns a
+// lossRisk if rows could still be missing afterwards, and closeProblem (loss_risk.go) then closes the problem only if
+// the operator rules out or accepts that risk.
+
+// deliberateLossReasons are the reasons of the possible losses that an operator causes, for example by skipping
+// transactions. The operator may have meant to leave those rows out.
 var deliberateLossReasons = []loss.Reason{loss.StartLatest, loss.Skipped, loss.UnwatchedTable, loss.KafkaCluster}
 
 const leftOutOnPurpose = "the rows may have been left out on purpose"
 
+// resolvePossibleLoss resolves possible_loss. repairLoss performs all five steps, from plan to close.
+//
+// If the operator may have caused the loss on purpose, fix publishes the rows only if it is given the problem's id.
+// With --give-up, such a loss is only confirmed and closed, and nothing is published.
 func (pr *problemRun) resolvePossibleLoss(ctx context.Context) error {
 	switch {
 	case !slices.Contains(deliberateLossReasons, loss.Reason(pr.problem.Reason)):
@@ -25,16 +37,21 @@ func (pr *problemRun) resolvePossibleLoss(ctx context.Context) error {
 	return pr.repairLoss(ctx)
 }
 
+// repairLoss publishes the missing rows of the possible loss in pr.problem, and closes the loss if it can. It is also
+// called after a skipped halt has opened a possible loss.
 func (pr *problemRun) repairLoss(ctx context.Context) error {
 	l, err := verify.FindLoss(ctx, pr.Source.Checkpoint, pr.problem.ID)
 	if err != nil {
 		return staleIDError{err}
 	}
 
+	// Plan, confirm, publish and verify.
 	compared := time.Now()
 	q := verify.RequestForLoss(l)
 	found, err := pr.publishAndVerify(ctx, q)
-	// With the binlog, a row that has only reused an id is known by its commit time.
+
+	// A row that the relay has published by itself may be a newer row with the id of a lost row. In binlog mode, the
+	// comparison tells the two apart by their commit times. Poll mode has no commit times, so fix has to ask.
 	if err == nil && found.isZero() && len(found.relayed) > 0 && pr.Config.Source.Polls() {
 		found.lossRisk, err = pr.reusedIDRisk(ctx, found.relayed)
 	}
@@ -42,49 +59,59 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 		return err
 	}
 
-	// What the audit has found of this loss ends first. Otherwise it would be listed alone for a moment, and page.
+	// The audit may have reported some of the same rows as a loss of its own, which is listed under this loss. Close the
+	// audit's loss first. Otherwise it would be listed on its own for a moment, and trigger an alert.
 	if pr.result.Published > 0 && l.Reason != loss.Audit {
 		pr.closeAuditLosses(ctx)
 	}
 
+	// Close. If the loss has to stay open, at least remove the repaired rows from it.
 	err = pr.closeProblem(ctx, found.lossRisk)
 	if err == nil {
 		pr.closeUnauditedLosses(ctx, l, compared)
 	} else if !found.isZero() {
 		pr.narrowLoss(ctx, l, &found.totals)
 	}
-	// The audit may have found the same rows since.
+
+	// The audit may have reported the same rows again in the meantime.
 	if err == nil && l.Reason != loss.Audit {
 		pr.closeAuditLosses(ctx)
 	}
 	return err
 }
 
-// closeUnauditedLosses dismisses the audit's doubts that are part of a loss which fix has closed. Those that ended after the
-// rows were compared stay listed.
+// closeUnauditedLosses dismisses the losses with the reason "unaudited" (rows that the audit could not check) that are
+// covered by the loss which fix has just closed. compared is the time at which fix began to compare the rows. A loss
+// that ends after that time stays open, because fix may not have seen all of its rows.
 func (pr *problemRun) closeUnauditedLosses(ctx context.Context, closed loss.Loss, compared time.Time) {
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
-		return // they stay listed
+		return // the losses stay open
 	}
+
 	for _, l := range c.Losses {
-		if l.Reason == loss.Unaudited && closed.Explains(l) && l.EndedBefore(compared.Add(time.Second)) { // To is rounded up
+		// The end of a loss is rounded up to a whole second, so allow one second more.
+		if l.Reason == loss.Unaudited && closed.Explains(l) && l.EndedBefore(compared.Add(time.Second)) {
 			_ = pr.dismiss(ctx, l.ID)
 		}
 	}
 }
 
-// resolveUnknownRows treats the rows that the audit could not check like the possible loss that they are if rows are deleted.
+// resolveUnknownRows resolves audit_unknown, which reports rows that the audit could not check. It treats those rows as
+// a possible loss that lasts from the first unknown row until now.
 func (pr *problemRun) resolveUnknownRows(ctx context.Context) error {
-	if pr.problem.Reason != "" { // a table that the audit does not cover
+	// A problem with a reason is about a table that the audit does not cover, which publishing cannot change.
+	if pr.problem.Reason != "" {
 		return pr.leaveToOperator()
 	}
 
+	// Plan, confirm, publish and verify.
 	unknown := loss.Loss{Reason: loss.Unaudited, From: pr.problem.Rows.From, To: time.Now(), Open: true}
 	found, err := pr.publishAndVerify(ctx, verify.RequestForLoss(unknown))
 	if err != nil {
 		return err
 	}
 
+	// Close.
 	return pr.closeProblem(ctx, found.lossRisk)
 }

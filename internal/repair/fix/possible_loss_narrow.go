@@ -8,8 +8,15 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
-// narrowLoss takes the repaired rows off a possible loss that stays open, so that it counts and names only the others.
-// totals are those of a comparison of its rows. After an error the loss stays as it is.
+// When the audit finds rows that are missing from Kafka, it opens a possible loss (loss.Loss) that lists their ids. If
+// only some of those rows can be repaired, the loss stays open, and would keep reporting rows that are no longer
+// missing. This file removes the repaired rows from the loss. For example, if the loss lists the ids 4, 5 and 6, and
+// row 5 cannot be published, the loss afterwards lists only row 5.
+//
+// Job, which is one run of the fix command, calls narrowLoss whenever it has compared a loss and could not close it.
+
+// narrowLoss removes the repaired rows from a possible loss that stays open. totals is the result of an earlier
+// comparison of the loss's rows with Kafka. Errors are ignored, because they only leave the loss as it is.
 func (j *Job) narrowLoss(ctx context.Context, l loss.Loss, totals *verify.Report) {
 	if j.DryRun || !loss.CanDismissPart(l) || totals.Counts[verify.Delivered] == 0 {
 		return
@@ -21,7 +28,8 @@ func (j *Job) narrowLoss(ctx context.Context, l loss.Loss, totals *verify.Report
 		return
 	}
 
-	// A doubt does not say which row it is about. So these rows need the proof that would close a loss of their own.
+	// If a comparison is incomplete, it does not say which rows are affected. So compare the repaired rows again on their
+	// own, and require the same result that would close a loss with only those rows.
 	r, err := j.Source.Compare(ctx, verify.RequestForLoss(part))
 	if err != nil {
 		return
@@ -36,8 +44,11 @@ func (j *Job) narrowLoss(ctx context.Context, l loss.Loss, totals *verify.Report
 	}
 }
 
-// repairedRowsOfLoss returns those of a loss's rows that a command has published. One that the relay has published itself
-// may only have reused the id. Rows whose findings do not have their whole key are resolved only together.
+// repairedRowsOfLoss returns the rows of a loss that were published by fix, replay or verify --repair. It omits rows
+// that the relay has published by itself, because such a row may be a newer row that has reused the id.
+//
+// If the loss identifies rows by a key of several columns and the findings do not have that whole key, no id matches.
+// Such rows are resolved only when the whole loss is closed.
 func (j *Job) repairedRowsOfLoss(ctx context.Context, l loss.Loss) (repaired []loss.Rows) {
 	q := verify.RequestForLoss(l)
 	q.ListedStatuses = []verify.Status{verify.Delivered}

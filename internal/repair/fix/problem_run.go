@@ -13,30 +13,39 @@ import (
 	"outbox-relay/relay"
 )
 
-// problemRun is the work on one problem.
+// This file has what is common to the work on every problem. Job.Run (fix.go), which is one run of the fix command,
+// creates a problemRun for each problem and calls execute. execute calls the resolver, which is the function that
+// handles the problem's code. It then closes other problems that the same rows have resolved, and reports the outcome.
+//
+// The relay keeps running meanwhile, so a problem can gain rows. Its id then changes, and the relay refuses to dismiss
+// the old id. runResolver starts again with the new id, so that no row is closed without having been checked.
+
+// problemRun is the state of the work on one problem. The embedded Job has the operator's flags, and the interfaces to
+// the relay, to the source's data and to the operator.
 type problemRun struct {
 	*Job
 
-	status   *relay.Status
+	status   *relay.Status // the status that was fetched last; see refreshStatus
 	problem  problem.Problem
 	result   Result
-	followUp *followUp // may be nil
+	followUp *followUp // nil if the work has revealed no other problem
 
-	confirmed   bool                    // the operator has agreed to a plan
-	cleanupRows *outboxread.IDSelection // the rows to clean up; nil for all
+	confirmed   bool                    // the operator has agreed to at least one plan
+	cleanupRows *outboxread.IDSelection // the rows that cleanUp may delete once they are due; nil means all
 
-	discarded int64               // the rows that it is known to have discarded
-	endRepair func(report.Repair) // tells the relay's log the result; nil until the operator has agreed
+	discarded int64               // the number of rows that are known to have been discarded
+	endRepair func(report.Repair) // reports the result to the relay's log; nil until a plan is confirmed
 }
 
-// followUp is a problem that has come to light through the work on another.
+// followUp is a problem that has appeared during the work on another problem, such as a halt at the next row.
 type followUp struct {
 	problem problem.Problem
-	// why says why it stays open. It is empty for one that is only shown, because it holds nothing up.
+	// why is the reason why the follow-up stays open. If why is empty, the follow-up is only shown for information, and
+	// does not count as remaining work.
 	why string
 }
 
-// Result is the JSON of fix, for one problem.
+// Result is the outcome of the work on one problem, as "fix --json" prints it.
 type Result struct {
 	Source    string        `json:"source"`
 	ID        string        `json:"id"`
@@ -48,52 +57,60 @@ type Result struct {
 	Published int64         `json:"published"`
 	Marked    int64         `json:"marked"`
 	Deleted   int64         `json:"deleted"`
-	Why       string        `json:"why,omitempty"` // it is still open
+	Why       string        `json:"why,omitempty"` // why the problem is still open
 	Steps     problem.Steps `json:"steps,omitempty"`
-	// NothingDeleted is set if closing it rests on the operator's word that no row was deleted.
+	// NothingDeleted is set if the problem was closed because the operator stated that no rows were deleted.
 	NothingDeleted bool `json:"nothing_deleted,omitempty"`
 }
 
-// openError says why a problem stays open, and what the operator can do.
+// openError is how a resolver reports that its problem stays open. It is not a failure: reportResult prints the reason
+// and the steps that the operator can take, and returns no error.
 type openError struct {
 	why   string
 	steps problem.Steps
-	// rejectedPosition is the position of a corrected row that Kafka does not take either, if that is the cause.
+	// rejectedPosition is set if the cause is a corrected row that cannot be published either. It is the binlog position
+	// of that row's INSERT.
 	rejectedPosition string
 }
 
 func (e *openError) Error() string { return e.why }
 
+// staysOpen returns an openError with the given reason and steps.
 func staysOpen(why string, steps ...problem.Step) error { return &openError{why: why, steps: steps} }
 
 func isOpenError(err error) bool { return errors.As(err, new(*openError)) }
 
-// These need no step, because the operator has chosen to stop.
+// These errors have no steps, because the operator has chosen to stop.
 var (
 	errDryRun   = staysOpen("this is a dry run")
 	errDeclined = staysOpen("you declined the plan")
 )
 
-// staleIDError is an error about a problem's id. The problem may have grown, and so have got another.
+// staleIDError wraps an error from an operation that needed the problem's id. The cause may be that the problem has
+// gained rows and therefore has a new id, so runResolver looks the problem up again.
 type staleIDError struct{ error }
 
 func (e staleIDError) Unwrap() error { return e.error }
 
-// maxRounds bounds how often fix follows a problem that keeps growing.
+// maxRounds limits how often fix repeats its work on a problem that keeps gaining rows.
 const maxRounds = 5
 
+// execute does all the work on the problem, and reports the outcome to the operator and to the relay's log. A problem
+// that merely stays open is not an error.
 func (pr *problemRun) execute(ctx context.Context) error {
 	pr.Operator.ShowProblem(pr.problem)
 	began := time.Now()
 	err := pr.runResolver(ctx)
 
-	// A row that was corrected in its table is listed as changed too. A halt and a stall have settled their own.
+	// The published rows may belong to other problems too. For example, the UPDATE that corrected a skipped row has also
+	// put that row on the list of changed rows. The resolvers for poison rows and stalls close such problems themselves.
 	if pr.result.Published > 0 && pr.problem.Code != problem.PoisonRow && pr.problem.Code != problem.TopicStalled {
 		pr.closeRelatedProblems(ctx, began)
 	}
 	if err == nil {
 		pr.cleanUp(ctx)
-		Recount(ctx, pr.Relay, problem.RowsPending) // rows that it has marked or deleted may have been listed under it
+		// The relay may still report the rows that were just marked or deleted as pending.
+		Recount(ctx, pr.Relay, problem.RowsPending)
 	}
 
 	err = pr.reportResult(err)
@@ -112,6 +129,8 @@ func (pr *problemRun) execute(ctx context.Context) error {
 		pr.Operator.ShowSteps(pr.followUp.problem.Steps)
 		return err
 	}
+
+	// The follow-up needs the operator, so it gets a result of its own.
 	next := &problemRun{Job: pr.Job, status: pr.status, problem: pr.followUp.problem}
 	return errors.Join(err, next.reportResult(staysOpen(pr.followUp.why, next.problem.Steps...)))
 }
@@ -121,23 +140,27 @@ func (pr *problemRun) needsMoreWork() bool {
 	return !pr.result.Closed || pr.followUp != nil && pr.followUp.why != ""
 }
 
-// runResolver calls the problem's fixer, and again if the problem has gained rows meanwhile.
+// runResolver calls the resolver for the problem's code. If the problem has gained rows in the meantime, it calls the
+// resolver again for the problem's new id, up to maxRounds times in all.
 func (pr *problemRun) runResolver(ctx context.Context) error {
 	for round := 1; ; round++ {
 		if !isFixable(pr.problem) {
 			return pr.leaveToOperator()
 		}
+
 		err := resolvers[pr.problem.Code](pr, ctx)
 		if !errors.As(err, new(staleIDError)) || pr.refreshStatus(ctx) != nil {
 			return err
 		}
+
 		grown, listed := findCurrentProblem(pr.status, pr.problem)
 		switch {
 		case !listed && pr.wasClosedMeanwhile(ctx):
 			return nil
 		case !listed || grown.ID == pr.problem.ID:
-			return err
+			return err // the problem has not grown, so the error has another cause
 		}
+
 		pr.printf("Problem %s now covers more rows, so its id has changed to %s.", pr.problem.ID, grown.ID)
 		pr.problem = grown
 		switch {
@@ -150,14 +173,16 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 	}
 }
 
-// wasClosedMeanwhile reports whether the audit's repair, or someone else, has closed a problem that is no longer listed. A
-// dismissal that the relay cannot store takes it off the list too.
+// wasClosedMeanwhile reports whether someone else, such as the audit's automatic repair, has closed a problem that the
+// relay no longer lists. It checks the stored checkpoint, because a problem also disappears from the list after a
+// dismissal that the relay was unable to store.
 func (pr *problemRun) wasClosedMeanwhile(ctx context.Context) bool {
 	c, err := pr.Source.Checkpoint(ctx)
 	return err == nil && pr.status.Role == relay.RoleActive && !stored.Has(c, pr.problem.ID)
 }
 
-// reportResult prints the outcome, and returns err unless that only says why the problem stays open.
+// reportResult completes pr.result from the resolver's error, and shows the outcome. It returns err, unless err is an
+// openError.
 func (pr *problemRun) reportResult(err error) error {
 	r := &pr.result
 	r.Source, r.ID, r.Code, r.Closed, r.DryRun = pr.Config.Name, pr.problem.ID, pr.problem.Code, err == nil, pr.DryRun
@@ -175,15 +200,17 @@ func (pr *problemRun) printf(format string, args ...any) {
 	pr.Operator.Say(fmt.Sprintf(format, args...))
 }
 
-// chosenByID reports whether the operator has chosen this problem by its id.
+// chosenByID reports whether the operator has selected this problem by its id, instead of running fix for all problems.
 func (pr *problemRun) chosenByID() bool { return pr.ID != "" }
 
-// confirm shows what is about to be changed. It returns nil if that may go ahead.
+// confirm shows a plan and asks the operator to agree. It returns nil if the plan may go ahead, errDryRun in a dry run,
+// and errDeclined if the operator refuses.
 func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) error {
 	plan := fmt.Sprintf(format, args...)
 	pr.result.Plan = append(pr.result.Plan, plan)
 	pr.printf("Plan: %s.", plan)
-	if len(pr.result.Plan) == 1 && pr.deletesRows() { // cleanUp relies on this consent, and does not ask again
+	// cleanUp deletes rows without asking again, so the first plan has to mention that.
+	if len(pr.result.Plan) == 1 && pr.deletesRows() {
 		pr.printf("As part of the normal cleanup (after_publish), fix may also delete rows that are due for deletion, " +
 			"after verifying that they are in Kafka.")
 	}
@@ -191,10 +218,12 @@ func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) e
 	if pr.DryRun {
 		return errDryRun
 	}
+
 	agrees, err := pr.Operator.Confirm(ctx)
 	if err == nil && !agrees {
 		return errDeclined
 	}
+
 	pr.confirmed = pr.confirmed || err == nil
 	if pr.confirmed && pr.endRepair == nil && pr.BeginRepair != nil {
 		pr.endRepair = pr.BeginRepair(pr.problem.ID)
@@ -202,31 +231,38 @@ func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) e
 	return err
 }
 
+// addDiscarded records that a number of rows were discarded.
 func (pr *problemRun) addDiscarded(rows int64) {
 	pr.discarded += rows
 	pr.result.GaveUp = pr.result.GaveUp || rows > 0
 }
 
-// resolveManualSteps closes a problem that has no rows to publish, and whose steps fix cannot check.
+// resolveManualSteps resolves server_restored and checkpoint_lost. These problems have no rows to publish, and fix
+// cannot check whether the operator has taken their steps. So there is nothing to publish or verify, and the operator
+// has to select the problem by its id.
 func (pr *problemRun) resolveManualSteps(ctx context.Context) error {
 	if !pr.chosenByID() {
 		return pr.leaveToOperator()
 	}
 
+	// Plan: remind the operator of the steps that must come first.
 	for _, step := range pr.problem.Steps {
 		if step.Kind != problem.Finish {
 			pr.printf("Do this first: %s", step.Line())
 		}
 	}
 
+	// Confirm.
 	if err := pr.confirm(ctx, "resolve the problem, assuming that you have completed the steps above"); err != nil {
 		return err
 	}
 
+	// Close.
 	return pr.dismiss(ctx, pr.problem.ID)
 }
 
-// dismiss closes the problem, or a part of it.
+// dismiss tells the relay to close the problem, or the part of a problem, that has the given id. Any error is returned
+// as a staleIDError, because the id may have changed.
 func (pr *problemRun) dismiss(ctx context.Context, id string) error {
 	if err := pr.Relay.Dismiss(ctx, id); err != nil {
 		return staleIDError{err}

@@ -15,31 +15,43 @@ import (
 	"outbox-relay/relay"
 )
 
-// maxShownRows is how many rows a plan or a doubt names.
+// This file publishes the rows of a problem that are missing from Kafka. Its main function is publishAndVerify, which
+// most resolvers call with a verify.Request that selects their rows. A problem must not be closed merely because its
+// rows were sent, so the rows are compared with Kafka again after they have been published. Whatever that comparison
+// cannot confirm is returned as a lossRisk, which is a reason why rows may still be missing.
+//
+// The methods belong to problemRun, the state of the work on one problem. A Comparison (ports.go) has one finding for
+// each row, and its Repair method publishes the missing rows.
+
+// maxShownRows is the number of rows that a message lists individually.
 const maxShownRows = 5
 
-// compare is Source.Compare with a display of progress.
+// compare calls Source.Compare and shows its progress. The caller must close the result.
 func (pr *problemRun) compare(ctx context.Context, q verify.Request) (Comparison, error) {
 	defer pr.Operator.ShowProgress("")()
 	return pr.Source.Compare(ctx, q)
 }
 
-// comparisonSummary sums up a comparison.
+// comparisonSummary is what remains of a Comparison after it is closed. It divides the delivered rows by who published
+// them, because an id can be reused. A row that the relay has published by itself may be a newer row that only shares
+// the id of the problem's row.
 type comparisonSummary struct {
 	lossRisk
 
-	totals verify.Report // only its fields
-	// relayed are the delivered ones among named rows that the relay has published itself.
+	totals verify.Report // use only its fields, because the report is closed
+	// relayed has the delivered rows that the relay has published by itself. Like repairedIDs, it is filled only if the
+	// request lists delivered rows.
 	relayed []verify.Finding
-	// repairedIDs has the ids of the other delivered ones.
+	// repairedIDs has the ids of the delivered rows that were published by fix, replay or verify --repair.
 	repairedIDs []string
 }
 
+// binlogReaches reports whether the comparison has read the binlog from time t or earlier.
 func (f *comparisonSummary) binlogReaches(t time.Time) bool {
 	return !f.totals.BinlogSince.IsZero() && !f.totals.BinlogSince.After(t)
 }
 
-// summarize returns a finding without a doubt.
+// summarize returns the summary of a comparison. It leaves the summary's lossRisk empty.
 func summarize(ctx context.Context, r Comparison) (found comparisonSummary, err error) {
 	found.totals = *r.Totals()
 	err = r.Each(ctx, func(f verify.Finding) error {
@@ -53,7 +65,7 @@ func summarize(ctx context.Context, r Comparison) (found comparisonSummary, err 
 	return found, err
 }
 
-// compareAndSummarize compares named rows, and changes nothing.
+// compareAndSummarize compares the rows that q selects by id with Kafka. It changes nothing.
 func (pr *problemRun) compareAndSummarize(ctx context.Context, q verify.Request) (comparisonSummary, error) {
 	q.ListedStatuses = []verify.Status{verify.Delivered}
 	r, err := pr.compare(ctx, q)
@@ -64,19 +76,27 @@ func (pr *problemRun) compareAndSummarize(ctx context.Context, q verify.Request)
 	return summarize(ctx, r)
 }
 
-// publishAndVerify publishes the rows of q that Kafka lacks, reads them back, and marks those that it has.
+// publishAndVerify publishes the rows of q that are missing from Kafka, after the operator has confirmed the plan. It
+// then verifies their delivery, and marks the delivered rows. The lossRisk in the result is zero if every row is
+// accounted for.
 func (pr *problemRun) publishAndVerify(ctx context.Context, q verify.Request) (found comparisonSummary, err error) {
+	// Request the findings that would keep the problem open. For rows that are selected by id, also request the delivered
+	// rows, so that the caller can check for reused ids. A wide range is excluded, because it also contains rows that are
+	// not part of the loss.
 	q.ListedStatuses, q.PreparesMarking = pr.blockingStatuses(), true
 	hasWideRange := q.Loss != nil && slices.ContainsFunc(q.Loss.Rows, func(r loss.Rows) bool { return r.Wide })
 	if q.IDs != nil && !hasWideRange {
 		q.ListedStatuses = append(q.ListedStatuses, verify.Delivered)
 	}
+
+	// Plan, confirm and publish.
 	r, rejected, err := pr.publishMissing(ctx, q)
 	if err != nil {
 		return found, err
 	}
 	defer r.Close()
 
+	// Verify. r is a comparison that was made after the last rows were published.
 	if err := pr.confirmAndMark(ctx, r); err != nil {
 		return found, err
 	}
@@ -91,27 +111,33 @@ func (pr *problemRun) publishAndVerify(ctx context.Context, q verify.Request) (f
 	return found, err
 }
 
-// isCleanupOnly reports whether no row may be published. One that is merely pending may have been left out or erased on
-// purpose, and nothing remembers that once its problem is closed.
+// isCleanupOnly reports whether this run may only mark or delete rows, and must not publish any. That applies to
+// rows_pending, unless the operator has given the problem's id without --give-up. A pending row may have been left out
+// or erased on purpose, and the relay keeps no record of that decision once the row's original problem is closed.
 func (pr *problemRun) isCleanupOnly() bool {
 	return pr.problem.Code == problem.RowsPending && (!pr.chosenByID() || pr.GiveUp)
 }
 
-// previewsAllSteps reports whether a dry run continues as if each repair had succeeded. Skipped rows are repaired in
-// several steps, and only the last step shows which rows would be discarded.
+// previewsAllSteps reports whether a dry run continues as if each repair had succeeded, instead of stopping at the
+// first plan. Skipped rows are repaired in several steps, and only the last step shows which rows would be discarded.
 func (pr *problemRun) previewsAllSteps() bool {
 	return pr.DryRun && pr.problem.Code == problem.RowsSkipped
 }
 
-// publishMissing returns the comparison after the last repair. It repairs again only if other rows are missing now, since
-// a record that Kafka deletes at once would stay missing.
+// publishMissing compares the rows of q, publishes the missing rows, and repeats both until there is nothing more to
+// publish. It returns the last comparison, which the caller must close. rejected is set if Kafka has permanently
+// rejected a row.
+//
+// The loop also stops if the first missing row is the same as in the previous round. Kafka may be deleting that row's
+// record at once, so publishing it again would not help.
 func (pr *problemRun) publishMissing(ctx context.Context, q verify.Request) (last Comparison, rejected, err error) {
-	var sent verify.Finding // the first row of the last repair
+	var sent verify.Finding // the first row that the previous round has published
 	for round := 0; ; round++ {
 		r, err := pr.compare(ctx, q)
 		if err != nil {
 			return nil, nil, err
 		}
+
 		first, err := pr.firstMissingRows(ctx, r)
 		if err == nil {
 			nothingToPublish := r.Totals().Repairable == 0 || pr.isCleanupOnly() || len(first) == 0
@@ -119,12 +145,14 @@ func (pr *problemRun) publishMissing(ctx context.Context, q verify.Request) (las
 			if nothingToPublish || sameRowIsMissing || rejected != nil || round == maxRounds {
 				return r, rejected, nil
 			}
+
 			sent = first[0]
 			rejected, err = pr.confirmAndPublishRows(ctx, r, first)
 			if errors.Is(err, errDryRun) && pr.previewsAllSteps() {
 				return r, nil, nil
 			}
 		}
+
 		r.Close()
 		if err != nil {
 			return nil, nil, err
@@ -132,7 +160,7 @@ func (pr *problemRun) publishMissing(ctx context.Context, q verify.Request) (las
 	}
 }
 
-// firstMissingRows returns the missing and different rows that a plan names.
+// firstMissingRows returns up to maxShownRows rows that are missing from Kafka or have different values there.
 func (pr *problemRun) firstMissingRows(ctx context.Context, r Comparison) (first []verify.Finding, _ error) {
 	err := r.Each(ctx, func(f verify.Finding) error {
 		if len(first) < maxShownRows && pr.deliveryStateOf(pr.problem.Code, f.Status) == deliveryMissing {
@@ -143,8 +171,11 @@ func (pr *problemRun) firstMissingRows(ctx context.Context, r Comparison) (first
 	return first, err
 }
 
-// confirmAndPublishRows repairs the rows of a report. rejected is set if Kafka has refused some of them for good.
-func (pr *problemRun) confirmAndPublishRows(ctx context.Context, r Comparison, first []verify.Finding) (rejected, err error) {
+// confirmAndPublishRows asks the operator to confirm, and then publishes the missing rows of r. first has the rows to
+// show in the plan. rejected is set if Kafka has permanently rejected a row.
+func (pr *problemRun) confirmAndPublishRows(
+	ctx context.Context, r Comparison, first []verify.Finding,
+) (rejected, err error) {
 	if n := r.Totals().Counts[verify.Different]; n > 0 && !pr.chosenByID() {
 		return nil, staysOpen("Kafka has different values for "+quote.Count(n, "row")+
 			", which happens after an UPDATE or when an id is reused",
@@ -154,7 +185,8 @@ func (pr *problemRun) confirmAndPublishRows(ctx context.Context, r Comparison, f
 		return nil, err
 	}
 
-	if pr.problem.Code != problem.TopicStalled { // whose plan has these rows already
+	// For a stalled topic, the operator has already confirmed a plan that includes these rows.
+	if pr.problem.Code != problem.TopicStalled {
 		if err := pr.confirmRepair(ctx, r, first); err != nil {
 			return nil, err
 		}
@@ -165,7 +197,9 @@ func (pr *problemRun) confirmAndPublishRows(ctx context.Context, r Comparison, f
 	return rejected, err
 }
 
+// confirmRepair shows which rows r would publish, and asks the operator to confirm.
 func (pr *problemRun) confirmRepair(ctx context.Context, r Comparison, first []verify.Finding) error {
+	// Rows whose topic does not exist will not be published, so the plan does not count them.
 	rows := r.Totals().Repairable
 	keys, err := r.CountRepairKeys(ctx)
 	err = cmp.Or(err, r.Each(ctx, func(f verify.Finding) error {
@@ -184,6 +218,7 @@ func (pr *problemRun) confirmRepair(ctx context.Context, r Comparison, first []v
 	if pr.problem.Reason == string(loss.KafkaTruncated) {
 		pr.printf("Note: rows that you discarded earlier, or whose records you deleted from Kafka, also count as missing.")
 	}
+
 	for _, f := range first {
 		pr.printf("%s id %s is %s", f.Table, f.ID, f.Status)
 	}
@@ -194,7 +229,9 @@ func (pr *problemRun) confirmRepair(ctx context.Context, r Comparison, first []v
 		quote.Count(rows, "row"), quote.Count(min(int64(keys), rows), "key"))
 }
 
-// publishRows is Comparison.Repair, for a plan that the operator has agreed to.
+// publishRows publishes the missing rows of r. The operator must have confirmed the plan. If Kafka permanently rejects
+// a row or the row's topic does not exist, the other rows are still published, and the error is returned as rejected
+// instead of err.
 func (pr *problemRun) publishRows(ctx context.Context, r Comparison) (published int64, rejected, err error) {
 	defer pr.Operator.ShowProgress("")()
 	published, err = r.Repair(ctx)
@@ -205,6 +242,7 @@ func (pr *problemRun) publishRows(ctx context.Context, r Comparison) (published 
 	return published, nil, err
 }
 
+// addPublished adds n to the number of published rows, and tells the operator.
 func (pr *problemRun) addPublished(n int64, noun string) {
 	pr.result.Published += n
 	if n > 0 {
@@ -212,7 +250,8 @@ func (pr *problemRun) addPublished(n int64, noun string) {
 	}
 }
 
-// confirmAndMark applies action: mark to the delivered rows that are still pending or failed.
+// confirmAndMark marks the rows of r that are in Kafka but are still pending or marked as failed, if their rule has
+// action: mark. It asks the operator only if no plan has been confirmed yet.
 func (pr *problemRun) confirmAndMark(ctx context.Context, r Comparison) error {
 	if r.MarkableCount() == 0 || pr.previewsAllSteps() {
 		return nil
@@ -222,6 +261,7 @@ func (pr *problemRun) confirmAndMark(ctx context.Context, r Comparison) error {
 			return err
 		}
 	}
+
 	done := pr.Operator.ShowProgress("")
 	n, err := r.MarkDelivered(ctx)
 	done()
@@ -229,7 +269,8 @@ func (pr *problemRun) confirmAndMark(ctx context.Context, r Comparison) error {
 	if err != nil {
 		return fmt.Errorf("cannot mark the delivered rows: %w", err)
 	}
-	if n > 0 { // the relay may have been faster
+
+	if n > 0 { // the relay may have marked the rows first
 		pr.printf("Marked %s as published.", quote.Count(n, "delivered row"))
 	}
 	return nil

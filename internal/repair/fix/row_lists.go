@@ -15,15 +15,23 @@ import (
 	"outbox-relay/router"
 )
 
-// This file ends the problems that list rows by their ids. An id can be used again, so a delivered row with that id is
-// the listed one only if a command has published it, or if the binlog shows that.
+// This file resolves the three problems that the checkpoint stores as row lists. rows_skipped has rows that the relay
+// has dropped. rows_filled and rows_updated have rows that an UPDATE has changed, which the relay does not publish. fix
+// publishes the rows' current values, and closes the list. The methods belong to problemRun, the state of the work on
+// one problem. A lossRisk is a reason why rows may still be missing, and keeps the list open.
+//
+// The hazard is that ids can be reused. If row 7 is skipped, the table is truncated, and the relay publishes a new row
+// 7, then the listed row seems to be in Kafka. So a delivered row counts as the listed row only if a repair has
+// published it, or if the binlog shows that the id was not reused. Otherwise fix asks the operator.
 
-// rowListKind is one of the checkpoint's lists of rows.
+// rowListKind describes one of the three kinds of row list.
 type rowListKind struct {
+	// listsIn returns the checkpoint's lists of this kind, one for each table.
 	listsIn func(*checkpoint.Checkpoint) rowlist.List
-	// discardEffect completes "give up", and whyNeedsID says why a fix of all problems leaves the rows alone.
+	// discardEffect tells the operator what --give-up means for the rows. whyNeedsID explains why fix publishes the rows
+	// only if it is given the problem's id.
 	discardEffect, whyNeedsID string
-	// insertIsMissing is set if the INSERT has the values that Kafka lacks, and not an UPDATE.
+	// insertIsMissing is set if the row's INSERT was never published. Otherwise, only a later UPDATE is unpublished.
 	insertIsMissing bool
 }
 
@@ -34,16 +42,18 @@ var (
 	}
 	filledRows = rowListKind{
 		listsIn:       func(c *checkpoint.Checkpoint) rowlist.List { return c.Filled },
-		discardEffect: "the changed rows will not be published", whyNeedsID: "the rows may have been erased or backfilled on purpose",
+		discardEffect: "the changed rows will not be published",
+		whyNeedsID:    "the rows may have been erased or backfilled on purpose",
 	}
 	updatedRows = rowListKind{
 		listsIn:       func(c *checkpoint.Checkpoint) rowlist.List { return c.Updated },
-		discardEffect: "the updates will not be published", whyNeedsID: "consumers may already have received these rows with " +
+		discardEffect: "the updates will not be published",
+		whyNeedsID: "consumers may already have received these rows with " +
 			"different values",
 	}
 )
 
-// findRowList returns the problem's entry in a list, or nil.
+// findRowList returns the problem's row list from the stored checkpoint, or nil if the list is already closed.
 func (pr *problemRun) findRowList(ctx context.Context, kind rowListKind) (*rowlist.TableRows, error) {
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
@@ -57,11 +67,15 @@ func (pr *problemRun) findRowList(ctx context.Context, kind rowListKind) (*rowli
 	return nil, nil
 }
 
+// resolveSkippedRows resolves rows_skipped. repairRowList performs all five steps, from plan to close. Afterwards, the
+// lists of changed rows that the operator's corrections have caused are closed too.
 func (pr *problemRun) resolveSkippedRows(ctx context.Context) error {
 	defer pr.closeListsOfCorrected(ctx)
 
 	err := pr.repairRowList(ctx, skippedRows)
-	if err != nil && pr.GiveUp && !isOpenError(err) { // dismiss needs no access to the table or the topics
+	// If --give-up has failed with an error, suggest the dismiss command, which needs no access to the table or the
+	// topics.
+	if err != nil && pr.GiveUp && !isOpenError(err) {
 		const discard = "to discard all of the skipped rows, even corrected ones, run"
 		dismiss := pr.CompleteCommand("outbox-relay dismiss " + quote.Shell(pr.problem.ID))
 		return problem.Wrap(err, problem.Run(problem.GiveUp, discard, dismiss))
@@ -69,17 +83,20 @@ func (pr *problemRun) resolveSkippedRows(ctx context.Context) error {
 	return err
 }
 
+// resolveFilledRows resolves rows_filled, which lists rows that were updated soon after their INSERT. repairRowList
+// performs all five steps, from plan to close.
 func (pr *problemRun) resolveFilledRows(ctx context.Context) error {
 	return pr.repairRowList(ctx, filledRows)
 }
 
-// repairRowList publishes the rows that are missing from Kafka, with their current values. With --give-up it still
-// publishes the skipped rows that were corrected, but no changed rows.
+// repairRowList publishes the current values of the rows in a list of skipped or filled rows, and closes the list. With
+// --give-up, it still publishes the skipped rows that can be published, but it publishes no filled rows.
 func (pr *problemRun) repairRowList(ctx context.Context, kind rowListKind) error {
 	if pr.GiveUp && !kind.insertIsMissing {
 		return pr.closeProblem(ctx, pr.discardRisk(kind))
 	}
 
+	// Plan. If the rows have already been repaired, only the last step remains.
 	list, err := pr.findRowList(ctx, kind)
 	if list == nil {
 		return err
@@ -87,13 +104,16 @@ func (pr *problemRun) repairRowList(ctx context.Context, kind rowListKind) error
 	if !kind.insertIsMissing && (pr.isLongListRepaired(ctx, list, changedRow) || pr.wasRepairedAndDeleted(ctx, list)) {
 		return pr.closeProblem(ctx, lossRisk{})
 	}
-	if !pr.chosenByID() { // an earlier fix may have published them, and have been interrupted
+	// Without the problem's id, fix publishes nothing. It still closes the list if all rows are repaired, because an
+	// earlier run may have been interrupted after it had published them.
+	if !pr.chosenByID() {
 		if ids, _ := pr.repairedListedIDs(ctx, list, verify.HaltedAt{}); int64(len(ids)) < list.Count() {
 			return pr.requireProblemID(kind.whyNeedsID)
 		}
 		return pr.closeProblem(ctx, lossRisk{})
 	}
 
+	// Confirm, publish and verify: first the rows whose ids the list stores, and then the rows that it only counts.
 	var listed, unlisted lossRisk
 	if len(list.IDs) > 0 {
 		if listed, err = pr.publishListedRows(ctx, kind, list); err != nil {
@@ -106,25 +126,34 @@ func (pr *problemRun) repairRowList(ctx context.Context, kind rowListKind) error
 		}
 	}
 
+	// Close.
 	return pr.closeProblem(ctx, listed.plus(unlisted))
 }
 
+// discardRisk returns the risk that the operator accepts by closing a list with --give-up.
 func (pr *problemRun) discardRisk(kind rowListKind) lossRisk {
 	return lossRisk{why: kind.discardEffect + "; the problem lists " + quote.Count(pr.problem.Rows.Count, "row")}
 }
 
-func (pr *problemRun) publishListedRows(ctx context.Context, kind rowListKind, list *rowlist.TableRows) (lossRisk, error) {
+// publishListedRows publishes the rows whose ids the list stores, and returns the risk that remains.
+func (pr *problemRun) publishListedRows(
+	ctx context.Context, kind rowListKind, list *rowlist.TableRows,
+) (lossRisk, error) {
 	q := requestByIDs(list.Rows())
 	q.DetectsChangedRows = kind.insertIsMissing
 	found, err := pr.publishAndVerify(ctx, q)
+
+	// found.relayed has the rows that the relay has published by itself, whose ids may therefore have been reused.
 	gone := found.totals.Rows < int64(len(list.IDs))
 	goneOrReused := gone || len(found.relayed) > 0
 	switch {
 	case err != nil, found.hasPoisonRows && !goneOrReused:
 		return found.lossRisk, err
+	// The original of a skipped row may have been deleted, and then only the binlog has it. Repeat the repair with the
+	// binlog. If the binlog reaches back to the start of the list, the repair has covered every INSERT with these ids.
 	case kind.insertIsMissing && goneOrReused && !pr.Config.Source.Polls():
 		relayed := found.relayed
-		q.From = verify.FromAuto // only the binlog has a deleted row
+		q.From = verify.FromAuto
 		if found, err = pr.publishAndVerify(ctx, q); err != nil || !found.isZero() || found.binlogReaches(list.Since) {
 			return found.lossRisk, err
 		}
@@ -135,11 +164,17 @@ func (pr *problemRun) publishListedRows(ctx context.Context, kind rowListKind, l
 	return pr.verifyUpdatedRows(ctx, list, found.relayed)
 }
 
-// verifyUpdatedRows looks for a second INSERT with the id of a row whose current values the relay has published.
-func (pr *problemRun) verifyUpdatedRows(ctx context.Context, list *rowlist.TableRows, relayed []verify.Finding) (lossRisk, error) {
+// verifyUpdatedRows checks for reused ids in a list of changed rows. relayed has the listed rows whose current values
+// the relay has published by itself, which is also what a newer row with the same id would look like. The function
+// searches the binlog for a second INSERT with a listed id. If the binlog does not reach back to the start of the list,
+// the operator has to be asked.
+func (pr *problemRun) verifyUpdatedRows(
+	ctx context.Context, list *rowlist.TableRows, relayed []verify.Finding,
+) (lossRisk, error) {
 	if pr.Config.Source.Polls() {
 		return pr.reusedIDRisk(ctx, relayed)
 	}
+
 	q := requestByIDs(list.Rows())
 	q.From = verify.FromAuto
 	found, err := pr.compareAndSummarize(ctx, q)
@@ -155,11 +190,14 @@ func (pr *problemRun) verifyUpdatedRows(ctx context.Context, list *rowlist.Table
 	return pr.reusedIDRisk(ctx, relayed)
 }
 
-// reusedIDRisk returns the doubt about delivered rows that only their ids connect with the problem, if there are any.
+// reusedIDRisk returns the risk that delivered rows are not the problem's rows, but newer rows with the same ids. The
+// operator can usually rule that out by stating that no unpublished rows were deleted. The risk is zero if rows is
+// empty.
 func (pr *problemRun) reusedIDRisk(ctx context.Context, rows []verify.Finding) (lossRisk, error) {
 	if len(rows) == 0 {
 		return lossRisk{}, nil
 	}
+
 	var tables []string
 	for _, f := range rows {
 		tables = append(tables, f.Table)
@@ -172,14 +210,16 @@ func (pr *problemRun) reusedIDRisk(ctx context.Context, rows []verify.Finding) (
 	return pr.riskWithQuestion(ctx, why, unpublishedDeletedQuestion, slices.Compact(tables)...)
 }
 
-// requestByIDs compares rows as their tables have them now, even if they were left out.
+// requestByIDs returns a request that compares the table's versions of the given rows with Kafka. The request is
+// strict, so a row counts as missing even if the relay has left it out on purpose.
 func requestByIDs(rows ...loss.Rows) verify.Request {
 	return verify.Request{
 		Selection: outboxread.Selection{IDs: outboxread.NewIDSelection(rows...)}, From: verify.FromTable, Strict: true,
 	}
 }
 
-// resolveUpdatedRows publishes the rows even if Kafka has equal records, since setting a row back to pending asks for that.
+// resolveUpdatedRows resolves rows_updated by publishing the current values of the listed rows. It publishes a row even
+// if Kafka has an equal record, because setting a row back to pending is a request to publish it again.
 func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 	switch {
 	case pr.GiveUp:
@@ -188,6 +228,7 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 		return pr.requireProblemID(updatedRows.whyNeedsID)
 	}
 
+	// Plan, and check whether any of the ids has been reused.
 	list, err := pr.findRowList(ctx, updatedRows)
 	if list == nil {
 		return err
@@ -196,6 +237,7 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 	if err != nil || len(list.IDs) == 0 {
 		return pr.closeProblem(ctx, lossRisk{why: "the ids of the rows are not stored"})
 	}
+
 	var risk lossRisk
 	found, err := pr.compareAndSummarize(ctx, requestByIDs(list.Rows()))
 	if err == nil && len(found.relayed) > 0 {
@@ -204,14 +246,20 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if onlyNewerRowsLeft := !risk.isZero() && risk.question == nil && len(found.relayed) == len(list.IDs); onlyNewerRowsLeft {
+
+	// If ids are known to be reused and the relay has published every listed id, the table has only newer rows, and there
+	// is nothing to publish.
+	if onlyNewerRowsLeft := !risk.isZero() && risk.question == nil &&
+		len(found.relayed) == len(list.IDs); onlyNewerRowsLeft {
 		return pr.closeProblem(ctx, risk.plus(unlistedRowsRisk(list)))
 	}
 
+	// Confirm.
 	if err := pr.confirm(ctx, "publish the current values of %s", quote.Count(len(list.IDs), "row")); err != nil {
 		return err
 	}
 
+	// Publish.
 	done := pr.Operator.ShowProgress("")
 	published, whole, err := pr.Source.PublishUpdated(ctx, table)
 	done()
@@ -220,10 +268,13 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 		return err
 	}
 
+	// Verify. Kafka may have had equal records before, so a comparison would prove nothing. fix relies on Kafka's
+	// acknowledgements instead.
 	if !whole {
 		risk = risk.plus(lossRisk{why: "some of the rows could not be published from their table", hasPoisonRows: true})
 	}
 
+	// Close. If the list also counts rows without storing their ids, close only the part that was published.
 	if risk.isZero() && list.Unlisted > 0 {
 		if err := pr.dismiss(ctx, list.ListedID()); err != nil {
 			return err

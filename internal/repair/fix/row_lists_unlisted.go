@@ -15,38 +15,49 @@ import (
 	"outbox-relay/router"
 )
 
-// The list of skipped rows has only the first ids. Of the others it has a trail, so fix searches their table.
+// A row list (rowlist.TableRows) stores only its first ids. For the other rows, called unlisted rows, it stores their
+// number and a field Trail, which has the range of their ids and a checksum of the ids. This file finds the unlisted
+// rows by searching their table, and publishes them. Its main caller is repairRowList. The methods belong to Job and
+// problemRun, which are one run of fix and its work on one problem. A lossRisk is a reason why rows may still be
+// missing.
 //
-// For example, rows 1 to 150 are skipped, and the list has 1 to 100. fix compares the span 101 to 150, and publishes
-// what Kafka lacks of it. If the ids of the repaired rows have the trail's sum, they are all the skipped ones. UUIDs
-// have no span, so that search also meets the junk of earlier incidents, and only the sum tells the two apart.
+// For example, rows 1 to 150 are skipped, and the list stores the ids 1 to 100. fix compares the range 101 to 150 with
+// Kafka, and publishes the missing rows. If the ids of the repaired rows match the checksum, they are exactly the
+// unlisted rows. UUIDs have no range, so fix then searches the whole table. That search also finds rows which were
+// discarded earlier, and only the checksum tells the two groups apart.
 
-// maxUnlisted bounds the ids of each kind that a search keeps in memory.
+// maxUnlisted limits the length of each slice of ids in unlistedCandidates, and so the memory of a search.
 const maxUnlisted = 100_000
 
-// unlistedCandidates has the rows that may be a list's unlisted ones.
+// unlistedCandidates is the result of a search: the ids of the rows that may be a list's unlisted rows.
 type unlistedCandidates struct {
-	missing  []string // Kafka lacks them
-	repaired []string // a command has published them
-	// ambiguous rows may be from before the relay's start, changed on purpose, or on their way. They are published only if
-	// the trail's sum identifies them, and otherwise keep the problem open.
+	missing  []string // rows that are missing from Kafka
+	repaired []string // rows that fix, replay or verify --repair has published
+	// ambiguous has the rows that may be absent from Kafka for a good reason: they may be older than the relay's first
+	// start, changed on purpose, or still in flight. They are published only if the checksum identifies them as unlisted
+	// rows. Otherwise they keep the problem open.
 	ambiguous  []string
-	unverified unverifiedRows // the same
+	unverified unverifiedRows // a summary of the ambiguous rows, for messages
 
-	key       []string // the columns of those ids, as in loss.Rows
-	unchecked lossRisk
-	// hasEveryID is set if the table has every id of the span, so that no row was deleted.
+	key       []string // the columns that the ids come from; nil for the id column
+	unchecked lossRisk // set if the search could not examine some rows
+	// hasEveryID is set if the table has a row for every id in the range, which shows that no unlisted row was deleted.
 	hasEveryID bool
 }
 
-// publishUnlistedRows publishes the skipped or changed rows whose ids are not stored.
+// publishUnlistedRows publishes the unlisted rows of a list of skipped or changed rows, and returns the risk that
+// remains.
 func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.TableRows) (lossRisk, error) {
+	// No search is possible for the list that collects the rows of many tables, which has no table name. Changed rows also
+	// need a checksum.
 	skipped := pr.problem.Code == problem.RowsSkipped
 	changedWithoutChecksum := !skipped && list.Trail.Sum == 0
 	if changedWithoutChecksum || list.Table == "" {
 		return unlistedRowsRisk(list), nil
 	}
 
+	// Search for the rows, once the checkpoint has moved past them. If the repaired rows already match the checksum, there
+	// is nothing to do.
 	if err := pr.awaitBacklogBriefly(ctx); err != nil {
 		return lossRisk{}, err
 	}
@@ -57,6 +68,7 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 		return lossRisk{}, err
 	}
 
+	// A row may have been changed on purpose, so changed rows are published only if the checksum identifies them.
 	if !skipped && !s.matchesChecksum(list, s.missing) {
 		return unlistedRowsRisk(list), nil
 	}
@@ -75,6 +87,7 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 		}
 	}
 
+	// If the checksum matches, the search has found exactly the unlisted rows, and the other candidates do not matter.
 	switch {
 	case s.matchesChecksum(list, found.repairedIDs):
 		return lossRisk{}, nil
@@ -85,13 +98,14 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 	return found.plus(remaining), err
 }
 
-// matchesChecksum reports whether ids are exactly the unlisted rows of n, alone or together with the repaired rows.
+// matchesChecksum reports whether ids are exactly the list's unlisted rows, either alone or together with the rows that
+// were already repaired.
 func (s *unlistedCandidates) matchesChecksum(list *rowlist.TableRows, ids []string) bool {
 	return list.Trail.IsOf(ids) || list.Trail.IsOf(ids, s.repaired)
 }
 
-// identifyUnlisted searches for the unlisted rows, and counts unsure rows as absent if the trail's sum identifies them.
-// The rows that a filtered snapshot has read lie between rows that it has left out, so the filter is tried too.
+// identifyUnlisted searches for the unlisted rows. If the missing and the ambiguous rows together match the checksum,
+// it moves the ambiguous rows to missing, so that they are published.
 func (pr *problemRun) identifyUnlisted(ctx context.Context, list *rowlist.TableRows) (*unlistedCandidates, error) {
 	checkpointLags := pr.status.Stall != nil || pr.status.Halt != nil
 	s, err := pr.searchUnlisted(ctx, list, checkpointLags, "")
@@ -99,6 +113,8 @@ func (pr *problemRun) identifyUnlisted(ctx context.Context, list *rowlist.TableR
 		return s, err
 	}
 
+	// If a snapshot with snapshot.where has skipped the rows, they lie between rows that the filter has left out, and
+	// those are ambiguous too. So also try the checksum with only the ambiguous rows that match the filter.
 	candidates := slices.Concat(s.missing, s.ambiguous)
 	table, _ := router.ParseTableName(list.Table)
 	for _, rule := range pr.Config.Tables {
@@ -111,14 +127,18 @@ func (pr *problemRun) identifyUnlisted(ctx context.Context, list *rowlist.TableR
 			candidates = slices.Concat(s.missing, selected.ambiguous)
 		}
 	}
+
 	if s.matchesChecksum(list, candidates) {
 		s.missing, s.unverified = candidates, unverifiedRows{}
 	}
 	return s, nil
 }
 
-// candidatesRisk says why the skipped rows may be others than those that a search has found absent or repaired.
-func (pr *problemRun) candidatesRisk(ctx context.Context, list *rowlist.TableRows, s *unlistedCandidates) (lossRisk, error) {
+// candidatesRisk returns the risk that remains if the rows that a search has found do not match the checksum. Some
+// skipped rows may then be among the ambiguous or unchecked rows, or may have been deleted.
+func (pr *problemRun) candidatesRisk(
+	ctx context.Context, list *rowlist.TableRows, s *unlistedCandidates,
+) (lossRisk, error) {
 	risk := s.unverified.risk().plus(s.unchecked)
 	if !risk.isZero() {
 		risk = risk.plus(unlistedRowsRisk(list))
@@ -133,7 +153,8 @@ func (pr *problemRun) candidatesRisk(ctx context.Context, list *rowlist.TableRow
 	return risk.plus(deleted), err
 }
 
-// unlistedRowsRisk leaves a list's unlisted rows to the operator, if it has any.
+// unlistedRowsRisk returns a risk that tells the operator how to find and publish the unlisted rows by hand. The risk
+// is zero if the list has no unlisted rows.
 func unlistedRowsRisk(list *rowlist.TableRows) lossRisk {
 	if list.Unlisted == 0 {
 		return lossRisk{}
@@ -142,15 +163,23 @@ func unlistedRowsRisk(list *rowlist.TableRows) lossRisk {
 		`then publish them by running verify with --table, --ids, --strict and --repair`, quote.Count(list.Unlisted, "row"))}
 }
 
-// searchUnlisted compares the span of a list of skipped rows, or else their table. It is not strict, which would take
-// erased rows and those from before the start for missing. heldBack says that the checkpoint may be before the rows.
-// where is an optional SQL condition.
-func (j *Job) searchUnlisted(ctx context.Context, list *rowlist.TableRows, checkpointLags bool, where string) (*unlistedCandidates, error) {
+// searchUnlisted compares the list's id range with Kafka, or the whole table if there is no range. If where is not
+// empty, it compares the rows that match this SQL condition instead. checkpointLags means that the checkpoint may not
+// have reached the unlisted rows yet, as during a halt or a stall.
+//
+// The comparison is not strict. A strict comparison would report erased rows, and rows from before the relay's first
+// start, as missing.
+func (j *Job) searchUnlisted(
+	ctx context.Context, list *rowlist.TableRows, checkpointLags bool, where string,
+) (*unlistedCandidates, error) {
 	table, err := router.ParseTableName(list.Table)
 	if err != nil {
 		return nil, err
 	}
-	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses()}
+
+	q := verify.Request{
+		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses(),
+	}
 	idRange := list.Trail.Span()
 	if q.Where = where; where == "" && !idRange.IsZero() {
 		q.IDs = outboxread.NewIDSelection(loss.Rows{Table: list.Table, IDs: idRange, Wide: true})
@@ -162,12 +191,18 @@ func (j *Job) searchUnlisted(ctx context.Context, list *rowlist.TableRows, check
 	}
 	defer r.Close()
 
-	s := &unlistedCandidates{unchecked: uncheckedRowsRisk(r.Totals()), hasEveryID: !idRange.IsZero() && r.Totals().Rows == idRange.Count()}
+	s := &unlistedCandidates{
+		unchecked: uncheckedRowsRisk(r.Totals()), hasEveryID: !idRange.IsZero() && r.Totals().Rows == idRange.Count(),
+	}
 	rangeEnds := []string{strconv.FormatUint(list.Trail.Lowest, 10), strconv.FormatUint(list.Trail.Highest, 10)}
 	err = r.Each(ctx, func(f verify.Finding) error {
-		if slices.Contains(rangeEnds, f.ID) && f.PublishedByRelay { // that id was skipped, so newer rows have the span
+		// The ids at both ends of the range are known to have been skipped. If the relay has published one of them, newer
+		// rows have reused the range, and a complete range proves nothing.
+		if slices.Contains(rangeEnds, f.ID) && f.PublishedByRelay {
 			s.hasEveryID = false
 		}
+
+		// In a search of the whole table, a row that is in flight is simply a new row, unless the checkpoint lags.
 		isNew := f.Status == verify.InFlight && idRange.IsZero() && !checkpointLags
 		if !isNew && list.MayBeUnlisted(f.ListedID()) {
 			s.add(&f, j.deliveryStateOf(problem.RowsSkipped, f.Status))
@@ -177,6 +212,8 @@ func (j *Job) searchUnlisted(ctx context.Context, list *rowlist.TableRows, check
 	return s, err
 }
 
+// add files a row under repaired, missing or ambiguous. It ignores any other row whose state allows the problem to be
+// closed.
 func (s *unlistedCandidates) add(f *verify.Finding, state deliveryState) {
 	keep := func(ids *[]string) {
 		if len(*ids) < maxUnlisted {
@@ -197,7 +234,8 @@ func (s *unlistedCandidates) add(f *verify.Finding, state deliveryState) {
 	}
 }
 
-// unlistedAreRepaired reports whether commands have published all the unlisted rows of a list. It reads only their span.
+// unlistedAreRepaired reports whether the repaired rows in the list's id range match the checksum. It returns false for
+// a list without a range, instead of reading the whole table.
 func (j *Job) unlistedAreRepaired(ctx context.Context, list *rowlist.TableRows) bool {
 	if list.Trail.Span().IsZero() {
 		return false

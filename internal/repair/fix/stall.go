@@ -16,12 +16,17 @@ import (
 	"outbox-relay/relay"
 )
 
-// Rows that name a wrong topic stall it, and correcting them in their table does not change their INSERTs. So fix skips
-// the topic, publishes the table's rows, and closes the list that the skip has made. If it is interrupted, that list
-// has the rows. A permit would need a halt, and could not restore the order: later rows have reached the right topic.
+// A row that names a wrong topic, such as "oder" for "order", stalls that topic. Correcting the row in its table does
+// not help by itself, because the relay is waiting with the original INSERT. So fix makes the relay skip the topic,
+// publishes the corrected rows from their tables, and closes the list of skipped rows that the skip has created. If fix
+// is interrupted, that list still reports the rows. A permit is not used: it would need a halt, and it could not
+// restore the order, because later rows have already reached the right topic.
+//
+// problemRun is the state of the work on one problem. A lossRisk is a reason why rows may still be missing from Kafka.
 
-// resolveStalledTopic ends a stall whose rows are all corrected, or under --give-up drops the others. Often the topic is right,
-// and only has to be created. So it counts before it skips, and a fix of all problems leaves stalls alone.
+// resolveStalledTopic resolves topic_stalled if all waiting rows have been corrected. With --give-up, it discards the
+// uncorrected rows. Often the topic's name is right and the topic only has to be created, in which case a skip would be
+// a mistake. So fix requires the problem's id, and examines the waiting rows before it skips them.
 func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	switch {
 	case !pr.canSkipTopic(), pr.status.Snapshot != nil:
@@ -33,15 +38,19 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 			pr.rerunSteps("resolve the halt or resume the relay first")...)
 	case pr.Config.Source.Polls() && pr.GiveUp:
 		return pr.giveUpPolledStall(ctx)
-	case pr.Config.Source.Polls(): // a restart reads the corrections
+	// In poll mode, the relay reads the corrected rows by itself after a restart.
+	case pr.Config.Source.Polls():
 		return pr.leaveToOperator()
 	}
 
+	// Plan.
 	count, err := pr.planStall(ctx)
 	if err != nil {
 		return err
 	}
 
+	// Confirm. deferred has the rows that an earlier fix of a halt has published, but could not mark or delete because of
+	// this stall. They must be found before the skip lets the checkpoint advance.
 	before, err := pr.confirmTopicSkip(ctx, describeStallPlan(count))
 	if err != nil {
 		return err
@@ -51,6 +60,8 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return err
 	}
 
+	// Publish and verify, after the relay has dropped the original INSERTs. The Permit value only tells the relay how far
+	// to skip.
 	if err := pr.skipTopic(ctx, before, &poisonrows.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
 		return err
 	}
@@ -59,6 +70,7 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	pr.cleanupRows = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
 	risk, err := pr.publishStalledRows(ctx, corrected)
 
+	// Close the lists that the skip and the correcting UPDATEs have created, and report whatever remains.
 	if err == nil && risk.isZero() {
 		err = pr.closeStallLists(ctx, before, count.Rows)
 	}
@@ -69,7 +81,8 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	return cmp.Or(err, pr.reportStallRemainder(ctx, before, risk))
 }
 
-// giveUpPolledStall has a polling relay read the waiting rows again. It publishes the corrected ones, and skips the others.
+// giveUpPolledStall implements --give-up for a stall in poll mode. The skip makes the relay read the waiting rows from
+// their table again. The relay itself publishes the corrected rows, and lists the others as skipped.
 func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 	waiting := pr.problem.Rows.Count
 	plan := "permanently discard " + quote.Count(waiting, "waiting row") + ", except any that you have corrected"
@@ -78,6 +91,8 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// More rows may have arrived while fix was waiting for the answer, and the operator has not agreed to discard them.
 	if err := pr.refreshStatus(ctx); err != nil {
 		return err
 	}
@@ -89,6 +104,8 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 		return err
 	}
 
+	// Close the new lists of skipped rows, unless they have more rows than the plan or rows that were skipped for another
+	// reason.
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
 		return err
@@ -103,15 +120,17 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 	return cmp.Or(err, pr.reportStallRemainder(ctx, before, lossRisk{}))
 }
 
-// canSkipTopic reports whether the relay offers to skip the problem's topic. It does not during an outage, or while
-// it holds the only copy of waiting rows.
+// canSkipTopic reports whether the relay offers to skip the problem's topic. The relay does not offer that during a
+// Kafka outage, or while its spool has the only copy of the waiting rows.
 func (pr *problemRun) canSkipTopic() bool {
 	return pr.status.Stall != nil && slices.ContainsFunc(pr.status.Stall.Topics, func(t relay.StalledTopic) bool {
 		return t.Topic == pr.problem.Topic && t.SkipCommand != ""
 	})
 }
 
-// planStall returns the waiting rows, if a skip would lose none that the operator has not given up.
+// planStall reads the waiting rows from the binlog, looks them up in their tables, and prints a summary. It returns an
+// error that keeps the problem open if a row is not corrected and --give-up is not set, or if a corrected row would go
+// to a topic that does not exist.
 func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) {
 	done := pr.Operator.ShowProgress("counting the waiting rows")
 	count, err := pr.Source.CountStalled(ctx, pr.problem.Topic)
@@ -120,9 +139,11 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 		return nil, fmt.Errorf("cannot count the waiting rows: %w", err)
 	}
 
+	// A halted relay will not reach the rows after its halt, so they are not part of the plan.
 	count.Rows = slices.DeleteFunc(count.Rows, pr.isAfterHalt)
 	switch {
-	case len(count.Rows) == 0: // they are a snapshot's, or the file has other rules than the relay
+	// The waiting rows come from a snapshot and are not in the binlog, or fix was started with other rules than the relay.
+	case len(count.Rows) == 0:
 		return nil, pr.leaveToOperator()
 	case len(count.Rows.In(poisonrows.Corrected)) == 0 && !pr.GiveUp:
 		return nil, staysOpen("none of the waiting rows has been corrected to use another topic",
@@ -146,11 +167,14 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	return count, err
 }
 
-// includeNewlyCorrected spares the rows that were corrected while the plan waited for consent.
+// includeNewlyCorrected looks the waiting rows up again, and updates the elements of rows that have been corrected
+// since the plan was made. Otherwise --give-up would discard a row that was corrected while fix was waiting for
+// confirmation.
 func (pr *problemRun) includeNewlyCorrected(ctx context.Context, rows poisonrows.Rows) error {
 	if len(rows.In(poisonrows.StillPoison)) == 0 {
 		return nil
 	}
+
 	now, err := pr.Source.CountStalled(ctx, pr.problem.Topic)
 	if err != nil {
 		return err
@@ -184,7 +208,8 @@ func describeStallPlan(count *poisonrows.Count) string {
 	return strings.Join(parts, "; ")
 }
 
-// publishStalledRows publishes the corrected rows that Kafka lacks.
+// publishStalledRows publishes the corrected rows that are missing from Kafka, and verifies their delivery. The result
+// is zero if all of the rows have arrived.
 func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Rows) (risk lossRisk, _ error) {
 	for some := range slices.Chunk(rows, maxComparedIDs) {
 		found, err := pr.publishAndVerify(ctx, correctedRowsRequest(some))
@@ -192,10 +217,13 @@ func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Ro
 			return risk, err
 		}
 
-		if len(found.repairedIDs) == len(some) { // then a doubt is about other rows, such as a halt's
+		// If all of these rows were repaired, any risk in the result is about other rows, such as the row of a halt.
+		if len(found.repairedIDs) == len(some) {
 			pr.rememberPublished(some)
 			continue
 		}
+
+		// The relay has skipped these rows. If it has published a row with one of their ids, that must be a different row.
 		if len(found.relayed) > 0 {
 			risk = risk.plus(lossRisk{why: "a newer row has reused the id " + found.relayed[0].ID})
 		}

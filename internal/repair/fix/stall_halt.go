@@ -9,10 +9,16 @@ import (
 	"outbox-relay/relay"
 )
 
-// One bad deploy can cause a stall and a halt. A halted relay may not reach all stalled rows, so the halt ends first.
-// It must not wait for those rows. A permit keeps the order all the same, because the relay publishes its rows.
+// One faulty deploy can cause a stall and a halt at the same time. This file has the helpers with which the resolvers
+// for poison rows and for stalls allow for each other. They are methods of problemRun, the state of the work on one
+// problem, whose field status is the relay's latest status.
+//
+// The halt is normally resolved first, because a halted relay may not reach all rows of the stalled topic. The work on
+// the halt must therefore not wait for the held rows. A permit still keeps the order of the rows, because the relay
+// itself publishes them. With exactly-once delivery, the stall has to be resolved first (see haltAwaitsStall).
 
-// nonBlockingHeldRows counts the rows that wait for an operator to end a stall, without holding up other topics.
+// nonBlockingHeldRows returns the number of held rows that the work on a halt must not wait for, because they stay in
+// flight until an operator resolves their stall.
 func (pr *problemRun) nonBlockingHeldRows() int {
 	if pr.haltAwaitsStall() {
 		return 0
@@ -20,25 +26,28 @@ func (pr *problemRun) nonBlockingHeldRows() int {
 	return pr.skippableHeldRows()
 }
 
+// skippableHeldRows returns the number of rows that are held for stalled topics which the relay offers to skip.
 func (pr *problemRun) skippableHeldRows() (rows int) {
 	if pr.status.Stall == nil {
 		return 0
 	}
 
 	for _, t := range pr.status.Stall.Topics {
-		if t.SkipCommand != "" { // the others may recover by themselves
+		if t.SkipCommand != "" { // a topic without this command may recover by itself
 			rows += t.Rows
 		}
 	}
 	return rows
 }
 
-// haltAwaitsStall reports whether the stall has to end first after all. Under exactly-once, the relay leaves a halt
-// only after a commit, which needs the stalled topic.
+// haltAwaitsStall reports whether a stall has to be resolved before a halt. With exactly-once delivery, the relay
+// leaves a halt only after it has committed its Kafka transaction, and that commit needs the stalled topic.
 func (pr *problemRun) haltAwaitsStall() bool {
 	return pr.Config.Kafka.Delivery == config.DeliveryExactlyOnce
 }
 
+// isAfterHalt reports whether a row was committed after the transaction at which the relay is halted. GTIDs of
+// different servers cannot be ordered, so it returns false for those.
 func (pr *problemRun) isAfterHalt(r poisonrows.Row) bool {
 	if pr.status.Halt == nil {
 		return false
@@ -48,19 +57,21 @@ func (pr *problemRun) isAfterHalt(r poisonrows.Row) bool {
 	return row.UUID == halt.UUID && row.Number > halt.Number
 }
 
-// hasRecordsInFlight reports whether the relay has records on their way, apart from those that are set aside.
+// hasRecordsInFlight reports whether the relay has records in flight other than nonBlockingHeldRows.
 func (pr *problemRun) hasRecordsInFlight() bool {
 	return pr.status.Sink.InFlightRecords > pr.nonBlockingHeldRows()
 }
 
-// otherTopicsAreBusy reports whether the relay is working off the backlog of the topics that are not stalled.
+// otherTopicsAreBusy reports whether, during a stall, the relay is still catching up on the topics that are not
+// stalled.
 func (pr *problemRun) otherTopicsAreBusy() bool {
 	othersFlow := pr.status.Stall != nil && pr.status.Stall.OthersFlow
 	return othersFlow && (!pr.status.CaughtUp || pr.hasRecordsInFlight())
 }
 
-// stallDuplicatesWarning continues the plan for a halt. The checkpoint of a stall cannot say how much of the halted transaction
-// is published, or that a corrected row has gone to another topic.
+// stallDuplicatesWarning returns the text to append to the plan for a halt during a stall, or "" if there is no such
+// stall. Resolving the halt starts a new session, which duplicates some rows. The checkpoint of a stall cannot record
+// how much of the halted transaction is published, or that a corrected row has gone to another topic.
 func (pr *problemRun) stallDuplicatesWarning() string {
 	if pr.nonBlockingHeldRows() == 0 || pr.Config.Source.Polls() {
 		return ""
@@ -68,8 +79,13 @@ func (pr *problemRun) stallDuplicatesWarning() string {
 	return "; some rows written since the stall began will be duplicated"
 }
 
-// skipRereadsPermitRows reports whether skipping a stalled topic would make the relay read the rows of its permit again. It would
-// halt at one that is marked or deleted by then. See hold.Ledger.Rerouted.
+// skipRereadsPermitRows reports whether a later skip of the stalled topic would make the relay read the rows of its
+// permit again. Those rows must then not be marked or deleted yet, because the relay would halt at a row that has
+// changed since the permit was made.
+//
+// A stall keeps the checkpoint's position from advancing, but Checkpoint.Stalled normally records what is published
+// beyond that position. The relay omits that record after a permit has sent a row to another topic (see Rerouted in
+// internal/kafka/hold). If the checkpoint cannot be read, the function assumes that the record is missing.
 func (pr *problemRun) skipRereadsPermitRows(ctx context.Context) bool {
 	if pr.nonBlockingHeldRows() == 0 || pr.Config.Source.Polls() {
 		return false
@@ -78,19 +94,23 @@ func (pr *problemRun) skipRereadsPermitRows(ctx context.Context) bool {
 	return err != nil || c.Stalled == nil
 }
 
-// rowsWithDeferredCleanup returns the rows that the fix of a halt has not marked or deleted, because of skipRereadsPermitRows.
+// rowsWithDeferredCleanup returns the corrected rows that an earlier run of fix has published with a permit, but has
+// not marked or deleted because skipRereadsPermitRows was true.
 func (pr *problemRun) rowsWithDeferredCleanup(ctx context.Context) poisonrows.Rows {
 	if !pr.skipRereadsPermitRows(ctx) {
 		return nil
 	}
+
 	count, err := pr.Source.CountPoisonRows(ctx)
-	if err != nil || !count.ResumesPermit { // after an error, they are listed as pending later
+	// An error can be ignored, because the relay will later report the rows as pending.
+	if err != nil || !count.ResumesPermit {
 		return nil
 	}
 	return count.Rows.In(poisonrows.Corrected)
 }
 
-// markDeferred marks those rows once the relay has read them again.
+// markDeferred waits until the relay has read the rows from rowsWithDeferredCleanup again, and then marks them. rows
+// must not be empty.
 func (pr *problemRun) markDeferred(ctx context.Context, rows poisonrows.Rows) error {
 	if err := pr.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID}); err != nil {
 		return err

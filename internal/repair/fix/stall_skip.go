@@ -15,8 +15,14 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// This file follows the skip of a topic into the lists of skipped rows, and closes those that it may.
+// To resolve a stall, fix makes the relay skip the stalled topic (see stall.go). The relay then records the dropped
+// rows in its checkpoint, in one list of skipped rows for each table. This file sends the skip, waits for those lists,
+// and closes them once fix has published or discarded their rows.
+//
+// Closing a list discards whatever is on it. So a list is closed only if it did not exist before the skip, and contains
+// only rows that fix has counted for its plan. The methods belong to problemRun, the state of the work on one problem.
 
+// skippedCount returns the total number of rows in the checkpoint's lists of skipped rows.
 func skippedCount(c *checkpoint.Checkpoint) (rows int64) {
 	for _, list := range c.Skipped {
 		rows += list.Count()
@@ -24,7 +30,7 @@ func skippedCount(c *checkpoint.Checkpoint) (rows int64) {
 	return rows
 }
 
-// newSkippedLists returns the lists of skipped rows whose tables had no such list before.
+// newSkippedLists returns the lists of skipped rows in after whose tables had no such list in before.
 func newSkippedLists(before, after *checkpoint.Checkpoint) rowlist.List {
 	existed := func(list rowlist.TableRows) bool { return before.Skipped.Of(list.Table) != nil }
 	return slices.DeleteFunc(slices.Clone(after.Skipped), existed)
@@ -39,13 +45,14 @@ func (pr *problemRun) confirmTopicSkip(ctx context.Context, plan string) (*check
 	return before, pr.confirm(ctx, "%s", plan)
 }
 
-// skipTopic skips the stalled topic, and returns once the relay has listed the rows or gets no further. counted is nil
-// in poll mode. The skip itself stays in the checkpoint for as long as another stall keeps that back.
+// skipTopic makes the relay skip the stalled topic. It returns once the relay has listed the rows as skipped, or has
+// stopped making progress. counted has the rows of the plan, and is nil in poll mode.
 func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoint, counted *poisonrows.Permit) error {
 	if err := pr.Relay.SkipTopic(pr.problem.Topic, counted); err != nil {
 		return err
 	}
-	if counted == nil { // the relay has listed the rows, and stores the list with its next checkpoint
+	// In poll mode, the relay lists the rows at once, and stores the list with its next checkpoint.
+	if counted == nil {
 		return backoff.Sleep(ctx, pr.checkpointDelay())
 	}
 
@@ -58,10 +65,14 @@ func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoi
 		if err = cmp.Or(err, pr.refreshStatus(ctx)); err != nil {
 			return err
 		}
+
+		// The relay removes the skip from the checkpoint when it has moved past the rows. Another stall can delay that
+		// indefinitely, so it is also enough that the expected number of rows is listed.
 		if skippedCount(c) >= rows || !slices.ContainsFunc(c.TopicSkips, ofTopic) {
 			break
 		}
 
+		// The timeout does not run while the relay is catching up.
 		st := pr.status
 		if isCatchingUp := st.Source.Connected && !st.CaughtUp && st.Halt == nil && st.Stall == nil; isCatchingUp {
 			busy = time.Now()
@@ -70,7 +81,9 @@ func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoi
 	return nil
 }
 
-// closeStallLists closes each list of skipped rows that has only counted ones. Those are published or given up.
+// closeStallLists closes each new list of skipped rows that contains only rows of the plan. The caller must already
+// have published the corrected rows among rows. The other rows are reported as discarded. before is the checkpoint from
+// before the skip.
 func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Checkpoint, rows poisonrows.Rows) error {
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
@@ -86,11 +99,13 @@ func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Ch
 			ids = append(ids, r.ListedID())
 		}
 
-		// Rows without any key cannot be compared with the list, and get here only with --give-up.
+		// Rows without a key have no id to match with the list, so only their number is compared. Such rows cannot be
+		// corrected, so they get here only with --give-up.
 		discardsAll := slices.Contains(ids, "") && list.Count() == int64(len(ids))
 		if !containsOnlyIDs(&list, ids) && !discardsAll {
 			continue
 		}
+
 		if err := pr.Relay.Dismiss(ctx, list.ID()); err != nil {
 			return err
 		}
@@ -102,8 +117,12 @@ func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Ch
 	return nil
 }
 
-// containsOnlyIDs reports whether a new list has only rows with the given ids, which are in the order of their skipping. The
-// list may end early, because release 0.8.0 skips only the rows that it has read.
+// containsOnlyIDs reports whether a new list of skipped rows contains no rows other than those in ids. ids must be in
+// the order in which the relay has skipped the rows. The list may cover only the beginning of ids, because a relay of
+// release 0.8.0 skips only the rows that it has already read.
+//
+// A list stores only its first ids. For the other rows, it stores their number (Unlisted) and a checksum of their ids
+// (Trail). For example, with the ids 1 to 150 and a list that stores 1 to 100, the checksum must match 101 to 150.
 func containsOnlyIDs(list *rowlist.TableRows, ids []string) bool {
 	if list.Count() > int64(len(ids)) {
 		return false
@@ -123,7 +142,9 @@ func containsOnlyIDs(list *rowlist.TableRows, ids []string) bool {
 	return len(unlisted) == 0 || list.Trail.IsOf(unlisted)
 }
 
-// reportStallRemainder shows what the skip has left: further waiting rows, or a list of skipped ones.
+// reportStallRemainder checks what is still open after the skip. It returns an error if new rows are waiting for the
+// topic, or if risk says that corrected rows may not have reached Kafka. If the skip has left rows on a list of skipped
+// rows, that list is reported as a follow-up problem instead. A remaining halt is shown as a follow-up too.
 func (pr *problemRun) reportStallRemainder(ctx context.Context, before *checkpoint.Checkpoint, risk lossRisk) error {
 	pr.dismissRepairedRows(ctx)
 	if err := pr.refreshStatus(ctx); err != nil {

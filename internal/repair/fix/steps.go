@@ -9,13 +9,22 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// This file has the steps of a problem that stays open.
+// When fix cannot resolve a problem, it prints steps that tell the operator what to do next. A step is a sentence,
+// usually with a command. The problem's own steps often say "run fix", which would send the operator in a circle after
+// fix has just run. This file builds the steps, and removes any step that would only repeat the run.
+//
+// A resolver (the function that handles one kind of problem) passes its steps to staysOpen, which wraps them in an
+// openError. problemRun, the state of the work on one problem, then prints the result of nextSteps.
 
 const correctRowAdvice = "correct the row, its rule or its topic; if the row has been deleted, " +
 	"you can insert the event again with a new id and discard the old row"
 
-// nextSteps returns the steps to print, at least one. The command that has just run would only end in the same way, so
-// it is among them only after a step that changes something.
+// nextSteps returns the steps to print for a problem that stays open. It returns none after a dry run or a declined
+// plan, and otherwise at least one.
+//
+// The command that has just run would fail in the same way again, so it is kept only after a step that changes
+// something. For example, after "fix ID" the steps "correct the row" and "run fix ID" are both kept, but "run fix ID"
+// on its own is dropped.
 func (pr *problemRun) nextSteps(open *openError) (steps problem.Steps) {
 	if errors.Is(open, errDryRun) || errors.Is(open, errDeclined) {
 		return nil
@@ -37,7 +46,8 @@ func (pr *problemRun) nextSteps(open *openError) (steps problem.Steps) {
 	return steps
 }
 
-// fallbackStep returns the step for a problem that has no other.
+// fallbackStep returns the default step of the problem's code. If that step restarts the relay while the spool has the
+// only copy of some rows, the restart would lose those rows. The default step of only_copy is then returned instead.
 func (pr *problemRun) fallbackStep() problem.Step {
 	step := problem.TraitsOf(pr.problem.Code).DefaultStep
 	if step.Restarts && pr.holdsOnlyCopy() {
@@ -46,13 +56,14 @@ func (pr *problemRun) fallbackStep() problem.Step {
 	return step
 }
 
-// fixFlagsOf returns the flags of a step that runs fix with the request's id.
+// fixFlagsOf reports whether a step's command is "outbox-relay fix" with the request's id, and returns the flags that
+// follow the id.
 func (q Request) fixFlagsOf(step problem.Step) (flags []string, runsFix bool) {
 	rest, runsFix := strings.CutPrefix(step.Command+" ", fixCommand(q.ID)+" ")
 	return strings.Fields(rest), runsFix
 }
 
-// hasTried reports whether a run with those flags would do nothing that the request has not.
+// hasTried reports whether running fix with the given flags would only repeat this request.
 func (q Request) hasTried(flags []string) bool {
 	answers := slices.Contains(flags, "--nothing-deleted") && !q.NothingDeleted
 	return slices.Contains(flags, "--give-up") == q.GiveUp && slices.Contains(flags, "--all") == q.All && !answers
@@ -60,7 +71,7 @@ func (q Request) hasTried(flags []string) bool {
 
 func fixCommand(id string) string { return "outbox-relay fix " + quote.Shell(id) }
 
-// fixStep returns a step that runs fix for this problem, with more flags.
+// fixStep returns a step that runs fix for this problem. flags is empty or starts with a space.
 func (pr *problemRun) fixStep(kind problem.Kind, text, flags string) problem.Step {
 	return problem.Run(kind, text, pr.CompleteCommand(fixCommand(pr.problem.ID)+flags))
 }
@@ -73,16 +84,18 @@ func (pr *problemRun) statusStep(text string) problem.Step {
 	return problem.Run(problem.Find, text, pr.CompleteCommand("outbox-relay status"))
 }
 
-// rerunSteps returns the steps for another run, after a change that the operator must make.
+// rerunSteps returns two steps: make the described change, and then run fix again.
 func (pr *problemRun) rerunSteps(change string) problem.Steps {
 	return problem.Steps{problem.Do(change), pr.fixStep(problem.Publish, "then run", "")}
 }
 
+// correctOrDiscardSteps returns rerunSteps for a correction, followed by --give-up as the alternative.
 func (pr *problemRun) correctOrDiscardSteps(correction string) problem.Steps {
 	return append(pr.rerunSteps(correction), pr.giveUpStep("to discard the rows instead, run"))
 }
 
-// leaveToOperator leaves the problem to its listed steps. If fix was given its id, no flag would help.
+// leaveToOperator returns an openError with the steps that the relay lists for the problem. If fix was given the
+// problem's id, the steps that run fix with that id are removed, because no flag would help.
 func (pr *problemRun) leaveToOperator() error {
 	steps := slices.DeleteFunc(slices.Clone(pr.problem.Steps), func(step problem.Step) bool {
 		_, runsFix := pr.fixFlagsOf(step)
@@ -91,7 +104,8 @@ func (pr *problemRun) leaveToOperator() error {
 	return staysOpen("fix cannot resolve this problem for you", steps...)
 }
 
-// whyNeedsID leaves rows alone that a fix of all problems must not publish.
+// requireProblemID returns the openError for rows that fix publishes only if the operator selects their problem by its
+// id. why explains why publishing the rows may be unwanted.
 func (pr *problemRun) requireProblemID(why string) error {
 	giveUp := "to discard them, run"
 	if pr.problem.Code == problem.RowsSkipped {

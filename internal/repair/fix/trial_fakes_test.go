@@ -199,7 +199,9 @@ func (q trialLetters) List(_ context.Context, visit func(*deadletter.Entry) erro
 	return errors.Join(err, q.enter("List"))
 }
 
-func (q trialLetters) Resolve(_ context.Context, s deadletter.Selection, as deadletter.State, _ bool) ([]string, error) {
+func (q trialLetters) Resolve(
+	_ context.Context, s deadletter.Selection, as deadletter.State, _ bool,
+) ([]string, error) {
 	for _, e := range q.letters {
 		if slices.Contains(s.Locations, e.Location) {
 			q.end(e, as, false)

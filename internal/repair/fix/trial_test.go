@@ -102,7 +102,9 @@ func (g given) try(t *testing.T, q Request, work func(context.Context, *Job)) *t
 				q.ID = st.Problems[0].ID
 			}
 		}
-		work(t.Context(), &Job{Request: q, Config: &w.config, Relay: w, Source: w, Operator: w, CompleteCommand: strings.Clone})
+		work(t.Context(), &Job{
+			Request: q, Config: &w.config, Relay: w, Source: w, Operator: w, CompleteCommand: strings.Clone,
+		})
 	})
 	return w
 }
