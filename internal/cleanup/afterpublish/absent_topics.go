@@ -14,21 +14,30 @@ import (
 	"outbox-relay/router"
 )
 
-// A row is read back soon after its commit, and deleted much later. This file finds the rows whose topic has gone
-// meanwhile. That is no possible loss, because obsolete topics are deleted too, and a denied topic looks the same.
+// This file keeps rows from being deleted if their topic has disappeared. Retention and the delayed delete remove a row
+// long after it was published and audited. If the topic was deleted in between, the row may be the only copy of its
+// event. The relay does not report an absent topic as a possible loss, because operators also delete obsolete topics,
+// and a topic that an ACL hides looks the same.
+//
+// Instead, while any topic is absent, writer.deletableRows calls rowsWithExistingTopics before each DELETE. That method
+// reads the rows from their table and routes them again to find their topics. The rules may have changed since a row
+// was published, so it tries the rules of every rule period in which the row could have been published.
 
-// Topics says what has become of the topics that the relay has written. Its methods do not block, and are safe for
-// concurrent use.
+// Topics gives the results of the topic survey. Its methods do not block, and are safe for concurrent use.
 type Topics interface {
-	// Surveyed reports whether Kafka has just been asked, and a possible loss is recorded for each re-created topic. If
-	// not, it has Kafka asked. lacks is set if a topic is absent that was first missed after a time.
+	// Surveyed reports in confirmed whether a survey has finished within the last few seconds, and has recorded a possible
+	// loss for each re-created topic. If not, Surveyed requests a new survey. topicIsAbsent is set if a topic is absent
+	// that the survey first found missing after since. With a zero since, any absent topic counts.
 	Surveyed(since time.Time) (confirmed, topicIsAbsent bool)
-	// Absent reports whether Kafka no longer shows a written topic.
+	// Absent reports whether the relay has written to a topic that Kafka no longer lists.
 	Absent(topic string) bool
 }
 
-// WatchTopics starts a survey although nothing is being deleted, so that a topic which is created again is listed soon.
-// absent may name a topic that is gone: after a start, the survey knows only its digest.
+// WatchTopics requests a topic survey although nothing is being deleted, so that the relay soon notices when an absent
+// topic is created again. The sweeper calls it while it keeps rows.
+//
+// absent is the name of a topic that is known to be absent, or empty. After a restart the survey has only a hash of
+// that name, and the call to Absent gives it the name to ask Kafka for.
 func (o *Options) WatchTopics(absent string) {
 	if o.Topics != nil {
 		o.Topics.Absent(absent)
@@ -36,24 +45,29 @@ func (o *Options) WatchTopics(absent string) {
 	}
 }
 
-// topicRule is the part of a present or an earlier rule that chooses a topic.
+// topicRule is one current or earlier rule, reduced to what is needed to find a row's topic.
 type topicRule struct {
-	period     *cleanup.RulePeriod
-	fixedTopic string // the topic, if it is the same for all rows
-	// hasAllConditions is set if all conditions can still be tested. A row that matches has then reached no later rule of the era.
-	hasAllConditions  bool
-	buildsWholeRecord bool // the router builds the whole record, since the topic is no template
-	router            *router.Router
+	period     *cleanup.RulePeriod // the period in which the rule applied
+	fixedTopic string              // the topic, if it is the same for all rows
+	// hasAllConditions is false if a condition had to be dropped because it reads a column that marking changes. If it is
+	// true, a row that matches this rule cannot have been routed by a later rule of the same period.
+	hasAllConditions bool
+	// buildsWholeRecord is set for a rule with Debezium settings. Its topic is not a simple template, so the router has to
+	// build the whole record to find the topic.
+	buildsWholeRecord bool
+	router            *router.Router  // routes by this rule alone
 	binding           *router.Binding // nil if the rule no longer fits the table
 }
 
-// topicRules finds the topics that may have the records of a table's rows. One goroutine uses it.
+// topicRules finds the topics to which the rows of one table may have been published. It is not safe for concurrent
+// use.
 type topicRules struct {
-	rules []topicRule
-	rec   router.Record
+	rules []topicRule   // grouped by period, and in the order of the configuration within each period
+	rec   router.Record // a buffer for routing
 }
 
-// newTopicRules binds the rules of all eras to today's columns. writtenAs is the table's name in the binlog.
+// newTopicRules collects the rules of all rule periods that apply to table t, and binds them to the table's current
+// columns. writtenAs is the table's name in the binlog, which differs from t.Name after a rename.
 func (o *Options) newTopicRules(t *Table, writtenAs binlog.TableName, columns *event.Table) *topicRules {
 	var found topicRules
 	for i := range o.Eras {
@@ -68,6 +82,9 @@ func (o *Options) newTopicRules(t *Table, writtenAs binlog.TableName, columns *e
 	return &found
 }
 
+// newTopicRule prepares one rule for routing the rows of t as they are now. Marking may have changed columns such as
+// the status since a row was published, so conditions on those columns are dropped. If the rule cannot be compiled or
+// bound, the result has no binding.
 func (o *Options) newTopicRule(period *cleanup.RulePeriod, rule router.Rule, t *Table, columns *event.Table) topicRule {
 	conditions := len(rule.When) + len(rule.WhenNot)
 	rule.Table, rule.Otherwise = router.TableName(t.Name).String(), "ignore"
@@ -81,7 +98,9 @@ func (o *Options) newTopicRule(period *cleanup.RulePeriod, rule router.Rule, t *
 	use := routes.Topics()[0]
 	out.fixedTopic, out.buildsWholeRecord = use.Topic, rule.Debezium != nil
 
-	if !out.buildsWholeRecord { // a column of the rest of the record may have been dropped since
+	// Replace the key and the value with constants. Only the topic matters here, and a column that the rest of the record
+	// needs may have been dropped since the rule applied.
+	if !out.buildsWholeRecord {
 		routes, err = router.New(router.Options{Rules: []router.Rule{{
 			Table: rule.Table, When: rule.When, WhenNot: rule.WhenNot, Otherwise: rule.Otherwise,
 			Preset: "none", Topic: use.Template, Key: "k", Value: "v",
@@ -94,19 +113,26 @@ func (o *Options) newTopicRule(period *cleanup.RulePeriod, rule router.Rule, t *
 	return out
 }
 
-// topicAbsence says why a row is kept.
+// topicAbsence describes the absent topic because of which a row is kept.
 type topicAbsence struct {
-	topic  string // empty if the row cannot be routed, so that it may be of any topic
-	period *cleanup.RulePeriod
+	topic  string              // empty if the row's topic cannot be determined, so that it could be the absent one
+	period *cleanup.RulePeriod // the period of the rule that chose the topic; nil if no rule covers the table
 }
 
-// findAbsentTopic returns nil unless the record of a row may have been in an absent topic. The row is not older than written.
-func (r *topicRules) findAbsentTopic(cells []event.Cell, written time.Time, absent func(topic string) bool) *topicAbsence {
+// findAbsentTopic returns the absent topic to which a row may have been published, or nil if all its possible topics
+// exist. A row whose topic cannot be determined counts as having an absent topic.
+//
+// written is the earliest time at which the row can have been published. For example, suppose that the rules sent rows
+// to topic A until 12:00, and to topic B afterwards. A row written at 11:00 is kept if A or B is absent, because the
+// relay may have published it late. A row written at 13:00 is kept only if B is absent.
+func (r *topicRules) findAbsentTopic(
+	cells []event.Cell, written time.Time, absent func(topic string) bool,
+) *topicAbsence {
 	if len(r.rules) == 0 {
 		return &topicAbsence{}
 	}
 
-	var matchedPeriod *cleanup.RulePeriod
+	var matchedPeriod *cleanup.RulePeriod // the period in which a rule has certainly matched the row
 	for _, rule := range r.rules {
 		if rule.period == matchedPeriod || !rule.period.Covers(written) {
 			continue
@@ -132,9 +158,12 @@ func (r *topicRules) findAbsentTopic(cells []event.Cell, written time.Time, abse
 	return nil
 }
 
-// rowsWithExistingTopics reads rows of a batch from their table, and returns those whose topics Kafka still shows.
+// rowsWithExistingTopics reads the given rows of batch b from table t, and returns those whose possible topics all
+// exist. A row that cannot be read is not returned. Rows with an absent topic are counted in b.absentTopicRows, if the
+// batch has that counter.
 func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch, rows []*row) ([]*row, error) {
 	w.topicCheckReader.switchTable(w, t)
+	// Retention's batches do not come from the binlog and have no commit time, so select the age of each row's mark.
 	if w.evidence == cleanup.Expired {
 		w.topicCheckReader.extraSQL = t.publishedAgeSQL()
 	}
@@ -166,7 +195,9 @@ func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch,
 	return slices.DeleteFunc(slices.Clone(rows), func(r *row) bool { return !topicExists[keyOf(r)] }), err
 }
 
-// earliestPublishTime returns a time before a row was published, given its publishedAgeSQL.
+// earliestPublishTime returns the earliest time at which a row can have been published. age is the number of seconds
+// since the row was marked, as selected by publishedAgeSQL. If age is not a number, the result is the zero time, which
+// selects all rule periods.
 func earliestPublishTime(age string) time.Time {
 	seconds, err := strconv.Atoi(age)
 	if err != nil {

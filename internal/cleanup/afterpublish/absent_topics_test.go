@@ -61,7 +61,8 @@ func TestWhichRowsAnAbsentTopicKeeps(t *testing.T) {
 
 		topic, route := deleted, ""
 		routes := o.newTopicRules(table, orders, columns)
-		if missed := routes.findAbsentTopic(r.Cells, written, func(topic string) bool { return topic == "t7" }); missed != nil {
+		if missed := routes.findAbsentTopic(r.Cells, written,
+			func(topic string) bool { return topic == "t7" }); missed != nil {
 			topic, route = missed.topic, routes.sameTopicSQL(r, missed.period)
 		}
 		if topic != c.topic || route != c.route {

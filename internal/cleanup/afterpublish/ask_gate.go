@@ -10,35 +10,45 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// This file gathers the facts for package cleanup, and waits when it says so.
+// This file connects the package to the gate, cleanup.Decide, which must allow every DELETE of outbox rows. The gate
+// does no I/O. The functions here collect the facts that it needs from the relay, the audit and the topic survey, and
+// act on its answer: delete the rows, wait, or keep them. A writer (a connection to the primary) calls deletableRows
+// just before each DELETE. The writer's evidence says why its rows count as delivered.
 
 const (
-	// minGateRetryDelay is the first interval at which a batch asks again. Kafka usually responds within it.
+	// minGateRetryDelay is the first wait before the gate is asked again. A topic survey usually finishes within it.
 	minGateRetryDelay = 20 * time.Millisecond
-	// minReportedWait is the time from which the status shows a wait.
+	// minReportedWait is how long a wait must last before the status shows it.
 	minReportedWait = 10 * time.Second
 )
 
-// askGate does not block. It starts a survey of the topics if the rows need one. routed is when their topics were last
-// known to exist, or zero.
-func (o *Options) askGate(e cleanup.Evidence, p *outbox.Policy, rows cleanup.RowFacts, topicsCheckedAt time.Time) cleanup.Decision {
+// askGate completes the facts about some rows, and returns the gate's decision. It does not block. If the decision
+// needs a recent topic survey, askGate requests one, and the gate answers "wait" until the survey has finished.
+//
+// topicsCheckedAt is when the topics of these rows were last known to exist, or zero if they were never checked. Topics
+// that were already absent at that time do not matter, because they are not the topics of these rows.
+func (o *Options) askGate(
+	e cleanup.Evidence, p *outbox.Policy, rows cleanup.RowFacts, topicsCheckedAt time.Time,
+) cleanup.Decision {
 	if o.Topics == nil || rows.Due == cleanup.Unmet || !cleanup.NeedsSurvey(e, p) {
 		rows.TopicsExist = cleanup.DoesNotApply
 		return cleanup.Decide(e, p, rows, o.Process())
 	}
 
 	confirmed, topicIsAbsent := o.Topics.Surveyed(topicsCheckedAt)
-	process := o.Process() // after the survey, which can open a possible loss
+	// The process facts must be read after the survey's result, because a survey can open a possible loss.
+	process := o.Process()
 	process.Surveyed, rows.TopicsExist = cleanup.MetIf(confirmed), cleanup.MetIf(!topicIsAbsent)
 	return cleanup.Decide(e, p, rows, process)
 }
 
-// LossHolds reports whether a possible loss keeps rows from being deleted after their retention.
+// LossHolds reports whether an open possible loss currently blocks the deleting of rows whose retention is over.
 func (o *Options) LossHolds() bool {
 	return o.Process().Losses.Hold(cleanup.Expired, &outbox.Policy{}, o.Audit != nil)
 }
 
-// auditFact returns the fact that the audit has passed some rows.
+// auditFact returns the gate's fact about whether the audit has checked some rows, as decided by isAudited. Without an
+// audit, the fact does not apply.
 func (o *Options) auditFact(isAudited func(AuditProgress) bool) cleanup.Fact {
 	if o.Audit == nil {
 		return cleanup.DoesNotApply
@@ -46,10 +56,13 @@ func (o *Options) auditFact(isAudited func(AuditProgress) bool) cleanup.Fact {
 	return cleanup.MetIf(isAudited(o.Audit))
 }
 
-// deletableRows returns those of a batch's rows that may be deleted now, with the decision for them. The others are kept.
+// deletableRows returns those of the given rows of batch b that may be deleted now, and the decision that allows it.
+// The other rows must stay in the table.
 //
-// It blocks while rows have to wait that would not be found again. Those from a scan of their table wait only for a
-// survey, since their evidence would be outdated after anything longer. Its error is then a cleanup.ErrHeld.
+// If the gate says to wait, the behavior depends on the writer's evidence. Rows from the binlog (Stored) and rows that
+// were just published (Acknowledged) would not be found again, so the call blocks until the gate allows them. Rows from
+// a scan of their table will be found by the next scan, and their evidence would be outdated after a long wait. For
+// those rows the call waits only for a topic survey, and otherwise returns an error that wraps cleanup.ErrBlocked.
 func (w *writer) deletableRows(ctx context.Context, t *Table, b *batch, rows []*row) ([]*row, cleanup.Decision, error) {
 	mustBlock := w.evidence == cleanup.Stored || w.evidence == cleanup.Acknowledged
 	topicsCheckedAt := w.comparedAt
@@ -63,8 +76,11 @@ func (w *writer) deletableRows(ctx context.Context, t *Table, b *batch, rows []*
 		case d.Result() == cleanup.Delete:
 			return rows, d, nil
 		case d.Reason() == cleanup.NoEvidence:
+			// The table's policy never deletes rows on this kind of evidence.
 			return nil, d, nil
 		case d.Reason() == cleanup.TopicAbsent && w.comparedAt.IsZero():
+			// Some topic is absent. Drop the rows that may belong to it, and ask again for the rest. Rows that were compared
+			// with Kafka take the default case instead, because a topic has gone since their comparison.
 			topicsCheckedAt = time.Now()
 			rows, err = w.rowsWithExistingTopics(ctx, t, b, rows)
 		case mustBlock || d.Reason() == cleanup.AwaitsSurvey:
@@ -81,12 +97,16 @@ func (w *writer) deletableRows(ctx context.Context, t *Table, b *batch, rows []*
 	}
 }
 
-// batchFacts returns what is known about the rows of a batch, apart from their topics.
+// batchFacts returns the gate's facts about the rows of a batch, except for the fact about their topics, which askGate
+// adds.
 func (w *writer) batchFacts(t *Table, b *batch) cleanup.RowFacts {
 	switch w.evidence {
 	case cleanup.Stored:
+		// The follower collected these facts when it read the rows from the binlog.
 		return b.gateFacts
-	case cleanup.Expired: // the scan has left out the rows that are younger than the retention or the audit's progress
+	case cleanup.Expired:
+		// Retention's scan has already excluded the rows that have not expired or that the audit has not reached. Its DELETE
+		// excludes the updated rows by their ids, which is only possible if none is missing from the row list.
 		updates := w.o.updatedRowList(t)
 		return cleanup.RowFacts{
 			Due:        cleanup.Met,
@@ -94,14 +114,16 @@ func (w *writer) batchFacts(t *Table, b *batch) cleanup.RowFacts {
 			NotUpdated: cleanup.MetIf(updates == nil || updates.Unlisted == 0),
 		}
 	}
-	return cleanup.RowFacts{Due: cleanup.Met} // the comparison, or the statement, takes only due rows
+	// For the other kinds of evidence, the comparison with Kafka or the DELETE itself selects only rows that are due.
+	return cleanup.RowFacts{Due: cleanup.Met}
 }
 
-// gateWait says why one goroutine deletes nothing at present. It is safe for concurrent use.
+// gateWait records why one goroutine is waiting for the gate, so that other goroutines can report it. It is safe for
+// concurrent use.
 type gateWait struct {
 	mu     sync.Mutex
-	reason cleanup.Reason // empty if it does not wait
-	since  time.Time
+	reason cleanup.Reason // empty while the goroutine is not waiting
+	since  time.Time      // when the reason last changed
 }
 
 func (w *gateWait) set(reason cleanup.Reason) {
@@ -118,7 +140,8 @@ func (w *gateWait) get() cleanup.Reason {
 	return w.reason
 }
 
-// addToStatus adds a long wait of due rows to a status.
+// addToStatus adds the wait to st if it has lasted for minReportedWait. Waiting for the end of a delay (NotDue) is
+// normal, and is not reported.
 func (w *gateWait) addToStatus(st *cleanup.Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

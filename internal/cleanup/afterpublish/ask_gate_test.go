@@ -53,7 +53,8 @@ func (w *world) options(p outbox.Policy) *Options {
 	o := options(outbox.Rule{Table: orders, Policy: p})
 	o.Audit, o.Topics = w, w
 	o.Process = func() cleanup.ProcessFacts {
-		by := cleanup.ProcessFacts{Active: cleanup.MetIf(!w.paused), CaughtUp: cleanup.MetIf(!w.behind), Losses: cleanup.OpenLosses(nil)}
+		by := cleanup.ProcessFacts{Active: cleanup.MetIf(!w.paused), CaughtUp: cleanup.MetIf(!w.behind),
+			Losses: cleanup.OpenLosses(nil)}
 		if w.lost {
 			by.Losses = cleanup.OpenLosses(loss.List{{Reason: loss.KafkaTruncated}})
 		}
@@ -113,9 +114,11 @@ func TestNoPathDeletesWithoutAPermit(t *testing.T) {
 
 			var err error
 			if c.policy.Retention > 0 {
-				_, _, err = (&retentionTurn{retentionScan: &retentionScan{}, c: NewRetentionCleaner(m.o), w: w, t: table}).deleteRows(ctx, rows)
+				_, _, err = (&retentionTurn{retentionScan: &retentionScan{}, c: NewRetentionCleaner(m.o), w: w, t: table}).
+					deleteRows(ctx, rows)
 			} else {
-				_, err = w.markOrDeleteGroup(ctx, table, &batch{gateFacts: m.transactionFacts(waitingTransaction{})}, rows, outbox.Delete)
+				_, err = w.markOrDeleteGroup(ctx, table,
+					&batch{gateFacts: m.transactionFacts(waitingTransaction{})}, rows, outbox.Delete)
 			}
 			if !errors.Is(err, c.want) {
 				t.Errorf("%s: got %v, want %v", name, err, c.want)
@@ -134,7 +137,8 @@ func TestAStopAndTheStatusSeeABatchThatWaits(t *testing.T) {
 		save(m, set("1"))
 		m.failingTables[orders] = &failingTable{}
 		for _, task := range []*retryingTask{&m.followerTask, &m.retryTask} {
-			go task.newWriter(cleanup.Stored).deletableRows(t.Context(), tableWith(delays), &batch{gateFacts: m.transactionFacts(waitingTransaction{})}, nil)
+			go task.newWriter(cleanup.Stored).deletableRows(t.Context(), tableWith(delays),
+				&batch{gateFacts: m.transactionFacts(waitingTransaction{})}, nil)
 		}
 
 		for _, want := range []cleanup.Reason{"", cleanup.LossOpen} {

@@ -8,19 +8,29 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// AuditProgress says which rows the audit has found in Kafka. Only those are deleted. Its methods do not block, and are safe
-// for concurrent use.
+// This file keeps the cleanup behind the audit. If the audit finds that a row is missing from Kafka, the row must still
+// be in its table so that it can be published again. So with the audit enabled, a row is deleted only after the audit
+// has checked ("released") it. The marker asks by transaction. Retention finds its rows by scanning a table, so it asks
+// by time, with the two methods below. Their receiver, retentionTurn, is one period of work on one table. Its filter is
+// nil if that table is an archive, whose rows were already released before they were archived.
+
+// AuditProgress reports how far the audit has checked the published rows. Its methods do not block, and are safe for
+// concurrent use.
 type AuditProgress interface {
-	// Releases reports whether the audit has passed a transaction. It records a possible loss for a missing row first.
+	// Releases reports whether the audit has checked a transaction. If one of its rows was missing from Kafka, the audit
+	// has recorded a possible loss before Releases returns true.
 	Releases(gtid.GTID) bool
-	// ReleasedThrough returns the time up to which it has passed the published rows of a table; zero for none.
+	// ReleasedThrough returns the time up to which the audit has checked the published rows of a table, or the zero time
+	// if it has checked none.
 	ReleasedThrough(binlog.TableName) time.Time
-	// Unread returns the SQL condition for rows of a table that must stay whatever their times say, or "".
+	// Unread returns an SQL condition for the rows of a table that the audit has not read yet, or "". Those rows must not
+	// be deleted, whatever their timestamps say.
 	Unread(binlog.TableName) string
 }
 
-// exceptUnaudited returns a condition, with AND before it, that leaves out the rows that the audit has not read. Another
-// program may have given them any published_at. It is empty if there are none.
+// exceptUnaudited returns an SQL condition, starting with " AND", that excludes the rows that the audit has not read.
+// It returns "" if nothing has to be excluded. A limit on the time is not enough for those rows, because another
+// program may have given them any published_at.
 func (s *retentionTurn) exceptUnaudited() string {
 	if s.c.o.Audit != nil && s.filter != nil {
 		if unread := s.c.o.Audit.Unread(s.t.Name); unread != "" {
@@ -30,14 +40,19 @@ func (s *retentionTurn) exceptUnaudited() string {
 	return ""
 }
 
-// minSecondsExpired returns how many seconds ago a row must have expired for the audit to have released it. It goes by age,
-// so the server's clock need not agree with the relay's.
+// minSecondsExpired returns how many seconds ago a row must have expired for the audit to have checked it. For example,
+// with a retention of 60 seconds and an audit that is 100 seconds behind, a row must be at least 102 seconds old (with
+// 2 for rounding), so the result is 42. Comparing ages instead of times means that the clocks of the server and the
+// relay need not agree.
 func (s *retentionTurn) minSecondsExpired(ctx context.Context) (int64, error) {
-	if s.c.o.Audit == nil || s.filter == nil { // the rows of an archive were released before
+	if s.c.o.Audit == nil || s.filter == nil {
 		return 0, nil
 	}
-	const rounding = 2 // of published_at and of the age
+
+	const rounding = 2 // seconds: published_at and the computed age are each rounded
 	auditLag := int64(time.Since(s.c.o.Audit.ReleasedThrough(s.t.Name))/time.Second) + rounding
-	forward, err := s.t.ClockChange(ctx, s.w.session.Conn, auditLag) // daylight saving time makes a DATETIME look older
+
+	// If daylight saving time began during the lag, a DATETIME looks older than it is, by the size of the clock change.
+	forward, err := s.t.ClockChange(ctx, s.w.session.Conn, auditLag)
 	return max(auditLag+max(forward, 0)-int64(s.t.Policy.Retention/time.Second), 0), err
 }

@@ -18,46 +18,59 @@ import (
 	"outbox-relay/router"
 )
 
-// A batch has at most so many rows, and ends with the row that exceeds so many bytes.
+// This file defines a batch, which lists rows of one table that are to be marked or deleted, and builds the SQL
+// conditions that find those rows again. The primary key alone is not enough. Since a row was published, the
+// application may have updated it, or a new row may have reused its key, and such a row must not be treated as
+// published.
+//
+// So the relay computes a CRC-32 of each column's value, in the text form that the server prints, and the statement has
+// the server compute the same checksums. For example: DELETE ... WHERE id IN (7, 8) AND <weighted sum of the columns'
+// CRC32> IN (<sum for row 7>, <sum for row 8>). writer.markOrDelete runs these statements.
+
+// A batch is full once it has maxBatchRows rows, or once the total size of its rows reaches maxBatchBytes.
 const (
 	maxBatchRows  = 500
 	maxBatchBytes = 1 << 20
 )
 
-// batch is rows of one table whose outcome is to be written. The batches of a snapshot are stored in the checkpoint.
+// batch lists rows of one table whose outcome has yet to be written. The batches of a snapshot are stored in the
+// checkpoint, which keeps only the exported fields.
 type batch struct {
 	Table   binlog.TableName `json:"table"`
-	Key     []string         `json:"key"`
+	Key     []string         `json:"key"` // the names of the primary key's columns
 	Columns []checksumColumn `json:"columns"`
 	Rows    []*row           `json:"rows"`
 
-	source          *event.Table
-	bytes           int
-	firstCommit     time.Time        // the first row, if it is from the binlog
-	gateFacts       cleanup.RowFacts // what the follower knew of the last row
-	absentTopicRows *absentTopicRows // counts the rows that are kept because of their topic; may be nil
+	source          *event.Table     // the table's columns when the rows were read
+	bytes           int              // the total size of the original rows
+	firstCommit     time.Time        // the commit time of the first row, if the rows come from the binlog
+	gateFacts       cleanup.RowFacts // the gate's facts about the last row, if the rows come from the binlog
+	absentTopicRows *absentTopicRows // counts the rows that are kept because their topic is absent; may be nil
 }
 
-// checksumColumn is a column as it was when the rows were read.
+// checksumColumn describes a column as it was when the rows were read.
 type checksumColumn struct {
 	Name   string `json:"name"`
-	Format string `json:"form"` // see textFormat
+	Format string `json:"form"` // the result of textFormat; empty if the column is not compared
 }
 
-// row identifies an outbox row. The checksums tell it from a later row that reuses the key.
+// row identifies one outbox row by its key and the checksums of its values.
 type row struct {
-	Key       []string `json:"key"`  // SQL literals; NULL, which matches nothing, for an unknown value
-	Checksums []int64  `json:"sums"` // the CRC-32 of each column's text
-	Failure   string   `json:"failure,omitempty"`
+	// Key has an SQL literal for each column of batch.Key. An unknown value is NULL, which matches no row.
+	Key []string `json:"key"`
+	// Checksums has the CRC-32 of the value's text for each of batch.Columns.
+	Checksums []int64 `json:"sums"`
+	// Failure says why the row was not published. It is empty for a published row.
+	Failure string `json:"failure,omitempty"`
 }
 
-// In place of a checksum.
+// These values take the place of a checksum. A real CRC-32 is never negative.
 const (
-	checksumNull    = -1
-	checksumUnknown = -2
+	checksumNull    = -1 // the value is NULL
+	checksumUnknown = -2 // the value is not available, so its column is not compared
 )
 
-// newBatch returns an empty batch. Without key it uses the primary key that t has.
+// newBatch returns an empty batch for rows with the columns of t. If key is nil, the batch uses the primary key of t.
 func newBatch(t *event.Table, key []string) *batch {
 	b := &batch{Table: tableNameOf(t), Key: key, source: t}
 	for i := range t.Columns {
@@ -70,9 +83,12 @@ func newBatch(t *event.Table, key []string) *batch {
 	return b
 }
 
-// limitToRecordColumns leaves out of b's checksums the columns that no record is made from. A migration may fill those at
-// any time, and a row with the same key and record is as good as the published one. Under a delay it is not, because it
-// may be younger. So its time of creation counts too.
+// limitToRecordColumns restricts the comparison of b's rows to the primary key and the columns that the rules read. A
+// migration may fill in other columns at any time, which should not keep a row from being marked. It is also harmless
+// to mark a new row that has the same key and the same record as the published row.
+//
+// With a delayed delete, however, such a new row would be deleted before its own delay is over, so the creation time is
+// compared too. If the rules are unknown or do not fit the table, all columns remain in the comparison.
 func (o *Options) limitToRecordColumns(b *batch) {
 	if o.Routes == nil {
 		return
@@ -85,10 +101,12 @@ func (o *Options) limitToRecordColumns(b *batch) {
 	if err != nil {
 		return
 	}
+
 	created := -1
 	if policy := o.policyOf(b.Table, b.source.FoldCase); policy.Delay > 0 {
 		created = outbox.ColumnIndex(b.source.Columns, cmp.Or(policy.CreatedAt, "created_at"))
 	}
+
 	for i := range b.Columns {
 		if !binding.Reads(i) && !b.source.Columns[i].PrimaryKey && i != created {
 			b.Columns[i].Format = ""
@@ -96,8 +114,9 @@ func (o *Options) limitToRecordColumns(b *batch) {
 	}
 }
 
-// columnsAsPrintedBy returns the columns of a row as the server of t prints them. MySQL 5.7 has another text for some JSON
-// numbers, and the row may be from before an upgrade.
+// columnsAsPrintedBy returns a copy of source whose values are printed the way that the server of t prints them. The
+// checksums must match that server's text. MySQL 5.7 prints some JSON numbers differently from later versions, and a
+// row in the binlog may have been written before an upgrade.
 func columnsAsPrintedBy(t *Table, source *event.Table) *event.Table {
 	printed := *source
 	printed.Columns = slices.Clone(source.Columns)
@@ -113,8 +132,9 @@ func tableNameOf(t *event.Table) binlog.TableName {
 
 func (b *batch) isFull() bool { return len(b.Rows) >= maxBatchRows || b.bytes >= maxBatchBytes }
 
-// textFormat names the way in which a column's values are printed. A checksum survives an ALTER TABLE that keeps the
-// form. It is empty for types that are not compared.
+// textFormat returns a name for the way in which the server prints a column's values, or "" for a type that is not
+// compared. A checksum stays valid after an ALTER TABLE if this name stays the same. For example, INT and BIGINT are
+// both "integer", but DATETIME(0) and DATETIME(6) differ.
 func textFormat(c *event.Column) string {
 	switch {
 	case c.Type == event.ColumnBit:
@@ -135,13 +155,16 @@ func textFormat(c *event.Column) string {
 	return ""
 }
 
-// rowIdentifier reduces rows to their keys and checksums. One goroutine uses it.
+// rowIdentifier reduces rows to their keys and checksums. It is not safe for concurrent use.
 type rowIdentifier struct {
 	printer value.Printer
-	text    []byte
-	columns []checksumColumn // if set, those without a form get no checksum, which no statement would use
+	text    []byte // a reused buffer for the text of one value
+	// columns is optional. If it is set, identify saves the work for columns that are not compared (empty Format).
+	columns []checksumColumn
 }
 
+// identify returns the key and the checksums of r. key lists the names of the primary key's columns. A value that is
+// missing from r or cannot be decoded gets checksumUnknown.
 func (id *rowIdentifier) identify(r *binlog.Row, key []string) *row {
 	out := &row{Key: slices.Repeat([]string{"NULL"}, len(key)), Checksums: make([]int64, len(r.Cells))}
 	for i, cell := range r.Cells {
@@ -157,22 +180,24 @@ func (id *rowIdentifier) identify(r *binlog.Row, key []string) *row {
 		if cell.State != event.CellValue {
 			continue
 		}
+
 		text, err := id.printer.Append(id.text[:0], c, cell.Raw)
 		if err != nil {
 			continue
 		}
+
 		out.Checksums[i] = int64(crc32.ChecksumIEEE(text))
 		if k := outbox.NameIndex(key, c.Name); k >= 0 {
 			out.Key[k] = sqlLiteral(c, string(text))
 		}
-		if cap(text) <= maxBatchBytes {
+		if cap(text) <= maxBatchBytes { // do not keep a very large buffer
 			id.text = text
 		}
 	}
 	return out
 }
 
-// sqlLiteral returns the SQL for a column's value, given as SELECT prints it.
+// sqlLiteral returns the SQL literal for a value of column c. text is the value as SELECT prints it.
 func sqlLiteral(c *event.Column, text string) string {
 	switch {
 	case outbox.IsInteger(c), c.Type.IsNumeric():
@@ -183,12 +208,14 @@ func sqlLiteral(c *event.Column, text string) string {
 	return outbox.TextLiteral(text)
 }
 
-// statementGroups splits the rows into those that can share a statement: they have the same outcome and known columns.
+// statementGroups splits the rows into groups that can each be written with one statement. The rows of a group have the
+// same failure message, or none, and their checksums are unknown for the same columns.
 func (b *batch) statementGroups() (groups [][]*row) {
 	for _, r := range b.Rows {
 		i := slices.IndexFunc(groups, func(g []*row) bool {
 			return g[0].Failure == r.Failure &&
-				slices.EqualFunc(g[0].Checksums, r.Checksums, func(x, y int64) bool { return (x == checksumUnknown) == (y == checksumUnknown) })
+				slices.EqualFunc(g[0].Checksums, r.Checksums,
+					func(x, y int64) bool { return (x == checksumUnknown) == (y == checksumUnknown) })
 		})
 		if i < 0 {
 			i, groups = len(groups), append(groups, nil)
@@ -198,8 +225,9 @@ func (b *batch) statementGroups() (groups [][]*row) {
 	return groups
 }
 
-// unchangedSQL returns the condition that a row of t still has the values of one of the group's rows. It compares a
-// weighted sum of the columns' checksums, because the server handles integers much faster than text.
+// unchangedSQL returns the SQL condition that a row of t still has the values of one of the group's rows. It compares a
+// weighted sum of the columns' checksums, because the server handles integers much faster than text. A column is left
+// out if it was added, or its text format has changed, since the rows were read.
 func (b *batch) unchangedSQL(t *Table, group []*row) string {
 	var terms []string
 	totals, weight := make([]int64, len(group)), int64(1)
@@ -208,10 +236,13 @@ func (b *batch) unchangedSQL(t *Table, group []*row) string {
 		if i < 0 || b.Columns[i].Format == "" || group[0].Checksums[i] == checksumUnknown {
 			continue
 		}
-		// Weights differ, so that swapped values show. They are powers modulo a prime, because multiples would add up
-		// to each other and let changes cancel out. They stay below 2^19, so that 4,096 terms fit into a BIGINT.
+
+		// Each column has its own weight, so that swapping two values changes the sum. The weights are successive powers
+		// modulo a prime. Simple weights such as 1, 2 and 3 add up to each other, which would let changes cancel out. The
+		// weights stay below 2^19, so that the sum of 4,096 terms fits into a BIGINT.
 		weight = weight * 324_032 % (1<<19 - 1)
-		// The shift is unsigned, like CRC32. With a literal, the server would compute in DECIMAL.
+		// NULL counts as 2^32. The result of a shift is unsigned, like that of CRC32. With the literal 4294967296, which is
+		// signed, the server would compute in DECIMAL.
 		terms = append(terms, fmt.Sprintf("IFNULL(CRC32(%s), 1 << 32) * %d", checksumInputSQL(c), weight))
 		for n, r := range group {
 			if r.Checksums[i] == checksumNull {
@@ -221,13 +252,15 @@ func (b *batch) unchangedSQL(t *Table, group []*row) string {
 			}
 		}
 	}
+
 	if len(terms) == 0 {
 		return "TRUE"
 	}
 	return sumSQL(terms) + " IN (" + outbox.List(totals, func(n int64) string { return strconv.FormatInt(n, 10) }) + ")"
 }
 
-// sumSQL returns the SQL that adds terms. A chain of additions could overrun the server's stack.
+// sumSQL returns the SQL for the sum of terms, as a balanced tree such as ((a + b) + (c + d)). A flat chain of many
+// additions could overflow the server's stack.
 func sumSQL(terms []string) string {
 	if len(terms) == 1 {
 		return terms[0]
@@ -235,8 +268,11 @@ func sumSQL(terms []string) string {
 	return "(" + sumSQL(terms[:len(terms)/2]) + " + " + sumSQL(terms[len(terms)/2:]) + ")"
 }
 
-// checksumInputSQL is printed without a conversion that would change nothing. An ENUM needs one, because its Collation is always
-// UTF-8, whatever the column stores. So does ascii, in which MySQL 5.7 and MariaDB store any byte.
+// checksumInputSQL returns the expression to which the server applies CRC32. The relay computes checksums over UTF-8,
+// so a text column is converted with outbox.Printed unless it is already stored as UTF-8.
+//
+// An ENUM is always converted, because its Collation field says UTF-8 whatever the column really uses. An ascii column
+// is converted too, because MySQL 5.7 and MariaDB can store any byte in it.
 func checksumInputSQL(c *event.Column) string {
 	isUTF8 := c.Type != event.ColumnEnum && strings.HasPrefix(value.Charset(c.Collation), "utf8")
 	if textFormat(c) != "text" || isUTF8 {
@@ -245,12 +281,13 @@ func checksumInputSQL(c *event.Column) string {
 	return outbox.Printed(c)
 }
 
-// keyIn returns the condition that a row has the key of one of rows.
+// keyIn returns the SQL condition that a row's primary key equals the key of one of rows.
 func keyIn(key []string, rows []*row) string {
 	if len(key) == 1 {
 		return sqlname.Quote(key[0]) + " IN (" + outbox.List(rows, func(r *row) string { return r.Key[0] }) + ")"
 	}
-	// Not a list of tuples, for which some servers scan the table.
+
+	// A composite key uses OR, because some servers scan the whole table for (a, b) IN ((1, 2), ...).
 	return "(" + outbox.Join(rows, " OR ", func(r *row) string {
 		parts := make([]string, len(key))
 		for i, name := range key {

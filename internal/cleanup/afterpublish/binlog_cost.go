@@ -12,20 +12,27 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
+// This file estimates, for the output of the check command, how much marking or deleting a row adds to the binlog. With
+// binlog_row_image=FULL, an UPDATE logs the whole row twice (before and after), and a DELETE logs it once. So marking a
+// 2 kB row adds 4 kB to the binlog, which operators may not expect. The estimate uses the average size of the table's
+// newest rows.
+
 const (
-	// maxCostEstimates is of how many tables a check says what their cleanup costs.
+	// maxCostEstimates limits the number of tables for which Check makes an estimate, since each takes a query.
 	maxCostEstimates = 20
-	sampledRows      = 100
-	// largeRowBytes is the size from which minimal_row_image is worth offering.
+	// sampledRows is the number of rows whose sizes are averaged.
+	sampledRows = 100
+	// largeRowBytes is the average row size from which the text suggests minimal_row_image.
 	largeRowBytes = 300
 )
 
-// binlogCostText says what a mark or a delete adds to the binlog, as a clause that continues a sentence. It returns "" if
-// whole rows are not logged, or their size is unknown.
+// binlogCostText returns the estimate for table t, as a clause that starts with "; " and continues a sentence. It
+// returns "" if the binlog does not get whole rows, or if their size cannot be determined.
 func (t *Table) binlogCostText(ctx context.Context, c *mysqlconn.Conn) string {
 	if t.Policy.MinimalRowImage || t.Policy.Action == outbox.None {
 		return ""
 	}
+
 	sizes := outbox.Join(t.Stored, " + ", func(c *event.Column) string {
 		return "IFNULL(OCTET_LENGTH(" + sqlname.Quote(c.Name) + "), 0)"
 	})
@@ -36,10 +43,12 @@ func (t *Table) binlogCostText(ctx context.Context, c *mysqlconn.Conn) string {
 	if err != nil || len(rows) != 1 || rows[0][1] != "1" {
 		return ""
 	}
+
 	size, _ := strconv.Atoi(rows[0][0]) // 0 for an empty table
 	return costText(t.Policy.Action, size, rows[0][2])
 }
 
+// costText formats the estimate for rows of size bytes. version is the server's @@version.
 func costText(action outbox.Action, size int, version string) string {
 	if size == 0 {
 		return ""
@@ -51,7 +60,8 @@ func costText(action outbox.Action, size int, version string) string {
 	}
 	text := fmt.Sprintf("; %s, which adds about %.1f kB to the binlog", what, max(float64(logged)/1000, 0.1))
 
-	const cloudSQL = "-google" // it does not give the privilege
+	// Google Cloud SQL does not grant the privilege that minimal_row_image needs, so the setting is not suggested there.
+	const cloudSQL = "-google"
 	if size >= largeRowBytes && !strings.Contains(version, cloudSQL) {
 		text += " (after_publish.minimal_row_image: true avoids nearly all of that; it needs one more privilege, " +
 			"and the binlog's other readers must accept it)"

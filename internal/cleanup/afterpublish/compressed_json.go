@@ -7,10 +7,15 @@ import (
 	"errors"
 )
 
-// compressedJSON is a large, repetitive value that is stored as compressed JSON.
+// This file compresses the large parts of the marker's progress, which are its lists of failed rows and snapshot rows.
+// They are stored in the checkpoint, and a checkpoint must fit into one Kafka record.
+
+// compressedJSON wraps a value so that it is marshaled as JSON, compressed with zlib, and written as a base64 string.
 type compressedJSON[T any] struct {
-	value   T
-	encoded []byte // set it to nil when value changes
+	value T
+	// encoded caches the result of MarshalJSON, because checkpoints are saved far more often than the value changes. Code
+	// that changes value must set encoded to nil.
+	encoded []byte
 }
 
 func (p *compressedJSON[T]) MarshalJSON() (_ []byte, err error) {
@@ -30,6 +35,7 @@ func (p *compressedJSON[T]) UnmarshalJSON(data []byte) error {
 	if err := json.Unmarshal(data, &compressed); err != nil {
 		return err
 	}
+
 	r, err := zlib.NewReader(bytes.NewReader(compressed))
 	if err != nil {
 		return err

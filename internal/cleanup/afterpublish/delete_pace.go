@@ -7,25 +7,31 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// This file spreads the work of a delayed delete that is on time. Rows fall due in bursts: once a second, or with a
-// pass of the audit. Deleted at full speed, each burst takes a processor from the application for that long.
+// This file slows down a delayed delete that is on schedule. Its rows become due in bursts, either once a second or
+// after each pass of the audit. If a burst were deleted at full speed, it would occupy one of the server's processors
+// and delay the application's queries. So the follower (the marker's binlog reader) deletes the rows in small portions,
+// and pauses after each portion. It still deletes twice as fast as the rows were inserted, and it stops pausing when it
+// is late, so the pauses cannot make it fall behind.
 
 const (
-	// A portion has at least so many rows per table, from at least so much time. Smaller ones would only add commits.
+	// A portion has at least minPortionRows rows per table, which were committed over at least minPortionPeriod. Smaller
+	// portions would only add commits.
 	minPortionRows, minPortionPeriod = 100, 100 * time.Millisecond
-	// deleteSpeedFactor is how many times faster than their INSERTs the portions are deleted.
+	// deleteSpeedFactor is how many times faster the rows are deleted than they were inserted.
 	deleteSpeedFactor = 2
-	// maxPortionTime bounds the rest after rows that came slowly.
+	// maxPortionTime limits the time for one portion, so that rows that were inserted slowly cause no long pause.
 	maxPortionTime = 250 * time.Millisecond
-	// maxPacedLateness is how late rows may be before they are deleted at full speed.
+	// maxPacedLateness is how long rows may have been due before they are deleted at full speed.
 	maxPacedLateness = 15 * time.Second
 )
 
-// portionTime returns how long deleting some rows may take, a rest included. It returns 0 if more rows should join
-// them. span is the time over which they were committed, and overdue the time since the first one fell due.
+// portionTime returns how much time to spend on a portion, including the pause after its DELETE. It returns 0 if the
+// rows are too few for a portion, or too late to be paced. rows is the number of rows per table, commitPeriod is the
+// time over which they were committed, and lateness is the time since the first row became due.
 //
-// At 500 rows per second, a portion has 100 rows from 200 ms, and gets 100 ms. Its statement may take 10 ms of them.
-// From 5,000 rows per second on, a batch is full before it is a portion, and nothing rests.
+// For example, at 500 rows per second, a portion has the 100 rows from 200 ms, and gets 100 ms. If its DELETE takes 10
+// ms, the pause is 90 ms. From 5,000 rows per second on, a batch fills up (500 rows) and is written before it covers
+// minPortionPeriod, so there are no pauses.
 func portionTime(rows int, commitPeriod, lateness time.Duration) time.Duration {
 	if rows < minPortionRows || commitPeriod < minPortionPeriod || lateness > maxPacedLateness {
 		return 0
@@ -33,7 +39,9 @@ func portionTime(rows int, commitPeriod, lateness time.Duration) time.Duration {
 	return min(commitPeriod/deleteSpeedFactor, maxPortionTime)
 }
 
-// paceDeletes writes the batches and rests, if they make a portion. next is the commit time of the rows that follow.
+// paceDeletes writes the collected batches and then pauses, if their rows make up a portion. The follower calls it
+// before each transaction, and next is that transaction's commit time. There is no pacing without a delay, or while
+// Marker.Drain is waiting for the follower.
 func (f *follower) paceDeletes(ctx context.Context, next time.Time) error {
 	m := f.m
 	if m.delay == 0 || f.batchedRows == 0 || m.draining.Load() {

@@ -11,39 +11,48 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// FailedRows finds the rows that did not reach their topic, and finishes those that have since been published in
-// another way. One goroutine uses it, with one context.
+// This file updates rows that failed to publish at first, and that a command has published since. For example, a poison
+// row goes to the dead-letter topic and is marked as failed. After a redrive has published it, the row should be marked
+// as published or be deleted. The marker does not do that, because it handles each INSERT only once.
+//
+// So the command lists the failed rows with Each, takes the Version of each row that it has published, and passes those
+// versions to MarkOrDelete. A version includes checksums, so a row that is updated in between is left alone.
+
+// FailedRows lists the failed rows of outbox tables, and marks or deletes rows that a command has published. It is not
+// safe for concurrent use. All calls must use the same context, because the connection ends with that context.
 type FailedRows struct {
 	w *writer
-	// includePending also visits the pending rows of tables that cannot record a failure.
+	// includePending makes Each visit the pending rows of a table that has no column to record a failure. In such a table,
+	// a failed row looks like a pending row.
 	includePending bool
 }
 
-// FailedRow is valid while it is visited.
+// FailedRow is a row that Each is visiting. It is valid only until the visit function returns.
 type FailedRow struct {
 	*binlog.Row
 
 	Name           []byte // schema.table:key, as in the position of a polled row
-	MarkingColumns []int  // the columns that marking has changed since the row was read
-	Pending        bool   // its table cannot record a failure, so it may not have failed
+	MarkingColumns []int  // the indexes of the columns that marking writes, which may differ from the INSERT
+	Pending        bool   // the table cannot record a failure, so the row is only pending and may not have failed
 
-	batchTemplate *batch
+	batchTemplate *batch // an empty batch that describes the row's table
 	id            *rowIdentifier
 }
 
-// RowVersion identifies a row with the values that it had.
+// RowVersion identifies a row by its key, and by checksums of the values that it had when it was read.
 type RowVersion struct {
 	row           *row
-	batchTemplate *batch // describes its table
-	size          int
+	batchTemplate *batch // an empty batch that describes the row's table
+	size          int    // the size of the original row, in bytes
 }
 
-// Version returns what MarkOrDelete needs.
+// Version returns the row's identity for MarkOrDelete. The result stays valid after the visit.
 func (r *FailedRow) Version() RowVersion {
 	return RowVersion{r.id.identify(r.Row, r.batchTemplate.Key), r.batchTemplate, r.Size}
 }
 
-// NewFailedRows connects on demand. polling must be set if a pending row is one that has yet to be read.
+// NewFailedRows returns a FailedRows that connects on first use. polling must be set in poll mode. A pending row is
+// then one that the poller has yet to publish, so Each must not offer it as a failed row.
 func NewFailedRows(o *Options, polling bool) *FailedRows {
 	w := newWriter(o)
 	w.evidence = cleanup.Acknowledged
@@ -53,7 +62,8 @@ func NewFailedRows(o *Options, polling bool) *FailedRows {
 // Close closes the connection.
 func (f *FailedRows) Close() { f.w.close() }
 
-// Tables returns the tables in which MarkOrDelete has an effect.
+// Tables returns the tables in which MarkOrDelete has an effect. Those are the tables with an after_publish action,
+// except where only the sweeper may delete such rows (Policy.Swept, which the audit or a delayed delete sets).
 func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err error) {
 	err = f.w.withConnection(ctx, func() (err error) {
 		rules, foldCase := f.w.o.Rules, f.w.session.FoldCase
@@ -67,22 +77,27 @@ func (f *FailedRows) Tables(ctx context.Context) (tables []binlog.TableName, err
 	return tables, err
 }
 
-// Each visits the failed rows of a table in key order.
+// Each calls visit for each failed row of a table, in key order. It skips rows with a value that cannot be decoded.
 func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit func(*FailedRow) error) error {
+	// The scan is declared outside withTable, so that a retry on a new connection continues at the same page.
 	var scan keyScan
 	_, err := f.w.withTable(ctx, table, func(t *Table) error {
 		reader := rowReader{w: f.w, t: t}
 		defer reader.close()
+
 		failed := FailedRow{MarkingColumns: t.markingColumns(), id: &rowIdentifier{}}
 		s := scanQuery{extraSQL: "1", where: t.Failed(), stateSQL: t.MayHaveFailed()}
 		if f.includePending && !t.RecordsFailure() {
 			failed.Pending, s.where, s.stateSQL = true, t.Pending(), t.Pending()
 		}
+
+		// List the keys one page at a time, and read the whole rows of each page.
 		return scan.eachPage(ctx, f.w, t, s, func(found [][]string) error {
 			var rows []*row
 			for _, values := range found {
 				rows = append(rows, t.rowFromScan(values))
 			}
+
 			return reader.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
 				if failed.batchTemplate == nil || failed.batchTemplate.source != r.Table {
 					failed.batchTemplate = newBatch(r.Table, t.KeyNames())
@@ -95,9 +110,13 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 	return err
 }
 
-// MarkOrDelete applies their table's action to published rows. It leaves those that have changed, and
-// those of Policy.Swept. It returns how many it finished, also with an error.
+// MarkOrDelete applies the after_publish action to rows that are known to be in Kafka. It leaves a row alone if the row
+// has changed since its version was taken, or if the gate does not accept the evidence for deleting it. For example, an
+// acknowledgement is not enough in a table with Policy.Swept.
+//
+// It returns how many of the rows are now marked as published or gone. That count is valid even with an error.
 func (f *FailedRows) MarkOrDelete(ctx context.Context, rows []RowVersion) (finished int, err error) {
+	// Split the rows into batches. The map has the batches for each template, and so for each table.
 	batches := map[*batch][]*batch{}
 	var all []*batch
 	for _, r := range rows {
@@ -109,10 +128,13 @@ func (f *FailedRows) MarkOrDelete(ctx context.Context, rows []RowVersion) (finis
 		b := own[len(own)-1]
 		b.Rows, b.bytes = append(b.Rows, r.row), b.bytes+r.size
 	}
+
 	for _, b := range all {
 		if _, _, err := f.w.markOrDelete(ctx, b); err != nil {
 			return finished, err
 		}
+
+		// Count the rows that are still in the table and not marked as published.
 		left := len(b.Rows)
 		if _, err := f.w.withTable(ctx, b.Table, func(t *Table) error {
 			count, err := f.w.session.Query(ctx, statementTimeout, fmt.Sprintf(

@@ -16,30 +16,43 @@ import (
 	"outbox-relay/internal/table/trouble"
 )
 
-// This file lets the follower pass the rows of a table that cannot be marked.
+// This file keeps one failing table, such as a table with a missing privilege, from stopping the cleanup of all others.
+// The follower (the marker's binlog reader) postpones that table's batches of rows and reads on. Another goroutine,
+// retryFailingTables, retries the postponed batches, and returns the table to the follower once they are written.
+//
+// The stored Marked position, at which a new follower starts, stays before the first postponed row. For example, if a
+// table fails at transaction 101 and the follower reads on to 200, Marked stays at 100. So postponed rows can be
+// dropped from memory at any time: a new follower then reads them from the binlog again.
 
-// maxWaitingRows bounds the rows of such tables that stay in memory. The others are read from the binlog again.
+// maxWaitingRows limits the postponed rows in memory, over all failing tables. A table that exceeds the limit drops its
+// rows.
 const maxWaitingRows = 20_000
 
-// failingTable has published rows that the follower has passed. Marker.mu guards it.
+// failingTable is the state of a table whose batches are being postponed. Marker.mu guards it.
 type failingTable struct {
-	// doneBefore is what the present follower had done before it passed the first of them; nil if it has passed none.
+	// doneBefore contains the transactions that the current follower had finished when it first postponed a batch of this
+	// table. It is nil if the current follower has not postponed any.
 	doneBefore   *gtid.Set
-	oldestCommit time.Time // their earliest commit time
-	// batches are never empty. With reread they are only the one that has failed, which shows when the table works.
-	batches     []*batch
+	oldestCommit time.Time // the commit time of the first postponed row
+	// batches are the postponed batches, oldest first. There is always at least one.
+	batches []*batch
+	// needsReread is set if rows were dropped and must be read from the binlog again. batches then contains only one
+	// batch, which is retried to find out when the table works again.
 	needsReread bool
 }
 
+// dropRows frees all postponed batches except the first.
 func (t *failingTable) dropRows() {
 	t.batches, t.needsReread = slices.Clone(t.batches[:1]), true
 }
 
-// writeOrPostpone writes a batch of the binlog, or leaves it waiting if its table fails. It returns other errors.
+// writeOrPostpone writes a batch of rows from the binlog. If the batch's table is already failing, or fails now, it
+// postpones the batch and returns nil. It returns errors that are not specific to the table, such as a lost connection.
 func (f *follower) writeOrPostpone(ctx context.Context, b *batch) error {
 	if f.postponeBatch(b, nil) {
 		return nil
 	}
+
 	err := f.m.writeBinlogBatch(ctx, f.writer, b)
 	if errors.Is(err, errTableMissing) || f.writer.isTableError(ctx, err) {
 		f.postponeBatch(b, err)
@@ -48,12 +61,14 @@ func (f *follower) writeOrPostpone(ctx context.Context, b *batch) error {
 	return err
 }
 
-// postponeBatch adds a batch to its table if that is waiting, or begins to because of err. A batch without rows stands
-// for rows that must be read again.
+// postponeBatch postpones b if its table is already failing, or if err is not nil, which makes the table a failing
+// table. It reports whether b was postponed. A batch without rows means that the follower skipped rows of the table
+// without collecting them, so they must be read again.
 func (f *follower) postponeBatch(b *batch, err error) bool {
 	m := f.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	t := m.failingTables[b.Table]
 	if t == nil && err == nil {
 		return false
@@ -64,6 +79,7 @@ func (f *follower) postponeBatch(b *batch, err error) bool {
 		m.recordTableError(b.Table, err)
 		async.Notify(m.wakeRetry)
 	}
+
 	if t.doneBefore == nil {
 		t.doneBefore = f.done
 	}
@@ -76,10 +92,13 @@ func (f *follower) postponeBatch(b *batch, err error) bool {
 	return true
 }
 
+// recordTableError counts and logs the error of a table, and stores it for the status and for the retry backoff.
 func (m *Marker) recordTableError(name binlog.TableName, err error) {
-	if errors.Is(err, errTableMissing) { // dropping a tenant is routine
+	// A missing table is not reported, because dropping a tenant's tables is routine.
+	if errors.Is(err, errTableMissing) {
 		return
 	}
+
 	m.o.Metrics.Failures.Inc()
 	if m.tableErrors.Failed(name, err) {
 		m.o.Logger.Warn("cannot mark or delete the published rows of a table; retrying, and marking the others",
@@ -87,7 +106,7 @@ func (m *Marker) recordTableError(name binlog.TableName, err error) {
 	}
 }
 
-// countWaitingRows counts the rows in memory. mu must be held.
+// countWaitingRows returns the number of postponed rows in memory. mu must be held.
 func (m *Marker) countWaitingRows() (n int) {
 	for _, t := range m.failingTables {
 		for _, b := range t.batches {
@@ -97,8 +116,8 @@ func (m *Marker) countWaitingRows() (n int) {
 	return n
 }
 
-// doneForAllTables returns the transactions that the present follower has done for every table, and the tables for which it
-// has passed more. mu must be held.
+// doneForAllTables returns the transactions of which the current follower has written every row, and the tables for
+// which it has postponed rows of later transactions. mu must be held, and a follower must be running.
 func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableName) {
 	done = m.cursor.done
 	for name, t := range m.failingTables {
@@ -109,7 +128,9 @@ func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableNam
 	return done, postponed
 }
 
-// nextSegment returns the oldest span in which a follower has work. mu must be held.
+// nextSegment returns the oldest segment (stretch of the binlog) in which a follower has work, or else the newest
+// segment. It skips a segment that was read to its end and only waits for tables that are still failing. mu must be
+// held.
 func (m *Marker) nextSegment() *binlogSegment {
 	works := func(name binlog.TableName) bool { return m.failingTables[name] == nil }
 	for _, s := range m.progress.Segments {
@@ -120,10 +141,12 @@ func (m *Marker) nextSegment() *binlogSegment {
 	return m.progress.openSegment()
 }
 
-// retryFailingTables writes the batches of the waiting tables, each when it is due, until an error of the server occurs.
+// retryFailingTables retries each failing table whenever its backoff is over. It returns an error if the failure is not
+// specific to a table. Once no table is failing, it blocks until one fails, and returns nil to be called again.
 func (m *Marker) retryFailingTables(ctx context.Context) error {
 	w := m.retryTask.newWriter(cleanup.Stored)
 	defer w.close()
+
 	for {
 		m.mu.Lock()
 		names := slices.SortedFunc(maps.Keys(m.failingTables), binlog.TableName.Compare)
@@ -131,11 +154,13 @@ func (m *Marker) retryFailingTables(ctx context.Context) error {
 			w.primary = m.o.Primary.ForRowsOf(*m.login)
 		}
 		m.mu.Unlock()
+
 		if len(names) == 0 {
 			w.close()
 			m.retryTask.recordSuccess()
 			return async.Wait(ctx, m.wakeRetry)
 		}
+
 		for _, name := range names {
 			if m.tableErrors.RetryAt(name).After(time.Now()) {
 				continue
@@ -147,14 +172,16 @@ func (m *Marker) retryFailingTables(ctx context.Context) error {
 			}
 			m.retryTask.recordSuccess()
 		}
+
 		if err := backoff.Sleep(ctx, minRetryDelay); err != nil {
 			return err
 		}
 	}
 }
 
-// writePostponedBatches writes the batches of a waiting table, and then returns it to the follower. A table that has vanished keeps
-// waiting until the relay has read why.
+// writePostponedBatches writes the postponed batches of one table in order, and then returns the table to the follower.
+// If the table is missing, it does nothing until the relay has read far enough to know whether the table was dropped or
+// renamed.
 func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binlog.TableName) error {
 	for {
 		m.mu.Lock()
@@ -164,8 +191,11 @@ func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binl
 		if unexplained {
 			return nil
 		}
+
 		var err error
-		if reread { // the follower will count the rows that have changed
+		// If the rows will be read again, this write only tests the table. It bypasses writeBinlogBatch, which counts changed
+		// rows as abandoned, because the follower would count the same rows a second time.
+		if reread {
 			_, _, err = w.markOrDelete(ctx, b)
 		} else {
 			err = m.writeBinlogBatch(ctx, w, b)
@@ -173,22 +203,28 @@ func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binl
 		if err != nil {
 			return err
 		}
+
 		if m.dropWrittenBatch(name, t) {
 			return nil
 		}
 	}
 }
 
-// dropWrittenBatch drops the first batch of a table, and reports whether that was the last.
+// dropWrittenBatch removes a table's first postponed batch, which has just been written. If that was the last batch, it
+// removes the table from the failing tables and returns true.
 func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if len(t.batches) > 1 {
 		t.batches = slices.Delete(t.batches, 0, 1)
 		return false
 	}
+
 	if t.needsReread {
-		m.restartFollower() // while the table still holds the marked position back
+		// Restart before the table is removed. restartFollower records the follower's progress, and only the table's entry
+		// keeps Marked from advancing past the dropped rows.
+		m.restartFollower()
 	}
 	delete(m.failingTables, name)
 	if m.tableErrors.Recovered(name) {
@@ -197,9 +233,10 @@ func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
 	return true
 }
 
-// Problems returns the tables whose rows cannot be marked or deleted at present.
+// Problems returns the problems of the tables whose rows currently cannot be marked or deleted.
 func (m *Marker) Problems() []problem.Problem {
-	if m.retryTask.wait.get() == cleanup.LossOpen { // the tables are not tried, so their errors may be over
+	// While a possible loss blocks deleting, the tables are not retried, so their errors may be out of date.
+	if m.retryTask.wait.get() == cleanup.LossOpen {
 		return nil
 	}
 	return m.tableErrors.Problems("cannot mark or delete the published rows of",

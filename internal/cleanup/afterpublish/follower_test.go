@@ -78,7 +78,8 @@ func TestTheFollowerDeletesOnlyRowsThatWerePublished(t *testing.T) {
 		},
 		"a transaction was passed before": {func(s *binlogSegment) { s.PartlyDone = set("1") }, "delete 20, 21"},
 		"it was passed without this table": {
-			func(s *binlogSegment) { s.PartlyDone, s.WaitingTables = set("1"), []binlog.TableName{orders} }, "delete 10, 11, 20, 21",
+			func(s *binlogSegment) { s.PartlyDone, s.WaitingTables = set("1"), []binlog.TableName{orders} },
+			"delete 10, 11, 20, 21",
 		},
 		"a row cannot be classified": {func(s *binlogSegment) { s.Unlisted = &unlistedFailures{Transactions: set("1")} }, ""},
 	} {
@@ -117,7 +118,8 @@ func TestAClosedSpanLeavesTheRowsOfAReusedGTID(t *testing.T) {
 }
 
 func TestAnExcludedTransactionIsPassedOnceItIsStored(t *testing.T) {
-	f := follower{m: &Marker{}, followerCursor: &followerCursor{segment: &binlogSegment{Published: set("1"), Excluded: set("1-2")}}}
+	f := follower{m: &Marker{},
+		followerCursor: &followerCursor{segment: &binlogSegment{Published: set("1"), Excluded: set("1-2")}}}
 	for number, want := range map[string]bool{"1": true, "2": false} {
 		if got := f.isPublished(must(gtid.Parse(server+number)), 1); got != want {
 			t.Errorf("transaction %s is passed: %t, want %t", number, got, want)
@@ -288,8 +290,10 @@ func TestAnInterruptedWaitReleasesNoTransaction(t *testing.T) {
 
 func TestAWaitingFollowerPassesOnlyStoredTransactionsWithoutRows(t *testing.T) {
 	for stored, want := range map[string]uint64{"1-2": 2, "1-4": 0} {
-		f := follower{m: &Marker{}, followerCursor: &followerCursor{segment: &binlogSegment{Published: set(stored)}}, read: &gtid.Set{}}
-		f.advancePastRowless(&binlog.Transaction{GTID: must(gtid.Parse(server + "4")), Ranges: slices.Collect(set("1-4").Ranges())})
+		f := follower{m: &Marker{}, followerCursor: &followerCursor{segment: &binlogSegment{Published: set(stored)}},
+			read: &gtid.Set{}}
+		f.advancePastRowless(&binlog.Transaction{GTID: must(gtid.Parse(server + "4")),
+			Ranges: slices.Collect(set("1-4").Ranges())})
 		if f.read.Count() != want {
 			t.Errorf("with the checkpoint at %s, the follower has passed %s", stored, f.read)
 		}
@@ -322,7 +326,8 @@ func TestTheFollowerIsDoneWithThePresentOnlyIfNothingIsUnread(t *testing.T) {
 func TestATableIsSettledOnlyByAnAuditAfterTheStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, now := new(world).marker(delays), time.Now()
-		for audit, want := range map[AuditProgress]bool{auditedThrough(now): false, auditedThrough(now.Add(1)): true, nil: true} {
+		for audit, want := range map[AuditProgress]bool{auditedThrough(now): false, auditedThrough(now.Add(1)): true,
+			nil: true} {
 			m.o.Audit = audit
 			if got := m.CleanedThrough(orders); got.IsZero() == want {
 				t.Errorf("with the audit %v, the table is settled through %v", audit, got)

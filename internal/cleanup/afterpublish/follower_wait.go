@@ -12,14 +12,20 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// This file makes the follower wait before it deletes rows: for the audit, and for the delay. The binlog is followed in
-// order, so the rows of all tables wait, and failed rows too.
+// This file makes the follower (the marker's binlog reader) wait before a transaction until the gate allows deleting
+// its rows. The usual reasons are that the audit has not checked the rows yet, or that the delay of a delayed delete is
+// not over. For example, with a delay of one hour, a transaction committed at 10:00 waits until 11:00. The follower
+// reads the binlog in order, so all later rows wait too, including failed rows and the rows of other tables.
+//
+// The methods at the end of the file tell the status, the topic survey and the sweeper how far the follower has come.
 
-// dueCheckInterval is how often a delayed delete looks for due rows. The rows of one step share their statements.
+// dueCheckInterval is how often the follower checks whether a delay is over. The rows that become due within one
+// interval are deleted together.
 const dueCheckInterval = time.Second
 
-// maxConnectedWait is how long the follower waits for a due row with its dump open. The server purges no file that a
-// dump reads, but each new dump scans its first file from the start.
+// maxConnectedWait is the longest delay that the follower waits out with its binlog connection open. An open connection
+// keeps the server from purging the file that is being read. Reconnecting has a cost too, because the server then scans
+// the first file from its start.
 const maxConnectedWait = 15 * time.Minute
 
 // waitingTransaction is the transaction at which the follower waits.
@@ -30,23 +36,31 @@ type waitingTransaction struct {
 
 // dueAt returns when the delay of the transaction ends.
 func (waiting waitingTransaction) dueAt(delay time.Duration) time.Time {
-	if waiting.committed.Nanosecond() == 0 { // some servers log whole seconds
+	// Some servers log commit times in whole seconds, so the real commit may have been up to a second later.
+	if waiting.committed.Nanosecond() == 0 {
 		delay += time.Second
 	}
 	return waiting.committed.Add(delay)
 }
 
-// isBlockedByGate reports whether the follower waits for something that a stop must not wait for. mu must be held.
+// isBlockedByGate reports whether the follower is waiting for the gate, for example for the audit or the delay. Such a
+// wait can be long, so neither a stopping relay nor the pump waits for the follower then. mu must be held.
 func (m *Marker) isBlockedByGate() bool {
-	if m.waitingAt != nil && m.delay == 0 { // the follower may have yet to notice that it can go on
-		return isLeftToNextSession(m.o.askGate(cleanup.Stored, m.deletePolicy, m.transactionFacts(*m.waitingAt), time.Time{}).Reason())
+	// Without a delay, ask the gate again. The reason may have gone while the follower was sleeping.
+	if m.waitingAt != nil && m.delay == 0 {
+		return isLeftToNextSession(
+			m.o.askGate(cleanup.Stored, m.deletePolicy, m.transactionFacts(*m.waitingAt), time.Time{}).Reason())
 	}
 	return m.waitingAt != nil || isLeftToNextSession(m.followerTask.wait.get())
 }
 
-// isLeftToNextSession reports whether a wait is left to the next session. Drain handles a pause itself.
+// isLeftToNextSession reports whether rows that wait for reason r are left to the next session when this session stops.
+// That applies to every reason except Inactive (the relay is paused or has lost the lease), for which Marker.Drain has
+// its own time limit.
 func isLeftToNextSession(r cleanup.Reason) bool { return r != "" && r != cleanup.Inactive }
 
+// transactionFacts returns the gate's facts about a transaction: whether its delay is over, and whether the audit has
+// checked it.
 func (m *Marker) transactionFacts(waiting waitingTransaction) cleanup.RowFacts {
 	return cleanup.RowFacts{
 		Due:     cleanup.MetIf(m.delay == 0 || !time.Now().Before(waiting.dueAt(m.delay))),
@@ -54,15 +68,18 @@ func (m *Marker) transactionFacts(waiting waitingTransaction) cleanup.RowFacts {
 	}
 }
 
-// reasonToWait returns why the rows of a transaction may not be put into a batch yet, or "". The batch asks again.
+// reasonToWait returns why the rows of a transaction may not be added to a batch yet, or "" if they may. This is only a
+// preliminary check. The writer asks the gate again just before each DELETE.
 func (f *follower) reasonToWait(waiting waitingTransaction) cleanup.Reason {
 	m := f.m
-	if m.deletePolicy == nil {
+	if m.deletePolicy == nil { // no table has action: delete, and marking needs no decision
 		return ""
 	}
 
 	rows := m.transactionFacts(waiting)
-	if rows == f.allowedFacts && time.Since(f.allowedAt) < watchInterval { // the other facts cost more
+	// Collecting the gate's other facts for every transaction would be slow, so a recent answer for the same row facts is
+	// reused.
+	if rows == f.allowedFacts && time.Since(f.allowedAt) < watchInterval {
 		return ""
 	}
 	if d := m.o.askGate(cleanup.Stored, m.deletePolicy, rows, time.Time{}); d.Result() == cleanup.Wait {
@@ -73,7 +90,7 @@ func (f *follower) reasonToWait(waiting waitingTransaction) cleanup.Reason {
 	return ""
 }
 
-// awaitGate blocks until the rows of a transaction may be written.
+// awaitGate blocks until the rows of tx may be written. Before it waits, it writes the rows of earlier transactions.
 func (f *follower) awaitGate(ctx context.Context, tx *binlog.Transaction) error {
 	m, waiting := f.m, waitingTransaction{tx.GTID, time.UnixMicro(tx.CommitMicros)}
 	reason := f.reasonToWait(waiting)
@@ -86,7 +103,8 @@ func (f *follower) awaitGate(ctx context.Context, tx *binlog.Transaction) error 
 
 	m.followerTask.recordSuccess()
 	m.mu.Lock()
-	m.waitingAt, m.oldestUnmarked, m.doneThrough, m.binlogFile = new(waiting), waiting.committed, waiting.committed, tx.File
+	m.waitingAt, m.oldestUnmarked, m.doneThrough, m.binlogFile =
+		new(waiting), waiting.committed, waiting.committed, tx.File
 	m.mu.Unlock()
 	defer func() {
 		m.followerTask.wait.set("")
@@ -99,8 +117,8 @@ func (f *follower) awaitGate(ctx context.Context, tx *binlog.Transaction) error 
 		return f.waitDisconnected(ctx, waiting.dueAt(m.delay))
 	}
 
-	// It sleeps even if the transaction fell due during the flush. Otherwise the next DELETE would have only the rows of
-	// those few milliseconds, and so would each one after it.
+	// Sleep at least once, even if the transaction became due during the flush. Otherwise the next DELETE would contain
+	// only the rows that became due in those few milliseconds, and so would every DELETE after it.
 	for attempt := 1; reason != ""; attempt++ {
 		if reason != m.followerTask.wait.get() {
 			attempt = 1
@@ -115,8 +133,9 @@ func (f *follower) awaitGate(ctx context.Context, tx *binlog.Transaction) error 
 	return nil
 }
 
-// gateRetryDelay returns how long rows wait for the next decision, after so many with one reason. Only young rows gain
-// by a long step. The others are due, and the table grows while they wait.
+// gateRetryDelay returns how long to wait before asking the gate again. attempt counts the consecutive answers with
+// this reason. Rows whose delay is not over use a long interval, which gives larger batches. Rows that wait for
+// anything else are already due and the table grows meanwhile, so they use a short backoff.
 func gateRetryDelay(reason cleanup.Reason, attempt int) time.Duration {
 	if reason == cleanup.NotDue {
 		return dueCheckInterval
@@ -124,7 +143,8 @@ func gateRetryDelay(reason cleanup.Reason, attempt int) time.Duration {
 	return backoff.Delay(attempt, minGateRetryDelay, watchInterval)
 }
 
-// waitDisconnected waits without a connection, and then has another follower start from the same position.
+// waitDisconnected closes the follower's connections and sleeps until the given time. The follower cannot continue
+// without its reader, so the function always returns an error, and a new follower starts at the same position.
 func (f *follower) waitDisconnected(ctx context.Context, until time.Time) error {
 	m := f.m
 	f.reader.Close()
@@ -143,7 +163,8 @@ func (f *follower) waitDisconnected(ctx context.Context, until time.Time) error 
 	return context.Canceled
 }
 
-// Describe adds to a status what the follower waits for, and which file it keeps the server from purging.
+// Describe adds to st what the marker has been waiting for, if the wait is long. With a delayed delete, it also adds
+// the binlog file that the follower's connection keeps the server from purging.
 func (m *Marker) Describe(st *cleanup.Status) {
 	m.retryTask.wait.addToStatus(st)
 	m.followerTask.wait.addToStatus(st)
@@ -155,7 +176,8 @@ func (m *Marker) Describe(st *cleanup.Status) {
 	}
 }
 
-// OldestWaiting returns a time before the commit of every row that the follower has yet to mark or delete.
+// OldestWaiting returns a time before the commit of every row that the follower has yet to mark or delete. The relay
+// uses it to decide when the topic survey can forget a topic that the rules no longer name.
 func (m *Marker) OldestWaiting() time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -168,7 +190,8 @@ func (m *Marker) OldestWaiting() time.Time {
 	return oldest
 }
 
-// followedThrough returns the time before which the follower is done with all commits. mu must be held.
+// followedThrough returns a time such that the follower has processed all earlier commits. That time advances to now if
+// the follower has caught up with the relay, and the relay with the binlog. mu must be held.
 func (m *Marker) followedThrough(now time.Time) time.Time {
 	if m.waitingAt == nil && m.login != nil && !m.isBehind() && m.o.Process().CaughtUp != cleanup.Unmet {
 		m.doneThrough = now
@@ -176,17 +199,22 @@ func (m *Marker) followedThrough(now time.Time) time.Time {
 	return m.doneThrough
 }
 
-// CleanedThrough returns the time through which the relay has deleted all rows of a table that it is going to find in the
-// binlog. It returns zero while no row may be deleted. With the audit, that lasts until a pass has followed the start
-// and its snapshot.
+// CleanedThrough returns a time such that the follower has finished with all rows of the table that were committed
+// earlier. The sweeper treats older rows that are still in the table as leftover rows.
+//
+// It returns the zero time while no such time is known: while the relay is behind the binlog, a possible loss blocks
+// deleting, or the table is failing. With the audit, it also returns zero until the audit has advanced past the moment
+// at which this session first caught up, which is after any snapshot.
 func (m *Marker) CleanedThrough(table binlog.TableName) time.Time {
 	if m.o.Process().CaughtUp == cleanup.Unmet || m.o.LossHolds() {
 		return time.Time{}
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
 	m.caughtUpAt = cmp.Or(m.caughtUpAt, now)
+
 	limits := []time.Time{m.followedThrough(now), now.Add(-m.delay)}
 	if m.o.Audit != nil {
 		audited := m.o.Audit.ReleasedThrough(table)
@@ -195,6 +223,7 @@ func (m *Marker) CleanedThrough(table binlog.TableName) time.Time {
 		}
 		limits = append(limits, audited)
 	}
+
 	if m.failingTables[table] != nil {
 		return time.Time{}
 	}

@@ -47,7 +47,8 @@ func TestWhatTheFollowerWaitsFor(t *testing.T) {
 func TestRowsThatFallDueDuringADeleteWaitForTheNextStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const untilDue, deleteTakes = 2 * time.Millisecond, 5 * time.Millisecond
-		f := follower{m: new(world).marker(delays), followerCursor: &followerCursor{segment: &binlogSegment{LatestCommit: 1}}, read: &gtid.Set{}}
+		f := follower{m: new(world).marker(delays),
+			followerCursor: &followerCursor{segment: &binlogSegment{LatestCommit: 1}}, read: &gtid.Set{}}
 		written := make(chan error, 1)
 		f.pendingWrite = written
 		time.AfterFunc(deleteTakes, func() { written <- nil })

@@ -7,13 +7,19 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// This file has the follower that still reads by file and offset after the relay has changed over to GTIDs.
-
-// skipAnonymousFile moves the span past a file that the server refuses under gtid_mode=ON, and reports whether err was such
-// a refusal. The rows of that file stay in their tables, as after a purge.
+// This file handles a server that switches to GTIDs while the follower, which is the marker's binlog reader, is behind
+// the relay. With a delayed delete, the follower can be a day behind. It then still needs binlog files whose
+// transactions have no GTID (anonymous transactions), and with gtid_mode=ON the server refuses to send those files. The
+// follower would fail for ever, so it skips each refused file.
 //
-// It waits until the relay's position has changed over. A relay that is refused too needs ON_PERMISSIVE again, and
-// the follower can then read everything.
+// A gtid.Set can hold both kinds of position. A range of KindFile stands for offsets in one binlog file. A
+// binlogSegment is a stretch of the binlog, and its Marked set is how far the follower has finished.
+
+// skipAnonymousFile checks whether err is the server's refusal to send a file with anonymous transactions. If so, it
+// advances Marked past that file and returns true. The file's rows stay in their tables, as they do after a purge.
+//
+// Nothing is skipped while position, the relay's own position, is still a file and offset. The server then refuses the
+// relay too, so the operator has to set gtid_mode=ON_PERMISSIVE again, which lets the follower read every file.
 func (s *binlogSegment) skipAnonymousFile(err error, position *gtid.Set) bool {
 	halt, ok := errors.AsType[*binlog.SourceError](err)
 	refused := ok && halt.Reason == binlog.ReasonGTIDMode && halt.Missing != nil && !s.Marked.ContainsSet(halt.Missing)
@@ -23,15 +29,18 @@ func (s *binlogSegment) skipAnonymousFile(err error, position *gtid.Set) bool {
 
 	marked := s.Marked.Clone()
 	for r := range halt.Missing.Ranges() {
-		r.First = 1 // the reader may have been ahead of Marked
+		// Skip the file from its start. Missing begins where the reader stopped, which may be ahead of Marked.
+		r.First = 1
 		marked.AddRange(r)
 	}
-	s.advanceMarked(marked, nil) // the file may have changed the columns
+	// Drop the stored column layouts, because the skipped file may contain an ALTER TABLE.
+	s.advanceMarked(marked, nil)
 	return true
 }
 
-// partCoveredBy returns the part of done that a position has passed. One that has changed over has passed every offset,
-// although it is stored without them.
+// partCoveredBy returns the part of done, the follower's progress, that the relay's position also covers. That is
+// usually the intersection of the two sets. However, a position that has switched to GTIDs no longer contains file
+// offsets, although it lies after all of them. Such a position therefore covers all the file offsets in done.
 func partCoveredBy(position, done *gtid.Set) *gtid.Set {
 	covered := gtid.Intersect(done, position)
 	if position.IsEmpty() || position.Kind() == gtid.KindFile {

@@ -7,16 +7,22 @@ import (
 	"outbox-relay/binlog"
 )
 
+// This file limits the cost of periodic work when there are many tables, for example one for each of 1,000 tenants.
+// Most of those tables are usually idle, which means that the last visit found nothing to do. Each round of work visits
+// all the other tables, but only the 20 idle tables whose last visit is longest ago. Retention and the poller's backlog
+// measurement both use it.
+
 // idleTablesPerRound is how many idle tables a round of periodic work visits.
 const idleTablesPerRound = 20
 
-// IdleTables bounds what periodic work spends on idle tables: they take turns. The zero value is ready. One goroutine uses
-// it.
+// IdleTables chooses the idle tables that a round skips. The zero value is ready to use. It is not safe for concurrent
+// use.
 type IdleTables struct {
-	lastVisit map[binlog.TableName]time.Time // when each was last visited
+	lastVisit map[binlog.TableName]time.Time // contains only the idle tables
 }
 
-// TablesToSkip returns the tables that a round leaves out: the idle ones, but for those that have waited longest.
+// TablesToSkip starts a round over the given tables, and returns those that the round should skip. It forgets any table
+// that is not in the list.
 func (t *IdleTables) TablesToSkip(tables []binlog.TableName) map[binlog.TableName]bool {
 	var idle []binlog.TableName
 	visited := map[binlog.TableName]time.Time{}
@@ -26,6 +32,7 @@ func (t *IdleTables) TablesToSkip(tables []binlog.TableName) map[binlog.TableNam
 		}
 	}
 	t.lastVisit = visited
+
 	slices.SortStableFunc(idle, func(a, b binlog.TableName) int { return visited[a].Compare(visited[b]) })
 	skipped := map[binlog.TableName]bool{}
 	for _, table := range idle[min(len(idle), idleTablesPerRound):] {
@@ -34,7 +41,7 @@ func (t *IdleTables) TablesToSkip(tables []binlog.TableName) map[binlog.TableNam
 	return skipped
 }
 
-// RecordVisit records whether a table of the last Resting had nothing to do.
+// RecordVisit records whether a visit found a table idle. TablesToSkip must have been called first.
 func (t *IdleTables) RecordVisit(table binlog.TableName, idle bool) {
 	if idle {
 		t.lastVisit[table] = time.Now()

@@ -10,40 +10,52 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// maxScanRows are listed in one statement.
+// This file pages through the rows of a table that meet a condition, in the order of the primary key. Retention uses it
+// to find expired rows, and FailedRows to find failed rows.
+//
+// A LIMIT alone does not bound a query's work: if few rows match, the server may read millions of rows to fill one
+// page. So each query is also restricted to a window, which is a range of keys that rowscan.Walk chooses. After a full
+// page, the scan continues behind the page's last row. After a shorter page, it continues with the next window.
+
+// maxScanRows is the number of rows in a full page.
 const maxScanRows = 500
 
-// keyScan lists the rows of a table in key order, window by window. It outlives connections. The zero value is at the
-// beginning of the table.
+// keyScan is the position of a scan in its table. It holds no connection, so a scan can continue after a reconnect. The
+// zero value is at the beginning of the table.
 type keyScan struct {
-	remainingSQL string // the condition of the rows that remain; empty for all
+	remainingSQL string // the condition for the keys that are not scanned yet; empty for all keys
 	windows      rowscan.Walk
 }
 
 // scanQuery says which rows a keyScan lists.
 type scanQuery struct {
-	extraSQL string // an expression to select after the key
-	where    string
-	// stateSQL is a part of where that gives the state column one value, or empty. An index on it spares the other rows.
+	extraSQL string // an expression that is selected after the key columns
+	where    string // the condition that the rows must meet
+	// stateSQL is optional. It is the part of where that restricts the table's stateColumn to one value. If a suitable
+	// index starts with that column, the scan follows that index and does not read the rows in other states.
 	stateSQL string
 }
 
-// selectNext selects the key and the value of at most maxScanRows rows. There may be none although more follow. It does not
-// move on; see pass and advanceWindow.
+// selectNext returns the next page. Each result has the values of the key columns, followed by the value of s.extraSQL.
+// A page can be empty although later windows have matching rows. selectNext does not advance the scan; the caller does
+// that with advancePast or advanceWindow.
 func (k *keyScan) selectNext(ctx context.Context, w *writer, t *Table, s scanQuery) (found [][]string, err error) {
 	plan, err := rowscan.PlanOf(t.Described, "")
 	if err != nil {
-		return nil, fmt.Errorf("it %w", err)
+		return nil, fmt.Errorf("it %w", err) // the error's text continues a sentence about the table
 	}
+
 	k.windows.Plan, k.windows.Bounds = plan, nil
 	if k.remainingSQL != "" {
 		k.windows.Bounds = []string{k.remainingSQL}
 	}
+
 	if column := t.stateColumn(); column != nil && s.stateSQL != "" {
 		if within := plan.Within(column.Name); within != nil {
 			k.windows.Plan, k.windows.Bounds = within, append(k.windows.Bounds, s.stateSQL)
 		}
 	}
+
 	key := outbox.List(t.Key, func(c *event.Column) string {
 		if sortsByNumber(c) {
 			return outbox.Quoted(c) + " + 0"
@@ -58,14 +70,16 @@ func (k *keyScan) selectNext(ctx context.Context, w *writer, t *Table, s scanQue
 	return found, err
 }
 
-// advancePast moves past a row that next has returned.
+// advancePast moves the scan past a row that selectNext has returned.
 func (k *keyScan) advancePast(t *Table, r *row) { k.remainingSQL = keyAfter(t.Key, r.Key) }
 
-// advanceWindow moves on after next has returned fewer than maxScanRows rows. It reports false at the end of the table.
+// advanceWindow moves the scan to the next window, after selectNext has returned less than a full page. It returns
+// false at the end of the table.
 func (k *keyScan) advanceWindow() (more bool, err error) {
 	if !k.windows.Advance() {
 		return false, nil
 	}
+
 	after, err := k.windows.Plan.Between(k.windows.After, nil)
 	if err != nil {
 		return false, err
@@ -74,8 +88,10 @@ func (k *keyScan) advanceWindow() (more bool, err error) {
 	return true, nil
 }
 
-// eachPage visits the results of next up to the end of the table, or until visit returns an error.
-func (k *keyScan) eachPage(ctx context.Context, w *writer, t *Table, s scanQuery, visit func(found [][]string) error) error {
+// eachPage calls visit for each page that is not empty, until the table ends or an error occurs.
+func (k *keyScan) eachPage(
+	ctx context.Context, w *writer, t *Table, s scanQuery, visit func(found [][]string) error,
+) error {
 	for {
 		found, err := k.selectNext(ctx, w, t, s)
 		if err == nil && len(found) > 0 {
@@ -84,6 +100,7 @@ func (k *keyScan) eachPage(ctx context.Context, w *writer, t *Table, s scanQuery
 		if err != nil {
 			return err
 		}
+
 		if len(found) == maxScanRows {
 			k.advancePast(t, t.rowFromScan(found[len(found)-1]))
 		} else if more, err := k.advanceWindow(); !more {
@@ -92,7 +109,7 @@ func (k *keyScan) eachPage(ctx context.Context, w *writer, t *Table, s scanQuery
 	}
 }
 
-// stateColumn returns the column that tells pending rows from published ones, or nil.
+// stateColumn returns the column that distinguishes pending rows from published rows, or nil if there is none.
 func (t *Table) stateColumn() *event.Column {
 	if t.Status != nil {
 		return t.Status
@@ -100,11 +117,13 @@ func (t *Table) stateColumn() *event.Column {
 	return t.PublishedAt
 }
 
+// sortsByNumber reports whether the server orders a column by an internal number instead of its text. The scan selects
+// and compares that number, so that its conditions agree with its ORDER BY.
 func sortsByNumber(c *event.Column) bool {
 	return c.Type == event.ColumnEnum || c.Type == event.ColumnSet
 }
 
-// rowFromScan returns the row for one result of keyScan.next.
+// rowFromScan converts one result of selectNext into a row that has only its key, as SQL literals.
 func (t *Table) rowFromScan(values []string) *row {
 	r := &row{Key: slices.Clone(values[:len(t.Key)])}
 	for i, c := range t.Key {
@@ -115,7 +134,8 @@ func (t *Table) rowFromScan(values []string) *row {
 	return r
 }
 
-// keyAfter returns the condition that a row's key is greater than the literals.
+// keyAfter returns the condition that a row's key is greater than the key given by literals. For the key (a, b) and the
+// literals 1 and 2, that is (a > 1 OR a = 1 AND b > 2).
 func keyAfter(key []*event.Column, literals []string) string {
 	if len(key) == 1 {
 		return outbox.Quoted(key[0]) + " > " + literals[0]

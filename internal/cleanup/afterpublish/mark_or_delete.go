@@ -17,13 +17,24 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// ErrNoEffect is a write that succeeds and leaves its row as unfinished as it was.
+// This file writes the outcome of a batch of rows to their table: it marks each row as published or failed, or deletes
+// it. Time has passed since the rows were published, so a row may have been updated, or a new row may have reused its
+// key. Such a changed row holds an event that is not in Kafka. Every statement therefore also compares the row with
+// checksums of its published values, and leaves changed rows alone.
+//
+// The methods belong to writer, a connection to the primary, and are called by the Marker and by FailedRows. A batch
+// lists rows of one table, each with its key, its column checksums and, if it was not published, its failure message.
+
+// ErrNoEffect is returned if a statement succeeds but its row is still unmarked or still present. A trigger can cause
+// that.
 var ErrNoEffect = errors.New("the write has no effect; check the table's triggers")
 
-// RefusedDeleteLog logs published rows that the server refuses to delete, at most once a minute. One goroutine uses it.
+// RefusedDeleteLog logs published rows that the server refuses to delete, at most once a minute. It is not safe for
+// concurrent use.
 type RefusedDeleteLog struct{ lastWarning time.Time }
 
-// Warn reports one such row.
+// Warn logs that the server refused to delete the row with the given key, unless Warn has logged within the last
+// minute.
 func (r *RefusedDeleteLog) Warn(log *slog.Logger, table binlog.TableName, key string, cause error) {
 	if time.Since(r.lastWarning) > time.Minute {
 		r.lastWarning = time.Now()
@@ -32,64 +43,85 @@ func (r *RefusedDeleteLog) Warn(log *slog.Logger, table binlog.TableName, key st
 	}
 }
 
-// markOrDelete writes the outcomes of a batch. It is idempotent. It reports whether it left rows alone because they are
-// no longer what was published. It also reports whether it found their table.
+// markOrDelete writes the outcome of each row of a batch, and then pauses if the server is busy. It is idempotent.
+// changed reports whether some rows were left alone because they no longer match what was published. exists is false if
+// the table was not found.
 func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bool, err error) {
 	began := time.Now()
 	w.timeAtGate = 0
+
 	write := func(t *Table) error {
 		if len(b.Rows) == 0 {
 			return nil
 		}
+		// If the primary key has gained a column since the rows were read, their stored keys no longer identify them.
 		changed = slices.ContainsFunc(t.KeyNames(), func(name string) bool { return outbox.NameIndex(b.Key, name) < 0 })
 		if changed {
 			return nil
 		}
+
 		if err := w.readUTCOffset(ctx, t, len(b.Rows)); err != nil {
 			return err
 		}
+
 		for _, group := range b.statementGroups() {
 			left, err := w.markOrDeleteBisecting(ctx, t, b, group)
 			if err != nil {
 				return err
 			}
+			// A key value of NULL stands for a value that could not be read. No statement has matched such a row.
 			changed = changed || left || slices.Contains(group[0].Key, "NULL")
 		}
 		return nil
 	}
+
 	exists, err = w.withTable(ctx, b.Table, write)
-	if err == nil && changed { // perhaps only a column's type has changed
+
+	// The rows may only seem changed, because a column's type was altered after the table's description was cached. So try
+	// once more with a fresh description.
+	if err == nil && changed {
 		delete(w.tables, b.Table)
 		exists, err = w.withTable(ctx, b.Table, write)
 	}
 	if err != nil {
 		return false, false, err
 	}
+
+	// The pause is proportional to the time spent on the batch. Time spent waiting for the gate does not count.
 	return changed && exists, exists, w.pause(ctx, began.Add(w.timeAtGate), 0)
 }
 
-// markOrDeleteBisecting is markOrDeleteGroup, except that one row does not stop the others if the server cannot print
-// its values or refuses to delete it. The latter is marked instead, if the table can record that.
+// markOrDeleteBisecting writes a group like markOrDeleteGroup, but keeps a single row from failing the whole group. If
+// the server rejects the statement because of a row, the group is halved until that row is alone.
+//
+// If the server cannot compute the checksum of one of the row's values, the row is written again without comparing that
+// value. If the server refuses to delete the row, for example because of a foreign key, the row is marked as published
+// instead, provided that the table has a column for that. Any other error is returned.
 func (w *writer) markOrDeleteBisecting(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
 	write := func(action outbox.Action, rows ...*row) error {
 		left, err := w.markOrDeleteGroup(ctx, t, b, rows, action)
 		changed = changed || left
 		return err
 	}
+
 	action := t.Policy.Action
 	err := WriteBisecting(group, func(rows []*row) error { return write(action, rows...) }, func(r *row, err error) error {
 		switch mysqlconn.Code(err) {
-		case mysqlconn.CodeCannotConvert:
-			r = withoutChecksums(t, b, r, func(c *event.Column, _ int64) bool { return checksumInputSQL(c) != outbox.Quoted(c) })
+		case mysqlconn.CodeCannotConvert: // MariaDB cannot convert a character to UTF-8, so omit converted columns
+			r = withoutChecksums(t, b, r,
+				func(c *event.Column, _ int64) bool { return checksumInputSQL(c) != outbox.Quoted(c) })
 			err = write(action, r)
-		case mysqlconn.CodePacketOverflow:
+		case mysqlconn.CodePacketOverflow: // the text of a value exceeds max_allowed_packet
 			if r, err = w.withoutUnprintable(ctx, t, b, r); err == nil {
 				err = write(action, r)
 			}
 		}
+
 		if !mysqlconn.RowRefused(err) || action != outbox.Delete || r.Failure != "" {
 			return err
 		}
+
+		// The server refuses to delete this published row, so the row stays in the table.
 		if t.RecordsSuccess() {
 			if err := write(outbox.Mark, r); err != nil {
 				return err
@@ -102,7 +134,8 @@ func (w *writer) markOrDeleteBisecting(ctx context.Context, t *Table, b *batch, 
 	return changed, err
 }
 
-// withoutChecksums returns a copy of r without the checksums of the compared columns for which omit is true.
+// withoutChecksums returns a copy of r in which the checksum of each column selected by omit is unknown. Statements do
+// not compare a column whose checksum is unknown.
 func withoutChecksums(t *Table, b *batch, r *row, omit func(c *event.Column, sum int64) bool) *row {
 	out := &row{Key: r.Key, Checksums: slices.Clone(r.Checksums), Failure: r.Failure}
 	for _, c := range t.Stable {
@@ -113,12 +146,15 @@ func withoutChecksums(t *Table, b *batch, r *row, omit func(c *event.Column, sum
 	return out
 }
 
-// withoutUnprintable returns a copy of r without the checksums of values whose text exceeds max_allowed_packet.
+// withoutUnprintable returns a copy of r without the checksums of the values whose text exceeds max_allowed_packet. It
+// finds those values with one query per column: the value is not NULL, yet the server returns no text for it.
 func (w *writer) withoutUnprintable(ctx context.Context, t *Table, b *batch, r *row) (_ *row, err error) {
 	out := withoutChecksums(t, b, r, func(c *event.Column, sum int64) bool {
-		if err != nil || sum <= 0 { // the checksum of an empty text is 0
+		// Skip NULL and unknown values, whose checksums are negative, and empty values, whose checksum is 0.
+		if err != nil || sum <= 0 {
 			return false
 		}
+
 		var found [][]string
 		found, err = w.query(ctx, fmt.Sprintf("SELECT 1 FROM %s WHERE %s AND %s IS NOT NULL AND IFNULL(LENGTH(%s), 0) = 0",
 			t.ByKey(), keyIn(b.Key, []*row{r}), outbox.Quoted(c), outbox.Printed(c)))
@@ -127,7 +163,8 @@ func (w *writer) withoutUnprintable(ctx context.Context, t *Table, b *batch, r *
 	return out, err
 }
 
-// markOrDeleteGroup writes rows with the same outcome in one statement. It reports whether some have changed.
+// markOrDeleteGroup marks or deletes rows that have the same outcome, with one statement. A failed row is marked as
+// failed, whatever the action is. The result reports whether some rows were left alone because they have changed.
 func (w *writer) markOrDeleteGroup(
 	ctx context.Context, t *Table, b *batch, group []*row, action outbox.Action,
 ) (changed bool, _ error) {
@@ -147,10 +184,12 @@ func (w *writer) markOrDeleteGroup(
 	}
 
 	write.unchangedSQL = b.unchangedSQL(t, group)
-	write.statements = []string{t.updateSQL(set, w.keyCondition(t, b.Key, group)+write.unmarkedSQL+" AND "+write.unchangedSQL)}
+	write.statements = []string{t.updateSQL(set,
+		w.keyCondition(t, b.Key, group)+write.unmarkedSQL+" AND "+write.unchangedSQL)}
 	return w.execAndConfirm(ctx, t, b, group, write)
 }
 
+// deleteGroup deletes the rows of a group that the gate allows. It may block while the gate says to wait.
 func (w *writer) deleteGroup(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
 	group, decision, err := w.deletableRows(ctx, t, b, group)
 	if len(group) == 0 {
@@ -158,34 +197,43 @@ func (w *writer) deleteGroup(ctx context.Context, t *Table, b *batch, group []*r
 	}
 
 	keys := keyIn(b.Key, group)
-	if t.Policy.Delay > 0 { // the rows after a range are old too, so it meets no open insert
+	// A range of keys is faster than a list, but can wait for the lock of an uncommitted INSERT just after the range. With
+	// a delayed delete that is no risk, because the following rows are old too.
+	if t.Policy.Delay > 0 {
 		keys = w.keyCondition(t, b.Key, group)
 	}
 
 	write := groupWrite{deletes: true, counter: w.o.Metrics.Deleted}
-	write.unchangedSQL = b.unchangedSQL(t, group) + t.exceptListed(w.o.updatedRowList(t)) // the checksums protect unlisted rows
+	// An updated row may hold an event that was never published. The statement excludes the updated rows whose ids the
+	// relay has listed. An updated row that is missing from the list is protected by its checksums.
+	write.unchangedSQL = b.unchangedSQL(t, group) + t.exceptListed(w.o.updatedRowList(t))
 	if write.statements, err = t.DeleteStatements(decision, keys+" AND "+write.unchangedSQL); err != nil {
 		return false, err
 	}
 	return w.execAndConfirm(ctx, t, b, group, write)
 }
 
-// groupWrite is the SQL for one group of rows.
+// groupWrite is the SQL that marks or deletes one group of rows, with what execAndConfirm needs to check the result.
 type groupWrite struct {
 	statements   []string
 	deletes      bool
 	unchangedSQL string // the condition that a row still has the published values
-	unmarkedSQL  string // continues a condition, so that it leaves out the rows that are marked already
-	counter      prometheus.Counter
+	// unmarkedSQL starts with " AND", and excludes the rows that are already marked. It is empty for a DELETE.
+	unmarkedSQL string
+	counter     prometheus.Counter // counts the rows that the statements affect
 }
 
-// isConfirmedByCount reports whether the number of changed rows shows that all of a group are done. The count of an UPDATE can
-// mislead: a trigger may keep the status and let another column change. So its table is read once a second.
+// isConfirmedByCount reports whether the number of affected rows (changed) is enough to show that all rows of the group
+// are done. For a DELETE it is. The count of an UPDATE can mislead, because a trigger may restore the status while
+// another column still changes. So the count of an UPDATE is trusted only if a SELECT has confirmed a write to the
+// table within the last second. sinceRead is the time since that SELECT.
 func (g groupWrite) isConfirmedByCount(changed, rows int, sinceRead time.Duration) bool {
 	return changed == rows && (g.deletes || sinceRead < time.Second)
 }
 
-// execAndConfirm runs the statements, and makes sure that they have left no row but changed ones.
+// execAndConfirm runs the statements, and checks that every row of the group is then marked, deleted or changed. It
+// reports whether changed rows remain. If an unchanged row remains, it runs the statements once more, and returns
+// ErrNoEffect if that does not help.
 func (w *writer) execAndConfirm(ctx context.Context, t *Table, b *batch, group []*row, write groupWrite) (bool, error) {
 	for range 2 {
 		n, err := w.exec(ctx, write.statements...)
@@ -194,15 +242,20 @@ func (w *writer) execAndConfirm(ctx context.Context, t *Table, b *batch, group [
 			return false, err
 		}
 
-		// A transaction reaches the binlog before InnoDB commits it, and an UPDATE can pass its rows. This read waits.
+		// Select the rows that are still unmarked or undeleted. The result is "1" for each row that is unchanged.
+		//
+		// The read must lock. A transaction reaches the binlog before InnoDB commits it, and an UPDATE can skip rows that are
+		// not committed yet. A locking read waits for the commit, so that the second attempt finds them.
 		left, err := w.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s LOCK IN SHARE MODE",
 			write.unchangedSQL, t.ByKey(), keyIn(b.Key, group)+write.unmarkedSQL))
 		if err != nil || !slices.ContainsFunc(left, func(r []string) bool { return r[0] == "1" }) {
-			if n > 0 { // otherwise nothing was shown
+			// A write that affected no row does not show that writes to this table work.
+			if n > 0 {
 				t.writeConfirmedAt = time.Now()
 			}
 			return len(left) > 0, err
 		}
+
 		t.writeConfirmedAt = time.Time{}
 	}
 	return false, ErrNoEffect

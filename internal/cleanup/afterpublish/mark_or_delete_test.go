@@ -358,7 +358,8 @@ func TestAKeyWithoutAChecksumStillIdentifiesItsRow(t *testing.T) {
 	b, table := newBatch(columns, nil), tableWith(retains)
 	table.Stable = []*event.Column{&columns.Columns[0]}
 
-	r := (&rowIdentifier{columns: b.Columns}).identify(&binlog.Row{Table: columns, Cells: insertedRow(1, 0).Cells[:1]}, b.Key)
+	r := (&rowIdentifier{columns: b.Columns}).identify(
+		&binlog.Row{Table: columns, Cells: insertedRow(1, 0).Cells[:1]}, b.Key)
 	if unchanged := b.unchangedSQL(table, []*row{r}); r.Key[0] != "1901" || unchanged != "TRUE" {
 		t.Errorf("the key is %v, and the condition is %s", r.Key, unchanged)
 	}

@@ -26,82 +26,104 @@ import (
 	"outbox-relay/router"
 )
 
-// Options configure marking and retention.
+// This file has the Marker, and the methods through which the relay's session informs it. A row may be marked or
+// deleted only once a stored checkpoint covers it, and a row that failed to publish must never count as published. So
+// the session calls RecordFailure for each failed row, State to get the marker's part of a checkpoint, and Stored once
+// that checkpoint is durable. The follower, which is the marker's own binlog reader, then reads up to the stored
+// position and writes the rows.
+//
+// The marker's progress (markingProgress) is a list of segments. Each is a stretch of the binlog, with the positions up
+// to which it is Published and Marked, and with its failed rows. Only the last segment, called the open segment, grows.
+
+// Options configure a Marker, a RetentionCleaner, and the commands that mark or delete rows.
 type Options struct {
-	Rules    outbox.Rules
-	Primary  primary.Finder
-	RowLimit int64 // largest row that is read whole, in bytes
-	// Routes say which columns a record is made from. With nil, a row is compared in all its columns.
+	Rules    outbox.Rules   // the tables and their after_publish policies
+	Primary  primary.Finder // finds the server to write to
+	RowLimit int64          // the size of the largest row that is read whole, in bytes
+	// Routes show which columns a record is made from. Only those columns are compared to detect a changed row. If Routes
+	// is nil, all columns are compared.
 	Routes *router.Options
-	// OpenReader opens a second binlog reader. It completes options that have only the server, the tables, the start
-	// and the policies. It is nil when polling, which marks its rows itself.
+	// OpenReader opens the follower's binlog reader. The marker sets only the server, the tables, the start and the
+	// policies, and OpenReader fills in the other options. It is nil in poll mode, where the poller marks the rows.
 	OpenReader func(binlog.Options) (*binlog.Reader, error)
 	Metrics    *Metrics
 	Logger     *slog.Logger
-	Grants     trouble.Grants // may be nil
-	Audit      AuditProgress  // nil without the audit
-	Topics     Topics         // nil for a command
-	// Updated returns the rows that must not be deleted, because an UPDATE of them is not published. It may be nil.
+	Grants     trouble.Grants // adds the missing GRANT statements to an "access denied" error; may be nil
+	Audit      AuditProgress  // nil if the audit is off
+	Topics     Topics         // the topic survey; nil for a command
+	// Updated returns the rows that must not be deleted, because they were updated and the update was not published. It
+	// may be nil.
 	Updated func() rowlist.List
-	// Earlier lets retention delete the rows of earlier rules. A session sets it with ReadHistory, if that is not nil.
+	// Earlier lets retention delete rows that were marked under earlier rules. If ReadHistory is not nil, each session
+	// calls it to set Earlier from the checkpoint's rule history.
 	Earlier     []EarlierRules
 	ReadHistory func(*checkpoint.Checkpoint) []EarlierRules
-	// Evident returns what finds the failures of Marker.RecordReproducibleFailure again, given the skips of their time. It may be
-	// nil. Fingerprint changes with everything else that they depend on.
-	Evident     func([]checkpoint.TopicSkip) FailureClassifier
+	// Evident returns a classifier that recognizes the rows that were reported with Marker.RecordReproducibleFailure. Its
+	// argument is the topic skips that applied when the rows failed. It may be nil.
+	Evident func([]checkpoint.TopicSkip) FailureClassifier
+	// Fingerprint identifies everything else that the classifier depends on: the rules and the relay's version.
 	Fingerprint string
-	// CatchUps are those of the relay's reader, also the finished ones.
+	// CatchUps are the transactions that the relay reads, or has read, a second time for a renamed table. The follower is
+	// behind the relay, so it needs the finished catch-ups too.
 	CatchUps []binlog.CatchUp
 	Renames  Renames // may be nil
-	// Process returns the facts about the relay or the command, apart from the survey of Topics. Only deleting needs it.
+	// Process returns the gate's facts about the relay or the command, except for Surveyed, which comes from Topics. It is
+	// needed only for deleting.
 	Process func() cleanup.ProcessFacts
-	// Eras are the present rules and the earlier ones, newest first. Only Topics needs them.
+	// Eras are the rule periods, newest first, starting with the current rules. They are needed only if Topics is set.
 	Eras []cleanup.RulePeriod
-	// Sweep, if not nil, deletes the rows that a Marker leaves, until ctx ends. It gets Marker.Settled.
+	// Sweep runs the sweeper until ctx ends. It may be nil. The Marker passes its method CleanedThrough.
 	Sweep func(ctx context.Context, o *Options, cleanedThrough func(binlog.TableName) time.Time)
 }
 
-// Marker marks or deletes the rows that one session of a relay publishes, and those that earlier ones left. Its
+// Marker marks or deletes the rows that one session publishes, and the rows that earlier sessions left unfinished. Its
 // methods are safe for concurrent use, and only Run and Drain block.
 type Marker struct {
 	o            *Options
-	servers      json.RawMessage        // for binlog.Options
-	skips        []checkpoint.TopicSkip // that the session applies
-	delay        time.Duration          // see Rules.Delay
-	deletePolicy *outbox.Policy         // of any table with the action Delete, or nil
+	servers      json.RawMessage        // the checkpoint's Servers, for the follower's reader
+	skips        []checkpoint.TopicSkip // the topic skips that this session applies
+	delay        time.Duration          // the delay of the delayed delete, which all tables share; 0 for none
+	deletePolicy *outbox.Policy         // the policy of the first rule with action: delete, or nil
 
+	// Each task is a goroutine with its own wake channel. The first runs the follower, the second writes the rows of a
+	// snapshot, and the third retries the tables in failingTables.
 	followerTask, snapshotTask, retryTask retryingTask
 
 	wakeFollower chan struct{}
 	wakeSnapshot chan struct{}
 	wakeRetry    chan struct{}
-	tableErrors  trouble.Tables // the errors of waiting
-	draining     atomic.Bool    // someone waits for the follower, so it must not rest
+	tableErrors  trouble.Tables // the errors and retry times of failingTables
+	draining     atomic.Bool    // set while Drain waits, so that the follower does not pace its deletes
 
-	mu                 sync.Mutex
-	progress           *markingProgress
-	snapshot           snapshotRows
-	failingTables      map[binlog.TableName]*failingTable
-	login              *mysqlconn.Login // of the server that the relay reads; nil before it has connected
-	cursor             *followerCursor  // nil while the binlog is not followed
-	dirty              bool             // the ledger has changed since State
-	oldestUnmarked     time.Time        // commit time of the oldest transaction that may have unmarked rows; zero if unknown
-	lastAbandonWarning time.Time        // of abandoned rows
+	// mu guards all the fields below.
+	mu            sync.Mutex
+	progress      *markingProgress
+	snapshot      snapshotRows
+	failingTables map[binlog.TableName]*failingTable // tables whose rows the follower is postponing
+	// login reaches the server from which the relay reads. It is nil until the relay has connected.
+	login  *mysqlconn.Login
+	cursor *followerCursor // the running follower, or nil
+	dirty  bool            // progress has changed since the last call of State
+	// oldestUnmarked is the commit time of the oldest transaction that may have unmarked rows. It is zero if there is
+	// none, or if the time is unknown.
+	oldestUnmarked     time.Time
+	lastAbandonWarning time.Time // when reportAbandoned last logged
 
-	missingSince map[binlog.TableName]time.Time // when tables with rows to mark were first found gone
+	missingSince map[binlog.TableName]time.Time // when each missing table was first found missing
 
-	waitingAt   *waitingTransaction // nil unless the follower waits before a transaction
-	binlogFile  string              // of the binlog, where it last waited; empty once its connection is closed
-	doneThrough time.Time           // the follower is done with the commits before it
-	caughtUpAt  time.Time           // when Settled first found the relay at the end of the binlog
+	waitingAt   *waitingTransaction // the transaction at which the follower waits for the gate, or nil
+	binlogFile  string              // the file in which the follower last waited; empty once it has disconnected
+	doneThrough time.Time           // the follower has processed all commits before this time
+	caughtUpAt  time.Time           // when CleanedThrough first found the relay at the end of the binlog
 }
 
-// New continues from a loaded checkpoint. It does no I/O.
+// New returns a Marker that continues from the progress stored in checkpoint c. It does no I/O.
 func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 	l, err := loadProgress(c, o.Rules.Selectors(), o.CatchUps...)
 	if err != nil {
 		return nil, err
 	}
+
 	m := &Marker{
 		o: o, servers: c.Servers, skips: c.TopicSkips, delay: o.Rules.Delay(),
 		progress: l, snapshot: snapshotRows{stored: l.SnapshotBatches.value},
@@ -112,26 +134,35 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 	if i := slices.IndexFunc(o.Rules, func(r outbox.Rule) bool { return r.Policy.Action == outbox.Delete }); i >= 0 {
 		m.deletePolicy = &o.Rules[i].Policy
 	}
+
+	// Failed rows that were not listed individually can be recognized only with the same fingerprint. Otherwise their
+	// transactions stay unmarked.
 	for _, s := range l.Segments {
 		if s.loadUnlisted(o.Fingerprint) {
 			m.reportAbandoned(reasonOverflow, "through", s.Published.String())
 		}
 	}
 	l.openSegment().Unlisted.continueSkips(c)
+
+	// A session adds at most one segment, so dropping the oldest is enough to stay within the limit.
 	if len(l.Segments) > maxSegments {
 		m.reportAbandoned(reasonOverflow, "through", l.Segments[0].Published.String())
 		l.Segments = l.Segments[1:]
 	}
+
+	// If rows are waiting, their commit time is not known yet. Use the checkpoint's time for the lag.
 	if first := l.Segments[0]; !first.isDoneAt(first.Marked) {
 		m.oldestUnmarked = c.Time
 	}
 	return m, nil
 }
 
-// Run works, whenever allowed returns true, until ctx ends. It retries every error.
+// Run marks and deletes rows until ctx ends, but only while allowed returns true. It also runs the sweeper, if there is
+// one. It retries after every error.
 func (m *Marker) Run(ctx context.Context, allowed func() bool) {
 	m.o.Metrics.marker.Store(m)
 	defer m.o.Metrics.marker.Store(nil)
+
 	var wg sync.WaitGroup
 	wg.Go(func() { m.followerTask.run(ctx, allowed, m.runFollower) })
 	wg.Go(func() { m.retryTask.run(ctx, allowed, m.retryFailingTables) })
@@ -147,8 +178,9 @@ func (m *Marker) Run(ctx context.Context, allowed func() bool) {
 	wg.Wait()
 }
 
-// Connected reports each new connection of the relay's reader, before its first row. gap is what the server has purged
-// and the relay has not published.
+// Connected must be called for each new connection of the relay's reader, before its first row. It restarts the
+// follower on the same server. gap contains the transactions that the server has purged and the relay has not
+// published, whose rows must be left alone.
 func (m *Marker) Connected(login mysqlconn.Login, gap *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -157,7 +189,9 @@ func (m *Marker) Connected(login mysqlconn.Login, gap *gtid.Set) {
 	m.restartFollower()
 }
 
-// ForgetTransactions reports transactions that have left the position. Nothing may be in flight or being saved.
+// ForgetTransactions removes transactions that the server has lost, for example in a failover, so that new transactions
+// with the same GTIDs do not count as published. No record may be in flight and no checkpoint may be being saved during
+// the call.
 func (m *Marker) ForgetTransactions(lost *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -165,7 +199,7 @@ func (m *Marker) ForgetTransactions(lost *gtid.Set) {
 	m.progress.forget(lost)
 }
 
-// Read reports a transaction with outbox rows, before they are published.
+// Read must be called with the commit time of each transaction that has outbox rows, before the rows are published.
 func (m *Marker) Read(commitMicros int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -176,9 +210,12 @@ func (m *Marker) Read(commitMicros int64) {
 	}
 }
 
-// RecordFailure reports a skipped or dead-lettered row, before it counts as acknowledged.
+// RecordFailure records that the row at position was skipped or sent to the dead-letter topic, so that the row is
+// marked as failed. It must be called before the row counts as acknowledged. message becomes the row's last_error. If
+// many failed rows are waiting, the shorter reason is stored instead.
 func (m *Marker) RecordFailure(position, reason, message string) {
 	message = outbox.ErrorText(message, outbox.MaxErrorLength)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.dirty = true
@@ -189,7 +226,8 @@ func (m *Marker) RecordFailure(position, reason, message string) {
 	}
 }
 
-// ForgetFailure forgets the failure of a row that is published again after a restart during a stall.
+// ForgetFailure removes the recorded failure of a row that the relay is about to publish again. That happens when the
+// relay reads the binlog again after a restart during a stall.
 func (m *Marker) ForgetFailure(position string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -199,14 +237,15 @@ func (m *Marker) ForgetFailure(position string) {
 	}
 }
 
-// ForgetFailuresIn is Retry for all rows of some transactions.
+// ForgetFailuresIn is like ForgetFailure for all rows of the given transactions.
 func (m *Marker) ForgetFailuresIn(transactions *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.progress.openSegment().dropFailures(func(id gtid.GTID, _ int) bool { return transactions.Contains(id) })
 }
 
-// Changed reports whether a checkpoint should be saved even if the position is the same.
+// Changed reports whether the marker's progress has changed since the last call of State. If so, the session should
+// save a checkpoint even if its own position is the same.
 func (m *Marker) Changed() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -214,20 +253,26 @@ func (m *Marker) Changed() bool {
 	return m.dirty
 }
 
-// State returns Checkpoint.Marking for a checkpoint at position. Fail must have been called for every row that the
-// checkpoint passes. acked reports whether a snapshot batch is acknowledged.
+// State returns the value of Checkpoint.Marking for a checkpoint at position. RecordFailure must already have been
+// called for every failed row that the checkpoint covers. acked reports whether Kafka has acknowledged the snapshot
+// rows with a given sequence number.
 func (m *Marker) State(position *gtid.Set, acked func(seq uint64) bool) (json.RawMessage, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.recordFollowerProgress(position)
+
+	// The JSON must contain the new position, but the follower must not see it before the checkpoint is durable. So
+	// Published is restored on return, and Stored sets it for good.
 	s := m.progress.openSegment()
 	defer func(stored *gtid.Set) { s.Published = stored }(s.Published)
-	s.Published, m.progress.SnapshotBatches, m.dirty = position, compressedJSON[[]*batch]{value: m.snapshot.batchesForCheckpoint(acked)}, false
+	s.Published, m.progress.SnapshotBatches, m.dirty =
+		position, compressedJSON[[]*batch]{value: m.snapshot.batchesForCheckpoint(acked)}, false
 	m.progress.Delayed = m.delay > 0 && !m.oldestUnmarked.IsZero()
 	return json.Marshal(m.progress)
 }
 
-// Stored reports that the checkpoint of the last State is durable. Its rows may now be marked.
+// Stored must be called once the checkpoint with the result of the last State is durable. The rows up to position may
+// then be marked or deleted.
 func (m *Marker) Stored(position *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -237,19 +282,25 @@ func (m *Marker) Stored(position *gtid.Set) {
 	async.Notify(m.wakeSnapshot)
 }
 
-// HasFailureBacklog reports whether publishing should wait for marking to catch up, because failed rows are piling up. It never
-// has to while marking fails, for any table, or waits for the audit. Nor does it under a delay, which keeps them.
+// HasFailureBacklog reports whether the pump should wait for the follower, because the list of failed rows is half full
+// and the follower can shorten it.
+//
+// It returns false whenever the wait could be long: while the follower or any table is failing, and while the follower
+// waits for the gate, for example for the audit. It also returns false with a delayed delete, which keeps failed rows
+// in the list for the whole delay.
 func (m *Marker) HasFailureBacklog() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.delay != 0 || m.progress.countFailures() < maxFailures/2 {
 		return false
 	}
+
 	markingWorks := m.followerTask.errAfter(1) == nil && len(m.failingTables) == 0
 	return markingWorks && m.isBehind() && !m.isBlockedByGate()
 }
 
-// isBehind reports whether the stored checkpoint has binlog rows that the follower has yet to pass. mu must be held.
+// isBehind reports whether the stored checkpoint covers transactions that the follower has yet to process. mu must be
+// held.
 func (m *Marker) isBehind() bool {
 	s := m.progress.openSegment()
 	if m.nextSegment() != s {
@@ -259,8 +310,9 @@ func (m *Marker) isBehind() bool {
 	return !isDone
 }
 
-// Drain waits until all rows of the stored checkpoint are marked. It leaves those that may not be deleted
-// yet, and gives up if marking fails repeatedly, or is not allowed for a while.
+// Drain blocks until all rows that the stored checkpoint covers are marked or deleted. It does not wait for rows of the
+// binlog that the gate does not allow yet, which are left to the next session. It returns an error if marking has
+// failed three times in a row, or if allowed has returned false for ten seconds.
 func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 	m.draining.Store(true)
 	defer m.draining.Store(false)
@@ -274,12 +326,16 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 		if done && !waiting {
 			return nil
 		}
-		if err := cmp.Or(m.followerTask.errAfter(attempts), m.snapshotTask.errAfter(attempts), m.retryTask.errAfter(attempts)); err != nil {
+
+		if err := cmp.Or(m.followerTask.errAfter(attempts), m.snapshotTask.errAfter(attempts),
+			m.retryTask.errAfter(attempts)); err != nil {
 			return err
 		}
+		// The error of a single table ends the wait only after the other tables are done.
 		if err := m.tableErrors.Err(attempts); done && err != nil {
 			return err
 		}
+
 		if allowed() {
 			lastAllowed = time.Now()
 		} else if time.Since(lastAllowed) > maxInactive {
@@ -291,13 +347,13 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 	}
 }
 
-// Errors returns why the rows of the binlog, and those of a snapshot, cannot be marked at present.
-// Problems has the errors of single tables.
+// Errors returns the errors that currently keep the rows of the binlog, and the rows of a snapshot, from being marked.
+// Problems returns the errors of individual tables in the binlog.
 func (m *Marker) Errors() (ofBinlog, ofSnapshot error) {
 	return cmp.Or(m.followerTask.errAfter(1), m.retryTask.errAfter(1)), m.snapshotTask.errAfter(1)
 }
 
-// NoEffectError returns the errors of the waiting tables if one of them is ErrNoEffect, or else nil.
+// NoEffectError returns the errors of the failing tables if at least one of them is ErrNoEffect, and otherwise nil.
 func (m *Marker) NoEffectError() error {
 	if err := m.tableErrors.Err(1); errors.Is(err, ErrNoEffect) {
 		return err
@@ -305,13 +361,16 @@ func (m *Marker) NoEffectError() error {
 	return nil
 }
 
-// lag returns the age of the oldest transaction that waits, less the delay. m may be nil.
+// lag returns for how long the oldest unmarked transaction has been due, which is its age minus the delay. It returns 0
+// if m is nil.
 func (m *Marker) lag() time.Duration {
 	if m == nil {
 		return 0
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var lag time.Duration
 	if !m.oldestUnmarked.IsZero() && m.isBehind() {
 		lag = max(lag, time.Since(m.oldestUnmarked))
@@ -322,7 +381,8 @@ func (m *Marker) lag() time.Duration {
 	return max(lag-m.delay, 0)
 }
 
-// writeBatch applies a batch, and reports whether it found the table.
+// writeBatch marks or deletes the rows of a batch, and reports whether their table exists. Rows that have changed since
+// they were published are left alone, and are reported as abandoned.
 func (m *Marker) writeBatch(ctx context.Context, w *writer, b *batch) (exists bool, _ error) {
 	changed, exists, err := w.markOrDelete(ctx, b)
 	if changed {
@@ -333,7 +393,8 @@ func (m *Marker) writeBatch(ctx context.Context, w *writer, b *batch) (exists bo
 	return exists, err
 }
 
-// reportAbandoned counts rows that will not be marked, and logs it at most once a minute. mu must be held.
+// reportAbandoned counts one occasion on which the marker leaves rows unmarked for good. It logs a warning with attrs
+// at most once a minute. mu must be held.
 func (m *Marker) reportAbandoned(reason string, attrs ...any) {
 	m.o.Metrics.abandoned.WithLabelValues(reason).Inc()
 	if time.Since(m.lastAbandonWarning) > time.Minute {

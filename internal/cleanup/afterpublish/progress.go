@@ -17,90 +17,133 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// Limits that keep a checkpoint well below the size of a Kafka record.
+// This file defines the state that the marker stores in the checkpoint. The marker's follower finds published rows by
+// reading the binlog a second time, but the binlog does not show which rows failed, which were skipped, or which rules
+// applied. Without that information, the follower would mark or delete rows that are not in Kafka.
+//
+// The state is a list of segments. For example, the relay has published transactions 1-100 and marked 1-90, when an
+// operator moves the checkpoint to 150. The first segment keeps Published 1-100, so the follower still finishes 91-100.
+// A second segment starts with both Published and Marked at 1-150, so the rows of 101-150 are left alone. The last
+// segment is called open, because it grows with each checkpoint. The others are closed. Marker.mu guards all this
+// state.
+
+// These limits keep a checkpoint well below the maximum size of a Kafka record.
 const (
-	maxFailures        = 50_000
-	maxFailureMessages = 200 // failures that keep their message; the others keep only the reason
+	maxFailures        = 50_000 // failed rows in all segments together
+	maxFailureMessages = 200    // failed rows that keep their whole message; later ones keep only the reason
 	maxSegments        = 32
 )
 
-// markingProgress is what remains to be marked. It is stored in the checkpoint and does no I/O.
+// markingProgress describes the rows that remain to be marked or deleted. It is stored as Checkpoint.Marking. Its
+// methods do no I/O.
 type markingProgress struct {
-	// Segments are in order. The last one grows with the checkpoint; the others are closed.
+	// Segments are ordered from oldest to newest. After loadProgress there is always at least one.
 	Segments []*binlogSegment `json:"spans"`
-	// SnapshotBatches are the published rows of a snapshot.
+	// SnapshotBatches list the rows of a snapshot that remain to be marked. Those rows cannot be found in the binlog.
 	SnapshotBatches compressedJSON[[]*batch] `json:"selected,omitzero"`
-	// Emptied and Delayed are for a delayed delete, so a release that ignores them has no use for them.
+	// Emptied records the TRUNCATE and DROP statements that a delayed delete must allow for. A release without the delayed
+	// delete can safely ignore this field and the next.
 	Emptied emptiedTables `json:"emptied,omitempty"`
-	Delayed bool          `json:"delayed,omitempty"` // rows wait for it; only for the warnings after a change of the action
+	// Delayed is set if rows are waiting for a delayed delete. It is used only to warn after a change of after_publish.
+	Delayed bool `json:"delayed,omitempty"`
 }
 
-// binlogSegment is a stretch of the binlog that the relay published without a jump and under the same rules. Its sets are
-// replaced, never changed.
+// binlogSegment is a stretch of the binlog that the relay published under the same rules, and without a jump of its
+// position. Its GTID sets are replaced and never modified, so they can be shared.
 type binlogSegment struct {
+	// Selectors are the tables and conditions of the rules, which decide whether a row was published or ignored.
 	Selectors []outbox.Selector `json:"rules"`
-	Published *gtid.Set         `json:"published"`
-	Marked    *gtid.Set         `json:"marked"`            // the part of Published that needs no more work
-	Columns   json.RawMessage   `json:"columns,omitempty"` // for a reader that starts at Marked
-	// LatestCommit is the greatest commit time that was read. A later transaction has only reused a published GTID.
+	// Published is the position of the last stored checkpoint in this segment.
+	Published *gtid.Set `json:"published"`
+	// Marked is the part of Published that needs no more work. A new follower starts there.
+	Marked *gtid.Set `json:"marked"`
+	// Columns are the tables' column layouts at Marked, which a binlog reader needs to start there.
+	Columns json.RawMessage `json:"columns,omitempty"`
+	// LatestCommit is the latest commit time that the relay has read, in microseconds. If a transaction in Published has a
+	// later commit time, a restored server has reused its GTID, and the transaction was not published.
 	LatestCommit int64 `json:"latest_micros"`
-	// BegunAtStart and Begun are the partially published transactions at the start and at the end.
+	// BegunAtStart and BegunAtEnd are the transactions that were partially published at the start and at the end of the
+	// segment, each with the number of its rows that were published by then.
 	BegunAtStart []checkpoint.Begun `json:"before,omitempty"`
 	BegunAtEnd   []checkpoint.Begun `json:"begun,omitempty"`
-	// Failed says why rows were not published, by their position.
+	// Failed maps the position of each row that was not published ("GTID#row number") to its failure message.
 	Failed compressedJSON[map[string]string] `json:"failed,omitzero"`
-	// Excluded are transactions whose rows must be left alone, because their outcomes are unknown.
+	// Excluded contains transactions in which it is unknown which rows were published. Their rows are left alone, except
+	// for those in Failed.
 	Excluded *gtid.Set `json:"excluded"`
-	// Unlisted is nil unless Failed leaves out evident failures.
+	// Unlisted describes failed rows that were left out of Failed to save room, because the follower can recognize them
+	// again. It is usually nil.
 	Unlisted *unlistedFailures `json:"unlisted,omitempty"`
-	// PartlyDone is ahead of Marked while tables cannot be marked, and otherwise nil. Only the rows of Waiting are unfinished
-	// in it. A release that ignores both writes the other rows again, which changes nothing.
+	// PartlyDone is set only while tables are failing, and is then ahead of Marked. Its transactions are finished, except
+	// for the rows of WaitingTables. A release that ignores both fields writes the finished rows again, which is harmless.
 	PartlyDone    *gtid.Set          `json:"passed,omitempty"`
 	WaitingTables []binlog.TableName `json:"waiting,omitempty"`
 
-	overflowRanges     map[gtid.GTID]gtid.Range // the newest part of Excluded, for each GTID without its number
-	failedTransactions *gtid.Set                // has every transaction in Failed; nil if that is not known yet
+	// overflowRanges has the ranges that exclude has built since Failed last had room. The key is a GTID without its
+	// number, so there is one range for each server and tag.
+	overflowRanges map[gtid.GTID]gtid.Range
+	// failedTransactions contains at least the transactions of the rows in Failed. It lets advanceMarked avoid a search.
+	// It is nil until it is first computed.
+	failedTransactions *gtid.Set
 }
 
-// loadProgress continues the ledger of c. If c was moved or the rules have changed, it starts a new span.
-func loadProgress(c *checkpoint.Checkpoint, selectors []outbox.Selector, catchUps ...binlog.CatchUp) (*markingProgress, error) {
+// loadProgress returns the progress that is stored in checkpoint c. If c was moved, or selectors differ from the stored
+// rules, it closes the open segment and starts a new one at the position of c. catchUps describe transactions that the
+// relay reads a second time for a renamed table.
+func loadProgress(
+	c *checkpoint.Checkpoint, selectors []outbox.Selector, catchUps ...binlog.CatchUp,
+) (*markingProgress, error) {
 	p := &markingProgress{}
 	if len(c.Marking) > 0 {
 		if err := json.Unmarshal(c.Marking, p); err != nil {
 			return nil, fmt.Errorf("reading the checkpoint's list of unmarked rows: %w", err)
 		}
 	}
+
 	if len(p.Segments) > 0 {
 		s := p.openSegment()
 		s.BegunAtEnd = c.Begun
-		// These rows get another chance, except those that the relay will leave out; see Marker.Retry.
+		// The relay will read the rows after the checkpoint again, and they may succeed this time, so forget their failures.
+		// The exception is the transactions that were read during a stall. The relay omits some of their rows when it reads
+		// them again, and calls Marker.ForgetFailure for each row that it does retry.
 		s.dropFailures(func(id gtid.GTID, n int) bool {
 			return !s.coversRow(id, n) && (c.Stalled == nil || !c.Stalled.Through.Contains(id))
 		})
 		again := s.excludedToReread(c)
 		s.Excluded, s.Unlisted = gtid.Minus(s.Excluded, again), s.Unlisted.without(again)
+
+		// The usual case: neither the position nor the rules have changed, so the open segment continues.
 		if s.Published.ContainsSet(c.GTIDSet) && s.isDoneAt(c.GTIDSet) && reflect.DeepEqual(s.Selectors, selectors) {
 			s.BegunAtEnd = nil
 			return p, nil
 		}
+
+		// If the checkpoint was moved back, the transactions after it no longer count as published. A catch-up also moves the
+		// position back, but only for one table, and the rows of the other tables stay published.
 		lost := gtid.Minus(s.Published, c.GTIDSet)
-		for _, again := range catchUps { // their rows stay published
+		for _, again := range catchUps {
 			lost.Subtract(again.Passed)
 		}
 		p.forget(lost)
 	}
-	p.Segments = slices.DeleteFunc(p.Segments, func(s *binlogSegment) bool { return s.isDoneAt(s.Marked) && len(s.BegunAtEnd) == 0 })
+
+	// Drop the segments that are finished, and open a new one.
+	p.Segments = slices.DeleteFunc(p.Segments,
+		func(s *binlogSegment) bool { return s.isDoneAt(s.Marked) && len(s.BegunAtEnd) == 0 })
 	start := c.GTIDSet.Clone()
 	p.Segments = append(p.Segments, &binlogSegment{
-		Selectors: selectors, Published: start, Marked: start, Columns: c.Columns, BegunAtStart: c.Begun, Excluded: &gtid.Set{},
+		Selectors: selectors, Published: start, Marked: start, Columns: c.Columns, BegunAtStart: c.Begun,
+		Excluded: &gtid.Set{},
 	})
 	return p, nil
 }
 
-// LearnColumns reports the columns that the relay's reader has for the session's start, before the first Connected.
+// LearnColumns stores the column layouts that the relay's reader has at start, the position at which the session
+// starts. It must be called before the first call of Connected.
 //
-// A new span copies those of the checkpoint, which lacks them after a first start, a move, or for a new table. Under a
-// delay, the follower may ask the server a day later. A rename or a dropped column has made that impossible by then.
+// A new segment copies its layouts from the checkpoint, but the checkpoint has none after a first start, after a move,
+// or for a new table. The follower would then have to ask the server. With a delayed delete it may do so a day later,
+// when a rename or a dropped column has made the old layout unavailable.
 func (m *Marker) LearnColumns(start *gtid.Set, columns json.RawMessage) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -112,7 +155,9 @@ func (m *Marker) LearnColumns(start *gtid.Set, columns json.RawMessage) {
 	}
 }
 
-// excludedToReread returns the excluded transactions whose rows all get a new outcome after a start from c.
+// excludedToReread returns the excluded transactions that the relay will publish again in full after a start from c.
+// All their rows then get a known outcome, so they need not stay excluded. That does not apply to transactions that
+// were read during a stall or are partially published, because the relay omits some of their rows.
 func (s *binlogSegment) excludedToReread(c *checkpoint.Checkpoint) *gtid.Set {
 	again := gtid.Minus(s.Excluded, s.Published)
 	if c.Stalled != nil {
@@ -128,7 +173,8 @@ func (s *binlogSegment) excludedToReread(c *checkpoint.Checkpoint) *gtid.Set {
 
 func (p *markingProgress) openSegment() *binlogSegment { return p.Segments[len(p.Segments)-1] }
 
-// forget removes transactions that the position has lost. Their GTIDs may come again.
+// forget removes transactions that are no longer part of the relay's position, after a rewind or because the server
+// lost them. Their GTIDs may appear again, and must not count as published then.
 func (p *markingProgress) forget(lost *gtid.Set) {
 	p.Emptied.forget(lost)
 	for _, s := range p.Segments {
@@ -147,8 +193,8 @@ func (p *markingProgress) countFailures() (n int) {
 	return n
 }
 
-// recordFailure records a row that was not published. If there is no room, it excludes the row's transaction, with all since
-// the first that had no room, and reports false.
+// recordFailure records in the open segment that the row at position was not published. If the list of failed rows is
+// full, it excludes the row's transaction instead and returns false.
 func (p *markingProgress) recordFailure(position, reason, message string) bool {
 	s, n := p.openSegment(), p.countFailures()
 	id, _ := parsePosition(position)
@@ -156,12 +202,15 @@ func (p *markingProgress) recordFailure(position, reason, message string) bool {
 		s.exclude(id)
 		return false
 	}
+
 	if n >= maxFailureMessages {
 		message = reason
 	}
 	if s.Failed.value == nil {
 		s.Failed.value = map[string]string{}
 	}
+
+	// A listed failure also ends the current overflow, so that the next overflow starts a new range.
 	s.Failed.value[position], s.Failed.encoded, s.overflowRanges = message, nil, nil
 	if s.failedTransactions != nil {
 		s.failedTransactions.Add(id)
@@ -169,10 +218,14 @@ func (p *markingProgress) recordFailure(position, reason, message string) bool {
 	return true
 }
 
+// exclude adds a transaction to Excluded, together with all transactions since the list of failed rows became full. For
+// example, failures in transactions 10 and 50 exclude 10-50. A single range keeps the checkpoint small. The price is
+// that the published rows in between stay unmarked.
 func (s *binlogSegment) exclude(id gtid.GTID) {
 	if s.Excluded.Contains(id) {
 		return
 	}
+
 	if s.overflowRanges == nil {
 		s.overflowRanges = map[gtid.GTID]gtid.Range{}
 	}
@@ -183,37 +236,46 @@ func (s *binlogSegment) exclude(id gtid.GTID) {
 	}
 	r.First = min(r.First, id.Number)
 	r.Last = max(r.Last, id.Number)
+
 	s.overflowRanges[origin], s.Excluded = r, s.Excluded.Clone()
 	s.Excluded.AddRange(r)
 }
 
-// isDoneAt reports whether a reader at this position has passed all published transactions.
+// isDoneAt reports whether a reader at the given position has read all published transactions of the segment.
 func (s *binlogSegment) isDoneAt(read *gtid.Set) bool { return read.ContainsSet(s.Published) }
 
-// coversRow reports whether row n of a transaction was passed within the span.
+// coversRow reports whether the relay processed row n of transaction id before the end of the segment. Rows count from
+// 0. It returns false for the rows of a partially published transaction that belong to the previous segment.
 func (s *binlogSegment) coversRow(id gtid.GTID, n int) bool {
 	return n >= begunRows(s.BegunAtStart, id) && (s.Published.Contains(id) || n < begunRows(s.BegunAtEnd, id))
 }
 
-// rowOutcome reports whether row n of a transaction is still to be marked, and why it failed if it did.
+// rowOutcome reports whether row n of transaction id still has to be marked or deleted (due). If the row failed to
+// publish, it also returns the failure message.
 func (s *binlogSegment) rowOutcome(id gtid.GTID, n int) (failure string, due bool) {
 	if !s.coversRow(id, n) || s.Marked.Contains(id) {
 		return "", false
 	}
+
 	if len(s.Failed.value) > 0 {
 		failure = s.Failed.value[id.String()+"#"+strconv.Itoa(n)]
 	}
 	return failure, failure != "" || !s.Excluded.Contains(id)
 }
 
-// advanceMarked moves Marked forward and drops what only the marked transactions needed.
+// advanceMarked sets Marked and the column layouts at that position. It drops the failures and exclusions of the
+// transactions that are now marked.
 func (s *binlogSegment) advanceMarked(marked *gtid.Set, columns json.RawMessage) {
 	s.Marked, s.Columns, s.Excluded = marked, columns, gtid.Minus(s.Excluded, marked)
 	s.Unlisted = s.Unlisted.without(marked)
-	// Under a delay, many failures stay for many steps. Searching and encoding them at each would hold up the pump.
+
+	// With a delayed delete, many failures stay in the list over many calls. Searching the list and compressing it again
+	// each time would delay the pump, which needs the same lock. So stop here if no failure can be dropped.
 	if s.failedTransactions != nil && gtid.Intersect(s.failedTransactions, marked).IsEmpty() {
 		return
 	}
+
+	// Drop the marked failures, and rebuild failedTransactions from the rest.
 	s.failedTransactions = &gtid.Set{}
 	var kept []gtid.GTID
 	s.dropFailures(func(id gtid.GTID, _ int) bool {
@@ -222,18 +284,22 @@ func (s *binlogSegment) advanceMarked(marked *gtid.Set, columns json.RawMessage)
 		}
 		return marked.Contains(id)
 	})
-	slices.SortFunc(kept, func(a, b gtid.GTID) int { return cmp.Compare(a.Number, b.Number) }) // a set appends fastest
+
+	// Adding to a GTID set is fastest in ascending order.
+	slices.SortFunc(kept, func(a, b gtid.GTID) int { return cmp.Compare(a.Number, b.Number) })
 	for _, id := range kept {
 		s.failedTransactions.Add(id)
 	}
 }
 
-// recordPartlyDone records that a follower has done some transactions, except for the rows of some tables. It reports whether that
-// is news.
+// recordPartlyDone records that the follower has finished the transactions in done, except for the rows of the tables
+// in except. If except is empty, it clears PartlyDone. It reports whether the segment has changed.
 func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []binlog.TableName) bool {
-	if s.PartlyDone != nil && !done.ContainsSet(s.PartlyDone) { // it is reading them again
+	// A restarted follower is reading the transactions again. Keep the old record until that follower has caught up.
+	if s.PartlyDone != nil && !done.ContainsSet(s.PartlyDone) {
 		return false
 	}
+
 	if len(except) == 0 {
 		done = nil
 	}
@@ -243,6 +309,7 @@ func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []binlog.TableNa
 	return changed
 }
 
+// dropFailures removes the failed rows for which drop returns true. drop receives a row's transaction and number.
 func (s *binlogSegment) dropFailures(drop func(id gtid.GTID, n int) bool) {
 	maps.DeleteFunc(s.Failed.value, func(position, _ string) bool { return drop(parsePosition(position)) })
 	s.Failed.encoded = nil
@@ -251,7 +318,8 @@ func (s *binlogSegment) dropFailures(drop func(id gtid.GTID, n int) bool) {
 	}
 }
 
-// parsePosition splits the position of a binlog row.
+// parsePosition splits the position of a binlog row, "GTID#n", into its transaction and its row number. id is zero if
+// the position contains no GTID.
 func parsePosition(position string) (id gtid.GTID, n int) {
 	i := strings.LastIndexByte(position, '#')
 	id, _ = gtid.Parse(position[:max(i, 0)])
@@ -259,6 +327,7 @@ func parsePosition(position string) (id gtid.GTID, n int) {
 	return id, n
 }
 
+// begunRows returns how many rows of transaction id were published according to begun, or 0 if begun does not list it.
 func begunRows(begun []checkpoint.Begun, id gtid.GTID) int {
 	for _, b := range begun {
 		if b.GTID == id.String() {

@@ -15,14 +15,22 @@ import (
 	"outbox-relay/router"
 )
 
-// Renames is what the relay knows of renamed tables and columns. It must be safe for concurrent use.
+// This file finds a table's rows after the table was renamed. The marker reads the binlog behind the relay, so it may
+// see an INSERT into "outbox" when the table is already called "events". The relay's own reader is ahead, and provides
+// the renames that it has read through the interface Renames.
+//
+// If a table is missing, the relay may not have read the reason yet. Assuming a DROP would leave the rows of a renamed
+// table unmarked. So the marker postpones the table's batches until the relay has read the binlog up to the time at
+// which the table was found missing, and then tries again.
+
+// Renames provides the renames of tables and columns that the relay has read. It must be safe for concurrent use.
 type Renames interface {
-	// RenamedTo returns the name that a table has got, or else its argument. awaited means that the configured rules
-	// have that name already. The rename may then be still to come.
+	// RenamedTo returns the new name of a table, or its argument if the table was not renamed. awaited is set if the new
+	// name comes from the configured rules, which were changed first. The RENAME TABLE may then not have happened yet.
 	RenamedTo(binlog.TableName) (now binlog.TableName, awaited bool)
-	// KnownThrough reports whether the relay has read the renames up to a time, or will read no more.
+	// KnownThrough reports whether the relay has read all renames up to the given time, or will not read any further.
 	KnownThrough(time.Time) bool
-	// Bind is Router.Bind, but also finds columns under their other names.
+	// Bind is like Router.Bind, but also finds a renamed column under its other name.
 	Bind(*router.Router, *event.Table) (*router.Binding, error)
 }
 
@@ -33,12 +41,13 @@ func (o *Options) renamedTo(name binlog.TableName) (now binlog.TableName, awaite
 	return o.Renames.RenamedTo(name)
 }
 
-// currentName is binlog.Options.RenamedTo.
+// currentName returns the name that a table has after all known renames.
 func (o *Options) currentName(name binlog.TableName) binlog.TableName {
 	now, _ := o.renamedTo(name)
 	return now
 }
 
+// bind binds rules to the columns of t, allowing for renamed columns.
 func (o *Options) bind(rules *router.Router, t *event.Table) (*router.Binding, error) {
 	if o.Renames == nil {
 		return rules.Bind(t)
@@ -46,7 +55,8 @@ func (o *Options) bind(rules *router.Router, t *event.Table) (*router.Binding, e
 	return o.Renames.Bind(rules, t)
 }
 
-// policyOf returns the policy for rows that a table had under a name. Its rules may have followed it to another.
+// policyOf returns the after_publish policy for rows that were written under the given table name. If no rule covers
+// that name, it uses the table's current name, because the rule may have been changed to follow a rename.
 func (o *Options) policyOf(name binlog.TableName, foldCase bool) outbox.Policy {
 	policy, watched := o.Rules.PolicyOf(name, foldCase)
 	if !watched {
@@ -55,24 +65,33 @@ func (o *Options) policyOf(name binlog.TableName, foldCase bool) outbox.Policy {
 	return policy
 }
 
-// describeCurrentTable is Rules.Describe for the table that now has the rows which were written under a name.
+// describeCurrentTable reads the definition of the table that now contains the rows that were written under name.
 func (w *writer) describeCurrentTable(ctx context.Context, name binlog.TableName) (*Table, error) {
 	rules, conn, foldCase := w.o.Rules, w.session.Conn, w.session.FoldCase
 	now, awaited := w.o.renamedTo(name)
+
+	// If no rule covers the old name, the rules have followed the rename.
 	if _, watched := rules.PolicyOf(name, foldCase); !watched {
 		return Describe(ctx, rules, conn, now, foldCase)
 	}
+
+	// A rule covers the old name. Use that name unless the table is missing and is known to have been renamed.
 	t, missing := Describe(ctx, rules, conn, name, foldCase)
 	if now == name || !mysqlconn.TableMissing(missing) {
 		return t, missing
 	}
+
+	// If a rule names the table exactly, fail so that the rows wait. Either the operator will update the rule, or a copy
+	// of the table with the same rows will get the old name, as in an online schema change.
 	named := slices.ContainsFunc(rules, func(r outbox.Rule) bool {
 		return !r.Table.IsPattern() && r.Covers(name, foldCase)
 	})
-	if named && !awaited { // the rule will follow, or a copy with these rows will get the name
+	if named && !awaited {
 		return nil, problem.Wrap(fmt.Errorf("it was renamed to %s", now),
 			problem.Do("change the table's name in its rule to the new name, and reload"))
 	}
+
+	// Otherwise, apply the rules for the old name to the new name.
 	var moved outbox.Rules
 	for _, r := range rules {
 		if r.Covers(name, foldCase) {
@@ -83,27 +102,37 @@ func (w *writer) describeCurrentTable(ctx context.Context, name binlog.TableName
 	if t, err := Describe(ctx, moved, conn, now, foldCase); awaited || !mysqlconn.Denied(err) {
 		return t, err
 	}
-	return nil, missing // it has left its pattern, probably for good
+
+	// The table was renamed out of its rule's pattern, probably for good, and the relay has no privileges on the new name.
+	// Treat the table as dropped.
+	return nil, missing
 }
 
-// errTableMissing is the error of a table that is gone, until the relay has read whether it was dropped or renamed.
+// errTableMissing means that a table was not found, and that the relay has yet to read whether it was dropped or
+// renamed.
 var errTableMissing = errors.New("the table is gone")
 
-// isMissingUnexplained reports whether a table has vanished, and the relay has yet to read why. mu must be held.
+// isMissingUnexplained reports whether a table was found missing at a time that the relay's reader has not reached yet.
+// mu must be held.
 func (m *Marker) isMissingUnexplained(table binlog.TableName) bool {
 	at, vanished := m.missingSince[table]
 	return vanished && !m.o.Renames.KnownThrough(at)
 }
 
-// writeBinlogBatch is write for rows of the binlog. It returns errTableMissing if their table may have another name.
+// writeBinlogBatch writes a batch of rows from the binlog. The first time that it finds the table missing, it returns
+// errTableMissing, so that the caller postpones the batch. If the table is still missing when the batch is retried, the
+// rows are left alone and the result is nil.
 func (m *Marker) writeBinlogBatch(ctx context.Context, w *writer, b *batch) error {
 	exists, err := m.writeBatch(ctx, w, b)
 	if err != nil || m.o.Renames == nil || len(b.Rows) == 0 {
 		return err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch _, explained := m.missingSince[b.Table]; { // its batches have waited for that
+	// Batches are retried only once isMissingUnexplained is false. So if the table already has an entry here, the relay
+	// has read the reason.
+	switch _, explained := m.missingSince[b.Table]; {
 	case exists:
 		delete(m.missingSince, b.Table)
 	case explained:
@@ -118,8 +147,8 @@ func (m *Marker) writeBinlogBatch(ctx context.Context, w *writer, b *batch) erro
 	return nil
 }
 
-// abandonIfRenamed counts the rows of a table that cannot be found. If it was dropped, no row is left to mark. mu must
-// be held.
+// abandonIfRenamed reports the rows of a missing table as abandoned if the table was renamed, because they stay
+// unmarked under the new name. A dropped table has no rows left, so it is not reported. mu must be held.
 func (m *Marker) abandonIfRenamed(table binlog.TableName) {
 	if now, awaited := m.o.renamedTo(table); now != table && !awaited {
 		m.reportAbandoned(reasonChanged, "table", table.String(), "renamed_to", now.String())

@@ -160,7 +160,8 @@ func TestRetentionKeepsRowsWhoseTopicIsGone(t *testing.T) {
 			return router.Options{Rules: []router.Rule{{Table: "app.o", Topic: topic}}}
 		}
 		o, changed := options(outbox.Rule{Table: orders, Policy: retains}), time.Now().Add(-5000*time.Second)
-		o.Topics, o.Eras = missingTopic(time.Now()), []cleanup.RulePeriod{{Routes: to("u")}, {Routes: to("t{kind}"), Until: changed}}
+		o.Topics, o.Eras = missingTopic(time.Now()),
+			[]cleanup.RulePeriod{{Routes: to("u")}, {Routes: to("t{kind}"), Until: changed}}
 		db := scripted(o)
 		db.results[selectAges] = "1,4940;2,4939;3,9000;4,9000"
 		db.results[selectRows] = "1,7,1,NULL,4940;2,7,1,NULL,4939;3,8,1,NULL,9000;4,7,1,NULL,NULL"
@@ -309,7 +310,8 @@ func TestARetentionBatchEndsAtItsLimits(t *testing.T) {
 			db, cleaner := scripted(o), NewRetentionCleaner(o)
 			db.results[selectAges] = strings.Repeat(";1,3600", maxScanRows)[1:]
 			db.failures["DELETE `"] = mysqlconn.CodeLockWaitTimeout
-			s := retentionTurn{retentionScan: &retentionScan{dueBefore: time.Now()}, c: cleaner, w: cleaner.task.newWriter(cleanup.Expired)}
+			s := retentionTurn{retentionScan: &retentionScan{dueBefore: time.Now()},
+				c: cleaner, w: cleaner.task.newWriter(cleanup.Expired)}
 			defer s.w.close()
 			must(s.w.withTable(t.Context(), orders, func(table *Table) error { s.t = table; return nil }))
 
@@ -344,9 +346,11 @@ func TestTheOfferedDeleteSparesYoungRowsAndThoseOfOtherPrograms(t *testing.T) {
 		"a row also matches no rule": {"", nil, 1, "WHERE `id` = 1 LIMIT"},
 	} {
 		simulate(t, name, func(t *testing.T) {
-			s := retentionTurn{retentionScan: &retentionScan{keptLastScan: keptRows{unmatched: c.unmatched}}, t: tableWith(retains)}
+			s := retentionTurn{retentionScan: &retentionScan{keptLastScan: keptRows{unmatched: c.unmatched}},
+				t: tableWith(retains)}
 			s.t.Key, s.t.PublishedAt = []*event.Column{{Name: "id"}}, &event.Column{Name: "at"}
-			s.keptLastScan.absentTopic.add(s.t, &row{Key: []string{"1"}}, &topicAbsence{period: c.era}, func() string { return c.route })
+			s.keptLastScan.absentTopic.add(s.t, &row{Key: []string{"1"}}, &topicAbsence{period: c.era},
+				func() string { return c.route })
 
 			if p := s.absentTopicProblem(); !strings.Contains(p.Line(), c.want) {
 				t.Errorf("got %s, want %s", p.Line(), c.want)

@@ -11,23 +11,32 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// RowQueue collects rows that the marker does not find in the binlog, and then either marks or deletes them. Its
-// constructor decides which, and it ignores the rows of tables with another action. One goroutine uses it, with one
-// context. A nil RowQueue does nothing.
-type RowQueue struct {
-	finisher *FailedRows
-	foldCase bool
-	action   outbox.Action // of the tables that it writes to
+// This file marks or deletes rows outside the marker's normal path through the binlog. A repair uses a queue to mark
+// the rows that it has published. The sweeper and fix use a queue to delete leftover rows that they have compared with
+// Kafka. The caller adds rows as it reads them, and calls Flush when it is safe to write them. The queue keeps only
+// each row's key and checksums, and FailedRows.MarkOrDelete does the writing.
 
-	batchTemplates map[*event.Table]*batch // nil for a table with another action
+// RowQueue collects rows, and then either marks or deletes them, depending on its constructor. It ignores the rows of
+// tables that have a different after_publish action. A nil *RowQueue does nothing.
+//
+// A RowQueue is not safe for concurrent use. All calls must use the same context, because the connection ends with that
+// context.
+type RowQueue struct {
+	finisher *FailedRows   // owns the connection, and writes the rows
+	foldCase bool          // the server ignores the case of table names
+	action   outbox.Action // only the rows of tables with this action are queued
+
+	// batchTemplates has an empty batch that describes each table. The entry is nil if the table's rows are ignored.
+	batchTemplates map[*event.Table]*batch
 	id             rowIdentifier
-	rows           []RowVersion
+	rows           []RowVersion // waiting for Flush
 	written        int64
-	err            error
+	err            error // the first error of Add, after which Add does nothing
 }
 
-// NewMarkQueue returns a queue for the rows that a repair publishes. It deletes no row, because a repair is checked by
-// comparing its rows again. It connects on demand. It returns nil if o is nil.
+// NewMarkQueue returns a queue that marks the rows that a repair publishes. It never deletes a row, because the repair
+// is verified afterwards by comparing the same rows with Kafka again. The queue connects on first use. If o is nil, the
+// result is nil.
 func NewMarkQueue(o *Options, foldCase bool) *RowQueue {
 	if o == nil {
 		return nil
@@ -37,8 +46,10 @@ func NewMarkQueue(o *Options, foldCase bool) *RowQueue {
 	}
 }
 
-// NewDeleteQueue returns a queue that deletes rows which were compared with Kafka. compared is when the comparison
-// began. The queue connects on demand.
+// NewDeleteQueue returns a queue that deletes rows that were compared with Kafka. evidence tells the gate whether the
+// rows were found there or are being discarded. compared is when the comparison began. If the topic survey shows that a
+// topic has disappeared since then, the comparison is out of date, and the gate does not accept it. The queue connects
+// on first use. o must not be nil.
 func NewDeleteQueue(o *Options, foldCase bool, evidence cleanup.Evidence, compared time.Time) *RowQueue {
 	q := NewMarkQueue(o, foldCase)
 	q.action = outbox.Delete
@@ -46,11 +57,13 @@ func NewDeleteQueue(o *Options, foldCase bool, evidence cleanup.Evidence, compar
 	return q
 }
 
-// Add queues a row. Flush reports its errors, so that they do not stop a repair.
+// Add queues a row of the given table. It returns no error, so that a problem with marking does not interrupt a repair.
+// Flush returns the error instead.
 func (q *RowQueue) Add(ctx context.Context, table binlog.TableName, row *binlog.Row) {
 	if q == nil || q.err != nil {
 		return
 	}
+
 	template, known := q.batchTemplates[row.Table]
 	if !known {
 		template, q.err = q.newBatchTemplate(ctx, table, row.Table)
@@ -61,8 +74,12 @@ func (q *RowQueue) Add(ctx context.Context, table binlog.TableName, row *binlog.
 	}
 }
 
-// newBatchTemplate asks the server for the primary key, which the binlog need not show.
-func (q *RowQueue) newBatchTemplate(ctx context.Context, table binlog.TableName, as *event.Table) (template *batch, err error) {
+// newBatchTemplate returns an empty batch for rows of table that have the columns in as. It returns nil if the table
+// has a different action or no longer exists. It asks the server for the primary key, because the binlog does not
+// always include that.
+func (q *RowQueue) newBatchTemplate(
+	ctx context.Context, table binlog.TableName, as *event.Table,
+) (template *batch, err error) {
 	w := q.finisher.w
 	policy, _ := w.o.Rules.PolicyOf(table, q.foldCase)
 	if policy.Action == q.action {
@@ -75,8 +92,9 @@ func (q *RowQueue) newBatchTemplate(ctx context.Context, table binlog.TableName,
 	return template, err
 }
 
-// Flush marks or deletes the waiting rows, unless they have changed. Before rows are marked, Kafka must have
-// acknowledged them all. Deleting stops with cleanup.ErrHeld at the first batch that the gate does not allow.
+// Flush marks or deletes the queued rows, except those that have changed since they were read, and empties the queue.
+// Before the caller flushes a queue that marks rows, Kafka must have acknowledged all of them. A queue that deletes
+// rows stops with cleanup.ErrBlocked at the first batch that the gate blocks.
 func (q *RowQueue) Flush(ctx context.Context) error {
 	if q == nil {
 		return nil

@@ -17,38 +17,48 @@ import (
 	"outbox-relay/router"
 )
 
-// markTimeTolerance widens the time of earlier rules, since marks come late and clocks differ.
+// This file keeps retention from deleting rows that the relay never published. A table can be shared: for example, the
+// relay's rule matches only rows with type = 'order', and another program publishes and marks the rest. So retention
+// deletes an expired row only if a current rule matches it, or an earlier rule that applied when the row was marked.
+// Not every condition of a rule can be written in SQL, so ruleFilter reads the whole rows and tests them with a router.
+//
+// The file also has rowReader, which reads whole rows by their keys for the filter and for other parts of the package.
+
+// markTimeTolerance is added to both ends of the time in which earlier rules applied. A row is marked a little after it
+// is published, and the clocks of the relay and the server can differ.
 const markTimeTolerance = time.Minute
 
-// EarlierRules are those that marked rows until a change. Their policies do not matter.
+// EarlierRules are rules that applied from Since to Until. Only their tables and conditions are used, not their
+// policies.
 type EarlierRules struct {
 	Rules outbox.Rules
-	Since time.Time // zero if they were in use before the history began
+	Since time.Time // zero if the rules already applied when the rule history began
 	Until time.Time
 }
 
-// ruleFilter keeps retention away from rows that another program may have marked as published: those that match neither
-// today's rules nor the rules of their time. Conditions cannot all be written in SQL, so it reads the rows and asks a
-// router.
+// ruleFilter selects the rows of one table that the relay's rules match. The caller must close it.
 type ruleFilter struct {
 	rowReader
 
-	selectors  []periodSelector
-	matchesAll bool
-	unmatched  int // rows that matching has read and left out
+	selectors  []periodSelector // the current rules first, then the earlier ones
+	matchesAll bool             // a current rule has no conditions, so no row has to be read
+	unmatched  int              // the number of rows that matchingRows has read and rejected
 }
 
-// periodSelector applies to the rows that were marked between two times, which are zero for today's rules.
+// periodSelector is the table and the conditions of one rule. It applies to the rows that were marked between since and
+// until. Both times are zero for a current rule, which applies to all rows.
 type periodSelector struct {
 	outbox.Selector
 
 	since, until time.Time
 }
 
+// newRuleFilter returns the filter for table t. It reads from the server to which w is connected.
 func newRuleFilter(w *writer, t *Table) *ruleFilter {
 	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
 	f.addRules(w.o.Rules, time.Time{}, time.Time{})
 	f.matchesAll = slices.ContainsFunc(f.selectors, func(s periodSelector) bool { return len(s.When)+len(s.WhenNot) == 0 })
+	// Earlier rules can be used only if the table records when each row was marked.
 	if !f.matchesAll && t.PublishedAt != nil {
 		f.extraSQL = t.publishedAgeSQL()
 		for _, earlier := range w.o.Earlier {
@@ -58,7 +68,9 @@ func newRuleFilter(w *writer, t *Table) *ruleFilter {
 	return f
 }
 
-// addRules leaves out the conditions on columns that marking changes. They held when the row was published.
+// addRules adds a selector for each of the rules that covers the filter's table. It drops conditions on columns that
+// marking changes. For example, status = 'PENDING' was true when a row was published, but is false for every marked
+// row.
 func (f *ruleFilter) addRules(rules outbox.Rules, since, until time.Time) {
 	t := f.t
 	for i, s := range rules.Selectors() {
@@ -81,13 +93,15 @@ func (t *Table) markingColumns() (indexes []int) {
 	return indexes
 }
 
-// withoutMarkingConditions returns the conditions that marking cannot change. A condition can be an expression, so the router says
-// which columns it needs.
+// withoutMarkingConditions returns a copy of a rule's conditions without those that read a column that marking writes.
+// A condition can be an expression, so its columns are found indirectly: the condition reads such a column if the
+// router can bind it to the whole table, but not to the table without those columns.
 func (t *Table) withoutMarkingConditions(conditions map[string][]string) map[string][]string {
 	others := slices.Clone(t.Columns)
 	for _, i := range slices.Backward(t.markingColumns()) {
 		others = slices.Delete(others, i, i+1)
 	}
+
 	out := maps.Clone(conditions)
 	maps.DeleteFunc(out, func(key string, values []string) bool {
 		s := outbox.Selector{Table: router.TableName(t.Name).String(), WhenNot: map[string][]string{key: values}}
@@ -102,12 +116,14 @@ func (t *Table) withoutMarkingConditions(conditions map[string][]string) map[str
 	return out
 }
 
-// bindSelector returns the test whether a row of a table matches.
+// bindSelector returns a function that reports whether a row of t matches s. It returns an error if the conditions of s
+// do not fit the columns of t.
 func bindSelector(s outbox.Selector, t *event.Table) (func(*binlog.Row) bool, error) {
 	rules, err := outbox.SelectingRouter([]outbox.Selector{s})
 	if err != nil {
 		return nil, err
 	}
+
 	binding, err := rules.Bind(t)
 	var rec router.Record
 	return func(r *binlog.Row) bool {
@@ -116,28 +132,38 @@ func bindSelector(s outbox.Selector, t *event.Table) (func(*binlog.Row) bool, er
 	}, err
 }
 
-// matchingRows returns those of rows that a rule matches.
-func (f *ruleFilter) matchingRows(ctx context.Context, rows []*row, unreadable func(*row, error) error) ([]*row, error) {
+// matchingRows reads the given rows from the table, and returns those that a rule matches. rows must be in key order.
+// It calls unreadable for each row that cannot be decoded.
+func (f *ruleFilter) matchingRows(
+	ctx context.Context, rows []*row, unreadable func(*row, error) error,
+) ([]*row, error) {
 	if f.matchesAll {
 		return rows, nil
 	}
+
 	var (
 		matched []*row
-		tests   []func(*binlog.Row) bool // one router for all would refuse rules that have become equal
-		id      rowIdentifier
+		// Each selector gets its own router. A single router would reject rules that have become identical after conditions
+		// were dropped.
+		tests []func(*binlog.Row) bool
+		id    rowIdentifier
 	)
+
 	key := f.t.KeyNames()
 	err := f.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
+		// Bind the selectors when the first row arrives, because that row provides the columns.
 		for _, s := range f.selectors[len(tests):] {
 			test, err := bindSelector(s.Selector, r.Table)
 			if err != nil {
 				if s.until.IsZero() {
 					return err
 				}
-				test = func(*binlog.Row) bool { return false } // a column of an earlier rule was dropped
+				// An earlier rule reads a column that has since been dropped, so it matches nothing.
+				test = func(*binlog.Row) bool { return false }
 			}
 			tests = append(tests, test)
 		}
+
 		for i, s := range f.selectors {
 			if s.appliesTo(from) && tests[i](r) {
 				matched = append(matched, id.identify(r, key))
@@ -150,7 +176,8 @@ func (f *ruleFilter) matchingRows(ctx context.Context, rows []*row, unreadable f
 	return matched, err
 }
 
-// appliesTo reports whether the current row, whose extra value is publishedAgeSQL, was marked in the selector's time.
+// appliesTo reports whether the current row of rows was marked while the selector's rule applied. The row's extra value
+// must be the seconds since it was marked, as selected by publishedAgeSQL.
 func (s periodSelector) appliesTo(rows *rowscan.Rows) bool {
 	if s.until.IsZero() {
 		return true
@@ -159,14 +186,15 @@ func (s periodSelector) appliesTo(rows *rowscan.Rows) bool {
 	return err == nil && age >= time.Since(s.until).Seconds() && age <= time.Since(s.since).Seconds()
 }
 
-// rowReader reads whole rows of a table by their keys, on a connection that it opens on demand.
+// rowReader reads whole rows of a table by their keys. It opens its own connection on first use, because package
+// rowscan needs special session settings.
 type rowReader struct {
-	w        *writer
+	w        *writer // provides the server's address and the options
 	t        *Table
-	extraSQL string // see rowscan.Query
+	extraSQL string // an optional expression to select with each row, which rowscan.Rows.Extra returns
 
-	conn *mysqlconn.Conn // set up for rowscan
-	plan *rowscan.Plan
+	conn *mysqlconn.Conn
+	plan *rowscan.Plan // describes how to read t; nil until open has been called for t
 }
 
 func (f *rowReader) close() {
@@ -176,13 +204,15 @@ func (f *rowReader) close() {
 	f.conn, f.plan = nil, nil
 }
 
-// switchTable turns the reader to a table, and keeps its connection.
+// switchTable makes the reader read from table t. It keeps the connection.
 func (f *rowReader) switchTable(w *writer, t *Table) {
 	if f.t != t {
 		*f = rowReader{w: w, t: t, conn: f.conn}
 	}
 }
 
+// open connects if necessary, and prepares the reading of the table. It fails if the table's number of columns has
+// changed since f.t was described.
 func (f *rowReader) open(ctx context.Context) (err error) {
 	if f.conn == nil {
 		if f.conn, err = mysqlconn.Dial(ctx, f.w.session.Login); err != nil {
@@ -203,7 +233,8 @@ func (f *rowReader) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// read visits rows, which must be in key order. It steps over one that has an unreadable value.
+// read selects the given rows, which must be in key order, and calls visit for each row that still exists. If a row has
+// a value that cannot be decoded, read calls unreadable for that row and continues with the next.
 func (f *rowReader) read(
 	ctx context.Context, rows []*row, visit func(*binlog.Row, *rowscan.Rows) error, unreadable func(*row, error) error,
 ) error {
@@ -213,6 +244,7 @@ func (f *rowReader) read(
 				return err
 			}
 		}
+
 		result, err := f.plan.Select(ctx, f.conn, rowscan.Query{
 			Conditions: []string{keyIn(f.t.KeyNames(), rows)},
 			Limit:      len(rows), RowLimit: f.w.o.RowLimit, Timeout: statementTimeout, Extra: f.extraSQL,
@@ -220,6 +252,7 @@ func (f *rowReader) read(
 		if err != nil {
 			return err
 		}
+
 		var r binlog.Row
 		ok, err := result.Next(&r)
 		for ; ok; ok, err = result.Next(&r) {
@@ -228,12 +261,16 @@ func (f *rowReader) read(
 			}
 			rows = rows[1:]
 		}
+
+		// After a timeout, select the remaining rows with a longer time limit, if the limit can still be raised.
 		if mysqlconn.TimedOut(err) && f.conn.ExtendQueryLimit() {
 			continue
 		}
 		if !errors.Is(err, value.ErrMalformed) {
 			return err
 		}
+
+		// The rest of the result is unread, so the connection cannot be used again. Skip the row and reconnect.
 		f.close()
 		if err := unreadable(rows[0], err); err != nil {
 			return err

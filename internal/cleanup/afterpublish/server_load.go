@@ -6,23 +6,29 @@ import (
 	"time"
 )
 
+// This file detects load peaks on the MySQL server, so that the cleanup can pause and leave the capacity to the
+// application. It samples the status variable Threads_running. A fixed threshold would not work: some servers are
+// always above it, partly because each idle binlog connection counts as running, and the cleanup would then be slow for
+// ever. So a sample is also compared with the recent average. For example, 50 running threads are a peak if the average
+// is 10, but not if it is 40. A value cannot be twice its own average for more than half of the time, so the cleanup
+// always gets time to work.
+
 const (
-	// A server is busy from busyThreads running threads on, if those are also busyFactor times as many as usual.
+	// A server is busy if it has at least busyThreads running threads, and at least busyFactor times the average.
 	busyThreads, busyFactor = 32, 2
-	// loadAveragePeriod is roughly the time over which the usual number is averaged. No sample stands for over maxSampleWeight.
+	// loadAveragePeriod is roughly the time that the average covers. A sample is weighted by the time since the previous
+	// sample, up to maxSampleWeight, so that one sample after a long idle time cannot replace the average.
 	loadAveragePeriod, maxSampleWeight = 5 * time.Minute, time.Minute
 )
 
-// serverLoad tells a peak from what is usual on a server. Work can wait for the end of a peak. But the usual load has
-// no end, and includes each idle binlog dump. No number is twice its average for more than half of the time, so the
-// cleanup cannot rest for good.
+// serverLoad tracks the number of running threads on one server. It is not safe for concurrent use.
 type serverLoad struct {
-	busy           bool
-	averageThreads float64
-	sampledAt      time.Time
+	busy           bool      // the latest sample was a peak
+	averageThreads float64   // an exponential moving average, which starts at the first sample
+	sampledAt      time.Time // the time of the latest sample
 }
 
-// addSample takes a sample of Threads_running.
+// addSample records a value of Threads_running, and decides whether the server is busy.
 func (l *serverLoad) addSample(running float64, now time.Time) {
 	if l.sampledAt.IsZero() {
 		l.averageThreads = running
@@ -34,10 +40,11 @@ func (l *serverLoad) addSample(running float64, now time.Time) {
 	l.sampledAt = now
 }
 
-// isBusy reports whether the server is at a peak. It asks at most once a second.
+// isBusy reports whether the server to which the writer is connected has a load peak. It takes a new sample at most
+// once a second.
 func (w *writer) isBusy(ctx context.Context) bool {
 	if time.Since(w.load.sampledAt) > time.Second {
-		// A broken connection shows at the next statement.
+		// An error can be ignored here. If the connection is broken, the writer's next statement fails too.
 		if rows, _ := w.query(ctx, "SHOW GLOBAL STATUS LIKE 'Threads_running'"); len(rows) == 1 {
 			running, _ := strconv.ParseFloat(rows[0][1], 64)
 			w.load.addSample(running, time.Now())

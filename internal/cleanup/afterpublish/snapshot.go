@@ -12,48 +12,59 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
+// This file marks or deletes the rows that a snapshot publishes. The marker finds other rows by reading the binlog
+// again, but a snapshot cannot be repeated: a second SELECT may return rows that the first did not, and that were never
+// published. So the marker remembers each row's key and checksums, and stores them in the checkpoint.
+//
+// A row goes through four stages. It is staged while the pump routes it, and in flight until Kafka has acknowledged it.
+// It is then put into a batch of the checkpoint that is being saved. Once that checkpoint is stored, markSnapshotRows
+// writes the batch. To keep the checkpoint small, the snapshot waits whenever too many rows are in these stages.
+
 const (
-	// snapshotPrefix begins the position of a snapshot row.
+	// snapshotPrefix is the prefix of a snapshot row's position, which distinguishes it from a position in the binlog.
 	snapshotPrefix = "snapshot:"
-	// maxSnapshotBytes is the compressed size, roughly, from which a snapshot waits for its rows to be marked.
+	// maxSnapshotBytes is the estimated compressed size of the remembered rows at which a snapshot has to wait.
 	maxSnapshotBytes = 128 << 10
-	maxSnapshotWait  = 30 * time.Second
+	// maxSnapshotWait is how long a snapshot waits while marking is failing.
+	maxSnapshotWait = 30 * time.Second
 )
 
-// snapshotRows holds the rows of a snapshot until they are marked. Unlike binlog rows they cannot be found again: a second
-// SELECT may return rows that the first one did not.
+// snapshotRows remembers the rows of a snapshot until they are marked or deleted. Marker.mu guards it.
 type snapshotRows struct {
 	id            rowIdentifier
-	batchTemplate *batch // describes the table of the previous row
-	hasAction     bool   // that table has an action
-	isSwept       bool   // the sweeper deletes its delivered rows
+	batchTemplate *batch // an empty batch that describes the table of the latest row
+	hasAction     bool   // that table has an after_publish action
+	isSwept       bool   // in that table, only the sweeper deletes published snapshot rows (Policy.Swept)
 
 	staged     *snapshotRow   // the row that is being routed, or nil
-	inFlight   []*snapshotRow // in order
-	beingSaved []*batch       // in the checkpoint that is being saved
-	stored     []*batch       // in the stored checkpoint
+	inFlight   []*snapshotRow // rows that are not in a checkpoint yet, in the order of the snapshot
+	beingSaved []*batch       // batches in the checkpoint that is being saved
+	stored     []*batch       // batches in the stored checkpoint, which may be written
 
-	waitingSince time.Time // since when the snapshot waits for a marker that fails; zero if it does not
-	overflowing  bool      // further rows are not remembered
+	waitingSince time.Time // when the snapshot began to wait while marking is failing; otherwise zero
+	overflowing  bool      // that wait has reached maxSnapshotWait, so further rows are not remembered
 }
 
+// snapshotRow is a row that is staged or in flight.
 type snapshotRow struct {
 	*row
 
-	batchTemplate *batch // describes the row's table
-	size          int
-	seq           uint64
-	position      string
-	isSwept       bool // it is stored only if it fails
+	batchTemplate *batch // an empty batch that describes the row's table
+	size          int    // the size of the original row, in bytes
+	seq           uint64 // the sequence number under which Kafka's acknowledgement is tracked
+	position      string // in the form that Marker.RecordFailure receives
+	isSwept       bool   // the row is left to the sweeper unless it fails to publish
 }
 
-// isLeftToSweeper reports whether an acknowledged row needs no place in a checkpoint.
+// isLeftToSweeper reports whether the row can be forgotten once Kafka has acknowledged it.
 func (r *snapshotRow) isLeftToSweeper() bool { return r.isSwept && r.Failure == "" }
 
-// StageSnapshotRow reports a snapshot row before it is routed. It counts only if Enqueued or Fail follows.
+// StageSnapshotRow must be called for each snapshot row before the row is routed. The marker keeps the row only if
+// SnapshotRowEnqueued or RecordFailure follows. Otherwise the rules have ignored the row, and it must not be marked.
 func (m *Marker) StageSnapshotRow(seq uint64, position []byte, r *binlog.Row) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	s := &m.snapshot
 	if s.batchTemplate == nil || s.batchTemplate.source != r.Table {
 		policy, _ := m.o.Rules.PolicyOf(tableNameOf(r.Table), r.Table.FoldCase)
@@ -62,22 +73,25 @@ func (m *Marker) StageSnapshotRow(seq uint64, position []byte, r *binlog.Row) {
 		s.id.columns = s.batchTemplate.Columns
 		s.hasAction, s.isSwept = policy.Action != outbox.None, policy.Swept
 	}
+
 	s.staged = nil
 	if s.hasAction && s.overflowing {
 		m.reportAbandoned(reasonOverflow, "position", string(position))
 	} else if s.hasAction {
-		s.staged = &snapshotRow{s.id.identify(r, s.batchTemplate.Key), s.batchTemplate, r.Size, seq, string(position) + "#0", s.isSwept}
+		s.staged = &snapshotRow{
+			s.id.identify(r, s.batchTemplate.Key), s.batchTemplate, r.Size, seq, string(position) + "#0", s.isSwept}
 	}
 }
 
-// SnapshotRowEnqueued reports that the sink has taken the row of the last Select.
+// SnapshotRowEnqueued must be called when the sink has accepted the row of the last StageSnapshotRow.
 func (m *Marker) SnapshotRowEnqueued() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.snapshot.keepStaged()
 }
 
-// ForgetDelivered makes room by dropping the rows that the next checkpoint would leave out. acked is as in State.
+// ForgetDelivered makes room without waiting for a checkpoint, by dropping the acknowledged rows that are left to the
+// sweeper. acked reports whether Kafka has acknowledged the rows with a given sequence number.
 func (m *Marker) ForgetDelivered(acked func(seq uint64) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -86,11 +100,13 @@ func (m *Marker) ForgetDelivered(acked func(seq uint64) bool) {
 	})
 }
 
-// SnapshotFull reports whether the snapshot must wait until a checkpoint is saved and its rows are marked. After
-// maxSnapshotWait of waiting for a marker that fails, the snapshot goes on and its further rows stay unmarked.
+// SnapshotFull reports whether the snapshot must wait until a checkpoint is saved and its rows are marked. If marking
+// keeps failing, SnapshotFull returns false after maxSnapshotWait. The snapshot then continues, and its further rows
+// stay unmarked.
 func (m *Marker) SnapshotFull() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	s := &m.snapshot
 	full := s.storedSize() >= maxSnapshotBytes
 	if !full || m.snapshotTask.errAfter(1) == nil {
@@ -98,10 +114,13 @@ func (m *Marker) SnapshotFull() bool {
 	} else if s.waitingSince.IsZero() {
 		s.waitingSince = time.Now()
 	}
+
 	s.overflowing = !s.waitingSince.IsZero() && time.Since(s.waitingSince) >= maxSnapshotWait
 	return full && !s.overflowing
 }
 
+// storedSize estimates how many bytes the remembered rows take in a checkpoint. It includes the rows in flight that are
+// left to the sweeper, because Kafka could still reject them all, and failed rows have to be stored.
 func (s *snapshotRows) storedSize() (size int) {
 	for _, r := range s.inFlight {
 		size += r.storedSize()
@@ -114,6 +133,7 @@ func (s *snapshotRows) storedSize() (size int) {
 	return size
 }
 
+// storedSize estimates the row's size after compression: four bytes for each checksum, and half the text of its key.
 func (r *row) storedSize() int {
 	size := 4 * len(r.Checksums)
 	for _, part := range r.Key {
@@ -122,12 +142,15 @@ func (r *row) storedSize() int {
 	return size
 }
 
+// keepStaged moves the staged row, if there is one, to the rows in flight.
 func (s *snapshotRows) keepStaged() {
 	if s.staged != nil {
 		s.inFlight, s.staged = append(s.inFlight, s.staged), nil
 	}
 }
 
+// recordFailure sets the failure message of the row at position. That row is still staged if routing it failed, and is
+// in flight if Kafka rejected it.
 func (s *snapshotRows) recordFailure(position, message string) {
 	if s.staged != nil && s.staged.position == position {
 		s.keepStaged()
@@ -139,8 +162,9 @@ func (s *snapshotRows) recordFailure(position, message string) {
 	}
 }
 
-// batchesForCheckpoint makes batches of the acknowledged rows, and returns all batches that a checkpoint must hold. It forgets the
-// delivered rows that the sweeper deletes. Until now they have counted as stored, because Kafka could reject them all.
+// batchesForCheckpoint returns all batches that the next checkpoint must contain. It first moves the rows in flight
+// into new batches, up to the first row that is not acknowledged. Rows that are left to the sweeper are dropped
+// instead.
 func (s *snapshotRows) batchesForCheckpoint(acked func(seq uint64) bool) []*batch {
 	var b *batch
 	n := 0
@@ -149,38 +173,44 @@ func (s *snapshotRows) batchesForCheckpoint(acked func(seq uint64) bool) []*batc
 		if r.isLeftToSweeper() {
 			continue
 		}
+
 		if b == nil || b.source != r.batchTemplate.source || b.isFull() {
 			b = new(*r.batchTemplate)
 			s.beingSaved = append(s.beingSaved, b)
 		}
 		b.Rows, b.bytes = append(b.Rows, r.row), b.bytes+r.size
 	}
+
 	s.inFlight = slices.Delete(s.inFlight, 0, n)
 	return slices.Concat(s.stored, s.beingSaved)
 }
 
+// checkpointStored makes the batches of the saved checkpoint available to markSnapshotRows.
 func (s *snapshotRows) checkpointStored() {
 	s.stored, s.beingSaved = append(s.stored, s.beingSaved...), nil
 }
 
-// markSnapshotRows writes the batches of stored checkpoints until an error occurs. The error of a table ends it only after
-// the batches of the other tables.
+// markSnapshotRows writes the batches of each stored checkpoint, and returns only with an error. If one table fails, it
+// still writes the batches of the other tables before it returns that table's error.
 func (m *Marker) markSnapshotRows(ctx context.Context) error {
 	w := m.snapshotTask.newWriter(cleanup.Acknowledged)
 	defer w.close()
+
 	for {
 		m.mu.Lock()
 		ready := slices.Clone(m.snapshot.stored)
 		if len(ready)+len(m.snapshot.inFlight) == 0 {
-			w.close()
+			w.close() // do not keep a connection open while no snapshot is running
 		}
 		m.mu.Unlock()
+
 		var firstErr error
 		failed := map[binlog.TableName]bool{}
 		for _, b := range ready {
 			if failed[b.Table] {
 				continue
 			}
+
 			if _, err := m.writeBatch(ctx, w, b); w.isTableError(ctx, err) {
 				firstErr, failed[b.Table] = cmp.Or(firstErr, err), true
 				continue
@@ -190,11 +220,14 @@ func (m *Marker) markSnapshotRows(ctx context.Context) error {
 			if firstErr == nil {
 				m.snapshotTask.recordSuccess()
 			}
+
 			m.mu.Lock()
 			m.snapshot.stored = slices.DeleteFunc(m.snapshot.stored, func(other *batch) bool { return other == b })
+			// After the last batch, ask for a checkpoint, so that the finished batches do not stay in the stored one.
 			m.dirty = m.dirty || len(m.snapshot.stored) == 0
 			m.mu.Unlock()
 		}
+
 		if firstErr != nil {
 			return firstErr
 		}

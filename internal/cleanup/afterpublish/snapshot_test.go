@@ -19,7 +19,8 @@ func TestSnapshotOutlastsMarkingOutageInBoundedMemory(t *testing.T) {
 		o := options(outbox.Rule{Table: tableNameOf(table), Policy: outbox.Policy{Action: outbox.Delete}})
 		m := must(New(o, &checkpoint.Checkpoint{GTIDSet: set("1")}))
 		publish := func() {
-			m.StageSnapshotRow(1, nil, &binlog.Row{Table: table, Cells: slices.Repeat([]event.Cell{{State: event.CellNull}}, 100)})
+			m.StageSnapshotRow(1, nil,
+				&binlog.Row{Table: table, Cells: slices.Repeat([]event.Cell{{State: event.CellNull}}, 100)})
 			m.SnapshotRowEnqueued()
 		}
 		for !m.SnapshotFull() {

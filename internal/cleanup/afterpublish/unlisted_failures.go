@@ -9,39 +9,60 @@ import (
 	"outbox-relay/checkpoint"
 )
 
-// maxListedReproducible is the number of failures from which evident ones are no longer listed. That leaves room for the others.
+// This file lets the marker keep track of any number of failed rows, as long as their failure can be reproduced. The
+// marker normally lists each failed row in the checkpoint, so that the row is not marked as published. That list is
+// limited to maxFailures rows, and one "skip --topic" can fail millions of rows.
+//
+// If a rule or a topic skip causes a failure, routing the row again gives the same result. So once the list is nearly
+// full, the marker stores only the range of transactions that contain such failures, in the binlogSegment (the stretch
+// of the binlog) to which they belong. The follower, which is the marker's binlog reader, classifies the rows of that
+// range again. If the rules or the relay's version have changed by then, it leaves all rows of the range unmarked.
+
+// maxListedReproducible is the length of the list at which reproducible failures are no longer added to it. The
+// remaining room is for failures that cannot be reproduced, such as a rejection by a broker.
 const maxListedReproducible = maxFailures * 4 / 5
 
-// FailureClassifier returns the reason why a row cannot have been published, or "". One goroutine uses it.
+// FailureClassifier returns the reason why a row cannot have been published, or "" if there is none. It is not safe for
+// concurrent use.
 type FailureClassifier func(*binlog.Transaction, *binlog.Row) (reason string, err error)
 
-// unlistedFailures describes the failures of a span that are not in its list, because the follower can find them again.
+// unlistedFailures describes the failed rows of a segment that are not in its list.
 type unlistedFailures struct {
-	Transactions *gtid.Set `json:"transactions"` // that may have such failures
-	// Fingerprint and Skips are what makes a row fail; see Options.Evident.
+	// Transactions are those that may contain such rows.
+	Transactions *gtid.Set `json:"transactions"`
+	// Fingerprint is the value of Options.Fingerprint when the rows failed, and Skips are the topic skips that applied.
+	// The classifier reproduces the failures only if it runs with both unchanged.
 	Fingerprint string                 `json:"fingerprint"`
 	Skips       []checkpoint.TopicSkip `json:"topic_skips,omitempty"`
 }
 
-// RecordReproducibleFailure is Fail for a failure that Options.Evident finds again. Any number of those can wait.
+// RecordReproducibleFailure is like RecordFailure, for a failure that the classifier from Options.Evident will find
+// again. There is no limit on the number of such failures.
 func (m *Marker) RecordReproducibleFailure(position, reason, message string) {
 	if !m.leaveUnlisted(position) {
 		m.RecordFailure(position, reason, message)
 	}
 }
 
+// leaveUnlisted adds the transaction of the row at position to the unlisted range, and returns true. It returns false
+// if the failure should be listed instead: the list still has room, there is no classifier, or the row comes from a
+// snapshot and so has no GTID.
 func (m *Marker) leaveUnlisted(position string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	id, _ := parsePosition(position)
 	if m.o.Evident == nil || id == (gtid.GTID{}) || m.progress.countFailures() < maxListedReproducible {
 		return false
 	}
+
 	s := m.progress.openSegment()
 	if s.Unlisted == nil {
 		s.Unlisted = &unlistedFailures{Transactions: &gtid.Set{}, Fingerprint: m.o.Fingerprint, Skips: m.skips}
 	}
-	// One range for each server keeps the set small.
+
+	// Extend a single range for each server, which keeps the set small. For example, failures in transactions 10 and 50
+	// give 10-50.
 	all := gtid.Range{UUID: id.UUID, Tag: id.Tag, First: id.Number, Last: id.Number}
 	for r := range s.Unlisted.Transactions.Ranges() {
 		if r.UUID == id.UUID && r.Tag == id.Tag {
@@ -50,13 +71,15 @@ func (m *Marker) leaveUnlisted(position string) bool {
 		}
 	}
 	s.Unlisted.Transactions.AddRange(all)
+
 	m.dirty = true
 	return true
 }
 
+// has reports whether transaction id may contain unlisted failures. u may be nil.
 func (u *unlistedFailures) has(id gtid.GTID) bool { return u != nil && u.Transactions.Contains(id) }
 
-// without returns u without some transactions, or nil if none is left. u may be nil.
+// without removes transactions from u. It returns u, or nil if no transaction is left. u may be nil.
 func (u *unlistedFailures) without(transactions *gtid.Set) *unlistedFailures {
 	if u != nil {
 		u.Transactions.Subtract(transactions)
@@ -67,19 +90,26 @@ func (u *unlistedFailures) without(transactions *gtid.Set) *unlistedFailures {
 	return u
 }
 
-// MarshalJSON also stores the unlisted transactions as excluded, for a relay that cannot find their failures.
+// MarshalJSON stores the segment with its unlisted transactions added to Excluded, the transactions whose rows are left
+// alone. A relay that cannot reproduce the failures, such as an older release, then marks none of those rows as
+// published.
 func (s *binlogSegment) MarshalJSON() ([]byte, error) {
 	type plain binlogSegment
 	out := plain(*s)
 	if s.Unlisted != nil {
 		out.Excluded, out.Unlisted = union(s.Excluded, s.Unlisted.Transactions), new(*s.Unlisted)
+		// Omit the transactions that are excluded anyway, so that loadUnlisted does not remove them from Excluded.
 		out.Unlisted.Transactions = gtid.Minus(s.Unlisted.Transactions, s.Excluded)
 	}
-	defer func() { s.Failed.encoded = out.Failed.encoded }() // or each save would compress them again
+
+	// Marshaling compresses the list of failed rows and caches the result in the copy. Keep that cache, or every
+	// checkpoint would compress the list again.
+	defer func() { s.Failed.encoded = out.Failed.encoded }()
 	return json.Marshal(&out)
 }
 
-// loadUnlisted undoes MarshalJSON. Under another fingerprint the transactions stay excluded. It reports whether any do.
+// loadUnlisted takes the unlisted transactions out of Excluded again after a segment was loaded, if the stored
+// fingerprint equals the given one. Otherwise the transactions stay excluded, and the result is true.
 func (s *binlogSegment) loadUnlisted(fingerprint string) (abandoned bool) {
 	switch u := s.Unlisted; {
 	case u == nil:
@@ -92,11 +122,14 @@ func (s *binlogSegment) loadUnlisted(fingerprint string) (abandoned bool) {
 	return false
 }
 
-// continueSkips adds the skips of c. Those that c no longer has apply only to what it has passed. u may be nil.
+// continueSkips updates u.Skips for a session that starts from checkpoint c. The result contains all topic skips of c.
+// An earlier skip that c no longer has is kept too, but only for the transactions up to the position of c, because the
+// relay will process later transactions without that skip. u may be nil.
 func (u *unlistedFailures) continueSkips(c *checkpoint.Checkpoint) {
 	if u == nil {
 		return
 	}
+
 	skips := slices.Clone(c.TopicSkips)
 	for _, old := range u.Skips {
 		same := func(s checkpoint.TopicSkip) bool { return s.Topic == old.Topic && s.Through.Equal(old.Through) }
