@@ -71,7 +71,8 @@ func TestAThoroughFilterGrowsWithItsRows(t *testing.T) {
 	t.Parallel()
 	const rows = 2 * fullFilterRows
 	entryOf := func(n uint64) *entry {
-		return &entry{fingerprint: fingerprint{content: combineHashes(n, 1), identity: combineHashes(n, 2), key: combineHashes(n, 3)}}
+		return &entry{fingerprint: fingerprint{content: combineHashes(n, 1), identity: combineHashes(n, 2),
+			key: combineHashes(n, 3)}}
 	}
 	f := bloomFilter{isGrowable: true}
 	for n := range uint64(rows) {

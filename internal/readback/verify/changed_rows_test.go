@@ -78,7 +78,8 @@ func TestWhichChangesCorrectTheRowOfAHalt(t *testing.T) {
 func TestACorrectedRowDoesNotBecomeItsPoisonInsert(t *testing.T) {
 	t.Parallel()
 	r := bareRun(Request{})
-	p := insertPairing{runParams: r.runParams, tables: r.tables, ruleHistory: &r.builder.ruleHistory, row: entry{kind: kindTableRow}}
+	p := insertPairing{runParams: r.runParams, tables: r.tables, ruleHistory: &r.builder.ruleHistory,
+		row: entry{kind: kindTableRow}}
 	number := p.tables.numberOf(binlog.TableName{Schema: "a", Name: "b"})
 	p.tables.list[number].usesCommitOrder = true
 

@@ -212,7 +212,8 @@ func (x *traffic) judge(t *testing.T, v *Verifier, from Offsets, withDigests boo
 		sandbox.Require(t, err)
 		got.rows, got.cleared = report.Rows, report.MatchedByDigest
 		sandbox.Require(t, report.Each(t.Context(), func(f Finding) error {
-			got.findings = append(got.findings, fmt.Sprint(look, f.Table, f.ID, f.Status, f.Detail, f.HasNoInsert, f.TopicOrKeyChanged))
+			got.findings = append(got.findings,
+				fmt.Sprint(look, f.Table, f.ID, f.Status, f.Detail, f.HasNoInsert, f.TopicOrKeyChanged))
 			return nil
 		}))
 		report.Close()

@@ -15,11 +15,12 @@ func TestAPendingRowFromBeforeTheStartIsNeverRepairable(t *testing.T) {
 		pending bool
 		excused bool
 	}{
-		"before the start":      {entry{historyCoverage: rulehistory.BeforeStart}, true, true},
-		"around the start":      {entry{historyCoverage: rulehistory.AroundStart}, true, true},
-		"waiting at the start":  {entry{facts: facts{history: mayPredateRelay}}, true, true},
-		"after the start":       {entry{}, true, false},
-		"named by the operator": {entry{facts: facts{history: mayPredateRelay}, historyCoverage: rulehistory.BeforeStart}, false, false},
+		"before the start":     {entry{historyCoverage: rulehistory.BeforeStart}, true, true},
+		"around the start":     {entry{historyCoverage: rulehistory.AroundStart}, true, true},
+		"waiting at the start": {entry{facts: facts{history: mayPredateRelay}}, true, true},
+		"after the start":      {entry{}, true, false},
+		"named by the operator": {entry{facts: facts{history: mayPredateRelay}, historyCoverage: rulehistory.BeforeStart},
+			false, false},
 	} {
 		for _, losses := range []loss.List{nil, {{Reason: loss.Purged}}} {
 			j := bareRun(Request{Strict: true, OnlyUnmarked: c.pending}).newJoiner(t.Context())
@@ -41,7 +42,8 @@ func TestWhenATableIsBelievedThatCallsARowSent(t *testing.T) {
 		otherIDs []idFacts
 		want     leftoverAction
 	}{
-		"an old row":                    {facts{state: looksAlreadySent, history: mayPredateRelay}, Missing, nil, actionKeepSent},
+		"an old row": {facts{state: looksAlreadySent, history: mayPredateRelay},
+			Missing, nil, actionKeepSent},
 		"an old row without the mark":   {facts{history: mayPredateRelay}, Missing, nil, actionReport},
 		"a new row that has expired":    {facts{state: looksAlreadySent}, Expired, nil, actionKeepSent},
 		"a new row without an id":       {facts{state: looksAlreadySent}, Delivered, nil, actionKeepSent},

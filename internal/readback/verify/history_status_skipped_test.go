@@ -21,7 +21,8 @@ func TestWhenASkipExplainsARecordThatDiffers(t *testing.T) {
 			r.window = new(windowParams)
 		}
 
-		e := entry{kind: kindBinlogRow, facts: facts{history: wasSkippedByOperator, joined: factIf(isPairedWithInsert, c.inTable)}}
+		e := entry{kind: kindBinlogRow,
+			facts: facts{history: wasSkippedByOperator, joined: factIf(isPairedWithInsert, c.inTable)}}
 		if got, _ := r.newJoiner(t.Context()).applyHistory(&e, Different, ""); got != c.want {
 			t.Errorf("%s: got %s", name, got)
 		}

@@ -12,8 +12,9 @@ func TestADeletedRowThatWasSkippedIsNotDifferentFromItsCorrection(t *testing.T) 
 	}{
 		"skipped and deleted": {entry{kind: kindBinlogRow, facts: facts{history: wasSkippedByOperator}}, Skipped},
 		"in its table":        {entry{kind: kindTableRow, facts: facts{history: wasSkippedByOperator}}, Different},
-		"in the binlog too":   {entry{kind: kindBinlogRow, facts: facts{history: wasSkippedByOperator, joined: isPairedWithInsert}}, Different},
-		"not skipped":         {entry{kind: kindBinlogRow}, Different},
+		"in the binlog too": {entry{kind: kindBinlogRow,
+			facts: facts{history: wasSkippedByOperator, joined: isPairedWithInsert}}, Different},
+		"not skipped": {entry{kind: kindBinlogRow}, Different},
 	} {
 		if got, _ := j.applyHistory(&c.row, Different, ""); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)

@@ -15,79 +15,95 @@ import (
 	"outbox-relay/router"
 )
 
-// This file compares the rows that stay behind under action: delete with Kafka. proof.go decides which may go.
+// With action: delete, the relay deletes each row after publishing it. A row that is still in its table long afterwards
+// is a leftover row. Its age does not prove that it was published, so the sweeper, fix and redrive first call
+// CompareLeftovers, which looks for each row's record in Kafka. They then call Report.DeleteDelivered
+// (leftovers_delete.go) to delete the rows that were found, and Report.Remaining to describe the other rows.
+//
+// The methods on joiner collect those results. A joiner matches rows with records, each reduced to hashes in an entry.
+// The rule for which rows may be deleted is in leftovers_decide.go.
 
-// LeftoverRequest selects the rows of tables with action: delete that should be gone by now.
+// LeftoverRequest selects the leftover rows that CompareLeftovers compares.
 type LeftoverRequest struct {
 	LeftoverRound
 
-	Table router.TableName // zero for all
-	// Before is the time before which they were written. A table's delay makes it earlier.
+	Table router.TableName // the zero value selects all tables with action: delete
+	// Before selects the rows that were written before this time. Those rows are "due" to be deleted. In a table with a
+	// delayed delete, a row must also be older than the delay.
 	Before time.Time
-	// TimeSkew is the Report.Lead of an earlier comparison. Rows are read only if they look older by that much.
+	// TimeSkew is the Report.TimeSkew of an earlier comparison. A row is read only if its time column is at least this
+	// much earlier than Before, which avoids comparing rows that merely look due.
 	TimeSkew time.Duration
-	// KeepsRowsBeforeStart keeps the rows from before the relay's first start, unless its snapshot has published them.
+	// KeepsRowsBeforeStart prevents the deletion of rows that were written before the relay's first start, unless the
+	// relay's snapshot has published them.
 	KeepsRowsBeforeStart bool
 }
 
-// RemainingRows describes the pending rows of a comparison that stay although they are due.
+// RemainingRows describes the pending rows that are due, but that DeleteDelivered does not delete.
 type RemainingRows struct {
-	Count   int64
-	Oldest  time.Time // zero if none has a time
-	Example string    // such as "id 17 (missing)"
-	// DeleteSQL is the SQL that deletes them. It is empty for many rows, and unless Leftovers.Table names one table.
+	Count   int64     // the rows that are reported as a problem
+	Oldest  time.Time // when the oldest of those rows was written; zero if no row has a time
+	Example string    // one row and the reason why it remains, such as "id 17 (missing)"
+	// DeleteSQL is a statement with which an operator can delete the counted rows. It is empty if there are more than
+	// maxDeleteSQLIDs rows, or if LeftoverRequest.Table is not set.
 	DeleteSQL string
-	// AbsentTopic is that of one of them, if Kafka does not show it.
+	// AbsentTopic is the topic of one of the counted rows, if that topic was not found in Kafka.
 	AbsentTopic string
-	// Discarded and Sent count the other rows that stay and look pending. They are no problem.
+	// Discarded counts the rows that the relay left unpublished on purpose. AlreadySent counts the rows in which a column
+	// suggests that another publisher has sent them. Neither kind is a problem, or is included in Count.
 	Discarded, AlreadySent int64
-	// MayHaveMore is set if the comparison has reached its limit, so that there may be further rows.
+	// MayHaveMore is set if the comparison reached its row limit, so there may be further leftover rows.
 	MayHaveMore bool
 
-	ids []string // the first maxDeleteSQLIDs
+	ids []string // the ids of the first maxDeleteSQLIDs rows
 }
 
-// maxDeleteSQLIDs bounds the ids of Left.Removal, which is shown in the status.
+// maxDeleteSQLIDs limits the number of ids in RemainingRows.DeleteSQL, because the status shows that statement.
 const maxDeleteSQLIDs = 20
 
-// leftoverRun is the part of a run that CompareLeftovers adds.
+// leftoverRun is the extra state that a comparison has when CompareLeftovers starts it.
 type leftoverRun struct {
 	LeftoverRequest
 
-	skippedRows *outboxread.IDSelection // skipped rows, which their problem still needs
+	// skippedRows are the rows that the checkpoint lists as skipped. They are not compared, because they must stay in
+	// their tables until the problem that lists them is resolved.
+	skippedRows *outboxread.IDSelection
 
-	columns []event.Column  // of the first row
-	nextKey json.RawMessage // see Outcome
+	columns []event.Column  // the columns of the first row that was read, for building DeleteSQL
+	nextKey json.RawMessage // see RoundResult.NextKey
 }
 
-// leftoverResults is the part of a Report that CompareLeftovers adds.
+// leftoverResults is the part of a Report that only CompareLeftovers fills in.
 type leftoverResults struct {
-	deletable         hashMultiset
-	remainingHashes   []uint64 // the rows of left, hashed like those of deletable
-	discardsRemaining bool     // deletable includes them
+	deletable         hashMultiset // a hash of the table, id and content of each row that may be deleted
+	remainingHashes   []uint64     // the same kind of hash for each row that remaining counts
+	discardsRemaining bool         // GiveUp has added the remaining rows to deletable
 	remaining         RemainingRows
-	timeSkew          time.Duration
+	timeSkew          time.Duration // see Report.TimeSkew
 
-	nextKey      json.RawMessage // see Outcome
-	keptIDHashes []uint64
+	nextKey      json.RawMessage // see RoundResult.NextKey
+	keptIDHashes []uint64        // see RoundResult.KeptIDHashes
 }
 
-// CompareLeftovers compares the selected rows with Kafka, in little memory. It takes at most 2,000,000 of each table.
-// The caller closes the report. While a possible loss is open, the error is cleanup.ErrHeld.
+// CompareLeftovers compares the selected leftover rows with Kafka. It uses little memory, because it may run inside the
+// relay, and it reads at most 2,000,000 rows of each table. While a possible loss is open, it returns
+// cleanup.ErrBlocked. The caller must close the report.
 func (v *Verifier) CompareLeftovers(ctx context.Context, l LeftoverRequest) (*Report, error) {
 	c, err := v.Checkpoint(ctx)
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("reading the relay's checkpoint: %w", err)
-	case cleanup.OpenLosses(c.Losses).Any(): // the comparison would be in vain
+	case cleanup.OpenLosses(c.Losses).Any(): // the gate would not allow any DELETE, so comparing is pointless
 		return nil, cleanup.ErrBlocked
 	}
+
 	var skipped []loss.Rows
 	for _, n := range c.Skipped {
 		if len(n.IDs) > 0 {
 			skipped = append(skipped, n.Rows())
 		}
 	}
+
 	own := &leftoverRun{LeftoverRequest: l, skippedRows: outboxread.NewIDSelection(skipped...)}
 	return compareNormalizing(ctx, func() *run {
 		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, StopsAtFirstRecord: true})
@@ -97,26 +113,30 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l LeftoverRequest) (*Re
 	})
 }
 
-// setLeftoverMatch notes what its record shows about a delivered row. whole is false if they were compared only in part.
+// setLeftoverMatch stores in e, a delivered row, how closely its record matches. whole is false if the two could be
+// compared only in part. The method does nothing outside CompareLeftovers.
 func (j *joiner) setLeftoverMatch(e, record *entry, whole bool) {
 	if j.leftovers == nil {
 		return
 	}
 
 	e.match = newRecordMatch(e, record, whole, j.tables.list[e.table].dueBeforeMillis)
+
+	// If the record shows that the row is not due, the row's own time was too early. Remember the largest difference.
 	if results := &j.report.leftovers; e.match.isTooRecent && e.writtenMillis > 0 {
 		results.timeSkew = max(results.timeSkew, time.Duration(record.millis-e.writtenMillis)*time.Millisecond)
 	}
 }
 
-// dateByNewestRecord notes the time of a row's newest equal record. After a TRUNCATE, the first may be that of an earlier row.
+// dateByNewestRecord decides whether a row without a time is due, given millis, the timestamp of its newest equal
+// record. The oldest record would not do, because after a TRUNCATE it may belong to an earlier row with the same id.
 func (j *joiner) dateByNewestRecord(e *entry, millis int64) {
 	if j.leftovers != nil && e.writtenMillis == 0 {
 		e.match.isTooRecent = millis >= j.tables.list[e.table].dueBeforeMillis
 	}
 }
 
-// collectLeftover takes a row with its final status.
+// collectLeftover decides what happens to a leftover row whose final status is known, and adds the row to the results.
 func (j *joiner) collectLeftover(e *entry, status Status) {
 	results, p := &j.report.leftovers, j.leftoverFactsOf(e, status)
 	hash := combineHashes(rowHash(e.table, e.id), e.content)
@@ -139,11 +159,13 @@ func (j *joiner) collectLeftover(e *entry, status Status) {
 	}
 }
 
+// add counts the row e, which remains for the reason why. The oldest row serves as the example.
 func (l *RemainingRows) add(e *entry, why string) {
 	l.Count++
 	if len(l.ids) < maxDeleteSQLIDs {
 		l.ids = append(l.ids, string(e.id))
 	}
+
 	written := time.UnixMilli(e.writtenMillis)
 	older := e.writtenMillis > 0 && (l.Oldest.IsZero() || written.Before(l.Oldest))
 	if older {
@@ -154,24 +176,27 @@ func (l *RemainingRows) add(e *entry, why string) {
 	}
 }
 
-// Remaining returns the rows of CompareLeftovers that DeleteDelivered leaves.
+// Remaining describes the rows of CompareLeftovers that DeleteDelivered does not delete.
 func (r *Report) Remaining() RemainingRows {
 	remaining, request := r.leftovers.remaining, r.run.leftovers
 	remaining.MayHaveMore = r.run.store.rowCount+request.skippedRows.Count() >= maxRepairRows
+
 	if request.Table != (router.TableName{}) && remaining.Count == int64(len(remaining.ids)) {
 		remaining.DeleteSQL = outboxread.DeleteStatement(binlog.TableName(request.Table), request.columns, remaining.ids)
 	}
 	return remaining
 }
 
-// GiveUp makes DeleteDelivered delete the rows of Left too, although Kafka may lack them. An operator decides that.
+// GiveUp discards the rows that Remaining counts: DeleteDelivered then deletes them too, although they may be missing
+// from Kafka. Call it only on an operator's instruction.
 func (r *Report) GiveUp() {
 	results := &r.leftovers
 	results.deletable = hashMultiset{list: append(results.deletable.list, results.remainingHashes...)}
 	results.remainingHashes, results.remaining, results.discardsRemaining = nil, RemainingRows{}, true
 }
 
-// TimeSkew returns by how much the rows of CompareLeftovers that are not due yet look older than they are.
+// TimeSkew returns how much older than their records some rows of CompareLeftovers look, for example because the
+// application writes its time column in another zone. It considers only the rows that turned out not to be due.
 func (r *Report) TimeSkew() time.Duration { return r.leftovers.timeSkew }
 
 // DeletableCount returns how many rows DeleteDelivered would delete.

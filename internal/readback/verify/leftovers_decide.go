@@ -2,42 +2,50 @@ package verify
 
 import "outbox-relay/internal/table/rulehistory"
 
-// A delete cannot be undone, so it needs more than the status Delivered. For example, row 7 is published, its table is
-// truncated, and a new row 7 never reaches Kafka. The old record has the new row's id. Under a rule without an id, it
-// may have its content. Only a record with both proves the row.
+// This file decides whether a leftover row may be deleted, once the row has been compared with Kafka. A joiner (the
+// type that matches rows with records) gathers the facts about the row, and leftoverFacts.decide returns the action.
+//
+// A DELETE cannot be undone, so the status Delivered is not enough. For example, row 7 is published, its table is
+// truncated, and a new row 7 never reaches Kafka. The old record has the new row's id. If the rule puts no id into its
+// records, an old record may instead have the new row's content. A row is therefore verified only by a record that has
+// both its id and its content.
 
-// recordMatch is what its record shows about a row. The zero value shows nothing.
+// recordMatch describes how closely a record matches a delivered row. The zero value means that nothing matches.
 type recordMatch struct {
 	sameID      bool // the record has the row's id
-	sameContent bool // it has the row's value, and the other parts as far as they can still be built
-	isTooRecent bool // its time shows that the row is not due
-	// isFromSnapshot is set if a snapshot has published it. With snapshot.where, the history cannot tell that.
+	sameContent bool // the record has the row's value, and its other parts match as far as they can still be rebuilt
+	isTooRecent bool // the record's timestamp shows that the row is not old enough to be deleted
+	// isFromSnapshot is set if a snapshot published the record. The rule history cannot show that, because snapshot.where
+	// may have left the row out.
 	isFromSnapshot bool
 }
 
-// leftoverFacts is all that decides whether a leftover may be deleted. The zero value keeps it.
+// leftoverFacts holds everything that decides whether a leftover row may be deleted. With the zero value, the row is
+// kept.
 type leftoverFacts struct {
-	status           Status
-	record           recordMatch
+	status Status
+	record recordMatch
+	// historyCoverage says whether the relay was already publishing the table when the row was written.
 	historyCoverage  rulehistory.Coverage
-	hasTime          bool // the row has a time, so it is known to be due without a record
-	isPending        bool // it is not marked as failed
-	wasDiscarded     bool // see wasDiscarded
-	looksAlreadySent bool // see trustsSentColumn
+	hasTime          bool // the row has a time of its own, so its age is known even without a record
+	isPending        bool // the row is not marked as failed
+	wasDiscarded     bool // the relay left the row unpublished on purpose, for example because of a skip
+	looksAlreadySent bool // a column suggests that another publisher has sent the row
 }
 
-// leftoverAction is what becomes of a leftover.
+// leftoverAction is what happens to a leftover row.
 type leftoverAction uint8
 
 const (
-	actionKeep          leftoverAction = iota // it is not due, or is marked as failed
-	actionKeepDiscarded                       // it stays pending on purpose
-	actionKeepSent                            // its table calls it sent, so it is the operator's to delete
-	actionReport                              // it stays, and that is a problem
-	actionDelete                              // Kafka has it
+	actionKeep          leftoverAction = iota // keep the row: it is too recent, in flight or marked as failed
+	actionKeepDiscarded                       // keep the row: it was left unpublished on purpose
+	actionKeepSent                            // keep the row: it looks already sent, so an operator must delete it
+	actionReport                              // keep the row, and report it as a problem
+	actionDelete                              // delete the row: it has reached Kafka
 )
 
-// decide returns the fate of a row. onlyOwn is Leftovers.KeepsRowsBeforeStart.
+// decide returns the action for the row. If keepsRowsBeforeStart is set, a row from before the relay's first start is
+// kept even if it is in Kafka, unless the relay's snapshot published it.
 func (f leftoverFacts) decide(keepsRowsBeforeStart bool) leftoverAction {
 	predatesRelay := keepsRowsBeforeStart && f.historyCoverage == rulehistory.BeforeStart && !f.record.isFromSnapshot
 
@@ -56,20 +64,22 @@ func (f leftoverFacts) decide(keepsRowsBeforeStart bool) leftoverAction {
 	return actionReport
 }
 
+// isVerified reports whether Kafka has a record with both the row's id and the row's content.
 func (f leftoverFacts) isVerified() bool {
 	return f.status == Delivered && f.record.sameID && f.record.sameContent
 }
 
-// wasCompacted reports whether compaction has removed the row's record. A newer record of its key does not show that it
-// ever had one, so the relay must have been publishing its table to this cluster.
+// wasCompacted reports whether the row was published and compaction has since removed its record. The status Compacted
+// only means that the row's key has a newer record, which does not prove that the row itself was ever published. So the
+// rule history must also show that the relay was publishing the table to this cluster when the row was written.
 func (f leftoverFacts) wasCompacted() bool {
 	return f.status == Compacted && f.hasTime && f.historyCoverage == rulehistory.Recorded && !f.wasDiscarded
 }
 
-// reportReason returns the reason for actionReport.
+// reportReason explains to the operator why a row with actionReport is kept. t is the row's topic.
 func (f leftoverFacts) reportReason(t *topic) string {
 	switch {
-	case f.status == Ignored: // only the rows that today's rules match are read
+	case f.status == Ignored: // rows that the current rules ignore are not read, so the rule was an earlier one
 		return "an earlier rule ignored it"
 	case t.isAbsent():
 		return "topic " + t.name + " " + ErrNoTopic.Error()
@@ -85,18 +95,21 @@ func (f leftoverFacts) reportReason(t *topic) string {
 	return "an identical record exists, but may belong to another row"
 }
 
-// leftoverFactsOf returns the proof of a row with its final status.
+// leftoverFactsOf gathers the facts about the row e, whose final status is status.
 func (j *joiner) leftoverFactsOf(e *entry, status Status) leftoverFacts {
 	return leftoverFacts{
-		status: status, record: e.match, historyCoverage: e.historyCoverage, hasTime: e.writtenMillis > 0, isPending: e.state.has(isUnmarked),
+		status: status, record: e.match, historyCoverage: e.historyCoverage, hasTime: e.writtenMillis > 0,
+		isPending:    e.state.has(isUnmarked),
 		wasDiscarded: j.isDiscardedLeftover(e, status), looksAlreadySent: j.trustsSentColumn(e, status),
 	}
 }
 
-// newRecordMatch compares a delivered row with its record. whole is false if the join has compared them only in part. Rows are
-// due if they were written before due, in milliseconds.
+// newRecordMatch compares a delivered row with its record. whole is false if the two could be compared only in part. A
+// row is old enough to be deleted if it was written before dueBeforeMillis.
 func newRecordMatch(row, record *entry, whole bool, dueBeforeMillis int64) recordMatch {
-	// The row's own time may be in another zone. If it has none, a snapshot's or a repair's is the best there is.
+	// The row's own time may be in another time zone, so a record from the binlog, which has the commit time, is a better
+	// measure of the row's age. A record from a snapshot or a repair has the time of publishing instead, so it is used
+	// only if the row has no time at all.
 	datesRow := record.record.has(cameFromBinlog) || row.writtenMillis == 0
 
 	return recordMatch{

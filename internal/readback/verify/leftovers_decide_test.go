@@ -17,12 +17,14 @@ func TestOnlyTwoStatusesCanProveARow(t *testing.T) {
 	t.Parallel()
 	want := map[Status]leftoverAction{
 		Delivered: actionDelete, Compacted: actionDelete, InFlight: actionKeep,
-		Missing: actionReport, Different: actionReport, Unknown: actionReport, Ignored: actionReport, DeadLettered: actionReport,
+		Missing: actionReport, Different: actionReport, Unknown: actionReport,
+		Ignored: actionReport, DeadLettered: actionReport,
 		Skipped: actionReport, Expired: actionReport, BeforeStart: actionReport, BeforeHistory: actionReport,
 	}
 
 	for _, status := range Statuses() {
-		p := leftoverFacts{status: status, record: recordMatch{sameID: true, sameContent: true}, hasTime: true, isPending: true}
+		p := leftoverFacts{status: status, record: recordMatch{sameID: true, sameContent: true},
+			hasTime: true, isPending: true}
 		if got := p.decide(true); got != want[status] {
 			t.Errorf("%v: the fate is %d, want %d", status, got, want[status])
 		}
@@ -35,7 +37,8 @@ func TestOnlyTwoStatusesCanProveARow(t *testing.T) {
 func TestCompactionProvesNoRowThatTheRelayMayNotHavePublished(t *testing.T) {
 	t.Parallel()
 	for era := rulehistory.BeforeStart; era <= rulehistory.RulesForgotten; era++ {
-		if got := (leftoverFacts{status: Compacted, historyCoverage: era, hasTime: true, isPending: true}).decide(false); got != actionReport {
+		if got := (leftoverFacts{status: Compacted, historyCoverage: era, hasTime: true,
+			isPending: true}).decide(false); got != actionReport {
 			t.Errorf("era %d: the fate is %d", era, got)
 		}
 	}
@@ -62,9 +65,10 @@ func joinLeftover(t *testing.T, changes ...leftoverChange) *Report {
 			fingerprint: same, kind: kindTableRow, seq: 1, id: []byte("7"), millis: written, writtenMillis: written,
 			facts: facts{ids: hasID, state: isUnmarked, timing: isInInsertOrder},
 		},
-		record: entry{fingerprint: same, facts: facts{ids: hasID, record: cameFromBinlog | wasPublishedByRelay}, millis: written},
-		topic:  topic{name: "t", Topic: kafkaread.Topic{Partitions: 1}, partitions: []partition{{end: 1, recordCount: 1}}},
-		due:    written + time.Hour.Milliseconds(), swept: true,
+		record: entry{fingerprint: same, facts: facts{ids: hasID, record: cameFromBinlog | wasPublishedByRelay},
+			millis: written},
+		topic: topic{name: "t", Topic: kafkaread.Topic{Partitions: 1}, partitions: []partition{{end: 1, recordCount: 1}}},
+		due:   written + time.Hour.Milliseconds(), swept: true,
 	}
 	for _, change := range changes {
 		change(&c)
@@ -182,7 +186,8 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		"a reused id, another zone":   {with{otherValue, recent}, Different, actionReport},
 	} {
 		r := joinLeftover(t, c.changes...)
-		got := []int64{actionKeepDiscarded: r.Remaining().Discarded, actionReport: r.Remaining().Count, actionDelete: r.DeletableCount()}
+		got := []int64{actionKeepDiscarded: r.Remaining().Discarded, actionReport: r.Remaining().Count,
+			actionDelete: r.DeletableCount()}
 		want := make([]int64, len(got))
 		if c.want != actionKeep {
 			want[c.want] = 1

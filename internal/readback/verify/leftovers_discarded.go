@@ -8,11 +8,15 @@ import (
 	"outbox-relay/router"
 )
 
-// A skipped, dead-lettered or erased row has a problem of its own. Once an operator has closed that, the row must not
-// return as a pending one. Nothing stores which rows these are, so the comparison recognizes them. They are kept, like
-// the rows that are marked as failed.
+// Some rows stay pending because the relay left them unpublished on purpose: the row was skipped or dead-lettered, or
+// it was edited (for example, to erase personal data) after it was published. Such a row is reported as a problem of
+// its own. Once an operator has resolved that problem, the row must not be reported again as a leftover row.
+//
+// Nothing stores which rows these are, so this file recognizes them from the result of comparing them with Kafka. They
+// are then kept without being reported, like rows that are marked as failed. An entry is a row or a record in that
+// comparison, and the joiner is the type that matches the two.
 
-// wasDiscarded reports whether the relay has passed a row, and has knowingly left its present values unpublished.
+// wasDiscarded reports whether the relay has moved past the row e and knowingly left its current values unpublished.
 func wasDiscarded(e *entry, status Status) bool {
 	switch {
 	case status == DeadLettered:
@@ -20,18 +24,24 @@ func wasDiscarded(e *entry, status Status) bool {
 	case status == Delivered, e.historyCoverage == rulehistory.BeforeStart:
 		return false
 	}
-	// These facts outlast a dead letter, and a strict request has no status for them.
-	return e.routing.has(isPoison|isOversized) || e.history.has(wasSkippedByOperator) || e.joined.has(wasEditedAfterPublish)
+
+	// The status alone is not enough. The row is no longer DeadLettered once its dead letter has expired, and
+	// Request.Strict reports a skipped row as Missing. The following facts hold in both cases.
+	return e.routing.has(isPoison|isOversized) || e.history.has(wasSkippedByOperator) ||
+		e.joined.has(wasEditedAfterPublish)
 }
 
-// isDiscardedLeftover is wasDiscarded in a table that the sweeper lists. Other tables are listed without a comparison.
+// isDiscardedLeftover is like wasDiscarded, but is true only in a table that the sweeper handles. The leftover rows of
+// other tables are reported without a comparison, so their reports include discarded rows.
 func (j *joiner) isDiscardedLeftover(e *entry, status Status) bool {
 	return wasDiscarded(e, status) && slices.ContainsFunc(j.Rows.Tables, func(t outboxread.Table) bool {
 		return t.Policy.Swept && router.TableName(t.Name) == j.tables.list[e.table].parsed
 	})
 }
 
-// isRecordOfInsert reports whether a record with a row's id is that of its INSERT, and not of an earlier row with that id.
+// isRecordOfInsert reports whether a record with the row's id was published for the INSERT of this row, and not for an
+// earlier row that had the same id. That is so if ids are never reused, or if the record's timestamp is within an hour
+// (lookBackMargin) after the row was written.
 func isRecordOfInsert(row, record *entry) bool {
 	after := record.millis - row.writtenMillis
 	followsRow := row.writtenMillis > 0 && after > -roundingMillis && after < lookBackMargin.Milliseconds()

@@ -48,7 +48,8 @@ func TestARoundContinuesAfterTheRowsThatStay(t *testing.T) {
 				report.Close()
 
 				l.AfterKey, l.EarlierRemaining = report.RoundResult().NextKey, report.Remaining()
-				got = append(got, fmt.Sprint(deleted, len(report.RoundResult().KeptIDHashes), l.EarlierRemaining.Count, l.AfterKey != nil))
+				got = append(got,
+					fmt.Sprint(deleted, len(report.RoundResult().KeptIDHashes), l.EarlierRemaining.Count, l.AfterKey != nil))
 			}
 			s.equal("deleted, stayed, listed, more", got, []string{"0 3 3 true", "2 1 4 true", "2 0 4 false"})
 		})

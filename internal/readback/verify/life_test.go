@@ -426,7 +426,8 @@ func (l *life) checkReaders() {
 		excused := e != nil && e.State.ExplainsMissingRow()
 		traced := l.statuses(row.id)
 		results := map[string]verify.Status{"verify": verified[row.id], "trace": traced[row.id]}
-		if row.inSnapshot && row.reusesID { // trace takes the older record for an earlier publisher's; see isFromExistingPublisher
+		// The trace takes the older record for an earlier publisher's; see isFromExistingPublisher.
+		if row.inSnapshot && row.reusesID {
 			delete(results, "trace")
 		}
 		for command, status := range results {

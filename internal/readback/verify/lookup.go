@@ -9,68 +9,80 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// This file decides how much of Kafka a comparison reads.
+// This file decides how much of Kafka a comparison reads. Reading whole topics is slow, but a partial read can prove
+// only one thing: that a row is delivered, because an equal record with its id was found. Every other status depends on
+// a record being absent. For example, a corrected row has its old record near the row's own time and the right record
+// at the end of the topic, so a partial read could wrongly report the row as different.
 //
-// A part of a topic can show only that a row is delivered, by an equal record with its id. Any other status depends on
-// what the topic lacks. For example, a corrected row has its old record near its own time, and the right one at the
-// end. So any other status opens the row's topic, and a join counts only if all open topics were read throughout a
-// reach. The search of lookup_search.go merely tries to leave none open. Its guesses change the cost, and no status.
+// Any other status therefore sets topic.needsFullRead. The comparison then reads all of that topic back to a readDepth,
+// and classifies the rows again. The search in lookup_search.go only tries to find the records cheaply beforehand, so
+// its guesses affect the cost and never a status.
 
-// readDepth is how far back a topic is read. Each goes up to the topic's end.
+// readDepth is how far back a full read of a topic begins. The read always continues to the end of the topic.
 type readDepth uint8
 
 const (
-	depthRecent readDepth = iota + 1 // from shortly before the oldest row
-	depthAll
+	depthRecent readDepth = iota + 1 // from shortly before the time of the oldest row
+	depthAll                         // from the first record that Kafka retains
 )
 
-// clockSkewMargin is by how much the clock of an earlier command may be behind the server's.
+// clockSkewMargin is how far the clock of a command that published a row earlier may be behind MySQL's clock.
 const clockSkewMargin = 10 * time.Minute
 
-// minOffsetsToAnnounce is the size from which a command says how much it is about to read.
+// minOffsetsToAnnounce is the number of offsets from which a command tells the user that a long read is starting.
 const minOffsetsToAnnounce = 100_000
 
-// HaltedAt says that the relay has halted at the named rows, which therefore have no record from before their commits.
+// HaltedAt states that the relay has halted at the rows whose ids the request lists. Those rows cannot have a record
+// from before their commit, so older records need not be read.
 type HaltedAt struct {
-	// Since is no later than those commits. If it is zero, the binlog after the checkpoint is searched for GTID.
+	// Since is a time at or before the commits of the rows. If it is zero, the comparison uses the commit time of the
+	// transaction GTID, which it looks for in the binlog after the checkpoint.
 	Since time.Time
 	GTID  string
 }
 
-// readPlanner chooses the offsets that its recordReader reads. A Window chooses its own.
+// readPlanner chooses the offsets that a comparison reads, and has its recordReader read them. The audit's Window does
+// not use a readPlanner, because the audit supplies the offsets.
 type readPlanner struct {
 	*runParams
 	tables  *tableSet
 	topics  *topicSet
 	builder *recordBuilder
-	store   *entryStore
+	store   *entryStore // the rows to compare
 	records *recordReader
 
-	hints OffsetHints
+	hints OffsetHints // where searches have found records
 }
 
-// requireFullReadIfNeeded opens the topic of a row, unless no further record could change its status.
+// requireFullReadIfNeeded sets needsFullRead on the topic of the row e, unless no unread record could change the row's
+// status. The joiner, which matches rows with records, calls it for each row that it classifies.
 func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 	t := j.topics.list[e.topic]
 	isConfirmed := status == Delivered && e.joined.has(hasEqualRecord) && e.isSearchable() && !t.Compacted
-	// fix also asks whether the relay had published a named row before a command did.
+	// For rows that are listed by id, fix also needs to know whether the relay published the row before a command did. If
+	// only the command's record has been found, the relay's record may be in the unread part.
 	mayHaveEarlier := j.selectsByID && !e.record.has(wasPublishedByRelay)
 
 	t.needsFullRead = t.needsFullRead || !isConfirmed || mayHaveEarlier
 }
 
-// isSearchable reports whether one equal record settles a row. If its time is unknown or in doubt, all of them date it.
+// isSearchable reports whether a single equal record is enough to classify the row e. If the row's time is unknown or
+// uncertain, all of its records are needed, because their timestamps show whether the row is in the selected range.
 func (e *entry) isSearchable() bool {
 	return e.ids.has(hasID) && e.millis > 0 && !e.timing.has(mayBeOutsideRange) && !e.routing.has(isPoison|matchesNoRule)
 }
 
-// topicsToRead returns those that must be read throughout a reach, and have not been.
+// topicsToRead returns the topics that need a full read to the given depth and have not had one yet.
 func (rp *readPlanner) topicsToRead(depth readDepth) (topics []*topic) {
 	anyNeedsFullRead := rp.topics.anyNeedsFullRead()
 	for _, t := range rp.topics.list {
-		// Any row may have a dead letter, and one with several forms may be in any topic.
+		// If a row of any topic is unconfirmed, that row may have a dead letter. If rows have several expected records, the
+		// row may also be in any other topic.
 		forOthers := anyNeedsFullRead && (t.holdsDeadLetters || rp.builder.ruleHistory.hasAlternatives)
-		// A row's own dead letter outranks an equal record that has no owner.
+
+		// A row has an "owner" hash if its records are recognized by the table and primary key in their position header. A
+		// dead letter with that position takes precedence over an equal record without it, so even a found row may turn out
+		// to be dead-lettered.
 		forOwners := t.holdsDeadLetters && rp.store.targets.hasOwnedRow
 
 		if t.depthRead < depth && (t.needsFullRead || forOthers || forOwners) {
@@ -80,7 +92,7 @@ func (rp *readPlanner) topicsToRead(depth readDepth) (topics []*topic) {
 	return topics
 }
 
-// readFully reads what is left of a reach. No offset is read twice.
+// readFully reads the topics from the given depth to their ends. It skips the offsets that were already read.
 func (rp *readPlanner) readFully(ctx context.Context, topics []*topic, depth readDepth) error {
 	var offsets int64
 	for _, t := range topics {
@@ -101,6 +113,7 @@ func (rp *readPlanner) readFully(ctx context.Context, topics []*topic, depth rea
 			"selecting newer rows makes this faster", offsets)
 	}
 
+	// A search may have left several unread ranges in a partition. Each iteration reads the first of them.
 	unread := func(p partition) kafkaread.Range { return p.offsetsRead.firstMissingRange(p.depthStart, p.end) }
 	isRead := func(t *topic) bool {
 		return !slices.ContainsFunc(t.partitions, func(p partition) bool { return !isEmptyRange(unread(p)) })
@@ -110,10 +123,11 @@ func (rp *readPlanner) readFully(ctx context.Context, topics []*topic, depth rea
 			return err
 		}
 	}
+
 	return rp.records.readReplacements(ctx, topics)
 }
 
-// firstOffsetAt returns the offset at which a reach begins.
+// firstOffsetAt returns the offset at which a full read of partition p to the given depth begins.
 func (rp *readPlanner) firstOffsetAt(t *topic, p partition, depth readDepth) int64 {
 	if depth == depthAll && rp.mayHaveOlderRecords(t) {
 		return p.start
@@ -121,13 +135,14 @@ func (rp *readPlanner) firstOffsetAt(t *topic, p partition, depth readDepth) int
 	return max(p.recentFrom, p.start)
 }
 
-// mayHaveOlderRecords reports whether the rows can have records before the recent ones.
+// mayHaveOlderRecords reports whether the rows may have records in t before the part that depthRecent covers. A lower
+// bound from a halt or from the audit rules that out, except in a compacted topic.
 func (rp *readPlanner) mayHaveOlderRecords(t *topic) bool {
 	bounded := rp.haltLowerBound() > 0 || rp.auditLowerBound() > 0
 	return t.isPartlyRead() && (t.Compacted || !bounded)
 }
 
-// recentRanges returns the offsets of depthRecent.
+// recentRanges returns a function that gives, for each partition of a topic, the offsets that depthRecent covers.
 func (rp *readPlanner) recentRanges(ctx context.Context, topics []*topic) rangeChooser {
 	millis := rp.store.oldestMillis - lookBackMargin.Milliseconds()
 	if halt := rp.haltLowerBound(); halt > 0 {
@@ -140,7 +155,8 @@ func (rp *readPlanner) recentRanges(ctx context.Context, topics []*topic) rangeC
 	return func(t *topic) ([]partition, error) { return since(t.name) }
 }
 
-// haltLowerBound returns the earliest timestamp that a record of halted rows can have, or 0 if any is possible.
+// haltLowerBound returns the earliest timestamp, in milliseconds, that a record can have if the relay has halted at the
+// selected rows. It returns 0 if there is no such bound.
 func (rp *readPlanner) haltLowerBound() int64 {
 	since := rp.request.Halted.Since
 	hasOtherRows := rp.store.rowCount > rp.request.IDs.Count()
@@ -149,17 +165,21 @@ func (rp *readPlanner) haltLowerBound() int64 {
 	}
 
 	millis := min(since.UnixMilli(), rp.began.UnixMilli())
+	// In poll mode, or if a rule takes the timestamp from a column, a record can be dated before its row's commit.
 	if rp.isPolling() || slices.ContainsFunc(rp.tables.list, func(t *table) bool { return t.ruleSetsTime }) {
 		return min(millis, rp.store.oldestMillis)
 	}
+
 	return millis
 }
 
-// auditLowerBound returns the time from which fix looks for the rows that the audit has named, or 0 for any other request.
+// auditLowerBound returns the time, in milliseconds, from which fix looks for the rows that the audit has reported as
+// missing. It returns 0 for any other request.
 //
-// The audit has looked for them already, and insists makes an absent one missing. So a bound that is too late costs a
-// duplicate, and never a row. A row's own time is not enough: at 12:00 UTC, a row from Tokyo may say 21:00, and its
-// repair at 12:05 would never be found.
+// The audit has already searched for these rows, and fix publishes each row that it does not find. A bound that is too
+// late can therefore cause a duplicate, but cannot lose a row. The bound is the earliest of the rows' times, the start
+// of the loss and the present. The rows' times alone are not enough: a row written at 12:00 UTC in Tokyo may have the
+// time 21:00, and the record that a repair publishes at 12:05 would never be found.
 func (rp *readPlanner) auditLowerBound() int64 {
 	l := rp.request.Loss
 	if l == nil || !rp.selectsByID || rp.store.hasUnsearchableRow {
@@ -170,5 +190,6 @@ func (rp *readPlanner) auditLowerBound() int64 {
 	if hasOtherLoss || !loss.CanDismissPart(*l) {
 		return 0
 	}
+
 	return max(min(rp.store.oldestMillis, l.From.UnixMilli(), rp.began.UnixMilli()), 0)
 }

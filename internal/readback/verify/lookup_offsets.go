@@ -7,11 +7,15 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 )
 
-// offsetSet is a set of offsets, as ranges in order that do not touch.
+// A comparison reads a partition in pieces and in no fixed order, and must not read a record twice, or the record would
+// be counted twice. This file keeps track of the offsets that have been read.
+
+// offsetSet is a set of offsets, stored as sorted ranges that neither overlap nor touch. A range excludes its End.
 type offsetSet []kafkaread.Range
 
 func isEmptyRange(r kafkaread.Range) bool { return r.From >= r.End }
 
+// add adds the offsets from from up to, but not including, end.
 func (s *offsetSet) add(from, end int64) {
 	if from >= end {
 		return
@@ -20,6 +24,7 @@ func (s *offsetSet) add(from, end int64) {
 	*s = append(*s, kafkaread.Range{From: from, End: end})
 	slices.SortFunc(*s, func(a, b kafkaread.Range) int { return cmp.Compare(a.From, b.From) })
 
+	// Merge the ranges that overlap or touch.
 	joined := (*s)[:1]
 	for _, next := range (*s)[1:] {
 		if last := &joined[len(joined)-1]; next.From <= last.End {
@@ -31,7 +36,8 @@ func (s *offsetSet) add(from, end int64) {
 	*s = joined
 }
 
-// firstMissingRange returns the first offsets between from and end that s lacks. The range is empty if it has all.
+// firstMissingRange returns the first run of offsets in [from, end) that are not in s. For example, if s is [0, 10) and
+// [20, 30), the result for [5, 40) is [10, 20). The result is empty if s has all of the offsets.
 func (s offsetSet) firstMissingRange(from, end int64) kafkaread.Range {
 	for _, r := range s {
 		if r.From > from {

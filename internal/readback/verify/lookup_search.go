@@ -11,17 +11,26 @@ import (
 	"outbox-relay/router"
 )
 
-// A search reads a partition on several fronts: both ways from the time of its oldest open row, both ways from a hint,
-// and back from the end for a failed row. It stays on a front while that finds rows. Otherwise they take turns.
+// Commands that need only one record for each row, such as trace and fix, search for the records before they resort to
+// reading whole topics. The readPlanner, which chooses the offsets that a comparison reads, runs that search. A search
+// that fails only costs time, because the topics of the rows that it has not found are then read in full.
+//
+// Each partition is read with up to five cursors. Two go forward and backward from the time of the oldest row that has
+// not been found. Two go forward and backward from a hint, which is an offset where an earlier search found records.
+// One goes backward from the end, because a row that is marked as failed can only have been published later, by a
+// command. The search stays with a cursor for as long as that cursor finds rows. Otherwise the cursors take turns.
 
 const (
-	// firstBackwardWidth is how many offsets a backward front first takes. It doubles.
+	// firstBackwardWidth is the number of offsets by which a backward cursor first moves back. Each further move is twice
+	// as long.
 	firstBackwardWidth = 1024
-	// backwardMissCost is how many misses one step backward counts for. Records are seldom older than their rows.
+	// backwardMissCost is the number of misses that one backward step counts as. Backward cursors get fewer turns because
+	// a record is seldom older than its row.
 	backwardMissCost = 4
 )
 
-// OffsetHints have, for some partitions, the offset after the records that a search has found. They affect only the cost.
+// OffsetHints holds, for some partitions, the offset after the records that a search has found. The next search also
+// starts there. Hints affect only the cost of a search, and never its result.
 type OffsetHints map[hintKey]int64
 
 type hintKey struct {
@@ -29,20 +38,22 @@ type hintKey struct {
 	partition int32
 }
 
-// searchCursor reads the offsets between from and end. A backward front then lowers from, down to floor.
+// searchCursor reads the unread offsets in [from, end). A forward cursor is then finished. A backward cursor lowers
+// from and continues, until from has reached floor.
 type searchCursor struct {
 	from, end    int64
-	floor, width int64 // 0 for a forward front
-	bytes        int32 // of its last step
-	misses       int   // since it last found a row
-	found        int
+	floor, width int64 // the lowest offset to read, and the length of the next move back; 0 for a forward cursor
+	bytes        int32 // the fetch size of the last step, which doubles with each step
+	misses       int   // the number of steps since the cursor last found a row, weighted by backwardMissCost
+	found        int   // the number of records with which the cursor has found a row
 }
 
 func newBackwardCursor(offset, floor int64) searchCursor {
 	return searchCursor{from: offset, end: offset, floor: floor, width: firstBackwardWidth, misses: backwardMissCost}
 }
 
-// nextRange returns the unread offsets at which the front continues. They are empty at its end.
+// nextRange returns the offsets that the cursor reads next, given the offsets that were already read. The range is
+// empty if the cursor is finished.
 func (c *searchCursor) nextRange(read offsetSet) kafkaread.Range {
 	for c.width > 0 && c.from > c.floor && isEmptyRange(read.firstMissingRange(c.from, c.end)) {
 		c.from = max(c.from-c.width, c.floor)
@@ -51,19 +62,20 @@ func (c *searchCursor) nextRange(read offsetSet) kafkaread.Range {
 	return read.firstMissingRange(c.from, c.end)
 }
 
-// partitionSearch is the search of one partition.
+// partitionSearch is the state of the search in one partition.
 type partitionSearch struct {
 	*partition
-	queueID queueID
+	queueID queueID // the numbers of the topic and of the partition
 
+	// The "after" cursors go forward, and the "before" cursors go backward.
 	afterHint, afterRow, beforeEnd, beforeHint, beforeRow searchCursor
 
-	targetSecond uint32 // at which afterRow and beforeRow began
-	mostFound    int    // by one front
-	isBlocked    bool   // as by an open transaction
+	targetSecond uint32 // the Unix time of the row at which afterRow and beforeRow started
+	mostFound    int    // the highest value of found that any cursor has reached
+	isBlocked    bool   // the search cannot continue, for example because of an open transaction
 }
 
-// bestCursor returns the front with the fewest misses, or nil if all have ended.
+// bestCursor returns the unfinished cursor with the fewest misses, or nil if all cursors are finished.
 func (t *partitionSearch) bestCursor() (best *searchCursor) {
 	for _, c := range []*searchCursor{&t.afterHint, &t.afterRow, &t.beforeEnd, &t.beforeHint, &t.beforeRow} {
 		if !isEmptyRange(c.nextRange(t.offsetsRead)) && (best == nil || c.misses < best.misses) {
@@ -73,7 +85,8 @@ func (t *partitionSearch) bestCursor() (best *searchCursor) {
 	return best
 }
 
-// search looks for the rows within a reach. It opens the topics of those that it has not found, and closes the others.
+// search looks for the records of the rows, no further back than depth. It then sets needsFullRead on each topic that
+// could not be searched or has a row that was not found, and clears the flag on the other topics.
 func (rp *readPlanner) search(ctx context.Context, depth readDepth) error {
 	rp.store.targets.sort()
 	searches := rp.newPartitionSearches(depth)
@@ -81,8 +94,11 @@ func (rp *readPlanner) search(ctx context.Context, depth readDepth) error {
 		rp.Progress.Begin("looking for the rows' records")
 	}
 
+	// First search each partition only for the rows that should be in it. Then search all partitions of a topic for any
+	// row that is left, since the row may have been published when the topic had fewer partitions.
 	inOwnPartition := func(id queueID) *searchTarget {
-		return cmp.Or(rp.store.targets.oldestNotFound(id), rp.store.targets.oldestNotFound(queueID{id.topic, router.AnyPartition}))
+		return cmp.Or(rp.store.targets.oldestNotFound(id),
+			rp.store.targets.oldestNotFound(queueID{id.topic, router.AnyPartition}))
 	}
 	inAnyPartition := func(id queueID) *searchTarget {
 		return rp.store.targets.anyNotFound(id.topic, rp.topics.list[id.topic].Partitions)
@@ -94,16 +110,19 @@ func (rp *readPlanner) search(ctx context.Context, depth readDepth) error {
 	}
 
 	for i, t := range rp.topics.list {
-		t.needsFullRead = !rp.stopsAtFirstRecord() || t.hasUnsearchableRow || t.Compacted || rp.store.targets.anyNotFound(int32(i), t.Partitions) != nil
+		t.needsFullRead = !rp.stopsAtFirstRecord() || t.hasUnsearchableRow || t.Compacted ||
+			rp.store.targets.anyNotFound(int32(i), t.Partitions) != nil
 	}
 	return nil
 }
 
+// newPartitionSearches returns a search for each partition of the topics in which one record can confirm a row.
 func (rp *readPlanner) newPartitionSearches(depth readDepth) (searches []*partitionSearch) {
 	for i, t := range rp.topics.list {
 		if !rp.stopsAtFirstRecord() || t.hasUnsearchableRow || t.Compacted || t.holdsDeadLetters {
 			continue
 		}
+
 		for n := range t.partitions {
 			p := &t.partitions[n]
 			p.depthStart = rp.firstOffsetAt(t, *p, depth)
@@ -117,8 +136,10 @@ func (rp *readPlanner) newPartitionSearches(depth readDepth) (searches []*partit
 	return searches
 }
 
-// runSearches takes a step on each trail in turn, for as long as it has a target and unread offsets.
-func (rp *readPlanner) runSearches(ctx context.Context, searches []*partitionSearch, target func(queueID) *searchTarget) error {
+// runSearches takes one step in each partition in turn. target returns the row to look for in a partition, or nil. A
+// partition drops out when it has no target or no unread offsets, or is blocked.
+func (rp *readPlanner) runSearches(ctx context.Context, searches []*partitionSearch,
+	target func(queueID) *searchTarget) error {
 	stepper := rp.Cluster.NewStepper()
 	defer stepper.Close()
 
@@ -134,37 +155,43 @@ func (rp *readPlanner) runSearches(ctx context.Context, searches []*partitionSea
 			if err := rp.readStep(ctx, stepper, t, c); err != nil {
 				return err
 			}
-			searches = append(searches, t)
+			searches = append(searches, t) // queue the partition for another step
 		}
 	}
 	return ctx.Err()
 }
 
-// moveCursorsTo moves the fronts to a row, unless the last row's are still finding others.
+// moveCursorsTo restarts the cursors afterRow and beforeRow at the time of row. It leaves them where they are if the
+// last step of afterRow found a row, because further rows are likely to follow.
 func (rp *readPlanner) moveCursorsTo(ctx context.Context, t *partitionSearch, row *searchTarget) {
 	if row.rowHasFailed && t.beforeEnd.width == 0 {
 		t.beforeEnd = newBackwardCursor(t.end, t.depthStart)
 	}
+
 	if t.targetSecond == row.second || t.targetSecond != 0 && t.afterRow.misses == 0 {
 		return
 	}
 
 	millis := max(int64(row.second)*1000-roundingMillis, 0)
 	offset, err := rp.Cluster.Offset(ctx, rp.topics.list[t.queueID.topic].name, t.queueID.partition, millis)
-	t.isBlocked = t.isBlocked || err != nil // readFully reports an error that lasts
-	if offset < 0 {
+	t.isBlocked = t.isBlocked || err != nil // if the error persists, the full read reports it
+	if offset < 0 {                         // no record is that recent
 		offset = t.end
 	}
 
 	offset = min(max(offset, t.depthStart), t.end)
-	t.targetSecond, t.afterRow, t.beforeRow = row.second, searchCursor{from: offset, end: t.end}, newBackwardCursor(offset, t.depthStart)
+	t.targetSecond, t.afterRow, t.beforeRow = row.second, searchCursor{from: offset, end: t.end},
+		newBackwardCursor(offset, t.depthStart)
 }
 
-// readStep reads one response on a front.
-func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper, t *partitionSearch, c *searchCursor) error {
+// readStep makes one fetch request at the cursor c, and adds the fetched records to the comparison.
+func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper, t *partitionSearch,
+	c *searchCursor) error {
 	at := hintKey{rp.topics.list[t.queueID.topic].name, t.queueID.partition}
 	add, part := rp.records.recordAdder(ctx, t.queueID.topic), c.nextRange(t.offsetsRead)
 	c.bytes = min(max(2*c.bytes, kafkaread.SmallestStep), kafkaread.LargestStep)
+
+	// Count the step as a miss. Finding a row resets the count below.
 	if c.width > 0 {
 		c.misses += backwardMissCost
 	} else {
@@ -181,10 +208,13 @@ func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper,
 		}
 		return err
 	})
+
 	t.offsetsRead.add(part.From, next)
 	t.isBlocked = next == part.From
 
-	if c.found > t.mostFound { // a single repaired row says little about the next ones
+	// Only the most successful cursor sets the hint. A cursor that has found a single repaired row, far from the other
+	// records, is a poor guide to where the next rows are.
+	if c.found > t.mostFound {
 		t.mostFound, rp.hints[at] = c.found, lastFound+1
 	}
 	return err

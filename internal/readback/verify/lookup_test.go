@@ -221,8 +221,9 @@ func TestAHaltedRowIsNotLookedForBeforeItsCommit(t *testing.T) {
 	}{
 		"not sent yet":         {arrange: func(s *scene) { s.expired = 10 }, want: Missing, age: clockSkewMargin},
 		"sent by an early fix": {arrange: func(s *scene) { s.repair(middle) }, want: Delivered, age: clockSkewMargin},
-		"western zone":         {arrange: func(s *scene) { s.shiftZone(-8 * time.Hour) }, want: Missing, age: clockSkewMargin},
-		"compacted":            {arrange: func(s *scene) { s.compacted = true }, want: Compacted, age: maxZoneDifference},
+		"western zone": {arrange: func(s *scene) { s.shiftZone(-8 * time.Hour) },
+			want: Missing, age: clockSkewMargin},
+		"compacted": {arrange: func(s *scene) { s.compacted = true }, want: Compacted, age: maxZoneDifference},
 		"sent with an old timestamp": {arrange: func(s *scene) {
 			s.rows[middle].at = s.rows[middle-120].at
 			s.records = append(s.records[:middle-60], s.rows[middle])

@@ -16,56 +16,67 @@ import (
 	"outbox-relay/router"
 )
 
-// Where no binlog covers a possible loss, only AUTO_INCREMENT ids can show that no row was deleted. They must have no
-// gap, and must continue those from before the loss, because a TRUNCATE starts them again.
+// Before fix resolves a possible loss, it must know that every row of the loss was compared with Kafka. A row that was
+// deleted from its table, and that the binlog no longer has, cannot be compared or even seen. Only the AUTO_INCREMENT
+// ids can show that there is no such row. This file collects the ids while the rows are read, and fix then calls
+// Report.UnverifiedTables to check them.
+//
+// For example, if the rows 1 to 99 were read and the table's next id is 100, no row is unaccounted for. If 17 is
+// absent, that row may have been deleted unpublished. The table must also have a row from before the loss, because a
+// TRUNCATE during the loss would have removed rows and restarted the ids without leaving an id gap.
 
 const (
-	maxIDRanges    = 100_000 // bounds the memory for the ids of one table
-	maxShownIDGaps = 8
+	maxIDRanges    = 100_000 // limits the memory for the ids of one table
+	maxShownIDGaps = 8       // limits the id gaps that a message lists
 )
 
-// UnverifiedTable says why a table may have lost rows that no comparison can see.
+// UnverifiedTable describes a table that may have had rows which the comparison could not see.
 type UnverifiedTable struct {
-	Table string // or the pattern of a rule
-	// Why completes a sentence about the table, such as "lacks the ids 17,34".
+	Table string // the table's name, or the table pattern of a rule
+	// Why completes a sentence that starts with the table's name, such as "is missing the ids 17,34".
 	Why string
-	// CleanupMayHaveDeleted is set if after_publish may have deleted such rows.
+	// CleanupMayHaveDeleted is set if the relay's own after_publish may have deleted the unseen rows.
 	CleanupMayHaveDeleted bool
 }
 
-// autoIncrementIDs are the AUTO_INCREMENT values of the rows that a comparison has read, from a table and from the binlog.
+// autoIncrementIDs collects the AUTO_INCREMENT ids of one table's rows, as they are read from the table and the binlog.
 type autoIncrementIDs struct {
-	outboxread.AutoIncrement
+	outboxread.AutoIncrement // the column, and the table's next id before the rows were read
 
-	ranges        []loss.IDRange
-	tooManyRanges bool // there are too many gaps to keep
+	ranges        []loss.IDRange // the ids that were read
+	tooManyRanges bool           // there are too many id gaps to keep, so ranges is incomplete
 
-	lowest       uint64 // the lowest in the table; 0 for none
-	lowestMicros int64  // the time of that row
-	// idOneCommitMicros is the commit time of the first INSERT with the value 1; 0 if the binlog has none.
+	lowest       uint64 // the lowest id that was read from the table; 0 if there is none
+	lowestMicros int64  // the time of the row with that id
+	// idOneCommitMicros is the commit time of the first INSERT with id 1, or 0 if the binlog has no such INSERT.
 	idOneCommitMicros int64
-	// highestBeforeLoss is the highest of a row in the table that the relay had published before the loss; 0 for none.
+	// highestBeforeLoss is the highest id of a row in the table that the relay published before the loss began, or 0.
 	highestBeforeLoss uint64
-	// highestLongBeforeLoss is the highest that was published so long before the loss that no lower one was still uncommitted.
+	// highestLongBeforeLoss is the same for rows that were published more than an hour before the loss. Ids are assigned
+	// before the commit, so a lower id can commit later, but it is assumed not to commit an hour later.
 	highestLongBeforeLoss uint64
 }
 
-// loadCounters must precede the first row, so that every id below a counter is of a row that is read.
+// loadCounters reads the next AUTO_INCREMENT id of each table, if the request is for a possible loss that does not list
+// its rows. It must be called before any row is read, so that the read includes every existing row with a lower id.
 func (ts *tableSet) loadCounters(ctx context.Context) error {
 	if !ts.isForLossWithoutIDs() {
 		return nil
 	}
+
 	counters, err := ts.Rows.AutoIncrements(ctx)
 	if err != nil {
 		return err
 	}
+
 	for name, counter := range counters {
 		ts.list[ts.numberOf(name)].autoIncrement = &autoIncrementIDs{AutoIncrement: counter}
 	}
-	return backoff.Sleep(ctx, outboxread.CommitDelay) // for the transactions that have taken the last ids
+
+	return backoff.Sleep(ctx, outboxread.CommitDelay) // lets the transactions that took the last ids commit
 }
 
-// add notes a row, and returns its value or 0.
+// add remembers the id of a row and returns that id, or 0 if the row has none.
 func (s *autoIncrementIDs) add(row *outboxread.Row) uint64 {
 	id := row.Integer(s.Column)
 	if id == 1 && row.FromBinlog {
@@ -74,13 +85,18 @@ func (s *autoIncrementIDs) add(row *outboxread.Row) uint64 {
 	if id == 0 || s.tooManyRanges {
 		return id
 	}
+
 	if !row.FromBinlog && (s.lowest == 0 || id < s.lowest) {
 		s.lowest, s.lowestMicros = id, row.Micros
 	}
+
+	// Rows mostly arrive in the order of their ids, so the last range can usually be extended.
 	if n := len(s.ranges); n > 0 && s.ranges[n-1].Last+1 == id {
 		s.ranges[n-1].Last = id
 		return id
 	}
+
+	// Otherwise start a new range, and merge the ranges when there are too many.
 	s.ranges = append(s.ranges, loss.IDRange{First: id, Last: id})
 	if len(s.ranges) >= 2*maxIDRanges {
 		s.ranges = loss.NewIDRanges(s.ranges).Spans
@@ -89,12 +105,16 @@ func (s *autoIncrementIDs) add(row *outboxread.Row) uint64 {
 	return id
 }
 
-// trackPublishedBeforeLoss takes a row that has an equal record. Only the record's time counts, which is not the application's.
+// trackPublishedBeforeLoss updates highestBeforeLoss and highestLongBeforeLoss for the row e, which equals record. It
+// goes by the record's timestamp, because the application may write the row's own time in any time zone. It ignores a
+// row whose INSERT is in the binlog (commitMillis is set), and a record whose timestamp the relay did not set.
 func (ts *tableSet) trackPublishedBeforeLoss(e, record *entry) {
 	t := ts.list[e.table]
-	if t.autoIncrement == nil || t.ruleSetsTime || e.commitMillis > 0 || !e.ids.has(hasID) || !record.record.has(wasPublishedByRelay) {
+	if t.autoIncrement == nil || t.ruleSetsTime || e.commitMillis > 0 || !e.ids.has(hasID) ||
+		!record.record.has(wasPublishedByRelay) {
 		return
 	}
+
 	s, began := t.autoIncrement, ts.request.Loss.From
 	if record.millis > 0 && record.millis < began.UnixMilli()+roundingMillis {
 		s.highestBeforeLoss = max(s.highestBeforeLoss, e.rowSerial)
@@ -104,14 +124,17 @@ func (ts *tableSet) trackPublishedBeforeLoss(e, record *entry) {
 	}
 }
 
-// describeIDGaps describes the ids that no row has, from one up to the counter. It returns "" if there are none.
+// describeIDGaps describes the ids between from and the table's next id that no row has. It returns "" if there are
+// none. Ids below highestBeforeLoss are only counted, and the higher ids are listed.
 func (s *autoIncrementIDs) describeIDGaps(from uint64) string {
 	if s.tooManyRanges {
 		return "is missing too many ids to list"
 	}
+
 	read := loss.NewIDRanges(s.ranges)
 	earlier := read.Absent(loss.IDRange{First: from, Last: s.highestBeforeLoss}).Count()
 	gaps := read.Absent(loss.IDRange{First: max(from, s.highestBeforeLoss), Last: s.Next - 1})
+
 	var parts []string
 	switch {
 	case len(gaps.Spans) > maxShownIDGaps:
@@ -124,16 +147,20 @@ func (s *autoIncrementIDs) describeIDGaps(from uint64) string {
 		parts = append(parts, quote.Count(earlier, "id")+
 			" from just before the loss, which an open transaction may have been using")
 	}
+
 	if len(parts) == 0 {
 		return ""
 	}
 	return "is missing " + strings.Join(parts, ", and ")
 }
 
-// UnverifiedTables returns the tables of Request.Loss that may have lost rows which the binlog lacks. Call it only if the report is
-// Incomplete. It ignores the Doubts.
+// UnverifiedTables returns the tables of Request.Loss that may have had rows which are now in neither the table nor the
+// binlog. Call it only if the report is Incomplete. It does not consider Report.IncompleteReasons, which the caller
+// must check separately.
 func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, _ error) {
 	run, l := r.run, *r.run.request.Loss
+
+	// If the binlog has every row that Kafka may have lost, deleted rows were compared too, and the ids do not matter.
 	withinBinlog := r.survivingRecords.lossBeganWithinBinlog() || run.binlogOutlastsRetention(ctx, l)
 	if withinBinlog && !run.isPolling() && !slices.ContainsFunc(run.losses, mayIncludeUnreadRows) {
 		return nil, nil
@@ -142,12 +169,17 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 	for _, rule := range run.Rows.Router.Tables() {
 		exists := func(t outboxread.Table) bool { return rule.Covers(router.TableName(t.Name), run.Rows.FoldCase) }
 		if !slices.ContainsFunc(run.Rows.Tables, exists) {
-			gaps = append(gaps, UnverifiedTable{Table: rule.String(), Why: "does not exist, so it may have been dropped with its rows"})
+			gaps = append(gaps, UnverifiedTable{Table: rule.String(),
+				Why: "does not exist, so it may have been dropped with its rows"})
 		}
 	}
+
 	tables := slices.DeleteFunc(slices.Clone(run.Rows.Tables), func(t outboxread.Table) bool {
 		return !lossIncludesTable(l, router.TableName(t.Name))
 	})
+
+	// A loss of published rows may have no known start, as when a topic was re-created. It then includes every row since
+	// the relay's first start.
 	since := l.From
 	if since.Unix() <= 0 && l.OfPublishedRows() { // such as that of a re-created topic
 		since = run.builder.firstStart()
@@ -156,6 +188,7 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 			return nil, err
 		}
 	}
+
 	for i := range tables {
 		t := &tables[i]
 		s := run.tables.list[run.tables.numberOf(t.Name)].autoIncrement
@@ -164,29 +197,37 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 		if err != nil {
 			return nil, err
 		}
-		// The relay deletes no row that it has not published, or that the audit has yet to read back.
+
+		// If the loss is about rows that were never published, or that the audit has yet to check, after_publish cannot be
+		// the cause of an id gap, because it does not delete those rows.
 		deletes := l.OfPublishedRows() && l.Reason != loss.Unaudited && t.MayHaveDeleted(since)
 		if why != "" {
-			gaps = append(gaps, UnverifiedTable{Table: router.TableName(t.Name).String(), Why: why, CleanupMayHaveDeleted: deletes && !complete})
+			gaps = append(gaps, UnverifiedTable{Table: router.TableName(t.Name).String(), Why: why,
+				CleanupMayHaveDeleted: deletes && !complete})
 		}
 	}
 	return gaps, nil
 }
 
-// explainUnverified returns Gap.Why for the rows of a table since a time, or "". complete is set if no id is absent.
+// explainUnverified returns UnverifiedTable.Why for a table whose ids are s, or "" if the ids prove that all of its
+// rows from the time since onward were read. s is nil for a table without an AUTO_INCREMENT key. hasRow looks an id up
+// in the table. complete is set if it is certain that no id is absent.
 func explainUnverified(
 	s *autoIncrementIDs, l loss.Loss, since time.Time, hasRow func(id uint64) (bool, error),
 ) (why string, complete bool, err error) {
 	if s == nil {
 		return "has no AUTO_INCREMENT key that would reveal deleted rows", false, nil
 	}
+
+	// Choose from, the lowest id to check, and find out whether the table has a row from before the loss.
 	first := cmp.Or(s.lowest, s.Next)
 	from, hasRowBeforeLoss := max(s.highestLongBeforeLoss, first-1, 1), s.highestBeforeLoss > 0
 	switch {
-	case s.highestLongBeforeLoss > 0:
-	case first == 1: // the application may write its time in any zone
-		hasRowBeforeLoss = hasRowBeforeLoss || s.lowestMicros > 0 && s.lowestMicros < since.Add(-maxZoneDifference).UnixMicro()
-	default: // a row that was not read is older than the loss in every zone
+	case s.highestLongBeforeLoss > 0: // both are already known
+	case first == 1: // the row with id 1 counts if its time is before the loss in every time zone
+		hasRowBeforeLoss = hasRowBeforeLoss ||
+			s.lowestMicros > 0 && s.lowestMicros < since.Add(-maxZoneDifference).UnixMicro()
+	default: // if the preceding row exists, it was not read because it is older than the loss in every time zone
 		older, err := hasRow(first - 1)
 		if err != nil {
 			return "", false, err
@@ -196,10 +237,11 @@ func explainUnverified(
 			from, hasRowBeforeLoss = first, true
 		case !l.OfPublishedRows() && !hasRowBeforeLoss:
 			from = first // the rows before it were probably published, and then deleted
-		case l.From.Unix() <= 0:
+		case l.From.Unix() <= 0: // the loss has no known start, so every id matters
 			from = 1
 		}
 	}
+
 	idGaps := s.describeIDGaps(from)
 	const noEarlierRow = "has no row that is known to be from before the loss"
 	switch {
@@ -211,7 +253,8 @@ func explainUnverified(
 	return idGaps + ", and " + noEarlierRow, false, nil
 }
 
-// tablesNotFullyInBinlog returns the tables without those of which the binlog has every row since the relay's first start.
+// tablesNotFullyInBinlog removes from tables each table whose rows are all in the binlog, and returns the other tables.
+// began is the time of the relay's first start, or zero if that is unknown.
 func (r *run) tablesNotFullyInBinlog(
 	ctx context.Context, tables []outboxread.Table, began time.Time,
 ) ([]outboxread.Table, error) {
@@ -220,9 +263,11 @@ func (r *run) tablesNotFullyInBinlog(
 		slices.ContainsFunc(r.losses, mayIncludeUnreadRows) {
 		return tables, nil
 	}
+
 	created, err := r.Rows.CreationTimes(ctx, tables)
-	// A table that is newer than the start may be a copy. One that had rows then may only have been rebuilt, unless
-	// the binlog has its very first row.
+	// The binlog has all rows of a table that was created within the binlog, with two exceptions. A table that was created
+	// after the first start may be a copy of an older table. A table that had rows at the first start may only have been
+	// rebuilt at its creation time, unless the binlog has the INSERT of its id 1.
 	return slices.DeleteFunc(tables, func(t outboxread.Table) bool {
 		content, _ := h.ContentAtStart(router.TableName(t.Name))
 		s := r.tables.list[r.tables.numberOf(t.Name)].autoIncrement
@@ -234,8 +279,9 @@ func (r *run) tablesNotFullyInBinlog(
 	}), err
 }
 
-// binlogOutlastsRetention reports whether the binlog that was read has every row that the topics of a loss would still keep.
-// For example, with 30 days of binlog and a retention of 7, the rows that nobody can compare expired 23 days ago.
+// binlogOutlastsRetention reports whether the binlog that was read has every row whose record the topics of the loss
+// would still retain. For example, with 30 days of binlog and a retention of 7 days, a row that is too old for the
+// binlog would have expired from Kafka 23 days ago, so the loss cannot have affected it.
 func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
 	h, from := r.builder.ruleHistory.history, r.source.binlogReadFrom
 	if l.Reason != loss.KafkaTruncated || h == nil || from.IsZero() {
@@ -248,7 +294,9 @@ func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
 			return false
 		}
 
-		kept := l.To.Add(-r.topics.list[n].Retention - lookBackMargin) // a record may be dated later than its row
+		// kept is the time of the oldest row that the topic could retain, with a margin because a record may be dated later
+		// than its row. A snapshot after that time spoils the argument, since it gave old rows new records.
+		kept := l.To.Add(-r.topics.list[n].Retention - lookBackMargin)
 		renewsOldRows := func(s rulehistory.Start) bool { return len(s.Snapshots) > 0 && s.At > kept.UnixMilli() }
 		if from.After(kept) || slices.ContainsFunc(h.Starts, renewsOldRows) {
 			return false
@@ -257,5 +305,6 @@ func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
 	return len(l.Topics) > 0
 }
 
-// mayIncludeUnreadRows reports whether a possible loss casts doubt on the binlog, and not only on Kafka.
+// mayIncludeUnreadRows reports whether a possible loss may include rows that the relay never read, as opposed to only
+// records that Kafka has lost. The binlog may be incomplete for such a loss.
 func mayIncludeUnreadRows(l loss.Loss) bool { return !l.OfPublishedRows() }

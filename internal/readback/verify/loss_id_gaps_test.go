@@ -30,9 +30,11 @@ func TestWhichIDsShowThatNoRowWasDeleted(t *testing.T) {
 		"a witness":           {read: autoIncrementIDs{ranges: all, highestBeforeLoss: 2}, complete: true},
 		"perhaps truncated":   {read: autoIncrementIDs{ranges: all}, why: unproved, complete: true},
 		"older in every zone": {read: autoIncrementIDs{ranges: all, lowestMicros: ago(27 * time.Hour)}, complete: true},
-		"older in some zones": {read: autoIncrementIDs{ranges: all, lowestMicros: ago(time.Hour)}, why: unproved, complete: true},
-		"a gap":               {read: autoIncrementIDs{ranges: holed, highestBeforeLoss: 2}, why: "is missing the id 4"},
-		"a gap long before":   {read: autoIncrementIDs{ranges: holed, highestBeforeLoss: 6, highestLongBeforeLoss: 5}, complete: true},
+		"older in some zones": {read: autoIncrementIDs{ranges: all, lowestMicros: ago(time.Hour)},
+			why: unproved, complete: true},
+		"a gap": {read: autoIncrementIDs{ranges: holed, highestBeforeLoss: 2}, why: "is missing the id 4"},
+		"a gap long before": {read: autoIncrementIDs{ranges: holed, highestBeforeLoss: 6, highestLongBeforeLoss: 5},
+			complete: true},
 		"a gap at the end": {read: autoIncrementIDs{ranges: []loss.IDRange{{First: 1, Last: 8}}, highestBeforeLoss: 2},
 			why: "is missing the id 9"},
 		"too many gaps": {read: autoIncrementIDs{ranges: all, highestBeforeLoss: 2, tooManyRanges: true},
@@ -49,8 +51,8 @@ func TestWhichIDsShowThatNoRowWasDeleted(t *testing.T) {
 			why: "is missing the id 4, and " + unproved,
 		},
 		"Kafka has lost all": {
-			read: autoIncrementIDs{ranges: late}, loss: loss.Loss{Reason: loss.KafkaTruncated}, why: "is missing the ids 1..4, and " +
-				unproved,
+			read: autoIncrementIDs{ranges: late}, loss: loss.Loss{Reason: loss.KafkaTruncated},
+			why: "is missing the ids 1..4, and " + unproved,
 		},
 	} {
 		c.read.Next = 10
@@ -58,7 +60,8 @@ func TestWhichIDsShowThatNoRowWasDeleted(t *testing.T) {
 			c.read.lowest = c.read.ranges[0].First
 		}
 
-		why, complete, err := explainUnverified(&c.read, c.loss, since, func(id uint64) (bool, error) { return id == c.older, nil })
+		why, complete, err := explainUnverified(&c.read, c.loss, since,
+			func(id uint64) (bool, error) { return id == c.older, nil })
 		if err != nil || why != c.why || complete != c.complete {
 			t.Errorf("%s: got %q, %t, %v; want %q, %t", name, why, complete, err, c.why, c.complete)
 		}

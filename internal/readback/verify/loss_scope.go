@@ -8,26 +8,34 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// A request for a possible loss reads more rows than the loss has, because a row's own time is a poor guide. This file
-// leaves out those that other evidence puts outside the loss, and lets a repair publish the rest.
+// To repair a possible loss, fix compares more rows than the loss includes, because a row's own time does not reliably
+// show when the row was committed. Some of the extra rows have no record for a harmless reason, and publishing them
+// would create duplicates. This file leaves out the rows that are known to be outside the loss, and reports the other
+// rows without a record as missing, so that the repair publishes them.
+//
+// For example, the record of row 7 may have expired or may have been lost. If the relay marked row 7 as published
+// before the loss began, the row is left out. Otherwise it counts as missing, because a duplicate is better than a lost
+// row. The joiner, which matches rows with records, applies this as the last step in classifying a row (an entry).
 
-// lossScope is how a row relates to Request.Loss.
+// lossScope holds the facts about how one row relates to the possible loss in Request.Loss.
 type lossScope struct {
-	isForLoss           bool // the request is for a loss
-	correctionMayBeLost bool // see correctionMayBeLost
+	isForLoss           bool // the request has a loss; if not, the other fields are unset
+	correctionMayBeLost bool // the row was corrected and then deleted, and the record of its corrected version may be lost
 
-	lossListsRows bool // the loss names its rows
-	idWasReused   bool // the row was committed after such a loss
+	lossListsRows bool // the loss lists the ids of its rows
+	idWasReused   bool // the row has a listed id, but was committed after the loss, so it is a different row
 
-	lossIsElsewhere      bool // the loss is of other tables or topics
-	isUnwanted           bool // the loss is of any partition, and the row is not meant to be in Kafka; see isUnwanted
-	isOutsideLoss        bool // see isOutsideLoss
-	absenceMayBeExpected bool // the row's absence may have another cause, such as retention
-	canBeRepublished     bool // it yields a record, which would replace no newer one
+	lossIsElsewhere      bool // the loss affects only other tables or topics
+	isUnwanted           bool // the loss is a truncation of any topic, and the row is not meant to be in Kafka
+	isOutsideLoss        bool // the row is known to be from before or after the loss
+	absenceMayBeExpected bool // the record may be absent for another reason, such as retention
+	canBeRepublished     bool // the row is not a poison row, and its topic is not compacted
 }
 
-// decide returns the status of a row in a request for a possible loss, and whether to count the row. found is the
-// status before the relay's history and the doubts about the row's time were applied.
+// decide returns the row's status in a request for a possible loss. counted is false if the report leaves the row out.
+//
+// found is the result of matching the row with the records in Kafka. status is that result after two adjustments: the
+// rule history may have explained why the record is absent, and an uncertain time may have made the row Unknown.
 func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
 	mayBeMissing := status.needsRepair() || status == Unknown || status == Expired || status == BeforeHistory
 
@@ -38,11 +46,11 @@ func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
 		return status, true
 	case s.lossIsElsewhere, s.isUnwanted:
 		return status, false
-	case status.needsRepair() && !s.absenceMayBeExpected:
+	case status.needsRepair() && !s.absenceMayBeExpected: // nothing but the loss explains the absence
 		return status, true
 	case s.isOutsideLoss:
 		return status, false
-	case found.needsRepair():
+	case found.needsRepair(): // the row may be part of the loss, so undo the adjustments
 		return found, true
 	case s.absenceMayBeExpected && s.canBeRepublished:
 		return Missing, true
@@ -50,7 +58,7 @@ func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
 	return status, true
 }
 
-// lossScopeOf gathers the lossScope of a row. The request must have a loss.
+// lossScopeOf gathers the lossScope of the row e. found is as in decide. The request must have a loss.
 func (j *joiner) lossScopeOf(e *entry, found Status) lossScope {
 	l := j.request.Loss
 	s := lossScope{isForLoss: true, correctionMayBeLost: j.correctionMayBeLost(e, found), lossListsRows: j.selectsByID}
@@ -68,57 +76,67 @@ func (j *joiner) lossScopeOf(e *entry, found Status) lossScope {
 	return s
 }
 
-// auditClockMargin allows for the audit's clock, which dates the end of its loss, being behind the server's.
+// auditClockMargin is how far the audit's clock may be behind MySQL's. The end of a loss that the audit reports comes
+// from the audit's clock, and is compared with commit times from MySQL.
 const auditClockMargin = 2 * time.Second
 
-// lossIncludesTopic reports whether the loss may be of a row's topic. Earlier rules may have chosen another one.
+// lossIncludesTopic reports whether the loss may affect the topic of the row e. It also reports true if the row's topic
+// is uncertain, for example because earlier rules may have chosen another topic.
 func (j *joiner) lossIncludesTopic(e *entry) bool {
 	topics := j.request.Loss.Topics
 	mayBeOther := e.history.has(mayBeInOtherTopic) || e.inexact.has(routeMayDiffer)
 	return len(topics) == 0 || slices.Contains(topics, j.topics.list[e.topic].name) || mayBeOther
 }
 
-// isUnwanted reports whether a row's present values were never published to this cluster, or have gone with their
-// topic or its size limit. A truncation is no reason to publish them.
+// isUnwanted reports whether the row e would be absent from Kafka even without a truncation, so that repairing the
+// truncation must not publish it. Either the row's current values were never published to this cluster, or its record
+// was removed together with its topic or by retention.bytes.
 func (j *joiner) isUnwanted(e *entry) bool {
 	switch {
 	case j.topics.list[e.topic].isAbsent(), e.joined.has(wasEditedAfterPublish), j.expiredBySizeLimit(e):
 		return true
 	case e.routing.has(isPoison), e.state.has(isFailedOrSkipped):
 		return true
-	case e.history.has(wasSkippedByOperator), e.routing.has(isOversized):
+	case e.history.has(wasSkippedByOperator), e.routing.has(isOversized): // never published, unless by a later repair
 		return !e.history.has(mayHaveBeenRepaired) && !j.tables.isMarked(e)
+	// The row seems older than the relay's first start. It was published after all if an earlier relay was running, whose
+	// checkpoint was lost.
 	case e.historyCoverage == rulehistory.BeforeSnapshot:
 		return !j.relayRanBeforeRow(e)
 	}
 	return e.historyCoverage == rulehistory.BeforeStart || e.historyCoverage == rulehistory.BeforeMove
 }
 
-// isOutsideLoss reports whether a row without a record is known to be no part of the loss.
+// isOutsideLoss reports whether the row e, which has no record, is known not to be part of the loss.
 func (j *joiner) isOutsideLoss(e *entry) bool {
 	l := *j.request.Loss
-	unaudited := l.Reason == loss.Unaudited
+	unaudited := l.Reason == loss.Unaudited // the loss consists of rows that the audit could not check
+
 	switch {
-	case l.From.Unix() <= 0:
+	case l.From.Unix() <= 0: // the loss has no known start
 		return j.expiredBefore(e, l.To)
-	case e.commitMillis > 0: // the binlog is read from the beginning of the loss
+	case e.commitMillis > 0: // the row is from the binlog, which is read from the start of the loss, so it is not too old
 		return unaudited && l.EndedBefore(time.UnixMilli(e.commitMillis-roundingMillis))
 	case !j.tables.lossMayInclude(e)(l), e.state.has(wasMarkedBeforeLoss):
 		return true
 	}
-	// The binlog has the rows of such a loss, apart from any that bypassed it. Those lack a mark, or have its time.
+
+	// The row's INSERT was not read. If the binlog covers the whole period of an unaudited loss, the row is outside the
+	// loss, unless it was written with binary logging turned off. A row may have bypassed the binlog in that way if the
+	// relay has not marked it, or if its own time is within the loss.
 	written := time.UnixMilli(e.writtenMillis)
 	writtenDuringLoss := !written.Before(l.From) && !written.After(l.To)
 	bypassed := e.state.has(isUnmarked) && j.tables.marksRows(e) || writtenDuringLoss
 	return unaudited && j.source.hasWholeBinlog() && !bypassed
 }
 
-// expiredBefore reports whether the topic's retention had removed a row's record by some time.
+// expiredBefore reports whether the topic's retention had already removed the record of the row e at the given time.
 func (j *joiner) expiredBefore(e *entry, at time.Time) bool {
 	retention := j.topics.list[e.topic].Retention
-	if e.commitMillis == 0 {
+	if e.commitMillis == 0 { // only the row's own time is known, and it may be in any time zone
 		at = at.Add(-maxZoneDifference)
 	}
+
 	millis := max(e.millis, e.commitMillis)
 	return retention > 0 && e.joined.has(absenceMayBeExpected) && millis > 0 && millis < at.Add(-retention).UnixMilli()
 }

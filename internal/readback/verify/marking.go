@@ -9,18 +9,27 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
-// cleanupBatchSize is how many rows wait in memory to be marked.
+// A row can be in Kafka although its table still shows it as pending or failed, for example after a replay. verify
+// --repair and fix mark such rows as published, so that they are not reported again as leftover rows.
+//
+// With Request.PreparesMarking, the joiner (which matches rows with records) keeps a hash of the table and id of each
+// such row. Report.MarkDelivered then reads the tables again, and marks the rows that have those hashes. Keeping only
+// hashes lets a report cover millions of rows in little memory.
+
+// cleanupBatchSize is the number of rows that are collected in memory before they are marked or deleted.
 const cleanupBatchSize = 10_000
 
-// hashMultiset is a multiset that needs eight bytes for each member.
+// hashMultiset is a multiset of hashes that needs about eight bytes for each member. All calls of add must come before
+// the first call of find or take.
 type hashMultiset struct {
 	list  []uint64
-	taken []bool // nil until the first take, which must follow all adds
+	taken []bool // which elements of list were removed; nil until the first find has sorted list
 }
 
 func (h *hashMultiset) add(x uint64) { h.list = append(h.list, x) }
 
-// find returns the index of the first member that is not less than x.
+// find returns the index of the first element that is not less than x, and whether that element equals x. It does not
+// skip elements that were taken.
 func (h *hashMultiset) find(x uint64) (int, bool) {
 	if h.taken == nil {
 		slices.Sort(h.list)
@@ -29,13 +38,14 @@ func (h *hashMultiset) find(x uint64) (int, bool) {
 	return slices.BinarySearch(h.list, x)
 }
 
-// take removes one x, and reports whether there was one.
+// take removes one occurrence of x, and reports whether there was one.
 func (h *hashMultiset) take(x uint64) bool {
 	first, found := h.find(x)
 	if !found {
 		return false
 	}
-	// Equal members are taken from the front, so the search for the next is binary too.
+
+	// Equal elements are taken from the front, so a second binary search finds the first that has not been taken.
 	end := len(h.list)
 	for first < end {
 		if middle := (first + end) / 2; h.list[middle] == x && h.taken[middle] {
@@ -44,6 +54,7 @@ func (h *hashMultiset) take(x uint64) bool {
 			end = middle
 		}
 	}
+
 	if first == len(h.list) || h.list[first] != x {
 		return false
 	}
@@ -51,33 +62,41 @@ func (h *hashMultiset) take(x uint64) bool {
 	return true
 }
 
-// unmarkedRows are the rows of a report whose tables say that they are pending or failed.
+// unmarkedRows holds the rowHash of each compared row that is not marked as published in its table.
 type unmarkedRows struct {
-	delivered          hashMultiset
-	deliveredWithoutID hashMultiset // delivered too, but their records have no id
-	undelivered        hashMultiset // not delivered; a delivered row may have the same id
-	// hasUndeliveredWithoutID is set if a row without an id has no record. Any of the rows that equal it may be the one that lacks it.
+	delivered          hashMultiset // delivered rows whose records have an id
+	deliveredWithoutID hashMultiset // delivered rows whose records have no id
+	undelivered        hashMultiset // rows that are not delivered; no row with the same id may be marked
+	// hasUndeliveredWithoutID is set if a row whose record would have no id is not delivered. No row of deliveredWithoutID
+	// may then be marked. If three equal rows have two records, any of the three may be the missing row.
 	hasUndeliveredWithoutID bool
 }
 
+// rowHash returns a hash of a row's id and of the number that its table has in the comparison.
 func rowHash(table int32, id []byte) uint64 {
 	return combineHashes(uint64(table), maphash.Bytes(seed, id))
 }
 
-// collectForCleanup takes a row with its final status.
+// collectForCleanup remembers the row e, whose final status is known, for DeleteDelivered or MarkDelivered.
 func (j *joiner) collectForCleanup(e *entry, status Status) {
 	if j.leftovers != nil {
 		j.collectLeftover(e, status)
 	}
+
 	u := &j.report.unmarked
 	if !j.request.PreparesMarking || j.Marking == nil {
 		return
 	}
-	u.hasUndeliveredWithoutID = u.hasUndeliveredWithoutID || !e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
+
+	u.hasUndeliveredWithoutID = u.hasUndeliveredWithoutID ||
+		!e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
 	if !e.state.has(needsMarking) {
 		return
 	}
+
+	// The limit applies only to delivered rows. Forgetting an undelivered row could cause that row to be marked.
 	atLimit := len(u.delivered.list)+len(u.deliveredWithoutID.list) >= maxRepairRows
+
 	switch hash := rowHash(e.table, e.id); {
 	case !j.tables.marksRows(e), atLimit && status == Delivered:
 	case status != Delivered:
@@ -89,7 +108,7 @@ func (j *joiner) collectForCleanup(e *entry, status Status) {
 	}
 }
 
-// MarkableCount returns how many delivered rows MarkDelivered would mark. It needs Request.Marks.
+// MarkableCount returns the number of rows that MarkDelivered would mark. It is 0 without Request.PreparesMarking.
 func (r *Report) MarkableCount() int64 {
 	if r.unmarked.hasUndeliveredWithoutID {
 		return int64(len(r.unmarked.delivered.list))
@@ -97,19 +116,24 @@ func (r *Report) MarkableCount() int64 {
 	return int64(len(r.unmarked.delivered.list) + len(r.unmarked.deliveredWithoutID.list))
 }
 
-// MarkDelivered marks the delivered rows that are still pending or failed, and returns how many, also with an error.
+// MarkDelivered marks the delivered rows that are still pending or failed as published. It returns the number of marked
+// rows, even if it also returns an error.
 func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 	if r.MarkableCount() == 0 {
 		return 0, nil
 	}
+
 	run, u := r.run, &r.unmarked
 	rows := afterpublish.NewMarkQueue(run.Marking, run.Rows.FoldCase)
 	defer rows.Close()
+
 	err := run.source.eachTableRow(ctx, outboxread.Scan{}, func(row *outboxread.Row) error {
 		run.Progress.Count()
 		if !run.needsMark(row) {
 			return nil
 		}
+
+		// Two rows with the same id have the same hash. If either row is undelivered, mark neither.
 		table := run.Rows.TableOf(row)
 		hash := rowHash(run.tables.numberOf(table), row.ID)
 		if _, idHasUndeliveredRow := u.undelivered.find(hash); idHasUndeliveredRow {
@@ -118,6 +142,7 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 		if delivered := u.delivered.take(hash) || !u.hasUndeliveredWithoutID && u.deliveredWithoutID.take(hash); !delivered {
 			return nil
 		}
+
 		rows.Add(ctx, table, &row.Row)
 		if rows.Waiting() < cleanupBatchSize {
 			return nil
@@ -127,10 +152,12 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 	if err == nil {
 		err = rows.Flush(ctx)
 	}
+
 	return rows.Written(), err
 }
 
-// CountRepairKeys returns how many keys get a record from Repair. Request.List must include Missing and Different.
+// CountRepairKeys returns the number of distinct pairs of topic and key for which Repair would publish a record.
+// Request.ListedStatuses must include Missing and Different.
 func (r *Report) CountRepairKeys(ctx context.Context) (int, error) {
 	var keys []uint64
 	err := r.findings.each(ctx, func(e *entry) error {
@@ -139,6 +166,7 @@ func (r *Report) CountRepairKeys(ctx context.Context) (int, error) {
 		}
 		return nil
 	}, nil)
+
 	slices.Sort(keys)
 	return len(slices.Compact(keys)), err
 }

@@ -46,7 +46,8 @@ func (o *Offline) Compare(ctx context.Context, v *Verifier, q Request) (*Report,
 	}
 
 	err := cmp.Or(
-		o.addRows(ctx, r), r.store.pairRows(ctx, r.tables, &r.builder.ruleHistory), o.addRecords(ctx, r), o.addInFlight(ctx, r),
+		o.addRows(ctx, r), r.store.pairRows(ctx, r.tables, &r.builder.ruleHistory),
+		o.addRecords(ctx, r), o.addInFlight(ctx, r),
 	)
 	if err != nil {
 		return nil, err

@@ -12,28 +12,36 @@ import (
 	"outbox-relay/router"
 )
 
-// Two sources can have rows with equal records, and one record must not count for both. Its GTID may show whose it is.
-// Where it has none, a Tally compares the numbers of rows and records.
+// Two sources can publish equal records to one topic. If each source has an equal row and Kafka has only one record,
+// comparing the sources separately would report both rows as delivered. This file prevents that in two ways.
+//
+// If the record's position header has a GTID, sourceGTIDs finds out which source executed that transaction, and the
+// record counts only for that source. For records without a GTID, the verify command adds each source's report to a
+// CrossSourceTally, which checks that Kafka has at least as many equal records as all the sources have rows.
 
-// sourceGTIDs tells this source's records from those of other sources.
+// sourceGTIDs distinguishes the records of the compared source from the records of other sources.
 type sourceGTIDs struct {
-	own    *gtid.Set
-	others map[gtid.UUID]bool // nil if a source did not respond
+	own    *gtid.Set          // the transactions that this source has executed
+	others map[gtid.UUID]bool // the server UUIDs in the other sources' transactions; nil if a source did not respond
 
-	lastPosition      []byte // position, and whether it is another source's
+	// These cache the last result of isFromOtherSource, because consecutive records often share a transaction.
+	lastPosition      []byte
 	lastIsOtherSource bool
 }
 
-// loadSourceGTIDs sets id.origins, if there are other sources. scanned is when the last row was read.
+// loadSourceGTIDs sets id.sourceGTIDs if the configuration has other sources. scanned is when the last row was read.
 func (id *recordIdentifier) loadSourceGTIDs(ctx context.Context, scanned time.Time) error {
 	if id.OtherSources == nil || id.Rows.Binlog == nil || id.store.rowCount == 0 {
 		return nil
 	}
+
+	// MySQL shows a committed row a moment before it lists the transaction as executed, so wait for that.
 	if err := backoff.Sleep(ctx, outboxread.CommitDelay-time.Since(scanned)); err != nil {
 		return err
 	}
 	own, err := id.Rows.Executed(ctx)
 	id.sourceGTIDs = &sourceGTIDs{own: own}
+
 	if others := id.OtherSources(ctx); others != nil {
 		id.sourceGTIDs.others = map[gtid.UUID]bool{}
 		for g := range others.Ranges() {
@@ -43,23 +51,26 @@ func (id *recordIdentifier) loadSourceGTIDs(ctx context.Context, scanned time.Ti
 	return err
 }
 
-// isFromOtherSource reports whether a record's GTID is another source's. One that no source has may be from before this one
-// was moved to another server. o may be nil.
+// isFromOtherSource reports whether the GTID in a record's position belongs to another source. A GTID that no source
+// has does not count as another source's, because the record may be from before this source moved to a new server. If
+// another source did not respond, however, every GTID that this source has not executed counts. o may be nil.
 func (o *sourceGTIDs) isFromOtherSource(rec *router.Record) bool {
 	if o == nil {
 		return false
 	}
+
 	if text := transactionOf(rec); !bytes.Equal(text, o.lastPosition) {
 		g, err := gtid.Parse(string(text))
 		o.lastPosition = append(o.lastPosition[:0], text...)
 		isGTID := err == nil && g.UUID.Kind() != gtid.KindFile
 		o.lastIsOtherSource = isGTID && !o.own.Contains(g) && (o.others == nil || o.others[g.UUID])
 	}
+
 	return o.lastIsOtherSource
 }
 
-// transactionOf returns a record's position without the number of the row, or nil. That of a record which was read from
-// a table is no GTID.
+// transactionOf returns a record's position header without the row number, such as "uuid:413" for "uuid:413#0". It
+// returns nil if there is no such header. If the row was read from its table, the result is not a GTID.
 func transactionOf(rec *router.Record) []byte {
 	for _, h := range rec.Headers {
 		if h.Key == router.PositionHeader {
@@ -69,10 +80,11 @@ func transactionOf(rec *router.Record) []byte {
 	return nil
 }
 
-// CrossSourceTally finds records that were counted as delivered for more than one source. The zero value is ready.
+// CrossSourceTally detects records that were counted as delivered for more than one source. The zero value is ready to
+// use, and the caller must close it.
 type CrossSourceTally struct{ deliveredCounts *entrySorter }
 
-// Add takes the delivered rows of one source.
+// Add adds the delivered rows of one source's report.
 func (t *CrossSourceTally) Add(ctx context.Context, r *Report) error {
 	if t.deliveredCounts == nil {
 		t.deliveredCounts = newSorter(r.run.TempDir)
@@ -80,11 +92,17 @@ func (t *CrossSourceTally) Add(ctx context.Context, r *Report) error {
 	return r.deliveredCounts.each(ctx, func(e *entry) error { return t.deliveredCounts.add(ctx, e.content, 0, e) }, nil)
 }
 
-// Shortfall describes the rows that have no record of their own, or returns "".
+// Shortfall returns a message if the sources together have more equal rows than Kafka has records for them. Otherwise
+// it returns "".
 func (t *CrossSourceTally) Shortfall(ctx context.Context) (string, error) {
 	if t.deliveredCounts == nil {
 		return "", nil
 	}
+
+	// The entries are grouped by content, with one entry for each source. In these entries, seq is the number of rows that
+	// the source counted as delivered, copies is the number of equal records that it saw in Kafka, and detail names one of
+	// the rows. All sources saw the same records, so rows are summed but records are not. The second function runs at the
+	// end of each group.
 	var rows, records, shortfall int64
 	var last, example string
 	err := t.deliveredCounts.each(ctx, func(e *entry) error {
@@ -99,6 +117,7 @@ func (t *CrossSourceTally) Shortfall(ctx context.Context) (string, error) {
 		rows, records = 0, 0
 		return nil
 	})
+
 	if err != nil || shortfall == 0 {
 		return "", err
 	}

@@ -6,25 +6,38 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// A row that is still in its table comes from the table and from the binlog. Pairing makes one entry of the two, so
-// that the row is counted and repaired once. The table's version stands for it, since the row may have been updated.
+// A comparison that reads both the tables and the binlog sees most rows twice: once in the table, and once as an
+// INSERT. Each becomes an entry, which holds the hashes of the row's expected record. This file merges the two entries,
+// so that the row is counted and repaired only once. The table's version is normally kept, because the row may have
+// been updated since its INSERT. entryStore.pairRows runs the pairing after the last row has been read.
+//
+// An id can be used again after its row was deleted. For example, the table has row 7 with payload C, and the binlog
+// has INSERTs of id 7 with the payloads A and B. No INSERT equals the row, so the row is paired with the newest INSERT,
+// B. The INSERT with A is compared separately, as a deleted row.
 
-// insertPairing is the rows of one table with one id. An id can be used again after its row was deleted.
+// insertPairing pairs rows with their INSERTs, one group at a time. A group is the entries with one table and id.
+// Within a group, entries are sorted by content, and a row from the table comes just before the INSERTs with equal
+// content.
 type insertPairing struct {
 	*runParams
 	tables      *tableSet
-	store       *entryStore
+	store       *entryStore // receives the resulting entries
 	ruleHistory *ruleHistoryState
 
-	ctx               context.Context
-	row, insert       entry // the last row of the table, and the newest INSERT that equals no row; seq is 0 for none
-	paired            bool  // row has its INSERT
-	unpairedEqualRows int   // rows with the content of row that have no INSERT yet
+	ctx context.Context
+	// row is the group's latest row from the table, and insert is its newest INSERT that equals no row. Both are kept back
+	// until they are replaced or the group ends. Their seq, which numbers entries in the order of reading, is 0 if there
+	// is no such entry.
+	row, insert       entry
+	paired            bool // an INSERT has been merged into row
+	unpairedEqualRows int  // the number of rows with the content of row that have no INSERT yet
 }
 
+// visit processes the next entry of the current group.
 func (p *insertPairing) visit(e *entry) error {
 	p.Progress.Count()
 	sameContent := p.row.seq != 0 && e.content == p.row.content
+
 	switch {
 	case e.kind == kindTableRow:
 		if !sameContent {
@@ -33,34 +46,42 @@ func (p *insertPairing) visit(e *entry) error {
 		p.unpairedEqualRows++
 		p.paired = false
 		return p.flushAndReplace(&p.row, e)
-	case sameContent && p.unpairedEqualRows > 0:
+	case sameContent && p.unpairedEqualRows > 0: // the INSERT of an unchanged row
 		p.unpairedEqualRows--
 		if !p.paired {
 			p.merge(e)
 		}
 		return nil
-	case e.seq > p.insert.seq:
+	case e.seq > p.insert.seq: // the newest INSERT so far that equals no row
 		return p.flushAndReplace(&p.insert, e)
 	}
-	return p.store.add(p.ctx, e)
+
+	return p.store.add(p.ctx, e) // an older INSERT, whose row was deleted
 }
 
+// endGroup pairs a row that has no equal INSERT with the newest remaining INSERT, and passes on the kept entries.
 func (p *insertPairing) endGroup() error {
 	switch {
-	case p.row.seq == 0 || p.paired || p.insert.seq == 0:
+	case p.row.seq == 0 || p.paired || p.insert.seq == 0: // there is nothing to pair
 	case p.window != nil && !p.window.HasUpdates && p.row.key != p.insert.key && p.row.periods == p.insert.periods:
-		p.row.joined |= topicOrKeyChanged // no UPDATE explains that, so both are compared
-	case p.request.Until.IsZero() || !p.row.timing.has(mayBeOutsideRange): // otherwise it need not be the one inserted in the range
+		// The audit saw no UPDATE and the rules are the same, so nothing explains why the topic or key differs. The two
+		// entries may be different rows, and both are compared.
+		p.row.joined |= topicOrKeyChanged
+	// Pair the two, unless the row may have been written after the end of the selected range. Such a row may only have
+	// reused the id of the INSERT.
+	case p.request.Until.IsZero() || !p.row.timing.has(mayBeOutsideRange):
 		p.merge(&p.insert)
 		p.insert.seq = 0
 	}
+
 	if err := p.flushAndReplace(&p.row, &entry{}); err != nil {
 		return err
 	}
 	return p.flushAndReplace(&p.insert, &entry{})
 }
 
-// flushAndReplace passes on the entry that is held, and holds a copy of next.
+// flushAndReplace adds the kept entry current to the store, and replaces it with a copy of next. It drops a row whose
+// time is outside the selected range, since that row was read only in case it had an INSERT within the range.
 func (p *insertPairing) flushAndReplace(current, next *entry) (err error) {
 	if current.seq != 0 && !current.timing.has(timeIsOutsideRange) {
 		err = p.store.add(p.ctx, current)
@@ -69,7 +90,7 @@ func (p *insertPairing) flushAndReplace(current, next *entry) (err error) {
 	return err
 }
 
-// copyFrom makes e a copy of other that keeps e's memory.
+// copyFrom makes e a deep copy of other, reusing the buffers of e.
 func (e *entry) copyFrom(other *entry) {
 	id, forms := e.id[:0], e.packedAlternatives[:0]
 	*e = *other
@@ -78,19 +99,28 @@ func (e *entry) copyFrom(other *entry) {
 	e.packedAlternatives = append(e.packedAlternatives, other.packedAlternatives...)
 }
 
-// mergeHistory gives a row the place of its INSERT in the history. After a migration, Kafka may have either of the two.
+// mergeHistory updates what is known about p.row from the rule history. The INSERT's binlog position is a better
+// guide to the row's rule period than the row's own time.
 func (p *insertPairing) mergeHistory(insert *entry) {
 	row := &p.row
 	switch {
-	case p.isPolling(), insert.historyCoverage == rulehistory.BeforeSnapshot:
-	case insert.historyCoverage == rulehistory.AroundStart: // after a start by polling, only the row's mark shows who has sent it
+	case p.isPolling(), insert.historyCoverage == rulehistory.BeforeSnapshot: // keep what the table's row shows
+	// The INSERT is close to the relay's first start. If the relay started in poll mode, only the row's mark shows which
+	// publisher sent the row, so the row keeps its own historyCoverage.
+	case insert.historyCoverage == rulehistory.AroundStart:
 		row.expectedPeriods = insert.expectedPeriods
 	default:
 		row.expectedPeriods, row.historyCoverage = insert.expectedPeriods, insert.historyCoverage
 	}
-	if !insert.history.has(wasSkippedByPermit) || row.routing.has(isPoison) { // Kafka should have a corrected row
+
+	// A skip of the INSERT also applies to the row. The exception is a row that a permit covered and that is no longer a
+	// poison row: it has been corrected, so Kafka should have it.
+	if !insert.history.has(wasSkippedByPermit) || row.routing.has(isPoison) {
 		row.history |= insert.history & wasSkippedByOperator
 	}
+
+	// After a schema change, the table's row may no longer yield the record that was published. Kafka may then have the
+	// record of either version, so the INSERT's expected records become alternatives of the row.
 	migrated := row.columnCount != insert.columnCount || row.routing.has(hasEmptyKey) && !insert.routing.has(hasEmptyKey)
 	onlyValueIsEqual := row.value == insert.value && row.content != insert.content
 	if row.history.has(cannotBeRebuilt) || migrated && onlyValueIsEqual {
@@ -100,25 +130,31 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 	}
 }
 
-// merge gives the row what its INSERT knows better.
+// merge combines insert into p.row, so that one entry stands for both.
 func (p *insertPairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
 	p.paired, insert.owner = true, row.owner
-	insert.state |= row.state & needsMarking // only the table shows that
+	insert.state |= row.state & needsMarking // only the table shows whether the row is marked
 	t.observeWrittenBy(row, insert.millis)
 	if p.window == nil {
 		p.mergeHistory(insert)
 	}
 
-	// The partial record of a poison INSERT can equal the whole one of its correction.
+	// Comparing contents does not detect every corrected row. The expected record of a poison INSERT leaves out the part
+	// that failed, so it can equal the complete record of the corrected row.
 	corrected := insert.routing.has(isPoison) && !row.routing.has(isPoison)
 	repaired := corrected || row.content != insert.content || p.tables.isMarked(row)
+
 	switch {
-	case p.window != nil: // the audit checks what was inserted, whatever became of it
+	// The audit checks the row as it was inserted, whatever happened to the row later.
+	case p.window != nil:
 		insert.state |= row.state & isFailedOrSkipped
 		row.copyFrom(insert)
-	case row.routing.has(matchesNoRule) && !insert.routing.has(matchesNoRule) && !p.isPolling(): // an update excuses only polling
+	// An UPDATE has made the row match no rule. Binlog mode publishes the INSERT regardless, so compare the INSERT.
+	case row.routing.has(matchesNoRule) && !insert.routing.has(matchesNoRule) && !p.isPolling():
 		row.copyFrom(insert)
+	// The row is unchanged. It takes the order and the time of its INSERT, so that it can be ordered among deleted rows,
+	// which only the binlog has. It keeps the state that only the table shows.
 	case t.usesCommitOrder && row.content == insert.content && !corrected:
 		row.kind = kindBinlogRow
 		row.seq = insert.seq
@@ -127,10 +163,12 @@ func (p *insertPairing) merge(insert *entry) {
 		ofTable := row.state & (isFailedOrSkipped | awaitsPolling | hasUnpolledStatus)
 		row.facts = insert.facts
 		row.state |= ofTable
+	// The row's own time is unknown or uncertain, so use the time of the INSERT.
 	case row.timing.has(mayBeOutsideRange) || row.millis == 0:
 		row.millis, row.writtenMillis = insert.millis, insert.writtenMillis
 		row.timing &^= mayBeOutsideRange | timeZoneIsAssumed
 	}
+
 	row.joined |= isPairedWithInsert
 	row.history |= factIf(mayHaveBeenRepaired, repaired)
 	row.insertSeq, row.commitMillis = insert.insertSeq, insert.commitMillis

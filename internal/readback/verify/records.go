@@ -12,20 +12,27 @@ import (
 	"outbox-relay/router"
 )
 
-// recordReader reads parts of topics, and adds the records and dead letters that a row may need to the ledger.
+// This file reads the Kafka side of a comparison. Its callers, the readPlanner and the audit's Window, choose the
+// offsets. Each message that is read is reduced to an entry, which holds hashes of the record instead of its payload.
+// Entries that cannot match any selected row are dropped at once, because a topic may have far more records than there
+// are rows. The other entries go to the entryStore, where they are later matched with the rows.
+
+// recordReader reads ranges of offsets, and adds the records and dead letters that may match a row to the store.
 type recordReader struct {
 	*runParams
 	caveats    *caveats
 	topics     *topicSet
-	builder    *recordBuilder
+	builder    *recordBuilder // hashes records in the same way as the rows' expected records
 	store      *entryStore
-	identifier *recordIdentifier
-	poisonRows *poisonRowIndex
+	identifier *recordIdentifier // finds out from a record's position header which row or source it belongs to
+	poisonRows *poisonRowIndex   // keeps track of dead letters
 
 	normalizer jsonNormalizer
 }
 
-// readTopics reads the parts that ranges chooses. The topics share the requests of each step.
+// readTopics reads the offsets that ranges chooses, in all topics of the comparison. Each step sends combined requests
+// for all of the topics. For compacted topics it then also reads the records that have arrived meanwhile, since those
+// may have replaced the records of the rows.
 func (r *recordReader) readTopics(ctx context.Context, ranges func([]*topic) rangeChooser) error {
 	topics, err := r.chooseRanges(ctx, ranges)
 	if err != nil || r.store.rowCount == 0 {
@@ -41,20 +48,24 @@ func (r *recordReader) readTopics(ctx context.Context, ranges func([]*topic) ran
 	return r.readReplacements(ctx, topics)
 }
 
-// chooseRanges sets the partitions of the topics, and returns those that it may see.
+// chooseRanges adds the dead-letter topics to the comparison, and sets each topic's partitions to the offsets that
+// ranges chooses. It returns the topics that the Kafka user is allowed to read.
 func (r *recordReader) chooseRanges(ctx context.Context, ranges func([]*topic) rangeChooser) ([]*topic, error) {
 	if r.store.rowCount == 0 {
 		return nil, nil
 	}
+
 	for _, name := range r.DeadLetterTopics {
 		if _, used := r.topics.index[name]; !used {
 			r.topics.add(name, &topic{name: name, holdsDeadLetters: true})
 		}
 	}
+
 	topics, err := r.describeTopics(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	rangeOf := ranges(topics)
 	return r.topics.eachAllowed(topics, func(t *topic) (err error) {
 		t.partitions, err = rangeOf(t)
@@ -62,7 +73,8 @@ func (r *recordReader) chooseRanges(ctx context.Context, ranges func([]*topic) r
 	})
 }
 
-// describeTopics looks all topics up again, since the relay may have created some. It returns those that it may see.
+// describeTopics refreshes the metadata of all topics, because the relay may have created some since the rows were
+// read. It returns the topics that the Kafka user is allowed to describe.
 func (r *recordReader) describeTopics(ctx context.Context) ([]*topic, error) {
 	var names []string
 	for _, t := range r.topics.list {
@@ -71,6 +83,7 @@ func (r *recordReader) describeTopics(ctx context.Context) ([]*topic, error) {
 		}
 	}
 	described := r.Cluster.DescribeAll(ctx, names)
+
 	return r.topics.eachAllowed(r.topics.list, func(t *topic) (err error) {
 		t.deniedErr = nil
 		if t.holdsDeadLetters {
@@ -83,9 +96,10 @@ func (r *recordReader) describeTopics(ctx context.Context) ([]*topic, error) {
 	})
 }
 
-// readRanges reads a part of each partition of some topics.
+// readRanges reads, from each partition of the topics, the offsets that part returns for that partition.
 func (r *recordReader) readRanges(ctx context.Context, topics []*topic, part func(partition) kafkaread.Range) error {
 	r.Progress.Begin("reading " + quote.Count(len(topics), "topic"))
+
 	ranges, adders := map[string][]kafkaread.Range{}, map[string]kafkaread.Visit{}
 	for _, t := range topics {
 		adders[t.name] = r.recordAdder(ctx, r.topics.index[t.name])
@@ -95,6 +109,8 @@ func (r *recordReader) readRanges(ctx context.Context, topics []*topic, part fun
 			ranges[t.name] = append(ranges[t.name], offsets)
 		}
 	}
+
+	// Messages arrive in batches of one topic, so the adder is looked up only when the topic changes.
 	var name string
 	var add kafkaread.Visit
 	finish, err := r.Cluster.ReadTopics(ctx, ranges, func(m *sarama.ConsumerMessage) error {
@@ -106,6 +122,8 @@ func (r *recordReader) readRanges(ctx context.Context, topics []*topic, part fun
 	if err != nil {
 		return err
 	}
+
+	// finish returns the result of the read for one topic.
 	topics, err = r.topics.eachAllowed(topics, func(t *topic) error {
 		hidden, err := finish(t.name)
 		r.markHiddenPartitions(t, hidden)
@@ -117,10 +135,12 @@ func (r *recordReader) readRanges(ctx context.Context, topics []*topic, part fun
 	if err != nil {
 		return err
 	}
-	return r.topics.loadStartOffsets(ctx, topics) // some records may have expired since
+
+	return r.topics.loadStartOffsets(ctx, topics) // retention may have deleted records during the read
 }
 
-// markHiddenPartitions notes the partitions that an open transaction has kept from being read.
+// markHiddenPartitions flags the partitions of t that could not be read to their ends because of an open Kafka
+// transaction. hidden has an element for each partition, which is nil if the partition was read completely.
 func (r *recordReader) markHiddenPartitions(t *topic, hidden []error) {
 	for n, err := range hidden {
 		if err != nil {
@@ -131,28 +151,33 @@ func (r *recordReader) markHiddenPartitions(t *topic, hidden []error) {
 	}
 }
 
-// recordAdder returns the function that adds the records of one read to the comparison.
+// recordAdder returns a function that adds a message of the topic with the given number to the comparison.
 func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 	t := r.topics.list[topic]
 	var rec router.Record
 	return func(m *sarama.ConsumerMessage) error {
 		r.Progress.Count()
 		fillRecord(&rec, m)
+
 		n := m.Partition
 		t.partitions[n].recordCount++
 		if p := &t.partitions[n]; p.recordCount == 1 || m.Offset < p.firstOffset {
 			p.firstOffset, p.firstMillis = m.Offset, rec.TimestampMillis
 		}
+
 		what, detail := kindRecord, ""
 		if r.request.Debezium {
-			if hasRelayHeader(&rec) {
+			if hasRelayHeader(&rec) { // only Debezium's records are compared
 				return nil
 			}
 			detail = formatKeyAndHeaders(&rec)
 		}
+
+		// A dead letter is hashed with the topic that it was meant for, so that it matches its row's expected record. If that
+		// topic is invalid or unknown, the name is left empty, as it is for a row without a valid topic.
 		if t.holdsDeadLetters {
 			info := r.poisonRows.addDeadLetter(&rec, recordLocation{topic, n, m.Offset})
-			if info == nil {
+			if info == nil { // the message does not explain why a row is absent
 				return nil
 			}
 			what = kindDeadLetter
@@ -162,18 +187,23 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 				rec.Topic = ""
 			}
 		}
+
 		e := r.builder.hasher.entryOf(&rec)
 		t.trackOtherPublisher(&e)
-		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis, recordLocation{topic, n, m.Offset}
+		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis,
+			recordLocation{topic, n, m.Offset}
 		e.record |= factIf(wasPublishedByRelay, r.window == nil && !isReplayed(&rec))
 		r.identifier.identifyRecord(&e, &rec)
 		if r.builder.ruleHistory.hasRowBeforeSnapshot && e.kind == kindRecord {
 			t.trackFirstBinlogRecord(&rec)
 		}
+
+		// Drop the record unless it may match a row or, in a compacted topic, may have replaced a row's record.
 		needed := t.holdsDeadLetters || r.store.filter.mayMatch(&e) || t.Compacted && r.store.filter.mayReplace(&e)
 		if !needed {
 			return nil
 		}
+
 		if r.request.StopsAtFirstRecord && e.kind == kindRecord {
 			r.store.targets.markFound(&e)
 		}
@@ -182,8 +212,12 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		}
 		r.topics.setGTID(&e, transactionOf(&rec))
 		if r.window != nil && e.gtidNumber == 0 && isReplayed(&rec) {
-			e.millis = 0 // its time is that of the replay, and must not make it newer than a later row
+			// The timestamp is the time of the replay. Keeping it would make the record seem newer than a later row of the same
+			// key.
+			e.millis = 0
 		}
+
+		// The audit first tries to match records by their digests, which avoids sorting them.
 		if taken, err := r.store.digests.offerRecord(&e); taken || err != nil {
 			return err
 		}
@@ -191,11 +225,13 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 	}
 }
 
+// isReplayed reports whether a record has the replay header, which a replay or a repair adds.
 func isReplayed(rec *router.Record) bool {
 	return slices.ContainsFunc(rec.Headers, func(h router.Header) bool { return h.Key == republish.Header })
 }
 
-// fillRecord makes rec a view of m. It reuses the header names of the previous record.
+// fillRecord makes rec refer to the data of m, without copying it. To avoid allocations, it reuses the header names
+// that rec has from the previous message.
 func fillRecord(rec *router.Record, m *sarama.ConsumerMessage) {
 	rec.Topic = m.Topic
 	rec.Key = m.Key
@@ -203,6 +239,7 @@ func fillRecord(rec *router.Record, m *sarama.ConsumerMessage) {
 	rec.Partition = m.Partition
 	rec.Rule = router.NoRule
 	rec.TimestampMillis = max(m.Timestamp.UnixMilli(), 0)
+
 	rec.Headers = slices.Grow(rec.Headers[:0], len(m.Headers))[:len(m.Headers)]
 	for i, from := range m.Headers {
 		h := &rec.Headers[i]

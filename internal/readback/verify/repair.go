@@ -17,17 +17,27 @@ import (
 	"outbox-relay/router"
 )
 
+// This file publishes the rows that a comparison has found missing or different. verify --repair, fix and the audit
+// call it on the comparison's Report. The report has only hashes of the rows (as entry values), so a repair reads the
+// rows again, and publishes those whose hashes are unchanged.
+//
+// Compacted topics need extra care, because consumers keep only the last record of each key. If the repair published an
+// old row just after the relay had published a newer row with the same key, the old value would win. compactedKeyGuard
+// prevents that.
+
 const (
-	// maxRepairRows bounds the memory of a repair.
+	// maxRepairRows is the most rows that one repair publishes. It limits the memory that the repair needs.
 	maxRepairRows = 2_000_000
-	// guardedChunk keeps MySQL transactions short while each row waits for Kafka.
+	// guardedChunk is the number of rows to read in one MySQL transaction when a compacted topic is repaired. Each such
+	// row waits for Kafka, so a smaller chunk keeps the transactions short.
 	guardedChunk = 1000
 )
 
-// ErrNoTopic means that a repair has left out the rows of a topic that does not exist, instead of waiting for it.
+// ErrNoTopic means that a repair has left out the rows of a topic that does not exist, instead of waiting for the topic
+// to be created.
 var ErrNoTopic = errors.New("does not exist")
 
-// CheckRepair reports whether the repair is within its size limit.
+// CheckRepair returns an error if the report has too many rows for one repair.
 func (r *Report) CheckRepair() error {
 	if r.Repairable > maxRepairRows {
 		return fmt.Errorf(`%d rows need to be repaired, but the limit for one repair is %d, `+
@@ -38,32 +48,41 @@ func (r *Report) CheckRepair() error {
 	return nil
 }
 
-// rowVersion identifies a row with the content that it had in the comparison.
+// rowVersion returns a hash of the row's table and id, its content, and whether it was read from the table or from the
+// binlog. A row that is read again has the same version only if it has not changed.
 func (e *entry) rowVersion() uint64 {
 	return combineHashes(combineHashes(e.content, e.origin), uint64(e.kind))
 }
 
-// Repair publishes the repairable rows, oldest first, and returns how many Kafka acknowledged. It reads them again, and
-// leaves out those that have changed or whose key has got a record in a compacted topic. A row that Kafka rejects or
-// has no topic for is an error, but the others are published. Request.List must include Missing and Different. The
-// Cluster must stay connected after ctx ends. A repair that succeeds marks its rows, or sets MarkErr.
+// Repair publishes the repairable rows, oldest first, and returns how many of them Kafka has acknowledged. It leaves
+// out a row that has changed since the comparison, or whose key has since received a record in a compacted topic. If
+// Kafka rejects a row or its topic does not exist, Repair publishes the other rows and then returns an error.
+//
+// A successful repair also marks its rows as published, and reports a failure to do so in MarkErr.
+// Request.ListedStatuses must include Missing and Different. Verifier.Cluster must stay connected after ctx ends,
+// because Repair still waits for the records that it has sent.
 func (r *Report) Repair(ctx context.Context) (repaired int64, err error) {
 	return r.RepairFrom(ctx, context.WithoutCancel(ctx), r.run.source.repairReaders, rate.Inf)
 }
 
-// RowReaders reads the rows of a comparison again.
+// RowReaders has the functions with which a repair reads the compared rows again, from the binlog and from the tables.
 type RowReaders struct {
 	Binlog func(context.Context, func(*outboxread.Row) error) error
 	Tables func(context.Context, outboxread.Scan, func(*outboxread.Row) error) error
 }
 
-// RepairFrom is Repair for the repairable ones among rows, with a limit on the records per second. Records
-// that were sent are waited for until lasting ends, so that a stop does not come between overwriting a value and
-// restoring it.
-func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders, perSecond rate.Limit) (repaired int64, err error) {
+// RepairFrom is like Repair, but reads the rows with the given readers, and publishes at most perSecond records per
+// second.
+//
+// When ctx ends, no further row is published, but RepairFrom waits for the records already sent until drainCtx ends.
+// Otherwise it could stop after overwriting a newer value in a compacted topic and before restoring that value.
+func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
+	perSecond rate.Limit) (repaired int64, err error) {
 	if err := r.CheckRepair(); err != nil || r.Repairable == 0 {
 		return 0, err
 	}
+
+	// Collect the versions of the rows to publish, and the keys to guard in compacted topics.
 	wanted := &rowsToRepair{list: make([]rowToRepair, 0, r.Repairable), kinds: map[entryKind]bool{}}
 	guard := r.run.newKeyGuard()
 	how, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
@@ -86,12 +105,16 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders, perS
 		return 0, err
 	}
 	wanted.sort()
+
 	p, err := republish.StartPublisher(drainCtx, r.run.Kafka)
 	if err != nil {
 		return 0, err
 	}
 	defer p.Close()
 	guard.publisher, p.SkipsRejected = p, true
+
+	// A row may be marked only after Kafka has acknowledged its record. markSent therefore waits for all sent records. If
+	// Kafka has rejected any record, no further rows are marked, since the queue may include the rejected row.
 	sent := afterpublish.NewMarkQueue(r.run.Marking, r.run.Rows.FoldCase)
 	defer sent.Close()
 	markSent := func() error {
@@ -103,6 +126,8 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders, perS
 		r.Marked = sent.Written()
 		return err
 	}
+
+	// eachRowInRepairOrder fills d with the expected record of a row before it calls publish for that row.
 	var d expectedSet
 	publish := func(row *outboxread.Row) (err error) {
 		if err := limit.Wait(ctx); err != nil {
@@ -111,13 +136,15 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders, perS
 		if ok, err := d.rules.Record(ctx, row, &d.rec); !ok {
 			return err
 		}
+
 		before := p.Sent()
 		if _, compacted := guard.hasNewRecord[d.key]; compacted {
 			err = guard.publish(drainCtx, &d.rec, d.key)
 		} else {
 			err = p.Publish(&d.rec)
 		}
-		if p.Sent() > before && r.run.needsMark(row) {
+
+		if p.Sent() > before && r.run.needsMark(row) { // the guard may have left the row out
 			sent.Add(ctx, r.run.Rows.TableOf(row), &row.Row)
 		}
 		if err == nil && sent.Waiting() >= cleanupBatchSize {
@@ -125,16 +152,21 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders, perS
 		}
 		return err
 	}
+
 	err = r.run.eachRowInRepairOrder(ctx, rows, how, wanted, &d, publish)
 	if err == nil {
 		err = markSent()
 	}
+
 	err = cmp.Or(err, p.Drain(), p.Rejected(), noTopic)
-	return p.Acked() - guard.restored, err
+	return p.Acked() - guard.restored, err // records that the guard has restored are not repaired rows
 }
 
-// compactedKeyGuard publishes to compacted topics while the relay does. Kafka has no conditional write, so the guard reads the
-// end of the partition before and after each record.
+// compactedKeyGuard publishes to a compacted topic without overwriting a newer value that the relay publishes at the
+// same time. Kafka has no conditional write, so the guard reads the end of the partition before and after each record.
+//
+// For example, the repair finds no new record for key K, and publishes the old value 1. Just before that record
+// arrives, the relay publishes the value 2. The second read shows 2 followed by 1, so the guard publishes 2 again.
 type compactedKeyGuard struct {
 	*Verifier
 	topics *topicSet
@@ -142,27 +174,35 @@ type compactedKeyGuard struct {
 
 	publisher interface {
 		Publish(*router.Record) error
-		Drain() error
-		Mark() []byte
+		Drain() error // waits until Kafka has acknowledged the published records
+		Mark() []byte // returns the value of the replay header in this repair's records
 	}
-	hasNewRecord map[uint64]bool // by key to repair: whether it has got a record since the comparison
-	restored     int64
+	// hasNewRecord has an element for each key to repair, by the hash of its topic and key. The element is true once the
+	// key has received a record since the comparison.
+	hasNewRecord map[uint64]bool
+	restored     int64 // the number of newer records that the guard has published again
 }
 
 func (r *run) newKeyGuard() *compactedKeyGuard {
-	return &compactedKeyGuard{Verifier: r.Verifier, topics: r.topics, hasher: &r.builder.hasher, hasNewRecord: map[uint64]bool{}}
+	return &compactedKeyGuard{Verifier: r.Verifier, topics: r.topics, hasher: &r.builder.hasher,
+		hasNewRecord: map[uint64]bool{}}
 }
 
-// publish sends rec unless its key has a new record. If one arrives just ahead of rec, it is sent again after rec.
+// publish publishes rec, unless its key has received a record since the comparison. If another producer's record
+// arrives just ahead of rec, publish sends that record again, so that it stays last. key is the hash of rec's topic and
+// key.
 func (g *compactedKeyGuard) publish(ctx context.Context, rec *router.Record, key uint64) error {
 	t := g.topics.list[g.topics.index[rec.Topic]]
 	rec.Partition = g.Kafka.PartitionOf(rec, t.Partitions)
 	if rec.Partition < 0 || rec.Partition >= t.Partitions {
 		return nil // Kafka would reject it
 	}
+
 	if _, err := g.readTail(ctx, t, rec.Partition, key); err != nil || g.hasNewRecord[key] {
 		return err
 	}
+
+	// A restored record can itself overwrite an even newer record, so repeat until nothing was overwritten.
 	for next, restoring := rec, false; next != nil; restoring = true {
 		err := cmp.Or(g.publisher.Publish(next), g.publisher.Drain())
 		if err == nil {
@@ -178,8 +218,9 @@ func (g *compactedKeyGuard) publish(ctx context.Context, rec *router.Record, key
 	return nil
 }
 
-// readTail reads the new records of a partition. It returns the last one of key that someone else wrote, if one of
-// this repair follows it.
+// readTail reads the records that partition n has received since it was last read, and updates hasNewRecord. If this
+// repair has overwritten another producer's latest record for key, readTail returns that record. Otherwise it returns
+// nil.
 func (g *compactedKeyGuard) readTail(
 	ctx context.Context, t *topic, n int32, key uint64,
 ) (overwritten *router.Record, err error) {
@@ -187,10 +228,11 @@ func (g *compactedKeyGuard) readTail(
 	if err != nil {
 		return nil, err
 	}
+
 	own := func(h router.Header) bool {
 		return h.Key == republish.Header && bytes.Equal(h.Value, g.publisher.Mark())
 	}
-	var latest *router.Record
+	var latest *router.Record // the last record for key from another producer
 	err = g.Cluster.Read(ctx, t.name, n, t.partitions[n].end, end, func(m *sarama.ConsumerMessage) error {
 		rec := new(router.Record)
 		fillRecord(rec, m)
@@ -198,6 +240,7 @@ func (g *compactedKeyGuard) readTail(
 		if _, watched := g.hasNewRecord[found]; watched {
 			g.hasNewRecord[found] = true
 		}
+
 		switch {
 		case found != key:
 		case slices.ContainsFunc(rec.Headers, own):
@@ -207,6 +250,7 @@ func (g *compactedKeyGuard) readTail(
 		}
 		return nil
 	})
+
 	t.partitions[n].end = end
 	return overwritten, err
 }

@@ -13,30 +13,37 @@ import (
 	"outbox-relay/internal/support/extsort"
 )
 
-// A repair publishes the oldest row of a key first. The binlog has the order of the rows that it logs. Any other row
-// follows the logged row that precedes it in its table, so the rows that are older than the binlog come first.
+// Consumers expect the rows of a key in the order in which they were written, so a repair publishes the oldest row
+// first. A repair may read some rows from the binlog and others from the tables, and this file merges them into one
+// order. Report.Repair and Report.EachRepairRecord use it through eachRowInRepairOrder.
+//
+// Rows whose INSERT is in the binlog are published in binlog order. Any other row follows the nearest preceding row of
+// its table that is in the binlog, or comes first if there is none. For example, a table has the rows 1 to 4, and the
+// binlog has the INSERT of 4 and then that of 2. The order is 1, 4, 2, 3.
 
-// rowsToRepair is the multiset of the rows that a repair publishes.
+// rowsToRepair is a multiset of the rows that a repair publishes. Call add for each row, then sort, and then take.
 type rowsToRepair struct {
-	list  []rowToRepair // sorted after the last add
-	kinds map[entryKind]bool
-	// needsSorting is set if the tables do not yield their rows in the order of the binlog.
+	list  []rowToRepair      // sorted after the last add
+	kinds map[entryKind]bool // whether there are rows from the tables, from the binlog, or both
+	// needsSorting is set if reading the tables does not return the rows in binlog order.
 	needsSorting bool
 }
 
+// rowToRepair is what a repair remembers about a row until it reads the row again.
 type rowToRepair struct {
-	version   uint64
-	insertSeq uint32 // as in entry
-	taken     uint32 // in the first of equal versions: how many of them were taken
+	version   uint64 // a hash of the row's table, id, content and kind; see entry.rowVersion
+	insertSeq uint32 // numbers the row's INSERT in binlog order; 0 if the INSERT was not read
+	taken     uint32 // in the first of several elements with the same version: how many of them were taken
 }
 
-// add takes the rows in the order in which the comparison has read them.
+// add adds the compared row e. Rows must be added in the order in which the comparison read them.
 func (w *rowsToRepair) add(e *entry) {
 	row := rowToRepair{version: e.rowVersion(), insertSeq: uint32(min(e.insertSeq, math.MaxUint32))}
 	if e.kind == kindTableRow {
 		overtakes := len(w.list) > 0 && row.insertSeq < w.list[len(w.list)-1].insertSeq
 		w.needsSorting = w.needsSorting || overtakes || row.insertSeq > 0 && !e.timing.has(isInInsertOrder)
 	}
+
 	w.list = append(w.list, row)
 	w.kinds[e.kind] = true
 }
@@ -47,26 +54,30 @@ func (w *rowsToRepair) sort() {
 	})
 }
 
-// find returns the first row with a version.
+// find returns the index of the first element with the given version, and whether there is one.
 func (w *rowsToRepair) find(version uint64) (int, bool) {
 	return slices.BinarySearchFunc(w.list, version, func(r rowToRepair, v uint64) int { return cmp.Compare(r.version, v) })
 }
 
-// take removes the oldest row that is like e, and returns its place in the binlog, or 0.
+// take removes the oldest remaining row that has the same version as e, and returns that row's insertSeq. ok is false
+// if there is no such row, which means that e needs no repair or has changed since the comparison.
 func (w *rowsToRepair) take(e *entry) (insertSeq uint32, ok bool) {
 	first, found := w.find(e.rowVersion())
 	if !found {
 		return 0, false
 	}
+
 	next := first + int(w.list[first].taken)
 	if next == len(w.list) || w.list[next].version != w.list[first].version {
 		return 0, false
 	}
+
 	w.list[first].taken++
 	return w.list[next].insertSeq, true
 }
 
-// insertSeqOf returns the place of a table's row that is wanted from the binlog, or 0.
+// insertSeqOf returns the insertSeq of e, a row from a table, if the repair publishes that row from the binlog instead.
+// Otherwise it returns 0.
 func (w *rowsToRepair) insertSeqOf(e entry) uint32 {
 	e.kind = kindBinlogRow
 	if i, found := w.find(e.rowVersion()); found {
@@ -75,11 +86,13 @@ func (w *rowsToRepair) insertSeqOf(e entry) uint32 {
 	return 0
 }
 
-// eachRowInRepairOrder visits the wanted rows, oldest first. d describes the row that is visited.
+// eachRowInRepairOrder reads the rows again, and calls visit for each row that is in wanted, oldest first. During each
+// call, d holds the expected records of the visited row.
 func (r *run) eachRowInRepairOrder(
 	ctx context.Context, rows RowReaders, how outboxread.Scan, wanted *rowsToRepair, d *expectedSet,
 	visit func(*outboxread.Row) error,
 ) error {
+	// read calls next for every row, wanted or not, after it has filled d.
 	read := func(next func(*outboxread.Row) error) (err error) {
 		described := func(row *outboxread.Row) error {
 			r.Progress.Count()
@@ -88,6 +101,7 @@ func (r *run) eachRowInRepairOrder(
 			}
 			return next(row)
 		}
+
 		if wanted.kinds[kindBinlogRow] {
 			err = rows.Binlog(ctx, described)
 		}
@@ -96,6 +110,8 @@ func (r *run) eachRowInRepairOrder(
 		}
 		return err
 	}
+
+	// If all rows come from one place and are already in order, they can be visited as they are read.
 	if len(wanted.kinds) == 1 && !wanted.needsSorting {
 		return read(func(row *outboxread.Row) error {
 			if _, ok := wanted.take(&d.entry); !ok {
@@ -105,16 +121,19 @@ func (r *run) eachRowInRepairOrder(
 		})
 	}
 
+	// Otherwise sort the rows on disk, by insertSeq and then by the order of reading. A row without an insertSeq takes the
+	// highest insertSeq that its table has had so far.
 	sorted := newRowSorter(r.TempDir)
 	defer sorted.Close()
 	var count uint64
-	latestSeq := map[binlog.TableName]uint32{} // the latest place that each table has had so far
+	latestSeq := map[binlog.TableName]uint32{} // the highest insertSeq of each table so far
 	err := read(func(row *outboxread.Row) error {
 		insertSeq, ok := wanted.take(&d.entry)
 		if table := r.Rows.TableOf(row); !row.FromBinlog && row.Ordered {
 			latestSeq[table] = max(latestSeq[table], cmp.Or(insertSeq, wanted.insertSeqOf(d.entry)))
 			insertSeq = cmp.Or(insertSeq, latestSeq[table])
 		}
+
 		if !ok {
 			return nil
 		}
@@ -124,6 +143,7 @@ func (r *run) eachRowInRepairOrder(
 	if err != nil {
 		return err
 	}
+
 	r.Progress.Begin("publishing rows")
 	return sorted.each(ctx, func(row *outboxread.Row) error {
 		r.Progress.Count()
@@ -134,11 +154,12 @@ func (r *run) eachRowInRepairOrder(
 	})
 }
 
-// rowSorter sorts whole rows on disk.
+// rowSorter sorts complete rows, including their payloads, in a temporary file.
 type rowSorter struct {
 	*extsort.Sorter
 
-	// templates have what the rows of one version of a table share.
+	// templates has one row for each column layout of a table. A template holds the fields that all rows with that layout
+	// share, so that only the other fields are written to the file.
 	templates     []outboxread.Row
 	templateIndex map[*event.Table]int
 	buf           []byte
@@ -148,6 +169,7 @@ func newRowSorter(dir string) *rowSorter {
 	return &rowSorter{Sorter: extsort.New(dir, sortMemory), templateIndex: map[*event.Table]int{}}
 }
 
+// add encodes a copy of row, and stores it under the sort key.
 func (s *rowSorter) add(ctx context.Context, key extsort.Key, row *outboxread.Row) error {
 	template, known := s.templateIndex[row.Table]
 	if !known {
@@ -156,6 +178,7 @@ func (s *rowSorter) add(ctx context.Context, key extsort.Key, row *outboxread.Ro
 		s.templates = append(s.templates, *row)
 		s.templates[template].Cells = make([]event.Cell, len(row.Cells))
 	}
+
 	b := s.buf[:0]
 	for _, n := range [...]int64{
 		int64(template), int64(row.Number), int64(row.Size), row.Limit, row.Micros, int64(row.TimeMatch), int64(row.State),
@@ -169,11 +192,12 @@ func (s *rowSorter) add(ctx context.Context, key extsort.Key, row *outboxread.Ro
 		b = binary.AppendVarint(b, int64(cell.State))
 		appendBytes(cell.Raw)
 	}
+
 	s.buf = b
 	return s.Add(ctx, key, b)
 }
 
-// each visits the rows in the order of their keys. A row is valid while it is visited.
+// each visits the rows in the order of their sort keys. A row is valid only during the call of visit.
 func (s *rowSorter) each(ctx context.Context, visit func(*outboxread.Row) error) error {
 	return s.Each(ctx, func(_ extsort.Key, b []byte) error {
 		next := func() int64 {
@@ -186,6 +210,7 @@ func (s *rowSorter) each(ctx context.Context, visit func(*outboxread.Row) error)
 			value, b = b[:size:size], b[size:]
 			return value
 		}
+
 		row := &s.templates[next()]
 		row.Number, row.Size, row.Limit, row.Micros = int(next()), int(next()), next(), next()
 		row.TimeMatch, row.State = outboxread.TimeMatch(next()), outboxread.State(next())

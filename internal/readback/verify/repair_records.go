@@ -10,9 +10,14 @@ import (
 	"outbox-relay/router"
 )
 
+// Report.Repair publishes the rows that a comparison found missing or different, and then marks them. When fix resolves
+// dead letters, it must publish the records itself, in the order of the dead letters. This file offers the two steps
+// separately for that purpose: EachRepairRecord builds the records, and MarkRepaired marks the rows afterwards.
+
 // This file has the two halves of a repair, for a caller that publishes the rows in an order of its own.
 
-// EachRepairRecord visits the records that Repair would publish. The caller owns them.
+// EachRepairRecord calls visit with each record that Repair would publish, and with the table and id of its row. The
+// records have the replay header, and the caller may keep them.
 func (r *Report) EachRepairRecord(ctx context.Context, visit func(table, id string, rec *router.Record)) error {
 	now := time.Now()
 	return r.eachRepairable(ctx, func(table string, row *outboxread.Row, d *expectedSet) error {
@@ -24,13 +29,15 @@ func (r *Report) EachRepairRecord(ctx context.Context, visit func(table, id stri
 	})
 }
 
-// MarkRepaired marks those rows of EachRepairRecord that Kafka has acknowledged, unless they have changed. It returns how
-// many, also with an error.
+// MarkRepaired marks rows of EachRepairRecord as published. It marks those for which acked reports that Kafka has
+// acknowledged the record, unless the row has changed since the comparison. It returns the number of marked rows, even
+// if it also returns an error.
 func (r *Report) MarkRepaired(ctx context.Context, acked func(table, id string) bool) (int64, error) {
 	run := r.run
 	if run.Marking == nil {
 		return 0, nil
 	}
+
 	rows := afterpublish.NewMarkQueue(run.Marking, run.Rows.FoldCase)
 	defer rows.Close()
 
@@ -43,10 +50,12 @@ func (r *Report) MarkRepaired(ctx context.Context, acked func(table, id string) 
 	if err == nil {
 		err = rows.Flush(ctx)
 	}
+
 	return rows.Written(), err
 }
 
-// eachRepairable reads the repairable rows again, and visits those that are unchanged.
+// eachRepairable reads the repairable rows again, because the report has only their hashes. It visits the rows that
+// have not changed since the comparison, oldest first. d holds the expected record of the visited row.
 func (r *Report) eachRepairable(
 	ctx context.Context, visit func(table string, row *outboxread.Row, d *expectedSet) error,
 ) error {

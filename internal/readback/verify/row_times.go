@@ -9,18 +9,28 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// A row without a usable time is compared like any other. If its record is there, the time does not matter. If not, the
-// rows around it may show that it is too old to matter, and otherwise it is reported.
+// Whether a row without a record matters often depends on its age: the row may be older than the selected range, than
+// the topic's retention, or than a possible loss. But a row may have no time column, or a time in an unknown zone. This
+// file answers such questions for the code that classifies rows. A row is an entry, whose seq numbers the rows in the
+// order of reading, and tableSet holds what is known about each table.
+//
+// A row without a usable time is compared like any other row, and its time does not matter if its record is found.
+// Otherwise a later row can date it. For example, if a table is read in AUTO_INCREMENT order and row 9 was published
+// before --since, then row 7 is also older than --since. If no later row helps, the row is reported.
 
-// roundingMillis is how many milliseconds a time without fractions can be off.
+// roundingMillis is the most by which a time can be wrong if its column has no fractional seconds.
 const roundingMillis = 1000
 
-// setCutoffTimes names the times that an undated row may have to be compared with.
+// setCutoffTimes chooses the cutoff times for each table that has undated rows: the start of the selected range, the
+// start of each possible loss, and the retention limit of each topic. For each cutoff, table.lastSeqBefore then tracks
+// the last row that is known to be older. Tables whose rule sets the timestamp are left out, because their records do
+// not show when a row was written.
 func (ts *tableSet) setCutoffTimes(topics []*topic) {
 	for _, t := range ts.list {
 		if !t.hasUndatedRow || t.ruleSetsTime {
 			continue
 		}
+
 		t.lastSeqBefore = map[int64]int64{}
 		if since := ts.tableSelection().Since; !since.IsZero() {
 			t.lastSeqBefore[since.UnixMilli()] = 0
@@ -36,11 +46,13 @@ func (ts *tableSet) setCutoffTimes(topics []*topic) {
 	}
 }
 
-// observeWrittenBy notes that a row of the table existed at a time, and so did those before it.
+// observeWrittenBy notes that the row e already existed at the time millis. If the table is read in the order of its
+// inserts, all earlier rows existed at that time too.
 func (t *table) observeWrittenBy(e *entry, millis int64) {
 	if e.kind != kindTableRow || !e.timing.has(isInInsertOrder) || millis == 0 {
 		return
 	}
+
 	for cutoff, seq := range t.lastSeqBefore {
 		if millis < cutoff {
 			t.lastSeqBefore[cutoff] = max(seq, e.seq)
@@ -48,17 +60,21 @@ func (t *table) observeWrittenBy(e *entry, millis int64) {
 	}
 }
 
-// isKnownOlderThan reports whether a later row shows that a row is older than a landmark.
+// isKnownOlderThan reports whether a later row of the same table shows that the row e is older than cutoff. It is
+// always false for a cutoff that setCutoffTimes has not chosen.
 func (ts *tableSet) isKnownOlderThan(e *entry, cutoff time.Time) bool {
 	return e.kind == kindTableRow && e.seq < ts.list[e.table].lastSeqBefore[cutoff.UnixMilli()]
 }
 
-// warnAboutOlderEqualRecord notes a row that the audit may have found missing, and that only an equal record puts outside the
-// range. That record may be of a row which was deleted.
+// warnAboutOlderEqualRecord is called for a row that is left out because an equal record is dated outside the selected
+// range. If the row has neither an id nor a time, that record may belong to an equal row that was deleted, and this row
+// may be one that the audit has found missing. So if the audit has reported a loss in the table, the report becomes
+// incomplete.
 func (j *joiner) warnAboutOlderEqualRecord(e *entry) {
 	if e.ids.has(hasID) || !e.timing.has(hasNoTime) {
 		return
 	}
+
 	for _, l := range j.losses {
 		if t := j.tables.list[e.table]; l.Reason == loss.Audit && lossIncludesTable(l, t.parsed) {
 			j.caveats.markIncomplete(`the rows of table %s have no time column and their records have no id, `+
@@ -69,7 +85,8 @@ func (j *joiner) warnAboutOlderEqualRecord(e *entry) {
 	}
 }
 
-// warnIfBackdated notes a row that only seems expired if it was written later than its time says.
+// warnIfBackdated is called for a row whose record seems to have expired. It makes the report incomplete if the row's
+// time may be that of an earlier event. The row may then have been written recently, and be missing instead of expired.
 func (j *joiner) warnIfBackdated(e *entry) {
 	t := j.tables.list[e.table]
 	tableMayBeBackdated := t.mayBeBackdated && !e.hasBinlogInsert()
@@ -79,36 +96,40 @@ func (j *joiner) warnIfBackdated(e *entry) {
 	}
 }
 
-// isNearOpenLoss reports whether an open possible loss may include a row.
+// isNearOpenLoss reports whether any open possible loss may include the row e, as lossMayInclude defines it.
 func (ts *tableSet) isNearOpenLoss(e *entry) bool {
 	return slices.ContainsFunc(ts.losses, ts.lossMayInclude(e))
 }
 
-// lossMayInclude returns a test for the possible losses that may include a row.
+// lossMayInclude returns a function that reports whether a possible loss may include the row e. The test is generous:
+// it widens the loss by an hour on both sides, since a row can be committed long after it was written.
 func (ts *tableSet) lossMayInclude(e *entry) func(loss.Loss) bool {
 	return func(l loss.Loss) bool {
 		slack, at := lookBackMargin, time.UnixMilli(cmp.Or(e.writtenMillis, e.millis))
-		if e.kind == kindTableRow { // the application may write its time in any zone
+		if e.kind == kindTableRow { // the application may have written the time in any zone
 			slack += maxZoneDifference
 		}
+
 		during := !at.Before(l.From.Add(-slack)) && !l.EndedBefore(at.Add(-slack))
-		if e.millis == 0 {
+		if e.millis == 0 { // a row without a time is included unless it is known to be older
 			during = !ts.isKnownOlderThan(e, l.From.Add(-lookBackMargin))
 		}
 		return during && lossIncludesTable(l, ts.list[e.table].parsed)
 	}
 }
 
-// isCoveredByLoss reports whether an open possible loss covers a row. Unless exact is set, it allows for a row whose time is
-// hours off. The audit's own losses never need that, because they begin at the times of their rows.
+// isCoveredByLoss reports whether the row e falls within an open possible loss. If exact is set, the row's time is
+// trusted. Otherwise the time may be hours off, as in lossMayInclude. A loss that the audit has reported is always
+// tested exactly, because its start was taken from the times of its own rows.
 func (ts *tableSet) isCoveredByLoss(e *entry, exact bool) bool {
 	return slices.ContainsFunc(ts.losses, func(l loss.Loss) bool {
 		millis := cmp.Or(e.writtenMillis, e.millis)
 		switch {
 		case !lossIncludesTable(l, ts.list[e.table].parsed):
 			return false
-		case l.Reason == loss.Skipped && !l.From.IsZero() && e.historyCoverage == rulehistory.BeforeStart && e.history.has(coverageIsCertain):
-			return false // the relay can skip only what comes after its start
+		case l.Reason == loss.Skipped && !l.From.IsZero() && e.historyCoverage == rulehistory.BeforeStart &&
+			e.history.has(coverageIsCertain):
+			return false // the relay cannot have skipped a row from before its first start
 		case millis == 0:
 			return l.Reason != loss.Audit || e.historyCoverage != rulehistory.BeforeStart
 		case exact || l.Reason == loss.Audit:

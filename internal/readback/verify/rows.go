@@ -14,30 +14,40 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// rowSource reads the selected rows from the tables and the binlog, and knows which were out of its reach.
+// This file reads the MySQL side of a comparison. Rows that still exist are read from their tables, and the binlog
+// supplies the INSERTs of rows that may since have been deleted. The request decides which of the two are read.
+//
+// The rows are read once for the comparison, and again for a repair, for marking or for deleting, because a Report does
+// not keep them. If some rows cannot be read, for example because the binlog was purged, the reason is added to the
+// caveats, so that the report does not claim to have checked those rows.
+
+// rowSource reads the selected rows from the tables and the binlog, and keeps track of what it could not read.
 type rowSource struct {
 	*runParams
-	caveats *caveats
+	caveats *caveats // the warnings for the report
 	tables  *tableSet
-	builder *recordBuilder
-	store   *entryStore
+	builder *recordBuilder // builds the expected records of a row
+	store   *entryStore    // holds the rows that have been added to the comparison
 
-	readCoverage
-	partitionChecked map[*outboxread.Table]bool // see warnIfPartitionOpen
-	sharedContents   map[uint64]bool            // contents of named rows; see withEqualRows
-	repairReaders    RowReaders                 // reads the rows for a repair
+	readCoverage                                // which tables and which part of the binlog were read
+	partitionChecked map[*outboxread.Table]bool // the tables in which Request.Partition was checked for open writes
+	sharedContents   map[uint64]bool            // the content hashes that withEqualRows looks for
+	repairReaders    RowReaders                 // reads the same rows again for a repair
 }
 
-// eachRow visits the selected rows of the tables, and then those of the binlog.
+// eachRow visits the selected rows of the tables, and then the selected INSERTs in the binlog.
 func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) error) error {
 	if src.leftovers != nil {
 		return src.eachLeftover(ctx, visit)
 	}
+
+	// To avoid scanning whole tables for a time range, find out from the binlog at which id each table's range begins.
 	if src.mayNarrowTables() {
 		src.Progress.Begin("finding the first id of the range in the binlog")
 		src.floors = src.Rows.FindMinIDs(ctx, src.request.Selection)
 	}
 
+	// A request with an ID is a trace, which may not need the binlog.
 	err := src.eachTableRow(ctx, outboxread.Scan{}, visit)
 	if err != nil || !src.readsBinlog() || src.request.ID != "" && !src.traceNeedsBinlog() {
 		return err
@@ -51,7 +61,11 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 	how.AllowNoTimeColumn = q.From != FromTable || src.selectsByID || len(src.losses) > 0
 	how.IncludeBackdated, how.AnyZone = len(src.losses) > 0, src.isForLossWithoutIDs()
 	how.Partition = q.Partition
-	how.IncludeUnpublished = src.pollingCheckpoint != nil && src.readsBinlog() // only its table shows that a row of the binlog still waits
+
+	// For a relay that polls, only the table shows whether a row from the binlog is still pending. So pending rows are
+	// read even if their time is outside the range.
+	how.IncludeUnpublished = src.pollingCheckpoint != nil && src.readsBinlog()
+
 	for i := range src.Rows.Tables {
 		t := &src.Rows.Tables[i]
 		if !q.Covers(t.Name) || q.From == FromBinlog {
@@ -60,21 +74,26 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		if err := src.warnIfPartitionOpen(ctx, t); err != nil {
 			return err
 		}
+
 		src.Progress.Begin("reading table " + t.Name.String())
 		how.Bounds = src.floors[t.Name].Bounds()
 		dating, err := src.Rows.ReadTable(ctx, t, src.tableSelection(), how, visit)
+		// A table without a key cannot be searched by id. That is no error if the binlog can supply its rows, or during the
+		// search for equal rows.
 		if src.selectsByID && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || q.IDs == nil) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
+
 		known := src.tables.list[src.tables.numberOf(t.Name)]
 		known.wasRead = true
 		known.ruleSetsTime = t.Timestamp != ""
 		known.mayBeBackdated = dating.Backdated
 		known.usesCommitOrder = t.Policy.Deletes() || q.From == FromBoth || q.ID != ""
-		if !src.selectsByID || q.IDs != nil { // otherwise it was only searched for equal rows
+		// While withEqualRows searches for equal rows, q.IDs is nil. The report does not list that search as coverage.
+		if !src.selectsByID || q.IDs != nil {
 			src.addTable(known.name, dating, src.floors[t.Name])
 		}
 		src.warnAboutDeletedRows(t)
@@ -82,15 +101,18 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 	return nil
 }
 
-// eachBinlogRow visits the selected INSERTs, as far as the binlog has them.
+// eachBinlogRow visits the selected INSERTs. If a part of the binlog is purged or unreadable, it makes the report
+// incomplete instead of returning an error.
 func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) error) (err error) {
 	src.Progress.Begin("reading rows from the binlog")
+
 	src.Rows.OnUnreadable = func(l loss.Loss) {
 		if until := src.request.Until; !src.hasUnreadableBinlog && (until.IsZero() || l.From.Before(until)) {
 			src.warnBinlogUnreadable(l.Detail)
 		}
 	}
 	defer func() { src.Rows.OnUnreadable = nil }()
+
 	s, read := src.request.Selection, src.Rows.ReadBinlog
 	if src.readsBinlogOnce {
 		read = src.Rows.ReadBinlogOnce
@@ -103,11 +125,13 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 		}
 		err = read(ctx, s, visit)
 	}
-	if errors.Is(err, outboxread.ErrPurged) {
+
+	if errors.Is(err, outboxread.ErrPurged) { // the binlog begins after Since, so read all of it
 		src.warnBinlogTooShort()
 		s.Since = time.Time{}
 		err = read(ctx, s, visit)
 	}
+
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
 		src.warnBinlogUnreadable(outboxread.HaltCause(halt))
 		return nil
@@ -115,13 +139,15 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 	return err
 }
 
-// traceNeedsBinlog reports whether a trace goes on from the tables to the binlog. An id needs that only if no table has
-// it, but the value of another column may be that of deleted rows too.
+// traceNeedsBinlog reports whether a trace must search the binlog after it has searched the tables. A trace by id needs
+// the binlog only if no table has the row. A trace by another column can match many rows, some of which may be deleted,
+// so it also searches the binlog if after_publish deletes rows or --since is given.
 func (src *rowSource) traceNeedsBinlog() bool {
 	q := &src.request
 	if src.store.rowCount == 0 || q.IDColumn == "" {
 		return src.store.rowCount == 0
 	}
+
 	deletes := func(t outboxread.Table) bool { return q.Covers(t.Name) && t.Policy.Deletes() }
 	if q.Since.IsZero() && !slices.ContainsFunc(src.Rows.Tables, deletes) {
 		src.caveats.addNote("rows that were deleted are not shown; to search the binlog for them too, add --since")
@@ -130,7 +156,8 @@ func (src *rowSource) traceNeedsBinlog() bool {
 	return true
 }
 
-// dueBefore returns the time before which a row with a policy is due.
+// dueBefore returns the time before which a row must have been written to count as a leftover row under the cleanup
+// policy p. That is the time in the request, or an earlier time if the policy's delay requires it.
 func (src *rowSource) dueBefore(p outbox.Policy) time.Time {
 	if due := src.began.Add(-p.Delay); due.Before(src.leftovers.Before) {
 		return due
@@ -138,6 +165,8 @@ func (src *rowSource) dueBefore(p outbox.Policy) time.Time {
 	return src.leftovers.Before
 }
 
+// eachLeftover visits the leftover rows of the selected tables with action: delete. It leaves out the rows that the
+// checkpoint lists as skipped, and those that the caller's Skip function rejects. It visits no rows in poll mode.
 func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.Row) error) error {
 	skipped := outboxread.Selection{IDs: src.leftovers.skippedRows}
 	visitUnlessSkipped := func(row *outboxread.Row) error {
@@ -152,13 +181,16 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 		}
 		return visit(row)
 	}
+
 	for i := range src.Rows.Tables {
 		t := &src.Rows.Tables[i]
 		if t.Policy.Action != outbox.Delete || !src.request.Covers(t.Name) || src.isPolling() {
 			continue
 		}
+
 		known := src.tables.list[src.tables.numberOf(t.Name)]
 		known.wasRead, known.dueBeforeMillis = true, src.dueBefore(t.Policy).UnixMilli()
+
 		src.Progress.Begin("reading table " + t.Name.String())
 		before := src.dueBefore(t.Policy).Add(-src.leftovers.TimeSkew)
 		limit, how := cmp.Or(src.leftovers.Limit, maxRepairRows), outboxread.Scan{After: src.leftovers.AfterKey}
@@ -171,30 +203,38 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 	return nil
 }
 
-// rememberSharedContent notes a named row whose record may equal that of another row.
+// rememberSharedContent is called with the expected records of each row. If the request lists rows by id and another
+// row could have an equal record, it remembers the record's content hash for withEqualRows.
 func (src *rowSource) rememberSharedContent(d *expectedSet) {
 	needsOwn := d.positionHash != 0 && src.needsOwnPosition(&d.entry)
 	if src.request.IDs == nil || d.ids.has(hasUniqueID) || d.routing.has(matchesNoRule) || needsOwn {
 		return
 	}
+
 	if src.mayEqualOtherRow(&d.entry) {
 		src.sharedContents[d.content] = true
 	}
 }
 
-// rowReader visits the rows of the request.
+// rowReader is a function that visits the rows which the request selects.
 type rowReader func(context.Context, func(*outboxread.Row) error) error
 
-// withEqualRows extends read to the rows in the time range whose records equal those of named rows. Only their number
-// shows that a record is missing.
+// withEqualRows returns a reader that calls read, and then also visits the other rows in the time range whose records
+// equal that of a row listed by id.
+//
+// Records without an id can only be counted. For example, the rows 7 and 8 are equal, the request lists only row 7, and
+// Kafka has one record. Row 7 alone would seem delivered. Only comparing both rows shows that a record is missing.
 func (src *rowSource) withEqualRows(read rowReader) rowReader {
 	return func(ctx context.Context, visit func(*outboxread.Row) error) error {
 		if err := read(ctx, visit); err != nil || len(src.sharedContents) == 0 {
 			return err
 		}
+
+		// Read a second time, with the selection temporarily widened to the whole time range.
 		named := src.request.Selection
 		defer func() { src.request.Selection = named }()
 		src.request.Selection = outboxread.Selection{Since: named.Since, Until: named.Until}
+
 		var d expectedSet
 		return read(ctx, func(row *outboxread.Row) error {
 			if named.MatchesIDs(row) {
@@ -209,7 +249,7 @@ func (src *rowSource) withEqualRows(read rowReader) rowReader {
 	}
 }
 
-// newRowReaders returns the rows of the request.
+// newRowReaders returns the readers with which a repair reads the same rows as the comparison did.
 func (src *rowSource) newRowReaders() RowReaders {
 	tables := func(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
 		read := func(ctx context.Context, visit func(*outboxread.Row) error) error {

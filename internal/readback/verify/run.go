@@ -12,35 +12,48 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
-// run is one comparison. Its parts own all that it gathers, and it takes them through the phases. A part uses only
-// those that are listed before it.
+// This file drives one comparison of rows with Kafka. Start reading at compare.
+//
+// Each row and each record is reduced to an entry, which holds hashes instead of the payload. A join sorts the entries
+// on disk, so that rows and their records become adjacent, and gives each row a status. Kafka is read in stages, to
+// avoid reading whole topics: a join may show that more records are needed, and is then repeated after they have been
+// read.
+
+// run is one comparison. Its components hold all of the state, and the run takes them through the phases. Each
+// component uses only components that are listed before it.
 type run struct {
-	*runParams
+	*runParams // the request, which all components share
 
-	caveats    *caveats
-	tables     *tableSet
-	topics     *topicSet
-	builder    *recordBuilder
-	store      *entryStore
-	source     *rowSource
-	identifier *recordIdentifier
-	poisonRows *poisonRowIndex
-	records    *recordReader
-	planner    *readPlanner
+	caveats    *caveats          // the warnings for the report
+	tables     *tableSet         // the tables of the rows
+	topics     *topicSet         // the topics of the rows, and their offsets
+	builder    *recordBuilder    // builds the expected records of a row
+	store      *entryStore       // holds the entries until they are joined
+	source     *rowSource        // reads rows from the tables and the binlog
+	identifier *recordIdentifier // finds out from a record's position header which row it belongs to
+	poisonRows *poisonRowIndex   // the dead letters and corrected rows
+	records    *recordReader     // reads records from Kafka
+	planner    *readPlanner      // chooses the offsets to read
 
-	onRow func(*outboxread.Row, *expectedSet) error // for Trace and Window
+	// onRow, if set, is called with each row and its expected records. Trace and Window use it.
+	onRow func(*outboxread.Row, *expectedSet) error
 }
 
-// compare takes the phases in the order that the package's comment explains.
+// compare reads the rows, then the relay's checkpoint, then Kafka, and last the binlog after that checkpoint. The order
+// matters, because the relay keeps running. A row before the checkpoint was acknowledged before Kafka is read, and a
+// row after the checkpoint is found in the binlog and counts as in flight. So a row that is in neither place is
+// missing.
 func (r *run) compare(ctx context.Context) (*Report, error) {
 	defer r.store.close()
 
 	if err := r.loadLosses(ctx); err != nil {
 		return nil, err
 	}
+
 	if err := r.readRows(ctx); err != nil {
 		return nil, err
 	}
+
 	scanned := time.Now()
 	position := r.loadCheckpoint(ctx)
 
@@ -50,10 +63,14 @@ func (r *run) compare(ctx context.Context) (*Report, error) {
 	return r.readKafkaAndJoin(ctx, func() error { return r.addInFlight(ctx, position, scanned) })
 }
 
-// readKafkaAndJoin reads the topics and classifies the rows. addInFlight adds the rows that the relay has yet to pass.
+// readKafkaAndJoin reads the topics and classifies the rows. addInFlight adds the INSERTs after the relay's checkpoint
+// to the comparison, and is called at most once.
 func (r *run) readKafkaAndJoin(ctx context.Context, addInFlight func() error) (*Report, error) {
 	addInFlight = sync.OnceValue(addInFlight)
-	if r.request.Halted.GTID != "" { // it dates the halt
+
+	// If the relay has halted at a known transaction, addInFlight finds its commit time. That time limits how far back
+	// Kafka is read, so it is needed first.
+	if r.request.Halted.GTID != "" {
 		if err := addInFlight(); err != nil {
 			return nil, err
 		}
@@ -70,23 +87,27 @@ func (r *run) readKafkaAndJoin(ctx context.Context, addInFlight func() error) (*
 		}
 	}
 
+	// Try the recent records first. They suffice if every row is found, or if there can be no older records.
 	report, err := r.compareAtDepth(ctx, depthRecent, addInFlight)
-	if err != nil || report.absentRows == 0 || !slices.ContainsFunc(r.planner.topicsToRead(depthAll), r.planner.mayHaveOlderRecords) {
+	if err != nil || report.absentRows == 0 ||
+		!slices.ContainsFunc(r.planner.topicsToRead(depthAll), r.planner.mayHaveOlderRecords) {
 		return report, err
 	}
 
-	// Record timestamps need not follow the rows' times, so only the whole topic proves that a record is absent.
+	// A record's timestamp may be much older than its row, so only reading the whole topic proves that a record is absent.
 	report.Close()
 	return r.compareAtDepth(ctx, depthAll, addInFlight)
 }
 
-// compareAtDepth returns the statuses that the rows have if all topics are read throughout a reach.
+// compareAtDepth returns the report that reading all topics back to depth would give. It actually reads less: it
+// searches for the records first, and reads a topic in full only if the status of one of its rows depends on that.
 func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight func() error) (*Report, error) {
 	if err := r.planner.search(ctx, depth); err != nil {
 		return nil, err
 	}
 
-	// These ask only about their rows. Other reports also say whether the relay can go on.
+	// A trace and a comparison of leftover rows need the rows in flight only if some row was not found. Other reports
+	// always need them, because they also warn if the relay is going to halt at one of those rows.
 	onlyRows := r.leftovers != nil || r.request.ID != ""
 	for {
 		if err := r.planner.readFully(ctx, r.planner.topicsToRead(depth), depth); err != nil {
@@ -98,6 +119,7 @@ func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight f
 			}
 		}
 
+		// The join may flag further topics for a full read. Its report is then discarded, and the loop repeats.
 		report, err := r.join(ctx)
 		if err != nil || len(r.planner.topicsToRead(depth)) == 0 {
 			return report, err
@@ -106,7 +128,7 @@ func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight f
 	}
 }
 
-// join classifies the rows by the entries that the ledger has now.
+// join classifies the rows by the entries that are in the store so far, and returns a new report.
 func (r *run) join(ctx context.Context) (*Report, error) {
 	r.Progress.Begin("comparing rows")
 	report := &Report{
@@ -115,9 +137,12 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		leftovers: r.leftovers.newResults(),
 	}
 
+	// The join may be repeated with more records, so the warnings that it adds must not outlast it.
 	before := *r.caveats
-	defer func() { *r.caveats = before }() // a second join starts from the same state
+	defer func() { *r.caveats = before }()
 
+	// Match rows with equal records, then the remaining rows by id, and then by key in compacted topics. Last, look for
+	// the corrected versions of poison rows that were deleted.
 	j := r.newJoiner(ctx)
 	j.byID, j.byKey, j.report = r.newSorter(), r.newSorter(), report
 	defer j.byID.Close()
@@ -133,6 +158,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 		report.Counts[Status(status)] = n
 		report.Rows += n
 	}
+
 	r.caveats.warnAboutPartition(report.Counts)
 	r.caveats.warnAboutUnmatchedIDs(report.Rows)
 	r.caveats.warnAboutOlderRows(report.Counts)
@@ -150,6 +176,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	return report, nil
 }
 
+// newRun creates the components of a comparison. It does no I/O.
 func (v *Verifier) newRun(request Request) *run {
 	q := &runParams{Verifier: v, request: request, selectsByID: request.IDs != nil, began: time.Now()}
 	r := &run{runParams: q, caveats: &caveats{runParams: q}, tables: &tableSet{runParams: q}}
@@ -182,6 +209,7 @@ func (v *Verifier) newRun(request Request) *run {
 	return r
 }
 
+// newJoiner returns a joiner, which holds the state of one join. The caller sets its sorters and its report.
 func (r *run) newJoiner(ctx context.Context) *joiner {
 	return &joiner{
 		runParams: r.runParams, caveats: r.caveats, tables: r.tables, topics: r.topics, builder: r.builder,

@@ -18,12 +18,21 @@ import (
 	"outbox-relay/router"
 )
 
-// A run reads the relay's checkpoint twice: before the rows for its losses and rules, and after them for its position.
+// A row without a record is not missing if the relay has simply not reached it yet. This file finds out how far the
+// relay is, for a run (one comparison of rows with Kafka). The run reads the relay's checkpoint twice:
+//   - Before it reads the rows, loadLosses gets the possible losses and the rule history, because they affect which
+//     rows are read and which records are expected.
+//   - After it has read the rows, loadCheckpoint gets the relay's position. addInFlight later reads the binlog from
+//     that position, and the rows that it finds there count as in flight.
+//
+// If the relay's progress cannot be determined, caveats.whyProgressUnknown is set, and rows without a record are
+// reported as unknown instead of missing.
 
-// replicaCatchUpTimeout is how long a replica may take to reach the relay's checkpoint.
+// replicaCatchUpTimeout is how long a comparison that reads from a replica waits for it to reach the checkpoint.
 const replicaCatchUpTimeout = 10 * time.Second
 
-// loadLosses finds the open possible losses that overlap the selection, and whether the relay polls.
+// loadLosses reads from the checkpoint the rule history, the open possible losses that overlap the selection, and
+// whether the relay polls. An unreadable checkpoint is not an error here: it is stored in lossesErr and reported later.
 func (r *run) loadLosses(ctx context.Context) error {
 	c, err := r.Checkpoint(ctx)
 	if err != nil {
@@ -32,10 +41,13 @@ func (r *run) loadLosses(ctx context.Context) error {
 		}
 		return ctx.Err()
 	}
+
 	r.builder.useHistory(rulehistory.Decode(c.RuleHistory))
+
 	q := &r.request
 	for _, l := range c.Losses {
 		selected := q.Table == router.TableName{} || q.Table.IsPattern() || lossIncludesTable(l, q.Table)
+		// A loss of a table that no rule covers has not really ended, because the relay still moves past its rows.
 		endedBefore := l.EndedBefore(q.Since) && len(r.tablesWithoutRule(l)) == 0
 		if selected && !endedBefore && (q.Until.IsZero() || l.From.Before(q.Until)) {
 			r.losses = append(r.losses, l)
@@ -44,12 +56,16 @@ func (r *run) loadLosses(ctx context.Context) error {
 	if q.Loss != nil && !r.losses.Has(q.Loss.ID) {
 		r.losses = append(r.losses, *q.Loss)
 	}
+
+	// The running relay may use another source.mode than this command does.
 	switch {
 	case c.Polling && r.Rows.Binlog != nil:
 		return r.assumePolling(ctx)
-	case !c.Polling && r.Rows.Binlog == nil: // an unmarked row may be one that the relay has passed
+	case !c.Polling && r.Rows.Binlog == nil: // the relay may already have moved past an unmarked row
 		r.caveats.whyProgressUnknown = "the relay's checkpoint was written in binlog mode; add --set source.mode=binlog"
 	}
+
+	// A replica that is behind the checkpoint does not have all rows that the relay has read, so wait for it.
 	if !r.Rows.Replica || r.Rows.Binlog == nil {
 		return nil
 	}
@@ -62,18 +78,22 @@ func (r *run) loadLosses(ctx context.Context) error {
 			return err
 		}
 	}
-	r.caveats.markIncomplete("the replica at %s is missing transactions that the relay has already read; read from the primary",
+
+	r.caveats.markIncomplete(
+		"the replica at %s is missing transactions that the relay has already read; read from the primary",
 		r.Rows.Login.At())
 	return nil
 }
 
-// assumePolling prepares to check the binlog's rows for a relay that polls, and so has no position. A row is in flight
-// if its table has it unmarked, or if it is committed after this call. So the tables are always read.
+// assumePolling prepares a comparison that uses the binlog although the relay polls, and so has no binlog position. A
+// row then counts as in flight if it is unmarked in its table, or if it is committed after this call. The first
+// condition requires the tables to be read. For the second, the server's current GTID set serves as the checkpoint.
 func (r *run) assumePolling(ctx context.Context) error {
 	executed, err := r.Rows.Executed(ctx)
 	if err != nil {
 		return err
 	}
+
 	r.pollingCheckpoint = &checkpoint.Checkpoint{GTIDSet: executed}
 	r.Rows.Tables = r.PolledTables
 	if r.request.From == FromBinlog {
@@ -82,10 +102,12 @@ func (r *run) assumePolling(ctx context.Context) error {
 	if r.readsBinlog() {
 		r.caveats.addNote(outboxread.PollModeWarning)
 	}
-	return backoff.Sleep(ctx, outboxread.CommitDelay) // until SELECT shows all those rows
+
+	return backoff.Sleep(ctx, outboxread.CommitDelay) // waits until SELECT shows all transactions in executed
 }
 
-// loadCheckpoint returns nil if there is none to read, or no need for it.
+// loadCheckpoint returns the checkpoint after which rows are in flight. It returns nil if the comparison needs no
+// checkpoint, or if the checkpoint cannot be read, in which case it adds a warning to the report.
 func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	nothingToCheck := r.store.rowCount == 0 && (!r.readsBinlog() || r.request.ID != "")
 	if r.Rows.Binlog == nil || r.request.Debezium || nothingToCheck {
@@ -94,6 +116,7 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	if r.pollingCheckpoint != nil {
 		return r.pollingCheckpoint
 	}
+
 	c, err := r.Checkpoint(ctx)
 	if err == nil && c.Polling {
 		err = errors.New("the relay has switched to poll mode; run the command again")
@@ -110,6 +133,7 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 			"rows: %v", err)
 		return nil
 	}
+
 	r.builder.warnIfRulesChanged(rulehistory.Decode(c.RuleHistory))
 	for _, t := range r.tables.list {
 		same := func(s checkpoint.SnapshotTable) bool { return strings.EqualFold(s.Table, t.name) }
@@ -121,15 +145,21 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	return c
 }
 
-// addInFlight adds the rows that the relay has yet to pass. scanned is when the last row was read.
+// addInFlight reads the INSERTs after the checkpoint c, and adds them to the comparison, where they explain why their
+// rows have no record yet. It also warns if the relay is far behind, or is going to halt at one of them. scanned is
+// when the last selected row was read. c may be nil.
 func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned time.Time) error {
 	if c == nil {
 		return nil
 	}
+
+	// MySQL shows a committed row a moment before it lists the transaction as executed. Wait, so that the part of the
+	// binlog that is read includes every selected row.
 	r.Progress.Begin("reading the binlog after the relay's checkpoint")
 	if err := backoff.Sleep(ctx, outboxread.CommitDelay-time.Since(scanned)); err != nil {
 		return err
 	}
+
 	r.Rows.OnUnreadable = func(l loss.Loss) {
 		if !r.caveats.relayHalts {
 			r.caveats.relayHalts = true
@@ -138,15 +168,20 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		}
 	}
 	defer func() { r.Rows.OnUnreadable = nil }()
+
 	var d expectedSet
-	oldest := scanned.UnixMicro()
+	oldest := scanned.UnixMicro() // the time of the oldest row in flight
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
 		r.setHaltTime(row)
+
+		// While a topic is stalled, the checkpoint stays behind but other topics are published. Their rows are not in flight,
+		// although they are after the checkpoint.
 		if err := r.builder.buildExpected(ctx, row, &d); err != nil || row.HandledDuringStall(c, d.rec.Topic) {
 			return err
 		}
+
 		r.poisonRows.rememberIDInFlight(row)
 		if d.routing.has(matchesNoRule) {
 			return nil
@@ -159,14 +194,18 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		if d.routing.has(isPoison) && !slices.ContainsFunc(c.Skips, skipped) {
 			r.caveats.warnIfRelayHalts(&d)
 		}
+
 		if !r.store.mayBeInFlight(row, &d.expectedRecord) {
 			return nil
 		}
+
+		// Add the INSERT like a record that is yet to come, which is identified by its position.
 		d.kind = kindInFlight
 		d.origin = d.positionHash
 		d.id = nil
 		return r.store.add(ctx, &d.entry)
 	})
+
 	if lag := scanned.Sub(time.UnixMicro(oldest)); lag > time.Minute {
 		r.caveats.addNote(`the relay's checkpoint is at least %s behind; see "outbox-relay status"`, quote.Span(lag))
 	}
@@ -179,7 +218,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	return err
 }
 
-// setHaltTime takes a row that the relay has yet to pass.
+// setHaltTime sets Request.Halted.Since to the commit time of row, an INSERT after the checkpoint, if the row belongs
+// to the transaction at which the relay has halted.
 func (r *run) setHaltTime(row *outboxread.Row) {
 	if h := &r.request.Halted; h.Since.IsZero() && h.GTID != "" && h.GTID == string(row.Position) {
 		h.Since = time.UnixMicro(row.Micros)

@@ -10,33 +10,39 @@ import (
 	"outbox-relay/router"
 )
 
-// runParams is what a comparison was asked, and of which relay. All of its parts embed the same one. It holds nothing
-// that they gather.
+// A comparison of rows with Kafka serves several callers: verify, trace, fix, the audit and the sweeper. Their requests
+// differ in many small ways, and all components of the comparison must interpret a request alike. This file holds the
+// request, and the conditions that are derived from it. An entry is a row or a record in the comparison.
+
+// runParams holds the request of one comparison, and what is known about the relay before the first row is read. All
+// components of the comparison embed a pointer to the same runParams. It holds none of their results.
 type runParams struct {
 	*Verifier
 
 	request     Request
-	selectsByID bool // the request lists its rows
-	began       time.Time
-	window      *windowParams // nil unless the caller supplies the rows
+	selectsByID bool          // the request lists the ids of its rows
+	began       time.Time     // when the comparison began
+	window      *windowParams // nil except for the audit, which supplies the rows through a Window
 	leftovers   *leftoverRun  // nil except for CompareLeftovers
 
-	// These come from the relay's checkpoint, before the first row; see loadLosses.
-	losses            loss.List              // that overlap the selection
-	lossesErr         error                  // why they are not known
-	pollingCheckpoint *checkpoint.Checkpoint // see assumePolling
+	// loadLosses sets these fields from the relay's checkpoint, before the first row is read.
+	losses            loss.List              // the open possible losses that overlap the selection
+	lossesErr         error                  // the error if the losses could not be read
+	pollingCheckpoint *checkpoint.Checkpoint // set if the relay polls but this comparison can read the binlog
 }
 
-// isPolling reports whether the rows' own marks say how far the relay is.
+// isPolling reports whether the relay polls, so that its progress is shown by the rows' marks and not by a position.
 func (p *runParams) isPolling() bool { return p.Rows.Binlog == nil || p.pollingCheckpoint != nil }
 
-// readsBinlog reports whether rows may be taken from the binlog.
+// readsBinlog reports whether the comparison may read rows from the binlog, including rows that were deleted.
 func (p *runParams) readsBinlog() bool {
 	request := &p.request
 	return p.Rows.Binlog != nil && request.Where == "" && request.From != FromTable
 }
 
-// mayNarrowTables reports whether the binlog may be trusted to show where a time range begins in the tables.
+// mayNarrowTables reports whether the comparison may start reading each table at the lowest id that the binlog shows
+// for the time range. That is faster than a full scan, but can miss a row that bypassed the binlog. It is therefore
+// done only for an ordinary request with --since, and only if no possible loss is open.
 func (p *runParams) mayNarrowTables() bool {
 	request := &p.request
 	readsBoth := p.readsBinlog() && request.From != FromBinlog && !p.isPolling()
@@ -45,13 +51,14 @@ func (p *runParams) mayNarrowTables() bool {
 	return readsBoth && byTime && plain && len(p.losses) == 0 && p.lossesErr == nil
 }
 
-// stopsAtFirstRecord reports whether the run may stop at a row's first record.
+// stopsAtFirstRecord reports whether the comparison may stop reading Kafka once it has found one record for each row.
 func (p *runParams) stopsAtFirstRecord() bool {
 	return p.request.StopsAtFirstRecord && len(p.losses) == 0
 }
 
-// tableSelection returns the selection for the tables. A possible loss is a range of commit times, and a row's own time is
-// earlier than its commit.
+// tableSelection returns the selection with which the tables are read. During a possible loss, it starts an hour
+// (lookBackMargin) earlier than the request. A loss is a range of commit times, but the tables are selected by each
+// row's own time, which is earlier than its commit.
 func (p *runParams) tableSelection() outboxread.Selection {
 	s := p.request.Selection
 	if !s.Since.IsZero() && len(p.losses) > 0 && s.IDs == nil {
@@ -60,35 +67,38 @@ func (p *runParams) tableSelection() outboxread.Selection {
 	return s
 }
 
-// inRange reports whether a record's timestamp is in the selected range.
+// inRange reports whether a timestamp is in the selected time range.
 func (p *runParams) inRange(millis int64) bool {
 	until := p.request.Until
 	return !p.beforeRange(millis) && (until.IsZero() || millis < until.UnixMilli())
 }
 
+// beforeRange reports whether a timestamp is before the start of the selected time range.
 func (p *runParams) beforeRange(millis int64) bool {
 	return !p.request.Since.IsZero() && millis < p.request.Since.UnixMilli()
 }
 
-// isForLossWithoutIDs reports whether the request is for a possible loss that does not name its rows.
+// isForLossWithoutIDs reports whether the request is for a possible loss that does not list the ids of its rows.
 func (p *runParams) isForLossWithoutIDs() bool { return p.request.Loss != nil && !p.selectsByID }
 
-// isForTruncation reports whether the request is for the loss of the ends of partitions.
+// isForTruncation reports whether the request is for a possible loss in which any partition of any topic may have lost
+// its newest records.
 func (p *runParams) isForTruncation() bool {
 	return p.request.Loss != nil && loss.IsTruncationOfAnyTopic(*p.request.Loss)
 }
 
-// tablesWithoutRule returns the selected tables of a possible loss that no rule covers. The relay still passes their rows.
+// tablesWithoutRule returns the tables of the possible loss l that the request selects, but that no rule covers. The
+// relay is still moving past the rows of those tables without publishing them.
 func (p *runParams) tablesWithoutRule(l loss.Loss) []string {
 	rules, selected := p.Rows.Router.Tables(), p.request.Table
 	return slices.DeleteFunc(slices.Clone(l.Tables), func(text string) bool {
-		name, _ := router.ParseTableName(text) // the relay wrote it
+		name, _ := router.ParseTableName(text) // the relay wrote the name, so it is valid
 		covers := func(rule router.TableName) bool { return rule.Covers(name, l.Reason != loss.UnwatchedTable) }
 		return slices.ContainsFunc(rules, covers) || selected != router.TableName{} && !selected.Covers(name, true)
 	})
 }
 
-// lossIncludesTable reports whether a possible loss may be of a table.
+// lossIncludesTable reports whether the possible loss l may affect a table. A loss that lists no tables may affect all.
 func lossIncludesTable(l loss.Loss, table router.TableName) bool {
 	return len(l.Tables) == 0 || slices.ContainsFunc(l.Tables, func(text string) bool {
 		name, err := router.ParseTableName(text)
@@ -96,39 +106,47 @@ func lossIncludesTable(l loss.Loss, table router.TableName) bool {
 	})
 }
 
-// markedBeforeLoss reports whether a row was marked as published before the loss began. The relay writes that time
-// itself, so the application's time zone does not matter.
+// markedBeforeLoss reports whether a row was marked as published before Request.Loss began. The relay writes the time
+// of marking itself, so the application's time zone does not matter.
 func (p *runParams) markedBeforeLoss(row *outboxread.Row) bool {
 	if !p.isForLossWithoutIDs() || row.FromBinlog || row.State != outboxread.Published {
 		return false
 	}
+
 	marked := row.MarkedMillis()
 	return marked > 0 && marked+roundingMillis <= p.request.Loss.From.UnixMilli()
 }
 
-// treatsAbsentAsMissing reports whether a named row is missing even if it has the failed status or its record may have expired.
+// treatsAbsentAsMissing reports whether a row without a record counts as missing even if it is marked as failed or its
+// record may have expired. That applies to rows that are listed by id, if the request is strict or the audit has
+// reported a loss.
 func (p *runParams) treatsAbsentAsMissing() bool {
 	foundMissing := func(l loss.Loss) bool { return l.Reason == loss.Audit }
 	return p.selectsByID && (p.request.Strict || slices.ContainsFunc(p.losses, foundMissing))
 }
 
-// needsOwnPosition reports whether a record without an id counts only if its position has a named row's key. The relay has
-// not published such a row from the binlog, so an equal record from there is another row's.
+// needsOwnPosition reports whether a record without an id counts for a row only if the record's position header has the
+// row's primary key. e is the row or the record. This applies to "--ids --strict --from table", which a halt advises
+// for rows that the relay has not published from the binlog. An equal record with a binlog position must then belong to
+// another row.
 func (p *runParams) needsOwnPosition(e *entry) bool {
 	return p.selectsByID && p.request.Strict && p.request.From == FromTable && !e.ids.has(hasRowID|hasUniqueID)
 }
 
-// mayEqualOtherRow reports whether another row can have an equal record: it has no id, or one that other tables use too.
+// mayEqualOtherRow reports whether another row could have a record equal to that of e. That is possible if the record
+// has no id, or has an id that other tables or sources may use too.
 func (p *runParams) mayEqualOtherRow(e *entry) bool {
 	return !e.ids.has(hasRowID) || p.window == nil && p.SharedIDs && !e.ids.has(hasUniqueID)
 }
 
-// needsMark reports whether a command marks a row once Kafka has it. A polling relay marks its pending rows itself.
+// needsMark reports whether a command should mark a row as published once the row is in Kafka. In poll mode that
+// applies only to failed rows, because the relay marks the pending rows itself.
 func (p *runParams) needsMark(row *outboxread.Row) bool {
 	return row.State == outboxread.Failed || row.State != outboxread.Published && !p.isPolling()
 }
 
-// fromTableAdvice returns the advice to do without the binlog, unless the request needs it.
+// fromTableAdvice returns the end of a message that suggests --from table. It returns "" with --debezium, which cannot
+// work without the binlog.
 func (p *runParams) fromTableAdvice() string {
 	if p.request.Debezium {
 		return ""
@@ -136,7 +154,7 @@ func (p *runParams) fromTableAdvice() string {
 	return ", or check only the tables with --from table"
 }
 
-// fromBinlogFlags returns the flags that take the rows from the binlog alone.
+// fromBinlogFlags returns the flags with which an operator can compare only the rows in the binlog.
 func (p *runParams) fromBinlogFlags() string {
 	if p.Rows.Binlog == nil {
 		return "--set source.mode=binlog --from binlog"

@@ -11,22 +11,33 @@ import (
 	"outbox-relay/internal/table/rowid"
 )
 
-// readRows adds the selected rows to the ledger.
+// This file is the first phase of a run, which is one comparison of rows with Kafka. It turns each selected row into an
+// entry: it builds the record that the row should have, hashes that record, and works out its topic and partition. The
+// entries go to the run's store, where they are later matched with the entries of the records in Kafka.
+//
+// If the rules have changed, a row has several expected records (an expectedSet). The entry describes the newest of
+// them, and carries the others as alternatives.
+
+// readRows reads the selected rows, and adds them to the store.
 func (r *run) readRows(ctx context.Context) error {
 	if err := r.tables.loadCounters(ctx); err != nil {
 		return err
 	}
 
+	// A row that is read both from its table and from the binlog yields two entries, which must be paired. A trace by id
+	// needs no pairing, because it reads the binlog only if no table has the row.
 	q := &r.request
 	readsBoth := r.readsBinlog() && q.From != FromBinlog
-	tracesID := q.ID != "" && q.IDColumn == "" // the binlog is then read only if no table has the row
+	tracesID := q.ID != "" && q.IDColumn == ""
 	if readsBoth && !tracesID {
 		r.store.unpaired = newSorter(r.TempDir)
 	}
+
 	return r.source.withEqualRows(r.source.eachRow)(ctx, r.rowAdder(ctx))
 }
 
-// finishRows does what needs all rows, and must precede the first record. scanned is when the last row was read.
+// finishRows runs the steps that need all rows to have been read. It must be called before the first record is read.
+// scanned is when the last row was read.
 func (r *run) finishRows(ctx context.Context, scanned time.Time) error {
 	r.tables.setCutoffTimes(r.topics.list)
 	return cmp.Or(
@@ -36,11 +47,11 @@ func (r *run) finishRows(ctx context.Context, scanned time.Time) error {
 	)
 }
 
-// rowAdder returns the function that adds a row to the comparison.
+// rowAdder returns a function that adds one row to the comparison.
 func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
-	var d expectedSet
+	var d expectedSet // reused for each row
 	var lastTable *event.Table
-	var number int32
+	var number int32 // the number that lastTable has in r.tables
 	return func(row *outboxread.Row) error {
 		r.Progress.Count()
 		if err := r.builder.buildExpected(ctx, row, &d); err != nil {
@@ -50,18 +61,20 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			lastTable, number = row.Table, r.tables.numberOf(r.Rows.TableOf(row))
 		}
 
+		// Fill in what identifies and dates the row.
 		e := &d.entry
 		r.store.rowCount++
 		e.seq = r.store.rowCount
 		e.table = number
 		e.rowSerial = row.Serial
-		if row.KeyAsID {
+		if row.KeyAsID { // the table has no id column, so findings name the row by its primary key
 			named, _ := rowid.Of("", row.Table.Columns, row.Cells)
 			r.tables.list[number].key, e.keyID = named.Key, named.IDs.String()
 		}
 		if s := r.tables.list[number].autoIncrement; s != nil {
 			e.rowSerial = s.add(row)
 		}
+
 		if row.FromBinlog {
 			e.insertSeq, e.commitMillis = e.seq, row.Micros/1000
 			r.poisonRows.rememberInsertPosition(row, e)
@@ -71,6 +84,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			r.tables.list[number].hasUndatedRow = true
 		}
 
+		// Find out where the expected records should be. If a schema change has emptied the column that the topic comes from,
+		// the record may be in any topic of the rule.
 		if err := r.setDestination(ctx, row, &d.expectedRecord); err != nil {
 			return err
 		}
@@ -81,6 +96,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			return err
 		}
 
+		// In poll mode, a pending row is in flight. Warn if the relay is going to halt at the row, or seems to be stuck.
 		if e.state.has(awaitsPolling) && !e.routing.has(matchesNoRule) {
 			r.caveats.warnIfRelayHalts(&d)
 			if row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
@@ -88,6 +104,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 					`see "outbox-relay status"`)
 			}
 		}
+
 		if r.request.Visit != nil && !row.FromBinlog {
 			r.request.Visit(r.tables.list[number].name, string(row.ID), &d.rec)
 		}
@@ -99,6 +116,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			}
 		}
 
+		// A row and its INSERT are paired by their table and id or, without an id column, by their table and content.
 		identity := e.content
 		if len(row.ID) > 0 && !row.KeyAsID {
 			identity = maphash.Bytes(seed, row.ID)
@@ -107,7 +125,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 	}
 }
 
-// setDestination completes a form with where its record should be, and has that part of Kafka read.
+// setDestination completes the expected record f with its topic and partition, and with the hashes that tie a record to
+// this row. It also makes sure that the comparison reads that topic, from a time early enough for the row.
 func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expectedRecord) (err error) {
 	e := &f.entry
 	e.inexact |= r.window.inexactFactsOf(f)
@@ -115,15 +134,22 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expect
 	if f.positionHash != 0 {
 		r.identifier.identifyByOwner(e, f.rec.Topic)
 	}
-	optional := e.routing.has(usesEarlierRules) || e.history.has(wasSkippedByOperator) // ACLs may hide a misspelled topic
+
+	// It is not an error if Kafka denies access to a topic that only earlier rules use. The same goes for the topic of a
+	// skipped row, which may be a misspelled name that no ACL covers.
+	optional := e.routing.has(usesEarlierRules) || e.history.has(wasSkippedByOperator)
 	if e.topic, err = r.topics.numberOf(ctx, f.rec.Topic, optional); err != nil {
 		return err
 	}
-	e.routing |= factIf(isOversized, f.skipPolicyPeriods&e.expectedPeriods != 0 && r.exceedsSizeLimit(&f.rec, r.topics.list[e.topic]))
+
+	e.routing |= factIf(isOversized, f.skipPolicyPeriods&e.expectedPeriods != 0 &&
+		r.exceedsSizeLimit(&f.rec, r.topics.list[e.topic]))
 	r.topics.setGTID(e, row.Position)
+
 	if !e.routing.has(matchesNoRule) {
 		e.partition = r.Kafka.PartitionOf(&f.rec, r.topics.list[e.topic].Partitions)
 	}
+
 	if !e.routing.has(matchesNoRule) && !e.timing.has(timeIsOutsideRange) {
 		r.store.oldestMillis = min(r.store.oldestMillis, e.millis)
 	}
@@ -133,7 +159,7 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expect
 	return nil
 }
 
-// packAlternatives stores the other forms of a row in its entry.
+// packAlternatives completes the alternative expected records of a row, and encodes them into the row's entry.
 func (r *run) packAlternatives(ctx context.Context, row *outboxread.Row, d *expectedSet) error {
 	d.packBuffer = d.packBuffer[:0]
 	for i := range d.alternatives {
@@ -142,12 +168,15 @@ func (r *run) packAlternatives(ctx context.Context, row *outboxread.Row, d *expe
 		if err := r.setDestination(ctx, row, f); err != nil {
 			return err
 		}
+
 		if f.millis == d.millis {
-			f.millis = 0 // the row's, which pairing may correct
+			// 0 stands for the row's own time, so the alternative follows if pairing with the INSERT corrects that time.
+			f.millis = 0
 		}
 		d.packBuffer = packAlternative(d.packBuffer, &f.entry)
 		r.builder.ruleHistory.hasAlternatives = true
 	}
+
 	d.packedAlternatives = d.packBuffer
 	return nil
 }

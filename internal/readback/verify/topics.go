@@ -14,65 +14,80 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 )
 
+// This file holds what a comparison knows about the topics of its rows: their settings, their offsets, and which
+// offsets have been read. That information decides what is read next. It also explains why a record may be absent
+// without being lost, for example because retention has deleted the start of a partition.
+//
+// Rows and records are represented as entry values, which refer to a topic by its number in the topicSet. A Window is a
+// comparison for the audit, which reads only the offsets of one pass.
+
 const (
-	maxTopics = 10_000
-	// lookBackMargin is how long before the oldest row the first pass over a topic begins.
+	maxTopics = 10_000 // the most topics in one comparison
+	// lookBackMargin is how long before the oldest row the first read of a topic begins. It is also the general allowance
+	// for the difference between a row's own time and the time of its commit or record.
 	lookBackMargin = time.Hour
 )
 
-// topicSet numbers the topics of the rows and of their dead letters, and keeps what Kafka says about each.
+// topicSet holds the topics of the rows and the dead-letter topics, and numbers them.
 type topicSet struct {
 	*runParams
 
 	nameIndex[topic]
-	described  kafkaread.Lookup[kafkaread.Topic] // for describe
-	ruleTopics map[ruleID][]string               // see topicsOfRule
+	described  kafkaread.Lookup[kafkaread.Topic] // looks up a topic's settings; nil until describe is first called
+	ruleTopics map[ruleID][]string               // caches the results of topicsOfRule
 }
 
+// topic is what a comparison knows about one topic.
 type topic struct {
-	kafkaread.Topic
+	kafkaread.Topic // the settings and the partition count, which is 0 if the topic does not exist
 
-	name              string // empty for rows without a topic
+	name              string // empty in the placeholder for rows that have no topic
 	holdsDeadLetters  bool
-	isFormer          bool // only earlier rules or skipped rows name it
+	isFormer          bool // only earlier rules or skipped rows use the topic
 	partitions        []partition
-	deadLetterStates  *deadletter.Progress // of its dead letters
-	otherPublisherIDs []idFacts            // the kinds of id that the records of other senders have
-	deniedErr         error                // why it may not be read; only for a Window or a former topic
+	deadLetterStates  *deadletter.Progress // which dead letters were redriven, repaired or discarded
+	otherPublisherIDs []idFacts            // the kinds of id that were seen in the records of other publishers
+	deniedErr         error                // set if Kafka denies access and eachAllowed has tolerated that
 
-	firstBinlogMillis int64 // the earliest timestamp of a record from the binlog; 0 if there is none, or no need for it
+	// firstBinlogMillis is the earliest timestamp of a record that the relay published from the binlog. It is 0 if there
+	// is no such record, or if no row needs this information.
+	firstBinlogMillis int64
 
-	hasUnsearchableRow bool      // it has a row that no search can settle
-	needsFullRead      bool      // a row's status depends on all of its records
-	depthRead          readDepth // throughout which it was read
+	hasUnsearchableRow bool      // a search for single records cannot confirm one of the topic's rows
+	needsFullRead      bool      // the status of some row depends on all of the topic's records
+	depthRead          readDepth // how far back the topic has been read in full; 0 if it has not been
 }
 
+// partition holds the offsets of one partition, and the results of reading it.
 type partition struct {
-	start, end        int64 // offsets that Kafka retains
-	previousEnd       int64 // before topic.extend
-	recentFrom        int64 // offset at which the recent records begin
-	windowStart       int64 // no record of the rows is before it; 0 unless they are those of a Window
-	recordCount       int64 // that were read
-	firstOffset       int64 // of the first of them
-	firstMillis       int64 // its timestamp
-	markersAndAborted int64 // transaction markers and aborted records among the offsets that were read
-	hasHiddenRecords  bool  // by an open transaction, in part
-	endedEarly        bool  // a look of a Window has ended before the partition did
-	startWasGuessed   bool  // the widest look of a Window has left out records by their time alone
+	start, end        int64 // the first offset that Kafka retains, and the offset before which reading stops
+	previousEnd       int64 // the value of end before topic.extendEnds last moved it
+	recentFrom        int64 // the offset at which the first read begins, shortly before the oldest row
+	windowStart       int64 // the offset at which a Window begins to read; 0 in other comparisons
+	recordCount       int64 // the number of records that were read
+	firstOffset       int64 // the lowest offset of a record that was read
+	firstMillis       int64 // the timestamp of the record at firstOffset
+	markersAndAborted int64 // the number of transaction markers and aborted records in the offsets that were read
+	hasHiddenRecords  bool  // an open Kafka transaction prevented some offsets from being read
+	endedEarly        bool  // a Window stopped reading before the end of the partition
+	startWasGuessed   bool  // a Window's widest read chose its first offset by time alone, and may have missed records
 
-	offsetsRead offsetSet // also those that an open transaction has hidden
-	depthStart  int64     // where the present reach begins
+	offsetsRead offsetSet // includes the offsets that an open transaction has hidden
+	depthStart  int64     // the first offset of a full read at the current readDepth
 
-	shared *kafkaread.Shared // as in Look
+	shared *kafkaread.Shared // see ReadBounds.Shared
 }
 
+// isAbsent reports whether the topic does not exist, as far as Kafka shows.
 func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.deniedErr == nil }
 
+// isPartlyRead reports whether Kafka retains records from before the offset at which the first read begins.
 func (t *topic) isPartlyRead() bool {
 	return slices.ContainsFunc(t.partitions, func(p partition) bool { return p.recentFrom > p.start })
 }
 
-// candidatePartitions returns the partitions that a row's record would be in.
+// candidatePartitions returns the partition in which the record of the row e should be, or all partitions if that is
+// not known.
 func (t *topic) candidatePartitions(e *entry) []partition {
 	if e.partition < 0 || int(e.partition) >= len(t.partitions) {
 		return t.partitions
@@ -80,30 +95,37 @@ func (t *topic) candidatePartitions(e *entry) []partition {
 	return t.partitions[e.partition : e.partition+1]
 }
 
-// mayHideRecord reports whether an open transaction may hide records of a row's key.
+// mayHideRecord reports whether an open Kafka transaction may hide the record of the row e, or a newer record of its
+// key.
 func (t *topic) mayHideRecord(e *entry) bool {
 	return slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.hasHiddenRecords })
 }
 
-// numberOf returns the number of a topic, which is then read.
+// numberOf returns the number of a topic. If the topic is new, numberOf looks up its settings and adds it to the topics
+// that the comparison reads. former is set if the caller needs the topic only for earlier rules or a skipped row.
 func (ts *topicSet) numberOf(ctx context.Context, name string, former bool) (_ int32, err error) {
 	if i, ok := ts.index[name]; ok {
 		ts.list[i].isFormer = ts.list[i].isFormer && former
 		return i, nil
 	}
+
 	if len(ts.list) >= maxTopics {
 		return 0, fmt.Errorf("the rows have more than %d topics; select fewer rows", maxTopics)
 	}
+
 	t := &topic{name: name, isFormer: former}
 	if name != "" {
 		t.Topic, err = ts.describe(ctx, name)
 	}
 	if (ts.window != nil || former) && kafkaread.Denied(err) {
-		err = nil // readTopics asks again
+		err = nil // describeTopics asks again later, and notes the denial
 	}
+
 	return ts.add(name, t), err
 }
 
+// describe returns the settings of a topic. For a Window, the first call also fetches the settings of all topics that
+// the audit expects, to save requests.
 func (ts *topicSet) describe(ctx context.Context, name string) (kafkaread.Topic, error) {
 	if ts.described == nil {
 		ts.described = ts.Cluster.DescribeAll(ctx, ts.window.expectedTopics())
@@ -111,9 +133,10 @@ func (ts *topicSet) describe(ctx context.Context, name string) (kafkaread.Topic,
 	return ts.described(name)
 }
 
-// rangeChooser returns the part of each partition that is to be read.
+// rangeChooser returns the partitions of a topic, with recentFrom and end set to the offsets that are to be read.
 type rangeChooser func(*topic) ([]partition, error)
 
+// partitionCounts returns the number of partitions of each topic, by name.
 func partitionCounts(topics []*topic) map[string]int32 {
 	counts := make(map[string]int32, len(topics))
 	for _, t := range topics {
@@ -122,13 +145,16 @@ func partitionCounts(topics []*topic) map[string]int32 {
 	return counts
 }
 
-// eachAllowed takes one step for each topic. It returns them without those that are denied and can be done without.
+// eachAllowed calls step for each topic, and returns the topics for which step succeeded. It stops at the first error,
+// with one exception: if Kafka denies access to a topic that the comparison can do without, the topic is reset, the
+// error is kept in its deniedErr, and the topic is left out of the result.
 func (ts *topicSet) eachAllowed(topics []*topic, step func(*topic) error) (allowed []*topic, err error) {
 	for _, t := range topics {
 		switch err := step(t); {
 		case t.isFormer && kafkaread.Denied(err):
 			*t = topic{name: t.name, isFormer: true, deniedErr: err}
-		case ts.window != nil && !t.holdsDeadLetters && kafkaread.Denied(err): // all of its rows may have been skipped
+		// The audit continues without the topic, because all rows for the topic may have been skipped.
+		case ts.window != nil && !t.holdsDeadLetters && kafkaread.Denied(err):
 			*t = topic{name: t.name, deniedErr: err}
 		case err != nil:
 			return nil, err
@@ -139,15 +165,19 @@ func (ts *topicSet) eachAllowed(topics []*topic, step func(*topic) error) (allow
 	return allowed, nil
 }
 
-// offsetsSince looks up the offsets from a time in milliseconds, if it is positive, to the ends of some topics.
+// offsetsSince looks up the offsets of the topics in partitions, which maps their names to their partition counts. The
+// returned function gives a topic's partitions, each ranging from its first record at or after since to its end. since
+// is in milliseconds. If it is not positive, the ranges begin at the oldest record.
 func (v *Verifier) offsetsSince(
 	ctx context.Context, partitions map[string]int32, since int64,
 ) kafkaread.Lookup[[]partition] {
 	if since <= 0 {
 		since = sarama.OffsetOldest
 	}
+
 	endsOf := v.Cluster.OffsetsOfAll(ctx, partitions, sarama.OffsetNewest)
 	firstsOf := v.Cluster.OffsetsOfAll(ctx, partitions, since)
+
 	return func(topic string) ([]partition, error) {
 		ends, err := endsOf(topic)
 		if err != nil {
@@ -157,9 +187,10 @@ func (v *Verifier) offsetsSince(
 		if err != nil {
 			return nil, err
 		}
+
 		parts := make([]partition, len(ends))
 		for i, from := range firsts {
-			if from < 0 || from > ends[i] {
+			if from < 0 || from > ends[i] { // no record before the end is that recent
 				from = ends[i]
 			}
 			parts[i] = partition{recentFrom: from, end: ends[i]}
@@ -168,7 +199,7 @@ func (v *Verifier) offsetsSince(
 	}
 }
 
-// loadStartOffsets finds the first offsets that Kafka retains.
+// loadStartOffsets sets partition.start in the topics to the first offset that Kafka currently retains.
 func (ts *topicSet) loadStartOffsets(ctx context.Context, topics []*topic) error {
 	startsOf := ts.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetOldest)
 	_, err := ts.eachAllowed(topics, func(t *topic) error {
@@ -185,7 +216,8 @@ func (ts *topicSet) anyNeedsFullRead() bool {
 	return slices.ContainsFunc(ts.list, func(t *topic) bool { return t.needsFullRead })
 }
 
-// absentTopic returns the topic of a row, if Kafka lacks that and the relay does not create topics.
+// absentTopic returns the name of the topic of the row e if that topic does not exist and publishing would not create
+// it. Otherwise it returns "".
 func (ts *topicSet) absentTopic(e *entry) string {
 	if t, create := ts.list[e.topic], ts.Kafka.CreateTopics; t.isAbsent() && !create.Enabled && !create.ByBroker {
 		return t.name
@@ -193,12 +225,14 @@ func (ts *topicSet) absentTopic(e *entry) string {
 	return ""
 }
 
-// setGTID notes the GTID of a row or record, if it has one. Only a Window needs it: the record that has replaced a
-// row's is often not one of its rows.
+// setGTID stores in e the GTID of a row or record, if transaction is a GTID. In a compacted topic, GTIDs show whether a
+// record is newer than a row and so may have replaced the row's record. Only a Window needs them: the newer record
+// often belongs to a row of a later pass, so the order of the Window's own rows does not help.
 func (ts *topicSet) setGTID(e *entry, transaction []byte) {
 	if ts.window == nil || !ts.list[e.topic].Compacted {
 		return
 	}
+
 	if g, err := gtid.Parse(string(transaction)); err == nil {
 		g, e.gtidNumber = splitGTID(g)
 		e.gtidServer = int64(maphash.Comparable(seed, g))

@@ -12,9 +12,12 @@ import (
 	"outbox-relay/router"
 )
 
-// This file searches the rules' topics for records that cannot be built, because their rows are gone.
+// A comparison normally builds a row's record, and so knows which topic to read. This file handles the two cases in
+// which that is impossible, by scanning every topic that a rule could publish to. Trace looks for the records of an id
+// whose row is gone. The comparison looks for the record of a corrected row that was deleted, whose topic is unknown.
 
-// recordsWithID returns the records that have s.ID in a header.
+// recordsWithID returns up to maxTraced records that have s.ID in an id header. If s.IDColumn is set, it checks the
+// header with that name instead.
 func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (found []TracedRecord, err error) {
 	headers := v.IDHeaders
 	if s.IDColumn != "" {
@@ -33,13 +36,15 @@ func (v *Verifier) recordsWithID(ctx context.Context, s outboxread.Selection) (f
 	return found, err
 }
 
-// topicSearch says what to read of the rules' topics.
+// topicSearch says which records readRuleTopics reads.
 type topicSearch struct {
-	since      time.Time
-	hint       string                  // ends the announcement of a long read
-	skipsTopic func(topic string) bool // may be nil
+	since      time.Time               // older records are not read
+	hint       string                  // is appended to the message that announces a long read
+	skipsTopic func(topic string) bool // reports whether to leave a topic out; may be nil
 }
 
+// readRuleTopics calls visit for the records of each existing topic that matches the topic template of a rule. It
+// leaves out Kafka's internal topics, whose names begin with "__".
 func (v *Verifier) readRuleTopics(ctx context.Context, s topicSearch, visit func(*sarama.ConsumerMessage)) error {
 	topics, err := v.Cluster.Topics()
 	if err != nil {
@@ -49,12 +54,15 @@ func (v *Verifier) readRuleTopics(ctx context.Context, s topicSearch, visit func
 	uses := v.Rows.Router.Topics()
 	for _, name := range slices.Sorted(slices.Values(topics)) {
 		ofRule := slices.ContainsFunc(uses, func(u router.TopicUse) bool {
-			return u.Matches(name) || u.Matches(name+"~") // a column at the end of the template may be empty
+			// Matches requires at least one character for each column in the template. A column at the end of the template may
+			// be empty, so also try the name with an arbitrary character appended.
+			return u.Matches(name) || u.Matches(name+"~")
 		})
 		skipped := s.skipsTopic != nil && s.skipsTopic(name)
 		if strings.HasPrefix(name, "__") || !ofRule || skipped {
 			continue
 		}
+
 		v.Progress.Begin("searching topic " + name)
 		partitions, err := v.Cluster.Partitions(ctx, name)
 		if err != nil {

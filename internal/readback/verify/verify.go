@@ -1,13 +1,18 @@
-// Package verify compares outbox rows with the records in Kafka.
+// Package verify compares outbox rows with the records in Kafka, to find rows that were not delivered. It serves the
+// commands verify, trace and fix, as well as the audit and the sweeper. This file has the main entry point:
+// Verifier.Verify takes a Request and returns a Report.
 //
-// It reads the rows, then the checkpoint, then Kafka, and last the binlog after that checkpoint. In this order every
-// row that the relay has not lost is in Kafka or in that part of the binlog, however far the relay is behind.
+// The relay keeps running during a comparison, so the order of reading matters. A comparison reads the rows, then the
+// relay's checkpoint, then Kafka, and last the binlog after that checkpoint. Every row that the relay has not lost is
+// then either in Kafka or in that part of the binlog, however far behind the relay is.
 //
-// Rows and records are reduced to entries of hashes, and joined by sorting on disk: first a table's rows with their
-// INSERTs, then rows with records by content, what is left by id, and for compacted topics by key. No join keeps a
-// group in memory.
+// There may be more rows than fit in memory. Each row and each record is therefore reduced to a few hashes, called an
+// entry, and the entries are matched by sorting them on disk. First the rows from the tables are paired with their
+// INSERTs from the binlog. Then rows are matched with records by content, the remaining rows by id, and in compacted
+// topics by key. No step keeps a whole group of matching entries in memory.
 //
-// A report proves something only about the rows that were examined. It is Incomplete if the selection may have others.
+// A report covers only the rows that could be read. It is Incomplete if the selection may include other rows, such as
+// deleted rows whose binlog has been purged.
 package verify
 
 import (
@@ -26,38 +31,42 @@ import (
 	"outbox-relay/router"
 )
 
-// Verifier checks one source. One goroutine uses it.
+// Verifier compares the rows of one source with Kafka. It is not safe for concurrent use.
 type Verifier struct {
-	Relay      string // its name
-	Rows       *outboxread.Reader
-	Cluster    *kafkaread.Cluster
-	Kafka      kafka.Options
+	Relay   string             // the relay's name
+	Rows    *outboxread.Reader // reads rows from the tables and the binlog
+	Cluster *kafkaread.Cluster // reads records from Kafka
+	Kafka   kafka.Options      // the relay's producer settings, which a repair uses too
+	// Checkpoint loads the relay's current checkpoint.
 	Checkpoint func(context.Context) (*checkpoint.Checkpoint, error)
-	// PolledTables are Rows.Tables as poll mode treats them. They replace those if the checkpoint is a polling relay's.
+	// PolledTables describes the same tables as Rows.Tables, with the settings of poll mode. It replaces Rows.Tables if
+	// the checkpoint shows that the relay polls.
 	PolledTables []outboxread.Table
-	// Marking is for the rows that a repair publishes. It may be nil.
+	// Marking has the after_publish settings with which a Report marks or deletes rows. It may be nil.
 	Marking *afterpublish.Options
-	// DeadLetterTopics need not exist.
+	// DeadLetterTopics are the topics to which the rules send poison rows. They need not exist.
 	DeadLetterTopics []string
-	// DeadLetterProgress reads the stored states of one of them. It may be nil.
+	// DeadLetterProgress loads the stored states of a topic's dead letters, such as which were redriven. It may be nil.
 	DeadLetterProgress func(ctx context.Context, topic string) (*deadletter.Progress, error)
-	// SkipsPoison reports whether a rule drops poison rows, and HaltsOnPoison whether it halts the relay for them.
+	// SkipsPoison reports whether the rule with the given index skips poison rows, and HaltsOnPoison whether the relay
+	// halts at them.
 	SkipsPoison, HaltsOnPoison func(rule int) bool
-	// Rules are today's, as a history has them. Compile builds earlier ones.
+	// Rules are the current rules, in the format of the rule history. Compile turns earlier rules from that history into a
+	// RuleSet, which builds the records that the relay would have published under those rules.
 	Rules   rulehistory.Rules
 	Compile func(rulehistory.Rules) *RuleSet
 	// IDHeaders are the headers that may carry a row's id.
 	IDHeaders []string
-	// SharedIDs is set if other tables or sources may publish the same id to a topic.
+	// SharedIDs is set if several tables or sources may publish records with the same id to one topic.
 	SharedIDs bool
-	// OtherSources returns the transactions of the configuration's other sources, or nil if one does not respond. It is
-	// nil if there are none.
+	// OtherSources returns the transactions that the other sources in the configuration have executed, or nil if one of
+	// those sources does not respond. The field itself is nil if there are no other sources.
 	OtherSources func(context.Context) *gtid.Set
-	TempDir      string
-	Progress     *outboxread.Progress
+	TempDir      string               // the directory for the files in which entries are sorted
+	Progress     *outboxread.Progress // reports progress to the user
 }
 
-// From says where rows are read.
+// From says whether rows are read from the tables, from the binlog or from both.
 type From string
 
 // The values of --from.
@@ -68,49 +77,60 @@ const (
 	FromBoth   From = "both"
 )
 
-// NeedsBinlog reports whether the operator has asked for the binlog.
+// NeedsBinlog reports whether f explicitly asks for the binlog.
 func (f From) NeedsBinlog() bool { return f == FromBinlog || f == FromBoth }
 
-// Request says what to compare.
+// Request says which rows to compare, and how.
 type Request struct {
 	outboxread.Selection
 
 	From From
-	// Partition selects one partition of each table. The report is Incomplete if dropping it could lose a row.
+	// Partition, if set, selects the MySQL partition with that name in each table. The report is then Incomplete if
+	// dropping the partition could lose a row.
 	Partition string
-	// ListedStatuses are the statuses whose rows Report.Each lists.
+	// ListedStatuses are the statuses whose rows Report.Each lists. Rows with other statuses are only counted.
 	ListedStatuses []Status
-	// Debezium compares with the records that Debezium has published, and with their partitions. It reads no checkpoint.
+	// Debezium compares the rows with the records that Debezium has published, including their Kafka partitions, to check
+	// that the relay would publish the same. The checkpoint is not read.
 	Debezium bool
-	// Strict accepts nothing in the relay's history as a reason for a row's absence, not even an earlier rule.
+	// Strict reports a row without a record as missing even if the rule history explains its absence, for example because
+	// the row was skipped or an earlier rule ignored it.
 	Strict bool
-	// PreparesMarking prepares Report.MarkDelivered.
+	// PreparesMarking collects the delivered rows that are not marked as published, for Report.MarkDelivered.
 	PreparesMarking bool
-	// OnlyUnmarked reports only the pending rows of the tables. It repairs none that may be older than the first start.
+	// OnlyUnmarked limits the report to the pending rows in the tables. A row that may be older than the relay's first
+	// start is then not repaired, because an existing publisher may have sent it.
 	OnlyUnmarked bool
-	// IgnoresDeadLetters takes a row for missing although it has a dead letter.
+	// IgnoresDeadLetters reports a row without a record as missing even if the row has a dead letter.
 	IgnoresDeadLetters bool
-	// DetectsChangedRows takes a row for missing if its values are not those of the INSERT that the relay has yet to pass.
+	// DetectsChangedRows reports a row as missing, instead of in flight, if the row has changed since its INSERT and the
+	// relay has not moved past that INSERT. At a halt, fix uses this to find out whether a poison row was corrected.
 	DetectsChangedRows bool
-	// Loss is the possible loss that the selection stands for; see RequestForLoss. A row that Kafka may lack is then missing
-	// if it may be part of the loss, and is otherwise left out. A loss without an ID need not be in the checkpoint.
+	// Loss is the possible loss whose rows are selected, as set by RequestForLoss. A row that may be missing from Kafka is
+	// then reported as missing if it may be part of the loss, and is otherwise left out of the report. A loss without an
+	// ID need not be in the checkpoint.
 	Loss *loss.Loss
-	// StopsAtFirstRecord stops reading once each row has an equal record with its id. Duplicates and copies are then too low.
+	// StopsAtFirstRecord stops reading Kafka once each row has an equal record with its id. Report.Duplicates and
+	// Finding.Copies may then be too low.
 	StopsAtFirstRecord bool
-	// Halted bounds a Brief and Strict request for named rows.
+	// Halted says that the relay has halted at the selected rows, so records from before their commits need not be read.
+	// It is meant for a request that lists ids and sets both StopsAtFirstRecord and Strict.
 	Halted HaltedAt
-	// Visit, if set, receives the record of each row of the tables, which is valid during the call.
+	// Visit, if set, is called with the expected record of each row that is read from a table. rec is valid only during
+	// the call.
 	Visit func(table, id string, rec *router.Record)
 }
 
-// Verify compares the selected rows with Kafka. The caller closes the report.
+// Verify compares the selected rows with Kafka. The caller must close the report.
 func (v *Verifier) Verify(ctx context.Context, q Request) (*Report, error) {
 	if q.Debezium {
 		return v.verifyDebezium(ctx, q)
 	}
+
 	if q.From.NeedsBinlog() && v.Rows.Binlog == nil {
 		return nil, errors.New("poll mode does not read the binlog; leave out --from")
 	}
+
 	if q.Partition != "" {
 		q.From = FromTable
 	}

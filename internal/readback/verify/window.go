@@ -18,117 +18,150 @@ import (
 	"outbox-relay/router"
 )
 
-// The reasons why a row's record cannot be built.
+// This file is the audit's interface to the comparison. Unlike the verify command, the audit reads the rows of each
+// pass itself, and knows roughly at which offsets their records are. It creates a Window, adds the rows, and calls
+// Compare with those offsets. If some rows are not found, it calls Compare again with wider bounds.
+//
+// A Window wraps a run, which is the state of one comparison. The run reduces each row and record to an entry of
+// hashes, and matches the entries by sorting them on disk. Nearly all rows are delivered, so the first Compare starts
+// with a cheaper check of digests (digests.go), and sorts only the rows that this check does not confirm.
+
+// Window.Add returns these errors if it cannot build a row's expected record.
 var (
 	ErrColumnMismatch = errors.New("its columns do not fit the rules")
 	ErrNoSchema       = errors.New("cannot load a row's schema")
 )
 
-// Window compares rows that the caller supplies with the newest records of their topics. The relay must be done with
-// the rows. If a row comes both from its table and from the binlog, its INSERT is compared. One goroutine uses it.
+// Window compares the rows that its caller supplies with recent records of their topics. The relay must have finished
+// publishing the rows. If a row is added both from its table and from the binlog, the INSERT is the version that is
+// compared. A Window is not safe for concurrent use.
 type Window struct {
 	windowParams
 
 	run         *run
-	add         func(*outboxread.Row) error
-	hasCompared bool
-	// matchedByDigest counts the rows that the first look has cleared by their digests. No later look compares them.
+	add         func(*outboxread.Row) error // adds a row to run
+	hasCompared bool                        // a call of Compare has read Kafka
+	// matchedByDigest counts the rows that the first Compare has confirmed by their digests. Later calls do not compare
+	// those rows again.
 	matchedByDigest int64
 }
 
-// windowParams is what the parts of a run know about its Window. The caller sets the exported fields.
+// windowParams holds the settings of a Window that its run needs. The caller sets the exported fields. In a run that
+// has no Window, the pointer to windowParams is nil, which is why its methods accept a nil receiver.
 type windowParams struct {
-	// HasUpdates says that the binlog has UPDATEs or DDL, which may explain a row whose key is not that of its INSERT.
+	// HasUpdates is set if the binlog has UPDATEs or DDL, which may explain why a row has another key than its INSERT.
 	HasUpdates bool
-	// ModeSwitched says that rows may have been published in the other source.mode.
+	// ModeSwitched is set if some rows may have been published before source.mode was changed.
 	ModeSwitched bool
-	// Transactions has those of all rows. In binlog mode, a record without an id counts only if it is not from another,
-	// and proves nothing if this is nil.
+	// Transactions contains the transactions of all added rows. In binlog mode, a record without an id may belong to an
+	// equal row of another pass, so it does not count if its position names a transaction outside this set. If the set is
+	// nil, such a record never proves that a row was delivered.
 	Transactions *gtid.Set
-	// ExpectedTopics are topics that the rows probably have. They are looked up together.
+	// ExpectedTopics are the topics that the rows probably have. Their settings are fetched together, to save requests.
 	ExpectedTopics []string
 
 	verifier       *Verifier
-	rowInexact     inexactFacts // of the row that is being added
-	insertHasNoRow bool         // likewise
+	rowInexact     inexactFacts // valueMayDiffer if the row that is being added has AddOptions.MaybeUpdated
+	insertHasNoRow bool         // the row that is being added has AddOptions.InsertOnly
 	oldestMillis   int64        // the earliest timestamp that a record of the rows is known to have
-	// positionsAreAmbiguous is set if positions do not tell the rows apart: they have moved, or other sources have the same.
+	// positionsAreAmbiguous is set if a record's position header does not identify its row. Either the rows may have been
+	// published with other positions than they have today, or another polled source may use the same positions.
 	positionsAreAmbiguous bool
 }
 
-// Offsets has an offset for each partition of some topics.
+// Offsets maps the names of topics to one offset for each partition.
 type Offsets map[string][]int64
 
-// ReadBounds says which records Compare reads.
+// ReadBounds says which records Window.Compare reads.
 type ReadBounds struct {
-	// From are offsets before which the rows have no record. Other partitions are read from Since, or from the
-	// timestamp of the oldest row's record.
+	// From has offsets before which the rows have no record. A partition that is not in From is read from the time Since,
+	// or from the timestamp of the oldest row's record if that is earlier.
 	From  Offsets
 	Since time.Time
-	// Wide also reads from that time where From is known, and past Until where a later record may have replaced a row's.
+	// Wide extends the read in two ways. Each partition is read from the earlier of its From offset and the time just
+	// described. Compacted topics are read past Until, because a later record may have replaced a row's record.
 	Wide bool
-	// To are the offsets by which the rows were published. Other partitions are read to their ends.
+	// To has offsets by which all rows had been published. A partition that is not in To is read to its end.
 	To Offsets
-	// Until, if set, ends each partition at its first record of that time or later.
+	// Until, if set, stops the read of each partition at the first record with that timestamp or a later one.
 	Until time.Time
-	// Shared, if set, has what others have fetched. Compacted topics are still read from their brokers, because their
-	// gaps must be those of one time. Such a look can prove that rows are delivered, but nothing else.
+	// Shared, if set, supplies records that other readers in the process have already fetched. A comparison that uses it
+	// can prove that rows are delivered, but not that they are missing. Compacted topics are still read from the brokers,
+	// because the offsets that compaction has removed must all be observed at the same time.
 	Shared *kafkaread.Shared
 }
 
-// NewWindow returns an empty Window, which works until ctx ends. The caller closes it. moved says that rows may have
-// been published with other positions: in the other source.mode, or polled under another primary key. history is
-// nil if today's rules apply to all rows.
+// NewWindow returns an empty Window, which works until ctx ends. The caller must close it.
+//
+// moved is set if the rows may have been published with other positions than they have today, because source.mode or a
+// polled table's primary key has changed. history is nil if the current rules apply to all rows.
 func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehistory.History) *Window {
 	r := v.newRun(Request{ListedStatuses: []Status{Missing, Different, Unknown, Expired, InFlight, BeforeHistory}})
 	r.builder.useHistory(history)
+
 	polls := v.Rows.Binlog == nil
-	w := &Window{windowParams: windowParams{verifier: r.Verifier, oldestMillis: math.MaxInt64}, run: r, add: r.rowAdder(ctx)}
+	w := &Window{windowParams: windowParams{verifier: r.Verifier, oldestMillis: math.MaxInt64},
+		run: r, add: r.rowAdder(ctx)}
+
+	// The audit runs inside the relay, so a Window uses a fixed-size filter and small sorters.
 	r.window, r.store.filter = &w.windowParams, new(bloomFilter)
 	r.store.entries, r.store.digests = r.newSmallSorter(), newDigestFilter(r.runParams, r.topics)
+
 	if polls {
 		r.request.ListedStatuses = append(r.request.ListedStatuses, Skipped)
 	} else {
-		r.store.unpaired = r.newSmallSorter()
+		r.store.unpaired = r.newSmallSorter() // pairs the rows from the tables with their INSERTs
 	}
 	w.positionsAreAmbiguous = moved || polls && v.OtherSources != nil
-	timestamps, created := map[string]bool{}, "" // the columns that rules take them from, and created_at
+
+	// timestamps has the columns from which rules take their records' timestamps, and created is the name of the
+	// created_at column in such a table.
+	timestamps, created := map[string]bool{}, ""
 	for _, t := range v.Rows.Tables {
 		if t.Timestamp != "" {
 			timestamps[strings.ToLower(t.Timestamp)], created = true, t.CreatedAt
 		}
 	}
+
+	// Kafka is read by timestamp, so track the earliest timestamp that a record of the rows can have. The time of a row
+	// from a table is its record's timestamp only if a rule takes the timestamp from a column.
 	r.onRow = func(row *outboxread.Row, d *expectedSet) error {
 		if d.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
 			return nil
 		}
 		w.oldestMillis = min(w.oldestMillis, d.millis)
+
 		isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
 		if !slices.ContainsFunc(row.Mutable, isTimestamp) {
 			return nil
 		}
+
+		// Marking may have overwritten the timestamp column, as it does with updated_at, so the record may be older than the
+		// column shows. Use the row's creation time instead. If that is unknown too, flag the row.
 		if i := row.Column(created); i < 0 || d.writtenMillis == 0 || slices.Contains(row.Mutable, i) {
 			d.timing |= factIf(markingChangedTime, polls)
-		} else { // marking has raised the timestamp
+		} else {
 			w.oldestMillis = min(w.oldestMillis, d.writtenMillis-roundingMillis)
 		}
 		return nil
 	}
+
 	return w
 }
 
 // Close releases the temporary files.
 func (w *Window) Close() { w.run.store.close() }
 
-// AddOptions is what the caller of Window.Add knows about a row.
+// AddOptions describes a row that is passed to Window.Add.
 type AddOptions struct {
-	// MaybeUpdated is set if the row may have changed since it was published. It is then matched by its id and key.
+	// MaybeUpdated is set if the row may have changed since it was published. A record with the row's id and key then
+	// counts even if its value differs.
 	MaybeUpdated bool
-	// InsertOnly is set for an INSERT whose row is not added from its table.
+	// InsertOnly is set for an INSERT from the binlog whose row is not also added from its table.
 	InsertOnly bool
 }
 
-// Add adds a row. All rows come before the first Compare.
+// Add adds a row. All rows must be added before the first call of Compare.
 func (w *Window) Add(row *outboxread.Row, how AddOptions) error {
 	w.rowInexact, w.insertHasNoRow = factIf(valueMayDiffer, how.MaybeUpdated), how.InsertOnly
 	described := w.run.store.rowCount
@@ -136,38 +169,50 @@ func (w *Window) Add(row *outboxread.Row, how AddOptions) error {
 	if err == nil || w.run.store.rowCount > described {
 		return err
 	}
+
+	// The row was not counted, so building its expected record has failed. If the row can be routed, the cause must be its
+	// schema.
 	if _, routing := w.run.Rows.Route(row, 0, new(router.Record)); routing != nil {
 		return ErrColumnMismatch
 	}
 	return fmt.Errorf("%w: %w", ErrNoSchema, err)
 }
 
-// inexactFactsOf returns the facts of d, a form of the row that is being added. w may be nil.
+// inexactFactsOf returns the reasons why d, an expected record of the row that is being added, cannot be compared
+// exactly. w may be nil.
 func (w *windowParams) inexactFactsOf(d *expectedRecord) inexactFacts {
 	if w == nil {
 		return 0
 	}
-	mayShareID := w.rowInexact == valueMayDiffer && w.verifier.SharedIDs && !d.inexact.has(valueMayDiffer) && !d.ids.has(hasUniqueID)
+
+	// A row that may have been updated is matched by its id and key, which a row of another table or source may share.
+	mayShareID := w.rowInexact == valueMayDiffer && w.verifier.SharedIDs && !d.inexact.has(valueMayDiffer) &&
+		!d.ids.has(hasUniqueID)
+	// A record with neither an id nor a reliable position cannot be tied to one row.
 	isUnidentifiable := !d.ids.has(hasID) && (w.positionsAreAmbiguous || d.positionHash == 0)
 
-	return w.rowInexact | factIf(mayShareIDAndKey, mayShareID) | factIf(hasNoIDOrPosition|headersMayDiffer, isUnidentifiable)
+	return w.rowInexact | factIf(mayShareIDAndKey, mayShareID) |
+		factIf(hasNoIDOrPosition|headersMayDiffer, isUnidentifiable)
 }
 
-// expectedTopics returns the topics to look up together. w may be nil.
+// expectedTopics returns the topics whose settings are fetched together. It leaves out dead-letter topics, because the
+// Kafka user may not be allowed to read their settings. w may be nil.
 func (w *windowParams) expectedTopics() []string {
 	if w == nil {
 		return nil
 	}
 	isOfDeadLetters := func(name string) bool { return slices.Contains(w.verifier.DeadLetterTopics, name) }
-	return slices.DeleteFunc(slices.Clone(w.ExpectedTopics), isOfDeadLetters) // their settings may be denied
+	return slices.DeleteFunc(slices.Clone(w.ExpectedTopics), isOfDeadLetters)
 }
 
-// sharesID reports whether a row of another table or source can have the id and key of a row. w may be nil.
+// sharesID reports whether the row e is matched by an id and key that a row of another table or source may also have. w
+// may be nil.
 func (w *windowParams) sharesID(e *entry) bool {
 	return w != nil && w.verifier.SharedIDs && e.inexact.has(valueMayDiffer) && !e.ids.has(hasUniqueID)
 }
 
-// mayBelongToOtherRow reports whether a record that equals a row's proves nothing. w may be nil.
+// mayBelongToOtherRow reports whether an equal record fails to prove that the row e was delivered, because nothing ties
+// the record to this row. w may be nil.
 func (w *windowParams) mayBelongToOtherRow(e *entry) bool {
 	if w == nil {
 		return false
@@ -176,11 +221,12 @@ func (w *windowParams) mayBelongToOtherRow(e *entry) bool {
 	return e.inexact.has(hasNoIDOrPosition) || ofAnyTransaction
 }
 
-// Topics returns the topics that Compare reads.
+// Topics returns the names of the topics that Compare reads, including the dead-letter topics.
 func (w *Window) Topics() (names []string) {
 	if w.run.store.rowCount == 0 {
 		return nil
 	}
+
 	for _, t := range w.run.topics.list {
 		if t.name != "" && !slices.Contains(w.run.DeadLetterTopics, t.name) {
 			names = append(names, t.name)
@@ -189,7 +235,7 @@ func (w *Window) Topics() (names []string) {
 	return append(names, w.run.DeadLetterTopics...)
 }
 
-// EndOffsets returns the present ends of some topics, apart from those that the account may not see.
+// EndOffsets returns the current end offsets of the topics. It leaves out topics to which Kafka denies access.
 func (v *Verifier) EndOffsets(ctx context.Context, topics []string) (Offsets, error) {
 	counts, partitionsOf := map[string]int32{}, v.Cluster.PartitionsOfAll(ctx, topics)
 	for _, name := range topics {
@@ -199,6 +245,7 @@ func (v *Verifier) EndOffsets(ctx context.Context, topics []string) (Offsets, er
 			return nil, err
 		}
 	}
+
 	ends, endsOf := Offsets{}, v.Cluster.OffsetsOfAll(ctx, counts, sarama.OffsetNewest)
 	for name := range counts {
 		var err error
@@ -209,6 +256,7 @@ func (v *Verifier) EndOffsets(ctx context.Context, topics []string) (Offsets, er
 	return ends, nil
 }
 
+// of returns the offset for partition n of a topic, and whether o has one.
 func (o Offsets) of(topic string, n int32) (offset int64, known bool) {
 	if int(n) >= len(o[topic]) {
 		return 0, false
@@ -216,20 +264,26 @@ func (o Offsets) of(topic string, n int32) (offset int64, known bool) {
 	return o[topic][n], true
 }
 
-// Compare reads Kafka and classifies the rows. Each call reads afresh. The report lists the rows that are missing,
-// different, unknown, expired or in flight, and in poll mode those that were skipped. The caller closes it.
+// Compare reads the records within bounds and classifies the rows. Each call forgets the records of the previous call.
+// The report lists the rows that are missing, different, unknown, expired, in flight or older than the rule history,
+// and in poll mode also the skipped rows. The caller must close the report.
 func (w *Window) Compare(ctx context.Context, bounds ReadBounds) (*Report, error) {
 	r := w.run
-	if !w.hasCompared { // before the turn, which must not wait for one source's server
+
+	// Query MySQL before taking one of the process's few comparison slots, so that a slow server does not delay the audits
+	// of other sources.
+	if !w.hasCompared {
 		if err := r.identifier.loadSourceGTIDs(ctx, r.began); err != nil {
 			return nil, err
 		}
 	}
+
 	release, err := acquireComparisonSlot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+
 	if err := w.dropRecords(ctx); err != nil {
 		return nil, err
 	}
@@ -240,29 +294,36 @@ func (w *Window) Compare(ctx context.Context, bounds ReadBounds) (*Report, error
 	if err := w.finishFirstRead(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, t := range r.topics.list {
 		for n := range t.partitions {
 			p := &t.partitions[n]
 			if p.hasHiddenRecords {
 				return nil, fmt.Errorf("topic %s: %w", t.name, kafkaread.ErrOpenTransaction)
 			}
+
+			// A start of 0 tells the classification that retention cannot have removed a row's record. That holds if everything
+			// that Kafka has deleted is before the offsets at which the rows' records can be.
 			if from, _ := bounds.From.of(t.name, int32(n)); p.start < p.recentFrom || p.start <= from {
-				p.start = 0 // whatever retention has removed is older than the rows
+				p.start = 0
 			}
 		}
 	}
+
 	report, err := r.join(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	report.MatchedByDigest = w.matchedByDigest
 	report.Rows += w.matchedByDigest
 	report.Counts[Delivered] += w.matchedByDigest
 	return report, nil
 }
 
-// EachRowWithoutInsert visits the rows of the tables whose INSERTs were not added, whether or not they are delivered. It
-// follows Compare, and leaves out the rows that their digests have cleared. table and id are as in Finding.
+// EachRowWithoutInsert visits the rows that were added from a table but not from the binlog, whether or not they are
+// delivered. It must be called after Compare, and it leaves out the rows that were confirmed by their digests. table
+// and id are as in Finding.
 func (w *Window) EachRowWithoutInsert(ctx context.Context, visit func(table, id string)) error {
 	release, err := acquireComparisonSlot(ctx)
 	if err != nil {
@@ -278,13 +339,14 @@ func (w *Window) EachRowWithoutInsert(ctx context.Context, visit func(table, id 
 	}, nil)
 }
 
-// rangesToRead returns the part of each partition that a look covers.
+// rangesToRead returns a function that gives, for each partition of a topic, the offsets that bounds selects.
 func (w *Window) rangesToRead(ctx context.Context, topics []*topic, bounds ReadBounds) rangeChooser {
 	since := w.run.offsetsSince(ctx, partitionCounts(topics), min(w.oldestMillis, bounds.Since.UnixMilli()))
 	var until kafkaread.Lookup[[]partition]
 	if !bounds.Until.IsZero() {
 		until = w.run.offsetsSince(ctx, partitionCounts(topics), bounds.Until.UnixMilli())
 	}
+
 	return func(t *topic) ([]partition, error) {
 		parts, err := since(t.name)
 		var later []partition
@@ -298,36 +360,46 @@ func (w *Window) rangesToRead(ctx context.Context, topics []*topic, bounds ReadB
 	}
 }
 
-// narrow applies the look's offsets to the parts since its time. later are those since Until, or nil.
+// narrow applies the offsets in bounds to parts, and returns parts. On entry, each element of parts ranges from the
+// start time of the read to the end of its partition. later has the same ranges from the time Until, or is nil if Until
+// does not apply.
 func (bounds *ReadBounds) narrow(t *topic, parts, later []partition) []partition {
 	for n := range t.Partitions {
 		p, end := &parts[n], parts[n].end
-		if t.Compacted { // a time leads past the records that compaction has removed, and their gap must show
+
+		// Looking up an offset by time skips the records that compaction has removed. Start one offset earlier, so that the
+		// comparison sees the empty offset and can tell that compaction has run.
+		if t.Compacted {
 			p.recentFrom = max(p.recentFrom-1, 0)
 		} else {
 			p.shared = bounds.Shared
 		}
+
 		from, known := bounds.From.of(t.name, n)
 		if known && from <= p.end && (!bounds.Wide || from < p.recentFrom) {
 			p.recentFrom = from
 		}
 		p.startWasGuessed = bounds.Wide && !known && p.recentFrom > 0
+
 		if to, known := bounds.To.of(t.name, n); known && p.recentFrom <= to {
 			p.end = min(p.end, to)
 		}
 		if later != nil {
 			p.end = max(p.recentFrom, min(p.end, later[n].recentFrom))
 		}
+
 		p.windowStart, p.endedEarly = p.recentFrom, p.end < end
 	}
 	return parts
 }
 
-// finishFirstRead clears rows by their digests, and pairs the others.
+// finishFirstRead runs once, after the first read of Kafka. It confirms as many rows as possible by their digests,
+// passes the other rows and records on to the full comparison, and pairs the rows from the tables with their INSERTs.
 func (w *Window) finishFirstRead(ctx context.Context) (err error) {
 	if w.hasCompared {
 		return nil
 	}
+
 	r := w.run
 	w.hasCompared = true
 	w.matchedByDigest, err = r.store.digests.forwardUnmatched(ctx, r.store)
@@ -336,18 +408,21 @@ func (w *Window) finishFirstRead(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	return r.store.pairRows(ctx, r.tables, &r.builder.ruleHistory)
 }
 
-// dropRecords drops those of the previous look.
+// dropRecords removes the records of the previous Compare from the store, and keeps the rows.
 func (w *Window) dropRecords(ctx context.Context) error {
 	if !w.hasCompared {
 		return nil
 	}
+
 	r := w.run
 	old := r.store.entries
 	defer old.Close()
 	r.store.entries = r.newSmallSorter()
+
 	return old.each(ctx, func(e *entry) error {
 		if !e.isRow() {
 			return nil
