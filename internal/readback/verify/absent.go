@@ -7,10 +7,21 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// classifyAbsent classifies a row of which there is no trace.
+// This file decides the status of a row for which no record, dead letter or INSERT in flight was found. Such a row need
+// not be lost: the relay may not have reached it yet, or Kafka's retention may have deleted its record. Calling every
+// absent row missing would raise false alarms and make repairs publish duplicates. For example, if a topic keeps
+// records for 7 days and Kafka has deleted the start of the partition, a row from 10 days ago is Expired. A row from
+// today is Missing.
+//
+// The joiner (join.go) matches rows with records, and calls classifyAbsent for the rows that remain. An entry is one
+// row, reduced to hashes and flags (entry.go, facts.go).
+
+// classifyAbsent gives a status to a row for which nothing was found in Kafka. A missing row of a compacted topic is
+// not finished here. It goes on to the join by key, which checks whether a newer record of its key has replaced it.
 func (j *joiner) classifyAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
 	e.status, e.detail = j.explainAbsence(e, t)
+
 	if j.mayHaveRecordWithoutID(e, t) && (e.status == Missing || e.status == Unknown) {
 		j.caveats.addNote(`topic %s contains records from another publisher, which cannot be compared here because they do `+
 			`not have the rule's id headers; use "outbox-relay watch" to find the rows that are really missing, `+
@@ -19,9 +30,13 @@ func (j *joiner) classifyAbsent(e *entry) error {
 	if e.status == Expired {
 		j.warnIfBackdated(e)
 	}
+
 	if e.status != Missing || !t.Compacted || e.routing.has(isPoison) {
 		return j.finishRow(e, e.status, e.detail)
 	}
+
+	// A row with a null value is a tombstone, which deletes its key. The join by key gets a second entry for the row,
+	// because the tombstone can also explain why the key's older rows have no records.
 	if e.routing.has(hasNullValue) {
 		tombstone := *e
 		tombstone.kind = kindTombstone
@@ -33,6 +48,8 @@ func (j *joiner) classifyAbsent(e *entry) error {
 	return j.addByKey(e)
 }
 
+// explainAbsence returns the status of a row that has no record in topic t, and the explanation for the operator. It
+// first checks the causes that have nothing to do with retention, and then whether the record may have expired.
 func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	switch {
 	case e.state.has(awaitsPolling):
@@ -40,6 +57,8 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of the row's table has not finished"
 	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.treatsAbsentAsMissing():
+		// The request names this row, and is strict or follows an alarm of the audit. The row is to be published whatever its
+		// status column says.
 		return Missing, "the row is not in Kafka, and is marked as failed"
 	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.appMayHaveMarkedFailed(e):
 		e.joined |= absenceMayBeExpected
@@ -58,21 +77,31 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	case t.mayHideRecord(e), j.poisonRows.deadLettersHidden:
 		j.report.PrematureReason = "an open Kafka transaction may hide records"
 		return Unknown, "an open Kafka transaction may hide the row's record"
-	case e.timing.has(markingChangedTime) && slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.startWasGuessed }):
+	case e.timing.has(markingChangedTime) &&
+		slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.startWasGuessed }):
 		return Unknown, "marking the row changed its timestamp, so its record may be older than the records that were read"
 	case j.caveats.whyProgressUnknown != "" && j.mayHaveRecordWithoutID(e, t):
+		// Without the relay's position, a row that is still in flight looks the same as a lost row.
 		return Unknown, "no record has the row's id, and " + j.caveats.whyProgressUnknown
 	case j.caveats.whyProgressUnknown != "":
 		return Unknown, "the row is not in Kafka, and " + j.caveats.whyProgressUnknown
 	}
+
 	mayIncludeRow := j.tables.lossMayInclude(e)
-	// Without a start, a loss would have a repair repeat all that has ever expired.
+	// Only a possible loss with a known start turns an expired row into a missing row. Otherwise a repair would publish
+	// every row that has ever expired.
 	hasStartAndIncludesRow := func(l loss.Loss) bool { return l.From.Unix() > 0 && mayIncludeRow(l) }
 	status, detail := j.classifyByRetention(e, t)
-	// A row whose time is in an eastern zone looks newer than the oldest record, even if its own has expired.
-	mayHaveLostOldRecords := e.commitMillis == 0 && slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.start > 0 })
+
+	// Without a commit time, the row is dated by a column that may be in a time zone ahead of the server's. The row can
+	// then look newer than the partition's oldest record, although its own record has expired.
+	mayHaveLostOldRecords := e.commitMillis == 0 &&
+		slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.start > 0 })
 	e.joined |= factIf(absenceMayBeExpected, status != Missing || mayHaveLostOldRecords)
+	// If the row may be part of a loss, a duplicate is better than a lost row. A compacted topic is excluded, because
+	// publishing an old row there could overwrite a newer value.
 	maybeExpiredButRepairable := status != Missing && !t.Compacted && !e.routing.has(isPoison)
+
 	switch {
 	case maybeExpiredButRepairable && j.treatsAbsentAsMissing():
 		return Missing, "the row is not in Kafka; Kafka has deleted old records, so the row's record may have expired"
@@ -82,6 +111,8 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	case status != Missing && j.tables.isNearOpenLoss(e):
 		return Unknown, detail + `; the row is part of a possible loss; to publish it, use "outbox-relay replay --where"`
 	case status == Expired && e.routing.has(isPoison) && j.request.Partition != "":
+		// The operator is checking whether a table partition can be dropped. A poison row was never published, so calling it
+		// expired would hide that dropping the partition loses the row.
 		return Skipped, e.detail
 	case status == Expired && e.state.has(isUnmarked) && j.request.Partition != "":
 		return Unknown, detail + `, and the row is not marked as published; publish it with "outbox-relay replay", ` +
@@ -103,7 +134,10 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	return Missing, "the row is neither in Kafka nor waiting for the relay"
 }
 
-// appMayHaveMarkedFailed reports whether a row's failed status may be the application's. Binlog mode publishes such a row.
+// appMayHaveMarkedFailed reports whether the application, and not the relay, may have given a row its failed status.
+// Binlog mode publishes a row whatever its status is, so the row should then be in Kafka. The audit (j.window != nil)
+// always allows for this possibility if binlog mode was used. Other callers do so only if an open possible loss may
+// include the row.
 func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 	if j.window != nil {
 		return j.Rows.Binlog != nil || j.window.ModeSwitched
@@ -111,24 +145,30 @@ func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 	return !j.isPolling() && j.tables.isNearOpenLoss(e)
 }
 
-// classifyByRetention returns Missing unless Kafka may have deleted the row's record.
+// classifyByRetention returns Expired if Kafka's retention explains why a row has no record, Unknown if it may explain
+// that, and otherwise Missing with an empty detail.
 func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
+	// A row without a time is still known to be old if a later row of its table is old.
 	limit := j.began.Add(-t.Retention)
 	oldByTime := e.millis > 0 && e.millis < limit.UnixMilli()
 	oldByOrder := e.millis == 0 && j.tables.isKnownOlderThan(e, limit)
 	old := t.Retention > 0 && (oldByTime || oldByOrder)
 
-	// A column without fractions rounds a time up by half a second at most.
+	// Retention deletes from the start of a partition. So it cannot have deleted the row's record if the partition still
+	// starts at offset 0, or still has a record that is older than the row. A time column without fractions can round the
+	// row's time up by 500 ms.
 	const rounding = 500
 	hasOlder := func(p partition) bool { return p.recordCount > 0 && p.firstMillis+rounding < e.millis }
 	deletedPastRow := func(p partition) bool { return p.start > 0 && !hasOlder(p) }
 	own := t.candidatePartitions(e)
+
 	if !slices.ContainsFunc(own, deletedPastRow) {
 		isNearDeletedRecords := func(p partition) bool {
 			return p.start > 0 && e.millis-p.firstMillis <= maxZoneDifference.Milliseconds()
 		}
 		switch {
 		case !old:
+			// The row is within retention.ms, so it is missing.
 		case e.timing.has(timeZoneIsAssumed) && slices.ContainsFunc(own, isNearDeletedRecords):
 			return Unknown, "the row's record may have expired, if the row's DATETIME is not in the server's time zone; " +
 				"set poll.time_zone"
@@ -138,6 +178,7 @@ func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
 		}
 		return Missing, ""
 	}
+
 	switch {
 	case old:
 		return Expired, "the row is older than the topic's retention.ms"

@@ -1,35 +1,49 @@
 package verify
 
-// filterWords makes the first layer of a bloomFilter 128 KiB.
+// A topic usually has far more records than the rows that are being compared, and sorting all of them on disk would be
+// slow. So the hashes of each row are added to a Bloom filter, and the recordReader drops the records that the filter
+// rejects. A false positive only costs time, because the later comparison finds no row for that record.
+//
+// The number of rows is not known in advance. A growable filter therefore adds a larger bit array, called a layer,
+// whenever its newest layer gets crowded. A lookup checks every layer.
+
+// filterWords is the number of 64-bit words in the first layer of a bloomFilter, which makes the layer 128 KiB.
 const filterWords = 1 << 14
 
-// fullFilterRows is how many rows fill that layer so far that it costs more than it saves.
+// fullFilterRows is the number of rows at which the first layer rejects so few records that it costs more than it
+// saves.
 const fullFilterRows = filterWords * 16
 
-// A thorough filter gets another layer at rowsPerWordToGrow for each word. Its last one has 8 MiB.
+// A growable filter adds a layer when its newest layer has rowsPerWordToGrow rows for each word. Each layer is
+// layerGrowth times as large as the previous layer, so the last of the maxLayers has 8 MiB.
 const rowsPerWordToGrow, layerGrowth, maxLayers = 2, 4, 4
 
-// bloomFilter is a Bloom filter of the hashes by which rows are joined with records. It never rejects a record that a row
-// needs. The more rows it has, the fewer others it rejects. The zero value is empty.
+// bloomFilter is a Bloom filter of the hashes by which rows are matched with records (see fingerprint). It never
+// rejects a record that a row needs. The more rows it has, the fewer unrelated records it rejects. The zero value is an
+// empty filter that does not grow.
 type bloomFilter struct {
-	// isGrowable lets it grow, and adds the rows' keys for compacted topics.
+	// isGrowable lets the filter add layers. Such a filter also stores the rows' keys, for mayReplace.
 	isGrowable bool
 
-	words       []uint64   // the last layer
-	rows        int        // in it
-	olderLayers [][]uint64 // the other layers
-	expected    []entry
+	words       []uint64   // the newest layer, to which rows are added
+	rows        int        // the number of rows in the newest layer
+	olderLayers [][]uint64 // the layers that get no more rows
+	expected    []entry    // a buffer that add reuses
 
-	envelopes rowEnvelopes // for the INSERTs in flight; nil without Request.DetectsChangedRows
+	// envelopes is a second, exact filter, which applies to the INSERTs that the relay has not reached yet. It is nil
+	// unless Request.DetectsChangedRows is set; see changed_rows.go.
+	envelopes rowEnvelopes
 }
 
+// filterBits returns the word of a layer that a hash selects, and the three bits that the hash sets in that word.
 func filterBits(layer []uint64, hash uint64) (word *uint64, mask uint64) {
 	return &layer[hash&uint64(len(layer)-1)], 1<<(hash>>58) | 1<<(hash>>52&63) | 1<<(hash>>46&63)
 }
 
+// isFull reports whether the newest layer is too crowded to be useful. A full filter accepts every record.
 func (f *bloomFilter) isFull() bool { return f.rows > len(f.words)*(fullFilterRows/filterWords) }
 
-// add adds a row in all its forms.
+// add adds the hashes of all of a row's expected records.
 func (f *bloomFilter) add(row *entry) {
 	switch {
 	case f.words == nil:
@@ -43,10 +57,12 @@ func (f *bloomFilter) add(row *entry) {
 	if f.isFull() {
 		return
 	}
+
 	if len(row.packedAlternatives) == 0 {
 		f.addHashes(row)
 		return
 	}
+
 	f.expected = row.appendAllExpected(f.expected[:0])
 	for i := range f.expected {
 		f.addHashes(&f.expected[i])
@@ -66,23 +82,26 @@ func (f *bloomFilter) set(hash uint64) {
 	*word |= mask
 }
 
-// mayMatch reports whether a row may have the content or the identity of a record.
+// mayMatch reports whether some row may have the content hash or the identity hash of a record.
 func (f *bloomFilter) mayMatch(record *entry) bool {
 	return f.isFull() || f.has(record.content) || f.has(record.identity)
 }
 
-// mayReplace reports whether a record of a compacted topic may have the key of a row.
+// mayReplace reports whether a record of a compacted topic may have the key of some row, and so may have replaced that
+// row's record. A filter that stores no keys cannot rule that out.
 func (f *bloomFilter) mayReplace(record *entry) bool { return !f.isGrowable || f.has(record.key) }
 
 func (f *bloomFilter) has(hash uint64) bool {
 	if f.words == nil {
 		return false
 	}
+
 	for _, layer := range f.olderLayers {
 		if word, mask := filterBits(layer, hash); *word&mask == mask {
 			return true
 		}
 	}
+
 	word, mask := filterBits(f.words, hash)
 	return *word&mask == mask
 }

@@ -7,24 +7,32 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// caveats are what a report says besides its counts: notes for the operator, and why it proves less than was asked.
+// A report that counts no missing rows is misleading if some rows could not be examined, for example because the binlog
+// was purged. This file collects those qualifications while a comparison runs, and run.join copies them into the
+// Report. There are three kinds:
+//   - A note is only information for the operator.
+//   - An incomplete report may not cover all of the selected rows. The verify command then exits with code 6.
+//   - A premature report was made while it is not known whether the relay will still publish some rows.
+
+// caveats collects the notes and qualifications of one comparison.
 type caveats struct {
 	*runParams
 
-	notes              []string
-	incompleteReasons  []string // see Report.Doubts
+	notes              []string // for the operator, without duplicates
+	incompleteReasons  []string // the notes that markIncomplete has added
 	incomplete         bool     // some selected rows could not be examined
-	whyProgressUnknown string   // why it is not known whether the relay will publish a row
-	relayHalts         bool     // the relay cannot pass a row in flight
+	whyProgressUnknown string   // why rows in flight cannot be told from lost rows; empty if they can
+	relayHalts         bool     // the relay will halt before it has published all rows in flight
 }
 
+// addNote adds a note, unless the same text was added before.
 func (c *caveats) addNote(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(c.notes, text) {
 		c.notes = append(c.notes, text)
 	}
 }
 
-// markIncomplete notes why some rows could not be examined.
+// markIncomplete marks the report as incomplete, and adds the reason both as a note and to incompleteReasons.
 func (c *caveats) markIncomplete(format string, args ...any) {
 	c.markDeletedUnchecked(format, args...)
 	if text := fmt.Sprintf(format, args...); !slices.Contains(c.incompleteReasons, text) {
@@ -32,13 +40,15 @@ func (c *caveats) markIncomplete(format string, args ...any) {
 	}
 }
 
-// markDeletedUnchecked is unproved for rows that are in neither a table nor a binlog that can be read.
+// markDeletedUnchecked marks the report as incomplete because deleted rows may exist that no readable binlog contains.
+// The reason is only added as a note. It stays out of incompleteReasons, because fix has another way to rule out
+// deleted rows (Report.UnverifiedTables).
 func (c *caveats) markDeletedUnchecked(format string, args ...any) {
 	c.addNote(format, args...)
 	c.incomplete = true
 }
 
-// prematureReason returns Report.Premature, as far as the relay is the cause.
+// prematureReason returns the value of Report.PrematureReason if the relay's state is the cause, and otherwise "".
 func (c *caveats) prematureReason() string {
 	if c.relayHalts {
 		return "the relay halts before it reaches all of the rows"
@@ -46,7 +56,8 @@ func (c *caveats) prematureReason() string {
 	return c.whyProgressUnknown
 }
 
-// warnIfRelayHalts notes the first row in flight that the relay cannot pass.
+// warnIfRelayHalts takes the expected records of a row that the relay has not published yet. If the row is a poison row
+// that will halt the relay, the report is marked as incomplete. Only the first such row is reported.
 func (c *caveats) warnIfRelayHalts(d *expectedSet) {
 	if !c.relayHalts && d.routing.has(isPoison) && !d.routing.has(usesEarlierRules) && c.HaltsOnPoison(int(d.rec.Rule)) {
 		c.relayHalts = true
@@ -56,11 +67,13 @@ func (c *caveats) warnIfRelayHalts(d *expectedSet) {
 	}
 }
 
-// warnAboutPartition notes the rows that would be lost with their partition.
+// warnAboutPartition applies when the request checks whether a MySQL table partition can be dropped. It reports the
+// unpublished rows that would be lost with the partition. counts has the number of rows of each status.
 func (c *caveats) warnAboutPartition(counts map[Status]int64) {
 	if c.request.Partition == "" {
 		return
 	}
+
 	if n := counts[InFlight]; n > 0 {
 		c.markIncomplete("%s still in flight", quote.Counted(n, "row of the partition is", "rows of the partition are"))
 	}
@@ -74,21 +87,25 @@ func (c *caveats) warnAboutPartition(counts map[Status]int64) {
 	}
 }
 
-// warnAboutUnmatchedIDs notes the ids that select nothing.
+// warnAboutUnmatchedIDs marks the report as incomplete if the request lists more ids than the number of rows found.
 func (c *caveats) warnAboutUnmatchedIDs(found int64) {
 	if absent := c.request.IDs.Count() - found; absent > 0 {
 		c.markIncomplete("%d of the ids match no row that was read", absent)
 	}
 }
 
-// warnAboutOlderRows says what became of the rows that the history does not cover.
+// warnAboutOlderRows reports the absent rows that are older than the stored rule history, or older than the relay's
+// first start. The relay was not meant to publish the latter, so they make the report incomplete only if their table
+// partition is to be dropped.
 func (c *caveats) warnAboutOlderRows(counts map[Status]int64) {
 	const remedy = "; to publish such rows, use --strict with --repair"
 	if n := counts[BeforeHistory]; n > 0 {
 		c.markIncomplete("%s older than the stored rules, and may have been published in a different form"+remedy, rowsAre(n))
 	}
+
 	switch n := counts[BeforeStart]; {
 	case n == 0, c.request.ID != "":
+		// A trace (request.ID) shows the status of each row anyway.
 	case c.request.Partition != "":
 		c.markIncomplete("%s never published to this cluster by the relay"+remedy,
 			quote.Counted(n, "row of the partition was", "rows of the partition were"))

@@ -11,14 +11,24 @@ import (
 	"outbox-relay/internal/kafka/kafkaread"
 )
 
+// In a compacted topic, Kafka removes a record once its key has a newer record. That has two consequences. A row
+// without a record need not be lost, and a repair that publishes an old row would overwrite the key's current value.
+//
+// So the joiner (join.go) groups the missing and different rows of such topics by key, together with each key's
+// records. For example, rows 5, 8 and 9 have the key "A", and Kafka has only the record of row 8. Row 9 is Missing, and
+// can be repaired. Row 5 is Compacted if the partition has an offset gap, which is an offset whose record is gone.
+// Without an offset gap, compaction has removed nothing, so row 5 is Missing too, but must not be repaired.
+
 // maxZoneDifference is the greatest difference between two time zones.
 const maxZoneDifference = 26 * time.Hour
 
-// replacementRounds bounds readReplacements, since compaction may never pause.
+// replacementRounds limits how often readReplacements reads on, because compaction may never pause.
 const replacementRounds = 3
 
-// readReplacements reads the records that compacted topics have got while they were being read. Compaction may have
-// removed all that a key had before the ends, in favor of those. The same can happen during this shorter read.
+// readReplacements reads the records that were appended to compacted topics while those topics were being read.
+// Compaction may meanwhile have removed all of a key's earlier records in favor of an appended record, and the key
+// would then seem to have no record at all. The same can happen during this shorter read, so the read is repeated while
+// it finds new offset gaps.
 func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (err error) {
 	for range replacementRounds {
 		topics = slices.DeleteFunc(slices.Clone(topics), func(t *topic) bool {
@@ -27,6 +37,7 @@ func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (e
 		if len(topics) == 0 {
 			return nil
 		}
+
 		endsOf, gaps := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetNewest), map[*topic]int64{}
 		topics, err = r.topics.eachAllowed(topics, func(t *topic) error {
 			ends, err := endsOf(t.name)
@@ -37,20 +48,25 @@ func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (e
 		if err != nil {
 			return err
 		}
+
 		added := func(p partition) kafkaread.Range { return kafkaread.Range{From: p.previousEnd, End: p.end} }
 		if err := r.readRanges(ctx, topics, added); err != nil {
 			return err
 		}
+
 		topics = slices.DeleteFunc(topics, func(t *topic) bool { return t.countEmptyOffsets() == gaps[t] })
 	}
 	return nil
 }
 
+// mayHaveUnreadReplacements reports whether compaction may have removed records in favor of records after p.end, and
+// reading on is possible. It is not if the audit has chosen an earlier end, or if an open transaction blocks the read.
 func (p partition) mayHaveUnreadReplacements() bool {
 	return p.hasOffsetGap() && !p.endedEarly && !p.hasHiddenRecords
 }
 
-// extendEnds moves the ends of the partitions that may lack replacements.
+// extendEnds moves the end of each partition that may have unread replacements to its current end offset in ends. For
+// every partition, the offsets from previousEnd to end are then those that remain to be read.
 func (t *topic) extendEnds(ends []int64) {
 	for n := range t.partitions {
 		p := &t.partitions[n]
@@ -61,7 +77,7 @@ func (t *topic) extendEnds(ends []int64) {
 	}
 }
 
-// countEmptyOffsets counts the offsets before the ends at which nothing was read.
+// countEmptyOffsets counts the offsets before the partitions' ends at which nothing was read.
 func (t *topic) countEmptyOffsets() (offsets int64) {
 	for _, p := range t.partitions {
 		offsets += p.end - p.windowStart - p.occupiedOffsets()
@@ -69,43 +85,55 @@ func (t *topic) countEmptyOffsets() (offsets int64) {
 	return offsets
 }
 
+// addByKey adds an entry to the join by key. Within a key, the records sort first, then the tombstones, then the rows.
 func (j *joiner) addByKey(e *entry) error {
 	return j.byKey.add(j.ctx, e.key, uint64(e.kind)<<56|uint64(e.seq), e)
 }
 
-// rowSourceFacts says whether e is, or matches, a row of the binlog or of a table. It is 0 for an unmatched record.
+// rowSourceFacts returns where a row was read: matchesBinlogRow or matchesTableRow. For a record, it returns the value
+// of the row that the record matches, or 0 if the record matches no row.
 func (e *entry) rowSourceFacts() recordFacts {
 	return e.record&(matchesBinlogRow|matchesTableRow) |
 		factIf(matchesBinlogRow, e.kind == kindBinlogRow) | factIf(matchesTableRow, e.kind == kindTableRow)
 }
 
-// compareAge is positive if a was written after b, negative if before, and 0 if that is not known.
+// compareAge returns a positive number if a was written after b, a negative number if a was written before b, and 0 if
+// the order is not known. Each entry is a row or a record.
 func (j *joiner) compareAge(a, b *entry) int {
-	readInOneSequence := a.rowSourceFacts() == b.rowSourceFacts() && (a.table == b.table || a.rowSourceFacts() == matchesBinlogRow)
+	// Two rows from the binlog, or from one table that is read in insertion order, were read in the order of their age.
+	readInOneSequence := a.rowSourceFacts() == b.rowSourceFacts() &&
+		(a.table == b.table || a.rowSourceFacts() == matchesBinlogRow)
 	if a.timing.has(isInInsertOrder) && readInOneSequence {
 		if a.rowSourceFacts() == matchesTableRow && a.numericID == 0 && a.millis != 0 && a.millis == b.millis {
-			return 0 // a table in order of time breaks ties by its key, which may be random
+			return 0 // a table that is read in order of time breaks ties by its key, which may be random
 		}
 		return cmp.Compare(a.seq, b.seq)
 	}
+
 	byTime, byID := compareTimes(a, b), cmp.Compare(a.numericID, b.numericID)
 	switch byCommit := cmp.Compare(a.gtidNumber, b.gtidNumber); {
-	case a.gtidServer == b.gtidServer && byCommit != 0 && byTime*byCommit >= 0: // ids are taken before the commit
+	case a.gtidServer == b.gtidServer && byCommit != 0 && byTime*byCommit >= 0:
+		// The commit order is more reliable than the ids, which MySQL allocates before the commit.
 		return byCommit
 	case a.numericID == 0 || b.numericID == 0 || !a.timing.has(isInInsertOrder):
 		return byTime
-	case byTime*byID < 0: // for example, a time column in another zone
+	case byTime*byID < 0:
+		// The times contradict the ids, for example because a time column is in another zone.
 		return 0
 	case j.SharedIDs:
+		// The ids may come from different tables or sources, so they cannot be compared.
 		return byTime
 	}
 	return cmp.Or(byTime, byID)
 }
 
+// compareTimes compares the times of two entries. It returns 0 if a time is unknown, or if rounding could explain the
+// difference.
 func compareTimes(a, b *entry) int {
 	if a.millis == 0 || b.millis == 0 {
 		return 0
 	}
+
 	// A column without fractions may have been rounded either way.
 	if gap := a.millis - b.millis; max(gap, -gap) < 1000 && (a.millis%1000 == 0 || b.millis%1000 == 0) {
 		return 0
@@ -113,17 +141,22 @@ func compareTimes(a, b *entry) int {
 	return cmp.Compare(a.millis, b.millis)
 }
 
-// keyGroup is one key of a compacted topic.
+// keyGroup is the state of the join for one key of a compacted topic. The embedded matchPool counts the key's records.
 type keyGroup struct {
 	matchPool
 
-	tombstone   *entry  // the newest row with a null value and no record
-	newest      *entry  // the only row that a repair may publish
-	lastRecords []entry // its last record in each partition; there are several once new partitions have moved the key
+	// tombstone is the key's newest row that has a null value and no record.
+	tombstone *entry
+	// newest is the newest row so far that needs a repair. A repair may publish only this row of the key.
+	newest *entry
+	// lastRecords has the key's last record in each partition. There are several if adding partitions to the topic has
+	// moved the key.
+	lastRecords []entry
 }
 
 func (g *keyGroup) addRecord(e *entry) {
 	g.add(e)
+
 	i := slices.IndexFunc(g.lastRecords, func(last entry) bool { return last.at.partition == e.at.partition })
 	if i < 0 {
 		g.lastRecords = append(g.lastRecords, *e)
@@ -132,8 +165,9 @@ func (g *keyGroup) addRecord(e *entry) {
 	}
 }
 
-// findNewerRecord returns a newer record of a missing row's key in a partition with an offset gap, or nil. That need not
-// be the partition that the key has today.
+// findNewerRecord returns a record that may have replaced the record of the missing row e, or nil. The record must be
+// newer than the row, and its partition must have an offset gap. That partition need not be the one to which the key is
+// assigned today.
 func (j *joiner) findNewerRecord(g *keyGroup, e *entry) *entry {
 	partitions := j.topics.list[e.topic].partitions
 	for i := range g.lastRecords {
@@ -145,7 +179,7 @@ func (j *joiner) findNewerRecord(g *keyGroup, e *entry) *entry {
 	return nil
 }
 
-// joinByKey classifies the missing and different rows of compacted topics.
+// joinByKey classifies the missing and different rows of compacted topics, one key at a time.
 func (j *joiner) joinByKey() error {
 	var g keyGroup
 	return j.byKey.each(j.ctx, func(e *entry) error {
@@ -155,10 +189,12 @@ func (j *joiner) joinByKey() error {
 		case e.kind == kindRecord:
 			g.addRecord(e)
 		case g.tombstone == nil || j.compareAge(e, g.tombstone) > 0:
+			// The entry is a tombstone.
 			g.tombstone = new(*e)
 		}
 		return nil
 	}, func() (err error) {
+		// All rows of the key have been seen, so the newest row can be finished.
 		if e := g.newest; e != nil {
 			err = j.finishRow(e, e.status, e.detail)
 		}
@@ -167,18 +203,24 @@ func (j *joiner) joinByKey() error {
 	})
 }
 
+// matchByKey classifies one missing or different row, given the records of its key in g. It finishes the row, unless
+// the row is the key's newest so far. That row waits in g.newest, because a newer row may follow.
 func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 	if newer := j.findNewerRecord(g, e); newer != nil && e.status == Missing {
 		e.setRecordLocation(newer)
 		return j.finishRow(e, Compacted, "the row's key has a newer record")
 	}
+
 	t := j.topics.list[e.topic]
+	// age compares the row with the key's last record, as compareAge does. It stays positive if the key has no record, or
+	// if the last record is the row's own. Records in several partitions have no common order.
 	age := 1
 	if len(g.lastRecords) > 1 {
 		age = 0
 	} else if g.recordCount > 0 && !(e.joined.has(hasRecordLocation) && e.at == g.last.at) {
 		age = j.compareAge(e, &g.last)
 	}
+
 	switch {
 	case e.status == Different && (age <= 0 || g.recordCount > 0 && e.at != g.last.at):
 		e.routing |= mustNotBeRepaired
@@ -187,28 +229,35 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 		e.routing |= mustNotBeRepaired
 		return j.finishRow(e, Different, e.detail+"; an open Kafka transaction may hide a newer value for the row's key")
 	case age <= 0 && t.hasNoOffsetGap(e):
+		// The key's record may be newer, but compaction has removed nothing, so the row was never published.
 		e.routing |= mustNotBeRepaired
 		return j.finishRow(e, Missing, e.detail+"; --repair skips this row, because its key may have a newer value")
 	case age <= 0:
 		e.setRecordLocation(&g.last)
 		return j.finishRow(e, Unknown, "the topic is compacted, and the row's key has a record that may be newer")
 	case g.recordCount == 0 && e.status == Missing && t.mayHaveLostKey(e, time.Now()):
+		// The key has no record at all. Kafka also removes a tombstone after a while, so the key may have been deleted.
 		if g.tombstone != nil && (g.tombstone.seq == e.seq || j.compareAge(g.tombstone, e) > 0) {
 			return j.finishRow(e, Compacted, "a tombstone has removed the row's key")
 		}
 		return j.finishRow(e, Unknown, "the topic is compacted, and a tombstone may have removed the row's key")
 	}
+
 	if e.status == Missing && g.recordCount > 0 && j.orderDependsOnZone(e, &g.last) {
 		e.routing |= mustNotBeRepaired
 		e.detail += "; to repair this row, set poll.time_zone, so that verify can tell whether the key's value in Kafka " +
 			"is older"
 	}
+
+	// Keep the newer of this row and g.newest, and finish the other as not repairable. If their order is not known,
+	// neither may be repaired. The row is copied because the sorter reuses its memory.
 	older := new(*e)
 	older.id, older.packedAlternatives = slices.Clone(e.id), slices.Clone(e.packedAlternatives)
 	if g.newest == nil {
 		g.newest = older
 		return nil
 	}
+
 	switch age := j.compareAge(older, g.newest); {
 	case age > 0:
 		older, g.newest = g.newest, older
@@ -219,30 +268,40 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 	return j.finishRow(older, older.status, older.detail+"; --repair publishes only the newest row for each key")
 }
 
-// orderDependsOnZone reports whether a row that seems newer than a record would be older in another time zone.
+// orderDependsOnZone reports whether a row that seems newer than a record could be older if its time column were in
+// another time zone. The zone does not matter if both times come from the same table, or if ids show the order.
 func (j *joiner) orderDependsOnZone(row, record *entry) bool {
 	sameClock := record.record.has(matchesTableRow) && record.table == row.table
 	byID := row.timing.has(isInInsertOrder) && !j.SharedIDs && row.numericID != 0 && record.numericID != 0
-	return row.timing.has(timeZoneIsAssumed) && !sameClock && !byID && row.millis-record.millis <= maxZoneDifference.Milliseconds()
+	return row.timing.has(timeZoneIsAssumed) && !sameClock && !byID &&
+		row.millis-record.millis <= maxZoneDifference.Milliseconds()
 }
 
-// hasNoOffsetGap reports whether a row's partition has a record at every offset, so that compaction has removed none.
+// hasNoOffsetGap reports whether the row's partition is occupied at every offset, which shows that compaction has
+// removed nothing.
 func (t *topic) hasNoOffsetGap(e *entry) bool {
 	return !slices.ContainsFunc(t.candidatePartitions(e), partition.hasOffsetGap)
 }
 
-// occupiedOffsets counts the offsets at which something was read. A transaction marker is no sign of compaction.
+// occupiedOffsets counts the offsets at which something was read. Transaction markers and aborted records count too,
+// because their offsets are no sign of compaction.
 func (p partition) occupiedOffsets() int64 {
-	if p.windowStart > 0 { // a Window may begin at the marker that is left of a compacted transaction
+	// The audit reads only a part of the partition. That part may begin at the marker of a transaction whose records were
+	// compacted away, so the audit treats markers as offset gaps.
+	if p.windowStart > 0 {
 		return p.recordCount
 	}
 	return p.recordCount + p.markersAndAborted
 }
 
+// hasOffsetGap reports whether nothing was read at some offset of the partition, so that compaction may have removed a
+// record.
 func (p partition) hasOffsetGap() bool { return p.occupiedOffsets() < p.end-p.windowStart }
 
-// mayHaveLostKey reports whether compaction can have removed a row's record and a tombstone after it.
+// mayHaveLostKey reports whether compaction may have removed both a row's record and a later tombstone of its key. For
+// that, the row must be older than the topic's delete.retention.ms, and the offsets that Kafka retains must have a gap.
 func (t *topic) mayHaveLostKey(e *entry, now time.Time) bool {
 	return now.Sub(time.UnixMilli(e.millis)) > t.TombstoneRetention &&
-		slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.occupiedOffsets() < p.end-max(p.start, p.windowStart) })
+		slices.ContainsFunc(t.candidatePartitions(e),
+			func(p partition) bool { return p.occupiedOffsets() < p.end-max(p.start, p.windowStart) })
 }

@@ -15,15 +15,18 @@ import (
 	"outbox-relay/router"
 )
 
-// A bad row is corrected in its table, and a command publishes that version. Once the row is deleted, the joins know
-// only its INSERT, which has other content and perhaps another topic. So such rows are settled after the joins: one is
-// delivered if a later record with the replay header was read from its table, with its id.
+// An operator can correct a poison row in its table, and a command then publishes the corrected row. Once the cleanup
+// has deleted the row, only its original INSERT remains in the binlog. That INSERT has other content than the record,
+// and perhaps another topic, so the row would look missing. The joiner (join.go) therefore sets such rows aside. After
+// the joins, it searches for a later record that has the replay header and identifies the row.
 //
-// For example, row 7 has the topic "a b", and fix publishes it to "orders" with the position snapshot:shop.outbox:7.
-// That record proves no content, so it permits no DELETE. It proves nothing if a second row 7 was read, or if another
-// source may have one, unless this relay has stored that the row's dead letter is repaired.
+// For example, row 7 has the invalid topic "a b". After it is corrected, fix publishes it to "orders" with the position
+// header snapshot:shop.outbox:7. That header shows the table and the id, so row 7 is delivered. The record's content
+// cannot be compared, so it never allows a DELETE. The table and id are not accepted if a second row 7 was read. If
+// another source may have a row 7, they are accepted only if this relay has stored the row's dead letter as repaired.
 //
-// Under a permit, the relay publishes that version itself, with the position of the INSERT. No other row has that.
+// With a permit, the relay publishes the corrected row itself. That record has the position of the INSERT, which no
+// other row has.
 
 const (
 	detailCorrected = "the row was corrected and then published by a command; only the values of its original INSERT " +
@@ -34,19 +37,23 @@ const (
 		"that record may be lost, so insert the corrected row again with a new id"
 )
 
-// deletedPoisonRow is a deleted row that a command may have published.
+// deletedPoisonRow is a row that only the binlog has, and whose corrected version a command may have published.
 type deletedPoisonRow struct {
-	entry // with the status and detail that the joins have found
+	entry // has the status and detail that the joins have found
 
-	deadLetterIsRepaired bool // says its dead letter
+	deadLetterIsRepaired bool // the stored state of the row's dead letter shows that a command has published the row
 }
 
-// finishRow takes the status that a join has found for a row.
+// finishRow receives each row with the status that a join has found. Most rows go straight to decideAndReport. The
+// exceptions are rows that may have been corrected: they are looked up by id among the INSERTs in flight and the dead
+// letters, and the deleted ones are set aside for finishDeletedPoisonRows. The audit (j.window != nil) compares rows as
+// they were inserted, so it skips these steps.
 func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 	if status == Delivered || status == InFlight || status == Ignored || j.window != nil {
 		return j.decideAndReport(e, status, detail)
 	}
 
+	// A corrected row may share no hash with its INSERT or its dead letter, so the joins can miss both.
 	if status == Missing && e.kind == kindTableRow && j.poisonRows.idsInFlight[rowHash(e.table, e.id)] {
 		return j.decideAndReport(e, InFlight, detailAfterCheckpoint)
 	}
@@ -54,12 +61,14 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 		e.setRecordLocation(&entry{at: l.at})
 		status, detail = DeadLettered, deadLetterDetail(l.reason)
 	}
+
 	if !e.isOnlyInBinlog() || len(j.deletedPoisonRows) == maxPoisonRows {
 		return j.decideAndReport(e, status, detail)
 	}
 
 	l, hasDeadLetter := j.poisonRows.deadLetters[j.tables.rowNameOf(e)]
 	row := &deletedPoisonRow{deadLetterIsRepaired: l.state == deadletter.Repaired}
+	// Set the row aside only if there are signs that it was not published as inserted, and a record could identify it.
 	leftOut := hasDeadLetter || e.routing.has(isPoison|isOversized) || e.history.has(wasSkippedByOperator)
 	mayBeCorrected := leftOut || status == DeadLettered || status == Different
 	findable := j.noOtherSourceHasID(row) || j.poisonRows.insertPositions[e.seq] != ""
@@ -69,21 +78,25 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 
 	row.copyFrom(e)
 	row.status, row.detail = status, detail
+	// A parked row was not poison itself, so it was published without being corrected.
 	row.joined |= factIf(correctionWasPublished, row.deadLetterIsRepaired && l.reason != kafka.ReasonParked)
 	j.deletedPoisonRows = append(j.deletedPoisonRows, row)
 	return nil
 }
 
-// noOtherSourceHasID reports whether no other source can have published a record from a row's table, with its id.
+// noOtherSourceHasID reports whether a record with the row's table and id can be taken as this source's. That is so if
+// there is no other source, or if this relay's own dead letter for the row was repaired.
 func (j *joiner) noOtherSourceHasID(row *deletedPoisonRow) bool {
 	return row.deadLetterIsRepaired || j.OtherSources == nil
 }
 
-// finishDeletedPoisonRows follows the joins.
+// finishDeletedPoisonRows searches Kafka for the corrected versions of the rows that finishRow has set aside, and
+// reports those rows. It runs after the joins. A failed search only adds a note.
 func (j *joiner) finishDeletedPoisonRows() error {
 	if len(j.deletedPoisonRows) == 0 {
 		return nil
 	}
+
 	targets, err := j.newCorrectionTargets()
 	if err != nil {
 		return err
@@ -98,11 +111,15 @@ func (j *joiner) finishDeletedPoisonRows() error {
 		case j.poisonRows.corrections[row.seq] != nil:
 			found = statusResult{Delivered, detailCorrected}
 		case !row.joined.has(correctionWasPublished), row.status == Compacted:
+			// The status from the joins stands.
 		case j.correctionMayHaveExpired(&row.entry):
 			found = statusResult{Expired, detailCorrectionExpired}
-		default: // its INSERT must not be published in place of the correction
+		default:
+			// A corrected version was published, and its record is gone. The row is not called missing, because a repair would
+			// then publish the uncorrected INSERT.
 			found = statusResult{Unknown, detailCorrectionLost}
 		}
+
 		if err := j.decideAndReport(&row.entry, found.status, found.detail); err != nil {
 			return err
 		}
@@ -110,13 +127,14 @@ func (j *joiner) finishDeletedPoisonRows() error {
 	return j.ctx.Err()
 }
 
-// correctionTargets are bad rows, by what a record may show of them.
+// correctionTargets indexes the rows to search for by the two ways in which a record can identify them.
 type correctionTargets struct {
-	byName     map[rowName]*deletedPoisonRow // those whose ids no other row has
-	byPosition map[string]*deletedPoisonRow
+	byName     map[rowName]*deletedPoisonRow // by table and id; only rows whose id no other row has
+	byPosition map[string]*deletedPoisonRow  // by the position of the INSERT
 }
 
-// newCorrectionTargets returns those that no earlier join has looked for.
+// newCorrectionTargets indexes the rows that were set aside. The joins can run several times in one comparison, so it
+// omits the rows that were searched for before.
 func (j *joiner) newCorrectionTargets() (correctionTargets, error) {
 	targets := correctionTargets{map[rowName]*deletedPoisonRow{}, map[string]*deletedPoisonRow{}}
 	for _, row := range j.deletedPoisonRows {
@@ -134,6 +152,7 @@ func (j *joiner) newCorrectionTargets() (correctionTargets, error) {
 		return targets, nil
 	}
 
+	// If a second row has the same table and id, a record with that id could belong to either row.
 	return targets, j.store.entries.each(j.ctx, func(e *entry) error {
 		if !e.isRow() {
 			return nil
@@ -145,8 +164,12 @@ func (j *joiner) newCorrectionTargets() (correctionTargets, error) {
 	}, nil)
 }
 
-// findCorrections reads the rules' topics once. A row that nothing shows to be corrected, and that raises no alarm, is
-// not worth more than the topics of the other rows.
+// findCorrections reads the topics that match the rules, and stores the first record of each target in
+// poisonRows.corrections.
+//
+// A corrected row can be in any topic, but reading all topics is expensive. So only the topics that the comparison
+// already uses are read if every target is dead-lettered or skipped, none is known to be repaired, and the request does
+// not name its rows.
 func (j *joiner) findCorrections(targets correctionTargets) error {
 	rows := slices.AppendSeq(slices.Collect(maps.Values(targets.byName)), maps.Values(targets.byPosition))
 	if len(rows) == 0 {
@@ -160,7 +183,7 @@ func (j *joiner) findCorrections(targets correctionTargets) error {
 		searchAllTopics = searchAllTopics || row.deadLetterIsRepaired || !absenceIsExpected
 		since = min(since, cmp.Or(row.millis, since), row.commitMillis)
 		tables[j.tables.rowNameOf(&row.entry).table] = true
-		j.poisonRows.corrections[row.seq] = nil
+		j.poisonRows.corrections[row.seq] = nil // remembers that the row was searched for
 	}
 
 	s := topicSearch{since: time.UnixMilli(since).Add(-lookBackMargin), hint: "looking for the record of a corrected row"}
@@ -173,14 +196,16 @@ func (j *joiner) findCorrections(targets correctionTargets) error {
 	names := slices.Collect(maps.Keys(tables))
 	return j.poisonRows.searchTopics(j.ctx, s, func(m *sarama.ConsumerMessage) {
 		fillRecord(&rec, m)
-		row := cmp.Or(findRowByPosition(&rec, targets.byPosition), findRowByTableAndID(&rec, targets.byName, names, j.IDHeaders))
+		row := cmp.Or(findRowByPosition(&rec, targets.byPosition),
+			findRowByTableAndID(&rec, targets.byName, names, j.IDHeaders))
 		if row != nil && j.poisonRows.corrections[row.seq] == nil {
 			j.poisonRows.corrections[row.seq] = &Location{m.Topic, m.Partition, m.Offset}
 		}
 	})
 }
 
-// findRowByPosition returns the row in whose place the relay has published a record, or nil.
+// findRowByPosition returns the row whose corrected version the relay has published as rec, or nil. Such a record has
+// the replay header and the position of the row's INSERT.
 func findRowByPosition(rec *router.Record, byPosition map[string]*deletedPoisonRow) *deletedPoisonRow {
 	published, replayed := republish.TimeOf(rec)
 	if !replayed {
@@ -195,12 +220,17 @@ func findRowByPosition(rec *router.Record, byPosition map[string]*deletedPoisonR
 	return nil
 }
 
+// isNewerThan reports whether the row was committed after t, even allowing for clock skew. A record that was published
+// at t then belongs to an earlier row.
 func (r *deletedPoisonRow) isNewerThan(t time.Time) bool {
 	return t.Add(clockSkewMargin).UnixMilli() < r.commitMillis
 }
 
-// findRowByTableAndID returns the row from whose table a command has published a record, or nil. tables are those of the rows.
-func findRowByTableAndID(rec *router.Record, rows map[rowName]*deletedPoisonRow, tables, idHeaders []string) *deletedPoisonRow {
+// findRowByTableAndID returns the row that a command has read from its table and published as rec, or nil. tables lists
+// the tables of the rows, and idHeaders the headers that may contain a row's id.
+func findRowByTableAndID(
+	rec *router.Record, rows map[rowName]*deletedPoisonRow, tables, idHeaders []string,
+) *deletedPoisonRow {
 	published, replayed := republish.TimeOf(rec)
 	if !replayed {
 		return nil
@@ -212,6 +242,8 @@ func findRowByTableAndID(rec *router.Record, rows map[rowName]*deletedPoisonRow,
 			ids = append(ids, string(h.Value))
 		}
 	}
+
+	// The position of a row that was read from its table names the table and the primary key.
 	position := transactionOf(rec)
 	if position != nil {
 		table, _ := splitTableAndKey(trimPositionPrefix(position))
@@ -225,7 +257,8 @@ func findRowByTableAndID(rec *router.Record, rows map[rowName]*deletedPoisonRow,
 			if row == nil || row.isNewerThan(published) {
 				continue
 			}
-			if position != nil || row.deadLetterIsRepaired { // an id alone proves nothing
+			// Without a position, the id could be from any table, so the dead letter must confirm the repair.
+			if position != nil || row.deadLetterIsRepaired {
 				return row
 			}
 		}
@@ -233,7 +266,9 @@ func findRowByTableAndID(rec *router.Record, rows map[rowName]*deletedPoisonRow,
 	return nil
 }
 
-// correctionMayHaveExpired reports whether Kafka may have removed the record of a corrected row. Its topic is not known.
+// correctionMayHaveExpired reports whether retention or compaction may have removed the record of a corrected row. That
+// record's topic is not known. The topic of the INSERT is assumed, or any topic of the comparison if the INSERT's topic
+// does not exist.
 func (j *joiner) correctionMayHaveExpired(e *entry) bool {
 	age := j.began.Sub(time.UnixMilli(e.commitMillis))
 	isPastRetention := func(t *topic) bool { return t.Retention > 0 && age > t.Retention }
@@ -242,6 +277,7 @@ func (j *joiner) correctionMayHaveExpired(e *entry) bool {
 	if own.Partitions == 0 {
 		return slices.ContainsFunc(j.topics.list, isPastRetention)
 	}
+
 	trimmedBySize := own.SizeLimit && slices.ContainsFunc(own.partitions, func(p partition) bool { return p.start > 0 })
 	replaced := own.Compacted && !j.tables.isNearOpenLoss(e)
 	return isPastRetention(own) || trimmedBySize || replaced

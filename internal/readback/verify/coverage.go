@@ -12,93 +12,121 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
-// readCoverage is what a rowSource has read.
+// A comparison can only report on the rows that it has read. A deleted row exists only in the binlog, so it goes
+// unnoticed if the binlog is not read, is purged or is unreadable. This file keeps a report from hiding that. It
+// records what was read, describes it for Report.Covered, and adds a warning wherever selected rows may have been
+// missed.
+//
+// The methods belong to rowSource (rows.go), which reads the rows from the tables and the binlog. Of its caveats
+// (caveats.go), addNote only informs the operator, while markIncomplete and markDeletedUnchecked also mark the report
+// as incomplete. A request with an ID comes from the trace command.
+
+// readCoverage records which tables and which part of the binlog a rowSource has read.
 type readCoverage struct {
 	tableGroups         []tablesWithSameDating
-	binlogOldest        time.Time // zero unless the binlog was read
+	binlogOldest        time.Time // when the server's binlog begins; zero unless the binlog was read
 	binlogReadFrom      time.Time // the later of binlogOldest and --since
-	hasUnreadableBinlog bool      // the binlog has transactions whose rows it does not show
+	hasUnreadableBinlog bool      // the rows of some transactions in the binlog could not be read
 
-	floors          outboxread.MinIDs // below which the tables are not read
+	floors          outboxread.MinIDs // for each table, the id below which it is not read
 	readsBinlogOnce bool              // see outboxread.Reader.ReadBinlogOnce
 }
 
-// tablesWithSameDating are the tables whose rows get their times in one way.
+// tablesWithSameDating lists tables that were read in the same way, and that share one line of Report.Covered.
 type tablesWithSameDating struct {
 	outboxread.TimeSource
 
 	names         []string
-	readFromFloor bool // each was read from its floor
+	readFromFloor bool // each table was read from its id in readCoverage.floors, and not from its start
 }
 
+// addTable records that a table was read. d says how its rows are dated, and floor is the id at which the read began.
 func (c *readCoverage) addTable(name string, d outboxread.TimeSource, floor outboxread.MinID) {
 	narrowed := floor.ID > 0
-	i := slices.IndexFunc(c.tableGroups, func(t tablesWithSameDating) bool { return t.TimeSource == d && t.readFromFloor == narrowed })
+	i := slices.IndexFunc(c.tableGroups,
+		func(t tablesWithSameDating) bool { return t.TimeSource == d && t.readFromFloor == narrowed })
 	if i < 0 {
 		i = len(c.tableGroups)
 		c.tableGroups = append(c.tableGroups, tablesWithSameDating{TimeSource: d, readFromFloor: narrowed})
 	}
+
 	if !slices.Contains(c.tableGroups[i].names, name) {
 		c.tableGroups[i].names = append(c.tableGroups[i].names, name)
 	}
 }
 
-// warnAboutDeletedRows notes rows that the relay has deleted from a table, if the binlog is not read.
+// warnAboutDeletedRows warns if after_publish may have deleted selected rows of table t and the binlog is not read.
 func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 	if src.readsBinlog() || src.selectsByID || !t.MayHaveDeleted(src.request.Since) || src.request.Partition != "" {
 		return
 	}
+
 	const text = "rows that after_publish has deleted are not checked, because the binlog is not read"
 	switch {
-	case src.request.ID != "" && src.store.rowCount > 0: // trace has found its row
+	case src.request.ID != "" && src.store.rowCount > 0: // the trace has found its row
 	case src.request.ID != "", src.request.From == FromTable:
+		// A trace makes no statement about other rows, and with --from table the operator has accepted the limit.
 		src.caveats.addNote(text)
 	case src.Rows.Binlog == nil && src.request.Where == "":
 		src.caveats.markDeletedUnchecked(text + "; read the binlog with --set source.mode=binlog, " +
 			"select newer rows with --since, or check only the tables with --from table")
 	default:
-		src.caveats.markDeletedUnchecked(text + "; select newer rows with --since, or check only the tables with --from table")
+		src.caveats.markDeletedUnchecked(
+			text + "; select newer rows with --since, or check only the tables with --from table")
 	}
 }
 
-// warnAboutUnreadRows notes the deleted rows that were out of reach.
+// warnAboutUnreadRows runs after all rows were read. It warns about an empty --where selection, about each open
+// possible loss, and about tables that the account may not read. A possible loss makes the report incomplete if some of
+// its rows may not have been read, because an operator could otherwise dismiss the loss on the strength of this report.
 func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 	q := &src.request
 	if q.ID != "" {
 		return nil
 	}
+
 	if q.Where != "" && q.From == FromAuto && src.store.rowCount == 0 {
 		src.caveats.markIncomplete("--where matches no row, and cannot select deleted rows; use --since, " +
 			"or check only the tables with --from table")
 	}
+
 	tablesOnly := q.Where != "" || q.From == FromTable
 	if src.lossesErr != nil && !tablesOnly {
 		src.caveats.markIncomplete("cannot read the relay's checkpoint, which lists its possible losses: %v", src.lossesErr)
 	}
-	archivedUntil, _ := src.Rows.ArchivedUntil(ctx) // zero proves nothing
+
+	// If this fails, the time is zero, and no loss counts as archived.
+	archivedUntil, _ := src.Rows.ArchivedUntil(ctx)
 	for _, l := range src.losses {
 		const dismissAdvice = `; once you have dealt with its rows, run "outbox-relay dismiss %[1]s"`
+		// MySQL's purged binlog files are still readable if source.binlog_dir has copies for the whole loss.
 		archived := !src.binlogReadFrom.After(l.From) && !l.To.After(archivedUntil.Add(time.Second))
 		begin := src.binlogOldest
-		if l.Reason == loss.BinlogReset { // it has whole seconds, and the reset may have taken rows of its first one
+		// The binlog's start time has whole seconds, and the reset may have removed rows from that same second.
+		if l.Reason == loss.BinlogReset {
 			begin = begin.Add(time.Second)
 		}
 		purged := l.Reason == loss.Purged && !archived
 		precedesBinlog := l.From.Before(begin) && q.Since.Before(begin)
 		unread := purged || precedesBinlog || src.hasUnreadableBinlog || src.binlogOldest.IsZero()
+
 		switch tables := src.tablesWithoutRule(l); {
-		case l.ID == "": // only the request has it
-		case src.selectsByID: // warnAboutUnmatchedIDs notices those that were out of reach
+		case l.ID == "": // the loss exists only in the request, so there is nothing to dismiss
+		case src.selectsByID: // warnAboutUnmatchedIDs reports the listed rows that were not read
 			src.caveats.addNote("possible loss %s (%s) is open"+dismissAdvice, l.ID, l.Reason)
 		case len(tables) > 0:
 			src.caveats.markIncomplete("possible loss %s (%s) is not checked, because no rule covers %s; "+
-				"unless that is intended, add the rule with from: snapshot and run this command again"+dismissAdvice, l.ID, l.Reason,
+				"unless that is intended, add the rule with from: snapshot and run this command again"+dismissAdvice,
+				l.ID, l.Reason,
 				strings.Join(tables, ", "))
-		case src.Rows.Binlog == nil && l.Reason == loss.Audit: // it has found the rows in their tables
-			src.caveats.addNote("possible loss %s (%s) is open; any of its rows that you have deleted are not checked"+dismissAdvice,
+		case src.Rows.Binlog == nil && l.Reason == loss.Audit:
+			// In poll mode the audit has found these rows in their tables, so the binlog is not needed.
+			src.caveats.addNote(
+				"possible loss %s (%s) is open; any of its rows that you have deleted are not checked"+dismissAdvice,
 				l.ID, l.Reason)
 		case src.Rows.Binlog == nil && !tablesOnly:
-			src.caveats.markDeletedUnchecked("possible loss %s (%s) may include deleted rows, which poll mode cannot check"+dismissAdvice,
+			src.caveats.markDeletedUnchecked(
+				"possible loss %s (%s) may include deleted rows, which poll mode cannot check"+dismissAdvice,
 				l.ID, l.Reason)
 		case unread && !tablesOnly:
 			src.caveats.markDeletedUnchecked("possible loss %s (%s) extends beyond the binlog that was read, "+
@@ -107,6 +135,8 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 			src.caveats.addNote("possible loss %s (%s) is open"+dismissAdvice, l.ID, l.Reason)
 		}
 	}
+
+	// A table that the account may not SELECT from has been checked only through the binlog.
 	for _, t := range src.tables.list {
 		if t.wasRead || q.From == FromBinlog {
 			continue
@@ -117,13 +147,16 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 		}
 		if denied {
 			src.caveats.markIncomplete(`only the binlog is checked for table %s; `+
+
 				`grant SELECT on it, see "outbox-relay config grants"`, t.name)
 		}
 	}
 	return nil
 }
 
-// warnIfOlderThanBinlog notes that the binlog is too short if a record is older than it. A restored server has purged nothing.
+// warnIfOlderThanBinlog takes a delivered row and the timestamp of its record. It warns that the binlog does not cover
+// the time range if the row has no INSERT and its record is older than the binlog. This detects a restored server,
+// whose binlog starts late although MySQL reports nothing as purged. A timestamp that the rule sets is no such sign.
 func (src *rowSource) warnIfOlderThanBinlog(row *entry, recordMillis int64) {
 	since, begin := src.request.Since, src.binlogOldest
 	onlyInTable := row.kind == kindTableRow && !row.joined.has(isPairedWithInsert)
@@ -133,19 +166,22 @@ func (src *rowSource) warnIfOlderThanBinlog(row *entry, recordMillis int64) {
 	}
 }
 
+// warnBinlogTooShort warns that the binlog begins after --since.
 func (src *rowSource) warnBinlogTooShort() {
 	src.caveats.markDeletedUnchecked("%v, so rows that were deleted before %s are not checked; use a later --since%s",
 		outboxread.ErrPurged, formatTime(src.binlogOldest), src.fromTableAdvice())
 }
 
+// warnBinlogUnreadable records and warns that a part of the binlog cannot be read.
 func (src *rowSource) warnBinlogUnreadable(cause string) {
 	src.hasUnreadableBinlog = true
-	src.caveats.markIncomplete("only some of the deleted rows were checked: %s; try a later --since%s", cause, src.fromTableAdvice())
+	src.caveats.markIncomplete("only some of the deleted rows were checked: %s; try a later --since%s",
+		cause, src.fromTableAdvice())
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// describeCoverage describes what was read, one line for each origin of rows.
+// describeCoverage returns Report.Covered: one line for each group of tables, and one for the binlog.
 func (src *rowSource) describeCoverage() (lines []string) {
 	q := &src.request
 	for _, t := range src.tableGroups {
@@ -162,9 +198,11 @@ func (src *rowSource) describeCoverage() (lines []string) {
 		}
 		lines = append(lines, line)
 	}
+
 	switch {
 	case !src.binlogReadFrom.IsZero() && len(lines) == 0:
-		lines = append(lines, "the binlog since "+formatTime(src.binlogReadFrom)+", including deleted rows; no table was read")
+		lines = append(lines,
+			"the binlog since "+formatTime(src.binlogReadFrom)+", including deleted rows; no table was read")
 	case !src.binlogReadFrom.IsZero():
 		lines = append(lines, "the binlog since "+formatTime(src.binlogReadFrom)+", including deleted rows")
 	case q.Partition == "":
@@ -173,6 +211,7 @@ func (src *rowSource) describeCoverage() (lines []string) {
 	return lines
 }
 
+// describeSelection describes which rows of a table were selected, such as "all rows with created_at since ...".
 func (src *rowSource) describeSelection(d outboxread.TimeSource) string {
 	s := src.tableSelection()
 	var parts []string
@@ -182,6 +221,7 @@ func (src *rowSource) describeSelection(d outboxread.TimeSource) string {
 	if s.Where != "" {
 		parts = append(parts, "that match --where")
 	}
+
 	switch {
 	case src.selectsByID:
 		return "the rows with the given ids"
@@ -203,28 +243,32 @@ func (src *rowSource) describeSelection(d outboxread.TimeSource) string {
 	return strings.TrimSpace("all rows " + strings.Join(parts, " "))
 }
 
-// warnIfPartitionOpen finds out, once for each table, whether the partition of the request is closed.
+// warnIfPartitionOpen applies when the request checks whether a MySQL table partition can be dropped. It marks the
+// report as incomplete if that partition of table t may still receive rows. Each table is checked only once.
 func (src *rowSource) warnIfPartitionOpen(ctx context.Context, t *outboxread.Table) error {
 	name := src.request.Partition
 	if src.partitionChecked[t] || name == "" {
 		return nil
 	}
+
 	src.Progress.Begin("looking for open transactions in table " + t.Name.String())
 	p, err := src.Rows.Partition(ctx, t, name)
 	if err != nil {
 		return err
 	}
+
 	if p.OpenReason != "" {
 		src.caveats.markIncomplete("partition %s of %s is not closed: %s", name, t.Name, p.OpenReason)
 	}
 	if src.Rows.Replica {
 		src.caveats.markIncomplete("a replica does not show the open transactions of the primary; read from the primary")
 	}
+
 	src.partitionChecked[t] = true
 	return nil
 }
 
-// hasWholeBinlog reports whether every logged INSERT since --since was read.
+// hasWholeBinlog reports whether every INSERT that was logged from --since until now was read.
 func (src *rowSource) hasWholeBinlog() bool {
 	reachesBack := !src.binlogOldest.IsZero() && src.request.Since.After(src.binlogOldest)
 	return reachesBack && !src.hasUnreadableBinlog && src.request.Until.IsZero()

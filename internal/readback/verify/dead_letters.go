@@ -14,24 +14,32 @@ import (
 	"outbox-relay/router"
 )
 
-// maxPoisonRows bounds the dead letters and the deleted rows that a run remembers by their ids.
+// A comparison matches rows with records and dead letters by hashing their content. That fails for a poison row that
+// the operator has corrected, because the row no longer equals its dead letter or its INSERT. The row would look
+// missing, and a repair could publish it out of order. So the poisonRowIndex also remembers dead letters and INSERTs by
+// table and id. It is filled while the binlog and Kafka are read, and the joiner consults it for rows without a record.
+//
+// The index is for commands. The audit (window != nil) and the search for leftover rows (leftovers != nil) use little
+// of it except the states of the dead letters.
+
+// maxPoisonRows limits the size of each in-memory collection of dead letters, INSERTs or deleted poison rows.
 const maxPoisonRows = 100_000
 
-// rowName is a row's table, in lower case, and its id.
+// rowName identifies a row by its table, in lower case, and its id.
 type rowName struct{ table, id string }
 
 func newRowName(table, id string) rowName { return rowName{strings.ToLower(table), id} }
 
-// deadLetterInfo is the newest dead letter of a bad row.
+// deadLetterInfo describes the newest dead letter of a row.
 type deadLetterInfo struct {
 	state  deadletter.State
 	reason string
 	at     recordLocation
-	millis int64
+	millis int64 // the dead letter's timestamp
 }
 
-// poisonRowIndex remembers the rows that the relay could not publish, with their dead letters and corrections. The joins
-// cannot connect those by content, since a correction changes it.
+// poisonRowIndex remembers the rows that the relay could not publish, with their dead letters and the records of their
+// corrected versions. The maps with int64 keys are indexed by entry.seq, the number of a row in the comparison.
 type poisonRowIndex struct {
 	*runParams
 	caveats *caveats
@@ -39,13 +47,14 @@ type poisonRowIndex struct {
 	topics  *topicSet
 
 	deadLetters       map[rowName]deadLetterInfo
-	indexedLocations  map[recordLocation]bool // those that are in letters, or were
-	deadLettersHidden bool                    // by an open transaction
+	indexedLocations  map[recordLocation]bool // the locations of all dead letters that were ever put into deadLetters
+	deadLettersHidden bool                    // an open Kafka transaction kept a dead-letter topic from being read
 
-	idsInFlight     map[uint64]bool     // see rememberIDInFlight
+	idsInFlight     map[uint64]bool     // the rowHash of each INSERT that the relay has not reached yet
 	insertPositions map[int64]string    // see rememberInsertPosition
-	corrections     map[int64]*Location // by seq; nil for a row that was sought in vain
-	searchTopics    func(context.Context, topicSearch, func(*sarama.ConsumerMessage)) error
+	corrections     map[int64]*Location // the record of a corrected row; nil if a search has found none
+	// searchTopics reads the topics that match the rules. Tests replace it.
+	searchTopics func(context.Context, topicSearch, func(*sarama.ConsumerMessage)) error
 }
 
 func newPoisonRowIndex(q *runParams, c *caveats, tables *tableSet, topics *topicSet) *poisonRowIndex {
@@ -56,8 +65,12 @@ func newPoisonRowIndex(q *runParams, c *caveats, tables *tableSet, topics *topic
 	}
 }
 
-// loadDeadLetterStates reads the states of a topic's dead letters. It must precede the offsets of the other topics, so that the
-// record of each ended one is read. If that fails they all wait, and so they do for the audit unless a loss is open.
+// loadDeadLetterStates reads which dead letters of topic t are pending, redriven, repaired or discarded. It must be
+// called before the end offsets of the other topics are fetched. Otherwise a dead letter could be seen as redriven
+// while its new record lies beyond the offsets that are read.
+//
+// If the states cannot be read, all dead letters count as pending. The audit reads the states only while a possible
+// loss is open.
 func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 	t.deadLetterStates, _ = deadletter.NewProgress(deadletter.Options{Relay: r.Relay, Topic: t.name}, nil)
 	needed := r.window == nil || len(r.losses) > 0
@@ -74,14 +87,17 @@ func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 	t.deadLetterStates = progress
 }
 
-// addDeadLetter returns the entry of a message in a dead-letter topic if it excuses its row, and otherwise nil.
+// addDeadLetter takes a message from a dead-letter topic, and indexes it by its row's table and id. It returns the
+// parsed dead letter if that explains why its row has no record, and otherwise nil.
 func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *deadletter.Entry {
-	d := r.topics.list[at.topic].deadLetterStates.Classify(kafka.Letter{Partition: at.partition, Offset: at.offset, Record: rec})
+	d := r.topics.list[at.topic].deadLetterStates.Classify(
+		kafka.Letter{Partition: at.partition, Offset: at.offset, Record: rec})
 	if d == nil {
 		return nil
 	}
 
 	byID := r.window == nil && r.leftovers == nil && d.ID != "" && len(r.indexedLocations) < maxPoisonRows
+	// A parked row was not poison itself. After a redrive its record equals the row, so the joins find that record.
 	wasOnlyParked := d.IsParked() && d.State == deadletter.Redriven
 	if name := newRowName(d.Table, d.ID); byID && !wasOnlyParked && rec.TimestampMillis >= r.deadLetters[name].millis {
 		r.deadLetters[name] = deadLetterInfo{d.State, d.Reason, at, rec.TimestampMillis}
@@ -94,19 +110,23 @@ func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *d
 	return d
 }
 
-// stateExplainsAbsence is deadletter.State.ExcusesRow, with the two exceptions of a comparison.
+// stateExplainsAbsence reports whether a dead letter in state s is a valid reason for its row to have no record.
+// Normally that is so for a pending or discarded dead letter.
 func (r *poisonRowIndex) stateExplainsAbsence(s deadletter.State) bool {
 	switch {
-	case s == deadletter.Repaired: // the audit compares the INSERT, which Kafka need not have
+	case s == deadletter.Repaired:
+		// A corrected version was published. The audit compares the original INSERT, which Kafka need not have.
 		return r.window != nil
-	case r.selectsByID && r.request.Strict: // the operator wants these rows after all
+	case r.selectsByID && r.request.Strict:
+		// The operator has named these rows to have them published, even if they were discarded before.
 		return s.IsPending()
 	}
 	return s.ExplainsMissingRow()
 }
 
-// findDeadLetterByID returns the dead letter of a row that was corrected and not published yet. The joins miss that one if the
-// row has another topic now, or its rule has no id. A row that is newer than the dead letter has only reused its id.
+// findDeadLetterByID returns the dead letter that explains why row e has no record, and whether there is one. It is for
+// a row that was corrected but not published yet. The joins miss that row's dead letter if the row's topic has changed,
+// or if its rule has no id header.
 func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetterInfo, bool) {
 	absent := status == Missing || status == Skipped || status == Unknown
 	if !absent || r.request.Strict || len(r.deadLetters) == 0 {
@@ -114,17 +134,20 @@ func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetter
 	}
 
 	l, found := r.deadLetters[r.tables.rowNameOf(e)]
+	// A row that was written after the dead letter is another row, which has reused the id.
 	written := cmp.Or(e.commitMillis, e.writtenMillis)
 	older := written > 0 && written <= l.millis+roundingMillis
 	return l, found && older && l.state.ExplainsMissingRow()
 }
 
-// belongsToOtherRow reports whether a dead letter that a join offers to a row is known to be another's. Without an id in
-// the record, one that has lost its value fits every row of its key.
+// belongsToOtherRow reports whether a dead letter that a join has matched with a row is known to be another row's. This
+// matters if records have no id header: a dead letter that was too large to keep its value then matches every row with
+// its key. The dead letter's own headers name its row, so the index can tell those rows apart.
 func (r *poisonRowIndex) belongsToOtherRow(offered, row *entry) bool {
 	if row.ids.has(hasID) || offered.kind != kindDeadLetter || !r.indexedLocations[offered.at] {
 		return false
 	}
+
 	own, found := r.deadLetters[r.tables.rowNameOf(row)]
 	return !found || !r.stateExplainsAbsence(own.state)
 }
@@ -133,7 +156,8 @@ func deadLetterDetail(reason string) string {
 	return reason + `; see "outbox-relay dead-letter list --all"`
 }
 
-// rememberInsertPosition remembers the position of an INSERT that an operator may have let the relay pass, by its seq.
+// rememberInsertPosition stores the position of an INSERT that is poison or was skipped. If a permit let the relay
+// publish the corrected row instead, that record has this position; see findRowByPosition.
 func (r *poisonRowIndex) rememberInsertPosition(row *outboxread.Row, e *entry) {
 	mayBeSkipped := e.routing.has(isPoison) || e.history.has(wasSkippedByOperator)
 	if mayBeSkipped && r.window == nil && len(r.insertPositions) < maxPoisonRows {
@@ -141,12 +165,14 @@ func (r *poisonRowIndex) rememberInsertPosition(row *outboxread.Row, e *entry) {
 	}
 }
 
-// rememberIDInFlight remembers the id of an INSERT that the relay has yet to pass. If the row was corrected, the joins may not
-// connect the two, and a repair would publish it ahead of the earlier rows of its key.
+// rememberIDInFlight stores the table and id of an INSERT that the relay has not reached yet. If the row was corrected
+// since, the joins may not match it with its INSERT. The row would then look missing, and a repair would publish it
+// ahead of the earlier rows of its key.
 func (r *poisonRowIndex) rememberIDInFlight(row *outboxread.Row) {
 	if r.request.Strict || r.leftovers != nil || len(r.idsInFlight) == maxPoisonRows {
 		return
 	}
+
 	if table, read := r.tables.index[router.TableName(r.Rows.TableOf(row)).String()]; read && len(row.ID) > 0 {
 		r.idsInFlight[rowHash(table, row.ID)] = true
 	}

@@ -6,10 +6,17 @@ import (
 	"outbox-relay/internal/readback/prefilter"
 )
 
-// A Window's first look compares digests, and joins only the rows that those do not clear. A row is cleared only if
-// the joins would call it delivered, and no other row could use its records. See DESIGN.md.
+// Nearly every pass of the audit finds that all rows are delivered, and sorting all rows and records on disk to learn
+// that is wasteful. So the first comparison of a Window, which is the audit's set of rows, goes through a digestFilter.
+// The filter groups rows and records by their identity hash (usually topic and id), and package prefilter compares
+// their content hashes. A group that has one row and only equal records counts as delivered. All other groups go on to
+// the full comparison in join.go.
+//
+// The shortcut must never change a result. It takes a row only if the full comparison would call the row delivered, and
+// if no other row could use the row's records.
 
-// harmlessFacts are the facts that do not matter once a row has an equal record, packed.
+// harmlessFacts is the packed set of flags that cannot change the status of a row that has an equal record. A row with
+// any other flag needs the full comparison.
 var harmlessFacts = (&facts{
 	ids:     hasID | hasRowID | hasUniqueID,
 	routing: hasNullValue | hasEmptyKey,
@@ -19,41 +26,53 @@ var harmlessFacts = (&facts{
 	history: coverageIsCertain,
 }).pack()
 
-// digestFilter keeps a Window's entries until its first look has read Kafka.
+// digestFilter keeps the rows and records of a Window until Kafka has been read for the first time. Other comparisons
+// have a nil *digestFilter, which takes nothing.
 type digestFilter struct {
 	*runParams
 	topics *topicSet
 
 	prefilter      *prefilter.Filter
-	hasRows        bool           // it has a row
-	tablesWithRows map[int32]bool // the tables of which a row was added
-	expected       []entry
-	buf            []byte
+	hasRows        bool           // the prefilter has taken at least one row
+	tablesWithRows map[int32]bool // the tables from which a row was offered, by number
+	expected       []entry        // a buffer that offerRow reuses
+	buf            []byte         // a buffer that add reuses
 }
 
 func newDigestFilter(q *runParams, topics *topicSet) *digestFilter {
-	return &digestFilter{runParams: q, topics: topics, prefilter: prefilter.New(q.TempDir, windowBufferSize()), tablesWithRows: map[int32]bool{}}
+	return &digestFilter{
+		runParams: q, topics: topics, prefilter: prefilter.New(q.TempDir, windowBufferSize()),
+		tablesWithRows: map[int32]bool{},
+	}
 }
 
-// offerRow reports whether d keeps a row. pair is what it shares with its other origin. d may be nil.
+// offerRow reports whether the filter has taken a row. If not, the caller must add the row to the full comparison. pair
+// is the hash that a table's row shares with its INSERT. d may be nil.
 func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 	if d == nil {
 		return false, nil
 	}
+
+	// In binlog mode the audit normally reads a row twice, from its table and as an INSERT, and the prefilter requires
+	// both. A row comes only once in poll mode. So does an INSERT whose row was deleted at once or is not read.
 	side := prefilter.Row
 	switch {
 	case d.Rows.Binlog == nil:
 	case e.kind == kindTableRow:
 		side, d.tablesWithRows[e.table] = prefilter.TableRow, true
-	case d.tablesWithRows[e.table] && !d.window.insertHasNoRow: // otherwise its rows are deleted at once, or are not read
+	case d.tablesWithRows[e.table] && !d.window.insertHasNoRow:
 		side = prefilter.Insert
 	}
-	if e.ids.has(hasID) && e.pack()&^harmlessFacts == 0 && len(e.packedAlternatives) == 0 && !d.topics.list[e.topic].Compacted {
+
+	if e.ids.has(hasID) && e.pack()&^harmlessFacts == 0 && len(e.packedAlternatives) == 0 &&
+		!d.topics.list[e.topic].Compacted {
 		if taken, err = d.add(side, e, pair); taken || err != nil {
 			d.hasRows = true
 			return taken, err
 		}
 	}
+
+	// This row needs the full comparison. So does every group that has a record which the row could use.
 	d.expected = e.appendAllExpected(d.expected[:0])
 	for i := range d.expected {
 		if err := d.forceFullComparison(&d.expected[i]); err != nil {
@@ -63,16 +82,22 @@ func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 	return false, nil
 }
 
-// offerRecord reports whether d keeps a record or a dead letter. d may be nil.
+// offerRecord reports whether the filter has taken a record. If not, the caller must add the record to the full
+// comparison. The filter never takes a dead letter, which sends its whole group to the full comparison. d may be nil.
 func (d *digestFilter) offerRecord(e *entry) (taken bool, err error) {
 	if d == nil || !d.hasRows {
 		return false, nil
 	}
-	// A polled row shares its group only with the records that name it, but can use an equal one that names no row.
+
+	// grouped says whether the record's group is enough to decide which row may use the record. A record has an owner if
+	// its position header names a table and a primary key. In binlog mode, groups ignore the owner, so a record with an
+	// owner needs the full comparison. In poll mode, rows are grouped by owner where they have one. A record without an
+	// owner is then outside the row's group, although the row may use it.
 	grouped := e.owner == 0
 	if d.Rows.Binlog == nil {
 		grouped = e.owner != 0 || e.ids.has(hasUniqueID) || d.window.positionsAreAmbiguous
 	}
+
 	if e.kind == kindRecord && e.ids.has(hasID) && grouped && !d.topics.list[e.topic].Compacted {
 		if taken, err = d.add(prefilter.Record, e, 0); taken || err != nil {
 			return taken, err
@@ -81,6 +106,7 @@ func (d *digestFilter) offerRecord(e *entry) (taken bool, err error) {
 	return false, d.forceFullComparison(e)
 }
 
+// add stores an entry in the prefilter, and reports false if the entry is too large for that.
 func (d *digestFilter) add(side prefilter.Side, e *entry, pair uint64) (taken bool, err error) {
 	if d.buf = e.encode(d.buf[:0]); len(d.buf) > prefilter.MaxData {
 		return false, nil
@@ -88,16 +114,18 @@ func (d *digestFilter) add(side prefilter.Side, e *entry, pair uint64) (taken bo
 	return true, d.prefilter.Add(side, prefilter.Digest{Group: e.identity, Content: e.content, Row: pair}, d.buf)
 }
 
-// forceFullComparison leaves to the joins all that has the identity of e.
+// forceFullComparison makes all rows and records that have the identity hash of e go to the full comparison.
 func (d *digestFilter) forceFullComparison(e *entry) error {
 	return d.prefilter.Add(prefilter.NeedsComparison, prefilter.Digest{Group: e.identity}, nil)
 }
 
-// forwardUnmatched passes on what it cannot clear, and returns the number of the other rows. d may be nil.
+// forwardUnmatched compares the digests, and returns how many rows they show to be delivered. It hands the remaining
+// rows and records to the store for the full comparison. d may be nil.
 func (d *digestFilter) forwardUnmatched(ctx context.Context, to *entryStore) (cleared int64, err error) {
 	if d == nil || !d.hasRows {
 		return 0, nil
 	}
+
 	var e entry
 	return d.prefilter.Match(ctx, func(digest prefilter.Digest, data []byte) error {
 		if e.decode(data); e.isRow() {

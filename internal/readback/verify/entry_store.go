@@ -2,41 +2,55 @@ package verify
 
 import "context"
 
-// entryStore keeps the entries until they are joined. It also sums up the rows, which decides what is read of Kafka.
+// A comparison reads all rows first and Kafka afterwards, and can only match the two at the end. In between, the
+// entryStore keeps both on disk as entries (entry.go). It also keeps a summary of the rows in memory, such as the time
+// of the oldest row, from which the comparison decides how much of Kafka to read.
+
+// entryStore keeps the entries of one comparison until they are joined.
 type entryStore struct {
 	*runParams
 	topics *topicSet
 
-	// A row passes through these three in order. Other entries skip unpaired.
-	digests  *digestFilter // nil unless it is a Window that has yet to look at Kafka
-	unpaired *entrySorter  // rows by table and id; nil unless both the tables and the binlog are read
-	entries  *entrySorter  // by content
+	// A row goes through the following three stages in order, and skips a stage that is nil. Entries that are not rows
+	// always skip unpaired.
 
-	rowCount           int64        // read so far
-	oldestMillis       int64        // time of the oldest row, in milliseconds; 0 if one has no time
-	hasUnsearchableRow bool         // no single record can settle one of the rows; see isSearchable
-	filter             *bloomFilter // drops the records of other rows
-	targets            searchTargets
+	// digests takes out the rows that plainly have an identical record. Only the audit has this stage, and only until it
+	// has read Kafka for the first time.
+	digests *digestFilter
+	// unpaired sorts rows by table and id, so that a table's row can be merged with its INSERT. It is nil unless both the
+	// tables and the binlog are read.
+	unpaired *entrySorter
+	// entries sorts everything by content hash, which is the input of the first join.
+	entries *entrySorter
+
+	rowCount           int64         // the number of rows that were read so far
+	oldestMillis       int64         // the time of the oldest row; 0 if some row has no time
+	hasUnsearchableRow bool          // finding one equal record is not enough for some row; see isSearchable
+	filter             *bloomFilter  // recognizes most of the records that no row needs
+	targets            searchTargets // the rows to find, if the comparison may stop at each row's first record
 }
 
-// addRow adds a row to the comparison. identity is what it shares with its INSERT.
+// addRow adds a row to the comparison. identity is a hash that a table's row shares with its INSERT.
 func (s *entryStore) addRow(ctx context.Context, e *entry, identity uint64) error {
 	s.filter.add(e)
 	s.hasUnsearchableRow = s.hasUnsearchableRow || !e.isSearchable()
 	if s.stopsAtFirstRecord() {
 		s.targets.addRow(e, s.topics.list[e.topic])
 	}
+
 	if taken, err := s.digests.offerRow(e, identity); taken || err != nil {
 		return err
 	}
 	return s.forwardRow(ctx, e, identity)
 }
 
-// forwardRow passes a row on to pairing, or straight to the join if only one kind of row is read.
+// forwardRow adds a row to unpaired, or directly to entries if only the tables or only the binlog are read.
 func (s *entryStore) forwardRow(ctx context.Context, e *entry, identity uint64) error {
 	if s.unpaired == nil {
 		return s.add(ctx, e)
 	}
+
+	// The lowest bit of the rank puts a table's row just before the INSERTs that have the same content.
 	rank := e.content &^ 1
 	if e.kind == kindBinlogRow {
 		rank++
@@ -44,18 +58,21 @@ func (s *entryStore) forwardRow(ctx context.Context, e *entry, identity uint64) 
 	return s.unpaired.add(ctx, identity, rank, e)
 }
 
-// add adds an entry to the join by content.
+// add adds an entry to the last stage, from which joinByContent reads.
 func (s *entryStore) add(ctx context.Context, e *entry) error {
 	return s.entries.add(ctx, e.content, e.rank(e.origin), e)
 }
 
-// pairRows makes one entry of each row and its INSERT. It follows the last row.
+// pairRows merges each table's row with its INSERT, so that the row is counted once, and moves the results from
+// unpaired to entries. It must be called after the last row was added.
 func (s *entryStore) pairRows(ctx context.Context, tables *tableSet, ruleHistory *ruleHistoryState) error {
 	if s.unpaired == nil {
 		return nil
 	}
+
 	s.Progress.Begin("matching the rows in the tables with those in the binlog")
 	defer s.unpaired.Close()
+
 	p := insertPairing{runParams: s.runParams, store: s, tables: tables, ruleHistory: ruleHistory, ctx: ctx}
 	return s.unpaired.each(ctx, p.visit, p.endGroup)
 }

@@ -6,55 +6,74 @@ import (
 	"outbox-relay/internal/table/rulehistory"
 )
 
-// After a takeover, the tables still have rows that the old sender has published in a form of its own. Publishing them
-// again would repeat their whole history. Its records are those without a position header.
+// After a migration to the relay, the tables still contain rows that the existing publisher has published. Its records
+// can have other headers, or no id at all, so a plain comparison would call those rows different or missing. A repair
+// would then publish them all a second time.
+//
+// This file has the tests by which the joiner (join.go) recognizes such rows. A record without the relay's position
+// header (origin == 0) is taken to be the existing publisher's. The rule history shows whether a row may be older than
+// the relay's first start. In the code, e is the entry of a row, and j.window is set only in the audit.
 
-// trackOtherPublisher keeps t.otherPublisherIDs.
+// trackOtherPublisher is called for each record that is read. If the record has no position header, the kind of id that
+// it carries is added to t.otherPublisherIDs.
 func (t *topic) trackOtherPublisher(record *entry) {
 	if record.origin == 0 && !slices.Contains(t.otherPublisherIDs, record.ids) {
 		t.otherPublisherIDs = append(t.otherPublisherIDs, record.ids)
 	}
 }
 
-// hasUnmatchableRecords reports whether the topic has records of another sender that a row's id cannot find.
+// hasUnmatchableRecords reports whether the topic has records from another publisher that cannot be matched with row e
+// by id, because they have no id or another kind of id than the row's expected record.
 func (t *topic) hasUnmatchableRecords(e *entry) bool {
 	return slices.ContainsFunc(t.otherPublisherIDs, func(ids idFacts) bool { return ids == 0 || ids != e.ids })
 }
 
-// mayPrecedeStart reports whether a row may be older than the relay's first start.
+// mayPrecedeStart reports whether the rule history puts a row before the relay began to publish its table, or too close
+// to that time to tell.
 func (e *entry) mayPrecedeStart() bool {
-	return e.historyCoverage == rulehistory.BeforeStart || e.historyCoverage == rulehistory.BeforeSnapshot || e.historyCoverage == rulehistory.AroundStart
+	return e.historyCoverage == rulehistory.BeforeStart || e.historyCoverage == rulehistory.BeforeSnapshot ||
+		e.historyCoverage == rulehistory.AroundStart
 }
 
-// isFromExistingPublisher reports whether a record with a row's id differs because another sender has published the row.
+// isFromExistingPublisher takes a record that has the id of row e but differs from the expected record. It reports
+// whether the difference is explained by the existing publisher having published the row. The audit accepts no such
+// explanation, and the comparison with Debezium exists to show the differences.
 func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 	sameKey, sameValue := record.key == e.key, record.value == e.value
 	byOtherPublisher := record.origin == 0
+
 	switch {
 	case j.window != nil, j.request.Debezium:
 		return false
 	case byOtherPublisher && sameKey && sameValue && (e.mayPrecedeStart() || !e.routing.has(hasNoPosition)):
+		// Only the headers differ. If the rule omits the position header, the record could also be the relay's, so the row
+		// must then be old enough.
 		return true
 	}
-	// A trace only follows the record, so it asks for less.
+
+	// A trace (request.ID) only shows where the record is, so an equal key or an equal value is enough.
 	precedesRelay := e.mayPrecedeStart() && (byOtherPublisher || e.historyCoverage != rulehistory.AroundStart)
 	return j.request.ID != "" && precedesRelay && (sameKey || sameValue)
 }
 
-// mayHaveRecordWithoutID reports whether a row may be from before the relay, and have a record that its id does not find.
+// mayHaveRecordWithoutID reports whether the existing publisher may have published row e to topic t in a record that
+// cannot be found by the row's id. The row must be older than the relay, or the relay's progress must be unknown.
 func (j *joiner) mayHaveRecordWithoutID(e *entry, t *topic) bool {
 	return t.hasUnmatchableRecords(e) && e.ids.has(hasID) && j.window == nil && !j.request.Debezium &&
 		(e.mayPrecedeStart() || j.caveats.whyProgressUnknown != "")
 }
 
-// mayBelongToExistingPublisher reports whether a row may have been another sender's to publish. Kafka cannot show that it was not
-// sent: its record may have had another form or topic, or be gone.
+// mayBelongToExistingPublisher reports whether a row may have been in its table before the relay first started. Kafka
+// cannot show that the existing publisher did not publish such a row: its record may look different, be in another
+// topic, or have expired.
 func (e *entry) mayBelongToExistingPublisher() bool {
 	return e.history.has(mayPredateRelay) || e.mayPrecedeStart()
 }
 
-// trustsSentColumn reports whether to believe a table that calls a row sent. The column is only a guess, and may be the
-// application's. So it does not excuse a row that the relay had to publish, and that Kafka surely lacks.
+// trustsSentColumn reports whether a row counts as already published because of a column such as state = 'SENT'. The
+// meaning of that column is guessed from names, and the application may use it for something else. So the column is not
+// trusted for a row that the relay had to publish and that is certainly missing from Kafka.
 func (j *joiner) trustsSentColumn(e *entry, status Status) bool {
-	return e.state.has(looksAlreadySent) && (e.mayBelongToExistingPublisher() || status != Missing || j.topics.list[e.topic].hasUnmatchableRecords(e))
+	return e.state.has(looksAlreadySent) &&
+		(e.mayBelongToExistingPublisher() || status != Missing || j.topics.list[e.topic].hasUnmatchableRecords(e))
 }

@@ -14,23 +14,31 @@ import (
 	"outbox-relay/router"
 )
 
-// A row has a form for each version of its table's rules that may have published it. Its entry is the form that a
-// repair would publish, and carries the others until chooseExpectedRecords has seen which of them Kafka has.
+// The rules can change, so the record that a row has in Kafka need not be the one that today's rules would build. For
+// example, a rule's topic changed from "orders" to "orders.v2" on Tuesday. Looking for Monday's row only in "orders.v2"
+// would report it as missing. So the recordBuilder builds an expected record for each version of the rules that may
+// have published the row, using the rule history from the checkpoint.
+//
+// The primary expected record is the one that a repair would publish, normally today's. The others are its
+// alternatives. After Kafka has been read, chooseExpectedRecords picks the expected record that the row is compared by.
 
-// RuleSet builds records under the rules of one period.
+// RuleSet builds records under the rules of one rule period.
 type RuleSet struct {
-	// Whole builds complete records. The others need fewer columns: Values leaves out the timestamp and the headers
-	// without an id, and Routing also the value and its schema. Any may be nil.
+	// Whole builds complete records. The other two are fallbacks for when a column or a schema no longer exists. Values
+	// omits the timestamp and the headers that contain no id. Routing also omits the value and its schema. Any of the
+	// three may be nil.
 	Whole, Values, Routing *outboxread.Reader
-	// These are as in Verifier.
+
+	// These fields have the same meanings as in Verifier.
 	IDHeaders, DeadLetterTopics []string
 	SkipsPoison                 func(rule int) bool
 }
 
-// configuredPeriod stands for the rules of the configuration, which need not be those of any period.
+// configuredPeriod is an extra bit in a PeriodSet. It stands for the rules in the configuration file, which the relay
+// may not have run yet.
 const configuredPeriod rulehistory.PeriodSet = 1 << 63
 
-// rulesVersion is the rules that a table has had in some periods.
+// rulesVersion is one version of a table's rules, with the set of periods in which it applied.
 type rulesVersion struct {
 	RuleSet
 
@@ -38,29 +46,30 @@ type rulesVersion struct {
 	periods rulehistory.PeriodSet
 }
 
-// tableRuleHistory is the history of a table, and its versions: today's, and then the newest first.
+// tableRuleHistory is the rule history of one table.
 type tableRuleHistory struct {
 	*rulehistory.TableHistory
 
-	versions []*rulesVersion
+	versions []*rulesVersion // today's rules first, and then the earlier versions from newest to oldest
 }
 
-// ruleHistoryState is what a run knows about earlier rules.
+// ruleHistoryState is the rule history of one comparison, with the values that are derived from it.
 type ruleHistoryState struct {
 	history         *rulehistory.History // nil if today's rules apply to all rows
-	ruleSets        []*RuleSet           // by period; nil for today's
+	ruleSets        []*RuleSet           // by period; nil for a period that has today's rules
 	byTable         map[router.TableName]*tableRuleHistory
-	hasAlternatives bool // a row has several forms
+	hasAlternatives bool // some row has more than one expected record
 
-	hasRowBeforeSnapshot bool // a row is of that era
+	hasRowBeforeSnapshot bool // some row's coverage is rulehistory.BeforeSnapshot
 
-	lastLayout      *event.Table // of the previous row, with its table's past
+	// Consecutive rows usually share their table and their transaction, so the last of each is cached.
+	lastLayout      *event.Table
 	lastTable       *tableRuleHistory
-	lastPosition    string // of the previous INSERT, with its transaction
+	lastPosition    string
 	lastTransaction gtid.GTID
 }
 
-// recordBuilder builds a row's record again, under today's rules and the earlier ones.
+// recordBuilder builds the expected records of rows, under today's rules and under earlier rules.
 type recordBuilder struct {
 	*runParams
 	caveats *caveats
@@ -68,29 +77,37 @@ type recordBuilder struct {
 
 	hasher          recordHasher
 	meter           recordsize.Meter
-	describedTopics map[string]*topic // see topicOf
+	describedTopics map[string]*topic // the cache of topicOf
 	ruleHistory     ruleHistoryState
-	normalizesJSON  bool // the values of rows and records; see compareNormalizing
+	normalizesJSON  bool // values are also hashed as normalized JSON; see compareNormalizing
 }
 
-// useHistory must precede the first row. h may be nil.
+// useHistory compiles the earlier rules in h. It must be called before the first row. h may be nil.
 func (b *recordBuilder) useHistory(h *rulehistory.History) {
 	if h == nil {
 		return
 	}
+
+	// The id headers and dead-letter topics of earlier rules are added below, so the caller's Verifier is copied.
 	b.Verifier = new(*b.Verifier)
 	b.Rows.Renames = h.Renames
-	b.ruleHistory = ruleHistoryState{history: h, ruleSets: make([]*RuleSet, len(h.Periods)), byTable: map[router.TableName]*tableRuleHistory{}}
+	b.ruleHistory = ruleHistoryState{
+		history: h, ruleSets: make([]*RuleSet, len(h.Periods)),
+		byTable: map[router.TableName]*tableRuleHistory{},
+	}
+
 	for i, p := range h.Periods {
 		if p.Rules.Equal(b.Rules) {
 			continue
 		}
+
 		set := b.Compile(p.Rules)
 		for _, rows := range []*outboxread.Reader{set.Whole, set.Values, set.Routing} {
 			if rows != nil {
 				rows.Renames = h.Renames
 			}
 		}
+
 		b.ruleHistory.ruleSets[i] = set
 		b.IDHeaders = union(b.IDHeaders, set.IDHeaders)
 		b.DeadLetterTopics = union(b.DeadLetterTopics, set.DeadLetterTopics)
@@ -102,7 +119,8 @@ func union(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
-// warnIfRulesChanged notes a change of the relay's rules since useHistory.
+// warnIfRulesChanged takes the rule history from a second read of the checkpoint. If the relay's rules have changed
+// since useHistory, rows may have records that were not expected, so absent rows cannot be called missing.
 func (b *recordBuilder) warnIfRulesChanged(now *rulehistory.History) {
 	present := func(h *rulehistory.History) rulehistory.Rules { return h.Periods[len(h.Periods)-1].Rules }
 	if then := b.ruleHistory.history; then != nil && now != nil && !present(then).Equal(present(now)) {
@@ -110,6 +128,7 @@ func (b *recordBuilder) warnIfRulesChanged(now *rulehistory.History) {
 	}
 }
 
+// tableHistoryOf returns the rule history of a row's table.
 func (b *recordBuilder) tableHistoryOf(row *outboxread.Row) *tableRuleHistory {
 	p := &b.ruleHistory
 	if row.Table != p.lastLayout {
@@ -122,6 +141,8 @@ func (b *recordBuilder) tableHistoryOf(row *outboxread.Row) *tableRuleHistory {
 	return p.lastTable
 }
 
+// versionsOf returns the distinct versions of a table's rules, starting with today's. Periods with equal rules share
+// one version.
 func (b *recordBuilder) versionsOf(table router.TableName) []*rulesVersion {
 	versions := []*rulesVersion{{rules: b.Rules.Of(table), periods: configuredPeriod}}
 	for i, p := range slices.Backward(b.ruleHistory.history.Periods) {
@@ -135,43 +156,56 @@ func (b *recordBuilder) versionsOf(table router.TableName) []*rulesVersion {
 	return versions
 }
 
-// toHistoryRow returns what places a row in the history.
+// toHistoryRow returns the properties of a row from which the rule history determines the row's periods.
 func (p *ruleHistoryState) toHistoryRow(row *outboxread.Row) rulehistory.Row {
 	if row.FromBinlog && p.lastPosition != string(row.Position) {
 		p.lastPosition = string(row.Position)
-		p.lastTransaction, _ = gtid.Parse(p.lastPosition) // no position contains the zero value
+		// If the position is no GTID, the result is the zero GTID, which no GTID set contains.
+		p.lastTransaction, _ = gtid.Parse(p.lastPosition)
 	}
+
 	return rulehistory.Row{
-		FromBinlog: row.FromBinlog, Transaction: p.lastTransaction, Number: row.Number, WrittenMillis: row.Micros / 1000, Values: row,
+		FromBinlog: row.FromBinlog, Transaction: p.lastTransaction, Number: row.Number,
+		WrittenMillis: row.Micros / 1000, Values: row,
 		LooksSent: row.LooksSent,
 	}
 }
 
-// buildExpected fills d with a row's newest form that has a record, and d.others with the rest.
+// buildExpected fills d with the expected records of a row, and with the flags that the rule history implies. The
+// primary expected record comes from the newest rules that apply to the row, and the others go into d.alternatives.
 func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, d *expectedSet) error {
 	d.alternatives = d.alternatives[:0]
 	err := b.buildWithRules(ctx, b.Rows, b.SkipsPoison, row, &d.expectedRecord)
-	if b.ruleHistory.history != nil && errors.Is(err, router.ErrNotWatched) { // only earlier rules cover its table
+	if b.ruleHistory.history != nil && errors.Is(err, router.ErrNotWatched) { // only earlier rules cover the row's table
 		d.setWithoutRecord(row, matchesNoRule)
 		err = nil
 	}
+
+	// A row that is still waiting to be polled can only be published under today's rules.
 	isPending := b.isPolling() && !row.FromBinlog && row.State == outboxread.Unmarked
 	if b.ruleHistory.history == nil || isPending {
 		return err
 	}
+
+	// Find the periods in which the relay may have read the row.
 	t, at := b.tableHistoryOf(row), b.ruleHistory.toHistoryRow(row)
 	location := t.Locate(&at)
 	if location.ExpectedPeriods == 0 {
 		location.ExpectedPeriods = configuredPeriod
 	}
+
+	// The audit ignores an INSERT from before the relay began to publish its table. The rows that the audit reads from a
+	// table are always new, whatever their time column says.
 	unwatched := location.Coverage == rulehistory.BeforeStart || location.Coverage == rulehistory.BeforeSnapshot
 	if b.window != nil && unwatched {
 		if row.FromBinlog {
 			d.setWithoutRecord(row, matchesNoRule)
 			return nil
 		}
-		location.Coverage = rulehistory.Recorded // the audit reads only new rows of a table, whatever their times say
+		location.Coverage = rulehistory.Recorded
 	}
+
+	// If the row does not have the columns that today's rules need, earlier rules may still fit it.
 	switch {
 	case err == nil:
 		d.periods = t.versions[0].periods
@@ -181,35 +215,44 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	default:
 		return err
 	}
+
 	built := b.addEarlierRecords(ctx, t, location.PossiblePeriods|location.ExpectedPeriods, row, d)
 	permitted := b.wasCoveredByPermit(ctx, t, &at, d, location.ExpectedPeriods)
 	skippedExplicitly := t.Skipped(&at, row.Position, &d.rec) || b.wasSkippedWithTopic(ctx, t, &at, d)
 	skipped := permitted || skippedExplicitly
+
+	// If no record could be built under the rules of the row's own time, its absence from Kafka shows nothing.
 	if built&location.ExpectedPeriods == 0 && location.Coverage == rulehistory.Recorded && !skipped {
 		if err != nil {
 			return err
 		}
 		d.history |= cannotBeRebuilt
 	}
-	b.ruleHistory.hasRowBeforeSnapshot = b.ruleHistory.hasRowBeforeSnapshot || location.Coverage == rulehistory.BeforeSnapshot
+
+	b.ruleHistory.hasRowBeforeSnapshot = b.ruleHistory.hasRowBeforeSnapshot ||
+		location.Coverage == rulehistory.BeforeSnapshot
 	d.expectedPeriods, d.historyCoverage = location.ExpectedPeriods, location.Coverage
-	d.history |= factIf(coverageIsCertain, location.CoverageIsCertain) | factIf(wasSkippedByOperator, skipped) | factIf(mayPredateRelay, location.MayPredateStart)
+	d.history |= factIf(coverageIsCertain, location.CoverageIsCertain) |
+		factIf(wasSkippedByOperator, skipped) | factIf(mayPredateRelay, location.MayPredateStart)
 	d.history |= factIf(wasSkippedByPermit, permitted && !skippedExplicitly)
 	return nil
 }
 
-// isColumnMismatch reports whether an error means that a row lacks the columns that some rules need.
+// isColumnMismatch reports whether err means that a column which the rules need is absent or has an unsuitable type.
 func isColumnMismatch(err error) bool {
 	return errors.As(err, new(*router.ColumnError)) || errors.As(err, new(*router.KindError))
 }
 
-// setWithoutRecord makes f the form of a row that has no record.
+// setWithoutRecord resets f to describe a row for which the rules yield no record. why is matchesNoRule or isPoison.
 func (f *expectedRecord) setWithoutRecord(row *outboxread.Row, why routingFacts) {
-	*f = expectedRecord{entry: entry{facts: facts{routing: why}, detail: ErrColumnMismatch.Error(), millis: row.Micros / 1000}}
+	*f = expectedRecord{
+		entry: entry{facts: facts{routing: why}, detail: ErrColumnMismatch.Error(), millis: row.Micros / 1000},
+	}
 	f.setRow(row)
 }
 
-// addEarlierRecords adds the forms of some periods to d, and returns the periods that have one.
+// addEarlierRecords adds to d the expected records under the earlier rules that applied in any of the given periods. It
+// returns the periods for which d then has an expected record.
 func (b *recordBuilder) addEarlierRecords(
 	ctx context.Context, t *tableRuleHistory, periods rulehistory.PeriodSet, row *outboxread.Row, d *expectedSet,
 ) rulehistory.PeriodSet {
@@ -217,19 +260,26 @@ func (b *recordBuilder) addEarlierRecords(
 	for _, v := range t.versions[1:] {
 		n := len(d.alternatives)
 		d.alternatives = slices.Grow(d.alternatives, 1)
-		f := &d.alternatives[:n+1][n] // with the buffers of an earlier row
+		// Build into the slot after the last alternative, which still has the buffers of an earlier row. The slot becomes
+		// part of d.alternatives only if the record is kept.
+		f := &d.alternatives[:n+1][n]
 		if v.periods&periods == 0 || !b.buildEarlier(ctx, v, row, f) {
 			continue
 		}
+
 		built |= v.periods
 		if same := d.findEqual(f); same != nil {
 			same.periods |= v.periods
 			same.skipPolicyPeriods |= v.periods & f.skipPolicyPeriods
 			continue
 		}
+
 		f.periods = v.periods
 		f.skipPolicyPeriods &= v.periods
 		f.routing |= usesEarlierRules
+
+		// If the newer rules do not fit the row or ignore it, this record becomes the primary one. The former primary record
+		// becomes an alternative, unless it could not be built.
 		if d.periods == 0 || d.routing.has(matchesNoRule) && !f.routing.has(matchesNoRule) {
 			d.expectedRecord, *f = *f, d.expectedRecord
 		}
@@ -240,13 +290,14 @@ func (b *recordBuilder) addEarlierRecords(
 	return built
 }
 
-// findEqual returns the form of d that has the same record as f, or nil.
+// findEqual returns the expected record in d that has the same content, timestamp and flags as f, or nil.
 func (d *expectedSet) findEqual(f *expectedRecord) *expectedRecord {
 	same := func(g *expectedRecord) bool {
 		known := g.facts
 		known.routing &^= usesEarlierRules
 		return g.content == f.content && g.millis == f.millis && known == f.facts
 	}
+
 	if same(&d.expectedRecord) {
 		return &d.expectedRecord
 	}
@@ -258,15 +309,19 @@ func (d *expectedSet) findEqual(f *expectedRecord) *expectedRecord {
 	return nil
 }
 
-// buildEarlier reports whether it could fill f. A column or a schema that the rules needed may be gone.
-func (b *recordBuilder) buildEarlier(ctx context.Context, v *rulesVersion, row *outboxread.Row, f *expectedRecord) bool {
+// buildEarlier fills f with the row's expected record under the earlier rules v, and reports whether that succeeded. If
+// a column or a schema that those rules need no longer exists, it builds as much of the record as it can.
+func (b *recordBuilder) buildEarlier(
+	ctx context.Context, v *rulesVersion, row *outboxread.Row, f *expectedRecord,
+) bool {
 	if v.Whole != nil {
 		err := b.buildWithRules(ctx, v.Whole, v.SkipsPoison, row, f)
 		if err == nil {
 			return true
 		}
 		if !isColumnMismatch(err) {
-			v.Whole, v.Values = nil, nil // or each row would ask the registry again
+			// The schema cannot be loaded. Stop trying, or every row would send another request to the registry.
+			v.Whole, v.Values = nil, nil
 		}
 	}
 
@@ -282,13 +337,16 @@ func (b *recordBuilder) buildEarlier(ctx context.Context, v *rulesVersion, row *
 		return false
 	}
 
-	// An equal value proves a leftover. Another is no difference, since it may have included the column that is gone.
+	// The record is incomplete, so a repair must not publish it. If its value equals the value in Kafka, that is enough to
+	// delete a leftover row. If not, the row is not called different, because the published value may have included the
+	// column that no longer exists.
 	f.inexact |= valueMayDiffer | headersMayDiffer
 	f.routing |= mustNotBeRepaired
 	return true
 }
 
-// firstStart returns when the relay began to publish, or zero if its history does not go back that far.
+// firstStart returns when the relay first began to publish. It returns the zero time if the rule history does not go
+// back that far, or if rules have been removed since.
 func (b *recordBuilder) firstStart() time.Time {
 	h := b.ruleHistory.history
 	if h == nil || h.ForgottenUntil != nil || len(h.RulesRemovedSince(h.Began())) > 0 {

@@ -15,31 +15,41 @@ import (
 	"outbox-relay/router"
 )
 
-// expectedSet is a row's forms, with buffers for the next row.
-type expectedSet struct {
-	expectedRecord
+// To check a row, verify builds the record that the relay should have published for it, and hashes that record into an
+// entry (entry.go). This file does so for one version of the rules. buildExpected in expected.go calls it for each
+// version.
+//
+// The record cannot always be rebuilt exactly, because marking a row as published changes some of its columns. For
+// example, if a header contains updated_at, the row in the table yields another header than its INSERT did. The
+// affected parts are flagged as inexact, so that the comparison does not report the row as different.
 
-	alternatives []expectedRecord
-	packBuffer   []byte
+// expectedSet has all expected records of one row. Callers reuse one set for many rows, to keep its buffers.
+type expectedSet struct {
+	expectedRecord // the primary expected record, which a repair would publish
+
+	alternatives []expectedRecord // the expected records under other versions of the rules
+	packBuffer   []byte           // the memory for entry.packedAlternatives
 }
 
-// expectedRecord is a row's record and entry under one version of the rules.
+// expectedRecord is the record that one version of the rules builds for a row, together with the row's entry.
 type expectedRecord struct {
 	entry
-	rec, maskedRec    router.Record
-	positionHash      uint64                // hash of the position header
-	matchesRule       bool                  // by a rule
-	skipPolicyPeriods rulehistory.PeriodSet // in which its rule skips poison rows
-	maskedRow         outboxread.Row
-	rules             *outboxread.Reader // that has built it
+	rec, maskedRec    router.Record         // maskedRec is the record of maskedRow
+	positionHash      uint64                // hash of the position header; 0 if the rule omits that header
+	matchesRule       bool                  // some rule matches the row, even if the row is poison
+	skipPolicyPeriods rulehistory.PeriodSet // the periods in which the rule's poison policy was skip
+	maskedRow         outboxread.Row        // the row without the columns that marking changes
+	rules             *outboxread.Reader    // the rules that have built rec
 }
 
-// setRow sets what no rule changes.
+// setRow sets the fields that depend only on the row, and not on the rules. An INSERT without an id is identified by
+// its position, such as uuid:413#0.
 func (f *expectedRecord) setRow(row *outboxread.Row) {
 	f.kind = kindTableRow
 	f.id = row.ID
 	f.writtenMillis = row.Micros / 1000
 	f.columnCount = int32(len(row.Cells))
+
 	if row.FromBinlog {
 		f.kind = kindBinlogRow
 		if len(f.id) == 0 {
@@ -48,46 +58,59 @@ func (f *expectedRecord) setRow(row *outboxread.Row) {
 	}
 }
 
-// buildWithRules fills d with the form that some rules give a row.
+// buildWithRules fills d with the expected record of a row under the given rules. A poison row is not an error: d then
+// has the flag isPoison, and as much of the record as could be built.
 func (b *recordBuilder) buildWithRules(
 	ctx context.Context, rules *outboxread.Reader, skipsPoison func(rule int) bool, row *outboxread.Row, d *expectedRecord,
 ) error {
 	d.rules = rules
 	outcome, err := rules.Route(row, row.Micros, &d.rec)
+
 	var inexact inexactFacts
-	leftOut := outcome == router.Ignored && row.State == outboxread.UnknownStatus // marking did not give it that status
+	// If marking has changed a column that the rules read, find the parts of the record that depend on that column. A row
+	// that is ignored and has a status unknown to the relay is exempt, because marking did not set that status.
+	leftOut := outcome == router.Ignored && row.State == outboxread.UnknownStatus
 	if outcome != 0 && !leftOut && rules.ReadsMutable(row) {
 		inexact = b.findInexactParts(row, d)
 		if inexact.has(routeMayDiffer) && outcome != router.Routed {
-			// The rule may have matched before the row was marked: look for the record that it would have made.
+			// A rule may have matched before the row was marked, so look for the record that the rule would have built.
 			d.rec, d.maskedRec, outcome, err = d.maskedRec, d.rec, router.Routed, nil
 		}
 	}
+
 	hasSchema := outcome == router.Routed && d.rec.Subject != ""
 	if hasSchema {
 		if err = rules.Encode(ctx, &d.rec); err != nil {
-			inexact |= valueMayDiffer // it may have fitted an earlier schema
+			inexact |= valueMayDiffer // the value may have fitted an earlier schema
 		}
 	}
+
 	poisonErr, rowIsPoison := errors.AsType[*router.Poison](err)
 	if err != nil && !rowIsPoison {
 		return err
 	}
+
 	d.entry = b.hasher.entryOf(&d.rec)
 	if b.normalizesJSON {
 		d.normalizedValue = hashWithoutPointZero(d.rec.Value)
 	}
+	// For a row, origin is the hash of its table and id. The hash of the position header is kept separately.
 	d.positionHash, d.origin = d.origin, combineHashes(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
 	d.setRow(row)
 	d.millis = d.rec.TimestampMillis
+
 	d.matchesRule = outcome == router.Routed || outcome == router.Rejected
 	d.skipPolicyPeriods = 0
-	if b.window == nil && d.matchesRule && skipsPoison(int(d.rec.Rule)) { // the relay reports its skips to the audit
+	// The caller narrows this set to the periods of these rules. The audit (b.window != nil) does not need the set,
+	// because the relay tells the audit which rows it has skipped.
+	if b.window == nil && d.matchesRule && skipsPoison(int(d.rec.Rule)) {
 		d.skipPolicyPeriods = math.MaxUint64
 	}
+
 	if !hasSchema {
-		d.schemaID = 0
+		d.schemaID = 0 // a value that only happens to begin like a Schema Registry frame
 	}
+
 	if rowIsPoison {
 		d.detail = fmt.Sprintf("poison row (%s): %s", poisonErr.Reason, poisonErr.Detail)
 	} else if b.request.Debezium {
@@ -95,27 +118,37 @@ func (b *recordBuilder) buildWithRules(
 	}
 
 	d.inexact = inexact
-	d.routing |= factIf(isPoison, rowIsPoison) | factIf(matchesNoRule, outcome == router.Ignored) | factIf(hasEmptyKey, len(d.rec.Key) == 0)
+	d.routing |= factIf(isPoison, rowIsPoison) | factIf(matchesNoRule, outcome == router.Ignored) |
+		factIf(hasEmptyKey, len(d.rec.Key) == 0)
 	d.timing = timingOf(row)
 	d.state = b.stateOf(row) | factIf(isFailedOrSkipped, rowIsPoison && skipsPoison(int(d.rec.Rule)))
 	return nil
 }
 
+// timingOf returns the flags that say how reliable a row's time and order are.
 func timingOf(row *outboxread.Row) timeFacts {
 	return factIf(isInInsertOrder, row.Ordered) | factIf(timeZoneIsAssumed, row.AssumedZone) |
-		factIf(hasNoTime, row.TimeMatch == outboxread.TimeMissing) | factIf(isInRangeInOtherZone, row.TimeMatch == outboxread.TimeInOtherZone) |
-		factIf(mayBeBackdated, row.TimeMatch == outboxread.TimeBackdated) | factIf(timeIsOutsideRange, row.TimeMatch == outboxread.TimeOutOfRange)
+		factIf(hasNoTime, row.TimeMatch == outboxread.TimeMissing) |
+		factIf(isInRangeInOtherZone, row.TimeMatch == outboxread.TimeInOtherZone) |
+		factIf(mayBeBackdated, row.TimeMatch == outboxread.TimeBackdated) |
+		factIf(timeIsOutsideRange, row.TimeMatch == outboxread.TimeOutOfRange)
 }
 
+// stateOf returns the flags that follow from a row's status in its table.
 func (b *recordBuilder) stateOf(row *outboxread.Row) stateFacts {
 	pending := !row.FromBinlog && row.State == outboxread.Unmarked
 
-	return factIf(isUnmarked, pending) | factIf(awaitsPolling, pending && b.isPolling() && b.caveats.whyProgressUnknown == "") |
-		factIf(isFailedOrSkipped, row.State == outboxread.Failed) | factIf(hasUnpolledStatus, row.State == outboxread.UnknownStatus) |
-		factIf(needsMarking, b.request.PreparesMarking && !row.FromBinlog && b.needsMark(row)) | factIf(looksAlreadySent, row.LooksSent)
+	return factIf(isUnmarked, pending) |
+		factIf(awaitsPolling, pending && b.isPolling() && b.caveats.whyProgressUnknown == "") |
+		factIf(isFailedOrSkipped, row.State == outboxread.Failed) |
+		factIf(hasUnpolledStatus, row.State == outboxread.UnknownStatus) |
+		factIf(needsMarking, b.request.PreparesMarking && !row.FromBinlog && b.needsMark(row)) |
+		factIf(looksAlreadySent, row.LooksSent)
 }
 
-// findInexactParts finds the parts of d.rec that depend on columns which marking changes, by routing the row without them.
+// findInexactParts returns the parts of d.rec that depend on columns which marking changes. It routes the row again
+// without those columns, and sees which parts of the record fail or change. The headers are not examined: they count as
+// inexact whenever the rule needs one of the columns.
 func (b *recordBuilder) findInexactParts(row *outboxread.Row, d *expectedRecord) inexactFacts {
 	d.maskedRow.Cells = append(d.maskedRow.Cells[:0], row.Cells...)
 	cells := d.maskedRow.Cells
@@ -124,12 +157,15 @@ func (b *recordBuilder) findInexactParts(row *outboxread.Row, d *expectedRecord)
 	}
 	d.maskedRow = *row
 	d.maskedRow.Cells = cells
+
 	_, err := d.rules.Route(&d.maskedRow, row.Micros, &d.maskedRec)
 	poisonErr, ok := errors.AsType[*router.Poison](err)
 	if !ok || poisonErr.Reason != router.ReasonMissingColumn {
 		return 0
 	}
-	// Polling accepts a condition on the status only if marking cannot change its result.
+
+	// In poll mode, a rule may have a "when" condition on the status column only if marking cannot change the result of
+	// that condition.
 	statusIsStable := b.isPolling() && row.StatusColumn != "" && poisonErr.Column == row.StatusColumn
 	ruleMayDiffer := strings.HasPrefix(poisonErr.Field, "when") && !statusIsStable
 	routing := ruleMayDiffer || d.maskedRec.Topic != d.rec.Topic || !bytes.Equal(d.maskedRec.Key, d.rec.Key)

@@ -10,7 +10,18 @@ import (
 	"outbox-relay/internal/support/extsort"
 )
 
-// similarity says how closely some evidence resembles a form.
+// After a change of the rules, a row can have several expected records (expected.go), but the comparison works with one
+// per row. This file picks the expected record that is most similar to something in Kafka. If Kafka has nothing
+// similar, it picks the one that the rules of the row's time demand. For example, a row is expected in "orders" under
+// the old rules and in "orders.v2" under today's. If only "orders" has a record with the row's id, the row is compared
+// there.
+//
+// The entries do not fit in memory, so the lookup is done by sorting. Records and expected records each add one small
+// item, called a probe, for each level of similarity. Equal probes sort next to each other, and each match is then
+// sorted back to its row. joinByContent runs this step first if any row has alternatives.
+
+// similarity says how closely a record, a dead letter or an INSERT in flight matches an expected record. A higher value
+// is a closer match.
 type similarity uint8
 
 const (
@@ -18,10 +29,10 @@ const (
 	sameID
 	sameIDAndKey
 	sameContent
-	sameContentAndOwner
+	sameContentAndOwner // the record's position header also names the row's table and primary key
 )
 
-// similarityHash returns the hash that a form shares with evidence of a likeness.
+// similarityHash returns a hash that two entries share if they have the similarity l.
 func (e *entry) similarityHash(l similarity) uint64 {
 	switch l {
 	case sameID:
@@ -35,7 +46,9 @@ func (e *entry) similarityHash(l similarity) uint64 {
 	}
 }
 
-// acceptsSimilarity reports whether evidence of a likeness is a reason to compare a row in one of its forms.
+// acceptsSimilarity reports whether a record with the similarity l is enough reason to compare row e by its expected
+// record f. Any similarity is enough if f is from a period in which the relay may have read the row. For other periods,
+// the match must be stronger.
 func (e *entry) acceptsSimilarity(f *entry, l similarity) bool {
 	switch {
 	case f.routing.has(matchesNoRule):
@@ -44,32 +57,39 @@ func (e *entry) acceptsSimilarity(f *entry, l similarity) bool {
 		return f.owner != 0
 	case f.periods&e.expectedPeriods != 0:
 		return true
-	case l == sameContent: // without an id, a record from before the row's time is that of an equal row
+	case l == sameContent:
+		// Without an id, an equal record under rules from before the row's INSERT belongs to another, equal row. Later rules
+		// are plausible, because a replay may have published the row again.
 		return f.ids.has(hasID) || f.periods > e.expectedPeriods || !e.hasBinlogInsert()
 	}
+	// The id alone is enough only if f cannot be built exactly, so that no record could be equal to it.
 	return f.ids.has(hasID) && f.inexact.has(headersMayDiffer|valueMayDiffer)
 }
 
+// hasBinlogInsert reports whether the row's INSERT was read from the binlog, which dates the row reliably.
 func (e *entry) hasBinlogInsert() bool {
 	return e.kind == kindBinlogRow || e.joined.has(isPairedWithInsert)
 }
 
-// isLeftOutByRules reports whether the rules drop a row on purpose.
+// isLeftOutByRules reports whether the rules omit a row on purpose: no rule matches it, or it is a poison row that was
+// skipped.
 func (e *entry) isLeftOutByRules() bool {
 	return e.routing.has(matchesNoRule) || e.routing.has(isPoison) && e.state.has(isFailedOrSkipped)
 }
 
-// packAlternative appends f, without the forms that it carries, to an entry's forms.
+// packAlternative appends the encoding of f to packed, after a four-byte length that includes itself. The id and f's
+// own alternatives are omitted.
 func packAlternative(packed []byte, f *entry) []byte {
 	alone := *f
 	alone.id, alone.packedAlternatives = nil, nil
+
 	at := len(packed)
 	packed = alone.encode(append(packed, 0, 0, 0, 0))
 	binary.LittleEndian.PutUint32(packed[at:], uint32(len(packed)-at))
 	return packed
 }
 
-// appendAllExpected appends e and the forms that it carries to a list.
+// appendAllExpected appends e to list, followed by the alternatives that are packed in e.
 func (e *entry) appendAllExpected(list []entry) []entry {
 	list = append(list, *e)
 	for rest := e.packedAlternatives; len(rest) > 0; {
@@ -81,56 +101,64 @@ func (e *entry) appendAllExpected(list []entry) []entry {
 	return list
 }
 
-// switchToAlternative gives a row another of its forms.
+// switchToAlternative makes f the expected record of row e. The fields that describe the row itself stay as they are.
 func (e *entry) switchToAlternative(f *entry) {
 	if e.routing.has(isPoison) {
-		e.state &^= isFailedOrSkipped
+		e.state &^= isFailedOrSkipped // it may have come from the poison policy of the rules that are being replaced
 	}
 	if f.owner != 0 || f.ids.has(hasRowID) {
 		e.owner = f.owner
 	}
+
 	e.ids, e.routing, e.inexact = f.ids, f.routing, f.inexact
 	e.state |= f.state & isFailedOrSkipped
 	e.fingerprint = f.fingerprint
 	e.periods = f.periods
 	e.topic, e.partition = f.topic, f.partition
 	e.gtidNumber, e.gtidServer = f.gtidNumber, f.gtidServer
-	e.millis = cmp.Or(f.millis, e.millis)
+	e.millis = cmp.Or(f.millis, e.millis) // an alternative has 0 if its timestamp is the row's
 	e.detail = f.detail
 }
 
-// expectedChooser finds out which form of each row Kafka has.
+// expectedChooser picks one expected record for each row.
 type expectedChooser struct {
 	*runParams
 	tables *tableSet
 
-	ctx      context.Context
-	probes   *entrySorter // by hash: the evidence, and then the forms that look for it
-	rows     *entrySorter // by row: the probes that have found evidence, and then the row
-	out      *entrySorter
-	expected []entry
+	ctx context.Context
+	// probes is grouped by similarityHash. The probes of records have rank 0 and sort first. The probe of an expected
+	// record has its row's seq as its rank, and two bytes of data: its index within the row, and the similarity.
+	probes *entrySorter
+	// rows is grouped by the seq of a row. The data of the probes that matched has rank 0, and the row has rank 1.
+	rows     *entrySorter
+	out      *entrySorter // receives the result
+	expected []entry      // a buffer for the expected records of one row
 }
 
-// chooseExpectedRecords adds the entries to out, each row in the form that is to be compared.
+// chooseExpectedRecords copies all entries of the comparison to out, and gives each row the expected record by which it
+// is to be compared.
 func (j *joiner) chooseExpectedRecords(ctx context.Context, out *entrySorter) error {
 	c := expectedChooser{
 		runParams: j.runParams, tables: j.tables, ctx: ctx, probes: j.newSmallSorter(), rows: j.newSmallSorter(), out: out,
 	}
 	defer c.probes.Close()
 	defer c.rows.Close()
+
 	if err := j.store.entries.each(ctx, c.addProbes, nil); err != nil {
 		return err
 	}
 	if err := c.matchProbes(); err != nil {
 		return err
 	}
-	var found [math.MaxUint8 + 1]similarity // by form
+
+	var found [math.MaxUint8 + 1]similarity // the best match for each expected record of the current row
 	var e entry
 	return c.rows.Each(ctx, func(key extsort.Key, data []byte) error {
 		if key.Rank == 0 {
 			found[data[0]] = max(found[data[0]], similarity(data[1]))
 			return nil
 		}
+
 		e.decode(data)
 		c.choose(&e, found[:])
 		clear(found[:])
@@ -142,8 +170,11 @@ func (c *expectedChooser) emit(e *entry) error {
 	return c.out.add(c.ctx, e.content, e.rank(e.origin), e)
 }
 
+// addProbes adds the probes of one entry. A row with alternatives then waits in c.rows, and every other entry goes
+// straight to the output. Records of other sources, and rows without alternatives, need no probes.
 func (c *expectedChooser) addProbes(e *entry) error {
 	c.Progress.Count()
+
 	if len(e.packedAlternatives) == 0 {
 		for l := sameID; l <= sameContentAndOwner && !e.isRow() && e.kind != kindOtherSource; l++ {
 			if err := c.probes.Add(c.ctx, extsort.Key{Group: e.similarityHash(l)}, nil); err != nil {
@@ -152,6 +183,7 @@ func (c *expectedChooser) addProbes(e *entry) error {
 		}
 		return c.emit(e)
 	}
+
 	c.expected = e.appendAllExpected(c.expected[:0])
 	for i := range c.expected {
 		for l := sameID; l <= sameContentAndOwner; l++ {
@@ -164,11 +196,13 @@ func (c *expectedChooser) addProbes(e *entry) error {
 			}
 		}
 	}
+
 	return c.rows.add(c.ctx, uint64(e.seq), 1, e)
 }
 
+// matchProbes adds to c.rows each probe of an expected record that has the same hash as the probe of some record.
 func (c *expectedChooser) matchProbes() error {
-	var present uint64
+	var present uint64 // the hash of the last record's probe
 	return c.probes.Each(c.ctx, func(key extsort.Key, data []byte) error {
 		if key.Rank == 0 {
 			present = key.Group
@@ -179,28 +213,36 @@ func (c *expectedChooser) matchProbes() error {
 	})
 }
 
-// choose gives a row the form that Kafka has or, failing that, should have. If that is not the form of a repair, the
-// row then carries that one.
+// choose switches row e to its best expected record. found has the best similarity for each of them, in the order of
+// appendAllExpected. If an alternative is chosen, the primary expected record becomes the row's only alternative, so
+// that a repair can switch back to it.
 func (c *expectedChooser) choose(e *entry, found []similarity) {
 	c.expected = e.appendAllExpected(c.expected[:0])
-	// A row's own time is too weak to show that it was left out on purpose, if it may be part of a loss.
+
+	// Earlier rules may have ignored the row. A strict request does not accept that as a reason for its absence. Neither
+	// does a possible loss, if only the row's own time column says that those rules applied. In both cases the row is also
+	// expected under today's rules.
 	if c.request.Strict || !e.hasBinlogInsert() && !c.isPolling() && c.tables.isCoveredByLoss(e, false) {
 		e.expectedPeriods |= configuredPeriod
 	}
+
 	best := 0
 	for i := range c.expected {
 		if cmp.Or(cmp.Compare(found[i], found[best]), e.compareLikelihood(&c.expected[i], &c.expected[best])) > 0 {
 			best = i
 		}
 	}
+
 	chosen := &c.expected[best]
+	// Record what the other rules of the row's time would have done, because that may explain the row's absence.
 	for i := range c.expected {
 		if f := &c.expected[i]; f.periods&e.expectedPeriods != 0 {
-			// A polled row that the rules leave out is never marked as published.
+			// In poll mode, a row that the rules omit is never marked as published. A marked row was therefore not omitted.
 			e.history |= factIf(mayHaveBeenLeftOut, f.isLeftOutByRules() && !c.isPolling()) |
 				factIf(mayBeInOtherTopic, !f.isLeftOutByRules() && f.topic != chosen.topic)
 		}
 	}
+
 	e.packedAlternatives = nil
 	if best > 0 {
 		e.packedAlternatives = packAlternative(nil, e)
@@ -208,7 +250,9 @@ func (c *expectedChooser) choose(e *entry, found []similarity) {
 	}
 }
 
-// compareLikelihood is positive if a row is more likely to need a record in form a than in form b.
+// compareLikelihood returns a positive number if Kafka is more likely to have expected record a of row e than b, and a
+// negative number for the reverse. Rules from the row's time rank above other rules, and among them, rules that publish
+// the row rank highest. In a tie, the earlier period wins.
 func (e *entry) compareLikelihood(a, b *entry) int {
 	need := func(f *entry) int {
 		switch {
@@ -221,11 +265,13 @@ func (e *entry) compareLikelihood(a, b *entry) int {
 		}
 		return 3
 	}
+
 	firstExpectedPeriod := func(f *entry) int { return bits.TrailingZeros64(uint64(f.periods & e.expectedPeriods)) }
 	return cmp.Or(cmp.Compare(need(a), need(b)), cmp.Compare(firstExpectedPeriod(b), firstExpectedPeriod(a)))
 }
 
-// switchToRepairRecord gives a row that was compared in an earlier form the one that a repair publishes.
+// switchToRepairRecord takes a missing or different row that was compared by an alternative, and switches it back to
+// its primary expected record, which a repair publishes.
 func (j *joiner) switchToRepairRecord(e *entry) {
 	compared := *e
 	e.switchToAlternative(&e.appendAllExpected(nil)[1])
@@ -233,6 +279,9 @@ func (j *joiner) switchToRepairRecord(e *entry) {
 	if e.topic != compared.topic {
 		e.detail += "; at the time, the row's topic was " + j.topics.list[compared.topic].name
 	}
+
+	// In a compacted topic, a repair must not overwrite a newer value. That was checked only for the key that was
+	// compared.
 	switch {
 	case !j.topics.list[e.topic].Compacted:
 	case e.key == compared.key:

@@ -2,29 +2,32 @@ package verify
 
 import "slices"
 
-// The joins say what Kafka has. Whether it should have a row depends on three more things, in this order: the relay's
-// history, doubts about the row's time, and the possible loss that the request is for.
+// The joins (join.go) find out what Kafka has for a row. This file decides whether Kafka should have the row, and then
+// counts the row in the report. Three things can change the status, in this order: the rule history, uncertainty about
+// whether the row is in the requested time range, and the possible loss that the request is for.
 //
-// For example, row 7 has no record, and the history has no excuse, so it is missing. Its DATETIME is in the range only
-// in another time zone, so verify calls it unknown. For fix of a loss that may include it, it is missing again, because
-// a duplicate is better than a lost row. If it was marked as published before that loss began, fix leaves it out.
+// For example, row 7 has no record, and the rule history does not explain that, so the row is missing. But its DATETIME
+// is in the range only if it is in another time zone, so verify calls the row unknown. If fix is checking a possible
+// loss that may include the row, the row is missing after all, because a duplicate is better than a lost row. If the
+// row was marked as published before that loss began, fix omits it.
 
-// statusResult is a status, with its reason for the operator.
+// statusResult is a status with its explanation for the operator.
 type statusResult struct {
 	status Status
 	detail string
 }
 
-// statusInputs is all that decides a row's final status.
+// statusInputs has everything that decides a row's final status, so that decide can be a pure function.
 type statusInputs struct {
-	fromJoins      statusResult // by the joins
-	afterHistory   statusResult // the same, unless the history explains it; see excuse
-	timing         timeFacts
-	isNearOpenLoss bool // an open possible loss may include the row
-	scope          lossScope
+	fromJoins      statusResult // the status that the joins have found
+	afterHistory   statusResult // the same status, unless applyHistory has explained it
+	timing         timeFacts    // how reliable the row's time is
+	isNearOpenLoss bool         // an open possible loss may include the row
+	scope          lossScope    // how the row relates to Request.Loss; zero if the request has no loss
 }
 
-// decide returns the final status of a row, and whether the row is one of those that were asked for.
+// decide returns the final status of a row. counted is false if the row turns out not to belong to the selection, and
+// must be omitted from the report.
 func (s *statusInputs) decide() (_ statusResult, counted bool) {
 	r, counted := s.applyTimeRange()
 
@@ -36,19 +39,24 @@ func (s *statusInputs) decide() (_ statusResult, counted bool) {
 	}
 
 	r.status, counted = s.scope.decide(s.fromJoins.status, r.status)
+	// If the loss has restored the status from the joins, restore its explanation too.
 	if r.status == s.fromJoins.status {
 		return s.fromJoins, counted
 	}
 	return r, counted
 }
 
-// applyTimeRange is the step of decide for a row that may be outside the range.
+// applyTimeRange adjusts the status of a row that was read although it may be outside the requested time range. If such
+// a row is missing or different, it usually becomes unknown, so that a repair does not publish rows that nobody asked
+// for. The results are as in decide.
 func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 	r := s.afterHistory
 	switch {
 	case !s.timing.has(mayBeOutsideRange), r.status == Delivered, r.status == Unknown:
+		// For a delivered row, finishDelivered has already checked the range by the record's timestamp.
 		return r, true
 	case !r.status.needsRepair():
+		// The row needs no action. It is omitted if it has a time, because that time is probably outside the range.
 		return r, s.timing.has(hasNoTime)
 	}
 
@@ -59,23 +67,30 @@ func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 
 	switch {
 	case s.timing.has(isInRangeInOtherZone) && s.timing.has(timeZoneIsAssumed):
-		return statusResult{Unknown, itIs + ", and falls within the range if its DATETIME is not in the server's time zone; " +
+		return statusResult{Unknown, itIs +
+			", and falls within the range if its DATETIME is not in the server's time zone; " +
 			"set poll.time_zone" + orFix}, true
 	case s.timing.has(mayBeBackdated | isInRangeInOtherZone):
-		return statusResult{Unknown, itIs + ", and may have been written within the range if its time column holds an event " +
+		return statusResult{Unknown, itIs +
+			", and may have been written within the range if its time column holds an event " +
 			"time or uses another time zone; select it with an earlier --since" + orFix}, true
 	case s.isNearOpenLoss:
+		// The row has no time, and may be part of a possible loss. It keeps its status, so that a repair publishes it.
 		return statusResult{r.status, r.detail + "; the row has no timestamp, so it may be older than the range"}, true
 	}
-	return statusResult{Unknown, itIs + ", but has no timestamp and may be outside the range; select it with --where instead"},
+	return statusResult{Unknown,
+			itIs + ", but has no timestamp and may be outside the range; select it with --where instead"},
 		true
 }
 
 func (s Status) needsRepair() bool { return s == Missing || s == Different }
 
-// decideAndReport decides the final status of a row, given the one that a join has found, and reports the row.
+// decideAndReport takes a row with the status that the joins have found, decides its final status, and reports it.
 func (j *joiner) decideAndReport(e *entry, status Status, detail string) error {
 	j.Progress.Count()
+
+	// These statuses may change if more of Kafka is read. The caller uses needsFullRead and absentRows to decide whether
+	// to read more and join again.
 	j.requireFullReadIfNeeded(e, status)
 	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
 		j.report.absentRows++
@@ -98,7 +113,7 @@ func (j *joiner) decideAndReport(e *entry, status Status, detail string) error {
 	return j.reportRow(e, final.status, final.detail)
 }
 
-// reportRow adds a row with its final status to the report.
+// reportRow counts a row with its final status, and adds a finding if the request lists that status.
 func (j *joiner) reportRow(e *entry, status Status, detail string) error {
 	j.collectForCleanup(e, status)
 	if j.request.OnlyUnmarked && !j.isPending(e, status) {
@@ -111,6 +126,7 @@ func (j *joiner) reportRow(e *entry, status Status, detail string) error {
 	}
 
 	e.status, e.detail = status, detail
+	// A row that still has an alternative was compared under earlier rules, but a repair publishes its primary record.
 	if len(e.packedAlternatives) > 0 && status.needsRepair() {
 		j.switchToRepairRecord(e)
 	}
@@ -124,11 +140,14 @@ func (j *joiner) reportRow(e *entry, status Status, detail string) error {
 	return j.report.findings.add(j.ctx, uint64(e.seq), 0, e)
 }
 
-// isPending reports whether a row is unmarked, and not on purpose.
+// isPending reports whether a row is unmarked and still needs attention. That excludes a row that was discarded on
+// purpose, and a row that the existing publisher seems to have published.
 func (j *joiner) isPending(e *entry, status Status) bool {
 	return e.state.has(isUnmarked) && !j.isDiscardedLeftover(e, status) && !j.trustsSentColumn(e, status)
 }
 
+// isRepairable reports whether a repair may publish the row: it is missing or different, its record can be built, and
+// its topic and key are certain.
 func (e *entry) isRepairable() bool {
 	return e.status.needsRepair() && !e.routing.has(isPoison|mustNotBeRepaired) && !e.inexact.has(routeMayDiffer)
 }

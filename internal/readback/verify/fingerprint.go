@@ -15,32 +15,43 @@ import (
 	"outbox-relay/router"
 )
 
-// fingerprint is what two records of one row share, whether they come from the binlog, a snapshot or a replay.
+// verify compares rows with records by 64-bit hashes, so that it need not keep any payload. This file computes those
+// hashes, in the same way for a record from Kafka and for the record that is expected for a row.
+//
+// Two deliveries of one row must get the same hashes. For example, the relay publishes row 7 from the binlog, and a
+// replay later publishes it from the table. The second record has another timestamp, another position header and an
+// extra replay header. The content hash omits all three, so both records match the row.
+
+// fingerprint has the hashes of one record. Apart from origin, they are the same for all records of a row, whether
+// those come from the binlog, a snapshot or a replay.
 type fingerprint struct {
-	content  uint64 // topic, key, value and headers
-	identity uint64 // topic and id; without an id, topic and key
-	key      uint64 // topic and key
-	value    uint64
-	// origin tells equal contents apart: the position of a record (0 without one), or the table and id of a row.
+	content uint64 // hash of the topic, key, value and headers; equal for identical records
+	// identity finds the record of a row whose content differs. It is the hash of the topic and the id. The key replaces
+	// the id if there is none, and is added to the id if other tables or sources may use the same id.
+	identity uint64
+	key      uint64 // hash of the topic and the key
+	value    uint64 // hash of the value
+	// origin distinguishes entries that have the same content. For a record, it is the hash of the position header, or 0
+	// without that header. For a row, it is the hash of the table and the id.
 	origin    uint64
-	numericID int64 // the id, if it is a number
-	schemaID  int64 // Schema Registry id; 0 if the value is not framed
+	numericID int64 // the id if it is a decimal number, and otherwise 0
+	schemaID  int64 // the Schema Registry id at the start of the value, or 0
 }
 
-// seed differs in each process, so a collision of 64-bit hashes does not repeat.
+// seed is different in each process, so a hash collision does not happen again in the next run.
 var seed = maphash.MakeSeed()
 
-// combineSeed are the seed of combine.
+// combineSeed is the seed of combineHashes.
 var combineSeed = [4]uint64{rand.Uint64(), rand.Uint64(), rand.Uint64(), rand.Uint64()}
 
-// combineHashes hashes two numbers with two multiplications, which is several times as fast as package maphash.
+// combineHashes returns a hash of two numbers. Its two multiplications are several times as fast as package maphash.
 func combineHashes(a, b uint64) uint64 {
 	high, low := bits.Mul64(a^combineSeed[0], b^combineSeed[1])
 	high, low = bits.Mul64(high^combineSeed[2], low^combineSeed[3])
 	return high ^ low
 }
 
-// hashOf tells null from empty.
+// hashOf returns the hash of b. A nil slice, which stands for null, has another hash than an empty slice.
 func hashOf(b []byte) uint64 {
 	if b == nil {
 		return 1
@@ -48,32 +59,35 @@ func hashOf(b []byte) uint64 {
 	return maphash.Bytes(seed, b)
 }
 
+// recordHasher computes fingerprints. It is not safe for concurrent use.
 type recordHasher struct {
-	idHeaders []string
-	sharedIDs bool
-	// includesContextHeaders includes Debezium's context headers, apart from the one that changes at each start.
+	idHeaders []string // the names of the headers that may contain a row's id
+	sharedIDs bool     // other tables or sources may publish the same id to a topic
+	// includesContextHeaders is set for a comparison with Debezium's records. Debezium's context headers are then hashed
+	// too, except for runId, which changes whenever Debezium starts.
 	includesContextHeaders bool
 
-	names []headerName // of the previous record's headers
+	// names caches the header names of the previous record, by index. Consecutive records usually have the same headers.
+	names []headerName
 }
 
-// headerName has a name, with what need not be found out again for each record.
+// headerName is the name of a header with its cached hash and role.
 type headerName struct {
 	text string
-	hash uint64 // 0 for none
+	hash uint64 // 0 if the cache slot is unused
 	role headerRole
 }
 
-// headerRole is what a header means to a fingerprint.
+// headerRole says how a header contributes to a fingerprint.
 type headerRole uint8
 
 const (
-	plainHeader headerRole = iota
-	positionHeader
-	varyingHeader // between the deliveries of one row
-	uniqueHeader
-	idHeader
-	typeHeader
+	plainHeader    headerRole = iota // is only part of the content
+	positionHeader                   // becomes the origin, and is not part of the content
+	varyingHeader                    // differs between the deliveries of one row, and is ignored
+	uniqueHeader                     // is part of the id, and distinguishes it from ids of other tables
+	idHeader                         // contains the row's id
+	typeHeader                       // may show that the value is a CloudEvent, which contains an id
 )
 
 func (h *recordHasher) roleOf(name string) headerRole {
@@ -93,7 +107,7 @@ func (h *recordHasher) roleOf(name string) headerRole {
 	return plainHeader
 }
 
-// cacheHeaderName makes n the name with that text.
+// cacheHeaderName updates the cache slot n for the header name text, unless it already has that name. It returns n.
 func (h *recordHasher) cacheHeaderName(n *headerName, text string) *headerName {
 	if n.hash == 0 || n.text != text {
 		*n = headerName{text: strings.Clone(text), hash: maphash.String(seed, text), role: h.roleOf(text)}
@@ -101,29 +115,34 @@ func (h *recordHasher) cacheHeaderName(n *headerName, text string) *headerName {
 	return n
 }
 
-// entryOf fingerprints a record, which may be a dead letter with its original topic.
+// entryOf returns an entry with the fingerprint of a record, and the flags that the record itself shows. For a dead
+// letter, the caller sets rec.Topic to the topic for which the row was meant, so that the hashes match the row's.
 func (h *recordHasher) entryOf(rec *router.Record) entry {
 	var e entry
 	var headers, id uint64
-	unique := false // the id does not repeat in other tables
+	unique := false // a header or the value distinguishes the id from the ids of other tables
 	topic := maphash.String(seed, rec.Topic)
+
 	if more := len(rec.Headers) - len(h.names); more > 0 {
 		h.names = append(h.names, make([]headerName, more)...)
 	}
+
 	e.key, e.value = combineHashes(topic, hashOf(rec.Key)), hashOf(rec.Value)
 	for i := range rec.Headers {
 		header := &rec.Headers[i]
 		n, value := h.cacheHeaderName(&h.names[i], header.Key), hashOf(header.Value)
 		if h.includesContextHeaders && header.Key == tracetext.ParentKey && tracetext.TraceID(header.Value) != nil {
-			value = hashOf(tracetext.TraceID(header.Value)) // Debezium names a span of its own
+			// Debezium puts a span id of its own into the traceparent header, so only the trace id is compared.
+			value = hashOf(tracetext.TraceID(header.Value))
 		}
+
 		switch {
 		case n.role == positionHeader:
 			e.origin = value
 			continue
 		case n.role == varyingHeader:
 			continue
-		case header.Null:
+		case header.Null: // a null header is part of the content, but is no id
 		case n.role == uniqueHeader:
 			id, unique = combineHashes(id, value), true
 		case n.role == idHeader:
@@ -139,7 +158,10 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 		}
 		headers = combineHashes(headers^n.hash, value)
 	}
+
+	// The router sets rec.Position only if the rule omits the position header.
 	e.routing |= factIf(hasNoPosition, rec.Position != nil)
+
 	e.content, e.identity = combineHashes(combineHashes(e.key, e.value), headers), combineHashes(e.key, id)
 	if id != 0 {
 		e.ids |= hasID | factIf(hasUniqueID, unique && e.ids.has(hasRowID))
@@ -147,21 +169,25 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 			e.identity = combineHashes(topic, id)
 		}
 	}
+
 	if rec.Value == nil {
 		e.routing |= hasNullValue
 	} else if len(rec.Value) >= 5 && rec.Value[0] == 0 {
+		// The Schema Registry's wire format begins with a zero byte and a four-byte schema id.
 		e.schemaID = int64(binary.BigEndian.Uint32(rec.Value[1:]))
 	}
 	return e
 }
 
-// HasRowID reports whether a record names its row apart from its position. idHeaders are as in Verifier.
+// HasRowID reports whether a record contains its row's id anywhere other than in the position header. idHeaders has the
+// same meaning as Verifier.IDHeaders.
 func HasRowID(rec *router.Record, idHeaders []string) bool {
 	h := recordHasher{idHeaders: idHeaders}
 	return h.entryOf(rec).ids.has(hasRowID)
 }
 
-// parseNumericID returns 0 unless id is a decimal number. Unlike strconv it does not allocate for other text.
+// parseNumericID returns id as a number, or 0 if it is not a decimal number or is too large. Unlike strconv, it does
+// not allocate an error for other text.
 func parseNumericID(id []byte) (n int64) {
 	for _, digit := range id {
 		if digit < '0' || digit > '9' || n >= math.MaxInt64/10 {
@@ -172,8 +198,10 @@ func parseNumericID(id []byte) (n int64) {
 	return n
 }
 
-// splitCloudEvent returns the start of a structured event up to its source, and a hash of all but its time. The
-// router writes the attributes first, in a fixed order and with their quotes escaped.
+// splitCloudEvent takes a CloudEvent in structured JSON mode. It returns the text that contains the event's id and
+// source, and a hash of the whole event without its time, which differs between deliveries. ok is false if the event
+// has no time. Searching the text is safe because the router writes the attributes first, in a fixed order, and escapes
+// any quotes in them.
 func splitCloudEvent(value []byte) (idAndSource []byte, timeless uint64, ok bool) {
 	before, rest, ok := bytes.Cut(value, []byte(`,"time":"`))
 	_, after, _ := bytes.Cut(rest, []byte(`"`))

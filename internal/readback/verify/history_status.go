@@ -8,18 +8,34 @@ import (
 	"outbox-relay/router"
 )
 
-// applyHistory returns the status of a row that is missing, different or unknown, if the relay's history explains that.
+// A row can be absent from Kafka, or differ from its record, for a good reason: an operator discarded it, it is older
+// than the relay, or other rules applied at the time. Reporting such a row as missing would make a repair publish it.
+// This file looks for those reasons in the rule history. For example, if the relay first started on Tuesday without a
+// snapshot, Monday's row gets the status BeforeStart instead of Missing.
+//
+// The joiner (join.go) calls these functions with e, the entry of a row. The row's historyCoverage and its history
+// flags (facts.go) were set from the rule history when the row was read. j.window is set only in the audit.
+
+// applyHistory takes a row that is missing, different or unknown. It returns another status and detail if the rule
+// history explains the row's state, and otherwise returns them unchanged.
 func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, string) {
 	switch {
 	case j.request.OnlyUnmarked && e.mayBelongToExistingPublisher():
+		// This request is used to publish pending rows, and must not duplicate what the existing publisher has sent.
 		return BeforeStart, "the previous publisher may have published the row"
-	case j.request.Strict, j.tables.isCoveredByLoss(e, e.history.has(coverageIsCertain|wasSkippedByOperator) || e.hasBinlogInsert()):
+	case j.request.Strict,
+		j.tables.isCoveredByLoss(e, e.history.has(coverageIsCertain|wasSkippedByOperator) || e.hasBinlogInsert()):
+		// A strict request accepts no explanation, and neither does a row that an open possible loss covers. The second
+		// argument says whether the row's time can be taken as exact.
 		return status, detail
 	}
+
 	const orStrict = "; --strict counts it as missing"
 	t := j.topics.list[e.topic]
 	topicWasDeleted := e.routing.has(usesEarlierRules) && t.isFormer && t.name != "" && t.Partitions == 0
-	asInserted := e.isOnlyInBinlog() || j.window != nil // so the record of its correction differs
+	// If the row is compared as it was inserted, a different record may be that of its corrected version.
+	asInserted := e.isOnlyInBinlog() || j.window != nil
+
 	switch {
 	case e.history.has(wasSkippedByOperator) && (status != Different || asInserted):
 		return Skipped, `an operator discarded the row with "outbox-relay skip" or "fix --give-up"; ` +
@@ -27,11 +43,13 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 	case e.routing.has(isOversized) && status == Missing:
 		return Skipped, "the row is too large for its topic, and the poison policy was skip"
 	case e.historyCoverage == rulehistory.BeforeSnapshot && j.relayRanBeforeRow(e):
+		// The snapshot was not the relay's first start, so the row should have been published.
 	case e.historyCoverage == rulehistory.BeforeStart, e.historyCoverage == rulehistory.BeforeSnapshot:
 		return BeforeStart, "the row was written before the relay began to publish its table"
 	case e.historyCoverage == rulehistory.BeforeMove:
 		return BeforeStart, "the row was written before the move to this Kafka cluster"
 	case status == Unknown:
+		// The remaining explanations are for rows that are certainly missing or different.
 	case e.historyCoverage == rulehistory.AroundStart:
 		return Unknown, "the row is " + status.String() +
 			", but may have been written before the relay began to publish its table to this cluster" + orStrict
@@ -41,6 +59,7 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 	case e.history.has(cannotBeRebuilt):
 		return Unknown, "the table no longer has a column that the row's earlier rules need" + orStrict
 	case status == Different:
+		// The remaining explanations are only for rows that have no record.
 	case e.history.has(mayHaveBeenLeftOut) && j.window == nil:
 		return Unknown, "the row is not in Kafka, and only the binlog can show whether the earlier rules left it out" +
 			orStrict
@@ -53,66 +72,83 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 	return status, detail
 }
 
-// isOnlyInBinlog reports whether only a row's INSERT was read, so that any correction of it is unknown.
+// isOnlyInBinlog reports whether only the INSERT of a row was read, usually because the row is deleted. Whether the row
+// was corrected after its INSERT is then unknown.
 func (e *entry) isOnlyInBinlog() bool {
 	return e.kind == kindBinlogRow && !e.joined.has(isPairedWithInsert)
 }
 
-// correctionMayBeLost reports whether Kafka may have lost the record that fix has published for a corrected row. The
-// INSERT shows neither its values nor its topic, and must not be published in its place.
+// correctionMayBeLost reports whether the requested possible loss, in which Kafka has lost records, may include the
+// record of a corrected row that has since been deleted. Only the row's INSERT is left. It shows neither the corrected
+// values nor the topic, and a repair must not publish it instead of the corrected row.
 func (j *joiner) correctionMayBeLost(e *entry, status Status) bool {
 	l := j.request.Loss
 	if l == nil || l.Reason != loss.KafkaTruncated || !lossIncludesTable(*l, j.tables.list[e.table].parsed) {
 		return false
 	}
+
 	if e.joined.has(correctionWasPublished) {
 		return status == Unknown
 	}
 
+	// There is no repaired dead letter, but fix may have published a row that was skipped at first.
 	skipped := e.history.has(wasSkippedByOperator) || e.state.has(isFailedOrSkipped) || e.routing.has(isOversized)
 	absent := status == Missing || status == Skipped
 	return skipped && absent && e.isOnlyInBinlog()
 }
 
+// hasUnknownRules reports whether the rules of the row's time may not be in the rule history.
 func (e *entry) hasUnknownRules() bool {
 	return e.historyCoverage == rulehistory.BeforeHistory || e.historyCoverage == rulehistory.RulesForgotten
 }
 
-// relayRanBeforeRow reports whether what looks like a first start after a row has only replaced a lost checkpoint: the row's
-// topic has an earlier record from the binlog.
+// relayRanBeforeRow takes a row that is older than the relay's first snapshot, and reports whether a relay was already
+// publishing when the row was written. A start after a lost checkpoint looks like a first start in the rule history.
+// The difference shows in Kafka: the row's topic has a record from the binlog that is no newer than the row.
 func (j *joiner) relayRanBeforeRow(e *entry) bool {
 	since := j.topics.list[e.topic].firstBinlogMillis
-	return since > 0 && since <= e.millis && j.builder.ruleHistory.byTable[j.tables.list[e.table].parsed].WatchedSinceFirstStart()
+	return since > 0 && since <= e.millis &&
+		j.builder.ruleHistory.byTable[j.tables.list[e.table].parsed].WatchedSinceFirstStart()
 }
 
-// trackFirstBinlogRecord keeps t.firstBinlogMillis.
+// trackFirstBinlogRecord is called for each record that is read. It keeps in t.firstBinlogMillis the earliest timestamp
+// of a record that a relay has published from the binlog. Replayed records do not count.
 func (t *topic) trackFirstBinlogRecord(rec *router.Record) {
 	if t.firstBinlogMillis > 0 && rec.TimestampMillis >= t.firstBinlogMillis || isReplayed(rec) {
 		return
 	}
+
 	if _, err := gtid.Parse(string(transactionOf(rec))); err == nil {
 		t.firstBinlogMillis = rec.TimestampMillis
 	}
 }
 
-// exceedsSizeLimit reports whether a record is too large for its topic or for a request, unless it compresses well.
+// exceedsSizeLimit reports whether a record, before compression, is too large for topic t or for a Produce request.
 func (v *Verifier) exceedsSizeLimit(rec *router.Record, t *topic) bool {
 	size := outboxread.BatchSize(rec)
 	return t.MaxMessage > 0 && size > t.MaxMessage || v.Kafka.MaxRequestSize > 0 && size > v.Kafka.MaxRequestSize
 }
 
-// isEarlierVersion reports whether a record with a row's id differs only as forgotten rules or a migration explain.
+// isEarlierVersion takes a record that has the id of row e but differs from the expected record. It reports whether the
+// record still counts as the row's, because forgotten rules or a schema migration explain the difference. No difference
+// is accepted for a row that an open possible loss covers.
 func (j *joiner) isEarlierVersion(e, record *entry) bool {
 	sameKey, sameValue := record.key == e.key, record.value == e.value
 	switch {
 	case j.tables.isCoveredByLoss(e, false):
 		return false
 	case e.hasUnknownRules() && (sameValue && sameKey || j.window != nil):
+		// The unknown rules may have built other headers. For the audit, the id alone is enough.
 		return true
 	case !sameValue && sameKey:
+		// The column may have changed from text to JSON, which reformats its values. valuesDiffer asks compareNormalizing for
+		// a second comparison, in which the values are compared as normalized JSON.
 		j.report.valuesDiffer = j.report.valuesDiffer || !e.inexact.has(valueMayDiffer) && e.schemaID == 0
 		return j.builder.normalizesJSON && record.normalizedValue != 0 && record.normalizedValue == e.normalizedValue
 	}
+
+	// A record with the same value and another key is accepted in two cases: the audit has a polled row with a unique id
+	// that may have been updated, or the row's key is empty, as after a migration that emptied the key's column.
 	polled := j.window != nil && j.isPolling() && e.inexact.has(valueMayDiffer) && e.ids.has(hasUniqueID)
 	keyMayHaveChanged := e.kind == kindTableRow && (polled || e.routing.has(hasEmptyKey))
 	return sameValue && !sameKey && keyMayHaveChanged

@@ -10,19 +10,30 @@ import (
 	"outbox-relay/snapshot"
 )
 
-// Equal rows have equal records, and ids can be absent or repeat. The position header says whose a record is. That of a
-// record which was read with SELECT has its row's table and primary key, here called the owner, and the record counts
-// for no other row of a table. That of any other record has a transaction, which may show that it is of an earlier row.
+// Two rows can have identical records, because a rule need not publish an id, and ids can be reused. The record of one
+// row could then hide that the other row is lost. This file uses the position header to tell whose record it is:
+//   - A record that was read with SELECT has a position such as snapshot:shop.outbox:7. The hash of the table and
+//     primary key, "shop.outbox:7", is called the owner. The record counts for no other row that was read from a table.
+//   - A record from the binlog has a position such as uuid:413#0. Its transaction does not identify the row, but can
+//     show that the record belongs to another source or to an earlier row.
+//
+// The first half of the file sets entry.owner on rows and records. The second half lets the joiner (join.go) divide a
+// group of matching entries by owner. In the code, window is set only in the audit, and Rows.Binlog is nil in poll
+// mode.
 
-// recordIdentifier reads position headers to find out whose a record is.
+// recordIdentifier reads position headers to find out which row a record may count for.
 type recordIdentifier struct {
 	*runParams
 	store  *entryStore
 	source *rowSource
 
-	sourceGTIDs  *sourceGTIDs        // nil unless there are other sources
-	keyWidths    map[string]int      // columns in the key of each table; 0 until a row has an owner
-	firstCommits map[gtid.GTID]int64 // of the binlog's rows, by server; only during a possible loss
+	sourceGTIDs *sourceGTIDs // recognizes the transactions of other sources; nil if there are none
+	// keyWidths has the number of columns in the primary key of each table. The number is 0 until a row of that table has
+	// an owner.
+	keyWidths map[string]int
+	// firstCommits has, for each server, the lowest transaction number among the rows that were read from the binlog. It
+	// is filled only while a possible loss is open.
+	firstCommits map[gtid.GTID]int64
 }
 
 func newRecordIdentifier(q *runParams, store *entryStore, source *rowSource) *recordIdentifier {
@@ -30,35 +41,45 @@ func newRecordIdentifier(q *runParams, store *entryStore, source *rowSource) *re
 	for _, t := range q.Rows.Tables {
 		widths[t.Name.String()] = 0
 	}
-	return &recordIdentifier{runParams: q, store: store, source: source, keyWidths: widths, firstCommits: map[gtid.GTID]int64{}}
+
+	return &recordIdentifier{
+		runParams: q, store: store, source: source, keyWidths: widths, firstCommits: map[gtid.GTID]int64{},
+	}
 }
 
-// ownerOf returns the hash of schema.table:key, or 0 if the owner is not used for a row or record like e.
+// ownerOf returns the owner for key, which has the form schema.table:key. It returns 0 if the row or record e is to be
+// matched without an owner.
 func (id *recordIdentifier) ownerOf(e *entry, key []byte) uint64 {
 	switch {
 	case len(key) == 0, e.ids.has(hasUniqueID), id.window != nil && id.window.positionsAreAmbiguous:
+		// There is no key, the id is already enough, or positions do not identify rows in this pass of the audit.
 		return 0
-	case e.ids.has(hasRowID) && id.Rows.Binlog != nil: // most records have no owner there
+	case e.ids.has(hasRowID) && id.Rows.Binlog != nil:
+		// In binlog mode most records have no table and key in their position, so the id is used.
 		return 0
-	case e.ids.has(hasRowID) && id.window == nil && len(id.losses) == 0: // an id outlasts a change of the primary key
+	case e.ids.has(hasRowID) && id.window == nil && len(id.losses) == 0:
+		// Unlike the owner, an id still matches after a change of the primary key. Only the audit and a possible loss need
+		// the stricter test.
 		return 0
 	}
 	return hashOf(key)
 }
 
-// trimPositionPrefix returns a position without its prefix, which differs between polling and a repair.
+// trimPositionPrefix removes the prefix of a position, such as "snapshot:". The prefix says how the row was read, so it
+// differs between polling and a repair of the same row.
 func trimPositionPrefix(position []byte) []byte {
 	_, key, _ := bytes.Cut(position, []byte(":"))
 	return key
 }
 
-// splitTableAndKey returns the table of schema.table:key, and the number of columns in the key.
+// splitTableAndKey takes schema.table:key, and returns schema.table and the number of comma-separated values in the
+// key.
 func splitTableAndKey(key []byte) (table []byte, width int) {
 	i := max(bytes.LastIndexByte(key, ':'), 0)
 	return key[:i], 1 + bytes.Count(key[i:], []byte(","))
 }
 
-// identifyRow sets the owner of a row of a table, and notes the transaction of a row of the binlog.
+// identifyRow sets the owner of a row that was read from a table. For a row from the binlog, it updates firstCommits.
 func (id *recordIdentifier) identifyRow(e *entry, position []byte) {
 	if e.kind == kindTableRow {
 		key := trimPositionPrefix(position)
@@ -66,11 +87,13 @@ func (id *recordIdentifier) identifyRow(e *entry, position []byte) {
 		if e.owner == 0 {
 			return
 		}
+
 		if table, width := splitTableAndKey(key); id.keyWidths[string(table)] != width {
 			id.keyWidths[string(table)] = width
 		}
 		return
 	}
+
 	if len(id.losses) == 0 {
 		return
 	}
@@ -82,51 +105,64 @@ func (id *recordIdentifier) identifyRow(e *entry, position []byte) {
 	}
 }
 
+// splitGTID separates a GTID's transaction number from the part that identifies its server.
 func splitGTID(g gtid.GTID) (server gtid.GTID, number int64) {
 	number, g.Number = g.Number, 0
 	return g, number
 }
 
-// identifyRecord notes what its position says about a record or a dead letter.
+// identifyRecord updates e, the entry of a record or a dead letter, from the position header of rec. It sets the owner
+// if there is one. Otherwise it checks whether the record belongs to another source or to an earlier row.
 func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 	position := transactionOf(rec)
 	id.setPositionFacts(e, position)
+
 	key := trimPositionPrefix(position)
 	table, width := splitTableAndKey(key)
-	// The record may be from before its table was renamed, or its key got other columns.
+	// The owner is used only if the position fits a current table. A record from before its table was renamed, or before
+	// its primary key got other columns, would otherwise match no row.
 	if rows, exists := id.keyWidths[string(table)]; exists && (rows == 0 || rows == width) {
 		e.owner = id.ownerOf(e, key)
-	} else if id.window != nil && id.Rows.Binlog == nil { // all of its rows were polled, so this one is of none
+	} else if id.window != nil && id.Rows.Binlog == nil {
+		// The audit compares only rows that were polled from the current tables, so this record belongs to none of them.
+		// Hashing the whole position gives the record an owner that no row has.
 		e.owner = id.ownerOf(e, position)
 	}
+
 	switch {
 	case e.owner != 0:
 		e.origin = e.owner
 		id.useOwnerAsID(e)
 		id.identifyByOwner(e, rec.Topic)
-	case !e.ids.has(hasUniqueID) && id.sourceGTIDs.isFromOtherSource(rec), id.mayEqualOtherRow(e) && id.belongsToOtherRow(e, position):
+	case !e.ids.has(hasUniqueID) && id.sourceGTIDs.isFromOtherSource(rec),
+		id.mayEqualOtherRow(e) && id.belongsToOtherRow(e, position):
+		// This kind also stands for the records of other rows. No row is matched with such a record.
 		e.kind = kindOtherSource
 	case len(id.losses) > 0 && !e.ids.has(hasID):
 		e.record |= factIf(wasCommittedBeforeRange, id.committedBeforeRange(e, position))
 	}
 }
 
-// setPositionFacts notes how a record was published. One from the binlog has its row's commit time, unless a rule sets it.
+// setPositionFacts records whether a record came from the binlog or from a snapshot. Only the comparison of leftover
+// rows needs that: the timestamp of a record from the binlog is its row's commit time, unless the rule sets it.
 func (id *recordIdentifier) setPositionFacts(e *entry, position []byte) {
 	if id.leftovers != nil {
 		_, err := gtid.Parse(string(position))
-		e.record |= factIf(cameFromBinlog, err == nil) | factIf(cameFromSnapshot, bytes.HasPrefix(position, []byte(snapshot.PositionPrefix)))
+		e.record |= factIf(cameFromBinlog, err == nil) |
+			factIf(cameFromSnapshot, bytes.HasPrefix(position, []byte(snapshot.PositionPrefix)))
 	}
 }
 
-// identifyByOwner lets the audit find the record of a polled row whose key has changed since.
+// identifyByOwner makes the owner the identity of a row or record in the audit of polled tables. The audit can then
+// find the record of a row whose Kafka key has changed since it was published.
 func (id *recordIdentifier) identifyByOwner(e *entry, topic string) {
 	if e.owner != 0 && id.window != nil && id.Rows.Binlog == nil {
 		e.identity = combineHashes(maphash.String(seed, topic), e.owner)
 	}
 }
 
-// useOwnerAsID lets the owner stand for an id, unless another source can have a row with the same key.
+// useOwnerAsID gives an entry that has an owner the flags of a unique id. It does nothing if there are other sources,
+// because they can have a row with the same table name and primary key.
 func (v *Verifier) useOwnerAsID(e *entry) {
 	if v.OtherSources == nil {
 		e.ids |= hasID | hasUniqueID
@@ -134,33 +170,49 @@ func (v *Verifier) useOwnerAsID(e *entry) {
 	}
 }
 
-// belongsToOtherRow reports whether such a record belongs to a row that is not compared. Its time decides only while a
-// possible loss is open: a clock can be wrong, but then a duplicate is better than a lost row that seems delivered.
+// belongsToOtherRow takes a record that several rows could equal, and reports whether it belongs to a row that is not
+// being compared.
 func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
+	// The audit has the set of transactions from which its rows come.
 	if w := id.window; w != nil && w.Transactions != nil {
 		g, err := gtid.Parse(string(position))
 		return err == nil && !w.Transactions.Contains(g)
 	}
+
+	// The relay has not published the requested rows from the binlog, so only a record with an owner can be theirs.
 	if len(position) > 0 && id.needsOwnPosition(e) {
 		return true
 	}
-	return len(id.losses) > 0 && e.millis < min(id.store.oldestMillis-roundingMillis, id.tableSelection().Since.UnixMilli())
+
+	// A record that is older than all rows is rejected only while a possible loss is open. A clock can be wrong, but
+	// during a loss a duplicate is better than a lost row that seems delivered.
+	return len(id.losses) > 0 &&
+		e.millis < min(id.store.oldestMillis-roundingMillis, id.tableSelection().Since.UnixMilli())
 }
 
-// committedBeforeRange reports whether a record is of a transaction before --since. Its timestamp may be a rule's, so
-// that decides only where the binlog cannot.
+// committedBeforeRange reports whether a record comes from a transaction before --since. The record's timestamp may
+// have been set by a rule, so the order of the transactions is checked first.
 func (id *recordIdentifier) committedBeforeRange(e *entry, position []byte) bool {
 	g, err := gtid.Parse(string(position))
 	server, number := splitGTID(g)
 	if first, seen := id.firstCommits[server]; err != nil || seen && number >= first {
 		return false
 	}
-	// The time of a row that was committed just before the range may have been rounded into it.
+
+	// The transaction precedes all INSERTs that were read. It is before the range if the record's timestamp is too. It is
+	// also before the range if the timestamp is within the range but the binlog was read completely, because the
+	// transaction would then have been seen. The last second before the range is exempt, because the time column of a row
+	// from that second may have been rounded into the range.
 	return id.beforeRange(e.millis+roundingMillis) || id.source.hasWholeBinlog() && !id.beforeRange(e.millis)
 }
 
-// rank orders a group: the evidence without an owner, then each owner's evidence and row, then the other rows. tie
-// orders the first and the last of these.
+// rank returns the sort key of an entry within its group. Here, "records" includes dead letters and INSERTs in flight.
+// The top two bits divide the group into three parts:
+//   - the records without an owner;
+//   - for each owner, its records and then its row;
+//   - the rows without an owner.
+//
+// The middle bits have the owner, or tie in the first and last part. The lowest three bits have the kind.
 func (e *entry) rank(tie uint64) uint64 {
 	switch {
 	case e.owner != 0:
@@ -171,15 +223,19 @@ func (e *entry) rank(tie uint64) uint64 {
 	return tie>>5<<3 | uint64(e.kind)
 }
 
-// ownerGroups divides a group, whose entries come in the order of their ranks.
+// ownerGroups divides one group of a join into subgroups, while its entries are visited in the order of rank.
 type ownerGroups struct {
+	// shared is the subgroup of the entries without an owner, and own is the subgroup of the current owner.
 	shared, own  joinGroup
-	owner        uint64    // of own
-	ownerRowSeen bool      // its row has come
-	withoutRow   matchPool // of the owners without a row; a row that only the binlog has may be one of them
+	owner        uint64 // the current owner
+	ownerRowSeen bool   // the current owner's row has been visited
+	// withoutRow collects the records of owners whose row was not read from a table. That row may be deleted, and then
+	// appears only as a binlog row without an owner. So the rows without an owner may use these records.
+	withoutRow matchPool
 }
 
-// subgroupOf returns the part that evidence goes into, or that decides about a row. It calls end for a part that is done.
+// subgroupOf returns the subgroup to which a record is added, or in which a row looks for its record. When the owner
+// changes, it first calls end for the previous owner's subgroup.
 func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error) (_ *joinGroup, err error) {
 	if e.owner != o.owner {
 		if unused := o.own.matchPool; !o.ownerRowSeen {
@@ -190,12 +246,17 @@ func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error
 		o.owner = e.owner
 		o.ownerRowSeen = false
 	}
+
 	switch {
 	case e.owner == 0 && e.isRow():
+		// All owners have been visited, so their unused records become available.
 		o.shared.moveFrom(&o.withoutRow)
 	case e.owner == 0, e.isRow() && o.own.isEmpty():
+		// A row whose owner has no records falls back on the records without an owner.
 	case e.isRow():
-		o.ownerRowSeen, o.shared.hasRowInRange = true, o.shared.hasRowInRange || e.joined.has(isPairedWithInsert) // its other records are duplicates
+		// The row has a record of its own. If its INSERT was read too, equal records without an owner are counted as its
+		// duplicates.
+		o.ownerRowSeen, o.shared.hasRowInRange = true, o.shared.hasRowInRange || e.joined.has(isPairedWithInsert)
 		j.useOwnerAsID(e)
 		fallthrough
 	default:
@@ -204,7 +265,8 @@ func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error
 	return &o.shared, err
 }
 
-// eachSubgroup visits the entries of a join with their parts, and calls end after each part.
+// eachSubgroup runs a join over the entries of s. It calls visit for each entry with its subgroup, and calls end after
+// each subgroup.
 func (j *joiner) eachSubgroup(s *entrySorter, visit func(*joinGroup, *entry) error, end func(*joinGroup) error) error {
 	var o ownerGroups
 	return s.each(j.ctx, func(e *entry) error {

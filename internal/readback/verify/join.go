@@ -6,7 +6,18 @@ import (
 	"fmt"
 )
 
-// joiner classifies the rows by what the parts of a run have gathered. Each join has a new one.
+// This file matches rows with their records, once both have been read and reduced to entries (entry.go). The entries do
+// not fit in memory, so they are sorted on disk by a hash and read one group at a time. That is called a join. In a
+// group, the records come first and are counted, and each row then uses up one record. For example, if three rows have
+// the same content and Kafka has two such records with different positions, two rows are delivered and the third is
+// not.
+//
+// The join by content, in this file, finds identical records. The rows that remain go to the join by id (join_id.go).
+// If their topic is compacted, they can go on to the join by key (compaction.go). Each classified row goes to
+// finishRow. In the code, j.window is set only in the audit.
+
+// joiner classifies the rows of a comparison. run.join creates a new joiner each time, because the joins are run again
+// when more of Kafka has been read.
 type joiner struct {
 	*runParams
 	caveats    *caveats
@@ -18,11 +29,11 @@ type joiner struct {
 	poisonRows *poisonRowIndex
 
 	ctx               context.Context
-	byID, byKey       *entrySorter
+	byID, byKey       *entrySorter // the inputs of the second and the third join
 	report            *Report
-	counts            [len(statusNames)]int64
-	partlyCompared    int64 // delivered rows that could not be compared in full
-	deletedPoisonRows []*deletedPoisonRow
+	counts            [len(statusNames)]int64 // the number of rows of each status
+	partlyCompared    int64                   // delivered rows that could not be compared in full
+	deletedPoisonRows []*deletedPoisonRow     // rows that are finished after the joins; see corrected_rows.go
 }
 
 const (
@@ -32,17 +43,19 @@ const (
 	detailAfterCheckpoint = `the relay has not reached this row yet; if that persists, see "outbox-relay status"`
 )
 
-// matchPool is what a group holds before its rows.
+// matchPool summarizes the records, dead letters and INSERTs in flight of one group, for the rows that follow them. Its
+// size does not depend on the size of the group.
 type matchPool struct {
-	unused        [kindInFlight + 1]int64 // how many rows each kind can still explain
+	unused        [kindInFlight + 1]int64 // for each entryKind, how many entries no row has used yet
 	first         entry                   // the record with the lowest offset
 	last          entry                   // the record with the highest offset
-	deadLetter    entry
-	recordCount   int64
-	newestMillis  int64 // the latest timestamp of a record
-	unusedInRange int64 // unused records that may have been written in the range
+	deadLetter    entry                   // the last dead letter that was added
+	recordCount   int64                   // the number of records, including duplicates
+	newestMillis  int64                   // the latest timestamp of a record
+	unusedInRange int64                   // the unused records that may have been written in the requested time range
 }
 
+// add adds a record or a dead letter to the summary. The caller updates unused, because a duplicate must not count.
 func (g *matchPool) add(e *entry) {
 	switch e.kind {
 	case kindDeadLetter:
@@ -59,16 +72,18 @@ func (g *matchPool) add(e *entry) {
 	}
 }
 
+// isEmpty reports whether the pool has nothing left that a row could use.
 func (g *matchPool) isEmpty() bool { return g.unused == [len(g.unused)]int64{} }
 
-// moveFrom moves other evidence, of which no row has used any, into g.
+// moveFrom adds the contents of other to g, and empties other. No row may have used anything in other.
 func (g *matchPool) moveFrom(other *matchPool) {
 	if other.isEmpty() {
 		return
 	}
+
 	if other.recordCount > 0 {
 		g.add(&other.last)
-		g.recordCount = g.recordCount + other.recordCount - 1
+		g.recordCount = g.recordCount + other.recordCount - 1 // add has already counted one record
 		g.unusedInRange += other.unusedInRange
 	}
 	if other.unused[kindDeadLetter] > 0 {
@@ -77,19 +92,22 @@ func (g *matchPool) moveFrom(other *matchPool) {
 	for k, n := range other.unused {
 		g.unused[k] += n
 	}
+
 	*other = matchPool{}
 }
 
-// take reports whether there is evidence of a kind left, and takes one.
+// take uses up one entry of kind k, and reports whether one was left.
 func (g *matchPool) take(k entryKind) bool { return decrementIfPositive(&g.unused[k]) }
 
+// decrementIfPositive subtracts 1 from *n unless *n is 0, and reports whether it did.
 func decrementIfPositive(n *int64) bool {
 	left := *n > 0
 	*n = max(*n-1, 0)
 	return left
 }
 
-// matchDeadLetterOrInFlight settles a row that is a dead letter or in flight, and otherwise calls next.
+// matchDeadLetterOrInFlight takes a row that has no record. It finishes the row if g has an unused dead letter or
+// INSERT in flight for it, and otherwise calls next with the row.
 func (j *joiner) matchDeadLetterOrInFlight(g *matchPool, e *entry, next func(*entry) error) error {
 	switch {
 	case !j.request.IgnoresDeadLetters && !j.poisonRows.belongsToOtherRow(&g.deadLetter, e) && g.take(kindDeadLetter):
@@ -101,21 +119,28 @@ func (j *joiner) matchDeadLetterOrInFlight(g *matchPool, e *entry, next func(*en
 	return next(e)
 }
 
-// joinGroup is the rows and records with one content or id. Each row needs a record with a position of its own.
+// joinGroup is the state of a join for the entries that share one content hash or one identity hash.
 type joinGroup struct {
 	matchPool
 
-	previousOrigin     uint64    // of the previous entry
-	otherSourceRecords int64     // records of other sources
-	unpairedOrigin     uint64    // origin of a delivered INSERT without its row, or of such a row without its INSERT; or 0
-	unpairedKind       entryKind // which of the two it is
-	delivered          int64
-	hasRowInRange      bool   // one of the delivered rows is in the range
-	example            string // one of them, for a Tally
+	// previousOrigin is the hash of the previous record's position. Records with the same position sort next to each
+	// other. They are duplicates of one row's record, so together they count for only one row.
+	previousOrigin     uint64
+	otherSourceRecords int64 // the number of records that belong to other sources or other rows
+	// In the audit, a table's row and its INSERT can arrive as two entries. unpairedOrigin is the origin of the first of
+	// them once it is delivered, or 0, and unpairedKind is its kind.
+	unpairedOrigin uint64
+	unpairedKind   entryKind
+	delivered      int64  // the number of rows that have used a record
+	hasRowInRange  bool   // a delivered row is in the requested time range, so surplus records count as duplicates
+	example        string // names one delivered row, if a CrossSourceTally must check the group
 }
 
+// joinByContent matches rows with identical records, dead letters and INSERTs in flight. Whatever remains unmatched is
+// added to the later joins.
 func (j *joiner) joinByContent() error {
 	entries := j.store.entries
+	// If the rules have changed, each row's expected record must be chosen first.
 	if j.builder.ruleHistory.hasAlternatives {
 		entries = j.newSmallSorter()
 		defer entries.Close()
@@ -123,18 +148,21 @@ func (j *joiner) joinByContent() error {
 			return err
 		}
 	}
+
 	return j.eachSubgroup(entries, func(g *joinGroup, e *entry) error {
 		if e.isRow() {
 			return j.matchByContent(g, e)
 		}
+
 		if e.kind == kindOtherSource {
 			g.otherSourceRecords++
 			if !j.topics.list[e.topic].Compacted {
 				return nil
 			}
-			e.kind = kindRecord // it is no row's record, but it replaces the value of its key
+			e.kind = kindRecord // the record counts for no row here, but it still replaces the value of its key
 			return j.addByKey(e)
 		}
+
 		isDuplicate := e.origin == g.previousOrigin && e.origin != 0
 		g.previousOrigin = e.origin
 		g.add(e)
@@ -144,6 +172,8 @@ func (j *joiner) joinByContent() error {
 				g.unusedInRange++
 			}
 		}
+
+		// A dead letter or an INSERT may differ from its row, so the join by id gets it too.
 		if e.kind != kindRecord && e.ids.has(hasID) {
 			return j.addByID(e)
 		}
@@ -151,6 +181,8 @@ func (j *joiner) joinByContent() error {
 	}, func(g *joinGroup) error { return cmp.Or(j.forwardLastRecord(g), j.forwardDeadLetters(g)) })
 }
 
+// matchByContent classifies row e if its group has an identical record, dead letter or INSERT in flight left. Otherwise
+// it adds the row to the join by id.
 func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	completesPair := g.unpairedOrigin != 0 && e.origin == g.unpairedOrigin && e.kind != g.unpairedKind
 	switch {
@@ -159,7 +191,9 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	case e.routing.has(matchesNoRule):
 		return j.finishRow(e, Ignored, `no rule matches the row, and "otherwise" is set to ignore`)
 	case completesPair && e.ids.has(hasID) && !e.joined.has(isPairedWithInsert):
-		g.unpairedOrigin = 0 // only its primary key has changed
+		// A table's row and its INSERT were not merged earlier, only because the primary key has changed. The first of the
+		// two has already been counted.
+		g.unpairedOrigin = 0
 		return nil
 	case !j.takeRecord(g, e):
 		e.joined |= factIf(equalRecordsAreTaken, g.recordCount > 0)
@@ -167,6 +201,9 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	case j.window != nil && !e.joined.has(isPairedWithInsert):
 		g.unpairedOrigin, g.unpairedKind = e.origin, e.kind
 	}
+
+	// The row has used a record. In a compacted topic, the join by key must know how old the group's last record is, so
+	// that record takes on the order and time of the newest row that it matches.
 	g.delivered++
 	if e.seq > g.last.seq {
 		g.last.table = e.table
@@ -177,21 +214,28 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 		}
 		g.last.facts = facts{ids: e.ids & hasID, timing: e.timing & isInInsertOrder, record: e.rowSourceFacts()}
 	}
+
+	// Without a unique id, another source may count the same record for a row of its own.
 	if j.window == nil && j.OtherSources != nil && !e.ids.has(hasUniqueID) && g.example == "" {
 		g.example = fmt.Sprintf("%s id %s", j.tables.list[e.table].name, e.id)
 	}
+
 	e.copies = g.recordCount
 	e.joined |= hasEqualRecord
+
 	if j.request.Debezium {
 		if difference := partitionDifference(e, &g.matchPool); difference != "" {
 			e.setRecordLocation(&g.last)
 			return j.finishRow(e, Different, difference)
 		}
 	}
+
+	// Without an id, an identical record counts only if it can be told from the record of an equal row.
 	if j.window.mayBelongToOtherRow(e) || j.needsRecordInRange(e) && !j.canDateRecord(e) {
 		return j.finishRow(e, Unknown, "an identical record exists, but may belong to another row; "+
 			"give the rule a header with {id}")
 	}
+
 	j.tables.trackPublishedBeforeLoss(e, &g.first)
 	j.dateByNewestRecord(e, g.newestMillis)
 	counted, err := j.finishDelivered(e, &g.first, "", false)
@@ -199,33 +243,42 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	return err
 }
 
-// takeRecord takes an equal record for a row, if one is left.
+// takeRecord uses up an identical record for a row, and reports whether a suitable record was left.
 func (j *joiner) takeRecord(g *joinGroup, e *entry) bool {
 	return (!j.needsRecordInRange(e) || !j.canDateRecord(e) || decrementIfPositive(&g.unusedInRange)) && g.take(kindRecord)
 }
 
-// needsRecordInRange reports whether a row needs a record of the range. During a possible loss, one of the range without an id
-// does: an earlier record may be that of an equal row which was deleted.
+// needsRecordInRange reports whether a row may use only a record from the requested time range. That applies while a
+// possible loss is open, to a row in the range whose record has no id. An older identical record may belong to an equal
+// row that was deleted, and would hide the loss.
 func (j *joiner) needsRecordInRange(e *entry) bool {
 	written := cmp.Or(e.writtenMillis, e.millis)
-	return len(j.losses) > 0 && !e.ids.has(hasID) && !e.timing.has(mayBeOutsideRange) && written > 0 && !j.beforeRange(written)
+	return len(j.losses) > 0 && !e.ids.has(hasID) && !e.timing.has(mayBeOutsideRange) &&
+		written > 0 && !j.beforeRange(written)
 }
 
-// canDateRecord reports whether the record of such a row could be told from an earlier one.
+// canDateRecord reports whether the record of row e could be told from a record from before the range. That is possible
+// by the transaction if the binlog covers the row, and otherwise only if the expected timestamp is not before the
+// range.
 func (j *joiner) canDateRecord(e *entry) bool {
 	return j.source.hasWholeBinlog() || e.kind == kindBinlogRow || !j.beforeRange(e.millis)
 }
 
-// finishDelivered settles a row that has a record, unless the record shows that the row is outside the range.
+// finishDelivered finishes a row that has a record. partly says that the two could be compared only in part. If the row
+// may be outside the requested time range and the record's timestamp confirms that, the row is omitted from the report
+// and counted is false.
 func (j *joiner) finishDelivered(e, record *entry, detail string, partly bool) (counted bool, err error) {
+	// A record with the row's id shows when the row existed, which also helps to date the rows before it.
 	if e.ids.has(hasID) {
 		j.tables.list[e.table].observeWrittenBy(e, record.millis)
 		j.source.warnIfOlderThanBinlog(e, record.millis)
 	}
+
 	if e.timing.has(mayBeOutsideRange) && !j.inRange(record.millis) {
 		j.warnAboutOlderEqualRecord(e)
 		return false, nil
 	}
+
 	e.setRecordLocation(record)
 	e.record |= record.record & wasPublishedByRelay
 	e.recordOrigin = record.origin
@@ -233,37 +286,46 @@ func (j *joiner) finishDelivered(e, record *entry, detail string, partly bool) (
 	if j.isForTruncation() {
 		j.report.survivingRecords.add(e)
 	}
+
+	// A table partition must not be dropped while the poller has yet to mark one of its rows.
 	if j.request.Partition != "" && e.state.has(awaitsPolling) {
 		return true, j.finishRow(e, InFlight, detailNotMarked)
 	}
 	return true, j.finishRow(e, Delivered, detail)
 }
 
-// forwardLastRecord passes the last record of a group on to the joins that need it.
+// forwardLastRecord runs at the end of a group. It counts the duplicates, and adds the group's last record to the later
+// joins: to the join by id if no row has used a record, and to the join by key if the topic is compacted.
 func (j *joiner) forwardLastRecord(g *joinGroup) error {
 	if g.recordCount == 0 {
 		return nil
 	}
+
 	g.last.copies = g.recordCount
 	if g.hasRowInRange {
 		j.report.Duplicates += g.recordCount - g.delivered
 	}
+
 	var err error
 	if g.delivered == 0 {
 		err = j.addByID(&g.last)
 	} else if g.example != "" {
+		// Store the numbers of rows and records, so that a CrossSourceTally can compare them across all sources. The entry is
+		// only a container: seq has the number of rows, and copies the number of records.
 		count := entry{seq: g.delivered, copies: g.recordCount + g.otherSourceRecords, detail: g.example}
 		count.content = combineHashes(g.last.content, g.last.owner)
 		err = j.report.deliveredCounts.add(j.ctx, 0, 0, &count)
 	}
+
 	if err == nil && j.topics.list[g.last.topic].Compacted {
 		return j.addByKey(&g.last)
 	}
 	return err
 }
 
-// forwardDeadLetters lets dead letters without an id and a value stand for rows of their key, unless equal rows have taken
-// them. They may have been too large to keep their values.
+// forwardDeadLetters runs at the end of a group. It adds the unused dead letters that have neither an id nor a value to
+// the join by id, where they match rows by key. Such a dead letter may have been too large to keep its value, so it
+// cannot equal its row.
 func (j *joiner) forwardDeadLetters(g *joinGroup) (err error) {
 	for d := &g.deadLetter; err == nil && d.routing.has(hasNullValue) && !d.ids.has(hasID) && g.take(kindDeadLetter); {
 		err = j.addByID(d)

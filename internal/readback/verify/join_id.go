@@ -1,42 +1,46 @@
 package verify
 
-// The join by id takes the rows that have no equal record, and the records that have no equal row. An id alone proves
-// nothing: the row may have been edited, or have reused the id. So a row is delivered only if each difference has a
-// known cause.
+// After the join by content (join.go) has matched rows with identical records, this join groups the remaining rows and
+// records by id. A record with a row's id does not show that the row was delivered: the row may have been edited since,
+// or may have reused the id of a deleted row. So the row is delivered only if every difference has a known cause.
 //
-// For example, a rule puts updated_at into a header, and marking row 7 changes that column. The record with id 7 has
-// its key and value, and only the loose headers differ, so the row is delivered. With another value it is different.
-// During a possible loss it is also different if it is unmarked, because no marking explains its headers.
+// For example, a rule puts updated_at into a header, and marking row 7 as published changes that column. The record
+// with id 7 has the row's key and value, and only its headers differ, so the row is delivered. If the value differed
+// too, the row would be different. During a possible loss, the row is also different if it is unmarked and its id may
+// not be unique, because no marking explains the headers, and the record may be another row's.
 
-// idComparison is all that decides about such a row. "The record" is the last one with its id or, if it has no id, with
-// its key. The zero value finds no record.
+// idComparison has everything that decides the status of one row in this join, so that decide can be a pure function.
+// "The record" is the last record with the row's id or, if the row's expected record has no id, with its key. The zero
+// value means that there is no record.
 type idComparison struct {
-	facts // of the row
+	facts // the row's flags; see facts.go
 
-	recordExists    bool // there is such a record
-	hasUnusedRecord bool // one of them has not been taken by another row
+	recordExists    bool
+	hasUnusedRecord bool // some record of the group has not been used by another row
 	sameKey         bool
 	sameValue       bool
 	schemaDiffers   bool // the values have different Schema Registry ids, so they cannot be compared
 
-	isEarlierVersion        bool // see isEarlierVersion
-	isFromExistingPublisher bool // see isFromExistingPublisher
+	isEarlierVersion        bool // forgotten rules or a schema migration explain the difference
+	isFromExistingPublisher bool // the existing publisher has published the record
 	isNearOpenLoss          bool // an open possible loss may include the row
-	idIsShared              bool // see windowParams.sharesID
+	idIsShared              bool // in the audit, another table or source can have the same id and key
 
-	isFromDebezium bool   // the record is Debezium's, and must be equal
-	difference     string // see debeziumDifference
+	isFromDebezium bool   // the record is Debezium's, so no difference is accepted
+	difference     string // describes how Debezium's record differs
 }
 
-// idResult is what the join by id makes of a row. Missing means that no record is the row's; see explainAbsence.
+// idResult is the decision about one row. Missing only means that no record belongs to the row. The caller then looks
+// for the reason.
 type idResult struct {
 	status         Status
 	detail         string
-	usesRecord     bool // the row uses up a record
-	partlyCompared bool // it is delivered as far as it can be compared
+	usesRecord     bool // the row uses up a record, so that no other row can use it
+	partlyCompared bool // the row is delivered, but some parts of its record could not be compared
 }
 
-// hasRecord reports whether the record may be the row's. A pending row may have reused the id of a deleted one.
+// hasRecord reports whether the record may belong to the row. A match by key alone does not count. Nor does a match for
+// a row that is still waiting to be polled, because that row may have reused the id of a deleted row.
 func (v idComparison) hasRecord() bool {
 	return v.recordExists && v.ids.has(hasID) && !v.state.has(awaitsPolling)
 }
@@ -48,6 +52,7 @@ func (v idComparison) decide() idResult {
 
 	switch {
 	case v.recordExists && !v.ids.has(hasID) && publishable && cannotBeEqual:
+		// No record could be identical, and there is no id to match. A record with the row's key may or may not be the row's.
 		return idResult{status: Unknown, detail: "the record has no id header and can only be " + detailComparedInPart +
 			`; if the row may be lost, publish it with "outbox-relay replay --where"`}
 	case !v.hasRecord():
@@ -61,9 +66,10 @@ func (v idComparison) decide() idResult {
 	return r
 }
 
-// decideWithRecord is decide for a row that has a record with its id.
+// decideWithRecord returns the status of a row that has a record with its id.
 func (v idComparison) decideWithRecord() idResult {
-	// A row that is compared in part would accept the record of another row with its id.
+	// A row that is compared only in part would also accept the record of another row with the same id. Where that could
+	// hide a loss, each row must have a record of its own.
 	mayBeLost := v.isNearOpenLoss && v.inexact.has(headersMayDiffer) && !v.ids.has(hasUniqueID)
 	needsOwnRecord := mayBeLost || v.idIsShared
 	onlyHeadersMayDiffer := v.sameValue && v.inexact.has(headersMayDiffer)
@@ -79,6 +85,7 @@ func (v idComparison) decideWithRecord() idResult {
 		const why = "a record with the same id and key has a different value, and may come from another table or source"
 		return idResult{status: Unknown, detail: why}
 	case mayBeLost && v.state.has(isUnmarked) && !v.schemaDiffers:
+		// The row was never marked, so marking cannot explain the difference.
 		const why = "the row is not marked, and the record with its id has different content, " +
 			"so that record may belong to another row"
 		return idResult{status: Different, detail: why}
@@ -95,7 +102,7 @@ func (v idComparison) decideWithRecord() idResult {
 	return idResult{status: Different, detail: "the headers differ", usesRecord: needsOwnRecord}
 }
 
-// compareByID gathers what a group shows about one of its rows.
+// compareByID gathers the inputs for the decision about row e. g summarizes the records with the row's id.
 func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	record := &g.last
 	bothHaveSchema := e.schemaID != 0 && record.schemaID != 0
@@ -118,9 +125,11 @@ func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	return v
 }
 
+// addByID adds an entry to the join by id.
 func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, e.rank(0), e) }
 
-// joinByID classifies the rows that have no equal record.
+// joinByID classifies the rows that have no identical record. In each group, the records, dead letters and INSERTs in
+// flight are visited before the rows.
 func (j *joiner) joinByID() error {
 	return j.eachSubgroup(j.byID, func(g *joinGroup, e *entry) error {
 		if e.isRow() {
@@ -132,8 +141,9 @@ func (j *joiner) joinByID() error {
 	}, func(*joinGroup) error { return nil })
 }
 
-// matchByID acts on the decision about a row.
+// matchByID decides the status of row e, and hands the row to the next step for that status.
 func (j *joiner) matchByID(g *matchPool, e *entry) error {
+	// Omit a row with an uncertain time if a later row of its table shows that it is older than the requested range.
 	if e.timing.has(mayBeOutsideRange) && j.tables.isKnownOlderThan(e, j.tableSelection().Since) {
 		return nil
 	}
@@ -161,6 +171,7 @@ func (j *joiner) matchByID(g *matchPool, e *entry) error {
 	case Different:
 		e.status, e.detail = r.status, r.detail
 		e.joined |= factIf(wasEditedAfterPublish, isRecordOfInsert(e, record))
+		// In a compacted topic, the join by key must check that a repair would not overwrite a newer value.
 		if j.topics.list[e.topic].Compacted {
 			return j.addByKey(e)
 		}
