@@ -1,5 +1,11 @@
-// Package audit reads new outbox rows back from Kafka, inside the active relay. It chooses the rows and keeps the
-// progress; package verify compares them.
+// Package audit checks, inside the active relay, that every new outbox row has reached Kafka. A row can be lost without
+// any error, for example if it bypasses the binlog, and the cleanup would then delete its only copy.
+//
+// The audit works in passes. Each pass reads the rows that were committed since the previous pass, has package verify
+// compare them with Kafka, reports missing rows as a possible loss, and advances the stored progress.
+//
+// This file has the Auditor. The relay creates one for each session, runs it, and stores its State in every checkpoint.
+// The cleanup calls Releases, ReleasedThrough and Unread, so that it deletes only rows that have been audited.
 package audit
 
 import (
@@ -30,90 +36,103 @@ import (
 )
 
 const (
-	// watchInterval is how often the audit looks whether it may work, and whether the relay is done.
+	// watchInterval is how often the audit checks a condition that it is waiting for.
 	watchInterval = 250 * time.Millisecond
+	// maxRetryDelay is the longest wait between a failed pass and the next attempt.
 	maxRetryDelay = 15 * time.Second
-	// warnInterval is how often a lasting failure is logged.
+	// warnInterval is how often a warning is logged while passes keep failing.
 	warnInterval = 5 * time.Minute
-	// repairGracePeriod is how long the Kafka connections outlast a stop, so that a repair of a compacted topic can restore
-	// the value that it has overwritten.
+	// repairGracePeriod is how long the Kafka connections stay open after the audit is told to stop. Repairing a row in a
+	// compacted topic can overwrite a newer value of the row's key, and the repair needs time to publish that value again.
 	repairGracePeriod = time.Second
 )
 
 // Options configure an Auditor.
 type Options struct {
-	Delay  time.Duration
+	// Delay is audit.delay: the least time from the start of a pass until the pass reads Kafka.
+	Delay time.Duration
+	// Repair makes the audit publish missing rows itself (on_missing: repair).
 	Repair bool
-	// Rules has the fingerprint of the rules of each table or pattern.
+	// Rules maps each configured table or table pattern to the fingerprint of its rules.
 	Rules map[string]Fingerprint
 	// Deletes is set if after_publish removes rows.
 	Deletes bool
-	// OpenRows finds the server and its tables, including those of some retired rules. The reader may have a
-	// connection, which ends with the context.
+	// OpenRows finds the MySQL server and lists the outbox tables. The list also includes the tables of the given rules,
+	// which have been removed from the configuration. If the reader has a connection, it is closed when the context ends.
 	OpenRows func(context.Context, rulehistory.Rules) (*outboxread.Reader, error)
 	// OpenKafka connects to Kafka. The caller closes the Cluster.
-	OpenKafka   func(context.Context) (*kafkaread.Cluster, error)
+	OpenKafka func(context.Context) (*kafkaread.Cluster, error)
+	// NewVerifier returns the Verifier that compares the rows of one pass with Kafka.
 	NewVerifier func(*outboxread.Reader, *kafkaread.Cluster) *verify.Verifier
 	Logger      *slog.Logger
-	// Grants is for a table that may not be read. It may be nil.
+	// Grants supplies the GRANT statements to print when MySQL denies access to a table. It may be nil.
 	Grants trouble.Grants
-	// Group has the audits of the process, among which this one is Name. It is nil with one source.
+	// Group lets the audits of several sources in one process share their reads from Kafka. It is nil if there is only one
+	// source. Name identifies this audit within the Group.
 	Group *Group
 	Name  string
 }
 
-// Auditor implements relay.Auditor.
+// Auditor is the audit of one session. It implements relay.Auditor, and its exported methods are safe for concurrent
+// use.
 type Auditor struct {
 	opts        *Options
-	relay       relay.AuditHooks
+	relay       relay.AuditHooks // callbacks into the session
 	created     time.Time
-	ruleHistory *rulehistory.History // may be nil
+	ruleHistory *rulehistory.History // from the session's first checkpoint; may be nil
 
-	// These belong to Run.
-	tail          *outboxread.Tail // at the state's position, or nil
-	tailAddress   string           // its server
-	startOffsets  verify.Offsets   // before which no unaudited row has a record
-	topics        []string         // of the last pass
-	recentInserts insertPositions
+	// Only the goroutine that runs the passes uses the fields of this block. They last from one pass to the next.
+	tail          *outboxread.Tail // the audit's own binlog reader, at state.Position; nil if closed
+	tailAddress   string           // the server that tail is connected to
+	startOffsets  verify.Offsets   // no unaudited row has a record before these Kafka offsets
+	topics        []string         // the topics that the last pass read
+	recentInserts insertPositions  // recent INSERTs, whose rows may become visible only in a later pass
 	kafka         kafkaConnection
-	walkKeys      map[binlog.TableName]walkKey
-	failures      int   // of passes in a row
-	targetsToSkip int   // how many goals the next pass goes past
-	stage         stage // of the pass that is under way, or has just ended
-	failedStage   stage // of err
+	walkKeys      map[binlog.TableName]walkKey // the column by which each table's new rows are found
+	failures      int                          // the number of consecutive failed passes
+	targetsToSkip int                          // the index in targets at which the next pass ends
+	stage         stage                        // the stage of the current pass, or of the pass that has just ended
+	failedStage   stage                        // the stage in which err occurred
 
-	failingTables      trouble.Tables // that the last pass has left out
-	omitsTableWarnings bool           // another Auditor logs them
+	failingTables      trouble.Tables // the tables that the last pass could not read
+	omitsTableWarnings bool           // set in the helper that collects targets, so that nothing is logged twice
 
-	columnsStored bool // storeColumns has run for the state's position or an earlier one
+	columnsStored bool // pass.storeColumns has run for state.Position or an earlier position
 
-	targetMu sync.Mutex // keeps the ends of the goals in the order of their times
+	targetMu sync.Mutex // held while a target is read and added, so that a later target never ends earlier
 
-	dismissed atomic.Pointer[dismissal]
+	dismissed atomic.Pointer[dismissal] // the last period whose unknown rows an operator dismissed, or nil
 
+	// mu guards the fields below.
 	mu               sync.Mutex
 	state            state
-	encoded          json.RawMessage // state, skips and goals; nil after a change
-	skips            skippedRows
-	targets          []passTarget // after the state, oldest first
-	binlogReplacedAt time.Time    // when the server last got another history
-	tables           []relay.AuditTable
-	foldCase         bool   // as in outboxread.Reader
-	waitingFor       string // for what
-	verifiedByDigest int64  // rows that needed no join, since the start
-	sampling         bool   // the last pass with rows has skimmed some
-	missingInPass    int64  // missing rows of the pass that is under way
-	err              error  // of the last pass, until another gets further
+	encoded          json.RawMessage    // the cached result of State; nil after a change
+	skips            skippedRows        // unaudited rows that the relay deliberately did not publish
+	targets          []passTarget       // points at which a pass can end, oldest first; see targets.go
+	binlogReplacedAt time.Time          // see lastBinlogReplacement
+	tables           []relay.AuditTable // how each table is covered, for Status
+	foldCase         bool               // the server ignores the case of table names
+	waitingFor       string             // what the audit is waiting for, for Status; empty if nothing
+	verifiedByDigest int64              // rows of this session that a comparison of hashes alone has verified
+	sampling         bool               // the last pass that had rows read only the keys of some; see sample.go
+	missingInPass    int64              // missing rows of the current pass, which state does not count yet
+	err              error              // why the last pass failed; cleared when a pass reaches a later stage
 }
 
-// New continues from the state in a checkpoint, which may be empty. It does no I/O.
+// New returns an Auditor that continues from stored, the value of Checkpoint.Audit. stored is empty on the first start.
+// New does no I/O.
 func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	a := &Auditor{opts: o, relay: hooks, created: time.Now(), startOffsets: verify.Offsets{}}
 	a.ruleHistory = rulehistory.Decode(hooks.RuleHistory)
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
-	if hooks.Forgotten != nil && a.state.Position != nil { // or it would pass over the new history's first rows
+
+	// A skip can remove GTIDs from the relay's position, because the server may reuse them for new transactions. Remove
+	// them from the audit's position too, or the audit would treat those new transactions as already audited.
+	if hooks.Forgotten != nil && a.state.Position != nil {
 		a.state.Position, a.state.Columns = gtid.Minus(a.state.Position, hooks.Forgotten), nil
 	}
+
+	// While the audit runs, these three values live in the Auditor. State puts them back for each checkpoint.
 	a.targets, a.state.Targets = a.state.Targets, nil
 	a.binlogReplacedAt, a.state.BinlogReplacedAt = a.state.BinlogReplacedAt, time.Time{}
 	a.dismissed.Store(a.state.Dismissed)
@@ -121,13 +140,15 @@ func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	return a
 }
 
-// Run makes passes, whenever the relay may publish, until ctx ends. It retries every error.
+// Run runs passes until ctx ends, and retries after every error. While the relay is paused or does not have the leader
+// lease, Run cancels the current pass and waits.
 func (a *Auditor) Run(ctx context.Context) {
 	for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; wait = watchInterval {
 		if !a.relay.Allowed() {
 			a.setWaiting("the relay to resume")
 			continue
 		}
+
 		allowed, cancel := context.WithCancel(ctx)
 		stop := async.Start(allowed, func(ctx context.Context) {
 			defer cancel()
@@ -138,7 +159,8 @@ func (a *Auditor) Run(ctx context.Context) {
 	}
 }
 
-// maxQuietFailures is how many passes in a row may meet a migration before that is reported.
+// maxQuietFailures is how many consecutive passes may fail because of a schema change before the error is reported. The
+// next attempt usually succeeds, so a migration should not raise an alert.
 const maxQuietFailures = 5
 
 // mayBeSchemaChange reports whether a pass may have failed only because a table was altered or dropped meanwhile.
@@ -147,26 +169,33 @@ func mayBeSchemaChange(err error) bool {
 		mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)
 }
 
+// runPasses runs one pass after another until ctx ends, and backs off after a failure.
 func (a *Auditor) runPasses(ctx context.Context) {
 	defer verify.ShareMemory()()
 	defer a.kafka.close()
 	defer a.closeTail()
 	defer async.Start(ctx, a.addTargetsPeriodically)()
+
 	var warned time.Time
 	for a.failures = 0; ; {
 		err := a.runPass(ctx)
 		if ctx.Err() != nil {
 			return
 		}
+
 		quiet := a.failures < maxQuietFailures && mayBeSchemaChange(err)
 		if !quiet {
 			a.recordPassError(err)
 		}
+
+		// An audit that is behind catches up in growing steps: 1 target in the first pass, then 2, 4, 8 and so on.
 		if err == nil {
 			a.failures, a.targetsToSkip = 0, min(2*a.targetsToSkip+1, maxTargets)
 			warned = time.Time{}
 			continue
 		}
+
+		// The retry starts afresh: it reconnects, looks the tables' keys up again, and ends at the oldest target.
 		a.closeTail()
 		a.kafka.close()
 		a.walkKeys, a.targetsToSkip = nil, 0
@@ -179,6 +208,8 @@ func (a *Auditor) runPasses(ctx context.Context) {
 	}
 }
 
+// recordPassError stores the outcome of a pass for Status. err is nil if the pass succeeded. If no pass has ever
+// succeeded, it also records when the failures began, because the rows inserted since then will not be audited.
 func (a *Auditor) recordPassError(err error) {
 	a.failedStage = a.stage
 	a.withLock(func() {
@@ -196,6 +227,7 @@ func (a *Auditor) closeTail() {
 	}
 }
 
+// waitUntil polls ok until it returns true. It returns an error only if ctx has ended.
 func waitUntil(ctx context.Context, ok func() bool) error {
 	for !ok() {
 		if err := backoff.Sleep(ctx, watchInterval); err != nil {
@@ -205,6 +237,7 @@ func waitUntil(ctx context.Context, ok func() bool) error {
 	return ctx.Err()
 }
 
+// withLock calls change with mu held, and invalidates the cached result of State.
 func (a *Auditor) withLock(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -214,9 +247,10 @@ func (a *Auditor) withLock(change func()) {
 
 func (a *Auditor) setWaiting(what string) { a.withLock(func() { a.waitingFor = what }) }
 
-// State implements relay.Auditor.
+// State returns the audit's progress, as the value of Checkpoint.Audit.
 func (a *Auditor) State() json.RawMessage {
-	a.lastBinlogReplacement()
+	a.lastBinlogReplacement() // updates binlogReplacedAt, so that the checkpoint includes it
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.encoded == nil {
@@ -229,13 +263,14 @@ func (a *Auditor) State() json.RawMessage {
 	return a.encoded
 }
 
-// Skipped implements relay.Auditor.
+// Skipped records that the relay deliberately did not publish the row at a position, so that the audit does not report
+// the row as missing.
 func (a *Auditor) Skipped(position string) { a.withLock(func() { a.skips.add(position, time.Now()) }) }
 
-// missingRowLosses returns the open possible losses of missing rows.
+// missingRowLosses returns the open possible losses that the audit has reported for missing rows.
 func (a *Auditor) missingRowLosses() loss.List { return a.openLosses(loss.Audit) }
 
-// lossesBlockingCleanup returns the open possible losses that hold deleting back.
+// lossesBlockingCleanup returns the open possible losses that stop the cleanup from relying on the audit's progress.
 func (a *Auditor) lossesBlockingCleanup() loss.List {
 	return a.openLosses(cleanup.LossesVoidingAudit...)
 }
@@ -245,15 +280,21 @@ func (a *Auditor) openLosses(reasons ...loss.Reason) loss.List {
 	return slices.DeleteFunc(slices.Clone(a.relay.Losses()), other)
 }
 
-// lastBinlogReplacement returns when the server last got another history, or zero. The audit remembers that, because the possible
-// loss can be dismissed before a pass has replaced the position and the cursors.
+// lastBinlogReplacement returns when the binlog was last reset or the server was last replaced, or zero if neither has
+// happened. The new binlog and tables can reuse GTIDs and ids, so progress from before that time is unreliable.
+//
+// The relay reports such an event as a possible loss. This method copies its time into binlogReplacedAt, because an
+// operator can dismiss the loss before a pass has brought the progress up to date.
 func (a *Auditor) lastBinlogReplacement() time.Time {
 	losses := a.openLosses(loss.BinlogReset, loss.OtherServer)
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
+	// l.To may come from the server's clock, so it is capped at the present. It is also rounded up to a whole second, so a
+	// stored time within a second before l.To already belongs to this loss.
 	for _, l := range losses {
-		at := earliest(l.To, time.Now())                          // To may be of the server's clock
-		noted := a.binlogReplacedAt.After(l.To.Add(-time.Second)) // and it is rounded up
+		at := earliest(l.To, time.Now())
+		noted := a.binlogReplacedAt.After(l.To.Add(-time.Second))
 		if !noted && at.After(a.binlogReplacedAt) {
 			a.binlogReplacedAt, a.encoded = at, nil
 		}
@@ -261,50 +302,61 @@ func (a *Auditor) lastBinlogReplacement() time.Time {
 	return a.binlogReplacedAt
 }
 
-// Releases implements afterpublish.ReadBack.
+// Releases reports whether the rows of a transaction have been audited, so that the cleanup may delete them.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
 	position, through, catchUp := a.state.Position, a.state.Through, a.state.CatchUp
 	a.mu.Unlock()
+
+	// The relay reads these transactions again for a renamed table. The position can include them although the rows of
+	// that table have not been audited yet.
 	if catchUp != nil && catchUp.Contains(id) {
 		return false
 	}
 	return position != nil && position.Contains(id) && !a.lastBinlogReplacement().After(through)
 }
 
-// ReleasedThrough implements afterpublish.ReadBack.
+// ReleasedThrough returns the time up to which the published rows of a table have been audited, or zero if the cleanup
+// must treat all of them as unaudited.
 func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
 	c := a.cursorOf(table)
+	// A table without a cursor is audited only through the binlog. That is not enough in poll mode, just after
+	// switch-mode, or if the cursor is absent only because the table cannot be read.
 	isUnaudited := c == nil && (a.state.Position == nil || a.state.ModeSwitched || a.failingTables.Has(table))
 	if c != nil {
-		through = earliest(through, c.SuspendedAt)
+		through = earliest(through, c.SuspendedAt) // earlier if recent passes could not read the table
 	}
 	a.mu.Unlock()
+
 	if isUnaudited {
 		return time.Time{}
 	}
 	return through
 }
 
-// Unread implements afterpublish.ReadBack.
+// Unread returns an SQL condition that selects the rows of a table which the audit has not read yet. The cleanup must
+// keep those rows whatever their times say. The result is "" if the table has no cursor.
 func (a *Auditor) Unread(table binlog.TableName) string {
 	a.mu.Lock()
 	c := a.cursorOf(table)
 	a.mu.Unlock()
+
 	if c == nil {
 		return ""
 	}
 	return c.unreadCondition()
 }
 
-// cursorOf returns nil unless a table is walked. Retention has the spelling of its rule. The caller holds mu.
+// cursorOf returns the cursor that records how far a table has been read, or nil if the table has none. The cleanup
+// spells a table's name as its rule does, so case is ignored if the server ignores it. The caller holds mu.
 func (a *Auditor) cursorOf(table binlog.TableName) *cursor {
 	wanted := table.String()
 	if c := a.state.Cursors[wanted]; c != nil || !a.foldCase {
 		return c
 	}
+
 	for name, c := range a.state.Cursors {
 		if strings.EqualFold(name, wanted) {
 			return c

@@ -31,7 +31,8 @@ func TestGapsAreTheIDsWithoutARow(t *testing.T) {
 	for _, id := range []uint64{1, 5, 7, 8, 12, 13, 18446744073709551615} {
 		g.subtract(id)
 	}
-	if got, want := formatRanges(append(g.found, g.remaining...)), "3+0 6+0 10+1 14+5 18446744073709551614+0"; got != want {
+	if got, want := formatRanges(append(g.found, g.remaining...)),
+		"3+0 6+0 10+1 14+5 18446744073709551614+0"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
@@ -116,7 +117,8 @@ func TestATableWithoutACursorIsHeldAfterASwitchOfModes(t *testing.T) {
 	stored := SwitchMode(encodeState(polled, new(skippedRows)), position)
 	a := New(new(Options), stored, relay.AuditHooks{Losses: func() loss.List { return nil }})
 	held := func(name string) bool { return releasedThrough(a, binlog.TableName{Schema: "a", Name: name}).IsZero() }
-	if !a.state.Position.Equal(position) || formatRanges(a.state.Cursors["a.b"].idGaps) != "3+1" || held("b") || !held("c") {
+	if !a.state.Position.Equal(position) || formatRanges(a.state.Cursors["a.b"].idGaps) != "3+1" ||
+		held("b") || !held("c") {
 		t.Errorf("the state is %s", stored)
 	}
 	for _, before := range []string{"", "{}"} {
@@ -309,7 +311,8 @@ func TestDismissingAResetBeforeTheNextPassReleasesNoReusedGTID(t *testing.T) {
 			t.Fatal("the GTID is released before a pass")
 		}
 		now := time.Now()
-		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: now, through: now, position: position}
+		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: now, through: now,
+			position: position}
 		p.recordReplacedBinlog()
 		if p.commitProgress(new(passResult)); len(losses) != 1 || (losses[0].Reason == loss.Unaudited) != early {
 			t.Errorf("after an early dismissal (%t) and a pass, the losses are %+v", early, losses)
@@ -332,7 +335,8 @@ func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 		a.recordPassError(errors.New("too many connections"))
 		failed := time.Now()
 		a = New(o, a.State(), a.relay)
-		(&pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: failed.Add(failing)}).commitProgress(new(passResult))
+		(&pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader),
+			began: failed.Add(failing)}).commitProgress(new(passResult))
 		if len(a.lossesBlockingCleanup()) > 0 != kept || kept && failed.Sub(losses[0].From).Abs() > time.Minute {
 			t.Errorf("after %v of failures, the losses are %+v", failing, losses)
 		}
@@ -439,7 +443,8 @@ func TestAnUnreadBinlogHoldsBackTheDeletingOfATableThatWasNotRead(t *testing.T) 
 	for _, policy := range []outbox.Policy{{Action: outbox.Delete}, {Retention: time.Hour}, {}} {
 		for _, from := range []*cursor{nil, {}} {
 			table := outboxread.Table{Policy: policy}
-			p := &pass{reader: &outboxread.Reader{Tables: []outboxread.Table{table}}, walks: []*tableWalk{{table: table, from: from}}}
+			p := &pass{reader: &outboxread.Reader{Tables: []outboxread.Table{table}},
+				walks: []*tableWalk{{table: table, from: from}}}
 			if p.recordUnreadBinlog("purged"); (p.unchecked.blockingReason != "") != (policy.Deletes() && from == nil) {
 				t.Errorf("%+v from %v: %+v", policy, from, p.unchecked)
 			}
@@ -463,7 +468,8 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 
 		"an equal row has its record": {finding: verify.Finding{EqualRecordsAreTaken: true}, checked: 1, missing: 1},
 		"likewise, and its INSERT follows": {
-			finding: verify.Finding{EqualRecordsAreTaken: true, HasNoInsert: true, Serial: 7}, later: true, checked: 1, missing: 1,
+			finding: verify.Finding{EqualRecordsAreTaken: true, HasNoInsert: true, Serial: 7},
+			later:   true, checked: 1, missing: 1,
 		},
 	} {
 		f := c.finding
@@ -476,7 +482,8 @@ func TestARowThatIsCommittedDuringAPassIsLeftToTheNext(t *testing.T) {
 		if err != nil || int(o.checked) != c.checked || int(o.missing) != c.missing || len(o.pending["a.b"]) != c.pending {
 			t.Errorf("%s: %+v, %v", name, o, err)
 		}
-		if alarm := c.missing > 0; o.withoutInsert[id] != (alarm && f.HasNoInsert) || o.hasChangedKey != (alarm && f.TopicOrKeyChanged) {
+		if alarm := c.missing > 0; o.withoutInsert[id] != (alarm && f.HasNoInsert) ||
+			o.hasChangedKey != (alarm && f.TopicOrKeyChanged) {
 			t.Errorf("%s: the binlog is read ahead for %+v", name, o)
 		}
 		if f.EqualRecordsAreTaken && !o.needsReadAhead() {

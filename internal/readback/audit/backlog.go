@@ -2,11 +2,15 @@ package audit
 
 import "context"
 
-// largeBacklogRows is how many new ids make a pass long enough to slow the relay down.
+// The audit reads every new row from the same MySQL server as the relay, so a large pass (one round of the audit) can
+// slow publishing down. This file has two ways in which a pass reduces that load: it lets the relay publish a backlog
+// first, and it selects fewer columns when it can take the rows' values from the binlog.
+
+// largeBacklogRows is the number of new ids from which reading the tables would slow the relay down.
 const largeBacklogRows = 20_000
 
-// awaitLargeBacklog lets the relay publish many rows before their tables are read, since both need the same server. The
-// pass would have to wait for the relay anyway.
+// awaitLargeBacklog waits, before the tables are read, until the relay has published the rows of a large pass. The pass
+// would have to wait for the relay afterwards anyway. In poll mode, where p.position is nil, it does not wait.
 func (p *pass) awaitLargeBacklog(ctx context.Context) error {
 	if p.position == nil || p.countNewIDs() < largeBacklogRows {
 		return nil
@@ -14,7 +18,8 @@ func (p *pass) awaitLargeBacklog(ctx context.Context) error {
 	return p.awaitRelayAtTarget(ctx)
 }
 
-// countNewIDs returns how far the AUTO_INCREMENT columns have advanced since the last pass.
+// countNewIDs estimates the number of new rows, from how far the tables' AUTO_INCREMENT columns have advanced since the
+// last pass.
 func (p *pass) countNewIDs() (n uint64) {
 	for _, w := range p.walks {
 		if w.isAutoIncrement && w.from != nil {
@@ -25,8 +30,11 @@ func (p *pass) countNewIDs() (n uint64) {
 	return n
 }
 
-// comparesInserts reports whether the published rows are judged by their INSERTs, under today's rules. The pass then
-// needs neither the other columns of a table nor the exact size of its rows.
+// comparesInserts reports whether each published row is compared in the version of its INSERT in the binlog, under the
+// current rules. The pass then needs neither all columns of a table nor the exact size of its rows.
+//
+// It is false in poll mode, after switch-mode or a change of rules, and if the pass reads a table that earlier passes
+// could not read.
 func (p *pass) comparesInserts() bool {
 	return p.position != nil && !p.previous.ModeSwitched && len(p.resumedTables) == 0 && len(p.removedRules) == 0 &&
 		p.relevantRuleHistory() == nil

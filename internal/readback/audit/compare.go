@@ -17,64 +17,80 @@ import (
 	"outbox-relay/router"
 )
 
+// This file has the last step of a pass (one round of the audit). The pass has collected the new rows in a
+// verify.Window, and compareAndRepair now looks for their records in Kafka. Reading Kafka is expensive and a false
+// alarm blocks the cleanup, so the first search reads as few records as possible, and wider searches follow only if
+// rows were not found.
+//
+// After each search, classify sorts the rows that were not delivered into four kinds: absent for a good reason, to be
+// read again by the next pass, unknown (the audit cannot tell), and missing. Missing rows are reported as a possible
+// loss, and with on_missing: repair they are also published. A pass that is "catching up" ends at an earlier time, its
+// target.
+
 const (
-	// A partition whose offset is unknown is read from narrowSearchMargin before the rows, and before an alarm each one is read
-	// from wideSearchMargin before them. A row can reach Kafka before SELECT shows it, and clocks differ.
+	// A search by time starts somewhat before the rows were written, because clocks differ and a row can reach Kafka
+	// before SELECT shows it. The first search uses narrowSearchMargin, for partitions whose start offset is not known.
+	// Before a row is reported as missing, every partition is searched again with wideSearchMargin.
 	narrowSearchMargin, wideSearchMargin = 10 * time.Second, 15 * time.Minute
-	wideSearchDelay                      = time.Second
-	// lateCommitMargin is how long after its goal a pass that is behind looks for the rows of open transactions.
+	// wideSearchDelay is the pause before that second search.
+	wideSearchDelay = time.Second
+	// lateCommitMargin is how far beyond its target a pass that is catching up searches for records. A transaction that
+	// was open at the target is published only after it commits.
 	lateCommitMargin = 2 * time.Minute
-	// repairRate is in records per second.
+	// repairRate is the most records per second that a repair publishes.
 	repairRate = 500
-	maxTopics  = 10_000
-	// maxRecheckedRows bounds the rows that are looked for in the binlog after a pass.
+	// maxTopics is the most topics whose start offsets are kept from one pass to the next.
+	maxTopics = 10_000
+	// maxRecheckedRows limits the sets of row ids that are kept in memory for a further check.
 	maxRecheckedRows = 100_000
-	// A possible loss names so many tables, and so many ids of each.
+	// The message of a possible loss lists at most this many tables, and this many ids for each table.
 	maxListedTables, maxListedIDs = 3, 5
 )
 
-// passResult is what a pass has found.
+// passResult summarizes the latest search of a pass.
 type passResult struct {
-	checked, verifiedByDigest, missing, repaired int64
+	checked, verifiedByDigest, missing, repaired int64 // numbers of rows
 
-	walkKeys            map[binlog.TableName]walkKey
+	walkKeys            map[binlog.TableName]walkKey // for splitting a row's id into its key columns
 	unknown             uncheckedRows
 	missingByTable      []missingRows
-	oldestMissing       time.Time            // of the missing rows that have a time
-	oldestWithoutInsert time.Time            // likewise of those and the unknown ones, if they have no INSERT
+	oldestMissing       time.Time            // the earliest known time of a missing row
+	oldestWithoutInsert time.Time            // the earliest known time of a missing or unknown row without an INSERT
 	pending             map[string][]idRange // rows that the next pass reads again, by table
-	failed              map[string][]idRange // likewise, those that polling has marked as failed
-	withoutInsert       map[rowID]bool       // rows that are not delivered, and whose INSERT may be after the pass
-	hasChangedKey       bool                 // a row that is not delivered has another key than its INSERT
-	hasTooFewRecords    bool                 // a row that is not delivered has Finding.Outnumbered
-	hasNewTableRow      bool                 // a table that is read from its beginning has a row that is not delivered
-	hasEarlierLoss      bool                 // an earlier pass has an open possible loss
-	repairStopped       string
+	failed              map[string][]idRange // polled rows marked as failed, which the next pass also reads again
+	withoutInsert       map[rowID]bool       // missing or unknown rows whose INSERT this pass has not read
+	hasChangedKey       bool                 // a missing or unknown row has another topic or key than its INSERT
+	hasTooFewRecords    bool                 // several rows expect equal records, and Kafka has too few of them
+	hasNewTableRow      bool                 // a row is unknown because its table is new or reuses ids
+	hasEarlierLoss      bool                 // a possible loss from an earlier pass is still open
+	repairStopped       string               // why the repair did not succeed; empty otherwise
 }
 
-// missingRows is the missing and different rows of a table.
+// missingRows describes the rows of one table that are absent from Kafka or whose records differ.
 type missingRows struct {
 	table, why string
 	rows       int64
-	firstIDs   []string // the first, for the message
-	allIDs     *missingIDCollector
+	firstIDs   []string            // for the message
+	allIDs     *missingIDCollector // for the command that repairs the rows
 }
 
-// passComparison is the last step of a pass.
+// passComparison has the working data of compareAndRepair.
 type passComparison struct {
 	*pass
 
-	report         *verify.Report
+	report         *verify.Report // the findings of the latest search
 	result         *passResult
-	leftToNextPass map[rowID]bool // rows whose INSERT the next pass compares
-	sawLaterUpdate bool           // the binlog has an UPDATE after the pass
-	stillAbsent    map[rowID]bool // the only rows without a record since their own times; nil if that is unknown
+	leftToNextPass map[rowID]bool // rows whose INSERT is after the end of this pass, so the next pass checks them
+	sawLaterUpdate bool           // the binlog has an UPDATE or DDL after the end of this pass
+	stillAbsent    map[rowID]bool // the rows that searchForOldRows did not find either; nil if it has no full list
 }
 
-// compareAndRepair compares the rows with Kafka, reports those that are missing, and repairs them if it may.
+// compareAndRepair compares the rows with Kafka, reports the missing rows, and repairs them if that is enabled. ends
+// are the offsets by which the relay had published the rows, or nil if the pass is catching up.
 func (p *pass) compareAndRepair(ctx context.Context, ends verify.Offsets) (*passResult, error) {
 	c := &passComparison{pass: p, leftToNextPass: map[rowID]bool{}}
 	defer c.closeReport()
+
 	err := c.runFirstSearch(ctx, ends)
 	if err == nil && p.tail != nil && c.result.needsReadAhead() {
 		err = c.readBinlogAhead(ctx)
@@ -88,10 +104,12 @@ func (p *pass) compareAndRepair(ctx context.Context, ends verify.Offsets) (*pass
 	if err != nil {
 		return nil, err
 	}
+
 	hasEarlierLoss := len(p.missingRowLosses()) > 0
 	if c.result.missing > 0 {
 		p.withLock(func() { p.missingInPass = c.result.missing })
 		p.relay.Lost(c.result.possibleLoss(p.previous.Through, p.began))
+		// After a repair has failed, no other is attempted until the possible loss is resolved.
 		if p.opts.Repair && (!hasEarlierLoss || p.previous.RepairStopped == "") {
 			err = c.repair(ctx, hasEarlierLoss)
 		}
@@ -106,18 +124,23 @@ func (c *passComparison) closeReport() {
 	}
 }
 
+// search reads the records within the given bounds, and replaces c.report and c.result.
 func (c *passComparison) search(ctx context.Context, search verify.ReadBounds) error {
 	report, err := c.window.Compare(ctx, search)
 	if err != nil {
 		return err
 	}
+
 	c.closeReport()
 	c.report = report
 	return c.classifyFindings(ctx)
 }
 
-// quickSearches returns the looks that can prove that all rows are delivered, but nothing else. A pass that is behind
-// tries the records of its own time, and then a few more. The first look of a Group uses what others have fetched.
+// quickSearches returns the cheap searches to try first. They may overlook records, so their result counts only if they
+// find every row.
+//
+// A pass that is catching up first reads only the records from its own period, and then lateCommitMargin more. If the
+// process has several audits, the first search uses the records that the other audits have already fetched.
 func (p *pass) quickSearches(ends verify.Offsets) []verify.ReadBounds {
 	shared := p.opts.Group.fetchedSince(p.delayEnd())
 	if p.isCatchingUp {
@@ -136,13 +159,15 @@ func (p *pass) quickSearches(ends verify.Offsets) []verify.ReadBounds {
 	return []verify.ReadBounds{search}
 }
 
-// runFirstSearch reads the records up to ends, unless a quick look finds all rows.
+// runFirstSearch tries the quick searches. If none of them finds every row, it reads the topics up to ends.
 func (c *passComparison) runFirstSearch(ctx context.Context, ends verify.Offsets) error {
 	for _, search := range c.quickSearches(ends) {
 		if err := c.search(ctx, search); err != nil || c.result.missing+c.result.unknown.rows == 0 {
 			return err
 		}
 	}
+
+	// So far this pass has waited for the relay only up to its target, but it may have read rows that committed later.
 	if c.isCatchingUp {
 		if err := c.awaitRelayCaughtUp(ctx); err != nil {
 			return err
@@ -151,24 +176,36 @@ func (c *passComparison) runFirstSearch(ctx context.Context, ends verify.Offsets
 	return c.search(ctx, c.firstSearch(ends))
 }
 
+// runWideSearch sleeps for the given time, and then reads the topics from wideSearchMargin before the rows to their
+// ends.
 func (c *passComparison) runWideSearch(ctx context.Context, after time.Duration) error {
 	if err := backoff.Sleep(ctx, after); err != nil {
 		return err
 	}
-	return c.search(ctx, verify.ReadBounds{From: c.startOffsets, Since: c.earliestPublishTime().Add(-wideSearchMargin), Wide: true})
+	return c.search(ctx, verify.ReadBounds{From: c.startOffsets,
+		Since: c.earliestPublishTime().Add(-wideSearchMargin), Wide: true})
 }
 
-// searchForOldRows excuses old rows that Kafka has had since they were written, such as those of a restored table. It
-// decides nothing else: over so long a time, Kafka's retention would make a missing row look expired.
+// searchForOldRows handles rows that are new to the audit but were written and published long ago, such as the rows of
+// a restored table. It searches Kafka from the time of the oldest such row, and the rows that it finds count as
+// delivered.
+//
+// That search must not classify the other rows. It reaches so far back that Kafka's retention may have removed records,
+// and a missing row would then look as if its record had merely expired. So the wide search is repeated for the final
+// result.
 func (c *passComparison) searchForOldRows(ctx context.Context) error {
 	since := c.result.oldestWithoutInsert
 	if since.IsZero() || !since.Before(c.earliestPublishTime().Add(narrowSearchMargin-wideSearchMargin)) {
-		return nil
+		return nil // there is no row from before the start of the wide search
 	}
+
 	err := c.search(ctx, verify.ReadBounds{From: c.startOffsets, Since: since.Add(-wideSearchMargin), Wide: true})
 	if err != nil || c.result.missing+c.result.unknown.rows == 0 {
 		return err
 	}
+
+	// A row in an overflow range may have been audited before a restart (see id_gaps_overflow.go). If its record has
+	// expired since, it does not count as absent.
 	absent := map[rowID]bool{}
 	err = c.report.Each(ctx, func(f verify.Finding) error {
 		if len(absent) <= maxRecheckedRows && (f.Status != verify.Expired || !c.isInOverflowRange(f)) {
@@ -182,33 +219,43 @@ func (c *passComparison) searchForOldRows(ctx context.Context) error {
 	if len(absent) <= maxRecheckedRows {
 		c.stillAbsent = absent
 	}
+
 	return c.runWideSearch(ctx, 0)
 }
 
-// isDeliveredOldRow reports whether searchForOldRows has found a row.
+// isDeliveredOldRow reports whether searchForOldRows has found the record of a row.
 func (c *passComparison) isDeliveredOldRow(id rowID) bool {
 	return c.stillAbsent != nil && !c.stillAbsent[id]
 }
 
-// classifyFindings sums up the report.
+// classifyFindings builds a new c.result from c.report.
 func (c *passComparison) classifyFindings(ctx context.Context) error {
 	var skipsIncomplete bool
 	c.withLock(func() {
 		skipsIncomplete = !c.skips.overflowedAt.IsZero() || c.binlogIncomplete && len(c.skips.positions) > 0
 	})
+
 	c.result = &passResult{
-		checked: c.report.Rows, pending: map[string][]idRange{}, failed: map[string][]idRange{}, withoutInsert: map[rowID]bool{},
-		walkKeys: c.walkKeys, verifiedByDigest: c.report.MatchedByDigest,
+		checked: c.report.Rows, pending: map[string][]idRange{}, failed: map[string][]idRange{},
+		withoutInsert: map[rowID]bool{},
+		walkKeys:      c.walkKeys, verifiedByDigest: c.report.MatchedByDigest,
 	}
-	return c.report.Each(ctx, func(f verify.Finding) error { return c.classify(c.withFallbackTime(f), skipsIncomplete) })
+	return c.report.Each(ctx, func(f verify.Finding) error {
+		return c.classify(c.withFallbackTime(f),
+			skipsIncomplete)
+	})
 }
 
-// withFallbackTime lets the command of a loss reach a polled row that has no time, and may be far older than the pass: it was
-// delayed or had failed, or its whole table was read. verify would leave it out because the rows after it are old.
+// withFallbackTime dates a polled row at the Unix epoch if the row has no time and may be much older than the pass.
+// That is the case if the row was pending or failed in an earlier pass, or if its whole table was read.
+//
+// The verify command that is printed for a possible loss selects rows by time. With the period of the pass, that
+// command would leave the row out, because the rows with higher ids are older than the period.
 func (p *pass) withFallbackTime(f verify.Finding) verify.Finding {
 	if !f.Written.IsZero() || p.position != nil {
 		return f
 	}
+
 	for _, w := range p.walks {
 		if w.from == nil || router.TableName(w.table.Name).String() != f.Table {
 			continue
@@ -220,37 +267,45 @@ func (p *pass) withFallbackTime(f verify.Finding) verify.Finding {
 	return f
 }
 
-// classify adds a row that is not delivered to the outcome.
+// classify adds the finding for a row that was not delivered to c.result. skipsIncomplete is set if the audit does not
+// have the full list of rows that the relay deliberately skipped.
 func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error {
 	r, id := c.result, rowID{f.Table, f.ID}
-	if f.EqualRecordsAreTaken { // see readBinlogAhead
+
+	// Equal rows are interchangeable, so the row that was really lost may be another one. Leaving this row to the next
+	// pass would hide that loss. readBinlogAhead has an example.
+	if f.EqualRecordsAreTaken {
 		delete(c.leftToNextPass, id)
 	}
-	isLeftToNextPass := f.HasNoInsert && c.leftToNextPass[id] // the next pass reads the row again, to compare it with its INSERT
+	// The next pass reads such a row again, together with its INSERT.
+	isLeftToNextPass := f.HasNoInsert && c.leftToNextPass[id]
 	isPending := isLeftToNextPass || f.Status == verify.InFlight
+
 	switch {
 	case c.skipped[id], c.isDeliveredOldRow(id):
 		return nil
-	case f.Status == verify.Skipped:
+	case f.Status == verify.Skipped: // polling has marked the row as failed
 		r.checked--
 		r.failed[f.Table] = addFailedID(r.failed[f.Table], f.Serial)
 		return nil
-	case isPending && f.Serial > 0 && len(r.pending[f.Table]) < maxIDGaps:
+	case isPending && f.Serial > 0 && len(r.pending[f.Table]) < maxIDGaps: // Serial is the row's AUTO_INCREMENT value
 		r.checked--
 		r.pending[f.Table] = addPendingID(r.pending[f.Table], f.Serial)
 		return nil
 	case isLeftToNextPass, f.TopicOrKeyChanged && c.sawLaterUpdate, c.isListedAsUpdated(f):
 		r.checked--
 		return nil
-	case len(c.removedRules) > 0 && c.hasNoRule(f.Table) && f.Status != verify.Missing: // its topic may be gone too
+	case len(c.removedRules) > 0 && c.hasNoRule(f.Table) && f.Status != verify.Missing: // the topic may be deleted too
 		r.checked--
 		return nil
 	case f.Denied != nil:
-		c.withLock(c.dropReachedTargets) // the row may have been skipped, with an INSERT after this goal
+		// The audit may not read the row's topic. That is harmless if the relay skipped the row, which only its INSERT can
+		// show. The INSERT may be after this target, so make the retry end later.
+		c.withLock(c.dropReachedTargets)
 		return f.Denied
 	case f.Status != verify.Missing && f.Status != verify.Different:
 		r.unknown.addFinding(f)
-	case c.readFromStart[f.Table]: // it may have been renamed, with rows that were published long ago
+	case c.readFromStart[f.Table]: // the table may have been renamed, with rows that were published long ago
 		f.Detail = "its table is new to the audit or reuses its ids, and Kafka has no recent record of the row"
 		r.unknown.addFinding(f)
 		r.hasNewTableRow = true
@@ -271,6 +326,8 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 	default:
 		r.addMissing(f)
 	}
+
+	// The row is missing or unknown. Record which further checks could still explain it.
 	if f.Written.Unix() > 0 && (f.HasNoInsert || c.position == nil) {
 		r.oldestWithoutInsert = earliest(r.oldestWithoutInsert, f.Written)
 	}
@@ -282,12 +339,14 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 	return nil
 }
 
-// isListedAsUpdated reports whether the relay already warns of a row that has no INSERT, as after a REPLACE. The command
-// of a possible loss would publish it a second time. An audit that repairs leaves no such row to the operator.
+// isListedAsUpdated reports whether a missing row without an INSERT is already in the relay's list of updated rows, as
+// after a REPLACE. Reporting it as a possible loss too would make the operator publish it twice. The result is false if
+// the audit repairs rows, because the audit then publishes the row itself.
 func (c *passComparison) isListedAsUpdated(f verify.Finding) bool {
 	if !f.HasNoInsert || f.Status != verify.Missing || c.opts.Repair || c.relay.Updated == nil {
 		return false
 	}
+
 	rowList := c.relay.Updated().Of(f.Table)
 	if rowList == nil || rowList.Table != f.Table {
 		return false
@@ -298,6 +357,7 @@ func (c *passComparison) isListedAsUpdated(f verify.Finding) bool {
 
 func (r *passResult) addMissing(f verify.Finding) {
 	r.missing, r.oldestMissing = r.missing+1, earliest(r.oldestMissing, f.Written)
+
 	i := slices.IndexFunc(r.missingByTable, func(t missingRows) bool { return t.table == f.Table })
 	if i < 0 {
 		why := "not in Kafka"
@@ -308,6 +368,7 @@ func (r *passResult) addMissing(f verify.Finding) {
 		collector := newMissingIDCollector(f.Table, extraKeyColumnsOf(f.Table, r.walkKeys))
 		r.missingByTable = append(r.missingByTable, missingRows{table: f.Table, why: why, allIDs: collector})
 	}
+
 	t := &r.missingByTable[i]
 	t.rows++
 	t.allIDs.add(f)
@@ -316,10 +377,14 @@ func (r *passResult) addMissing(f verify.Finding) {
 	}
 }
 
-// possibleLoss describes the missing rows of a pass over the commits between two times. verify selects rows by their own times,
-// and even one in the binlog can be earlier: it is from another clock, and may be the start of its statement.
+// possibleLoss describes the missing rows of a pass that covered the commits between from and to.
+//
+// The loss starts earlier than from if a missing row has an earlier time, because the verify command selects rows by
+// their own times. Even a time in the binlog can be before from: it comes from the server's clock, and may be the start
+// of the statement instead of the commit.
 func (r *passResult) possibleLoss(from, to time.Time) loss.Loss {
 	l := loss.Loss{Reason: loss.Audit, From: earliest(from, r.oldestMissing), To: to}
+
 	var parts []string
 	for _, t := range r.missingByTable {
 		l.Tables = append(l.Tables, t.table)
@@ -327,18 +392,21 @@ func (r *passResult) possibleLoss(from, to time.Time) loss.Loss {
 		if len(parts) == maxListedTables {
 			continue
 		}
+
 		text := t.table + " id " + strings.Join(t.firstIDs, ", ")
 		if more := t.rows - int64(len(t.firstIDs)); more > 0 {
 			text += fmt.Sprintf(" and %d more", more)
 		}
 		parts = append(parts, text+" "+t.why)
 	}
+
 	l.Detail = "the audit found " + strings.Join(parts, "; ")
 	return l
 }
 
-// repair publishes the missing rows, and looks for them again after the delay. If they are there, and no earlier
-// possible loss has merged with theirs, it ends that loss.
+// repair publishes the missing rows, waits for audit.delay, and searches for them again. If all are found, it resolves
+// their possible loss, unless hasEarlierLoss is set: the loss may then also cover rows of an earlier pass. If rows are
+// still absent, it sets repairStopped. It returns an error only if ctx ends or the search fails.
 func (c *passComparison) repair(ctx context.Context, hasEarlierLoss bool) error {
 	unknown := c.result.unknown.rows
 	rows := verify.RowReaders{Binlog: c.readBinlogForRepair, Tables: c.readTablesForRepair}
@@ -349,14 +417,17 @@ func (c *passComparison) repair(ctx context.Context, hasEarlierLoss bool) error 
 	if c.report.MarkErr != nil {
 		c.opts.Logger.Warn("cannot mark the repaired rows as published", "err", c.report.MarkErr.Error())
 	}
+
 	if repaired > 0 {
 		c.opts.Logger.Warn("the audit has published missing rows, out of order", "rows", repaired)
 		if err := c.runWideSearch(ctx, c.opts.Delay); err != nil {
 			return err
 		}
 	}
+
+	// If Kafka has already removed a repaired record again, its row is now unknown instead of missing. It is still absent.
 	r := c.result
-	absent := r.missing + max(r.unknown.rows-unknown, 0) // a record that Kafka has removed again makes its row unknown
+	absent := r.missing + max(r.unknown.rows-unknown, 0)
 	r.repaired = repaired
 	switch {
 	case absent == 0 && !hasEarlierLoss:
@@ -376,7 +447,8 @@ func (c *passComparison) repair(ctx context.Context, hasEarlierLoss bool) error 
 	return nil
 }
 
-// onlyMissingRows leaves out the rows that the report lists although they are not missing.
+// onlyMissingRows wraps visit to leave out the rows that c.report lists but that classify did not count as missing, so
+// that a repair does not publish them.
 func (c *passComparison) onlyMissingRows(visit func(*outboxread.Row) error) func(*outboxread.Row) error {
 	return func(row *outboxread.Row) error {
 		if id := c.idOf(row); c.skipped[id] || c.leftToNextPass[id] || c.isDeliveredOldRow(id) {
@@ -386,8 +458,9 @@ func (c *passComparison) onlyMissingRows(visit func(*outboxread.Row) error) func
 	}
 }
 
+// readBinlogForRepair reads the INSERTs of the pass again, because the comparison keeps only hashes of the rows.
 func (c *passComparison) readBinlogForRepair(ctx context.Context, visit func(*outboxread.Row) error) error {
-	c.closeTail() // both would have one replica identity
+	c.closeTail() // the two binlog readers would connect with the same replica identity
 	tail, err := c.reader.OpenTail(ctx, c.previous.Position, c.previous.Columns)
 	if err != nil {
 		return err
@@ -396,7 +469,9 @@ func (c *passComparison) readBinlogForRepair(ctx context.Context, visit func(*ou
 	return tail.ReadThrough(c.position, c.onlyMissingRows(visit))
 }
 
-func (c *passComparison) readTablesForRepair(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
+// readTablesForRepair reads the new rows again, from the tables that have missing rows.
+func (c *passComparison) readTablesForRepair(ctx context.Context,
+	how outboxread.Scan, visit func(*outboxread.Row) error) error {
 	how.ChunkRows = cmp.Or(how.ChunkRows, 2*repairRate)
 	for _, w := range c.walks {
 		name := router.TableName(w.table.Name).String()

@@ -9,21 +9,35 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
-// needsReadAhead reports whether the binlog after the pass may explain a row that is not delivered.
+// A pass of the audit chooses its end in the binlog first, and reads the tables afterwards. A row that is committed or
+// updated in between appears in its table, but its INSERT or UPDATE is after the end of the pass. Such a row can look
+// lost although it is not. So before compareAndRepair reports a row as missing, it calls readBinlogAhead to read
+// further.
+//
+// passComparison (compare.go) is the state of that comparison, and passResult is its result so far. c.tail is the
+// audit's own binlog reader, and c.window has the rows that are being compared.
+
+// needsReadAhead reports whether the binlog after the end of the pass could explain why a row was not found in Kafka.
 func (r *passResult) needsReadAhead() bool {
 	return len(r.withoutInsert) > 0 || r.hasChangedKey || r.hasTooFewRecords
 }
 
-// readBinlogAhead excuses the rows that were committed or updated while the tables were read.
+// readBinlogAhead reads the binlog from the end of the pass through c.executed, which includes the transaction of every
+// row that was read. It then classifies the rows again. An undelivered row whose INSERT it finds is left to the next
+// pass. If it finds an UPDATE, rows whose topic or key differs from their INSERT are not reported.
 //
-// Equal rows take each other's records, so only their number shows a loss. Say rows 2 and 3 are equal, and the INSERT
-// of 2 is after the pass:
+// Rows whose records are equal and carry no id need more care. Any of these records can be matched to any of the rows,
+// so a loss shows only as too few records. Suppose that rows A and B are equal, and only the INSERT of B is after the
+// pass:
 //
-//   - If 3 is delivered, 2 can take its record. So the record of 2 counts from the next look on, or 3 would be missing.
-//   - If 3 is lost, it can take the record of 2. Then 2 is not excused, or the next pass would count that record again.
+//   - If both are delivered, the record of A may be matched to B, and A would look missing. Later searches therefore
+//     also accept the record of B, although its transaction is not part of this pass.
+//   - If A is lost, the record of B may be matched to A, so that B is the row without a record. classify then reports B
+//     instead of leaving it to the next pass. Otherwise that pass would count the same record again, and hide the loss.
 func (c *passComparison) readBinlogAhead(ctx context.Context) error {
-	defer c.closeTail() // the next pass reads this again
+	defer c.closeTail() // the next pass must read this part of the binlog again
 
+	// Unlike c.result.withoutInsert, this set also contains the rows that were matched to a record.
 	withoutInsert := map[rowID]bool{}
 	err := c.window.EachRowWithoutInsert(ctx, func(table, id string) {
 		if len(withoutInsert) < maxRecheckedRows {
@@ -34,6 +48,7 @@ func (c *passComparison) readBinlogAhead(ctx context.Context) error {
 		return err
 	}
 
+	// If this part of the binlog cannot be read, the next pass reports that.
 	c.tail.OnUnreadable = func(loss.Loss) {}
 	err = c.tail.ReadThrough(c.executed, func(row *outboxread.Row) error {
 		id := c.idOf(row)
@@ -53,7 +68,7 @@ func (c *passComparison) readBinlogAhead(ctx context.Context) error {
 	return c.classifyFindings(ctx)
 }
 
-// acceptRecordOf lets the records of an INSERT's transaction count in this pass.
+// acceptRecordOf allows the records from the transaction of an INSERT to be matched to the rows of this pass.
 func (c *passComparison) acceptRecordOf(insert *outboxread.Row) {
 	transaction, err := transactionOf(string(insert.Position))
 	if err == nil && c.window.Transactions != nil {

@@ -8,18 +8,28 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
-// connect finds the source's server. Each pass logs in again, because an open connection would stay with the former
-// server after its address has moved, and would show no new rows.
+// This file opens the connections that a pass (one round of the audit) needs. Each pass logs in to MySQL again, while
+// the connections to Kafka are reused from one pass to the next.
+
+// connect finds the source's MySQL server, lists its outbox tables, and sets p.reader and p.conn. The connection is
+// closed when ctx ends.
+//
+// The connection must not be reused by the next pass. After a failover has moved the address to another server, an open
+// connection would still lead to the old server. The audit would see no new rows there, and would let the cleanup
+// delete rows that it has never checked.
 func (p *pass) connect(ctx context.Context) (err error) {
 	p.tablesListedAt = time.Now()
 	if p.reader, err = p.opts.OpenRows(ctx, p.removedRules); err != nil {
 		return err
 	}
 	p.loadRenames()
+
 	if p.reader.Conn == nil {
 		p.reader.Conn, err = mysqlconn.Dial(ctx, p.reader.Login)
 	}
 	p.conn = p.reader.Conn
+
+	// With several tables, a lock on one table must not delay the audit of the others.
 	if err == nil && len(p.reader.Tables) > 1 {
 		p.reader.LockWait = tableLockWait
 		err = p.conn.LimitLockWaits(ctx, tableLockWait)
@@ -27,17 +37,19 @@ func (p *pass) connect(ctx context.Context) (err error) {
 	return err
 }
 
-// kafkaConnection keeps the connections to Kafka from pass to pass. The zero value is closed.
+// kafkaConnection keeps the connections to Kafka open between passes. The zero value is closed.
 type kafkaConnection struct {
 	cluster *kafkaread.Cluster
 	cancel  context.CancelFunc
 }
 
-// open leaves the link with current metadata. ctx must outlive the pass.
+// open makes k.cluster ready for a pass. It refreshes the metadata of the open connections, and calls connect if there
+// are none or the refresh fails. ctx must outlive the pass, because the connections are closed shortly after ctx ends.
 func (k *kafkaConnection) open(ctx context.Context, connect func(context.Context) (*kafkaread.Cluster, error)) error {
 	if k.cluster != nil && k.cluster.Refresh(ctx) == nil {
 		return nil
 	}
+
 	k.close()
 	ctx, cancel := context.WithCancel(ctx)
 	cluster, err := connect(withGracePeriod(ctx))
@@ -57,7 +69,8 @@ func (k *kafkaConnection) close() {
 	}
 }
 
-// withGracePeriod returns a context that ends repairGracePeriod after ctx.
+// withGracePeriod returns a context that ends repairGracePeriod after ctx does. A repair in a compacted topic can
+// overwrite a newer value of a key, and needs that time to publish the newer value again when the relay stops.
 func withGracePeriod(ctx context.Context) context.Context {
 	extended, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	context.AfterFunc(ctx, func() { time.AfterFunc(repairGracePeriod, cancel) })

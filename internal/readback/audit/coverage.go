@@ -19,52 +19,71 @@ import (
 	"outbox-relay/relay"
 )
 
+// To find a table's new rows without scanning the whole table, the audit needs an indexed column whose values grow with
+// each INSERT. Reading a table along that column is called a walk. This file chooses the column: an AUTO_INCREMENT
+// column if possible, and otherwise the creation time. A table with neither is audited only through the binlog, so a
+// row that bypasses the binlog goes unnoticed. In poll mode, a table without an AUTO_INCREMENT column is not audited at
+// all.
+//
+// pass.planWalk makes this choice for the running audit. Check makes the same choice for "outbox-relay check".
+
 const (
+	// statementTimeout limits each SQL statement of the audit.
 	statementTimeout = 30 * time.Second
-	// maxWalkedTables bounds the cursors in a checkpoint.
+	// maxWalkedTables is the most tables that are walked. Each needs a cursor in the checkpoint, whose size is limited.
 	maxWalkedTables = 1000
 )
 
-// walkKey is the indexed column along which the new rows of a table are found.
+// walkKey describes the column along which a table is walked, or why the table has no such column.
 type walkKey struct {
-	column          string // empty if there is none
-	isAutoIncrement bool   // it is AUTO_INCREMENT, and otherwise a time
-	hasCreatedAt    bool   // the table has a created_at that no update changes
-	whyNoColumn     string // there is none
-	tableIsAbsent   bool   // neither is there a table that can be read
-	// extraKeyColumns are the columns that tell rows with the same id apart.
+	column          string // empty if the table cannot be walked
+	isAutoIncrement bool   // column is AUTO_INCREMENT; otherwise it is the creation time
+	hasCreatedAt    bool   // the table has a created_at column without ON UPDATE
+	whyNoColumn     string // the reason why column is empty, for messages
+	tableIsAbsent   bool   // the table does not exist, or the account may not read it
+	// extraKeyColumns are the columns of the table's key other than "id". They are needed to identify a row, unless "id"
+	// is AUTO_INCREMENT, in which case the list is empty.
 	extraKeyColumns []string
-	lookedUpAt      time.Time // when it was looked up
+	lookedUpAt      time.Time // when this choice was made, so that a cached choice can expire
 }
 
-// findWalkKey chooses the key of a table. walked is the number of tables that have got one. A time will not do for polling:
-// clocks go back, and only the binlog shows the rows that a walk then misses.
-func findWalkKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table, polling bool, walked int) (walkKey, error) {
+// findWalkKey looks up a table's indexes and chooses its walkKey. walked is the number of tables that already have a
+// walk. A table that cannot be walked is not an error: its walkKey has an empty column.
+func findWalkKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table,
+	polling bool, walked int) (walkKey, error) {
 	switch {
 	case polling && t.Policy.Action == outbox.Delete:
 		return walkKey{whyNoColumn: "polling with action: delete leaves nothing to audit"}, nil
 	case walked >= maxWalkedTables:
 		return walkKey{whyNoColumn: fmt.Sprintf("the audit reads at most %d tables", maxWalkedTables)}, nil
 	}
+
 	plan, err := rowscan.NewPlan(ctx, c, t.Name, "")
+
 	switch {
 	case errors.Is(err, rowscan.ErrNoKey):
 		return walkKey{whyNoColumn: "it has no primary key"}, nil
 	case err != nil:
 		return walkKey{}, err
 	case plan == nil:
-		return walkKey{whyNoColumn: "it does not exist, or the relay's user has no SELECT privilege on it", tableIsAbsent: true}, nil
+		return walkKey{whyNoColumn: "it does not exist, or the relay's user has no SELECT privilege on it",
+			tableIsAbsent: true}, nil
 	}
 	return chooseWalkKey(plan, t.CreatedAt, polling), nil
 }
 
-// chooseWalkKey prefers an AUTO_INCREMENT column to the column createdAt. Either must begin an index.
+// chooseWalkKey prefers an AUTO_INCREMENT column to the time column named createdAt. Either must be the first column of
+// an index.
+//
+// Poll mode cannot use a time column. A clock can go back, which puts new rows behind the point that the audit has
+// reached, and only the binlog would still show those rows.
 func chooseWalkKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 	t := plan.Described()
 	var extraColumns []string
 	if id := t.Column("id"); !isWalkable(id) || !id.AutoIncrement {
 		extraColumns = slices.DeleteFunc(plan.KeyNames(), func(name string) bool { return strings.EqualFold(name, "id") })
 	}
+
 	created := t.Column(createdAt)
 	hasCreatedAt := isWalkable(created)
 	for _, c := range t.Columns {
@@ -78,6 +97,7 @@ func chooseWalkKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 	case hasCreatedAt && t.BeginsIndex(created.Name):
 		return walkKey{column: created.Name, hasCreatedAt: true, extraKeyColumns: extraColumns}
 	}
+
 	why := "it has neither an AUTO_INCREMENT key nor an index that begins with " + createdAt
 	if created == nil {
 		why = "it has neither an AUTO_INCREMENT key nor an indexed time column that poll.created_at names"
@@ -87,12 +107,12 @@ func chooseWalkKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 
 var walkableTypes = []string{"tinyint", "smallint", "mediumint", "int", "bigint", "datetime", "timestamp"}
 
-// isWalkable reports whether a column exists, and holds integers or times that the server does not update.
+// isWalkable reports whether a column exists, contains integers or times, and has no ON UPDATE clause.
 func isWalkable(c *catalog.Column) bool {
 	return c != nil && !c.OnUpdate && slices.Contains(walkableTypes, c.DataType)
 }
 
-// coverage describes what the audit reads of a table.
+// coverage describes, for "status" and "check", how the audit covers a table. rows.Binlog is nil in poll mode.
 func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay.AuditTable {
 	t := relay.AuditTable{Table: table.String(), Covered: true}
 	switch {
@@ -106,19 +126,22 @@ func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay
 	default:
 		t.Covered, t.Coverage = false, "not covered, because "+k.whyNoColumn
 	}
+
 	if rows.Replica && t.Covered {
 		t.Coverage += "; the audit reads a replica, so it cannot check rows that never reach that replica"
 	}
 	return t
 }
 
-// Check returns what the audit would cover. It warns unless the table itself is read, on the primary.
+// Check returns one result for each table, which describes how the audit would cover it. The result is a warning if the
+// table cannot be walked, or if the audit would read from a replica.
 func Check(ctx context.Context, rows *outboxread.Reader) (results []checks.Result, err error) {
 	c, err := mysqlconn.Dial(ctx, rows.Login)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	walked := 0
 	for i := range rows.Tables {
 		t := &rows.Tables[i]
@@ -129,6 +152,7 @@ func Check(ctx context.Context, rows *outboxread.Reader) (results []checks.Resul
 		if key.column != "" {
 			walked++
 		}
+
 		r := checks.New(checks.OK, checks.CoverageOf, t.Name.String(), key.coverage(t.Name, rows).Coverage)
 		if key.column == "" || rows.Replica {
 			r.State, r.Steps = checks.Warning, problem.Hint("see docs/run/audit.md")

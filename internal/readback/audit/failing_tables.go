@@ -16,36 +16,50 @@ import (
 	"outbox-relay/router"
 )
 
-// A table that cannot be read is left out of a pass. It keeps its cursor, from which a later pass reads it.
+// One table that cannot be read, for example because of a lock or a missing privilege, must not stop the audit of the
+// other tables. A pass of the audit therefore excludes such a table and continues. In binlog mode it still compares the
+// table's INSERTs with Kafka.
+//
+// The table's cursor, which records how far the table has been read, stays where it is and is marked as suspended. The
+// cleanup goes by the time of the suspension. When the table can be read again, a pass resumes from that cursor, and
+// searches Kafka from that time. A tableWalk is the range of one table that a pass reads.
 
-// tableLockWait is how long a pass waits for one of several tables.
+// tableLockWait is how long a statement waits for a lock on a table, if the audit has other tables to read.
 const tableLockWait = 2 * time.Second
 
-// comparisonError is an error of the comparison, which passes through the reading of a table.
+// comparisonError wraps an error that occurred while a table was being read, but that came from the comparison, such as
+// a full disk. It fails the whole pass instead of excluding the table.
 type comparisonError struct{ error }
 
 func (e comparisonError) Unwrap() error { return e.error }
 
-// tryExcludeTable returns nil if the pass goes on without a table, and otherwise err, which names the table.
+// tryExcludeTable handles an error from reading a table. It returns nil if it has excluded the table, so that the pass
+// can continue. Otherwise it returns the error, and the pass fails. err must already name the table.
 func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err error) error {
 	err = p.opts.Grants.Advise(p.conn, err, table)
 	switch {
+	// The error is not specific to this table, or no other table is left to audit.
 	case !trouble.OfTable(err), errors.As(err, new(comparisonError)), len(p.excludedTables)+1 >= len(p.reader.Tables):
 		return err
-	case mayBeSchemaChange(err) && p.failures < maxQuietFailures && !p.failingTables.Has(table): // the next attempt will do
+	// A migration is probably under way. Retry the pass a few times before the table is reported.
+	case mayBeSchemaChange(err) && p.failures < maxQuietFailures && !p.failingTables.Has(table):
 		return err
 	}
+
+	// Do not blame the table if the connection itself no longer works.
 	if _, down := p.conn.Rows(ctx, statementTimeout, "SELECT 1"); down != nil {
 		return err
 	}
+
 	p.excludedTables[table] = true
 	if p.failingTables.Failed(table, err) && !p.omitsTableWarnings {
-		p.opts.Logger.Warn("the audit cannot read a table; retrying, and auditing the others", trouble.LogAttrs(table, err)...)
+		p.opts.Logger.Warn("the audit cannot read a table; retrying, and auditing the others",
+			trouble.LogAttrs(table, err)...)
 	}
 	return nil
 }
 
-// eachWalk calls step for each walk, and drops those whose tables fail.
+// eachWalk calls step for each walk. If step fails and the table can be excluded, the walk is removed from p.walks.
 func (p *pass) eachWalk(ctx context.Context, step func(*tableWalk) error) error {
 	for _, w := range p.walks {
 		if err := step(w); err != nil {
@@ -54,6 +68,7 @@ func (p *pass) eachWalk(ctx context.Context, step func(*tableWalk) error) error 
 			}
 		}
 	}
+
 	p.walks = slices.DeleteFunc(p.walks, func(w *tableWalk) bool { return p.excludedTables[w.table.Name] })
 	return nil
 }
@@ -65,7 +80,8 @@ func wrapTableError(table binlog.TableName, err error) error {
 	return fmt.Errorf("table %s: %w", table, err)
 }
 
-// keepExcludedCursors adds the cursors of the tables that the pass has not read, and forgets the errors of the others.
+// keepExcludedCursors adds the suspended cursors of the excluded tables to cursors, which the next pass will start
+// from. It also clears the recorded errors of all other tables.
 func (p *pass) keepExcludedCursors(cursors map[string]*cursor) {
 	p.failingTables.Keep(func(table binlog.TableName) bool { return p.excludedTables[table] })
 	for table := range p.excludedTables {
@@ -75,12 +91,16 @@ func (p *pass) keepExcludedCursors(cursors map[string]*cursor) {
 	}
 }
 
-// suspendedCursor returns the next cursor of a table that has one, and that the pass has not read.
+// suspendedCursor returns the next cursor for a table that this pass has not read. The table must have a previous
+// cursor.
 func (p *pass) suspendedCursor(table binlog.TableName) *cursor {
 	c := *p.previous.Cursors[table.String()]
 	if c.SuspendedAt.IsZero() {
 		c.SuspendedAt, c.SuspendedPosition = p.previous.Through, p.previous.Position
 	}
+
+	// Only the binlog shows which rows the relay deliberately skipped, and the pass that resumes the table will not read
+	// this part of the binlog again. Store their ids, so that it does not report those rows as missing.
 	skipped := map[string]bool{}
 	for id := range p.skipped {
 		if id.table == router.TableName(table).String() && len(skipped) < maxStoredSkips {
@@ -91,7 +111,9 @@ func (p *pass) suspendedCursor(table binlog.TableName) *cursor {
 	return &c
 }
 
-// prepareResumedTables prepares for the tables that earlier passes have left out. Those passes have read their INSERTs.
+// prepareResumedTables prepares the pass to read the tables that earlier passes excluded. Those passes have already
+// read the INSERTs of the tables' rows, so this pass takes over what they learned: which rows were skipped, and which
+// transactions the rows can belong to.
 func (p *pass) prepareResumedTables() {
 	p.resumedTables = map[binlog.TableName]bool{}
 	for name, c := range p.previous.Cursors {
@@ -103,6 +125,7 @@ func (p *pass) prepareResumedTables() {
 			p.skipped[rowID{table.String(), id}] = true
 		}
 	}
+
 	for _, w := range p.walks {
 		if w.from != nil && w.from.SuspendedPosition != nil && p.position != nil {
 			p.resumedTables[w.table.Name] = true
@@ -111,23 +134,28 @@ func (p *pass) prepareResumedTables() {
 	}
 }
 
-// isFromResumedTable reports whether a row of a table may have had its INSERT in an earlier pass.
+// isFromResumedTable reports whether a row was read from a table that earlier passes excluded. One of those passes may
+// have read the row's INSERT.
 func (p *pass) isFromResumedTable(row *outboxread.Row) bool {
 	return !row.FromBinlog && len(p.resumedTables) > 0 && p.resumedTables[p.reader.TableOf(row)]
 }
 
-// firstSearch returns the records that are read up to ends. They reach back to when a returned table was last read.
+// firstSearch returns the bounds of the normal search in Kafka: from the offsets that the previous pass recorded, up to
+// ends. If the pass resumes a table, the search reaches back to when that table was last read.
 func (p *pass) firstSearch(ends verify.Offsets) verify.ReadBounds {
 	since := p.earliestPublishTime()
-	return verify.ReadBounds{From: p.startOffsets, Since: since.Add(-narrowSearchMargin), To: ends, Wide: since.Before(p.previous.Through)}
+	return verify.ReadBounds{From: p.startOffsets, Since: since.Add(-narrowSearchMargin), To: ends,
+		Wide: since.Before(p.previous.Through)}
 }
 
-// auditedThrough returns the time through which all tables are audited, including those that fail. The caller holds mu.
+// auditedThrough returns the time through which all tables have been audited, including the tables that cannot be read.
+// The caller holds mu.
 func (a *Auditor) auditedThrough() time.Time {
 	through := a.state.Through
 	if a.failingTables.Len() == 0 {
 		return through
 	}
+
 	for name, c := range a.state.Cursors {
 		if table, err := router.ParseTableName(name); err == nil && a.failingTables.Has(binlog.TableName(table)) {
 			through = earliest(through, c.SuspendedAt)

@@ -8,27 +8,34 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// These keep the wait for a tick well within the five minutes that the alerts allow.
+// One process can run several sources, each with its own audit. If they publish to the same topic, each audit would
+// fetch the same records from Kafka. A Group lets them share the fetched records instead.
+//
+// An audit works in passes, and a pass may use only records that were fetched after its audit.delay had ended. Sharing
+// therefore works only if the passes read Kafka at about the same moment, so each pass waits for the Group's next
+// "tick". The ticks come from the clock, so a source whose MySQL server hangs does not delay the others.
+
+// These limits keep the wait for a tick well below five minutes, the extra lag that the alerts tolerate.
 const maxTickSlack, maxTickInterval = 15 * time.Second, 75 * time.Second
 
-// Group makes the audits of a process read Kafka at the same times, so that they can share the responses. They go by
-// the clock, and not by each other.
+// Group coordinates the audits of one process, so that they read Kafka at the same times and share the responses.
 type Group struct {
-	share *kafkaread.Share
-	began time.Time
-	delay time.Duration
+	share *kafkaread.Share // the cache of Fetch responses
+	began time.Time        // the time from which ticks are counted
+	delay time.Duration    // audit.delay
 }
 
-// NewGroup returns a Group for audits with one delay. It keeps the responses in dir.
+// NewGroup returns a Group for audits that all have the given audit.delay. It caches the responses in dir.
 func NewGroup(delay time.Duration, dir string) *Group {
 	return &Group{share: kafkaread.NewShare(dir, delay), began: time.Now(), delay: delay}
 }
 
-// nextTick returns when to look for the rows whose delay ends at due.
+// nextTick returns the first tick after due, which is the time at which the delay of a pass ends.
 //
-// Ticks are a delay and a slack apart, so a pass that begins within the slack after one is due before the next. With a
-// delay of a minute, they are at 75 s, 150 s and so on. A pass that begins at 78 s looks at 150 s. One that begins at
-// 95 s looks at 225 s, and is then in step with the others. A longer delay has further ticks in between.
+// The time between ticks is the delay plus some slack. A pass that starts within the slack after one tick is therefore
+// ready for the next tick. With a delay of one minute, the ticks are at 75 s, 150 s, 225 s and so on. A pass that
+// starts at 78 s reads Kafka at 150 s. A pass that starts at 95 s misses that tick and reads at 225 s, together with
+// the other audits. With a longer delay, the time is divided evenly so that ticks are at most maxTickInterval apart.
 func (g *Group) nextTick(due time.Time) time.Time {
 	if due.Before(g.began) {
 		return due
@@ -39,7 +46,7 @@ func (g *Group) nextTick(due time.Time) time.Time {
 	return due.Add(period - due.Sub(g.began)%period)
 }
 
-// fetchedSince returns nil if g is nil.
+// fetchedSince returns a view of the shared responses that were requested after t. It returns nil if g is nil.
 func (g *Group) fetchedSince(t time.Time) *kafkaread.Shared {
 	if g == nil {
 		return nil
@@ -47,10 +54,11 @@ func (g *Group) fetchedSince(t time.Time) *kafkaread.Shared {
 	return g.share.Since(t)
 }
 
-// delayEnd returns the end of the delay. A record counts only if Kafka still has it then.
+// delayEnd returns when audit.delay ends for this pass. A row is delivered only if Kafka still has its record then.
 func (p *pass) delayEnd() time.Time { return p.began.Add(p.opts.Delay) }
 
-// awaitDelay waits until the pass may read Kafka.
+// awaitDelay waits until the pass may read Kafka. That is the end of its delay, or the following tick if at least two
+// audits of the Group read the same topic.
 func (p *pass) awaitDelay(ctx context.Context) error {
 	g := p.opts.Group
 	if g != nil {

@@ -8,30 +8,44 @@ import (
 	"time"
 )
 
+// The audit reads each table in the order of its AUTO_INCREMENT column, and stores the greatest id as a cursor. But ids
+// are assigned before the commit. If a pass reads ids 1, 2 and 5, then 3 and 4 may still be committed later, behind the
+// cursor. Such ids form an id gap, which later passes read again so that no row escapes the audit. Rows that are still
+// pending, or that polling has marked as failed, are remembered as id ranges for the same reason.
+//
+// This file finds, limits and formats these ranges, and does no I/O. tableWalk uses it while it reads a table, and
+// pass.commitProgress uses it to decide which ranges to keep.
+
 const (
-	// An empty hole is read again for emptyIDGapLifetime, while it is among the newest maxEmptyIDGaps of its table. Its id may
-	// belong to an INSERT that waits for a lock, or to a transaction that is open on another server.
+	// An id gap without a row, even an uncommitted one, usually comes from a rollback. But its id may also belong to an
+	// INSERT that is waiting for a lock, or to a transaction that is open on another server. So it is read again for
+	// emptyIDGapLifetime, as long as it is among the newest maxEmptyIDGaps of its table.
 	emptyIDGapLifetime = 10 * time.Minute
 	maxEmptyIDGaps     = 1000
-	// maxFailedRows bounds the failed rows that are read again. A range takes the room of at least minFailedRangeCost of them,
-	// which bounds the checkpoint.
+	// maxFailedRows is the most failed rows that are read again in each pass. A range counts as at least
+	// minFailedRangeCost rows, which limits the checkpoint to 500 ranges.
 	maxFailedRows, minFailedRangeCost = 10_000, 20
-	// rangesPerStatement is how many ranges one statement names.
+	// rangesPerStatement is the most id ranges that go into one SQL statement.
 	rangesPerStatement = 500
 
+	// whyTooManyIDGaps describes, in a message, the rows whose id gaps had to be dropped.
 	whyTooManyIDGaps = "uncommitted or pending rows, which were too many to remember"
 )
 
-// idRange is a range of ids whose rows, if there are any, have yet to be audited.
+// idRange is a range of ids whose rows, if there are any, have not been audited yet.
 type idRange struct {
-	from, to uint64
-	foundAt  time.Time
-	hasRow   bool // by an uncommitted or pending row, so it is kept without a horizon
+	from, to uint64    // inclusive
+	foundAt  time.Time // when the range was first found to be empty
+	hasRow   bool      // it contains an uncommitted or pending row, so it does not expire
 }
 
-// idGapFinder subtracts ids, which come in ascending order, from some ranges.
+// idGapFinder finds the ids that have no row. The caller sets remaining to the ranges that it is about to read, calls
+// subtract with the id of each row, and then calls finish. For the range 1-6 and the ids 1, 2 and 5, found is then 3-4
+// and 6-6.
 type idGapFinder struct{ remaining, found []idRange }
 
+// subtract records that a row with this id exists. Ids must come in ascending order, so any lower id that is still in
+// remaining has no row, and moves to found.
 func (f *idGapFinder) subtract(id uint64) {
 	for len(f.remaining) > 0 && f.remaining[0].to < id {
 		f.found, f.remaining = append(f.found, f.remaining[0]), f.remaining[1:]
@@ -39,6 +53,7 @@ func (f *idGapFinder) subtract(id uint64) {
 	if len(f.remaining) == 0 || id < f.remaining[0].from {
 		return
 	}
+
 	r := &f.remaining[0]
 	if id > r.from {
 		f.found = append(f.found, idRange{from: r.from, to: id - 1, foundAt: r.foundAt})
@@ -49,10 +64,14 @@ func (f *idGapFinder) subtract(id uint64) {
 	}
 }
 
-// finish makes gaps of the ranges that no id has reached.
+// finish moves the ranges after the last row to found.
 func (f *idGapFinder) finish() { *f = idGapFinder{found: append(f.found, f.remaining...)} }
 
-// pruneIDGaps drops the empty holes that are past the horizon. Of the others it keeps at most room, and counts the rest.
+// pruneIDGaps chooses the id gaps to keep, preferring those with the highest ids. ranges and kept are in ascending
+// order.
+//
+// It keeps up to room id gaps that contain a row, and lost counts those that did not fit. In addition, it keeps a
+// limited number of empty id gaps that have not expired. Dropping an empty id gap does not count as lost.
 func pruneIDGaps(ranges []idRange, room int, now time.Time) (kept []idRange, lost int64) {
 	empty := 0
 	for _, r := range slices.Backward(ranges) {
@@ -69,7 +88,8 @@ func pruneIDGaps(ranges []idRange, room int, now time.Time) (kept []idRange, los
 	return kept, lost
 }
 
-// addPendingID adds the id of a row that has to be read again. Ids come in ascending order.
+// addPendingID adds the id of a row that must be read again, and extends the last range if the id is adjacent to it.
+// Ids must come in ascending order.
 func addPendingID(ranges []idRange, id uint64) []idRange {
 	if n := len(ranges); n > 0 && ranges[n-1].hasRow && ranges[n-1].to+1 == id {
 		ranges[n-1].to = id
@@ -78,12 +98,13 @@ func addPendingID(ranges []idRange, id uint64) []idRange {
 	return append(ranges, idRange{from: id, to: id, hasRow: true})
 }
 
-// addFailedID is addPendingID for a failed row. It forgets the oldest once there are far too many.
+// addFailedID is addPendingID for a failed row. To bound memory, it drops the oldest ranges beyond maxFailedRows.
 func addFailedID(ranges []idRange, id uint64) []idRange {
 	return addPendingID(ranges[max(len(ranges)-maxFailedRows, 0):], id)
 }
 
-// keepNewestFailed returns the newest failed rows that fit the room, and takes them from it.
+// keepNewestFailed returns the ranges with the highest ids that fit into *room, which is a number of rows, and
+// subtracts their cost from *room. It may shorten the oldest returned range in place.
 func keepNewestFailed(ranges []idRange, room *uint64) []idRange {
 	first := len(ranges)
 	for ; first > 0 && *room >= minFailedRangeCost; first-- {
@@ -100,7 +121,7 @@ func sortedRanges(a, b []idRange) []idRange {
 	return ranges
 }
 
-// rangesCondition returns the SQL condition that a column is in one of the holes.
+// rangesCondition returns an SQL condition that is true if column, a quoted name, is in one of the ranges.
 func rangesCondition(column string, ranges []idRange) string {
 	parts := make([]string, len(ranges))
 	for i, r := range ranges {
@@ -109,6 +130,8 @@ func rangesCondition(column string, ranges []idRange) string {
 	return "(" + strings.Join(parts, " OR ") + ")"
 }
 
+// formatRanges returns the form in which a checkpoint stores ranges: the first id of each, and the number of further
+// ids. For example, 3-4 and 6-6 become "3+1 6+0".
 func formatRanges(ranges []idRange) string {
 	parts := make([]string, len(ranges))
 	for i, r := range ranges {
@@ -117,6 +140,8 @@ func formatRanges(ranges []idRange) string {
 	return strings.Join(parts, " ")
 }
 
+// parseRanges reverses formatRanges, and ignores malformed parts. It sets hasRow, because empty id gaps are never
+// stored.
 func parseRanges(text string) (ranges []idRange) {
 	for part := range strings.FieldsSeq(text) {
 		var from, more uint64

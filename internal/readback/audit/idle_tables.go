@@ -10,35 +10,47 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
+// Each pass of the audit asks every table for its greatest id or time, to find the rows that are new since the table's
+// stored cursor. With hundreds of mostly idle tables, that would take hundreds of statements. This file asks many
+// tables in one statement, so that pass.findCurrentEnds queries individually only the tables that have changed.
+//
+// A tableWalk describes the range of one table that a pass reads. The walk of an idle table is empty.
+
 const (
-	// From minTablesToBatch on, one statement finds the idle ones among tablesPerStatement.
+	// Batching is used with at least minTablesToBatch tables. One statement covers up to tablesPerStatement tables.
 	minTablesToBatch, tablesPerStatement = 20, 100
 )
 
-// findIdleWalks returns the finished walks of the tables that still end at their cursors. That spares each of them its own
-// statements. A polled table needs those, to show that its ids have not begun again. A table that fails is left to
-// them too, along with the others of its statement.
+// findIdleWalks returns an empty walk for each table whose greatest value still equals its cursor. The caller queries
+// all other tables individually. If a statement fails, none of its tables is returned, and the individual queries then
+// show which table caused the error.
+//
+// It returns nothing in poll mode, where every table needs further queries to show that it is not reusing ids.
 func (p *pass) findIdleWalks(ctx context.Context) map[binlog.TableName]*tableWalk {
 	if p.reader.Binlog == nil || len(p.reader.Tables) < minTablesToBatch {
 		return nil
 	}
+
 	var walks []*tableWalk
 	for _, t := range p.reader.Tables {
 		if w := p.walkIfIdle(t); w != nil {
 			walks = append(walks, w)
 		}
 	}
+
 	idle := map[binlog.TableName]*tableWalk{}
 	for batch := range slices.Chunk(walks, tablesPerStatement) {
 		ends := make([]string, len(batch))
 		for i, w := range batch {
 			ends[i] = w.selectFrom("CAST(MAX(" + sqlname.Quote(w.column) + ") AS CHAR)")
 		}
-		// A SELECT can have only 61 tables on some servers, and a UNION any number.
+
+		// Some servers allow only 61 tables in one SELECT, but a UNION can have any number.
 		rows, err := p.conn.Rows(ctx, statementTimeout, strings.Join(ends, " UNION ALL "))
 		if err != nil || len(rows) != len(batch) {
 			continue
 		}
+
 		for i, w := range batch {
 			if rows[i][0] == w.last {
 				idle[w.table.Name] = w
@@ -48,7 +60,8 @@ func (p *pass) findIdleWalks(ctx context.Context) map[binlog.TableName]*tableWal
 	return idle
 }
 
-// walkIfIdle returns the walk that a table has if it has no new rows, or nil if it has to be read anyway.
+// walkIfIdle returns the walk that a table would have if it had no new rows. It returns nil if the table must be
+// queried individually anyway: it has no usable cursor, it has id gaps to read again, or the last pass did not read it.
 func (p *pass) walkIfIdle(t outboxread.Table) *tableWalk {
 	key, c := p.walkKeys[t.Name], p.previous.Cursors[t.Name.String()]
 	if c == nil || key.column != c.Column || len(c.idGaps) > 0 || !c.SuspendedAt.IsZero() || p.failingTables.Has(t.Name) {

@@ -10,19 +10,30 @@ import (
 	"outbox-relay/router"
 )
 
-// A row and its INSERT are usually in one pass, where their id pairs them. This file has the two exceptions.
+// In binlog mode, a pass of the audit usually reads each new row twice: from its table, and as an INSERT in the binlog.
+// Package verify pairs the two by the row's id. pass.addRow calls trackInsertPairing to detect the two cases in which
+// pairing fails, and which could otherwise make a delivered row look missing:
+//
+//   - A slow commit puts the INSERT into one pass and the table's row into a later pass. The later pass must then
+//     accept the records of that earlier transaction.
+//   - A column of the id is added or dropped between the INSERT and the read, so the two get different ids. Rows of
+//     that table that have no record are then reported as unknown (not checked) instead of missing.
 
-// maxRecentInserts is how many transactions can wait for one commit.
+// maxRecentInserts is the most transactions that are assumed to be in the binlog with their commits still unfinished.
 const maxRecentInserts = 5000
 
-// insertPositions has the first rows of the newest transactions that were read from the binlog, with their positions. On
-// MariaDB and without GTIDs, the binlog has a transaction while its commit still waits for the disk or a replica. Its
-// rows then come in a later pass.
-type insertPositions struct{ newer, older map[uint64]string } // by pass.rowHash
+// insertPositions remembers the newest transactions that were read from the binlog. It maps the rowHash of a
+// transaction's first row in each table to the transaction's position. When newer is full, it replaces older, which
+// bounds the memory.
+//
+// This is needed on MariaDB and on servers without GTIDs. There a transaction can be read from the binlog while its
+// commit is still waiting for the disk or for a replica, so SELECT shows its rows only in a later pass.
+type insertPositions struct{ newer, older map[uint64]string }
 
 var rowSeed = maphash.MakeSeed()
 
-// rowHash is idOf as a hash, which is cheap enough for every row. The row must have the pass's layout.
+// rowHash returns a hash of a row's table and id. Unlike idOf, it is cheap enough to call for every row. It uses
+// p.tableHash, so trackIDColumns must have been called for the row's layout.
 func (p *pass) rowHash(row *outboxread.Row) uint64 {
 	id := p.withCompositeID(row).ID
 	if len(id) == 0 {
@@ -38,27 +49,32 @@ func (i *insertPositions) add(id uint64, position string) {
 	i.newer[id] = position
 }
 
-// insertPairing is what a pass knows about the rows that may lack their INSERTs.
+// insertPairing is the part of a pass that tracks the rows which cannot be paired with their INSERTs.
 type insertPairing struct {
-	earlierTransactions gtid.Set            // transactions whose INSERTs an earlier pass has read, and whose rows this one has
-	layout              *event.Table        // of the previous row
-	tableHash           uint64              // of its table
-	idColumns           map[string][]string // by table
-	idColumnsChanged    map[string]bool     // tables whose idColumns have changed
+	// earlierTransactions has the transactions whose INSERTs an earlier pass read, and whose table rows this pass reads.
+	earlierTransactions gtid.Set
+	layout              *event.Table        // the table and columns of the previous row
+	tableHash           uint64              // the hash of that table's name
+	idColumns           map[string][]string // for each table, the columns that formed the id of its latest row
+	idColumnsChanged    map[string]bool     // the tables whose idColumns changed during this pass
 }
 
-// trackInsertPairing notes what may keep a row of binlog mode from being paired.
+// trackInsertPairing is called for every row in binlog mode. For an INSERT, it remembers the position. For a row from a
+// table, it checks whether an earlier pass has read the row's INSERT.
 func (p *pass) trackInsertPairing(row *outboxread.Row) {
 	isNewLayout := row.Table != p.layout
 	if isNewLayout {
 		p.trackIDColumns(row)
 	}
+
 	if row.FromBinlog {
+		// The rows of a transaction become visible together, so one row is enough to recognize the transaction.
 		if isNewLayout || row.Number == 0 {
 			p.recentInserts.add(p.rowHash(row), string(row.Position))
 		}
 		return
 	}
+
 	id := p.rowHash(row)
 	for _, positions := range [...]map[uint64]string{p.recentInserts.newer, p.recentInserts.older} {
 		if position, ok := positions[id]; ok {
@@ -69,16 +85,18 @@ func (p *pass) trackInsertPairing(row *outboxread.Row) {
 	}
 }
 
-// trackIDColumns notes a table whose rows have got or lost a column of their id. An INSERT from before that looks like a
-// second row.
+// trackIDColumns is called when a row has another layout than the previous row. It records whether the row's table has
+// gained or lost a column of its id. An INSERT from before such a change looks like a separate row.
 func (p *pass) trackIDColumns(row *outboxread.Row) {
 	name := p.reader.TableOf(row)
 	absent := func(column string) bool { return row.Column(column) < 0 }
 	columns := slices.DeleteFunc(append([]string{"id"}, p.walkKeys[name].extraKeyColumns...), absent)
+
 	table := router.TableName(name).String()
 	if before, seen := p.idColumns[table]; seen && !slices.Equal(before, columns) {
 		p.idColumnsChanged[table] = true
 	}
+
 	p.layout, p.idColumns[table] = row.Table, columns
 	p.tableHash = maphash.String(rowSeed, table)
 }

@@ -10,12 +10,25 @@ import (
 	"outbox-relay/router"
 )
 
-// initNewTables stores the end of each table that has got its first rule. If that waited for the end of a
-// pass, the rows until then would never be audited.
+// Each pass of the audit reads a table from its cursor, the greatest id or time that the previous pass reached. That
+// read is called a walk. This file decides where the walk starts when a table has no usable cursor:
+//
+//   - A table that has just got its first rule starts at its end, because the audit checks only new rows.
+//   - A polled table that has appeared under an existing rule, or that reuses ids after a TRUNCATE, is read from its
+//     first row. All its rows may be new, and poll mode has no binlog that would show them.
+//
+// p.previous is the progress that the previous pass stored. runPass calls initNewTables, and planWalk calls
+// findWalkStart.
+
+// initNewTables stores a cursor at the end of each table that has just got its first rule. It does so before the main
+// work of the pass, which can fail or take long. If the cursor were stored only after a successful pass, the rows
+// inserted until then would never be audited.
 func (p *pass) initNewTables(ctx context.Context) error {
 	if !slices.ContainsFunc(p.reader.Tables, p.isNewTable) {
 		return nil
 	}
+
+	// findCurrentEnds fills in the pass, and the pass calls it again later, so use a copy here.
 	passCopy := *p
 	if err := passCopy.findCurrentEnds(ctx); err != nil {
 		return err
@@ -24,24 +37,29 @@ func (p *pass) initNewTables(ctx context.Context) error {
 	return nil
 }
 
+// isNewTable reports whether a table has got its first rule since the last pass, and has no cursor yet.
 func (p *pass) isNewTable(t outboxread.Table) bool {
 	return p.previous.Cursors[t.Name.String()] == nil && !p.hadRules(t.Name)
 }
 
-// findWalkStart sets where a walk begins. A polled table is read from its beginning if it has appeared or reuses its ids.
+// findWalkStart sets w.from to the cursor at which the walk starts, or leaves it nil if the table starts at its current
+// end.
 func (p *pass) findWalkStart(ctx context.Context, w *tableWalk) (err error) {
 	if c := p.previous.Cursors[w.table.Name.String()]; c != nil && w.canResumeFrom(*c) {
 		w.from, w.renamed = c, c.Renamed
 	}
-	if p.reader.Binlog != nil {
+	if p.reader.Binlog != nil { // the remaining steps are for poll mode
 		return nil
 	}
+
+	// The next cursor stores these values, so that the next pass can detect reused ids or a changed primary key.
 	if w.createdAt, err = w.createdAtOf(ctx, p.conn, w.last); err != nil {
 		return err
 	}
 	if w.primaryKey, err = w.describePrimaryKey(ctx, p.conn); err != nil {
 		return err
 	}
+
 	readFromStart := p.appearedUnderExistingRule(w.table)
 	if w.from != nil {
 		readFromStart, err = w.reusesIDs(ctx, p.conn)
@@ -49,20 +67,23 @@ func (p *pass) findWalkStart(ctx context.Context, w *tableWalk) (err error) {
 	if !readFromStart || err != nil {
 		return err
 	}
+
+	// Start at the first row, unless the table turns out to be an audited table under a new name.
 	p.readFromStart[router.TableName(w.table.Name).String()] = true
 	w.from = &cursor{Column: w.column}
 	return p.resumeRenamedTable(ctx, w)
 }
 
-// appearedUnderExistingRule reports whether a polled table has come under an existing rule since the last pass. No binlog has its
-// first rows.
+// appearedUnderExistingRule reports whether a polled table was created or renamed since the last pass, under a rule
+// that already existed. Such a table has no cursor, and is not in the list of tables that existed but could not be
+// audited. If that list is full, the table may have been omitted from it, so the result is false.
 func (p *pass) appearedUnderExistingRule(t outboxread.Table) bool {
 	name, known := t.Name.String(), p.previous.UncoveredTables
 	return p.hadRules(t.Name) && p.previous.Cursors[name] == nil &&
 		!slices.Contains(known, name) && len(known) < maxWalkedTables
 }
 
-// uncoveredTables returns the next value of state.Unwalked.
+// uncoveredTables returns the polled tables that exist but cannot be audited, for the next state.UncoveredTables.
 func (p *pass) uncoveredTables() (names []string) {
 	for i, t := range p.coverage {
 		if !t.Covered && !p.walkKeys[p.reader.Tables[i].Name].tableIsAbsent && len(names) < maxWalkedTables {
@@ -72,6 +93,7 @@ func (p *pass) uncoveredTables() (names []string) {
 	return names
 }
 
+// storeNewCursors adds a cursor for each new table among walks, and asks the relay to save a checkpoint.
 func (p *pass) storeNewCursors(walks []*tableWalk) {
 	cursors := map[string]*cursor{}
 	maps.Copy(cursors, p.previous.Cursors)
@@ -79,13 +101,17 @@ func (p *pass) storeNewCursors(walks []*tableWalk) {
 		if !p.isNewTable(w.table) {
 			continue
 		}
+
+		// If the rule history has the table's greatest id from when the rule took effect, start there instead of at the
+		// current end. The rows inserted since then are then audited too.
 		c := w.endCursor()
 		atRuleStart, known := p.relevantRuleHistory().ContentAtStart(router.TableName(w.table.Name))
-		if known && atRuleStart.Column == w.column { // the end when the rule took effect
+		if known && atRuleStart.Column == w.column {
 			c.After, c.CreatedAt = strconv.FormatUint(atRuleStart.Last, 10), ""
 		}
 		cursors[w.table.Name.String()] = c
 	}
+
 	p.previous.Cursors = cursors
 	p.withLock(func() { p.state.Cursors = cursors })
 	p.relay.Save()

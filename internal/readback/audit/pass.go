@@ -23,67 +23,87 @@ import (
 	"outbox-relay/router"
 )
 
+// A pass is one round of the audit: it checks the rows that were committed since the previous pass began. The Auditor
+// calls runPass in a loop. The order of the steps prevents false alarms: a pass chooses its end (its "target"), reads
+// the new rows from the tables, waits until the relay has published them, reads their INSERTs from the binlog, and only
+// then looks for their records in Kafka. The progress advances last, so a failed pass is repeated.
+//
+// A tableWalk reads the new rows of one table, in the order of an AUTO_INCREMENT or time column, from the table's
+// stored cursor. A verify.Window collects the rows and compares them with Kafka. "Unknown" rows cannot be checked.
+
 const (
-	// walkKeyLifetime is how long the audit relies on the indexes that it has looked up.
-	walkKeyLifetime    = 10 * time.Minute
+	// walkKeyLifetime is how long a table's walk column is cached before its indexes are looked up again.
+	walkKeyLifetime = 10 * time.Minute
+	// rowVisibilityDelay is the time allowed for a transaction in the binlog to become visible to SELECT.
 	rowVisibilityDelay = 100 * time.Millisecond
-	// columnsTimeout is how long storeColumns may hold a pass up.
+	// columnsTimeout is how long storeColumns may delay a pass.
 	columnsTimeout = 15 * time.Second
 )
 
-// pass audits the rows that were committed since the previous one began. DESIGN.md explains the order of its steps.
+// pass has the working data of one pass. Data that outlives the pass is in the embedded Auditor.
 type pass struct {
 	*Auditor
 	insertPairing
 
-	previous     state // as the previous pass left it
-	reader       *outboxread.Reader
+	previous     state              // the progress at the start of this pass
+	reader       *outboxread.Reader // lists and reads the tables; reader.Binlog is nil in poll mode
 	conn         *mysqlconn.Conn
 	window       *verify.Window
-	removedRules rulehistory.Rules // see findRemovedRules
-	walks        []*tableWalk
-	coverage     []relay.AuditTable
-	sample       *sample // nil if all rows are read whole
+	removedRules rulehistory.Rules  // rules removed since the last pass, whose tables are audited one last time
+	walks        []*tableWalk       // one for each table that has a walk column and can be read
+	coverage     []relay.AuditTable // one for each of reader.Tables, in the same order
+	sample       *sample            // the rows of which only the keys are read; nil if all rows are read in full
 
-	readFromStart  map[string]bool                // tables that are read from their beginning
-	excludedTables map[binlog.TableName]bool      // tables that cannot be read
-	resumedTables  map[binlog.TableName]bool      // see prepareResumedTables
-	overflowRanges map[binlog.TableName][]idRange // see cursor.Rest
+	readFromStart  map[string]bool                // polled tables that are new or reuse ids, so all their rows are read
+	excludedTables map[binlog.TableName]bool      // tables that this pass cannot read, and leaves to a later pass
+	resumedTables  map[binlog.TableName]bool      // tables that earlier passes excluded, and that this pass reads
+	overflowRanges map[binlog.TableName][]idRange // the parsed cursor.Overflow of each table
 
-	isCatchingUp      bool      // the pass ends at an earlier goal
-	tablesListedAt    time.Time // just before its tables were listed
-	began             time.Time // when its ends were noted
-	through           time.Time // as in goal
-	position          *gtid.Set // the end of this pass in the binlog; nil in poll mode
-	columns           json.RawMessage
-	executed          *gtid.Set // has every transaction whose rows were read, once awaitRelayCaughtUp has returned
-	binlogIncomplete  bool      // a part of the binlog is unknown, and with it INSERTs, UPDATEs and which rows were skipped
-	sawColumnMismatch bool      // a row's columns did not fit the rules
+	isCatchingUp   bool            // the pass ends at a stored, earlier target instead of the present
+	tablesListedAt time.Time       // just before the tables were listed
+	began          time.Time       // when the ends of the binlog and the tables were read
+	through        time.Time       // the next value of state.Through
+	position       *gtid.Set       // where this pass ends in the binlog; nil in poll mode
+	columns        json.RawMessage // the tables' column layouts at position
+	// executed is the server's GTID set, read after the ends of the tables. Once awaitRelayCaughtUp has returned, it
+	// contains the transaction of every row that was read.
+	executed *gtid.Set
+	// binlogIncomplete is set if part of the binlog could not be read. The pass may then have missed INSERTs and UPDATEs,
+	// and cannot tell which rows the relay skipped there.
+	binlogIncomplete bool
+	// sawColumnMismatch is set if a row's columns did not fit the rules.
+	sawColumnMismatch bool
 
-	skipped      map[rowID]bool       // on purpose
-	schemaErrors map[rowID]error      // rows whose schema cannot be loaded, which is harmless only if they were skipped
-	failed       map[string][]idRange // such rows of polled tables, by table
-	unchecked    uncheckedRows
+	skipped      map[rowID]bool       // rows that the relay deliberately did not publish
+	schemaErrors map[rowID]error      // rows whose schema cannot be loaded; the pass fails unless they were skipped
+	failed       map[string][]idRange // polled rows that are marked as failed and whose record cannot be built, by table
+	unchecked    uncheckedRows        // the rows that will be reported as unknown
 }
 
+// runPass runs one pass. tailCtx must outlive the pass, because the binlog reader (the tail) and the Kafka connections
+// stay open for the next pass.
 func (a *Auditor) runPass(tailCtx context.Context) (err error) {
-	ctx, cancel := context.WithCancel(tailCtx) // closes the connections
+	ctx, cancel := context.WithCancel(tailCtx) // cancel closes the other MySQL connections of this pass
 	defer cancel()
 	p := &pass{
 		Auditor: a, skipped: map[rowID]bool{}, schemaErrors: map[rowID]error{},
-		failed: map[string][]idRange{}, insertPairing: insertPairing{idColumns: map[string][]string{}, idColumnsChanged: map[string]bool{}},
+		failed:        map[string][]idRange{},
+		insertPairing: insertPairing{idColumns: map[string][]string{}, idColumnsChanged: map[string]bool{}},
 	}
 	a.withLock(func() { p.previous = a.state })
 	p.removedRules = p.findRemovedRules()
 	if len(p.removedRules) > 0 {
-		defer a.closeTail() // it reads their tables too
+		defer a.closeTail() // the next pass must not read the tables of the removed rules
 	}
+
 	a.enterStage(stageConnectMySQL)
 	if err := p.connect(ctx); err != nil {
 		return err
 	}
+
+	// The very first pass checks nothing and needs no Kafka. It only stores the current ends as the starting point.
 	a.enterStage(stageInit)
-	if p.previous.Through.IsZero() { // the first start needs no Kafka
+	if p.previous.Through.IsZero() {
 		if err := p.findCurrentEnds(ctx); err != nil {
 			return err
 		}
@@ -94,6 +114,9 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 		return err
 	}
 	p.storeColumns(ctx)
+
+	// Read the end offsets of the topics before choosing the rows. A row that is not visible yet cannot have a record
+	// before these offsets, so the next pass can start reading Kafka there.
 	a.enterStage(stageConnectKafka)
 	if err := a.kafka.open(tailCtx, a.opts.OpenKafka); err != nil {
 		return err
@@ -103,11 +126,15 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
+	// Choose the end of the pass, and prepare the comparison.
 	a.enterStage(stageRead)
 	if err := p.chooseTarget(ctx); err != nil {
 		return err
 	}
-	positionsChanged := p.previous.ModeSwitched || slices.ContainsFunc(p.walks, func(w *tableWalk) bool { return w.renamed || w.primaryKeyChanged() })
+	// A record's position header identifies its row, unless the mode, the table's name or its primary key has changed.
+	positionsChanged := p.previous.ModeSwitched ||
+		slices.ContainsFunc(p.walks, func(w *tableWalk) bool { return w.renamed || w.primaryKeyChanged() })
 	p.window = v.NewWindow(ctx, positionsChanged, p.relevantRuleHistory())
 	defer p.window.Close()
 	p.window.ModeSwitched, p.window.ExpectedTopics = p.previous.ModeSwitched, a.topics
@@ -115,6 +142,8 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	p.loadOverflowRanges()
 	p.sample = p.newSample(v.TempDir)
 	defer p.sample.close()
+
+	// Read the tables, wait until the relay has published their rows, and then read the binlog.
 	for _, step := range []func(context.Context) error{p.awaitLargeBacklog, p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
@@ -130,18 +159,25 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := p.completeSample(ctx); err != nil {
 		return err
 	}
+
+	// The binlog has now shown which rows the relay skipped. Any other row must have a schema.
 	for id, err := range p.schemaErrors {
 		if !p.skipped[id] {
-			p.withLock(p.dropReachedTargets) // its INSERT may be after this goal
+			// The row may have been skipped, with its INSERT after this target. Make the retry end later.
+			p.withLock(p.dropReachedTargets)
 			return err
 		}
 	}
+
+	// The relay has published the rows, so their records are before the current end offsets. A pass that is catching up
+	// limits its search by time instead.
 	var ends verify.Offsets
 	if !p.isCatchingUp {
 		if ends, err = v.EndOffsets(ctx, p.window.Topics()); err != nil {
 			return err
 		}
 	}
+
 	a.enterStage(stageCompare)
 	if err := p.awaitDelay(ctx); err != nil {
 		return err
@@ -149,30 +185,38 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := p.findLateRows(ctx); err != nil {
 		return err
 	}
+
 	result, err := p.compareAndRepair(ctx, ends)
 	if err != nil {
 		return err
 	}
-	if result.missing > 0 { // the addresses may lead to another cluster by now
+	if result.missing > 0 { // reconnect, in case the brokers' addresses now lead to another cluster
 		a.kafka.close()
 	}
+
+	// Remember where the next pass starts to read Kafka. After a pass that is catching up, nextStartOffsets are too late:
+	// the rows between its target and the present have records before those offsets.
 	a.topics = p.window.Topics()
 	if p.isCatchingUp || len(a.startOffsets) > maxTopics {
 		clear(a.startOffsets)
 	}
-	if !p.isCatchingUp { // otherwise later rows have records before next
+	if !p.isCatchingUp {
 		maps.Copy(a.startOffsets, nextStartOffsets)
 	}
 	p.commitProgress(result)
 	return nil
 }
 
-// storeColumns stores the columns that the tables have at the stored position. If that waited for the end of a pass, a
-// restart would have to look them up again, which a migration can make impossible. It leaves errors to readBinlog.
+// storeColumns looks up the tables' column layouts at the stored position, and saves them in the checkpoint. They are
+// needed to decode a binlog that does not name columns. They are saved before the pass instead of at its end, because a
+// restart would otherwise have to look them up again, which can be impossible after a migration.
+//
+// A failure is only logged. readBinlog reports the error if it persists.
 func (p *pass) storeColumns(ctx context.Context) {
 	if p.columnsStored || p.tail != nil || p.reader.Binlog == nil || p.previous.Position == nil {
 		return
 	}
+
 	p.columnsStored = true
 	ctx, cancel := context.WithTimeout(ctx, columnsTimeout)
 	defer cancel()
@@ -181,12 +225,14 @@ func (p *pass) storeColumns(ctx context.Context) {
 		p.opts.Logger.Debug("the audit cannot look up columns yet", "err", err)
 		return
 	}
+
 	p.previous.Columns = columns
 	p.withLock(func() { p.state.Columns = columns })
 	p.relay.Save()
 }
 
-// findCurrentEnds finds the present end of the binlog, and then of each table.
+// findCurrentEnds makes the present the end of the pass, and plans the walk of each table. It reads the end of the
+// binlog before the ends of the tables, so that the pass never reads an INSERT whose row it is too early to see.
 func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 	p.began = time.Now()
 	if p.reader.Binlog != nil {
@@ -202,11 +248,14 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 			}
 		}
 	}
+
+	// Keep the cached walk columns only for the tables that are still listed.
 	known := p.walkKeys
 	p.walkKeys = map[binlog.TableName]walkKey{}
 	for _, t := range p.reader.Tables {
 		p.walkKeys[t.Name] = known[t.Name]
 	}
+
 	p.readFromStart, p.excludedTables = map[string]bool{}, map[binlog.TableName]bool{}
 	idle := p.findIdleWalks(ctx)
 	for _, t := range p.reader.Tables {
@@ -216,7 +265,8 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 				if err := p.tryExcludeTable(ctx, t.Name, wrapTableError(t.Name, err)); err != nil {
 					return err
 				}
-				p.coverage = append(p.coverage, relay.AuditTable{Table: t.Name.String(), Covered: true, Coverage: coverageUnreadable})
+				p.coverage = append(p.coverage,
+					relay.AuditTable{Table: t.Name.String(), Covered: true, Coverage: coverageUnreadable})
 				continue
 			}
 		}
@@ -225,13 +275,17 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 			p.walks = append(p.walks, w)
 		}
 	}
+
+	// In poll mode, nothing shows the rows of a table that was created after the tables were listed, so the pass is
+	// complete only up to that time. A replica does not have the rows that it has not applied yet.
 	p.through = p.began
-	if p.position == nil && !p.previous.Through.IsZero() { // no binlog shows the rows of a table that has appeared since
+	if p.position == nil && !p.previous.Through.IsZero() {
 		p.through = p.tablesListedAt
 	}
 	if p.reader.Replica {
 		p.through = p.through.Add(-p.relay.ReplicaDelay())
 	}
+
 	if p.position != nil {
 		if p.executed, err = p.reader.Executed(ctx); err != nil {
 			return err
@@ -242,11 +296,14 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 }
 
 const (
+	// coverageUnreadable is the coverage that the status shows for a table that cannot be read.
 	coverageUnreadable = "its new rows wait until it can be read"
-	whyBinlogPurged    = "it was purged before the audit had read it, so rows that were deleted since cannot be checked"
+	// whyBinlogPurged completes the message about a part of the binlog that the audit could not read.
+	whyBinlogPurged = "it was purged before the audit had read it, so rows that were deleted since cannot be checked"
 )
 
-// planWalk finds the key of a table, and its rows since the last pass. Without a key the walk has no column.
+// planWalk chooses the column by which a table is read, and finds the range of rows that are new since the last pass.
+// If the table has no suitable column, the walk's column is empty.
 func (p *pass) planWalk(ctx context.Context, t outboxread.Table) (w *tableWalk, err error) {
 	w = &tableWalk{table: t, walkKey: p.walkKeys[t.Name]}
 	if w.column == "" || time.Since(w.lookedUpAt) > walkKeyLifetime || p.failingTables.Has(t.Name) {
@@ -256,25 +313,30 @@ func (p *pass) planWalk(ctx context.Context, t outboxread.Table) (w *tableWalk, 
 		w.lookedUpAt = time.Now()
 		p.walkKeys[t.Name] = w.walkKey
 	}
+
 	if w.column != "" {
 		err = w.findEnd(ctx, p.conn)
 	}
-	if err == nil && w.column != "" {
+	if err == nil && w.column != "" { // findEnd can clear the column
 		err = p.findWalkStart(ctx, w)
 	}
 	return w, err
 }
 
-// addRow passes a row on to the comparison.
+// addRow adds a row, from a table or from the binlog, to the comparison.
 func (p *pass) addRow(row *outboxread.Row) error {
+	// Leave out rows that earlier passes have dealt with. For a resumed table, those passes have compared the INSERTs.
 	if p.wasAudited(row) || p.isFromResumedTable(row) && row.State == outboxread.Failed {
 		return nil
 	}
+
+	// Without its INSERT, nothing shows what a row contained when it was published. The row may have been updated since,
+	// so a record with the same id and key but another value is accepted. That is not safe in a table that is read from
+	// its start: the table may reuse ids, so such a record may belong to an earlier row.
 	name := p.reader.TableOf(row)
-	// Nothing shows what was published of a polled row that was updated. But if the ids may have begun again, a record
-	// with another value may be that of an earlier row.
 	mayHaveNoInsert := p.reader.Binlog == nil || p.previous.ModeSwitched || p.isFromResumedTable(row)
 	maybeUpdated := mayHaveNoInsert && (len(p.readFromStart) == 0 || !p.readFromStart[router.TableName(name).String()])
+
 	if p.reader.Binlog != nil {
 		p.trackInsertPairing(row)
 	}
@@ -282,24 +344,27 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	if err != nil {
 		return err
 	}
-	err = p.window.Add(p.withCompositeID(p.withoutFailedStatus(row)), verify.AddOptions{MaybeUpdated: maybeUpdated, InsertOnly: isKeyOnly})
+	err = p.window.Add(p.withCompositeID(p.withoutFailedStatus(row)),
+		verify.AddOptions{MaybeUpdated: maybeUpdated, InsertOnly: isKeyOnly})
 	isColumnMismatch := errors.Is(err, verify.ErrColumnMismatch)
 	if !isColumnMismatch && !errors.Is(err, verify.ErrNoSchema) {
 		return err
 	}
+
+	// The row's expected record cannot be built. That is harmless if the relay did not publish the row either.
 	var skips int
 	var skipsIncomplete bool
 	p.withLock(func() { skips, skipsIncomplete = len(p.skips.positions), !p.skips.overflowedAt.IsZero() })
 	switch id := p.idOf(row); {
-	case row.State == outboxread.Failed && p.reader.Binlog == nil:
+	case row.State == outboxread.Failed && p.reader.Binlog == nil: // an operator may set it back to pending
 		p.failed[id.table] = addFailedID(p.failed[id.table], row.Serial)
-	case p.skipped[id], row.State == outboxread.Failed:
-	case isColumnMismatch && p.reader.Binlog == nil: // polling waits for the rule too
+	case p.skipped[id], row.State == outboxread.Failed: // no record is expected
+	case isColumnMismatch && p.reader.Binlog == nil: // the poller also waits until the rule fits the table
 		return err
 	case isColumnMismatch, skipsIncomplete:
 		p.sawColumnMismatch = p.sawColumnMismatch || isColumnMismatch
 		p.unchecked.add(1, fmt.Sprintf("a row of %s: %v", name, err), true)
-	case len(p.schemaErrors) < skips:
+	case len(p.schemaErrors) < skips: // the row may be one of the skipped rows; runPass checks that later
 		p.schemaErrors[id] = err
 	default:
 		return err
@@ -307,12 +372,17 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	return nil
 }
 
-// withoutFailedStatus returns a row without its failed status if the relay's skips are known. Binlog mode publishes a row
-// whatever its status, and the application may have written that one. A row that keeps it is unknown if it is absent.
+// withoutFailedStatus returns a copy of a failed row with its status cleared, so that the row counts as missing if it
+// has no record. Binlog mode publishes a row whatever its status, and the application may have written the failed
+// status.
+//
+// The row is returned unchanged if the relay may have set the status: in poll mode, after switch-mode, or if the list
+// of skipped rows is incomplete. In binlog mode, a row that keeps the status and has no record is unknown.
 func (p *pass) withoutFailedStatus(row *outboxread.Row) *outboxread.Row {
 	if row.State != outboxread.Failed || p.reader.Binlog == nil || p.previous.ModeSwitched {
 		return row
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.skips.overflowedAt.IsZero() {
@@ -322,13 +392,17 @@ func (p *pass) withoutFailedStatus(row *outboxread.Row) *outboxread.Row {
 	return row
 }
 
+// readTables adds the new rows of each table to the comparison.
 func (p *pass) readTables(ctx context.Context) error {
 	var connCache outboxread.ConnCache
 	defer connCache.Close()
+
 	ended := time.Now()
 	narrow := p.comparesInserts()
 	return p.eachWalk(ctx, func(w *tableWalk) error {
-		if !w.isAutoIncrement && len(w.rangeConditions()) > 0 { // more rows may come in the same second
+		// A walk by time ends at the newest time in the table, but more rows may get that same time. Wait until that second
+		// is over, and until the transactions with rows in the range have ended.
+		if !w.isAutoIncrement && len(w.rangeConditions()) > 0 {
 			if err := backoff.Sleep(ctx, time.Second-time.Since(ended)); err != nil {
 				return err
 			}
@@ -336,36 +410,41 @@ func (p *pass) readTables(ctx context.Context) error {
 				return wrapTableError(w.table.Name, err)
 			}
 		}
+
 		how := outboxread.Scan{ConnCache: &connCache, OnlyNeededColumns: narrow, ExtraColumns: w.extraKeyColumns}
 		return p.tolerateMalformed(w, p.readSampled(ctx, w, how))
 	})
 }
 
-// addTableRow is add, but tells the errors of the comparison from those of the table.
+// addTableRow is addRow for a row that was read from a table. It wraps errors in comparisonError, so that a failure of
+// the comparison is not blamed on the table. A column mismatch is the table's fault, so it is not wrapped.
 func (p *pass) addTableRow(row *outboxread.Row) error {
 	err := p.addRow(row)
-	if err == nil || errors.Is(err, verify.ErrColumnMismatch) { // that is the table's own
+	if err == nil || errors.Is(err, verify.ErrColumnMismatch) {
 		return err
 	}
 	return comparisonError{err}
 }
 
-// tolerateMalformed takes the result of reading a table. A value that cannot be read makes its rows unknown, since it
-// would fail for ever.
+// tolerateMalformed filters the error from reading a table. A value that cannot be decoded would make every retry fail,
+// so the table's new rows are reported as unknown and the pass continues. Any other error is returned.
 func (p *pass) tolerateMalformed(w *tableWalk, err error) error {
 	if !errors.Is(err, value.ErrMalformed) {
 		return err
 	}
+
 	p.unchecked.add(1, "a table: "+err.Error(), true)
 	w.idGaps = idGapFinder{}
 	return nil
 }
 
-// awaitCommits waits while an open transaction has rows in the range of a walk along a time. Unlike ids, times leave no
-// gap by which a later pass could find them.
+// awaitCommits waits until no open transaction has rows in the range of a walk by time. An uncommitted row with an
+// AUTO_INCREMENT id leaves an id gap that a later pass can read again. Times have no such gaps, so the cursor would
+// move past the row for good.
 func (p *pass) awaitCommits(ctx context.Context, w *tableWalk) (err error) {
 	p.setWaiting("a transaction that is open in table " + w.table.Name.String())
 	defer p.setWaiting("")
+
 	ended := waitUntil(ctx, func() bool {
 		var open bool
 		open, err = w.hasUncommitted(ctx, p.conn)
@@ -374,7 +453,7 @@ func (p *pass) awaitCommits(ctx context.Context, w *tableWalk) (err error) {
 	return cmp.Or(ended, err)
 }
 
-// awaitRelay waits until the relay is done with the rows of the pass.
+// awaitRelay waits until the relay has published or skipped the rows of the pass.
 func (p *pass) awaitRelay(ctx context.Context) error {
 	if p.isCatchingUp {
 		return p.awaitRelayAtTarget(ctx)
@@ -382,7 +461,8 @@ func (p *pass) awaitRelay(ctx context.Context) error {
 	return p.awaitRelayCaughtUp(ctx)
 }
 
-// awaitRelayCaughtUp waits until the relay is done with every row that was read, even if it was committed after the goal.
+// awaitRelayCaughtUp waits until the relay has published or skipped every row that was read, including rows that were
+// committed after the target. To include their transactions, it reads p.executed again.
 func (p *pass) awaitRelayCaughtUp(ctx context.Context) (err error) {
 	if p.position != nil {
 		if err := backoff.Sleep(ctx, outboxread.CommitDelay); err != nil {
@@ -395,6 +475,8 @@ func (p *pass) awaitRelayCaughtUp(ctx context.Context) (err error) {
 	return p.awaitRelayAtTarget(ctx)
 }
 
+// awaitRelayAtTarget waits until the relay's stored checkpoint contains the unaudited transactions of p.executed. In
+// poll mode, it waits until the relay has published the rows that were due at p.began.
 func (p *pass) awaitRelayAtTarget(ctx context.Context) error {
 	var unaudited *gtid.Set
 	if p.position != nil {
@@ -403,8 +485,10 @@ func (p *pass) awaitRelayAtTarget(ctx context.Context) error {
 			unaudited.AddSet(gtid.Intersect(p.previous.CatchUp, p.executed))
 		}
 	}
+
 	p.setWaiting("the relay to publish the rows")
 	defer p.setWaiting("")
+
 	var lost error
 	asked := time.Now()
 	err := waitUntil(ctx, func() bool {
@@ -416,11 +500,13 @@ func (p *pass) awaitRelayAtTarget(ctx context.Context) error {
 	return cmp.Or(err, lost)
 }
 
-// checkServerHasTransactions returns an error if the source is known to lack some transactions. After a failover that has lost
-// them, the relay would never be done with them.
+// checkServerHasTransactions returns an error if the server definitely does not have all the given transactions. A
+// failover can lose transactions, and the pass would then wait for the relay forever. If the server cannot be asked,
+// the result is nil.
 func (p *pass) checkServerHasTransactions(ctx context.Context, transactions *gtid.Set) error {
-	ctx, cancel := context.WithCancel(ctx) // closes the connection
+	ctx, cancel := context.WithCancel(ctx) // cancel closes the connection
 	defer cancel()
+
 	rows, err := p.opts.OpenRows(ctx, nil)
 	if err != nil {
 		return nil
@@ -431,11 +517,13 @@ func (p *pass) checkServerHasTransactions(ctx context.Context, transactions *gti
 	return fmt.Errorf("the server at %s lacks transactions that the audit has seen", rows.Login.At())
 }
 
-// readBinlog adds the INSERTs since the previous pass. ctx must outlive this one.
+// readBinlog adds the INSERTs between the previous pass and p.position to the comparison. ctx must outlive the pass,
+// because the binlog reader stays open for the next pass.
 func (p *pass) readBinlog(ctx context.Context) (err error) {
 	if p.position == nil || p.previous.Position == nil {
 		return nil
 	}
+
 	p.recordReplacedBinlog()
 	if p.relay.Servers != nil {
 		p.reader.AllowForgottenTransactions(p.relay.Servers())
@@ -448,10 +536,11 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		}
 		p.tailAddress = p.reader.Login.At()
 	}
+
 	var skipped map[string]bool
 	p.withLock(func() { skipped = maps.Clone(p.skips.positions) })
 	p.tail.OnUnreadable = func(l loss.Loss) {
-		if l.Reason == loss.Purged { // its own text is about the relay's reader
+		if l.Reason == loss.Purged { // the original text describes the relay's reader, not the audit's
 			l.Detail = whyBinlogPurged
 		}
 		p.recordUnreadBinlog(l.Detail)
@@ -462,7 +551,10 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		}
 		return p.addRow(row)
 	})
-	if halt, ok := errors.AsType[*binlog.SourceError](err); ok { // the relay has been led past it
+
+	// The relay has already moved past this part of the binlog, for example after an operator's skip, so a retry would not
+	// help. Report the part as unknown, and assume that it may contain UPDATEs.
+	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
 		why := halt.Detail
 		if halt.Reason == binlog.ReasonPurged {
 			why = whyBinlogPurged
@@ -475,8 +567,11 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	} else if err != nil {
 		return err
 	}
+
 	p.window.HasUpdates = p.tail.Updated()
-	if p.unchecked.rows == 0 { // otherwise the binlog may be another
+	// A record without an id is attributed to a row by its GTID, so list the transactions of this pass. If anything is
+	// unchecked, the binlog may have been replaced and its GTIDs reused, so the list is left unset.
+	if p.unchecked.rows == 0 {
 		p.window.Transactions = gtid.Minus(p.executed, p.previous.Position)
 		p.window.Transactions.AddSet(&p.earlierTransactions)
 	}
@@ -484,7 +579,8 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 	return err
 }
 
-// findLateRows looks for rows that have appeared behind the walks since they were read.
+// findLateRows checks which id gaps have a row by now, committed or not. Such a row belongs to a transaction that was
+// still open when the table was read. Its id gap is kept, so that a later pass reads the row.
 func (p *pass) findLateRows(ctx context.Context) error {
 	return p.eachWalk(ctx, func(w *tableWalk) error {
 		if !w.isAutoIncrement {
@@ -494,7 +590,8 @@ func (p *pass) findLateRows(ctx context.Context) error {
 	})
 }
 
-// commitProgress records the outcome, and moves the progress past the rows.
+// commitProgress ends a successful pass. It advances the progress past the rows, reports the rows that could not be
+// checked, updates the counters, and asks the relay to save a checkpoint.
 func (p *pass) commitProgress(result *passResult) {
 	s, now := p.previous, time.Now()
 	s.Through = p.through
@@ -502,9 +599,13 @@ func (p *pass) commitProgress(result *passResult) {
 	s.Columns = p.columns
 	s.ModeSwitched = false
 	s.CatchUp = nil
-	if !p.isCatchingUp || p.began.After(p.created) { // rows after an earlier goal may have been published under other rules
+	// If the target is from before this session, the rows after it may have been published under earlier rules, so the
+	// earlier fingerprints are kept.
+	if !p.isCatchingUp || p.began.After(p.created) {
 		s.Rules = p.opts.Rules
 	}
+
+	// Move each cursor to the end of its walk, and remember the ids before it that must be read again.
 	s.Cursors = map[string]*cursor{}
 	room, failedRoom := maxIDGaps, uint64(maxFailedRows)
 	for _, w := range p.walks {
@@ -512,10 +613,12 @@ func (p *pass) commitProgress(result *passResult) {
 		idGaps, lost := pruneIDGaps(sortedRanges(w.idGaps.found, result.pending[name]), room, now)
 		room = max(room-len(idGaps), 0)
 		if lost > 0 {
-			p.unchecked.add(lost, whyTooManyIDGaps, p.position == nil) // otherwise the binlog has them
+			// Only poll mode blocks the cleanup for this. Binlog mode still audits the rows through their INSERTs.
+			p.unchecked.add(lost, whyTooManyIDGaps, p.position == nil)
 		}
 		failed := keepNewestFailed(sortedRanges(p.failed[name], result.failed[name]), &failedRoom)
-		if p.isCatchingUp && w.primaryKeyChanged() { // it may have changed after this goal
+		// The key may have changed after this target, so the next pass must notice the change too.
+		if p.isCatchingUp && w.primaryKeyChanged() {
 			w.primaryKey = w.from.PrimaryKey
 		}
 		c := w.endCursor()
@@ -525,6 +628,9 @@ func (p *pass) commitProgress(result *passResult) {
 	p.keepExcludedCursors(s.Cursors)
 	p.keepAbsentCursors(s.Cursors, now)
 	s.UncoveredTables, s.FirstStartFailedAt = p.uncoveredTables(), time.Time{}
+
+	// Report the rows that could not be checked, unless an operator has already dismissed their period. Their possible
+	// loss is opened before the progress advances, so that the cleanup never sees the progress without the loss.
 	p.recordLateStart()
 	p.recordUnreadTables()
 	if !p.previous.Through.IsZero() {
@@ -535,13 +641,15 @@ func (p *pass) commitProgress(result *passResult) {
 	isDismissed := p.isPeriodDismissed(earliest(p.previous.Through, p.unchecked.oldest), s.Through)
 	if p.unchecked.rows > 0 && !isDismissed {
 		s.Unknown.add(p.unchecked.rows, p.unchecked.firstReason, earliest(p.previous.Through, p.unchecked.oldest), now)
-		p.opts.Logger.Warn("the audit could not check some rows", "rows", p.unchecked.rows, "detail", p.unchecked.firstReason)
+		p.opts.Logger.Warn("the audit could not check some rows", "rows", p.unchecked.rows,
+			"detail", p.unchecked.firstReason)
 	}
 	p.unchecked.blockingReason = cmp.Or(p.unchecked.blockingReason, s.forgottenReason)
 	s.forgottenReason = ""
 	if p.unchecked.blockingReason != "" && p.opts.Deletes && !isDismissed {
 		p.relay.Lost(p.unchecked.possibleLoss(p.previous.Through, p.began))
 	}
+
 	if s.Since.IsZero() || p.unchecked.rows+result.missing > 0 {
 		s.Since = s.Through
 	}
@@ -552,6 +660,7 @@ func (p *pass) commitProgress(result *passResult) {
 	s.Missing += result.missing
 	s.Repaired += result.repaired
 	s.RepairStopped = cmp.Or(s.RepairStopped, result.repairStopped)
+
 	p.withLock(func() {
 		p.state, p.missingInPass = s, 0
 		p.verifiedByDigest += result.verifiedByDigest
@@ -561,15 +670,18 @@ func (p *pass) commitProgress(result *passResult) {
 		p.skips.dropAudited(s.Position, p.began)
 		p.dropReachedTargets()
 	})
+
 	p.resolveSkipLosses(&s)
 	p.relay.Save()
 }
 
-// resolveSkipLosses ends the possible losses of skipped transactions, if all rows of their time were found.
+// resolveSkipLosses resolves the possible loss of a skipped transaction if the audit has found every row of the loss's
+// period in Kafka. That conclusion requires that every table was read directly, and on the primary.
 func (p *pass) resolveSkipLosses(s *state) {
 	if p.reader.Replica || len(p.walks) < len(p.reader.Tables) {
 		return
 	}
+
 	for _, l := range p.relay.Losses() {
 		if l.Reason == loss.Skipped && !l.From.Before(s.Since) && l.EndedBefore(s.Through) {
 			p.opts.Logger.Info("the audit has found all rows of a possible loss", "id", l.ID)

@@ -13,11 +13,21 @@ import (
 	"outbox-relay/router"
 )
 
-// absentCursorLifetime is how long the cursor of a polled table outlasts the table, which a migration may rename and bring back.
+// A table can leave the audit while its last rows are still unchecked: its rule is removed, or the table is dropped or
+// renamed. This file keeps those rows from being overlooked. If the rule is removed, one more pass of the audit reads
+// the table under the old rule. If the table disappears, its cursor (the greatest id or time that was audited) is kept,
+// so that the audit can continue from there if the table comes back, possibly under another name.
+//
+// p.previous is the progress that the previous pass stored, and a tableWalk is the range of one table that a pass
+// reads.
+
+// absentCursorLifetime is how long the cursor of a polled table is kept after the table has disappeared. A migration
+// may rename a table and later rename it back.
 const absentCursorLifetime = 24 * time.Hour
 
-// findRemovedRules returns the last rules of the tables that have lost them since the previous pass. This pass audits their
-// last rows, unless reading keeps failing: the operator may be taking them apart.
+// findRemovedRules returns the last rules of the tables that have lost all their rules since the previous pass, so that
+// this pass can audit their last rows. It returns nil if the last attempt failed while reading: the operator may be
+// dismantling those tables, and they must not block the audit forever.
 func (p *pass) findRemovedRules() rulehistory.Rules {
 	var failing bool
 	p.withLock(func() { failing = p.err != nil && p.failedStage == stageRead })
@@ -27,7 +37,7 @@ func (p *pass) findRemovedRules() rulehistory.Rules {
 	return p.ruleHistory.RulesRemovedSince(p.previous.Through)
 }
 
-// hasNoRule reports whether none of today's rules covers a table.
+// hasNoRule reports whether none of the current rules applies to a table.
 func (p *pass) hasNoRule(table string) bool {
 	name, err := router.ParseTableName(table)
 	return err == nil && !anyRuleCovers(p.opts.Rules, binlog.TableName(name))
@@ -39,8 +49,10 @@ func (p *pass) tableExists(table string) bool {
 	})
 }
 
-// resumeRenamedTable lets a polled table that has appeared continue from the cursor of one that is gone. The proof is that
-// it has that cursor's row. Its earlier rows were audited under the former name.
+// resumeRenamedTable is called for a polled table that is about to be read from its start. It checks whether the table
+// is really a vanished table under a new name, which is assumed if it has the row at that table's cursor, with the same
+// id and created_at. The walk then starts at that cursor, because the earlier rows were audited under the old name. If
+// several cursors match, the one with the greatest id is used.
 func (p *pass) resumeRenamedTable(ctx context.Context, w *tableWalk) error {
 	for name, c := range p.previous.Cursors {
 		after, _ := strconv.ParseUint(c.After, 10, 64)
@@ -50,6 +62,7 @@ func (p *pass) resumeRenamedTable(ctx context.Context, w *tableWalk) error {
 		if c.CreatedAt == "" || !hasSameKeys || !isInUnreadRange || p.tableExists(name) {
 			continue
 		}
+
 		createdAt, err := w.createdAtOf(ctx, p.conn, c.After)
 		if err != nil {
 			return err
@@ -61,11 +74,13 @@ func (p *pass) resumeRenamedTable(ctx context.Context, w *tableWalk) error {
 	return nil
 }
 
-// keepRenamedCursors adds the cursors of the tables that the binlog has renamed away, and whose rules may follow.
+// keepRenamedCursors adds to cursors the previous cursor of each table that is absent because it was renamed. The
+// table's rule may follow the rename, and the audit then continues from that cursor. It is used in binlog mode.
 func (p *pass) keepRenamedCursors(cursors map[string]*cursor) {
 	for _, t := range p.reader.Tables {
 		name := t.Name.String()
-		// A pass that is behind does not wait for the relay to read the rename.
+		// A pass that is catching up has waited for the relay only up to an earlier point. The relay may not have read the
+		// rename yet, so any absent table may have been renamed.
 		renamed := p.isCatchingUp || p.reader.Renames.RenamedTo(t.Name) != t.Name
 		if renamed && p.walkKeys[t.Name].tableIsAbsent && p.previous.Cursors[name] != nil {
 			cursors[name] = p.suspendedCursor(t.Name)
@@ -73,16 +88,20 @@ func (p *pass) keepRenamedCursors(cursors map[string]*cursor) {
 	}
 }
 
-// keepAbsentCursors adds the cursors of the tables that do not exist now.
+// keepAbsentCursors adds to cursors, which the next pass will start from, the cursors of the tables that do not exist
+// now.
 func (p *pass) keepAbsentCursors(cursors map[string]*cursor, now time.Time) {
-	if p.position != nil { // the binlog has the rows of a table that comes back
+	// In binlog mode, the binlog shows the rows of a table that comes back, so only a renamed table needs its cursor.
+	if p.position != nil {
 		p.keepRenamedCursors(cursors)
 		return
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(p.previous.Cursors)) {
 		if cursors[name] != nil || p.tableExists(name) || p.hasNoRule(name) {
 			continue
 		}
+
 		c := *p.previous.Cursors[name]
 		c.SuspendedAt = earliest(c.SuspendedAt, p.previous.Through)
 		if now.Sub(c.SuspendedAt) < absentCursorLifetime && len(cursors) < maxWalkedTables {
@@ -91,7 +110,8 @@ func (p *pass) keepAbsentCursors(cursors map[string]*cursor, now time.Time) {
 	}
 }
 
-// earliestPublishTime returns a time before the rows of the pass were published.
+// earliestPublishTime returns the time from which the rows of this pass can have been published. That is the end of the
+// previous pass, or earlier if this pass reads a table that was absent or unreadable for a while.
 func (p *pass) earliestPublishTime() time.Time {
 	since := p.previous.Through
 	for _, w := range p.walks {

@@ -13,20 +13,31 @@ import (
 	"outbox-relay/router"
 )
 
-// Rename returns a value of Checkpoint.Audit in which a table continues under a new name. unread has the transactions
-// that the relay reads again for that table. It may be nil.
+// The audit stores its progress by table name, including a cursor with the greatest id or time that it has read. When
+// an outbox table is renamed and its rule follows, the progress must move to the new name, or the table's latest rows
+// would never be audited. Package inspect calls Rename to do that in the checkpoint. In poll mode no binlog shows the
+// rename, so inspect uses WasRenamed to recognize the table.
+//
+// The last two functions let a running pass of the audit use the renames that the relay has read from the binlog.
+
+// Rename returns text, a value of Checkpoint.Audit, with a table's progress moved from its old name to its new name.
+// unread has the transactions that the relay will read again to publish the rows inserted under the new name. It may be
+// nil.
 func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) json.RawMessage {
 	var s storedState
 	if json.Unmarshal(text, &s) != nil || s.Through.IsZero() {
-		return text // the audit has not begun, or its next start reports the damage
+		return text // the audit has never run, or the value is damaged, which its next start reports
 	}
+
 	before, after := binlog.TableName(from).String(), binlog.TableName(to).String()
 	if c := s.Cursors[before]; c != nil {
-		c.Renamed = s.Position == nil
+		c.Renamed = s.Position == nil // only in poll mode, which has no binlog position
 	}
 	renameMapKey(s.Cursors, before, after)
 	renameMapKey(s.IDGaps, before, after)
 	renameMapKey(s.Rules, from.String(), to.String())
+
+	// The next pass waits until the relay has published these transactions, and the cleanup keeps their rows until then.
 	if unread != nil {
 		unread = unread.Clone()
 		if s.CatchUp != nil {
@@ -34,8 +45,10 @@ func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) j
 		}
 		s.CatchUp = unread
 	}
+
+	// The targets, which are the recorded points at which a pass can end, list the table under its old name.
 	s.Targets = nil
-	text, _ = json.Marshal(s) // it holds only plain values
+	text, _ = json.Marshal(s) // cannot fail for plain values
 	return text
 }
 
@@ -46,8 +59,9 @@ func renameMapKey[T any](values map[string]T, from, to string) {
 	}
 }
 
-// WasRenamed reports whether a polled table that is gone has become another. The proof is that the other has the id
-// and created_at of the last row that a value of Checkpoint.Audit has checked. rows needs its connection.
+// WasRenamed reports whether a polled table that no longer exists (from) was renamed to another table (to). A rename is
+// assumed if the other table contains the last audited row of the old table, with the same id and created_at. text is
+// the value of Checkpoint.Audit, and rows.Conn must be open.
 func WasRenamed(
 	ctx context.Context, text json.RawMessage, rows *outboxread.Reader, from, to router.TableName,
 ) (bool, error) {
@@ -57,6 +71,7 @@ func WasRenamed(
 		if c == nil || c.CreatedAt == "" || t.Name != binlog.TableName(to) {
 			continue
 		}
+
 		key, err := findWalkKey(ctx, rows.Conn, &t, true, 0)
 		if err != nil || key.column != c.Column {
 			return false, err
@@ -68,21 +83,27 @@ func WasRenamed(
 	return false, nil
 }
 
-// loadRenames lets the pass read rows under the names that their tables and columns have now.
+// loadRenames gives the pass the renames that the relay has read so far, so that rows from before a rename are read
+// under the current names of their tables and columns.
 func (p *pass) loadRenames() {
 	if p.relay.Renames != nil {
 		p.reader.Renames = p.relay.Renames()
 	}
 }
 
-// reloadRenames is loadRenames after the tables were read. They can show a renamed column before the relay has read
-// its rename. It returns an error if the pass has to be repeated for that reason.
+// reloadRenames loads the renames again, after the pass has read the tables and waited for the relay.
+//
+// A table can show a renamed column before the relay has read the ALTER TABLE, and its rows then do not fit the rules.
+// If the pass saw such rows and the renamed columns have changed since, reloadRenames returns an error so that the pass
+// is repeated.
 func (p *pass) reloadRenames(ctx context.Context) error {
+	// A pass that is catching up has waited for the relay only up to an earlier point, which may be before the rename.
 	if p.sawColumnMismatch && p.isCatchingUp {
 		if err := p.awaitRelayCaughtUp(ctx); err != nil {
 			return err
 		}
 	}
+
 	before := p.reader.Renames.Columns
 	p.loadRenames()
 	if p.sawColumnMismatch && !slices.Equal(before, p.reader.Renames.Columns) {

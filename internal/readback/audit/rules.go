@@ -9,16 +9,29 @@ import (
 	"outbox-relay/router"
 )
 
-// Fingerprint identifies the rules of a table or pattern. A part is empty if it has changed. The audit needs to know
-// only whether any has; release 0.3.0 tells the parts apart after a rollback.
+// If the rules change between publishing a row and auditing it, the row's record follows the earlier rules, and a
+// comparison under the current rules would raise a false alarm. The audit therefore stores a fingerprint of each
+// table's rules with its progress. If the fingerprints differ from the current ones, the pass gives package verify the
+// rule history, from which verify builds the records that were expected at the time.
+//
+// A pass (pass.go) is one round of the audit, and p.previous is the progress that the previous pass stored.
+
+// Fingerprint identifies the rules of one table or table pattern by hashes. In the stored progress, a field is emptied
+// when the settings behind it change.
+//
+// The audit only needs to detect that something has changed. The fields are separate because release 0.3.0 uses them
+// individually, and must be able to read the checkpoint after a rollback.
 type Fingerprint struct {
-	Route   string `json:"route"`   // of what decides whether a row has a record, and its topic, key and id
-	Content string `json:"content"` // of everything
-	// Matches has the conditions of each rule. It is empty if one of them is gone.
+	// Route is a hash of the settings that decide whether a row has a record, and the record's topic, key and id.
+	Route string `json:"route"`
+	// Content is a hash of all settings.
+	Content string `json:"content"`
+	// Matches has a hash of the conditions of each rule. It is emptied if one of those conditions is removed or changed.
 	Matches []string `json:"matches,omitempty"`
 }
 
-// commonRules returns what the stored rules have in common with today's. Those that are new to it stay out.
+// commonRules returns the stored fingerprints, with each part emptied that no longer matches today's rules. A table or
+// pattern that appears only in today is not added, so the result still shows which tables had rules at the last pass.
 func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 	common := map[string]Fingerprint{}
 	for name, f := range stored {
@@ -28,6 +41,8 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 		if f.Content != today[name].Content {
 			f.Content = ""
 		}
+
+		// Added conditions do not count as a change.
 		now := today[name].Matches
 		if len(f.Matches) == 0 || slices.ContainsFunc(f.Matches, func(m string) bool { return !slices.Contains(now, m) }) {
 			now = nil
@@ -38,8 +53,11 @@ func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 	return common
 }
 
-// relevantRuleHistory returns the history of the unaudited rows, or nil if today's rules and cluster apply to them all.
-// A permit or the skip of a topic needs it too, because a restart forgets all but a few skips.
+// relevantRuleHistory returns the part of the rule history since the last pass. It returns nil if the current rules and
+// the current Kafka cluster apply to all unaudited rows.
+//
+// The history is also returned if it records a permit or the skip of a topic. Either can discard more rows than the
+// checkpoint can list as skipped, so after a restart only the history explains why those rows are absent.
 func (p *pass) relevantRuleHistory() *rulehistory.History {
 	same := func(a, b Fingerprint) bool { return a.Route == b.Route && a.Content == b.Content }
 	recent := p.ruleHistory.Since(p.previous.Through)

@@ -20,46 +20,57 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// Printing values is most of what the audit costs MySQL, and binlog mode judges a row by its INSERT anyway. So a pass
-// reads only the first rows of a table whole, and then skims: it lists the keys of the further rows. Each key must have
-// an INSERT. The rows of the others are read whole afterwards.
+// Most of the load that the audit puts on MySQL comes from returning the values of rows. In binlog mode those values
+// are rarely needed: the audit compares a row's INSERT with Kafka, and reads the table mainly to find rows without an
+// INSERT. So a pass of the audit reads only a sample of each table's new rows in full, and only the keys of the others.
+//
+// For example, a table has the new ids 1 to 5000. readSampled reads rows 1 to 100 in full, and lists the keys 101 to
+// 5000. While the pass reads the binlog, matchInsert pairs each INSERT with its key. If key 4000 is left without an
+// INSERT, completeSample reads that row in full. A tableWalk is the range of a table's new rows, along an id or time
+// column.
 
 const (
-	// sampledRows is how many rows of each table a pass reads whole.
+	// sampledRows is how many new rows of each table a pass reads in full.
 	sampledRows = 100
-	// maxUnmatched is how many values of a walk's column are looked up. With more, all skimmed rows are read.
-	maxUnmatched  = 50_000
+	// maxUnmatched is the most ids or times without an INSERT that are looked up individually in one table. If there are
+	// more, the whole range of the key scan is read in full.
+	maxUnmatched = 50_000
+	// keyScanMemory is the number of bytes of keys that stay in memory. Further keys go to temporary files.
 	keyScanMemory = 1 << 20
 )
 
-// errSampleComplete ends the reading of a table's values.
+// errSampleComplete stops the reading of full rows once the sample is large enough.
 var errSampleComplete = errors.New("the sample is complete")
 
-// sample is what a pass knows about the rows that it has skimmed. A nil sample has none.
+// sample tracks the rows of a pass of which only the keys were read. It is nil if the pass reads all rows in full.
 type sample struct {
-	keyScans    []*keyScan
-	keys        *prefilter.Filter // pairs the skimmed keys with the INSERTs
-	keyOnlyRows int64             // that were never read whole
+	keyScans    []*keyScan        // one for each table that has rows beyond its sample
+	keys        *prefilter.Filter // pairs the listed keys (added as Row) with the INSERTs (added as Record)
+	keyOnlyRows int64             // how many keys had an INSERT, so that their rows were never read in full
 
+	// matchInsert reuses these fields from one INSERT to the next.
 	printer value.Printer
-	layout  *event.Table // of the previous INSERT
-	keyScan *keyScan     // of its table, or nil
-	columns []int        // skim.columns in that layout
-	texts   [][]byte     // their values
+	layout  *event.Table // the table and columns of the previous INSERT
+	keyScan *keyScan     // the key scan of that table, or nil
+	columns []int        // the indexes of keyScan.columns in layout
+	texts   [][]byte     // the values of those columns
 }
 
-// keyScan is the part of a walk after the rows that were read whole.
+// keyScan is the part of a walk after the sample, in which only keys are read.
 type keyScan struct {
 	*tableWalk
 
-	after   string   // the walk's column in the last of those rows
-	columns []string // that column, and those that tell apart the rows with one value of it
+	after   string   // the value of the walk's column in the last row of the sample
+	columns []string // the walk's column, followed by any columns needed to make the key unique
 	seed    maphash.Seed
 
-	unmatched map[string]bool // values of the walk's column; more than maxUnmatched stand for all
+	// unmatched has the values of the walk's column for the keys without an INSERT. Once it has more than maxUnmatched
+	// entries, it is incomplete, and the whole range is read.
+	unmatched map[string]bool
 }
 
-// newSample returns nil unless the pass compares the INSERTs of all rows, and knows which of them were skipped.
+// newSample returns an empty sample, or nil if the pass must read all rows in full. Sampling requires that the pass
+// reads and compares the INSERT of every row, and has the full list of rows that the relay deliberately skipped.
 func (p *pass) newSample(tempDir string) *sample {
 	var skipsIncomplete bool
 	p.withLock(func() { skipsIncomplete = !p.skips.overflowedAt.IsZero() })
@@ -82,25 +93,30 @@ func (s *sample) keyOnlyCount() int64 {
 	return s.keyOnlyRows
 }
 
-// compareValues compares two values of a walk's column, as MySQL prints them.
+// compareValues orders two ids or two times that are in MySQL's text form. A shorter number is the smaller one.
 func compareValues(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
-// readSampled reads the first new rows of a table, and skims the others.
+// readSampled adds the first new rows of a table to the comparison, and lists the keys of the remaining rows.
 func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Scan) error {
 	s := p.sample
 	if s == nil || w.from == nil {
 		return w.readAndFindIDGaps(ctx, p.reader, how, p.addTableRow)
 	}
 
-	how.ChunkRows = sampledRows + 1 // MySQL prints a whole chunk, and one more row shows that the sample has ended
+	// MySQL returns a whole chunk even if the reading stops early, so keep chunks small. The one extra row shows whether
+	// there are rows beyond the sample.
+	how.ChunkRows = sampledRows + 1
 	var rows int
-	var last string // the walk's column, once the sample has enough rows
+	var last string // the walk's column in the latest row, once the sample has enough rows
 	err := w.readAndFindIDGaps(ctx, p.reader, how, func(row *outboxread.Row) error {
 		rows++
 		if rows < sampledRows {
 			return p.addTableRow(row)
 		}
-		// Equal times stay together. The holes of earlier passes are read whole, because their INSERTs may be past.
+
+		// The sample must not end between rows with the same time, because the key scan starts after that time. It must also
+		// include all rows behind the table's cursor. Those rows committed late, and an earlier pass may have read their
+		// INSERTs.
 		at := string(s.appendValue(nil, row, row.Column(w.column)))
 		if last != "" && at != last && compareValues(last, w.from.After) > 0 {
 			return errSampleComplete
@@ -111,10 +127,12 @@ func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Sca
 	if !errors.Is(err, errSampleComplete) {
 		return err
 	}
+
 	return wrapTableError(w.table.Name, p.scanRemainingKeys(ctx, w, last))
 }
 
-// appendValue appends a value as SELECT prints it. If that differs from the server's text, the row is merely read whole.
+// appendValue appends the value of a column in the text form that SELECT returns. If the text ever differs from the
+// server's, the key finds no INSERT and its row is read in full, which is harmless.
 func (s *sample) appendValue(dst []byte, row *outboxread.Row, column int) []byte {
 	if column < 0 || row.Cells[column].State != event.CellValue {
 		return dst
@@ -123,25 +141,35 @@ func (s *sample) appendValue(dst []byte, row *outboxread.Row, column int) []byte
 	return text
 }
 
-// scanRemainingKeys lists the keys of a walk's rows after a value. Like walk.read, it notes the ids that have no row.
+// scanRemainingKeys adds to the sample the keys of the walk's rows after the given value. Like readAndFindIDGaps, it
+// collects the ids that have no row, so that a later pass can read them again.
 func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string) error {
 	plan, err := rowscan.OpenPlan(ctx, p.conn, w.table.Name, w.column)
 	if err != nil {
 		return err
 	}
+
 	s := p.sample
-	k := &keyScan{tableWalk: w, after: after, columns: plan.KeyNames(), seed: maphash.MakeSeed(), unmatched: map[string]bool{}}
+	k := &keyScan{tableWalk: w, after: after, columns: plan.KeyNames(), seed: maphash.MakeSeed(),
+		unmatched: map[string]bool{}}
 	if w.isAutoIncrement {
-		k.columns = k.columns[:1]
+		k.columns = k.columns[:1] // the id alone is unique
 	}
-	data := binary.BigEndian.AppendUint16(nil, uint16(len(s.keyScans))) // maxWalkedTables fits
+
+	// Each key is stored with the data that readUnmatched needs to find its row: the index of the key scan in two bytes,
+	// which is enough for maxWalkedTables, and then the value of the walk's column.
+	data := binary.BigEndian.AppendUint16(nil, uint16(len(s.keyScans)))
 	s.keyScans = append(s.keyScans, k)
+
 	quoted := make([]string, len(k.columns))
 	for i, name := range k.columns {
 		quoted[i] = sqlname.Quote(name)
 	}
+
+	// When the sample ended, all ids after it were recorded as id gaps. Subtract the listed ids from those ranges.
 	w.idGaps = idGapFinder{remaining: w.idGaps.found}
 	defer w.idGaps.finish()
+
 	cells := make([][]byte, len(k.columns))
 	return (&rowscan.Walk{Plan: plan, Bounds: k.remainingRange()}).Each(ctx, p.conn, nil, func(from string) error {
 		statement := "SELECT " + strings.Join(quoted, ", ") + from + " ORDER BY 1"
@@ -149,12 +177,13 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 		if err != nil {
 			return err
 		}
+
 		for {
 			if ok, err := result.Next(cells); !ok {
 				return err
 			}
 			if w.isAutoIncrement {
-				id, _ := strconv.ParseUint(string(cells[0]), 10, 64) // the range has no other values
+				id, _ := strconv.ParseUint(string(cells[0]), 10, 64) // the range contains only non-negative integers
 				if err := w.recordID(ctx, p.reader.Login, id); err != nil {
 					return err
 				}
@@ -167,12 +196,13 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 	})
 }
 
-// remainingRange returns the SQL condition for the skimmed rows.
+// remainingRange returns the SQL condition for the rows of the walk that come after the sample.
 func (k *keyScan) remainingRange() []string {
 	column := sqlname.Quote(k.column)
 	return []string{column + " > " + sqlLiteral(k.after) + " AND " + column + " <= " + sqlLiteral(k.last)}
 }
 
+// digest hashes a key. Each key scan has its own seed, so equal keys of different tables do not match.
 func (k *keyScan) digest(key [][]byte) (d prefilter.Digest) {
 	for _, text := range key {
 		d.Group = 31*d.Group + maphash.Bytes(k.seed, text)
@@ -180,18 +210,23 @@ func (k *keyScan) digest(key [][]byte) (d prefilter.Digest) {
 	return d
 }
 
-// matchInsert pairs an INSERT with a skimmed key. It reports whether the pass has left out the INSERT's row.
+// matchInsert records the key of an INSERT, to be paired with the listed keys. It reports whether the INSERT comes
+// after its table's sample, in which case the row was not read in full. It returns false for a row that is not from the
+// binlog.
 func (p *pass) matchInsert(row *outboxread.Row) (skimmed bool, _ error) {
 	s := p.sample
 	if s == nil || len(s.keyScans) == 0 || !row.FromBinlog {
 		return false, nil
 	}
+
 	if row.Table != s.layout {
-		s.useLayout(row, slices.IndexFunc(s.keyScans, func(k *keyScan) bool { return k.table.Name == p.reader.TableOf(row) }))
+		s.useLayout(row,
+			slices.IndexFunc(s.keyScans, func(k *keyScan) bool { return k.table.Name == p.reader.TableOf(row) }))
 	}
 	if s.keyScan == nil {
 		return false, nil
 	}
+
 	for i, column := range s.columns {
 		s.texts[i] = s.appendValue(s.texts[i][:0], row, column)
 	}
@@ -201,12 +236,14 @@ func (p *pass) matchInsert(row *outboxread.Row) (skimmed bool, _ error) {
 	return true, s.keys.Add(prefilter.Record, s.keyScan.digest(s.texts), nil)
 }
 
-// useLayout prepares for the INSERTs of a table. skim is its index in skims, or -1.
+// useLayout prepares matchInsert for INSERTs that have the same table and columns as row. scanIndex is the table's
+// index in s.keyScans, or -1 if the table has no key scan.
 func (s *sample) useLayout(row *outboxread.Row, scanIndex int) {
 	s.layout, s.keyScan, s.columns = row.Table, nil, nil
 	if scanIndex < 0 {
 		return
 	}
+
 	s.keyScan = s.keyScans[scanIndex]
 	for _, name := range s.keyScan.columns {
 		s.columns = append(s.columns, row.Column(name))
@@ -214,12 +251,14 @@ func (s *sample) useLayout(row *outboxread.Row, scanIndex int) {
 	s.texts = make([][]byte, len(s.columns))
 }
 
-// completeSample follows readBinlog. A row that it reads may have been committed since the keys were listed, so it then
-// waits for the relay again.
+// completeSample runs after readBinlog, and reads in full the rows whose keys have no INSERT. Such a row may have been
+// committed after the pass last waited for the relay. So if there are any, completeSample waits for the relay again,
+// and lets the comparison accept the records of the transactions that have committed meanwhile.
 func (p *pass) completeSample(ctx context.Context) error {
 	if found, err := p.readUnmatched(ctx); !found || err != nil {
 		return err
 	}
+
 	if err := p.awaitRelay(ctx); err != nil {
 		return err
 	}
@@ -230,14 +269,18 @@ func (p *pass) completeSample(ctx context.Context) error {
 	return nil
 }
 
-// readUnmatched reads the skimmed rows that have no INSERT in this pass, and reports whether there were any.
+// readUnmatched adds to the comparison the rows whose keys have no INSERT in this pass, and reports whether there were
+// any.
 func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 	s := p.sample
 	if s == nil || len(s.keyScans) == 0 {
 		return false, nil
 	}
+
 	s.keyOnlyRows, err = s.keys.Match(ctx, func(_ prefilter.Digest, data []byte) error {
-		if len(data) == 0 { // an INSERT whose key was listed twice, after a time-out
+		// An item without data is an INSERT. It is returned if its key was listed twice, because a statement timed out and
+		// was repeated.
+		if len(data) == 0 {
 			return nil
 		}
 		if k := s.keyScans[binary.BigEndian.Uint16(data)]; len(k.unmatched) <= maxUnmatched {
@@ -248,6 +291,7 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	var connCache outboxread.ConnCache
 	defer connCache.Close()
 	err = p.eachWalk(ctx, func(w *tableWalk) error {
@@ -255,8 +299,10 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 		if i < 0 || len(s.keyScans[i].unmatched) == 0 {
 			return nil
 		}
+
 		found = true
-		how := outboxread.Scan{ConnCache: &connCache, OnlyNeededColumns: true, ExtraColumns: w.extraKeyColumns, Ranges: s.keyScans[i].unmatchedRanges()}
+		how := outboxread.Scan{ConnCache: &connCache, OnlyNeededColumns: true, ExtraColumns: w.extraKeyColumns,
+			Ranges: s.keyScans[i].unmatchedRanges()}
 		table := w.table
 		table.OrderBy = w.column
 		_, err := p.reader.ReadTable(ctx, &table, outboxread.Selection{}, how, func(row *outboxread.Row) error {
@@ -270,11 +316,13 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 	return found, err
 }
 
-// unmatchedRanges returns the SQL conditions for the rows that have no INSERT, in order.
+// unmatchedRanges returns the SQL conditions for the rows without an INSERT, one for each statement, in ascending
+// order.
 func (k *keyScan) unmatchedRanges() (conditions []string) {
 	if len(k.unmatched) > maxUnmatched {
 		return k.remainingRange()
 	}
+
 	for values := range slices.Chunk(slices.SortedFunc(maps.Keys(k.unmatched), compareValues), rangesPerStatement) {
 		for i := range values {
 			values[i] = sqlLiteral(values[i])

@@ -10,58 +10,82 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
+// The audit must continue where it left off after a restart or a failover, or the rows in between would never be
+// checked. This file defines its progress (state) and the JSON form that the relay stores as Checkpoint.Audit
+// (storedState). Auditor.State calls encodeState, and New calls decodeState.
+//
+// A checkpoint has limited room, so it may omit some id gaps (ids that a later pass must read again) and skipped rows.
+// It then records that something was omitted, and after a restart the affected rows are reported as unknown, meaning
+// that they could not be checked. The JSON keys cannot change, so some differ from the names of their fields.
+
 const (
-	// Memory holds more holes and skips than a checkpoint. What a restart forgets makes rows unknown.
+	// These are the most id gaps and skipped rows that are kept in memory, and the most that a checkpoint stores.
 	maxIDGaps, maxStoredIDGaps = 50_000, 500
 	maxSkips, maxStoredSkips   = 100_000, 200
-	// unknownRowsLifetime is how long unknown rows are shown after the last of them.
+	// unknownRowsLifetime is how long the warning about unknown rows stays after the last such row was counted.
 	unknownRowsLifetime = 24 * time.Hour
 )
 
-// state is the audit's progress. A pass replaces its maps and its position, and never changes them.
+// state is the audit's progress. A pass replaces the maps and the position instead of modifying them, so a shallow copy
+// of a state is safe to read without a lock.
 type state struct {
-	// Through is when the last pass, or the first start, chose its rows. Since is the start of the passes that found all.
+	// Rows committed up to Through have been audited. Through is zero until the first start has found the ends of the
+	// tables. None of the rows between Since and Through was missing or unknown.
 	Since   time.Time `json:"since,omitzero"`
 	Through time.Time `json:"through,omitzero"`
-	Passes  int64     `json:"passes,omitempty"`
-	// FirstStartFailedAt is when the first start failed, until one succeeds.
+	Passes  int64     `json:"passes,omitempty"` // completed passes, not counting the first start
+	// FirstStartFailedAt is when the audit's first start began to fail. It is cleared when a start succeeds.
 	FirstStartFailedAt time.Time `json:"unbegun,omitzero"`
-	// Position and Columns are where the binlog continues; nil in poll mode.
-	Position *gtid.Set          `json:"position,omitempty"`
-	Columns  json.RawMessage    `json:"columns,omitempty"`
-	Cursors  map[string]*cursor `json:"tables,omitempty"`
-	// ModeSwitched is set if the unaudited rows may have been published in the other mode.
+	// Position is where the next pass starts to read the binlog, and Columns describes the tables' columns at that
+	// position. Both are nil in poll mode.
+	Position *gtid.Set       `json:"position,omitempty"`
+	Columns  json.RawMessage `json:"columns,omitempty"`
+	// Cursors records how far each table has been read, by table name.
+	Cursors map[string]*cursor `json:"tables,omitempty"`
+	// ModeSwitched is set from switch-mode until the next pass ends. The unaudited rows may then have been published in
+	// either source.mode.
 	ModeSwitched bool `json:"switched,omitempty"`
-	// CatchUp has the transactions that the relay reads again for a renamed table. Position may have passed them.
+	// CatchUp contains the transactions that the relay reads again to publish the rows of a renamed table. Those rows are
+	// unaudited even if Position includes their transactions.
 	CatchUp *gtid.Set `json:"catch_up,omitempty"`
-	// UncoveredTables are the polled tables that exist and have no cursor.
+	// UncoveredTables lists the polled tables that exist but that the audit cannot cover, so they have no cursor.
 	UncoveredTables []string `json:"unwalked,omitempty"`
-	// Rules has what the rules have in common under which the unaudited rows were published.
+	// Rules has the fingerprints of the rules under which the unaudited rows were published, by table or pattern. A part
+	// of a fingerprint is empty if that part has changed since the last pass.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
-	// Goals, Replaced and Dismissed are set only in a checkpoint. The Auditor has them otherwise.
+	// Targets, BinlogReplacedAt and Dismissed are set only for encoding and decoding. While the audit runs, the Auditor
+	// keeps them in fields of its own.
+	//
+	// Targets, stored under the key "goals", are the points at which the passes of an audit that is behind can end.
+	// BinlogReplacedAt is when the binlog was last reset or the server replaced. Dismissed is the last period whose
+	// unknown rows an operator has dismissed.
 	Targets          []passTarget `json:"goals,omitempty"`
 	BinlogReplacedAt time.Time    `json:"replaced,omitzero"`
 	Dismissed        *dismissal   `json:"dismissed,omitempty"`
 
+	// Checked and Repaired count rows since the audit was enabled.
 	Checked  int64       `json:"checked,omitempty"`
 	Repaired int64       `json:"repaired,omitempty"`
 	Unknown  unknownRows `json:"unknown,omitzero"`
-	// Missing and RepairStopped, a reason, hold while the audit has a possible loss.
+	// Missing counts the rows of the audit's open possible losses. RepairStopped is the reason why the audit no longer
+	// repairs rows itself, or empty. The first pass that finds no such loss open resets both.
 	Missing       int64  `json:"missing,omitempty"`
 	RepairStopped string `json:"repair_stopped,omitempty"`
 
-	forgottenReason string // rows that the checkpoint has no trace of; the next pass holds deleting back for them
+	// forgottenReason is set by decodeState if the checkpoint does not identify all unaudited rows, and says why. The next
+	// pass then opens a possible loss, so that the cleanup does not delete those rows.
+	forgottenReason string
 }
 
 // unknownRows counts rows that could not be checked.
 type unknownRows struct {
 	Rows int64     `json:"rows"`
-	Why  string    `json:"why"` // of the first
-	From time.Time `json:"from"`
-	At   time.Time `json:"at"` // when the last was counted
+	Why  string    `json:"why"`  // why the first row could not be checked
+	From time.Time `json:"from"` // the start of the period in which the rows were written
+	At   time.Time `json:"at"`   // when the last row was counted
 }
 
-// unlessExpired returns u, or nothing if it is too old to show.
+// unlessExpired returns u, or the zero value if u is too old to show.
 func (u unknownRows) unlessExpired(now time.Time) unknownRows {
 	if now.Sub(u.At) > unknownRowsLifetime {
 		return unknownRows{}
@@ -77,20 +101,30 @@ func (u *unknownRows) add(rows int64, why string, from, now time.Time) {
 	u.Rows, u.From, u.At = u.Rows+rows, earliest(u.From, from), now
 }
 
-// storedState is the form of Checkpoint.Audit.
+// storedState is the JSON form of Checkpoint.Audit.
 type storedState struct {
 	state
 
-	IDGaps          map[string]string `json:"holes,omitempty"`      // by table
-	LostIDGaps      int64             `json:"lost_holes,omitempty"` // that did not fit
-	HasOverflow     bool              `json:"rests,omitempty"`      // the cursors cover LostIDGaps; 0.4.0 ignores that
-	Skips           string            `json:"skips,omitempty"`      // positions, separated by spaces
-	SkipsIncomplete bool              `json:"skips_are_cut,omitempty"`
+	// IDGaps, stored under the key "holes", has each table's id gaps that contain an uncommitted or pending row, in the
+	// format of formatRanges.
+	IDGaps map[string]string `json:"holes,omitempty"`
+	// LostIDGaps, stored under the key "lost_holes", counts the id gaps that did not fit into IDGaps.
+	LostIDGaps int64 `json:"lost_holes,omitempty"`
+	// HasOverflow, stored under the key "rests", says that the omitted id gaps are not really lost: each lies within the
+	// Overflow range of its table's cursor. Release 0.4.0 ignores this key, so LostIDGaps is still set, and that release
+	// reports the rows as unknown after a rollback.
+	HasOverflow bool `json:"rests,omitempty"`
+	// Skips has the positions of the skipped rows, separated by spaces. SkipsIncomplete is set if any were omitted.
+	Skips           string `json:"skips,omitempty"`
+	SkipsIncomplete bool   `json:"skips_are_cut,omitempty"`
 }
 
+// encodeState returns the value of Checkpoint.Audit for a state and its skipped rows.
 func encodeState(s state, skips *skippedRows) json.RawMessage {
 	out := storedState{state: s, IDGaps: map[string]string{}, SkipsIncomplete: !skips.overflowedAt.IsZero()}
 	out.Cursors = maps.Clone(s.Cursors)
+
+	// Store the id gaps that contain a row, as far as they fit. Empty id gaps are not stored.
 	room := maxStoredIDGaps
 	for _, table := range slices.Sorted(maps.Keys(s.Cursors)) {
 		withRows := slices.DeleteFunc(slices.Clone(s.Cursors[table].idGaps), func(gap idRange) bool { return !gap.hasRow })
@@ -99,20 +133,26 @@ func encodeState(s state, skips *skippedRows) json.RawMessage {
 		if n > 0 {
 			out.IDGaps[table] = formatRanges(withRows[:n])
 		}
+
+		// In poll mode no binlog would show the rows of the omitted id gaps, so store one range that contains them all.
 		if s.Position == nil && (n < len(withRows) || s.Cursors[table].Overflow != "") {
 			out.Cursors[table], out.HasOverflow = s.Cursors[table].withOverflow(withRows[n:]), true
 			out.LostIDGaps = max(out.LostIDGaps, 1)
 		}
 	}
+
 	if len(skips.positions) > maxStoredSkips {
 		out.SkipsIncomplete = true
 	} else {
 		out.Skips = strings.Join(slices.Sorted(maps.Keys(skips.positions)), " ")
 	}
-	text, _ := json.Marshal(out) // it holds only plain values
+
+	text, _ := json.Marshal(out) // cannot fail for plain values
 	return text
 }
 
+// decodeState parses a value of Checkpoint.Audit, which may be empty. rules are the fingerprints of the current rules.
+// If the value is damaged, the audit starts afresh and reports the earlier rows as unknown.
 func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Time) (state, skippedRows) {
 	var in storedState
 	var skips skippedRows
@@ -121,6 +161,7 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 		in.forgottenReason = "earlier rows: its progress in the checkpoint cannot be read"
 		in.Unknown.add(1, in.forgottenReason, now, now)
 	}
+
 	for table, c := range in.Cursors {
 		if c == nil {
 			delete(in.Cursors, table)
@@ -131,55 +172,73 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 	if in.LostIDGaps > 0 && !in.HasOverflow {
 		in.Unknown.add(in.LostIDGaps, whyTooManyIDGaps, in.Since, now)
 		in.Since = in.Through
-		if in.Position == nil { // otherwise the binlog has them
+		if in.Position == nil { // in binlog mode, the rows are still audited through their INSERTs
 			in.forgottenReason = whyTooManyIDGaps
 		}
 	}
+
 	for position := range strings.FieldsSeq(in.Skips) {
 		skips.add(position, now)
 	}
+
+	// A change in the set of watched tables invalidates two things. A skipped row is identified by its number among the
+	// watched rows of its transaction, so the stored numbers may now mean other rows. And a pass assumes that all current
+	// tables were already watched at its target, so the stored targets are dropped.
 	in.Rules = commonRules(in.Rules, rules)
-	// A pass takes the tables of today's rules to be watched from its goal on.
 	tablesChanged := !slices.Equal(slices.Sorted(maps.Keys(in.Rules)), slices.Sorted(maps.Keys(rules)))
-	if in.SkipsIncomplete || tablesChanged && in.Skips != "" { // the rows of a transaction are numbered among the watched ones
+	if in.SkipsIncomplete || tablesChanged && in.Skips != "" {
 		skips.overflowedAt = now
 	}
-	in.Targets = slices.DeleteFunc(in.Targets, func(target passTarget) bool { return tablesChanged || target.At.After(now) })
-	// The operator has not seen what this start forgets, or the rows before a time of a clock that was ahead.
+	in.Targets = slices.DeleteFunc(in.Targets, func(target passTarget) bool {
+		return tablesChanged ||
+			target.At.After(now)
+	})
+
+	// A dismissal must cover only rows that the operator was told about. That excludes the rows that this start has lost
+	// track of. It also excludes new rows, which a dismissal dated in the future (by a clock that was ahead) would cover.
 	if in.Dismissed != nil && (in.forgottenReason != "" || in.Dismissed.At.After(now)) {
 		in.Dismissed = nil
 	}
 	return in.state, skips
 }
 
-// SwitchMode returns a value of Checkpoint.Audit for the other source.mode, in which the tables are read on from their
-// cursors. position is where binlog mode begins, or nil for poll mode.
+// SwitchMode converts a value of Checkpoint.Audit for use in the other source.mode. The cursors are kept, so each table
+// is read from where the last pass ended. position is where binlog mode begins, or nil for a switch to poll mode.
 func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
 	var s storedState
 	if json.Unmarshal(text, &s) != nil || s.Through.IsZero() {
-		return text // the audit has not begun, or its next start reports the damage
+		return text // the audit has never run, or the value is damaged, which its next start reports
 	}
+
 	s.Position = position
 	s.Columns = nil
 	s.CatchUp = nil
 	s.ModeSwitched = true
 	s.Targets = nil
 	s.Dismissed = nil
+
+	// Stop rereading the rows that polling marked as failed. Binlog mode does not publish such a row when an operator sets
+	// it back to pending.
 	for _, c := range s.Cursors {
-		if c != nil { // binlog mode does not publish these rows if they are set back to pending
+		if c != nil {
 			c.Failed = ""
 		}
 	}
-	text, _ = json.Marshal(s) // it holds only plain values
+
+	text, _ = json.Marshal(s) // cannot fail for plain values
 	return text
 }
 
-// skippedRows are the positions of the binlog rows that the relay has left out on purpose.
+// skippedRows lists the unaudited binlog rows that the relay deliberately did not publish, such as poison rows. They
+// are expected to be absent from Kafka.
 type skippedRows struct {
-	positions    map[string]bool
-	overflowedAt time.Time // when one was last forgotten; zero if all such rows are audited
+	positions map[string]bool // each has the form "GTID#row number"
+	// overflowedAt is the last time that the list became incomplete. While it is set, an absent row may have been skipped,
+	// so it is unknown instead of missing. It is zero once all the omitted rows have been audited.
+	overflowedAt time.Time
 }
 
+// transactionOf returns the GTID in a row's position. It fails if the row was not read from the binlog.
 func transactionOf(position string) (gtid.GTID, error) {
 	name, _, _ := strings.Cut(position, "#")
 	return gtid.Parse(name)
@@ -187,7 +246,9 @@ func transactionOf(position string) (gtid.GTID, error) {
 
 func (skips *skippedRows) add(position string, now time.Time) {
 	switch _, err := transactionOf(position); {
-	case err != nil: // a polled row is marked as failed, and a snapshot's is not new
+	// The row is not from the binlog and needs no entry. A skipped polled row is marked as failed in its table, and the
+	// rows of a snapshot are not new, so they are not audited.
+	case err != nil:
 	case len(skips.positions) >= maxSkips:
 		skips.overflowedAt = now
 	case skips.positions == nil:
@@ -197,7 +258,8 @@ func (skips *skippedRows) add(position string, now time.Time) {
 	}
 }
 
-// dropAudited forgets the rows of a pass that began at a time and read the binlog through a position.
+// dropAudited removes the rows that a pass has audited. The pass started at began, and read the binlog through
+// position.
 func (skips *skippedRows) dropAudited(position *gtid.Set, began time.Time) {
 	maps.DeleteFunc(skips.positions, func(text string, _ bool) bool {
 		id, _ := transactionOf(text)

@@ -15,19 +15,28 @@ import (
 	"outbox-relay/relay"
 )
 
+// This file reports the state of the Auditor, which checks in repeated passes that new rows have reached Kafka. Status
+// builds the audit's part of "outbox-relay status", including its problems, and Collect exports the same numbers to
+// Prometheus. Neither changes anything.
+//
+// A row is "missing" if it is absent from Kafka or its record differs, and "unknown" if the audit could not check it.
+
 const (
 	maxShownTables = 100
-	// A row is audited within two delays. The audit is behind once it needs three, and lagWarningMargin more.
+	// A row is normally audited within twice audit.delay. Status warns when the lag exceeds three times audit.delay plus
+	// lagWarningMargin.
 	lagWarningMargin = 5 * time.Minute
 )
 
-// Status implements relay.Auditor.
+// Status returns the audit's progress and its problems. It does no I/O.
 func (a *Auditor) Status() relay.AuditStatus {
 	a.mu.Lock()
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waitingFor, a.err, a.missingInPass
 	through, sampling := a.auditedThrough(), a.sampling
 	a.mu.Unlock()
-	// A pass records and settles its losses before it changes the state, so they must be read after it.
+
+	// Read the possible losses after the state. A pass reports missing rows before it advances the state, so in this order
+	// a period is never shown as audited without the loss that was found in it.
 	hasOpenLoss, blockingLosses, now := len(a.missingRowLosses()) > 0, a.lossesBlockingCleanup(), time.Now()
 
 	unknown, lag := a.reportableUnknown(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
@@ -41,16 +50,25 @@ func (a *Auditor) Status() relay.AuditStatus {
 	if hasOpenLoss {
 		st.Missing = max(s.Missing+repairing, 1)
 	}
+
+	// The list of tables may be cut off, so the least covered tables come first.
 	uncovered := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return t.Covered })
 	binlogOnly := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.BinlogOnly })
 	read := slices.DeleteFunc(slices.Clone(tables), func(t relay.AuditTable) bool { return !t.Covered || t.BinlogOnly })
 	st.Tables = slices.Concat(uncovered, binlogOnly, read)[:min(len(tables), maxShownTables)]
+
+	// Clean means that no row is missing or unknown. Verified also requires that every table was read directly, because a
+	// row that bypasses the binlog is noticed only then.
 	coversAllTables := len(tables) > 0 && len(uncovered) == 0 && a.failingTables.Len() == 0
 	st.Clean = s.Passes > 0 && coversAllTables && st.Unknown == 0 && len(blockingLosses) == 0
 	st.Verified = st.Clean && len(binlogOnly) == 0
-	st.Summary = formatSummary(&st, st.Verified, len(uncovered), len(binlogOnly), now, !st.Through.IsZero() || st.Missing > 0)
+	st.Summary = formatSummary(&st, st.Verified, len(uncovered), len(binlogOnly), now,
+		!st.Through.IsZero() || st.Missing > 0)
+	// Qualified is an alternative summary that never says "verified". The relay shows it while other problems keep rows
+	// from Kafka.
 	st.Qualified = formatSummary(&st, false, len(uncovered), len(binlogOnly), now, st.Missing > 0)
 
+	// Collect the problems. Following marks a problem as an effect, to be listed under its cause if that is open too.
 	cleanupNote := ""
 	if a.opts.Deletes {
 		cleanupNote = "; published rows are not deleted in the meantime"
@@ -60,21 +78,25 @@ func (a *Auditor) Status() relay.AuditStatus {
 		failing := problem.From(problem.AuditFailing, err).After("the audit cannot run: ")
 		failing.What += cleanupNote
 		causes := problem.Outages
-		if mysqlconn.Denied(err) { // marking reads the table too
+		if mysqlconn.Denied(err) { // the marker reads the same table, and may already report the cause
 			causes = append(slices.Clip(causes), problem.TableFailing)
 		}
 		warn(failing.Following(causes, "the audit is waiting"+cleanupNote))
 	} else if lag := now.Sub(cmp.Or(s.Through, a.created)); lag > 3*a.opts.Delay+lagWarningMargin {
 		warn(behindProblem(lag, waiting, cleanupNote).Following(problem.Stops, "the audit is waiting"+cleanupNote))
 	}
-	st.Problems = append(st.Problems, a.failingTables.Problems("cannot audit", "its new rows are not audited"+cleanupNote)...)
+
+	st.Problems = append(st.Problems,
+		a.failingTables.Problems("cannot audit", "its new rows are not audited"+cleanupNote)...)
 	if len(uncovered) > 0 && a.opts.Deletes {
 		warn(problem.Problem{
 			Code: problem.AuditUnknown, Reason: "not_covered",
-			What: fmt.Sprintf("table %s is %s; the relay does not delete the published rows of such a table", uncovered[0].Table,
+			What: fmt.Sprintf("table %s is %s; the relay does not delete the published rows of such a table",
+				uncovered[0].Table,
 				uncovered[0].Coverage),
 		})
 	}
+
 	ofLoss := []problem.Code{problem.PossibleLoss}
 	if len(blockingLosses) > 0 && a.opts.Deletes {
 		warn(problem.New(problem.RetentionFailing,
@@ -85,6 +107,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 			"the audit has stopped repairing rows until its possible losses are dismissed: "+
 				s.RepairStopped).Following(ofLoss, ""))
 	}
+
 	if unknown.Rows > 0 {
 		p := unknownProblem(unknown.Rows, unknown.Why, unknown.From.UTC())
 		p.ID = unknown.id()
@@ -93,11 +116,13 @@ func (a *Auditor) Status() relay.AuditStatus {
 		}
 		warn(p)
 	}
+
 	st.Warnings = problem.Lines(st.Problems)
 	return st
 }
 
-// behindProblem describes an audit that is late without an error. waiting is empty if nothing holds it up.
+// behindProblem describes an audit that is lagging although no pass has failed. waiting says what the audit is waiting
+// for, and is empty if the audit is working.
 func behindProblem(lag time.Duration, waiting, cleanupNote string) problem.Problem {
 	behind := fmt.Sprintf("the audit is %s behind, and ", quote.Span(lag))
 	if waiting != "" {
@@ -116,12 +141,15 @@ func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
 	}
 }
 
-// formatSummary counts the missing rows only if withMissing is set.
-func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly int, now time.Time, withMissing bool) string {
+// formatSummary returns a line such as "verified through 09:59:39 UTC, 0 missing". uncovered and binlogOnly are numbers
+// of tables. The count of missing rows is included only if withMissing is set.
+func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly int, now time.Time,
+	withMissing bool) string {
 	layout := time.TimeOnly
 	if now.Sub(st.Through) > 12*time.Hour {
 		layout = time.DateTime
 	}
+
 	text := "checked"
 	if verified {
 		text = "verified"
@@ -130,6 +158,7 @@ func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly i
 	if st.Through.IsZero() || uncovered == len(st.Tables) && uncovered > 0 {
 		text = "nothing verified yet"
 	}
+
 	if withMissing {
 		text += fmt.Sprintf(", %d missing", st.Missing)
 	}
@@ -155,9 +184,10 @@ var (
 		"Checked rows that the audit has verified by digest alone. Unlike the checked rows, it restarts at 0.")
 	repairedDesc = newMetricDesc("repaired_rows_total", "Missing and different rows that the audit has published.")
 	missingDesc  = newMetricDesc("missing_rows", "Missing and different rows of the audit's open possible losses.")
-	unknownDesc  = newMetricDesc("unknown_rows", "Rows that the audit could not check, until a day has passed without one.")
-	lagDesc      = newMetricDesc("lag_seconds", "Age of the oldest commit that may not be audited yet.")
-	delayDesc    = newMetricDesc("delay_seconds", "The value of audit.delay. The lag is normally one to two times this.")
+	unknownDesc  = newMetricDesc("unknown_rows",
+		"Rows that the audit could not check, until a day has passed without one.")
+	lagDesc   = newMetricDesc("lag_seconds", "Age of the oldest commit that may not be audited yet.")
+	delayDesc = newMetricDesc("delay_seconds", "The value of audit.delay. The lag is normally one to two times this.")
 )
 
 // Describe implements prometheus.Collector.
@@ -169,6 +199,7 @@ func (a *Auditor) Collect(ch chan<- prometheus.Metric) {
 	a.mu.Lock()
 	verifiedByDigest := a.verifiedByDigest
 	a.mu.Unlock()
+
 	ch <- prometheus.MustNewConstMetric(checkedDesc, prometheus.CounterValue, float64(st.Checked))
 	ch <- prometheus.MustNewConstMetric(digestRowsDesc, prometheus.CounterValue, float64(verifiedByDigest))
 	ch <- prometheus.MustNewConstMetric(repairedDesc, prometheus.CounterValue, float64(st.Repaired))

@@ -18,53 +18,77 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
+// The audit reads new rows from the outbox tables themselves, so that it also finds rows that never reached the binlog.
+// A "walk" reads one table along an indexed column, which is an AUTO_INCREMENT id or else a creation time. It starts at
+// the cursor that the previous pass of the audit stored, and ends at the column's greatest value. pass.planWalk creates
+// it.
+//
+// Ids are assigned before the commit, so a row can appear behind the cursor. For example, a walk from cursor 100 finds
+// 101 and 103, while the transaction of 102 is still open. The cursor moves to 103 and keeps 102 as an id gap, which
+// the next pass reads again. Times have no such gaps, so a walk by time first waits for open transactions (see
+// hasUncommitted).
+
 const (
-	// maxCollectedIDGaps is how many gaps a walk collects before it drops the empty ones.
+	// maxCollectedIDGaps is how many new id gaps a walk collects before it prunes the empty ones to save memory.
 	maxCollectedIDGaps = 200_000
-	// maxTimeInFuture is how far a time may be in the future. No zone is more than 14 hours ahead of UTC.
+	// maxTimeInFuture is how far ahead of UTC a row's time may plausibly be. No time zone is more than 14 hours ahead.
 	maxTimeInFuture = 15 * time.Hour
 )
 
-// keyValuePattern matches a number or a time, as MySQL prints them.
+// keyValuePattern matches a non-negative number or a time, as MySQL prints them. Such a value is safe to put into SQL.
 var keyValuePattern = regexp.MustCompile(`^\d[\d :.-]*$`)
 
-// cursor is how far a table was read. A row after it, or in a hole, was not visible when the last pass began.
+// cursor records how far a table has been audited. Rows after the cursor or in its id gaps are still to be audited.
+// Cursors are stored in the checkpoint, whose JSON keys cannot change, so some keys differ from the names of their
+// fields.
 type cursor struct {
+	// Column is the column that the table is walked along. After is the greatest value that the column had at the last
+	// pass, or empty if the table had no rows.
 	Column string `json:"column"`
-	After  string `json:"after"` // the greatest value then; empty if there was none
-	// Type is that of a time column. Converting it to another can shift all its values.
+	After  string `json:"after"`
+	// Type is the data type of Column if it is a time. Converting the column to another type can shift all its values,
+	// which invalidates the cursor.
 	Type string `json:"type,omitempty"`
-	// Only for polling: Stamp is the created_at of the row with that value. Key is the primary key, which is in the
-	// positions of the records. Failed has the ids of failed rows, which an operator may set back to pending.
-	CreatedAt  string `json:"stamp,omitempty"`
+	// CreatedAt, stored under the key "stamp", is the created_at of the row whose id is After. It shows whether that id
+	// still belongs to the same row. It is used only in poll mode, as are PrimaryKey, Failed and Overflow.
+	CreatedAt string `json:"stamp,omitempty"`
+	// PrimaryKey describes the columns of the table's primary key. The position header of a polled record contains the
+	// row's primary key, so after a change of these columns the headers no longer identify the rows.
 	PrimaryKey string `json:"key,omitempty"`
-	Failed     string `json:"failed,omitempty"`
-	// Overflow is a range with more pending rows than a checkpoint can list.
+	// Failed has the id ranges of the rows that are marked as failed. Each pass reads them again, because an operator may
+	// set them back to pending.
+	Failed string `json:"failed,omitempty"`
+	// Overflow, stored under the key "rest", is one id range that contains all the id gaps for which the checkpoint had no
+	// room. See id_gaps_overflow.go.
 	Overflow string `json:"rest,omitempty"`
-	// SuspendedAt is when a table was last read, if it has failed since, or has not existed since. SuspendedPosition is
-	// the audit's position then, and Skipped has the ids of the rows that the relay has skipped since.
+	// SuspendedAt, stored under the key "away", is set while the table cannot be read or does not exist. It is the time
+	// through which the table was audited. SuspendedPosition, stored under the key "away_from", is the audit's binlog
+	// position at that time. Skipped has the ids of the rows that the relay has deliberately not published since then.
 	SuspendedAt       time.Time `json:"away,omitzero"`
 	SuspendedPosition *gtid.Set `json:"away_from,omitempty"`
 	Skipped           []string  `json:"skipped,omitempty"`
 	// Renamed is set if the table was polled under another name at the last pass.
 	Renamed bool `json:"renamed,omitempty"`
 
-	idGaps []idRange // in ascending order
+	idGaps []idRange // in ascending order; the checkpoint has them in storedState.IDGaps
 }
 
-// unreadCondition returns the SQL condition for the rows after the cursor and in its newest holes.
+// unreadCondition returns an SQL condition for the rows that are still to be audited: those after the cursor, in its
+// Overflow range, or in its newest id gaps (at most rangesPerStatement).
 func (c *cursor) unreadCondition() string {
 	column, after := sqlname.Quote(c.Column), "0"
 	if keyValuePattern.MatchString(c.After) {
 		after = sqlLiteral(c.After)
 	}
-	if idGaps := sortedRanges(c.idGaps[max(len(c.idGaps)-rangesPerStatement, 0):], parseRanges(c.Overflow)); len(idGaps) > 0 {
+
+	if idGaps := sortedRanges(c.idGaps[max(len(c.idGaps)-rangesPerStatement, 0):],
+		parseRanges(c.Overflow)); len(idGaps) > 0 {
 		after += " OR " + rangesCondition(column, idGaps)
 	}
 	return column + " > " + after
 }
 
-// sqlLiteral returns the SQL for a keyValuePattern.
+// sqlLiteral returns the SQL literal for a value that matches keyValuePattern. Only a time needs quotes.
 func sqlLiteral(value string) string {
 	if strings.Contains(value, "-") {
 		return "'" + value + "'"
@@ -72,30 +96,31 @@ func sqlLiteral(value string) string {
 	return value
 }
 
-// tableWalk reads the new rows of one table.
+// tableWalk reads the new rows of one table during one pass.
 type tableWalk struct {
-	walkKey
+	walkKey // the column to walk along
 
 	table      outboxread.Table
-	from       *cursor // nil for a table that begins at its present end
-	last       string  // the greatest value now
-	createdAt  string  // as in cursor
-	primaryKey string  // likewise
-	columnType string  // cursor.Type
+	from       *cursor // where the walk starts; if nil, it reads nothing and only establishes a cursor
+	last       string  // where the walk ends: the column's greatest value; empty if there is none
+	createdAt  string  // the next cursor.CreatedAt
+	primaryKey string  // the next cursor.PrimaryKey
+	columnType string  // the next cursor.Type
 	idGaps     idGapFinder
 
-	keptIDGaps int  // how many were left when the empty ones were last dropped
-	renamed    bool // from is the cursor of its former name
+	keptIDGaps int  // how many id gaps remained when recordID last pruned them
+	renamed    bool // from was stored under the table's previous name
 }
 
 func (w *tableWalk) selectFrom(what string) string {
 	return "SELECT " + what + " FROM " + sqlname.QuoteTable(w.table.Name)
 }
 
-// findEnd sets last and kind. It gives up the walk if that would carry the cursor past the rows that are still to come.
+// findEnd sets w.last and w.columnType. If the greatest time is in the future, it clears w.column, so that the table is
+// not walked. A cursor at that time would be ahead of the rows that are inserted next, and would skip them.
 func (w *tableWalk) findEnd(ctx context.Context, c *mysqlconn.Conn) (err error) {
 	if !w.isAutoIncrement {
-		// The type may have changed since an earlier pass chose the key.
+		// The choice of the column is cached, so the column's type may have changed since then.
 		described, err := catalog.Describe(ctx, c, statementTimeout, w.table.Name)
 		if err != nil {
 			return err
@@ -104,6 +129,7 @@ func (w *tableWalk) findEnd(ctx context.Context, c *mysqlconn.Conn) (err error) 
 			w.columnType = column.DataType
 		}
 	}
+
 	w.last, err = c.Query(ctx, statementTimeout, w.selectFrom("MAX("+sqlname.Quote(w.column)+")"))
 	if !keyValuePattern.MatchString(w.last) {
 		w.last = ""
@@ -119,16 +145,18 @@ func (w *tableWalk) endCursor() *cursor {
 	return &cursor{Column: w.column, Type: w.columnType, After: w.last, CreatedAt: w.createdAt, PrimaryKey: w.primaryKey}
 }
 
-// canResumeFrom reports whether a cursor is along the walk's column, with comparable values.
+// canResumeFrom reports whether the walk can start at a cursor: the cursor must be for the same column and data type.
 func (w *tableWalk) canResumeFrom(c cursor) bool {
 	return c.Column == w.column && (c.Type == "" || c.Type == w.columnType)
 }
 
-// createdAtOf returns the created_at of the last row up to an id, or "".
+// createdAtOf returns the created_at of the row with the given id or, if that row is gone, of the nearest row before
+// it. It returns "" if there is no such row, or the table has no usable created_at.
 func (w *tableWalk) createdAtOf(ctx context.Context, c *mysqlconn.Conn, id string) (string, error) {
 	if !w.hasCreatedAt || !keyValuePattern.MatchString(id) {
 		return "", nil
 	}
+
 	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf("%s WHERE %s <= %s ORDER BY %[2]s DESC LIMIT 1",
 		w.selectFrom(sqlname.Quote(w.table.CreatedAt)), sqlname.Quote(w.column), id))
 	if len(rows) == 0 {
@@ -137,12 +165,14 @@ func (w *tableWalk) createdAtOf(ctx context.Context, c *mysqlconn.Conn, id strin
 	return rows[0][0], err
 }
 
-// describePrimaryKey returns the value of cursor.Key. It has the types that can change the text of a value.
+// describePrimaryKey returns the value for cursor.PrimaryKey, such as "id,created_at datetime(6)". A column's type is
+// included if changing the type could change how its values are printed.
 func (w *tableWalk) describePrimaryKey(ctx context.Context, c *mysqlconn.Conn) (string, error) {
 	described, err := catalog.Find(ctx, c, statementTimeout, w.table.Name)
 	if described == nil {
 		return "", err
 	}
+
 	var parts []string
 	for _, name := range described.PrimaryKey() {
 		switch column := described.Column(name); {
@@ -156,43 +186,54 @@ func (w *tableWalk) describePrimaryKey(ctx context.Context, c *mysqlconn.Conn) (
 	return strings.Join(parts, ","), nil
 }
 
-// primaryKeyChanged reports whether the positions of the new rows may be those of an earlier primary key.
+// primaryKeyChanged reports whether a polled table's primary key has changed since the last pass. The records of its
+// new rows may then have the earlier key in their position headers.
 func (w *tableWalk) primaryKeyChanged() bool {
 	return w.from != nil && w.from.PrimaryKey != "" && w.from.PrimaryKey != w.primaryKey
 }
 
-// reusesIDs reports whether a polled table may have new rows before its cursor, as after a TRUNCATE.
+// reusesIDs reports whether a polled table's ids have started again, as after a TRUNCATE. New rows may then be behind
+// the cursor.
 func (w *tableWalk) reusesIDs(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
 	return w.detectIDReuse(
 		func() (string, error) { return w.createdAtOf(ctx, c, w.from.After) },
 		func() (uint64, error) { return catalog.NextID(ctx, c, statementTimeout, w.table.Name) })
 }
 
-// detectIDReuse decides reusesIDs. It asks only for what it needs.
-func (w *tableWalk) detectIDReuse(createdAtOfCursor func() (string, error), nextID func() (uint64, error)) (bool, error) {
+// detectIDReuse has the logic of reusesIDs, and runs each of the two queries only if it is needed. Ids are being reused
+// if the row at the cursor is newer than the row that was audited there, or if the AUTO_INCREMENT counter has gone
+// back.
+func (w *tableWalk) detectIDReuse(createdAtOfCursor func() (string, error),
+	nextID func() (uint64, error)) (bool, error) {
 	if before := w.from.CreatedAt; before != "" {
 		createdAt, err := createdAtOfCursor()
-		if err != nil || createdAt[:min(len(createdAt), len(before))] > before { // the column may have got more digits
+		// Compare only the stored length, because the column may have gained fractional digits.
+		if err != nil || createdAt[:min(len(createdAt), len(before))] > before {
 			return true, err
 		}
 	}
+
 	after, last := w.idBounds()
 	if last >= after {
 		return false, nil
 	}
-	// Deleting the newest rows leaves the counter where it is.
+
+	// The greatest id has gone down. That also happens when the newest rows are deleted, but deleting leaves the counter
+	// unchanged.
 	next, err := nextID()
 	return next <= after, err
 }
 
-// idBounds returns the greatest id at the last pass, and now.
+// idBounds returns the table's greatest id at the last pass, and its greatest id at the end of this walk.
 func (w *tableWalk) idBounds() (after, last uint64) {
 	after, _ = strconv.ParseUint(w.from.After, 10, 64)
 	last, _ = strconv.ParseUint(w.last, 10, 64)
 	return after, last
 }
 
-// unreadIDRanges returns the ids that may have new rows. If the greatest id has gone down, the later ones are new again.
+// unreadIDRanges returns the id ranges to read, in ascending order: the ranges behind the cursor that must be read
+// again, and then the new ids. Ranges above the table's greatest id are dropped, because the next cursor will be below
+// them and those ids then count as new again.
 func (w *tableWalk) unreadIDRanges(now time.Time) (ranges []idRange) {
 	after, last := w.idBounds()
 	for _, gap := range w.from.rangesToReread() {
@@ -201,14 +242,16 @@ func (w *tableWalk) unreadIDRanges(now time.Time) (ranges []idRange) {
 			ranges = append(ranges, gap)
 		}
 	}
+
 	if last > after {
 		ranges = append(ranges, idRange{from: after + 1, to: last, foundAt: now})
 	}
 	return ranges
 }
 
-// withoutFailed returns the walk for a repair. An operator may have given up a failed row, and newer values of its key
-// may be older than the records that the audit reads.
+// withoutFailed returns a copy of the walk that does not reread the rows which had failed in earlier passes. A repair
+// must not publish those rows. An operator may have chosen to discard them. They can also be so old that their keys
+// have newer values in Kafka, before the records that the audit reads, and a repair would overwrite those values.
 func (w *tableWalk) withoutFailed() *tableWalk {
 	fresh := *w
 	if w.from != nil {
@@ -218,7 +261,8 @@ func (w *tableWalk) withoutFailed() *tableWalk {
 	return &fresh
 }
 
-// rangeConditions returns the SQL conditions for the new rows.
+// rangeConditions returns the SQL conditions that select the rows of the walk, one for each statement. It returns none
+// if there is nothing to read.
 func (w *tableWalk) rangeConditions() (conditions []string) {
 	column := sqlname.Quote(w.column)
 	switch {
@@ -227,7 +271,7 @@ func (w *tableWalk) rangeConditions() (conditions []string) {
 		for idGaps := range slices.Chunk(w.unreadIDRanges(time.Time{}), rangesPerStatement) {
 			conditions = append(conditions, rangesCondition(column, idGaps))
 		}
-	case !keyValuePattern.MatchString(w.from.After):
+	case !keyValuePattern.MatchString(w.from.After): // the table was empty at the last pass
 		return []string{column + " <= " + sqlLiteral(w.last)}
 	case w.last != w.from.After:
 		return []string{fmt.Sprintf("%s > %s AND %[1]s <= %[3]s", column, sqlLiteral(w.from.After), sqlLiteral(w.last))}
@@ -235,7 +279,7 @@ func (w *tableWalk) rangeConditions() (conditions []string) {
 	return conditions
 }
 
-// eachNewRow visits the new rows in the order of the key.
+// eachNewRow calls visit for each row of the walk, in the order of the walk's column.
 func (w *tableWalk) eachNewRow(
 	ctx context.Context, rows *outboxread.Reader, how outboxread.Scan, visit func(*outboxread.Row) error,
 ) error {
@@ -243,30 +287,34 @@ func (w *tableWalk) eachNewRow(
 	if len(how.Ranges) == 0 {
 		return nil
 	}
+
 	table := w.table
 	table.OrderBy = w.column
 	_, err := rows.ReadTable(ctx, &table, outboxread.Selection{}, how, visit)
 	return err
 }
 
-// readAndFindIDGaps is each for the first time. It notes the ids that have no row.
+// readAndFindIDGaps is eachNewRow for the first read of a pass. In a walk by id, it also sets each row's Serial to its
+// id, and collects the ids without a row in w.idGaps.
 func (w *tableWalk) readAndFindIDGaps(
 	ctx context.Context, rows *outboxread.Reader, how outboxread.Scan, visit func(*outboxread.Row) error,
 ) error {
 	if w.isAutoIncrement && w.from != nil {
 		w.idGaps.remaining = w.unreadIDRanges(time.Now())
 	}
+
 	var text []byte
 	column := -1
 	err := w.eachNewRow(ctx, rows, how, func(row *outboxread.Row) error {
 		if !w.isAutoIncrement {
 			return visit(row)
 		}
+
 		if column < 0 {
 			column = row.Column(w.column)
 		}
 		text = row.AppendText(text[:0], column)
-		row.Serial, _ = strconv.ParseUint(string(text), 10, 64) // the range has no other values
+		row.Serial, _ = strconv.ParseUint(string(text), 10, 64) // the range contains only non-negative integers
 		if err := w.recordID(ctx, rows.Login, row.Serial); err != nil {
 			return err
 		}
@@ -276,13 +324,15 @@ func (w *tableWalk) readAndFindIDGaps(
 	return err
 }
 
-// recordID takes the id of the next row out of the gaps. If those have become many, it drops the empty ones.
+// recordID records that a row with this id was read. Ids must come in ascending order. If very many id gaps have
+// accumulated, it finds out which of them contain a row, and drops most of the others.
 func (w *tableWalk) recordID(ctx context.Context, login mysqlconn.Login, id uint64) error {
 	w.idGaps.subtract(id)
 	limit := w.keptIDGaps + maxCollectedIDGaps
 	if len(w.idGaps.found) < limit {
 		return nil
 	}
+
 	if err := w.findRowsInIDGaps(ctx, login); err != nil {
 		return err
 	}
@@ -291,12 +341,14 @@ func (w *tableWalk) recordID(ctx context.Context, login mysqlconn.Login, id uint
 	return nil
 }
 
-// hasUncommitted reports whether the range of a walk along a time has more rows than are committed.
+// hasUncommitted reports whether an open transaction has rows in the range of a walk by time. It counts the rows twice,
+// the second time under READ UNCOMMITTED, and compares the counts.
 func (w *tableWalk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (open bool, _ error) {
 	plan, err := rowscan.OpenPlan(ctx, c, w.table.Name, w.column)
 	if err != nil {
 		return false, err
 	}
+
 	err = (&rowscan.Walk{Plan: plan, Bounds: w.rangeConditions()}).Each(ctx, c, nil, func(from string) error {
 		committed, err := c.Query(ctx, statementTimeout, "SELECT COUNT(*)"+from)
 		if err != nil {
@@ -311,13 +363,15 @@ func (w *tableWalk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (open
 	return open, err
 }
 
-// findRowsInIDGaps finds out which gaps have a row by now. It reads uncommitted rows: that tells an open transaction,
-// however long it takes, from one that was rolled back.
+// findRowsInIDGaps sets hasRow for each id gap that contains a row by now. It reads under READ UNCOMMITTED, which
+// distinguishes the id of an open transaction, however long that runs, from an id that was rolled back.
 func (w *tableWalk) findRowsInIDGaps(ctx context.Context, login mysqlconn.Login) error {
 	if len(w.idGaps.found) == 0 {
 		return nil
 	}
-	c, err := mysqlconn.Dial(ctx, login) // a proxy may have closed a connection that was idle for the delay
+
+	// Use a new connection, because a proxy may have closed one that was idle during audit.delay.
+	c, err := mysqlconn.Dial(ctx, login)
 	if err != nil {
 		return err
 	}
@@ -328,6 +382,7 @@ func (w *tableWalk) findRowsInIDGaps(ctx context.Context, login mysqlconn.Login)
 	if err := c.LimitLockWaits(ctx, mysqlsession.LockWait); err != nil {
 		return err
 	}
+
 	plan, err := rowscan.OpenPlan(ctx, c, w.table.Name, w.column)
 	if err != nil {
 		return err
@@ -338,7 +393,8 @@ func (w *tableWalk) findRowsInIDGaps(ctx context.Context, login mysqlconn.Login)
 			idGaps[i].hasRow = false
 		}
 		ids := rowscan.Walk{Plan: plan, Bounds: []string{rangesCondition(column, idGaps)}}
-		err := ids.Each(ctx, c, nil, func(from string) error { return flagRangesWithRows(ctx, c, "SELECT "+column+from, idGaps) })
+		err := ids.Each(ctx, c, nil,
+			func(from string) error { return flagRangesWithRows(ctx, c, "SELECT "+column+from, idGaps) })
 		if err != nil {
 			return err
 		}
@@ -346,12 +402,14 @@ func (w *tableWalk) findRowsInIDGaps(ctx context.Context, login mysqlconn.Login)
 	return nil
 }
 
-// flagRangesWithRows marks the holes in which a statement finds ids. Both are in ascending order.
+// flagRangesWithRows runs a statement that selects the ids within idGaps, and sets hasRow for each id gap that contains
+// one of them. idGaps must be in ascending order.
 func flagRangesWithRows(ctx context.Context, c *mysqlconn.Conn, statement string, idGaps []idRange) error {
 	result, err := c.Select(ctx, statementTimeout, statementTimeout, statement+" ORDER BY 1")
 	if err != nil {
 		return err
 	}
+
 	for cells := make([][]byte, 1); ; {
 		if ok, err := result.Next(cells); !ok {
 			return err

@@ -13,16 +13,26 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// uncheckedRows are the rows that a pass could not check.
+// Sometimes a pass of the audit cannot tell whether rows reached Kafka, for example because part of the binlog was
+// purged. The pass advances anyway, since a retry would not help, and the cleanup could then delete rows that nobody
+// has checked. This file counts those rows and detects several of the causes. At the end of the pass, commitProgress
+// reports the rows as "unknown". If deleting them would be unsafe, it also opens a possible loss, which blocks the
+// cleanup.
+//
+// p.previous is the progress that the previous pass stored. It has a cursor for each table that is read directly, which
+// records how far that table has been audited.
+
+// uncheckedRows counts the rows that a pass could not check.
 type uncheckedRows struct {
-	rows        int64  // at least
-	firstReason string // of the first
-	// blockingReason is the reason of the first that must not be deleted, or empty. oldest is the earliest known time of those.
+	rows        int64  // a lower bound, because an unknown number of rows counts as one
+	firstReason string // describes the first of the rows, for messages
+	// blockingReason describes the first of the rows that must not be deleted. It is empty if the cleanup may continue.
 	blockingReason string
-	oldest         time.Time
+	// oldest is the earliest known time of a row that must not be deleted, or zero.
+	oldest time.Time
 }
 
-// add counts rows. hold is set if deleting has to wait for the operator's decision about them.
+// add counts unchecked rows. blocksCleanup is set if they must not be deleted until an operator has dealt with them.
 func (u *uncheckedRows) add(rows int64, why string, blocksCleanup bool) {
 	u.rows, u.firstReason = u.rows+rows, cmp.Or(u.firstReason, why)
 	if blocksCleanup {
@@ -30,7 +40,7 @@ func (u *uncheckedRows) add(rows int64, why string, blocksCleanup bool) {
 	}
 }
 
-// addFinding counts a row that is neither delivered nor missing.
+// addFinding counts a row that was compared with Kafka, but could not be shown to be either delivered or missing.
 func (u *uncheckedRows) addFinding(f verify.Finding) {
 	u.oldest = earliest(u.oldest, f.Written)
 	u.add(1, fmt.Sprintf("%s id %s: %s", f.Table, displayID(f), f.Detail), true)
@@ -41,7 +51,7 @@ func (u *uncheckedRows) merge(other uncheckedRows) {
 	u.blockingReason, u.oldest = cmp.Or(u.blockingReason, other.blockingReason), earliest(u.oldest, other.oldest)
 }
 
-// possibleLoss describes the held rows of a pass over the commits between two times.
+// possibleLoss returns the possible loss that blocks the cleanup. The pass covered the commits between from and to.
 func (u *uncheckedRows) possibleLoss(from, to time.Time) loss.Loss {
 	return loss.Loss{
 		Reason: loss.Unaudited, From: earliest(from, u.oldest), To: to,
@@ -49,7 +59,7 @@ func (u *uncheckedRows) possibleLoss(from, to time.Time) loss.Loss {
 	}
 }
 
-// earliest returns the earlier of two times, of which a zero one is unknown.
+// earliest returns the earlier of two times. A zero time means "not known", and is returned only if both are zero.
 func earliest(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
@@ -57,33 +67,41 @@ func earliest(a, b time.Time) time.Time {
 	return a
 }
 
-// recordUnreadBinlog notes that a part of the binlog is unknown. Deleting its rows is safe only in the tables that the pass
-// has read.
+// recordUnreadBinlog records that part of the binlog could not be read. The rows of that part are still checked if the
+// pass reads their table directly. So the cleanup is blocked only if it deletes from a table that the pass does not
+// read.
 func (p *pass) recordUnreadBinlog(why string) {
 	read := p.tablesReadFromCursor()
 	p.binlogIncomplete = true
-	p.unchecked.add(1, "a part of the binlog: "+why, slices.ContainsFunc(p.reader.Tables, func(t outboxread.Table) bool {
-		return t.Policy.Deletes() && !read[t.Name]
-	}))
+	p.unchecked.add(1, "a part of the binlog: "+why, slices.ContainsFunc(p.reader.Tables,
+		func(t outboxread.Table) bool {
+			return t.Policy.Deletes() && !read[t.Name]
+		}))
 }
 
-// recordReplacedBinlog notes a reset or a move since the last pass. The new history can repeat the GTIDs and ids that
-// were audited, so this pass may miss its first rows. The possible loss covers them, unless it is dismissed already.
+// recordReplacedBinlog handles a reset of the binlog, or a move to another server, since the last pass. The server may
+// then reuse GTIDs and ids that were already audited, so this pass can overlook the first new rows. The relay's
+// possible loss for the event normally covers those rows. If an operator has already dismissed that loss, they are
+// counted here.
 func (p *pass) recordReplacedBinlog() {
 	if !p.lastBinlogReplacement().After(p.previous.Through) {
 		return
 	}
+
 	losses := p.openLosses(loss.BinlogReset, loss.OtherServer)
 	switch i := slices.IndexFunc(losses, func(l loss.Loss) bool { return l.To.After(p.previous.Through) }); {
 	case i < 0:
 		p.binlogIncomplete = true
 		p.unchecked.add(1, "the first rows after the server was reset or replaced", true)
-	case p.previous.Position.IsEmpty(): // every server has that position, so reading the binlog would not show the change
+	// A binlog reader normally detects the change, because the server rejects the old position. But every server accepts
+	// an empty position.
+	case p.previous.Position.IsEmpty():
 		p.recordUnreadBinlog(losses[i].Detail)
 	}
 }
 
-// recordLateStart notes the rows from while the first start kept failing. The audit begins after them.
+// recordLateStart handles a first start of the audit that kept failing for longer than audit.delay. The audit begins at
+// the ends that the tables have when it finally starts, so the rows inserted during the failures are never checked.
 func (p *pass) recordLateStart() {
 	if since := p.previous.FirstStartFailedAt; !since.IsZero() && p.began.Sub(since) > p.opts.Delay {
 		p.unchecked.add(1, "the rows that were inserted before the audit could first run", true)
@@ -91,28 +109,31 @@ func (p *pass) recordLateStart() {
 	}
 }
 
-// recordUnreadTables notes the tables that were not read from where the last pass ended, unless the binlog has the rows
-// in between. Their next walk begins at their present end.
+// recordUnreadTables handles the tables that could not be read from where the last pass ended. Their next cursor is at
+// their current end, so the rows in between are never read from the table. Those rows count as unchecked, unless the
+// binlog covers them.
 func (p *pass) recordUnreadTables() {
 	read := p.tablesReadFromCursor()
 	for i, t := range p.reader.Tables {
 		switch name := t.Name.String(); {
-		case read[t.Name], t.Policy.Action == outbox.Delete:
+		case read[t.Name], t.Policy.Action == outbox.Delete: // nothing was left out, or the relay deletes the rows anyway
 		case slices.Contains(p.previous.UncoveredTables, name):
-			if p.coverage[i].Covered && t.Policy.Retention > 0 { // which has kept all rows so far
+			// A polled table has just become covered. Retention has kept all its rows until now, and would start to delete them.
+			if p.coverage[i].Covered && t.Policy.Retention > 0 {
 				p.unchecked.add(1, "the rows of table "+name+" from before it was covered", true)
 				p.unchecked.oldest = time.Unix(0, 0)
 			}
 		case p.previous.ModeSwitched:
 			p.unchecked.add(1, "the last rows of table "+name+" before switch-mode", true)
-		case p.walkKeys[t.Name].tableIsAbsent, p.excludedTables[t.Name]: // see keepAbsentCursors and keepExcludedCursors
+		case p.walkKeys[t.Name].tableIsAbsent, p.excludedTables[t.Name]: // the table keeps its cursor for a later pass
 		case p.position == nil && p.previous.Cursors[name] != nil:
 			p.unchecked.add(1, "table "+name+", which can no longer be read along the same column", true)
 		}
 	}
 }
 
-// tablesReadFromCursor returns the tables that this pass, or a later one, reads from where the last one ended.
+// tablesReadFromCursor reports for each table whether it is read from where the last pass ended, so that no row is left
+// out. That includes a table that cannot be read now, if it keeps its cursor for a later pass.
 func (p *pass) tablesReadFromCursor() map[binlog.TableName]bool {
 	read := map[binlog.TableName]bool{}
 	for table := range p.excludedTables {
