@@ -14,11 +14,20 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// maxReportedFiles is the number of unusable files that a halt names.
+// When a server has purged transactions that the Reader has not read (a gap), the Reader can read them from backups of
+// the binlog files in Login.BinlogDir. The type archive represents that directory, and archivedFile one file in it. At
+// each connect, findGapOrArchivedFile returns either the file to read next, or a halt that tells the operator which
+// files are missing or unusable.
+//
+// The halt covers only the transactions up to the next usable file. For example, if the Reader needs binlog.000005 to
+// binlog.000009 and only the first of them is missing, skipping the halt discards only the rows of binlog.000005.
+
+// maxReportedFiles is the maximum number of unusable files that a halt lists.
 const maxReportedFiles = 4
 
-// findGapOrArchivedFile returns the error for the purged transactions that read lacks and Login.BinlogDir cannot supply next. If
-// the directory has the next ones, it returns their file instead. Both are nil if nothing is missing.
+// findGapOrArchivedFile checks whether the server has purged transactions that are not in read. If it has not, all
+// results are nil. If the archive has the next of those transactions, it returns their file. Otherwise it returns the
+// halt for the gap. The error result is set if the check itself failed.
 func (r *Reader) findGapOrArchivedFile(
 	ctx context.Context, c *Conn, s *Server, read *gtid.Set,
 ) (*archivedFile, *SourceError, error) {
@@ -26,6 +35,8 @@ func (r *Reader) findGapOrArchivedFile(
 	if purged == nil || c.login().BinlogDir == "" {
 		return nil, purged, nil
 	}
+
+	// Bring the list of files up to date, and look for a file that continues from read.
 	kind := c.positionKind(s)
 	if _, byOffset := r.flavor.(*fileFlavor); byOffset {
 		kind = gtid.KindFile
@@ -36,32 +47,41 @@ func (r *Reader) findGapOrArchivedFile(
 	} else if err != nil {
 		return nil, nil, err
 	}
+
 	state := gtidState{seen: read, location: r.gtids.location}
 	if f, err := a.chooseNextFile(ctx, &state); binlogfile.Inaccessible(err) {
 		return nil, nil, inaccessibleArchiveError(purged, err)
 	} else if f != nil || err != nil {
 		return f, nil, err
 	}
+
+	// No file continues from read. A file that cannot be opened might, so the gap must not be skipped in that case.
 	for _, f := range a.files {
 		if binlogfile.Inaccessible(f.Err) {
 			return nil, nil, inaccessibleArchiveError(purged, f.Err)
 		}
 	}
+
+	// Limit the gap to the transactions before the next usable file.
 	gap, after := purged.Missing, a.firstFileAfterGap(read)
 	if after != nil {
 		gap = gtid.Intersect(gap, a.positionBefore(after, s))
 	}
+
 	if state.location.Server != s.UUID {
-		state.location.File = ""
+		state.location.File = "" // the name of another server's file does not show which file is missing
 	}
 	e := purgedError(s, read, gap, a.describeMissingFiles(&state, after))
+
+	// The usual first step is to set up an archive. Replace that step, since there is one already.
 	copyFiles := "copy intact binlog files into " + quote.Terminal(c.login().BinlogDir) +
 		"; the relay then continues by itself"
 	_ = e.advise(gapRemedy(copyFiles, gap), e.Advice()[1:])
 	return nil, e, nil
 }
 
-// inaccessibleArchiveError returns a halt without Missing. No skip or policy applies to it, since the rows may be there.
+// inaccessibleArchiveError returns the halt for an archive that cannot be read. The halt has no Missing, so neither a
+// skip nor source.on_gap applies to it: the rows may well be in the archive.
 func inaccessibleArchiveError(purged *SourceError, err error) *SourceError {
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
@@ -76,19 +96,23 @@ func (a *archive) positionBefore(f *archivedFile, s *Server) *gtid.Set {
 		return f.needs.Clone()
 	}
 	at, err := offsetOf(serverBinlogName(s, f.Number), wire.FileStart)
-	if err != nil { // the number is beyond those of the server
+	if err != nil { // the file's number is too large for a position
 		return s.Purged.Clone()
 	}
 	return wire.BytesBefore(at)
 }
 
-// serverBinlogName returns the name of a binlog of a server that is read by offset.
+// serverBinlogName returns the server's name for the binlog with this number. It works only if the server is read by
+// file offset instead of by GTID.
 func serverBinlogName(s *Server, number uint64) string { return binlogName(s.binlog.first.Tag, number) }
 
 func binlogName(base string, number uint64) string { return fmt.Sprintf("%s.%06d", base, number) }
 
-// firstFileAfterGap returns the oldest usable file that cannot be read yet because of a hole before it, or nil.
+// firstFileAfterGap returns the oldest usable file that cannot be read yet, because transactions before it are missing
+// from read. It returns nil if there is no such file.
 func (a *archive) firstFileAfterGap(read *gtid.Set) *archivedFile {
+	// With file offsets, number is the file in which reading must continue. With GTIDs, f.needs holds the purged
+	// transactions that precede f. a.files is sorted newest first.
 	number := resumeNumber(read)
 	for _, f := range slices.Backward(a.files) {
 		hasLaterNumber := a.kind == gtid.KindFile && f.Number > number
@@ -99,15 +123,20 @@ func (a *archive) firstFileAfterGap(read *gtid.Set) *archivedFile {
 	return nil
 }
 
-// describeMissingFiles names the files that keep the position from reaching after, which is nil for the server's oldest binlog.
+// describeMissingFiles returns the part of a halt's text that lists the missing and the unusable files. The gap lies
+// between the position g.seen and the file after. If after is nil, the gap ends at the server's oldest binlog.
 func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string {
-	// reached is the newest file that the position has entered.
+	// reached is the newest file in which the Reader has read or must continue, or nil. A file has end set if it was read
+	// completely, and problem set if reading it failed.
 	reached := a.find(func(f *archivedFile) bool {
 		if a.kind == gtid.KindFile {
 			return f.usable() && f.Number == resumeNumber(g.seen)
 		}
 		return f.usable() && g.seen.ContainsSet(f.needs) && (f.end != nil || f.problem != nil)
 	})
+
+	// Find the base name and the number of the first file that is needed, from the best information available. first is 0
+	// if the number is unknown.
 	base, first := binlogfile.SplitName(g.location.File)
 	if at, ok := resumeOffset(g.seen); ok {
 		base, first = at.Tag, resumeNumber(g.seen)
@@ -119,6 +148,7 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 		}
 	}
 
+	// Find the number of the last file that is needed. File numbers of different servers cannot be compared.
 	last := first
 	sameServer := func(id uint32) bool { return reached == nil || id == reached.ServerID }
 	if after != nil && after.Number > 1 && sameServer(after.ServerID) {
@@ -134,6 +164,7 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 	case len(a.files) == 0:
 		notes = []string{"there is no binlog (subdirectories are not searched)"}
 	case first == 0 || a.find(present) != nil:
+		// No file can be named as missing: its number is unknown, or it is present but could not be read to its end.
 	case last > first:
 		notes = slices.Insert(notes, 0, binlogName(base, first)+" to "+binlogName(base, last)+" are missing")
 	default:
@@ -145,10 +176,13 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 	return quote.Terminal("in source.binlog_dir, " + strings.Join(notes, "; "))
 }
 
-// describeUnusableFiles describes the files that could not be read to their end, those from a number on first.
+// describeUnusableFiles returns a note for each file that cannot be used or could not be read to its end, up to
+// maxReportedFiles. The files with the number from or higher come first, because the Reader needs them next.
 func (a *archive) describeUnusableFiles(from uint64) (notes []string) {
 	files := slices.Clone(a.files)
+	// The subtraction is unsigned, so numbers below from wrap around and sort last.
 	slices.SortStableFunc(files, func(f, g *archivedFile) int { return cmp.Compare(f.Number-from, g.Number-from) })
+
 	for _, f := range files {
 		err := cmp.Or(f.Err, f.foreign, f.problem)
 		if err == nil {
@@ -161,6 +195,7 @@ func (a *archive) describeUnusableFiles(from uint64) (notes []string) {
 		}
 		notes = append(notes, note)
 	}
+
 	if more := len(notes) - maxReportedFiles; more > 0 {
 		notes = append(notes[:maxReportedFiles], fmt.Sprintf("%d more files are unusable", more))
 	}

@@ -16,24 +16,36 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// A reset or a restore reuses GTIDs, so they alone do not prove that a file has what the server has purged. A file that
-// the server wrote must also lead to the next one, and the file that closes the gap must lead up to the server's own.
-// Any other file must agree with the server on a transaction that both have, or reach the time of the next file.
+// The archive is the directory of binlog backups (Login.BinlogDir), from which the Reader takes transactions that the
+// server has purged. Matching GTIDs do not prove that a backup has those transactions, because a server assigns GTIDs
+// again after a reset or a restore. A file from before the reset would supply old rows in place of the missing ones.
+//
+// So chooseNextFile verifies each file before the Reader takes its rows. A file that the server wrote must lead to the
+// next file: if binlog.000007 ends with a rotation at 12:00:00, then binlog.000008 must have been created at that time.
+// From the file that closes the gap, such links must continue up to the server's oldest binlog (a.oldest). Another
+// server's file must agree with the server on the commit time of a transaction that both have, or extend to the time at
+// which the next file was created.
+//
+// The result is recorded in the archivedFile. A file that fails a check gets the error foreign or problem, and is no
+// longer usable. A file that can be neither confirmed nor refuted is read, but with the possible loss in unproved. The
+// field needs holds the purged transactions that precede a file, all of which must be read before the file.
 
-// fileScan is what the GTID events of a file show.
+// fileScan is the result of reading a file's GTID events, without its rows.
 type fileScan struct {
-	gtids      gtid.Set       // for MariaDB, with all lower numbers
-	unfinished gtid.GTID      // the transaction that the last event leaves unfinished, or zero
-	end        binlogfile.End // zero unless the scan has reached it
-	// firstUnpurged is the first transaction that the server still had, if MySQL 8.0 or later gave it a commit time.
+	gtids      gtid.Set       // the file's transactions; for MariaDB, also all lower sequence numbers
+	unfinished gtid.GTID      // the transaction that is incomplete where the scan ended, or zero
+	end        binlogfile.End // the rotation or shutdown that closes the file; zero if the scan did not reach one
+	// firstUnpurged is the file's first transaction that the server has not purged, with its commit time. Its Micros is 0
+	// if there is none with a commit time, which only MySQL 8.0 and later log.
 	firstUnpurged  Place
-	hasCommitTimes bool             // its transactions have commit times
-	sequenceJumps  int              // how often MariaDB leaves out numbers of a domain
-	newestByDomain map[uint32]int64 // by domain
-	latestCommit   uint32           // the latest time of a transaction that the server has executed
+	hasCommitTimes bool             // the transactions have original commit times
+	sequenceJumps  int              // how often the sequence numbers of a MariaDB domain leave out a number
+	newestByDomain map[uint32]int64 // the highest sequence number of each MariaDB domain
+	latestCommit   uint32           // the latest commit time, in Unix seconds, among those that the server executed
 }
 
-// scan reads the GTIDs of a file, or only the first. It stops at any damage, which a Reader will report.
+// scan reads the GTIDs of a file, or only its first GTID if onlyFirst is set. Damage ends the scan without an error,
+// because the Reader reports the damage when it reads the file.
 func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*fileScan, error) {
 	result := new(fileScan)
 	end, err := f.walk(ctx, func(ev *wire.Event) bool {
@@ -44,12 +56,16 @@ func (a *archive) scan(ctx context.Context, f *archivedFile, onlyFirst bool) (*f
 		return nil, err
 	}
 	result.end = end
-	if !onlyFirst { // MariaDB leaves one in the file when it crashes, and uses its GTID again
+
+	// A MariaDB crash can leave an incomplete transaction at the end of a file. The server rolls it back and uses its GTID
+	// again, so the file does not count as having that GTID.
+	if !onlyFirst {
 		result.gtids.Remove(result.unfinished)
 	}
 	return result, nil
 }
 
+// scanEvent adds one event of a file to scan.
 func (a *archive) scanEvent(scan *fileScan, ev *wire.Event) {
 	var head event.GTID
 	var err error
@@ -65,11 +81,12 @@ func (a *archive) scanEvent(scan *fileScan, ev *wire.Event) {
 		}
 	case event.TypeXID, event.TypeXAPrepare, event.TypeTransactionPayload, event.TypeQuery, event.TypeQueryCompressed,
 		event.TypeIncident:
-		scan.unfinished = gtid.GTID{}
+		scan.unfinished = gtid.GTID{} // each of these events can be the last of a transaction
 		return
 	default:
 		return
 	}
+
 	scan.unfinished = head.GTID
 	if err != nil || !a.server.Executed.Contains(head.GTID) {
 		return
@@ -81,10 +98,12 @@ func (a *archive) scanEvent(scan *fileScan, ev *wire.Event) {
 	}
 }
 
+// addSequenceNumber updates newestByDomain and sequenceJumps for a MariaDB transaction.
 func (s *fileScan) addSequenceNumber(id gtid.GTID) {
 	if s.newestByDomain == nil {
 		s.newestByDomain = map[uint32]int64{}
 	}
+
 	domain := domainOf(id.UUID)
 	if last := s.newestByDomain[domain]; last != 0 && last+1 < id.Number {
 		s.sequenceJumps++
@@ -92,7 +111,7 @@ func (s *fileScan) addSequenceNumber(id gtid.GTID) {
 	s.newestByDomain[domain] = max(s.newestByDomain[domain], id.Number)
 }
 
-// ensureScanned sets f.contents.
+// ensureScanned scans the whole file into f.contents, unless that has been done.
 func (a *archive) ensureScanned(ctx context.Context, f *archivedFile) (err error) {
 	if f.contents == nil {
 		f.contents, err = a.scan(ctx, f, false)
@@ -100,30 +119,38 @@ func (a *archive) ensureScanned(ctx context.Context, f *archivedFile) (err error
 	return err
 }
 
-// looksLikeOwnFile reports whether a file has the server's server_id and the name of one of its binlogs.
+// looksLikeOwnFile reports whether the server seems to have written a file: the file has the server's server_id, and is
+// named like the server's binlogs, possibly with a prefix.
 func (a *archive) looksLikeOwnFile(f *archivedFile) bool {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
 	return f.Err == nil && f.ServerID == a.oldest.ServerID && f.Number != 0 && strings.HasSuffix(f.Base, base)
 }
 
-// chooseNextFile returns the file to read next, or nil. It prefers the server's own, since a replica may have filtered rows.
+// chooseNextFile returns the file to read next from the position in g, or nil if there is none. It prefers the server's
+// own files, because a replica may have filtered out rows.
 func (a *archive) chooseNextFile(ctx context.Context, g *gtidState) (*archivedFile, error) {
 	switch f, err := a.nextVerifiedFile(ctx, g, true); {
 	case err != nil, f != nil && f.unproved == nil:
 		return f, err
 	case f != nil:
-		f.unproved = nil // another server's file may take its place
+		// The server's own file could not be verified, and another server's file may do better. If the second search chooses
+		// the same file, it sets unproved again.
+		f.unproved = nil
 	}
 	return a.nextVerifiedFile(ctx, g, false)
 }
 
-// nextVerifiedFile is next, without the files that are seen not to lead to the server.
+// nextVerifiedFile returns the first file proposed by a.next that is still usable after the checks, or nil. A file that
+// fails a check becomes unusable, so a.next does not propose it again.
 func (a *archive) nextVerifiedFile(ctx context.Context, g *gtidState, onlyOwn bool) (*archivedFile, error) {
 	for {
 		f := a.next(g, onlyOwn)
+		// With file offsets, files are checked while they are read. If the server still has its file number 1, it has no
+		// earlier file that could be linked to that one.
 		if f == nil || a.kind == gtid.KindFile || a.oldest.Number <= 1 {
 			return f, nil
 		}
+
 		if err := a.checkLastOwnFile(ctx, f); err != nil {
 			return nil, err
 		}
@@ -136,33 +163,47 @@ func (a *archive) nextVerifiedFile(ctx context.Context, g *gtidState, onlyOwn bo
 	}
 }
 
-// checkFile reads a file before its rows are taken, and compares it with the server.
+// checkFile scans a file and verifies it, given that the Reader has read the transactions in read. It records the
+// result in f, and returns an error only if a check could not be run.
 func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set) error {
-	if !f.usable() || f.stale { // a stale file can supply only a restored backup
+	// A stale file is already known to be from before a reset. It is used only for the transactions of a data backup from
+	// which the server was restored.
+	if !f.usable() || f.stale {
 		return nil
 	}
+
 	if err := a.ensureScanned(ctx, f); err != nil {
 		return err
 	}
+	// a.logged holds the purged transactions that were once in the server's own binlogs. Only those can be verified.
 	supplied := gtid.Minus(gtid.Intersect(&f.contents.gtids, a.logged), read)
 	if supplied.IsEmpty() {
 		return nil
 	}
+
+	// Two MySQL servers may share a server_id, so a file counts as the server's own only if it also supplies GTIDs that
+	// the server generated. Any other file is verified by a commit time, if it has one to compare.
 	own, generated := a.looksLikeOwnFile(f), len(a.server.newestOwnRanges(supplied, supplied)) > 0
-	if own && (f.MariaDB || generated) { // two servers may share a server_id
+	if own && (f.MariaDB || generated) {
 		if err := a.checkOwnFileChain(ctx, f, read); err != nil || !f.usable() || f.unproved != nil {
 			return err
 		}
 	} else if compared, err := a.compareUnpurgedCommit(ctx, f); compared || err != nil {
 		return err
 	}
+
+	// Check that the file connects to the latest file that could be read after it. If there is none, transactions are
+	// missing after f and the Reader will halt there anyway.
 	have := read.Clone()
 	have.AddSet(&f.contents.gtids)
 	next := a.latestSuccessor(f, have)
-	if next == nil { // a hole halts the Reader
+	if next == nil {
 		return nil
 	}
-	// A former primary's file may end before the next begins. If they overlap, checkCommitTime compares precise times.
+
+	// Two kinds of file from another server need no such connection. A former primary's file may simply end before the
+	// next file begins. And if the two files have transactions in common, the Reader compares their exact commit times
+	// when it reads the next file (see checkCommitTime).
 	overlaps := !next.needs.ContainsSet(gtid.Intersect(&f.contents.gtids, a.server.Executed))
 	overlapIsComparedLater := f.contents.hasCommitTimes && next.File != &a.oldest
 	isOtherServers := !own && !generated
@@ -172,12 +213,14 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 	return a.checkLeadsTo(ctx, f, next, have)
 }
 
+// serverOldestFile returns the server's oldest binlog as an archivedFile, so that it can end a chain of files.
 func (a *archive) serverOldestFile() *archivedFile {
 	return &archivedFile{File: &a.oldest, needs: a.purged}
 }
 
-// latestSuccessor returns the file that was begun last of those that can be read after f, or nil. If f closes the gap, that
-// is the server's oldest.
+// latestSuccessor returns the most recently created file that could be read after f, or nil if none is newer than f.
+// have holds the transactions that will have been read by the end of f. If have includes everything that the server has
+// purged, the result is the server's oldest binlog.
 func (a *archive) latestSuccessor(f *archivedFile, have *gtid.Set) (next *archivedFile) {
 	if have.ContainsSet(a.purged) {
 		return a.serverOldestFile()
@@ -190,14 +233,18 @@ func (a *archive) latestSuccessor(f *archivedFile, have *gtid.Set) (next *archiv
 	return next
 }
 
-// checkLeadsTo sets f.unproved unless f and the files that follow it lead to next or to the server, or have a
-// transaction from after next was begun. Otherwise there may have been a reset in between.
+// checkLeadsTo checks that no reset can lie between f and next. It follows the consecutively numbered files from f on,
+// and succeeds when one of them leads directly to next or to the server's oldest binlog, or has a transaction that
+// committed after next was created. If the files end before that, it sets f.unproved. It adds the transactions of the
+// visited files to have.
 func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have *gtid.Set) error {
 	for at := f; ; {
 		if err := a.ensureScanned(ctx, at); err != nil {
 			return err
 		}
 		have.AddSet(&at.contents.gtids)
+
+		// leads reports whether g directly follows the file at: by its number, its creation time and its GTIDs.
 		leads := func(g *archivedFile) bool {
 			return g.Err == nil && follows(g.File, at.File) && leadsTo(at.contents.end, g.Created) &&
 				have.ContainsSet(g.needs)
@@ -205,6 +252,7 @@ func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have 
 		if at.contents.latestCommit >= next.Created || leads(next) || leads(a.serverOldestFile()) {
 			return nil
 		}
+
 		after := a.find(leads)
 		if after == nil {
 			f.unproved = unverifiedFileLoss(f, at, next)
@@ -214,13 +262,14 @@ func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have 
 	}
 }
 
-// compareUnpurgedCommit sets f.problem if the server has another transaction under a GTID of the file. It reports whether there was
-// one to compare.
+// compareUnpurgedCommit compares the commit time of a transaction that is both in the file and in the server's binlog.
+// If the times differ, the GTID was reused, and it sets f.problem. It reports whether a comparison was possible.
 func (a *archive) compareUnpurgedCommit(ctx context.Context, f *archivedFile) (bool, error) {
 	kept := f.contents.firstUnpurged
 	if kept.Micros == 0 || a.purged.Contains(kept.Last) {
 		return false, nil
 	}
+
 	probe := commitTimeProbe{ctx: ctx, login: a.login, server: a.server, gtids: single(kept.Last)}
 	micros, err := probe.commitTime(kept.Last.Number)
 	if err == nil && micros != 0 && micros != kept.Micros {
@@ -230,8 +279,9 @@ func (a *archive) compareUnpurgedCommit(ctx context.Context, f *archivedFile) (b
 	return micros != 0, err
 }
 
-// checkOwnFileChain sets f.foreign if one of the server's files does not lead to the later ones. It sets f.unproved if only a
-// missing file could show that, although no GTID is missing.
+// checkOwnFileChain checks that f, which the server wrote, leads to the server's next file. If f closes the gap, it
+// follows the links all the way to the server's oldest binlog. It sets f.foreign if a link is contradicted. It sets
+// f.unproved if a file number is missing although no GTID is, because the link then cannot be checked.
 func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *gtid.Set) error {
 	have := read.Clone()
 	for at := f; ; {
@@ -239,15 +289,21 @@ func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *
 			return err
 		}
 		have.AddSet(&at.contents.gtids)
+
 		next, mismatch := a.findSuccessor(at)
 		f.foreign = mismatch
-		if mismatch != nil || !have.ContainsSet(next.needs) { // a hole halts the Reader
+		// If GTIDs are missing before next, the Reader will halt there, so there is no need for a possible loss.
+		if mismatch != nil || !have.ContainsSet(next.needs) {
 			return nil
 		}
+
 		if !follows(next.File, at.File) {
 			f.unproved = unverifiedFileLoss(f, at, next)
 			return nil
 		}
+
+		// Only the file that closes the gap needs more than one link. Earlier files are followed by a file that is checked in
+		// turn.
 		at = next
 		if at.File == &a.oldest || !have.ContainsSet(a.purged) {
 			return nil
@@ -255,8 +311,10 @@ func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *
 	}
 }
 
-// checkLastOwnFile marks the files from f on as foreign if they end in one that does not lead to the server's oldest. Only
-// MariaDB needs this: two of its servers with the same server_id have the same GTIDs.
+// checkLastOwnFile checks the last link first: that between the server's oldest binlog and the archived file with the
+// preceding number. If the archive has copies of that file and none fits, then f and the later files with its server_id
+// are from another server, and are marked as foreign. Only MariaDB needs this check, because its GTIDs have no UUID, so
+// two servers with the same server_id generate the same GTIDs.
 func (a *archive) checkLastOwnFile(ctx context.Context, f *archivedFile) error {
 	if a.kind != gtid.KindMariaDB || !a.precedesByNumber(f) {
 		return nil
@@ -274,6 +332,8 @@ func (a *archive) checkLastOwnFile(ctx context.Context, f *archivedFile) error {
 			return nil
 		}
 	}
+
+	// mismatch is nil here if the archive has no file with that number.
 	for _, g := range a.files {
 		if g.usable() && a.precedesByNumber(g) && g.Number >= f.Number {
 			g.foreign = mismatch
@@ -282,19 +342,24 @@ func (a *archive) checkLastOwnFile(ctx context.Context, f *archivedFile) error {
 	return nil
 }
 
+// precedesByNumber reports whether a file has the server's server_id and a lower number than its oldest binlog.
 func (a *archive) precedesByNumber(f *archivedFile) bool {
 	return f.ServerID == a.oldest.ServerID && f.Number < a.oldest.Number
 }
 
-// findSuccessor returns the next file after a scanned one, which may be the server's oldest, or why it leads to no copy of that.
+// findSuccessor returns the server's own file with the lowest number above that of f, which must have been scanned. The
+// result may be the server's oldest binlog. Several files can have that number. If f cannot precede any of them,
+// findSuccessor returns the reason as mismatch instead.
 func (a *archive) findSuccessor(f *archivedFile) (next *archivedFile, mismatch error) {
 	later := []*archivedFile{a.serverOldestFile()}
 	for _, g := range a.files {
-		older := g.Created < f.Created && !leadsTo(f.contents.end, g.Created) // that is the one from before a reset
+		// If the file with the higher number is the older one, then that file is from before a reset, and f is not at fault.
+		older := g.Created < f.Created && !leadsTo(f.contents.end, g.Created)
 		if a.looksLikeOwnFile(g) && g.usable() && a.precedesByNumber(g) && g.Number > f.Number && !older {
 			later = append(later, g)
 		}
 	}
+
 	number := slices.MinFunc(later, func(g, h *archivedFile) int { return cmp.Compare(g.Number, h.Number) }).Number
 	for _, g := range later {
 		if g.Number != number {
@@ -308,16 +373,23 @@ func (a *archive) findSuccessor(f *archivedFile) (next *archivedFile, mismatch e
 	return nil, mismatch
 }
 
-// checkPrecedes returns why a scanned file cannot precede a later one of the same server, or nil.
+// checkPrecedes returns the reason why the scanned file f cannot precede a later file of the same server, or nil if it
+// can.
 func (a *archive) checkPrecedes(f *archivedFile, later *binlogfile.File) error {
 	end := f.contents.end
+	// If the numbers are consecutive, the event that closes f must fit the creation of the later file.
 	if follows(later, f.File) && end != (binlogfile.End{}) {
 		if err := a.checkEnd(f, end, later); err != nil {
 			return err
 		}
-		if end.Next != "" && a.kind == gtid.KindMySQL { // its last GTID may be unlisted; see firstUnreadFile
+		// After a rotation, the matching times are enough. The GTIDs are not compared, because MySQL can leave the last GTIDs
+		// of f out of the next file's header (see firstUnreadFile).
+		if end.Next != "" && a.kind == gtid.KindMySQL {
 			return nil
 		}
+
+		// The later file's header (Before) must list every GTID in f that the server generated. The exception is the GTIDs of
+		// a restored data backup, which count as purged but are in no header.
 	}
 	unlisted := gtid.Minus(gtid.Intersect(&f.contents.gtids, a.generated), later.Before)
 	unlisted.Subtract(gtid.Minus(a.purged, a.logged))
@@ -327,7 +399,9 @@ func (a *archive) checkPrecedes(f *archivedFile, later *binlogfile.File) error {
 	return nil
 }
 
-// unverifiedFileLoss describes the rows that f would replace if it were from before a reset. The files end at last.
+// unverifiedFileLoss returns the possible loss for reading f without verification. If f is from before a reset, the
+// real transactions between the creation of f and that of next are never read. last is the file at which the chain from
+// f broke off.
 func unverifiedFileLoss(f, last, next *archivedFile) *loss.Loss {
 	return &loss.Loss{
 		Reason: loss.Purged, From: time.Unix(int64(f.Created), 0), To: time.Unix(int64(next.Created)+1, 0),
@@ -336,7 +410,8 @@ func unverifiedFileLoss(f, last, next *archivedFile) *loss.Loss {
 	}
 }
 
-// unverifiedLossBefore returns the possible loss if a position has passed a file that may not be of the server's history.
+// unverifiedLossBefore returns the possible loss of an unverified file whose purged transactions are all in position,
+// or nil if there is no such file.
 func (a *archive) unverifiedLossBefore(position *gtid.Set) *loss.Loss {
 	f := a.find(func(f *archivedFile) bool {
 		return f.unproved != nil && position.ContainsSet(gtid.Intersect(&f.contents.gtids, a.purged))

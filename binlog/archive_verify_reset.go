@@ -8,9 +8,22 @@ import (
 	"outbox-relay/internal/mysql/binlogfile"
 )
 
+// The archive is the directory of binlog backups (Login.BinlogDir), from which the Reader takes transactions that the
+// server has purged. This file handles two events in the server's past that make the GTIDs in those files misleading.
+// archive.refresh calls one function for each, after it has listed the files.
+//
+//   - After a reset, the server numbers its files and GTIDs from 1 again, so an older file can have other transactions
+//     under the GTIDs that the Reader needs. markFilesBeforeReset finds such files.
+//   - After a restore from a data backup, the server's files do not list the backup's transactions as preceding them,
+//     so the Reader could read the files too early. accountForRestoredBackup corrects the order.
+//
+// Below, a.oldest is the oldest binlog that the server still has, and a.generated holds all GTIDs with its UUID.
+
+// errBeforeReset is the reason for rejecting a file whose GTIDs the server has reused.
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")
 
-// startingGTIDs returns the transactions before a file or, if there are none, its first one.
+// startingGTIDs returns the GTIDs that show where in the history a file starts. Those are the transactions that its
+// header lists as preceding it (Before), or the file's first transaction if that list is empty.
 func (a *archive) startingGTIDs(ctx context.Context, f *archivedFile) (_ *gtid.Set, err error) {
 	if !f.Before.IsEmpty() {
 		return f.Before, nil
@@ -23,13 +36,20 @@ func (a *archive) startingGTIDs(ctx context.Context, f *archivedFile) (_ *gtid.S
 	return &f.opening.gtids, nil
 }
 
-// markFilesBeforeReset finds the files from before a reset. A reset keeps the server's UUID, so it shows only where a file does
-// not fit the server's own. Such files still hold the transactions of a restored backup.
+// markFilesBeforeReset sets stale on the files that a MySQL server wrote before a reset. A reset keeps the server's
+// UUID, so it shows only in a file that does not fit the server's current files. For example, an archived binlog.000040
+// that is older than the server's binlog.000003 must be from before a reset, if the server has not reached number 40.
+//
+// A stale file remains usable, because it may hold the transactions of a data backup that was restored after the reset.
+// It is rejected only if it comes after a GTID that the server has reused.
 func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
+
+	// earlier collects the files that have the server's server_id and file name, and are older than a.oldest. Another
+	// server may have the same server_id, so own collects only those that start with GTIDs of this server.
 	var earlier, own []*archivedFile
-	var last *archivedFile       // of the own files before the server's, the one that starts furthest on
-	begun := map[uint64]uint32{} // for each number, when its newest file was begun
+	var last *archivedFile       // of the own files numbered below a.oldest, the one that most transactions precede
+	begun := map[uint64]uint32{} // for each file number, the creation time of the newest own file
 	for _, f := range a.files {
 		f.stale = false
 		matchesServer := f.Err == nil && f.ServerID == a.oldest.ServerID && strings.HasSuffix(f.Base, base)
@@ -39,7 +59,7 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 		earlier = append(earlier, f)
 		if start, err := a.startingGTIDs(ctx, f); err != nil {
 			return err
-		} else if gtid.Intersect(start, a.generated).IsEmpty() { // another server may have the same server_id
+		} else if gtid.Intersect(start, a.generated).IsEmpty() {
 			continue
 		}
 		own, begun[f.Number] = append(own, f), max(begun[f.Number], f.Created)
@@ -47,12 +67,17 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 			last = f
 		}
 	}
+
+	// The Reader normally recognizes a file from before a reset by the commit time of the last transaction that it read.
+	// If it has no such time (noSample), scan the last file, so that contradictsServer can check that file's end.
 	if a.noSample && last != nil {
 		if err := a.ensureScanned(ctx, last); err != nil {
 			return err
 		}
 	}
-	var before uint32 // the reset came after this time
+
+	// Find the newest file that must be from before a reset: a newer file has its number, or it contradicts the server.
+	var before uint32 // the creation time of that file, or 0
 	for _, f := range own {
 		numberWasReused := f.Number != 0 && f.Created < begun[f.Number]
 		if numberWasReused || a.contradictsServer(f) {
@@ -63,6 +88,9 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	if before == 0 {
 		return nil
 	}
+
+	// a.logged holds the transactions of the binlogs that the server has purged. It wrote those binlogs after the reset,
+	// so a stale file has other transactions under the same GTIDs, if this server generated them.
 	a.reissued = gtid.Intersect(a.logged, a.generated)
 	for _, f := range earlier {
 		f.stale = f.Created <= before || f.Number >= a.oldest.Number
@@ -73,7 +101,9 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	return nil
 }
 
-// contradictsServer reports whether a file that was begun before the server's oldest cannot have led to that one.
+// contradictsServer reports whether f, which was created before a.oldest, cannot be a predecessor of a.oldest. That is
+// so if f has the same number, or a number that the server has not reached. A file with a lower number is checked only
+// if it has been scanned: its end and its GTIDs must fit a.oldest.
 func (a *archive) contradictsServer(f *archivedFile) bool {
 	if f.Number >= a.oldest.Number {
 		return f.Number == a.oldest.Number || f.Number > a.newest
@@ -81,18 +111,25 @@ func (a *archive) contradictsServer(f *archivedFile) bool {
 	return f.contents != nil && a.checkPrecedes(f, &a.oldest) != nil
 }
 
-// accountForRestoredBackup places the transactions of a backup that the server was restored from. Its own files follow them without
-// listing them. The files of the server that the backup was taken from may hold them.
+// accountForRestoredBackup handles a server that was restored from a data backup. The backup's transactions count as
+// purged, but were never in this server's binlogs. They may be in archived files of the server that the backup was
+// taken from, and must be read first. So they are added to the needs of each file that was written after the restore. A
+// file's needs are the transactions that the Reader must have before it reads the file.
 func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error {
+	// a.unarchived starts as the purged transactions that the header of a.oldest does not list. On MariaDB, only ranges
+	// that start at 1 are from a backup. The others are sequence numbers that the server left out later.
 	restored := new(gtid.Set)
 	for g := range a.unarchived.Ranges() {
-		if a.kind == gtid.KindMySQL || a.kind == gtid.KindMariaDB && g.First == 1 { // not what MariaDB left out later
+		if a.kind == gtid.KindMySQL || a.kind == gtid.KindMariaDB && g.First == 1 {
 			restored.AddRange(g)
 		}
 	}
 	if restored.IsEmpty() {
 		return nil
 	}
+
+	// Find the servers whose files start among the backup's transactions. The archive can supply those ranges, so they are
+	// removed from a.unarchived.
 	starts := map[*archivedFile]*gtid.Set{}
 	backupOrigins := map[uint32]bool{} // by server_id
 	for _, f := range a.files {
@@ -111,19 +148,25 @@ func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error
 			}
 		}
 	}
+
+	// Add the backup's transactions to the needs of the files that come after them.
 	for f, start := range starts {
 		listsBackup := !gtid.Intersect(start, restored).IsEmpty()
 		mayBeOtherServers := f.ServerID != a.oldest.ServerID || backupOrigins[f.ServerID]
+		// A file that starts among the backup's transactions needs no correction. Nor is a file corrected if its start is
+		// unknown and the server that the backup came from may have written it.
 		if listsBackup || start.IsEmpty() && mayBeOtherServers {
 			continue
 		}
+
+		// The file comes after a restored range, unless it starts at an earlier number of the same GTID sequence.
 		newest := newestBySequence(start)
 		for g := range restored.Ranges() {
 			if n, listed := newest[gtidSequence{g.UUID, g.Tag}]; !listed || n > g.Last {
 				f.needs.AddRange(g)
 			}
 		}
-		f.count = f.needs.Count()
+		f.count = f.needs.Count() // the files are sorted by count
 	}
 	return nil
 }

@@ -15,34 +15,62 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
+// This file decides whether a Reader can continue on a server from its position, which is the set of transactions that
+// it has read. Reader.accept calls comparePosition at every connect, and then applyPositionChange if it chooses that
+// server. Without the comparison, rows could be skipped unnoticed in two situations. In the examples, the position is
+// A:1-100.
+//
+//   - Divergence: the server has lost transactions that were read. After a failover, it may have only A:1-97.
+//   - Gap: the server has purged transactions that were not read. If it has purged A:1-120, the gap is A:101-120.
+//
+// Either one halts the Reader, unless a policy (Options.ContinueDiverged or Options.SkipGap) lets it continue and
+// report a possible loss. Conn is a connection to the server, and Server holds the state that was read from it.
+
 const (
-	// missingGTIDsWait is how long a server may lack transactions before that is an error: the time a replica takes to stop.
+	// missingGTIDsWait is how long HasExecuted waits for missing transactions before it returns an error. It covers the
+	// time that a replica takes to stop replicating.
 	missingGTIDsWait = time.Second
-	// groupMissingGTIDsWait replaces it in a group or a Galera cluster, whose writable members may have a backlog to apply.
+	// groupMissingGTIDsWait is the longer wait for a member of a replication group or a Galera cluster. Even a writable
+	// member may still have a backlog to apply.
 	groupMissingGTIDsWait = 10 * time.Second
-	comparePause          = 100 * time.Millisecond
+	// comparePause is the interval at which HasExecuted checks the server again.
+	comparePause = 100 * time.Millisecond
 )
 
-// positionChange is what the position must lose and gain before a server can continue from it. Unused sets are nil.
+// positionChange lists the adjustments that the position needs before a server can continue from it. Sets that do not
+// apply are nil.
 type positionChange struct {
-	errant   *gtid.Set // read, without outbox rows, and absent from the server
-	deleted  *gtid.Set // read in MariaDB domains that the server has deleted
-	regained *gtid.Set // removed as errant earlier, and purged by this server
-	lost     *gtid.Set // read, but lost by the server; needs Options.ContinueDiverged
-	gap      *gtid.Set // purged before they were read; needs Options.SkipGap
+	// errant holds transactions that were read, had no outbox rows, and are missing from the server. Typically they were
+	// written directly on a replica. They are removed from the position, which needs no policy.
+	errant *gtid.Set
+	// deleted holds the transactions that were read in MariaDB GTID domains which the server has since deleted. They are
+	// removed from the position.
+	deleted *gtid.Set
+	// regained holds errant transactions that an earlier connect removed from the position, and that this server has
+	// executed and purged. They are added back, because they were read and so are not a gap.
+	regained *gtid.Set
+	// lost holds the transactions of a divergence. They are removed from the position (Options.ContinueDiverged).
+	lost *gtid.Set
+	// gap holds the transactions of a gap. They are added to the position unread (Options.SkipGap).
+	gap *gtid.Set
 
-	divergenceLoss, gapLoss *loss.Loss // the unread rows that lost and gap may pass
-	resetLoss               *loss.Loss // the unread rows of a binlog that has started again
-	readsArchive            bool       // the next transactions come from Login.BinlogDir
+	divergenceLoss, gapLoss *loss.Loss // the possible losses to report for lost and for gap, or nil
+	resetLoss               *loss.Loss // the possible loss that detectBinlogReset found, or nil
+	readsArchive            bool       // the next transactions come from the binlog backups in Login.BinlogDir
 }
 
-// CanResume returns nil if a Reader could continue on this server without a policy, or else the error that it would
-// meet. It uses only Start, Place, Servers, Tables and Primary of the options. It may block for seconds, and
-// reads all that it needs of Login.BinlogDir. Lost, if set, receives the possible losses that the Reader would report.
+// CanResume returns nil if a Reader could continue on this server without a policy. Otherwise it returns the error that
+// the Reader would return. The Reader is described by the options Start, Place, Servers, Tables and Primary. If o.Lost
+// is set, it receives the possible losses that the Reader would report. Other options are ignored.
+//
+// CanResume may block for seconds. It also reads every backup in Login.BinlogDir that the Reader would need.
 func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
+	// A MariaDB server can have transactions that are in none of its binlogs, such as those of a restored backup. A Reader
+	// would notice that gap only once it reads, so look for it now and count it as purged.
 	if o.Start.Kind() == gtid.KindMariaDB && c.mariaDB() {
 		s.Purged.AddSet(c.unloggedAfter(ctx, s, o))
 	}
+
 	r, change, err := c.tryPosition(ctx, s, o)
 	if change.resetLoss != nil && o.Lost != nil {
 		o.Lost(*change.resetLoss)
@@ -50,6 +78,9 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	if err != nil {
 		return err
 	}
+
+	// A Reader can also run into a possible loss after the comparison: in a backup file that cannot be verified, or in
+	// transactions that the server logged while GTIDs were off.
 	var unverified *loss.Loss
 	if change.readsArchive {
 		r.applyPositionChange(s, change)
@@ -63,15 +94,19 @@ func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	return err
 }
 
-// LostHistory returns the possible loss of leaving a position whose history s does not have, as after a reset or a
-// restore, or nil. The same GTIDs and offsets then name other transactions, so even a move back may pass unread ones.
-// The same goes if what would show the history is purged. It uses the options of CanResume, and takes as long.
+// LostHistory returns the possible loss of moving the checkpoint away from o.Start, if that position does not belong to
+// the server's current binlog history, as after a reset or a restore. The same GTIDs and offsets then identify other
+// transactions, so even a move to an earlier position may skip unread rows.
+//
+// It also returns a possible loss if the server has purged the binlogs that would reveal a reset. If the position fits
+// the server, it returns nil. LostHistory uses the same options as CanResume, and takes as long.
 func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Loss, error) {
 	r, change, err := c.tryPosition(ctx, s, o)
 	if err == nil && change.readsArchive {
 		r.applyPositionChange(s, change)
 		_, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
 	}
+
 	switch halt, ok := errors.AsType[*SourceError](err); {
 	case !ok:
 		return change.resetLoss, err
@@ -89,34 +124,46 @@ func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Los
 	return nil, err
 }
 
-// tryPosition compares the server with a position, as the first connect of a Reader without policies would.
+// tryPosition compares the server with o.Start, as the first connect of a Reader without policies would. It returns the
+// temporary Reader that it used, to which the change has not been applied.
 func (c *Conn) tryPosition(ctx context.Context, s *Server, o Options) (r *Reader, change positionChange, err error) {
 	r, err = newReader(Options{Start: o.Start, Place: o.Place, Servers: o.Servers, Tables: o.Tables, Primary: o.Primary})
 	if err != nil {
 		return nil, change, err
 	}
+
 	report, err := c.checkServer(s, nil, false)
 	if err != nil {
 		return nil, change, err
 	}
+
+	// A Reader normally checks for reused GTIDs in its binlog dump. No dump follows here, so the comparison must check.
 	r.gtids.mustProbeReuse = true
 	change, err = r.comparePosition(ctx, c, s, report)
 	return r, change, err
 }
 
-// comparePosition checks the server against the position. The server itself would check only GTIDs of its own UUID. A policy
-// that abandons transactions applies only after every other server has been tried.
+// comparePosition compares the server with the Reader's position. It returns the change that the position needs, or an
+// error if the Reader cannot continue there. The server's own check is not enough, because it covers only the GTIDs
+// with the server's UUID.
+//
+// A change that discards transactions is returned only after all other configured servers have been tried, because one
+// of them may still have those transactions.
 func (r *Reader) comparePosition(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (change positionChange, err error) {
+	// Record in a halt whether the server is writable. If it is, waiting for a better server is probably in vain.
 	defer func() {
 		if e, ok := errors.AsType[*SourceError](err); ok {
 			e.writable = !s.ReadOnly
 		}
 	}()
+
 	if err := r.chooseFlavor(ctx, c, s); err != nil {
 		return change, err
 	}
+
+	// read is the position with the adjustments that have been found so far. r.gtids.seen itself is not adjusted here.
 	read := r.gtids.seen
 	if f, ok := r.flavor.(*mariaDBFlavor); ok {
 		if change.deleted, err = f.deletedPart(ctx, c, s); err != nil {
@@ -124,6 +171,8 @@ func (r *Reader) comparePosition(
 		}
 		read = gtid.Minus(read, change.deleted)
 	}
+
+	// A replica that had a replication filter earlier may have logged unread transactions without their outbox rows.
 	if suspect := r.servers.filteredEarlier(s, read); !suspect.IsEmpty() {
 		return change, &SourceError{
 			Reason: ReasonFiltered, Missing: suspect, Retry: true,
@@ -132,15 +181,21 @@ func (r *Reader) comparePosition(
 			Hint: "add the primary to source.address and restart, so that the relay reads these transactions there",
 		}
 	}
-	// A server that shares nothing with the position is the wrong one, whatever the position consists of.
+
+	// The server does not need to have the errant transactions. But if the position consists of nothing else, then the
+	// server shares no transaction with the position and is the wrong server, so the check below must fail.
 	if errant := r.servers.errantIn(gtid.Minus(read, s.Executed)); !errant.IsEmpty() && !errant.Equal(read) {
 		change.errant, read = errant, gtid.Minus(read, errant)
 	}
+
+	// Check for a divergence.
 	switch diverged, err := r.findDivergence(ctx, c, s, report, read); {
 	case err != nil:
 		return change, err
 	case diverged == nil:
+		// The server has everything that was read.
 	case r.rowless.coversDivergence(s, diverged):
+		// None of the lost transactions had outbox rows, so they are treated like errant ones.
 		if !r.retry.rotation.All() {
 			return change, tryOthersFirst(diverged.Detail)
 		}
@@ -155,10 +210,14 @@ func (r *Reader) comparePosition(
 	default:
 		change.lost, change.divergenceLoss = diverged.Lost, diverged.Unread
 	}
+
+	// Errant transactions that were removed from the position earlier must not count as a gap.
 	if regained := r.servers.forgottenIn(gtid.Minus(s.Purged, read)); !regained.IsEmpty() {
 		change.regained, read = regained, read.Clone()
 		read.AddSet(regained)
 	}
+
+	// Check for a gap. purged is nil if there is none, or if a backup file has the next transactions.
 	file, purged, err := r.findGapOrArchivedFile(ctx, c, s, read)
 	change.readsArchive = file != nil
 	if purged == nil {
@@ -168,6 +227,8 @@ func (r *Reader) comparePosition(
 		}
 		return change, err
 	}
+
+	// There is a gap. The range of its commit times tells a later repair which rows to check.
 	r.metrics.gap.Set(float64(purged.Missing.Count()))
 	r.explainIfCopiedServer(purged, s, report)
 	purged.Unread.From = r.gapStartTime(ctx, c, s, purged.Missing)
@@ -179,13 +240,17 @@ func (r *Reader) comparePosition(
 		}
 		return change, purged
 	case !r.retry.rotation.All() || len(r.retry.fallbacks) > 0:
+		// Another server is untried, or was put aside as less healthy, and may still have the binlogs.
 		return change, tryOthersFirst(purged.Detail)
 	}
+
 	change.gap, change.gapLoss = purged.Missing, purged.Unread
 	return change, nil
 }
 
-// findDivergence describes the transactions that were read and that the server has lost; it returns nil if there are none.
+// findDivergence returns the halt for transactions in read that the server has lost, or nil if there are none. A
+// transaction is lost if its GTID is missing from the server, or if the server has reused the GTID for another
+// transaction. The error result is set if the comparison failed or cannot be decided yet.
 func (r *Reader) findDivergence(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report, read *gtid.Set,
 ) (*SourceError, error) {
@@ -196,12 +261,18 @@ func (r *Reader) findDivergence(
 	if err != nil && (!errors.As(err, &diverged) || diverged.Reason != ReasonDiverged) {
 		return nil, err
 	}
-	// No dump will verify the sample before a halt, and a skip forgets it.
+
+	// Reuse is detected by the commit time of the last transaction read, called the sample (see resume_reuse.go). The
+	// binlog dump normally checks the sample, but a divergence or a gap halts the Reader before any dump, and skipping
+	// that halt discards the sample. In those cases the sample must be checked now, with a separate dump.
 	r.gtids.mustProbeReuse = r.gtids.mustProbeReuse || diverged != nil || !read.ContainsSet(s.Purged)
 	reused, err := r.flavor.replaced(ctx, c, s, report)
 	if err != nil {
 		return nil, err
 	}
+
+	// lacked holds the GTIDs that were missing from this server at an earlier attempt. If the server has one of them now,
+	// it is taken to have assigned that GTID to a new transaction.
 	switch lacked := gtid.Intersect(read, r.retry.lacked[serverAt{s.UUID, s.Address}]); {
 	case !reused.IsEmpty(), !missing.ContainsSet(lacked):
 		reused.AddSet(missing)
@@ -211,11 +282,15 @@ func (r *Reader) findDivergence(
 	case diverged == nil:
 		return nil, nil
 	case r.gtids.hasSample() && missing.Contains(r.gtids.location.Last):
-		diverged.Retry = true // if these GTIDs come back for other transactions, the sample shows it
+		// Retrying is safe. If the server reuses these GTIDs meanwhile, the sample's commit time will reveal it.
+		diverged.Retry = true
 	}
+
 	if !diverged.Retry && diverged.Lost != nil {
 		r.retry.lacked[serverAt{s.UUID, s.Address}] = diverged.Lost
 	}
+
+	// A server that was reset or restored may also have lost transactions that the Reader never read.
 	if diverged.Unread == nil && r.seemsResetOrRestored(ctx, c, s, read, missing) {
 		diverged.advise(stepsRewritten).Unread = rewrittenLoss(s)
 	}
@@ -225,8 +300,9 @@ func (r *Reader) findDivergence(
 	return diverged, nil
 }
 
-// HasExecuted verifies that the server has executed a set, waiting a moment if needed, and refreshes s.Executed. It
-// returns a *SourceError if the server has diverged, and a transient error if the transactions may still come.
+// HasExecuted returns nil if the server has executed every transaction of set. If some are missing, it waits briefly
+// for them and refreshes s.Executed. It returns a *SourceError if the server has diverged, and a transient error if the
+// transactions may still arrive.
 func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error {
 	if err := c.checkKind(s, set); err != nil {
 		return err
@@ -234,15 +310,18 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 	if set.Kind() == gtid.KindFile {
 		return c.hasOffsets(ctx, s, set)
 	}
+
 	if s.deleted != nil {
 		set = gtid.Minus(set, s.deleted)
 	}
 	if s.Executed.ContainsSet(set) {
 		return nil
 	}
+
 	for began := time.Now(); ; {
 		waited := time.Since(began)
-		// In this order: a transaction moves from the relay log to gtid_owned, and from there to gtid_executed.
+		// A transaction moves from the relay log to gtid_owned, and from there to gtid_executed. Reading the three in the
+		// same order ensures that a transaction which moves meanwhile is seen in at least one of them.
 		report, err := c.checkServer(s, nil, false)
 		if err != nil {
 			return err
@@ -255,6 +334,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		if err != nil {
 			return fmt.Errorf("the server at %s: %w", s.Address, err)
 		}
+
 		s.Executed = executed
 		s.Executed = s.withPredecessors(set)
 		missing := gtid.Minus(set, s.Executed)
@@ -263,6 +343,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		case missing.IsEmpty():
 			return nil
 		case waited <= missingGTIDsWait:
+			// It is too early to draw a conclusion.
 		case stopped:
 			return problem.Wrap(fmt.Errorf("the replica at %s is missing transactions that the relay has already read "+
 				"(%s), and its applier is stopped", s.Address, missing), problem.Run(problem.Fix, "start the applier with",
@@ -275,22 +356,27 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 				"check whether it is waiting for a semi-synchronous replica", s.Address, missing)
 		case !inCluster || waited > groupMissingGTIDsWait:
 			e := divergedError(s, report, set, missing)
+			// Retrying is unsafe if the server may reuse the GTIDs, because the sets would then match again.
 			e.Retry = !mayReuseGTIDs(s, report, missing)
 			return e
 		}
+
 		if err := backoff.Sleep(ctx, comparePause); err != nil {
 			return err
 		}
 	}
 }
 
+// ownerThread matches the thread id that follows each GTID in gtid_owned.
 var ownerThread = regexp.MustCompile(`#\d+`)
 
-// committingGTIDs returns the transactions that have a GTID but are not yet in gtid_executed. A dump sends them already.
+// committingGTIDs returns the transactions that have a GTID but are not yet in gtid_executed. The server already sends
+// these transactions to replicas, so the Reader may have read them.
 func (c *Conn) committingGTIDs(ctx context.Context) (*gtid.Set, error) {
-	if c.mariaDB() { // its state includes them
+	if c.mariaDB() { // MariaDB already reports them as executed
 		return new(gtid.Set), nil
 	}
+
 	owned, err := c.Query(ctx, queryTimeout, "SELECT @@global.gtid_owned")
 	if err != nil {
 		return nil, err
@@ -308,21 +394,25 @@ func mayReuseGTIDs(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 	return report.Galera()
 }
 
+// applyPositionChange adjusts the position as comparePosition has decided, and reports the possible losses.
 func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 	r.servers.moveTo(s, r.gtids.seen, change)
 	if change.resetLoss != nil {
 		r.continueAfterReset(change.resetLoss)
 	}
+
 	if errant := change.errant; errant != nil {
 		r.log.Info("the source lacks transactions that had no outbox rows; continuing",
 			"address", s.Address, "transactions", errant.String())
 		r.removeFromPosition(errant)
 	}
+
 	if deleted := change.deleted; deleted != nil && !deleted.IsEmpty() {
 		r.log.Info("the source has deleted a GTID domain; removing it from the position",
 			"address", s.Address, "transactions", deleted.String())
 		r.removeFromPosition(deleted)
 	}
+
 	if lost := change.lost; lost != nil {
 		r.lose(change.divergenceLoss)
 		r.log.Warn("the source lacks transactions that were read and published; continuing without them "+
@@ -330,6 +420,7 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 		r.metrics.givenUp.WithLabelValues("on_divergence").Add(float64(lost.Count()))
 		r.removeFromPosition(lost)
 	}
+
 	if gap := change.gap; gap != nil {
 		r.lose(change.gapLoss)
 		r.log.Warn("the source has purged transactions that were not read; skipping their outbox rows "+
@@ -338,14 +429,17 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 		r.skipPurged(gap)
 		r.gtids.skipped.AddSet(gap)
 	}
+
 	if regained := change.regained; regained != nil {
 		r.skipPurged(regained)
 		r.servers.addErrant(regained.Clone())
 	}
 }
 
-// skipPurged adds transactions to the position that the server cannot send.
+// skipPurged adds purged transactions to the position without reading them. The next Transaction that Next returns
+// includes them, so that the checkpoint advances past them.
 func (r *Reader) skipPurged(purged *gtid.Set) {
+	// The skipped transactions may have contained DDL or outbox rows.
 	r.columns.dropLayouts(nil, purged)
 	r.rowless.nextMayHaveRows = true
 	r.gtids.seen.AddSet(purged)
@@ -355,21 +449,24 @@ func (r *Reader) skipPurged(purged *gtid.Set) {
 	r.pending.count++
 }
 
-// removeFromPosition removes transactions from the position, because their GTIDs may be assigned again.
+// removeFromPosition removes transactions that the server does not have from the position. If they stayed, and the
+// server assigned their GTIDs again, the new transactions would count as read. Next reports them in Transaction.Lost.
 func (r *Reader) removeFromPosition(lost *gtid.Set) {
 	r.columns.dropLayouts(lost, nil)
 	r.gtids.seen.Subtract(lost)
 	if lost.Contains(r.gtids.location.Last) {
-		r.gtids.location.Micros = 0
+		r.gtids.location.Micros = 0 // the last transaction read can no longer serve as the sample
 	}
+
 	r.dropXABranches(lost)
+
 	if r.pending.lost == nil {
 		r.pending.lost = new(gtid.Set)
 	}
 	r.pending.lost.AddSet(lost)
 }
 
-// dropXABranches forgets prepared XA branches whose PREPARE the server lacks.
+// dropXABranches discards the prepared XA branches whose PREPARE is among the lost transactions, with their rows.
 func (r *Reader) dropXABranches(lost *gtid.Set) {
 	for xid, b := range r.xa.branches {
 		for _, g := range b.prepared {
@@ -386,8 +483,8 @@ func (r *Reader) dropXABranches(lost *gtid.Set) {
 	}
 }
 
-// PurgedGap returns the error for transactions that the server has purged and that read lacks, or nil if there are
-// none.
+// PurgedGap returns the halt for transactions that the server has purged and that are not in read. It returns nil if
+// there are none.
 func PurgedGap(s *Server, read *gtid.Set) *SourceError {
 	gap := gtid.Minus(s.Purged, read)
 	if gap.IsEmpty() {
@@ -396,8 +493,7 @@ func PurgedGap(s *Server, read *gtid.Set) *SourceError {
 	return purgedError(s, read, gap, "")
 }
 
-// purgedError describes a gap. A hole in the middle of read is most likely the PREPARE of a pending XA branch, which
-// the position omits until the branch ends. files says why the archive lacks the gap, or is empty.
+// purgedError returns the halt for a gap. files explains why the binlog backups cannot fill the gap, or is empty.
 func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 	e := &SourceError{
 		Reason: ReasonPurged, Missing: gap, Retry: true,
@@ -407,11 +503,15 @@ func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 		Unread: &loss.Loss{Reason: loss.Purged,
 			Detail: fmt.Sprintf("the server at %s purged %s, which the relay had not read", s.Address, gap)},
 	}
+
 	steps := append(gapRemedy(textArchive, gap), stepsGapTables...)
 	if files != "" {
 		e.Detail += "; " + files
 		e.Unread.Detail += "; " + files
 	}
+
+	// The position leaves out the PREPARE of an XA branch until the branch ends. So an unread transaction between
+	// transactions that were read is most likely such a PREPARE.
 	if interior := interiorGaps(read, gap); !interior.IsEmpty() {
 		e.Detail += fmt.Sprintf("; %s lie between transactions that were read, "+
 			"so they are most likely PREPAREs of XA branches that were pending", interior)
@@ -421,7 +521,7 @@ func purgedError(s *Server, read, gap *gtid.Set, files string) *SourceError {
 	return e.advise(steps)
 }
 
-// gtidSequence names one sequence of transaction numbers.
+// gtidSequence identifies one sequence of transaction numbers. Each combination of UUID and tag is numbered separately.
 type gtidSequence struct {
 	uuid gtid.UUID
 	tag  gtid.Tag
@@ -436,7 +536,8 @@ func newestBySequence(set *gtid.Set) map[gtidSequence]int64 {
 	return newest
 }
 
-// interiorGaps returns the transactions of gap that have later ones of the same source in read.
+// interiorGaps returns the ranges of gap that precede a transaction of the same sequence in read. For example, if read
+// is A:1-4:6-9 and gap is A:5:10-12, it returns A:5.
 func interiorGaps(read, gap *gtid.Set) *gtid.Set {
 	interior, newest := new(gtid.Set), newestBySequence(read)
 	for g := range gap.Ranges() {

@@ -19,13 +19,22 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// Place is a reader's coordinates in one server's binlog. The zero value means unknown.
+// A binlog dump is the stream of events that a server sends to a replica. When a dump is requested by GTID, MySQL
+// chooses the file at which it starts, and can leave out unread transactions without any error. To notice that, the
+// Reader looks up the file of its first unread transaction before each dump (firstUnreadFile). If the dump starts in a
+// later file (checkFirstFile), the Reader requests it again from further back (positionForFile), and ignores the
+// transactions that it receives twice (skipResentEvent).
+//
+// The file also explains a server's refusal to send a binlog, and has the helpers that list binlogs and their events.
+// Throughout, r.gtids.seen is the Reader's position: the set of transactions that it has read.
+
+// Place holds a reader's coordinates in one server's binlog. The zero value means that they are unknown.
 type Place struct {
 	Server   gtid.UUID
 	File     string
 	Position uint64 // byte offset, between two events
-	// Last is the last transaction read, and Micros its commit time, which distinguishes it from another transaction
-	// with the same GTID. Micros is 0 if unknown.
+	// Last is the last transaction read. Micros is its commit time in Unix microseconds, or 0 if that is unknown. The time
+	// distinguishes the transaction from another one that reuses its GTID.
 	Last   gtid.GTID
 	Micros int64
 }
@@ -33,18 +42,21 @@ type Place struct {
 // eventsPerQuery is the page size of SHOW BINLOG EVENTS. It is small because each event may hold a statement.
 const eventsPerQuery = 20
 
-// firstUnreadFile scans the binlog from the Reader's last coordinates on this server to the first unread transaction.
-// It returns that transaction's file, or "" if there is none. This reveals what a dump would silently skip:
+// firstUnreadFile scans the binlog from the Reader's last coordinates to the first unread transaction, and returns the
+// file of that transaction. It returns "" if there is none, or if the Reader has no usable coordinates on this server.
+// The scan reveals two kinds of transactions that a dump would silently skip:
 //
-//   - Transactions without GTIDs, in a file that has nothing else for the Reader. They are an error.
-//   - Transactions that the next file's PREVIOUS_GTIDS lacks, after a rotation during XA PREPARE or XA COMMIT (8.0.33
-//     and 9.7.4). A dump starts at the last file whose PREVIOUS_GTIDS the Reader has in full, which is then one file
-//     too late. See checkFirstFile.
+//   - A transaction without a GTID, in a file that has no unread GTID. firstUnreadFile returns a halt for it.
+//   - The last transactions of a file that was rotated during XA PREPARE or XA COMMIT (seen in MySQL 8.0.33 and 9.7.4).
+//     Each file begins with PREVIOUS_GTIDS, the set of all transactions in earlier files, and after such a rotation
+//     that set can be incomplete. A dump starts at the newest file whose PREVIOUS_GTIDS the Reader has read in full,
+//     which is then one file too late. checkFirstFile detects this.
 func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (string, error) {
 	location := r.gtids.location
 	if location.File == "" || location.Server != s.UUID {
 		return "", nil
 	}
+
 	for file, pos := location.File, location.Position; file != ""; file, pos = c.fileAfter(ctx, file), wire.FileStart {
 		empty := pos <= wire.FileStart
 		for e, err := range c.events(ctx, file, pos) {
@@ -58,7 +70,8 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 			switch typ, info := e[2], e[5]; {
 			case strings.HasPrefix(typ, "Anonymous"):
 				return "", &SourceError{
-					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1], Missing: r.unreadThroughFile(ctx, c, file),
+					Reason: ReasonGTIDMode, Hint: hintAnonymous, At: file + ":" + e[1],
+					Missing: r.unreadThroughFile(ctx, c, file),
 					Detail: fmt.Sprintf("the binlog of the server at %s holds a transaction without GTID at %s:%s, "+
 						"which MySQL does not send to a client that reads by GTID", s.Address, file, e[1]),
 				}
@@ -68,14 +81,16 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 				}
 			}
 		}
+
 		if empty {
-			break
+			break // there are no further files, even if fileAfter guesses more names
 		}
 	}
 	return "", nil
 }
 
-// events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. An error ends them.
+// events yields the events of a file from an offset, as rows of SHOW BINLOG EVENTS. Column 1 is the event's offset, 2
+// its type, 4 the offset of the next event and 5 its description. The sequence ends after an error.
 func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[]string, error] {
 	return func(yield func([]string, error) bool) {
 		for pos := strconv.FormatUint(max(from, wire.FileStart), 10); ; {
@@ -85,6 +100,7 @@ func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[
 				yield(nil, fmt.Errorf("reading the binlog after %s:%s: %w", file, pos, err))
 				return
 			}
+
 			for _, e := range rows {
 				pos = e[4]
 				if !yield(e, nil) {
@@ -98,13 +114,15 @@ func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[
 	}
 }
 
-// unreadThroughFile returns the unread transactions up to the end of a file; nil if there are none or they are unknown. A
-// dump refuses a file that has a transaction without a GTID, so it can continue only if it needs nothing from there.
+// unreadThroughFile returns all unread transactions up to the end of a file, or nil if there are none or they cannot be
+// determined. An operator must skip all of them to get past a file that the server refuses to send, such as a file with
+// a transaction that has no GTID. The dump avoids the file only if the Reader needs nothing from it.
 func (r *Reader) unreadThroughFile(ctx context.Context, c *Conn, file string) *gtid.Set {
 	next := c.fileAfter(ctx, file)
 	if next == "" {
 		return nil
 	}
+
 	previous, err := c.positionBefore(ctx, r.gtids.seen.Kind(), next)
 	if err != nil || r.gtids.seen.ContainsSet(previous) {
 		return nil
@@ -112,17 +130,20 @@ func (r *Reader) unreadThroughFile(ctx context.Context, c *Conn, file string) *g
 	return gtid.Minus(previous, r.gtids.seen)
 }
 
-// These patterns extract the file from the text of error 1236.
+// These patterns extract the file name from the text of MySQL's error 1236, with which the server ends a dump.
 var (
 	anonymousErrorPattern  = regexp.MustCompile(`anonymous transaction.* at file (?:.*[/\\])?([^/\\]+), position (\d+)`)
 	unreadableErrorPattern = regexp.MustCompile(`the last event read from '(?:[^']*[/\\])?([^'/\\]+)'`)
 )
 
-// explainRefusal adds what would have to be skipped to a server's refusal to send the rest of a file.
+// explainRefusal takes the error with which a server refused to send the rest of a file. It returns a copy whose
+// Missing and At say what an operator would have to skip to continue.
 func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceError) error {
 	e := *refusal
 	if at := anonymousErrorPattern.FindStringSubmatch(e.Err.Error()); at != nil {
 		e.At, e.Missing = at[1]+":"+at[2], r.unreadThroughFile(ctx, c, at[1])
+		// A Reader that uses file offsets does not need GTIDs. The server sends it the transaction once gtid_mode permits
+		// that, so nothing has to be skipped.
 		if r.gtids.seen.Kind() == gtid.KindFile {
 			e.Retry = true
 			_ = e.advise(problem.Steps{
@@ -130,7 +151,8 @@ func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceErr
 				problem.Do("once the relay has caught up, set gtid_mode to ON again"),
 			})
 		}
-	} else if at := unreadableErrorPattern.FindStringSubmatch(e.Err.Error()); at != nil && e.Reason == ReasonServerRefused {
+	} else if at := unreadableErrorPattern.FindStringSubmatch(e.Err.Error()); at != nil &&
+		e.Reason == ReasonServerRefused {
 		e.Missing = r.unreadThroughFile(ctx, c, at[1])
 	}
 	return &e
@@ -148,6 +170,7 @@ func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listing the binlog files: %w", err)
 	}
+
 	files := []binlogFile{}
 	for _, row := range rows {
 		size, err := strconv.ParseInt(row[1], 10, 64)
@@ -159,8 +182,12 @@ func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 	return files, nil
 }
 
-// explainRemovedFiles replaces the error of a server that cannot read a binlog with a halt, if its oldest files were removed
-// without PURGE. Only the operator knows that they are gone for good, so nothing can be skipped until they are purged.
+// explainRemovedFiles handles a server whose oldest binlogs were removed from the disk without PURGE BINARY LOGS. Such
+// a server still lists the files, with size 0, but cannot open them. If err can have that cause, the result is a halt
+// that explains it. Otherwise the result is err.
+//
+// The halt has no Missing, so it cannot be skipped. Only the operator knows whether the files are gone for good, and
+// confirms that by purging them.
 func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 	sent, ok := errors.AsType[*wire.ServerError](err)
 	if (!ok || sent.Code != codeSourceFatal) && !mysqlconn.HasCode(err, codeNoFile) {
@@ -169,11 +196,13 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 	if e, ok := errors.AsType[*SourceError](err); ok && e.Reason != ReasonPurged && e.Reason != ReasonServerRefused {
 		return err
 	}
+
 	files, _ := c.binlogs(ctx)
 	kept := slices.IndexFunc(files, func(f binlogFile) bool { return f.size > 0 })
 	if kept <= 0 {
 		return err
 	}
+
 	return &SourceError{
 		Reason: ReasonPurged, Retry: true,
 		Detail: fmt.Sprintf("the server at %s lists binlogs before %s, but cannot open them",
@@ -184,13 +213,14 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 	}
 }
 
-// fileAfter returns the binlog that follows a file, or "". If the files cannot be listed, for example without
-// REPLICATION CLIENT, it returns the name that the next one would have.
+// fileAfter returns the name of the binlog that follows file, or "" if there is none. If the files cannot be listed,
+// for example without REPLICATION CLIENT, it guesses the name by adding 1 to the file's number.
 func (c *Conn) fileAfter(ctx context.Context, file string) string {
 	files, err := c.binlogs(ctx)
 	if err != nil {
 		return fmt.Sprintf("%s%06d", file[:strings.LastIndexByte(file, '.')+1], binlogNumber(file)+1)
 	}
+
 	for i, f := range files {
 		if f.name == file && i+1 < len(files) {
 			return files[i+1].name
@@ -213,22 +243,27 @@ func parseGTIDNext(info string) (gtid.GTID, bool) {
 // quoteFileName returns a file name as an SQL string literal.
 func quoteFileName(file string) string { return "'" + strings.ReplaceAll(file, "'", "''") + "'" }
 
-// errDumpSkipped ends a dump that started after unread transactions. The next one starts at their file.
+// errDumpSkipped ends a dump that started too late. The Reader reconnects, and the next dump starts at the file of the
+// first unread transaction.
 var errDumpSkipped = errors.New("the dump skipped unread transactions; requesting it again from an earlier file")
 
-// checkFirstFile returns errDumpSkipped if a new dump starts in a file after that of the first unread transaction.
+// checkFirstFile is called with the first file of a new dump. If that file comes after the one that firstUnreadFile
+// found, it sets the start of the next dump and returns errDumpSkipped.
 func (r *Reader) checkFirstFile(file string) error {
 	unread := r.gtids.unreadFile
 	r.gtids.unreadFile = ""
 	if unread == "" || binlogNumber(file) <= binlogNumber(unread) {
 		return nil
 	}
+
 	r.gtids.startFile = unread
 	return errDumpSkipped
 }
 
-// reportUnlistedFiles is called when a dump enters a file. The server follows its index, and says nothing if an operator
-// has taken files out of that. It is no halt, because a stray file also makes a starting server leave out numbers.
+// reportUnlistedFiles is called when a dump enters a file, and reports a possible loss if a file number was left out.
+// The server sends only the files in its binlog index, and reports no error if an operator has removed entries from the
+// index. A missing number does not halt the Reader, because it can be harmless: a server that finds an unrelated file
+// with a higher number at startup continues after that number.
 func (r *Reader) reportUnlistedFiles(file string) {
 	number := binlogNumber(file)
 	if next := r.dump.nextFile; next != 0 && number > next {
@@ -247,24 +282,27 @@ func binlogNumber(file string) uint64 {
 	return n
 }
 
-// positionForFile returns a set that makes a dump start at file or earlier: the part of its PREVIOUS_GTIDS that was
-// read, plus what the server has purged.
+// positionForFile returns the GTID set with which to request a dump that starts at file or earlier. The set has the
+// transactions before the file that were read. It also has all purged transactions, because the server refuses a dump
+// that would need one of them.
 func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file string) (*gtid.Set, error) {
 	set, err := c.previousGTIDs(ctx, file)
 	if err != nil {
 		return nil, err
 	}
+
 	set.Subtract(gtid.Minus(set, r.gtids.seen))
 	set.AddSet(s.Purged)
 	return set, nil
 }
 
-// previousGTIDs returns the transactions that a file lists as preceding it.
+// previousGTIDs returns the transactions that the header of a file lists as preceding the file.
 func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error) {
 	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoteFileName(file)+" LIMIT 3")
 	if err != nil {
 		return nil, fmt.Errorf("reading the start of %s: %w", file, err)
 	}
+
 	for _, e := range rows {
 		switch e[2] {
 		case "Previous_gtids":
@@ -276,7 +314,9 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 	return new(gtid.Set), nil
 }
 
-// skipResentEvent handles an event of a transaction that was already read, and is resent because the dump started early.
+// skipResentEvent skips an event of a transaction that the Reader has already read and has received again. It inspects
+// the event only to find the end of the transaction. r.group is the open transaction, and its field begun is set after
+// BEGIN or XA START. Without either, the transaction consists of a single statement or incident.
 func (r *Reader) skipResentEvent(ev *wire.Event) error {
 	g := &r.group
 	switch ev.Type {
@@ -321,13 +361,18 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 	return ev.Skip()
 }
 
-// endResentGroup ends a resent group. That is not progress: every connection may fail right after it.
+// endResentGroup ends a transaction that was received again. It does not reset the Reader's count of failures, because
+// every connection might fail right after the same resent transaction.
 func (r *Reader) endResentGroup() {
-	if g := &r.group; g.wide { // an operator's skip adds only the GTID
+	// Make sure that the position has the whole transaction. A wide transaction covers more numbers than its GTID: its
+	// other bytes in a position of file offsets, or the sequence numbers that MariaDB left out before it. If an operator
+	// skipped the transaction, only its GTID is in the position so far.
+	if g := &r.group; g.wide {
 		r.pass(setOf(single(g.gtid), r.flavor.rest()))
 	} else if !r.gtids.seen.Contains(g.gtid) {
 		r.pass(setOf(single(g.gtid)))
 	}
+
 	r.group.open, r.group.known = false, false
 	r.group.maps = r.group.maps[:0]
 }

@@ -7,19 +7,27 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// This file finds the time at which a purged range begins. Without one, its repair looks at all history.
+// When a server has purged transactions that the Reader has not read (a gap), the relay can record a possible loss. The
+// repair of that loss compares the outbox rows of a time range with Kafka. This file finds the start of that range,
+// because without a start the repair has to check all history. Reader.comparePosition calls gapStartTime.
+//
+// The best start is the commit time of the last transaction read, called the sample. A Reader does not always have a
+// sample, so gapStartTime also tries the times in serverMemory, which holds the facts about servers that are stored
+// with the checkpoint. The first half of this file maintains one of those times, replicatedTime.
 
-// replicatedTime is a transaction that was read on another MariaDB server than its first, with the time logged there.
-// That is no later than its commit, so it bounds the transactions after it, but it cannot reveal a reused GTID.
+// replicatedTime is a recent transaction that was read from a MariaDB replica, with the time in the replica's binlog.
+// That time is no later than the original commit, so it is a lower bound for the commits of later transactions. It is
+// not exact enough to reveal a reused GTID, which is why the transaction cannot be the sample.
 type replicatedTime struct {
 	GTID   string `json:"gtid"`
 	Micros int64  `json:"micros"`
 }
 
-// replicatedTimeStep is how far the time must advance before it is replaced, since each change causes a checkpoint.
+// replicatedTimeStep is how far the time must advance before a replicatedTime is replaced. Each replacement causes a
+// save of the checkpoint, so it should be rare.
 const replicatedTimeStep = time.Minute
 
-// gtidIn returns the transaction if the position has it. t may be nil.
+// gtidIn returns the GTID of t, and whether the position contains that GTID. It returns false if t is nil.
 func (t *replicatedTime) gtidIn(position *gtid.Set) (gtid.GTID, bool) {
 	if t == nil {
 		return gtid.GTID{}, false
@@ -28,12 +36,16 @@ func (t *replicatedTime) gtidIn(position *gtid.Set) (gtid.GTID, bool) {
 	return id, err == nil && position.Contains(id)
 }
 
-// offerReplicatedTime offers the time of the last transaction to the next checkpoint that has it.
+// offerReplicatedTime makes the last transaction read the candidate for the next replicatedTime. The checkpoint lags
+// behind the Reader, so the candidate waits in serverMemory.offered until a checkpoint includes the transaction. A
+// waiting candidate is not replaced, or a lagging checkpoint might never reach one.
 func (r *Reader) offerReplicatedTime() {
 	g, m := &r.group, &r.servers
-	if g.open || g.gtid.UUID.Kind() != gtid.KindMariaDB || g.commitMicros < m.offeredMicros+replicatedTimeStep.Microseconds() {
+	if g.open || g.gtid.UUID.Kind() != gtid.KindMariaDB ||
+		g.commitMicros < m.offeredMicros+replicatedTimeStep.Microseconds() {
 		return
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.offered == nil {
@@ -42,44 +54,56 @@ func (r *Reader) offerReplicatedTime() {
 	}
 }
 
-// replicatedTimeAt returns the Replicated of a checkpoint at p. mu must be held.
+// replicatedTimeAt returns the replicatedTime to store with a checkpoint at position p, or nil if p contains none. Once
+// p contains the waiting candidate, the candidate replaces the previous value. The caller must hold m.mu.
 func (m *serverMemory) replicatedTimeAt(p *gtid.Set) *replicatedTime {
 	if _, reached := m.offered.gtidIn(p); reached {
 		m.Replicated, m.offered = m.offered, nil
 	}
+
 	if _, inPosition := m.Replicated.gtidIn(p); !inPosition {
 		return nil
 	}
 	return m.Replicated
 }
 
-// gapStartTime returns a time before the commits of purged, unread transactions; zero if none is known.
+// gapStartTime returns a time at or before the commits of the purged transactions in unread, or zero if none is known.
 func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *gtid.Set) time.Time {
 	seen, m := r.gtids.seen, &r.servers
+	// earliestCommit returns the sample's time if all unread transactions come after the sample, from the same server. If
+	// some lie between transactions that were read, they may be older than any of the times below.
 	if begin := r.earliestCommit(unread); !begin.IsZero() || !interiorGaps(seen, unread).IsEmpty() {
 		return begin
 	}
+
 	m.mu.Lock()
 	timed, replicated := m.Timed, m.Replicated
 	m.mu.Unlock()
 	switch id, read := replicated.gtidIn(seen); {
 	case r.gtids.hasSample() && allLaterInDomain(unread, r.gtids.location.Last):
+		// Another MariaDB server generated some of the transactions, but their numbers show that they follow the sample.
 		return r.lastCommit()
 	case timed.isFor(seen) && timed.Ended != 0 && timed.wasTakenOn(s) && s.generatesAll(unread):
+		// At the time Ended, this server had executed nothing beyond the position, so it generated the gap later.
 		return time.UnixMicro(timed.Ended)
 	case !m.beforeReset.IsZero() && s.generatesAll(unread):
+		// The server generated the gap after its binlog was reset, and so after the last commit read before the reset.
 		return m.beforeReset
 	case read && allLaterInDomain(unread, id):
+		// With secure_timestamp=YES, a replica logs its own time, which may be later than the original commits.
 		if mode, err := c.Query(ctx, queryTimeout, "SELECT @@global.secure_timestamp"); err == nil && mode != "YES" {
-			return time.UnixMicro(replicated.Micros) // under YES a replica logs its own, later times
+			return time.UnixMicro(replicated.Micros)
 		}
 	case unread.Kind() == gtid.KindFile && seen.Origin().File != 0 && !s.ReadOnly:
+		// The position is a file offset, and the gap was written after that file was created. A read-only server is
+		// excluded, because it may have replicated transactions that committed earlier.
 		return time.Unix(int64(seen.Origin().Created), 0)
 	}
 	return time.Time{}
 }
 
-// allLaterInDomain reports whether MariaDB logged all unread transactions after one, whichever server generated them.
+// allLaterInDomain reports whether all unread transactions follow id in the same MariaDB GTID domain. All servers share
+// the sequence numbers of a domain, so it does not matter which server generated a transaction.
 func allLaterInDomain(unread *gtid.Set, id gtid.GTID) bool {
 	for g := range unread.Ranges() {
 		if g.UUID.Kind() != gtid.KindMariaDB || domainOf(g.UUID) != domainOf(id.UUID) || g.Last <= id.Number {
@@ -89,6 +113,7 @@ func allLaterInDomain(unread *gtid.Set, id gtid.GTID) bool {
 	return true
 }
 
+// generatesAll reports whether all GTIDs of the set are the server's own, as opposed to replicated from another server.
 func (s *Server) generatesAll(set *gtid.Set) bool {
 	for g := range set.Ranges() {
 		if !s.generates(g.UUID) {

@@ -13,19 +13,29 @@ import (
 	"outbox-relay/binlog/internal/wire"
 )
 
+// Before a Reader resumes, it checks facts that only the raw binlog events show, such as when a file was created, or
+// whether a saved offset still lies between two transactions. Both can reveal that a file was replaced by another of
+// the same name. This file reads such facts with short dumps. A dump is the stream of events that a server sends to a
+// replica. A short dump has its own connection and ends after a few events, so it does not disturb the Reader's main
+// dump. Conn is a connection to MySQL or MariaDB, and Server describes the server behind it.
+
+// probeBufferSize is the size of the read buffer of a short dump.
 const probeBufferSize = 64 << 10
 
-// requestDumpAt sends COM_BINLOG_DUMP: command u8, offset u32, flags u16, server id u32, file name. A dump without a
-// server id displaces no other, and ends at the end of the binlog.
+// requestDumpAt requests a dump that starts at an offset of a file. With serverID 0, the dump stops at the end of the
+// binlog instead of waiting for new events, and the server does not disconnect another replica with the same id.
 func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error {
 	const nonBlocking, wideHeartbeats = 1, 2
 	var flags uint16
 	if serverID == 0 {
 		flags = nonBlocking
-	} else if !c.mariaDB() { // there the flag asks for the text of statements
+	} else if !c.mariaDB() { // on MariaDB, the same bit requests the text of each statement
 		flags = wideHeartbeats
 	}
-	b := append(make([]byte, 4), 0x12) // after room for the packet header
+
+	// COM_BINLOG_DUMP has these fields: command u8, offset u32, flags u16, server id u32, file name. The first four bytes
+	// are reserved for the packet header.
+	b := append(make([]byte, 4), 0x12)
 	b = binary.LittleEndian.AppendUint32(b, uint32(offset))
 	b = binary.LittleEndian.AppendUint16(b, flags)
 	b = binary.LittleEndian.AppendUint32(b, serverID)
@@ -35,19 +45,24 @@ func (c *Conn) requestDumpAt(serverID uint32, file string, offset uint64) error 
 	return c.base().Socket().SetDeadline(time.Time{})
 }
 
-// readShortDump reads a short dump of s on a connection of its own, until visit returns false or the binlog ends.
-func readShortDump(ctx context.Context, l Login, s *Server, request func(*Conn) error, visit func(*wire.Event) bool) error {
+// readShortDump opens a new connection to s, calls request to start a dump on it, and calls visit for each event. It
+// returns nil when visit returns false or the binlog ends.
+func readShortDump(
+	ctx context.Context, l Login, s *Server, request func(*Conn) error, visit func(*wire.Event) bool,
+) error {
 	c, err := redial(ctx, l, s)
 	if err != nil {
 		return err
 	}
 	defer c.logOut()
+
 	if err := c.prepareDump(time.Second, ""); err != nil {
 		return err
 	}
 	if err := request(c); err != nil {
 		return err
 	}
+
 	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBufferSize, func() {})
 	stream.Timeout = firstReadTimeout
 	for ev := new(wire.Event); err == nil; {
@@ -64,13 +79,14 @@ func readShortDump(ctx context.Context, l Login, s *Server, request func(*Conn) 
 	return err
 }
 
-// binlogFileHeader is what the first event of a binlog file says.
+// binlogFileHeader holds the facts from the FORMAT_DESCRIPTION event, which is the first event of a binlog file.
 type binlogFileHeader struct {
 	serverID uint32
 	created  uint32 // seconds since 1970
-	rotated  bool   // the server began the file while it ran, and not at its start
+	rotated  bool   // the file was created by a rotation, and not at the server's startup
 }
 
+// readFileHeader reads the header of one of the server's binlog files.
 func (c *Conn) readFileHeader(ctx context.Context, s *Server, file string) (b binlogFileHeader, err error) {
 	fromStart := func(c *Conn) error { return c.requestDumpAt(0, file, wire.FileStart) }
 	err = readShortDump(ctx, c.login(), s, fromStart, func(ev *wire.Event) bool {
@@ -79,21 +95,24 @@ func (c *Conn) readFileHeader(ctx context.Context, s *Server, file string) (b bi
 			return true
 		}
 		format, err := event.ParseFormatDescription(ev.Body)
+		// The event's body has a creation time only in the first file after a startup.
 		b.rotated = err == nil && format.Created == 0
 		return false
 	})
+
 	return b, classify(err, s.Address, c.login().User)
 }
 
-// fileCreated returns when a binlog file was begun, in seconds since 1970.
+// fileCreated returns when a binlog file was created, in seconds since 1970.
 func (c *Conn) fileCreated(ctx context.Context, s *Server, file string) (seconds uint32, err error) {
 	b, err := c.readFileHeader(ctx, s, file)
 	return b.created, err
 }
 
-// RanThrough reports whether the binlog shows that the server went from one file to a later one without a restart.
+// RanThrough reports whether the server ran without a restart from the binlog file from to the later file to. It
+// returns false if that cannot be determined.
 func (c *Conn) RanThrough(ctx context.Context, s *Server, from, to string) bool {
-	files, _ := c.binlogs(ctx) // without the list, nothing is shown
+	files, _ := c.binlogs(ctx) // after an error the list is empty, so the result is false
 	index := func(name string) int {
 		return slices.IndexFunc(files, func(f binlogFile) bool { return f.name == name })
 	}
@@ -101,6 +120,7 @@ func (c *Conn) RanThrough(ctx context.Context, s *Server, from, to string) bool 
 	if first < 0 || last <= first {
 		return false
 	}
+
 	for _, f := range files[first+1 : last+1] {
 		if b, err := c.readFileHeader(ctx, s, f.name); err != nil || !b.rotated {
 			return false
@@ -109,36 +129,46 @@ func (c *Conn) RanThrough(ctx context.Context, s *Server, from, to string) bool 
 	return true
 }
 
-// inspectOffset reports whether an offset lies between transactions. If one of MySQL starts there and the server sends it, peek
-// also returns its commit time.
-func (c *Conn) inspectOffset(ctx context.Context, s *Server, file string, at uint64) (between bool, micros int64, err error) {
-	between = true // at the end of the binlog
+// inspectOffset reports whether the offset at lies between two transactions of a file. If a MySQL transaction starts at
+// the offset and the server sends it, micros is the commit time of that transaction. Otherwise micros is 0.
+func (c *Conn) inspectOffset(
+	ctx context.Context, s *Server, file string, at uint64,
+) (between bool, micros int64, err error) {
+	between = true // stays true if no event follows the offset
 	started := false
-	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) }, func(ev *wire.Event) bool {
-		if !started || ev.Type == event.TypeStartEncryption {
-			started = started || ev.Type == event.TypeFormatDescription
-			return true
-		}
-		if ev.Type == event.TypeIgnorable || !ev.Type.Known() && ev.Flags&event.FlagIgnorable != 0 {
-			return true // the stream skips it too, inside a transaction or between two
-		}
-		switch ev.Type {
-		case event.TypeGTID, event.TypeGTIDTagged, event.TypeAnonymousGTID:
-			head, err := event.ParseGTID(ev.Type, ev.Body, nil)
-			between, micros = err == nil, commitTimeOf(&head, ev.Timestamp)
-		case event.TypeMariaDBGTID, event.TypeMariaDBGTIDList, event.TypeBinlogCheckpoint, event.TypePreviousGTIDs,
-			event.TypeRotate, event.TypeStop, event.TypeIncident, event.TypeHeartbeat:
-		default:
-			between = false
-		}
-		return false
-	})
+	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) },
+		func(ev *wire.Event) bool {
+			// Every dump begins with the file's header events, whatever the offset is. started is set once they have arrived.
+			if !started || ev.Type == event.TypeStartEncryption {
+				started = started || ev.Type == event.TypeFormatDescription
+				return true
+			}
+			if ev.Type == event.TypeIgnorable || !ev.Type.Known() && ev.Flags&event.FlagIgnorable != 0 {
+				return true // the Reader skips these events anywhere, so they do not show where the offset lies
+			}
+
+			// This is the first event at the offset.
+			switch ev.Type {
+			case event.TypeGTID, event.TypeGTIDTagged, event.TypeAnonymousGTID:
+				head, err := event.ParseGTID(ev.Type, ev.Body, nil)
+				between, micros = err == nil, commitTimeOf(&head, ev.Timestamp)
+			case event.TypeMariaDBGTID, event.TypeMariaDBGTIDList, event.TypeBinlogCheckpoint, event.TypePreviousGTIDs,
+				event.TypeRotate, event.TypeStop, event.TypeIncident, event.TypeHeartbeat:
+				// These events start a MariaDB transaction, or occur between transactions.
+			default:
+				between = false
+			}
+			return false
+		})
+
 	var refused *wire.ServerError
 	if errors.As(err, &refused) && refused.Code == codeSourceFatal {
-		return refused.Says("GTID_MODE"), 0, nil // a transaction starts there, but is not sent in this mode
+		// A refusal that mentions GTID_MODE means that a transaction starts at the offset, but cannot be sent in the server's
+		// current gtid_mode. Any other refusal is taken to mean that the offset is invalid.
+		return refused.Says("GTID_MODE"), 0, nil
 	}
 	if started && errors.Is(err, wire.ErrCorrupt) {
-		return false, 0, nil
+		return false, 0, nil // the offset is in the middle of an event
 	}
 	return between, micros, classify(err, s.Address, c.login().User)
 }

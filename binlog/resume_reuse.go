@@ -17,20 +17,27 @@ import (
 	"outbox-relay/internal/mysql/servercheck"
 )
 
-// A server that was restored or reset, and a replication group that was bootstrapped from a lagging member, assign
-// GTIDs a second time. Once they have caught up in number, the GTID sets look right and a dump skips the new
-// transactions. So each connect verifies the original commit time of the last transaction read, which replication
-// preserves. On the server that generated it, the transaction is simply requested again with the dump. Elsewhere it
-// may not be the first one to arrive, so a separate dump fetches it beforehand.
+// A server that was restored or reset assigns GTIDs a second time, and so does a replication group that was
+// bootstrapped from a lagging member. Suppose that the Reader has read A:1-100, and the server is restored to A:1-90
+// and commits 15 new transactions. Its GTID set looks right, but it would send only A:101-105, and never the new
+// A:91-100.
+//
+// So every connect checks the sample: the last transaction read, with its original commit time (r.gtids.location.Last
+// and Micros). Replication preserves that time, so a different time means that the GTID was reused. On the MySQL server
+// that generated the sample, the Reader's main binlog dump simply requests the sample again (sampleToResend and
+// compareSample). Another server might not send the sample first, so there reusedGTIDs fetches it beforehand with a
+// separate dump, called a probe. After a mismatch, further probes find the first GTID that was reused.
 
+// errSampleDiffers ends the main dump, so that the next connect can find out which GTIDs were reused.
 var errSampleDiffers = errors.New("the last transaction read has another commit time on the server now")
 
-// hasSample reports whether the position includes a transaction whose commit time is known.
+// hasSample reports whether the last transaction read is still in the position, and its commit time is known.
 func (g *gtidState) hasSample() bool {
 	return g.location.Micros != 0 && g.seen.Contains(g.location.Last)
 }
 
-// sampleToResend returns the place whose Last the dump should send again, or the zero Place.
+// sampleToResend returns the sample if the main dump can check it on this server, and otherwise the zero Place. A
+// Reader that only scans the binlog (r.searching) does not check its sample.
 func (r *Reader) sampleToResend(s *Server) Place {
 	p := r.gtids.location
 	if r.searching || !r.gtids.hasSample() {
@@ -45,30 +52,40 @@ func (r *Reader) sampleToResend(s *Server) Place {
 	return p
 }
 
-// compareSample verifies the transaction that the dump has sent again. After a mismatch the next connect probes.
+// compareSample compares the commit time of the open transaction, which is the resent sample, with the saved time. If
+// they differ, it returns errSampleDiffers and makes the next connect use probes.
 func (r *Reader) compareSample() error {
 	r.gtids.mustProbeReuse = r.gtids.sample.Micros != r.group.commitMicros
 	r.gtids.sample = Place{}
 	if r.gtids.mustProbeReuse {
 		return errSampleDiffers
 	}
+
+	// The Reader did not report that it had caught up while the sample was unverified. From here on it may.
 	r.dump.announced = false
 	return nil
 }
 
-// reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions. While it has the
-// sample, it has all that came before. Otherwise every domain or tag of the sample's server is searched.
+// reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions. If the sample is
+// unchanged, so is everything before it, and the result is empty. Otherwise reusedGTIDs searches the GTIDs of the
+// server that generated the sample, under every MySQL tag or MariaDB domain. A transaction that was read cannot have
+// committed after the sample, so any GTID with a later commit time was reused.
 func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error) {
 	reused, location := new(gtid.Set), r.gtids.location
 	last, purged := location.Last, s.Purged.Contains(location.Last)
+
+	// There are three reasons not to probe: MySQL has purged the sample, the main dump will check the sample, or the
+	// sample is from another Galera node, whose commit times may differ from those of this node.
 	switch {
 	case !r.gtids.hasSample():
 		return r.reusedSincePositionTime(ctx, c, s, report)
 	case purged && last.UUID.Kind() != gtid.KindMariaDB,
 		r.sampleToResend(s).Micros != 0 && !r.gtids.mustProbeReuse,
-		report.Galera() && location.Server != s.UUID: // commit times are not known to be equal on all nodes
+		report.Galera() && location.Server != s.UUID:
 		return reused, nil
 	}
+
+	// Check the sample itself. differs stays false if the server cannot supply a commit time for the sample.
 	own, others := possiblyReusedRanges(s, r.gtids.seen, last)
 	probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: own}
 	differs := false
@@ -79,16 +96,20 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 		}
 		differs = micros != 0
 	}
+	// MySQL 5.7 and MariaDB log whole seconds, so a transaction in the same second as the sample may be a new one too.
 	if differs && location.Micros%1e6 == 0 {
 		location.Micros-- // the server logs whole seconds, so all of the sample's second is suspect
 	}
+
+	// In each sequence, everything from the first transaction that committed after the sample was reused.
 	for i, gtids := range append([]gtid.Range{own}, others...) {
 		probe.gtids = gtids
 		first, err := probe.firstCommittedAfter(location.Micros)
 		switch {
 		case err != nil:
 			return reused, err
-		case i == 0 && first == 0 && differs: // the times do not show where the histories diverge
+		case i == 0 && first == 0 && differs:
+			// The sample was replaced, but the times do not show where the reuse began, so all candidates count as reused.
 			return gtid.Intersect(setOf(append(others, own)...), r.gtids.seen), nil
 		case first != 0:
 			gtids.First = first
@@ -98,30 +119,37 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 	return gtid.Intersect(reused, r.gtids.seen), nil
 }
 
-// possiblyReusedRanges returns the newest transactions that were read and that the server can still send: up to last in its
-// own sequence, which is zero if there are none, and in each other sequence of the same origin.
+// possiblyReusedRanges returns the ranges of GTIDs to search for reuse. last is the sample's GTID. For each sequence
+// (one UUID and tag) of the server that generated last, it picks the newest range that s still has in its binlog and
+// that does not go beyond what was read. own is the range in the sequence of last, and goes up to last at most; it is
+// zero if there is none. others are the ranges in the remaining sequences.
 func possiblyReusedRanges(s *Server, read *gtid.Set, last gtid.GTID) (own gtid.Range, others []gtid.Range) {
 	newest, ranges := newestBySequence(read), map[gtidSequence]gtid.Range{}
 	sample := gtidSequence{last.UUID, last.Tag}
 	newest[sample] = last.Number
 	for g := range gtid.Minus(s.Executed, s.Purged).Ranges() {
+
 		if source := (gtidSequence{g.UUID, g.Tag}); sameOrigin(g.UUID, last.UUID) && g.First <= newest[source] {
 			g.Last = min(g.Last, newest[source])
 			ranges[source] = g
 		}
 	}
+
 	own = ranges[sample]
 	delete(ranges, sample)
 	return own, slices.Collect(maps.Values(ranges))
 }
 
-// sameOrigin reports whether one server generates the GTIDs of both UUIDs. MariaDB has one for each domain.
+// sameOrigin reports whether the same server generates the GTIDs of both UUIDs. For MariaDB, a gtid.UUID encodes a
+// domain and a server id, so only the server ids are compared.
 func sameOrigin(a, b gtid.UUID) bool {
 	_, first := a.Domain()
 	_, second := b.Domain()
 	return a == b || a.Kind() == gtid.KindMariaDB && b.Kind() == gtid.KindMariaDB && first == second
 }
 
+// reusedGTIDsError returns the halt for a server that has lost the transactions in lost and has reused their GTIDs.
+// location holds the sample, if there is one.
 func reusedGTIDsError(s *Server, report *servercheck.Report, location Place, read, lost *gtid.Set) *SourceError {
 	e := divergedError(s, report, read, lost)
 	if location.Micros != 0 {
@@ -133,16 +161,19 @@ func reusedGTIDsError(s *Server, report *servercheck.Report, location Place, rea
 	return e
 }
 
-// commitTimeProbe reads the commit times of single transactions from a server's binlog.
+// commitTimeProbe reads the commit times of single transactions from a server's binlog. Each read opens a connection.
 type commitTimeProbe struct {
-	ctx         context.Context
-	login       Login
-	server      *Server
-	gtids       gtid.Range // the transactions that may be probed; zero for none
-	onlyInRange bool       // ignore a transaction after the span, which MariaDB may send for a missing number
+	ctx    context.Context
+	login  Login
+	server *Server
+	gtids  gtid.Range // the transactions that may be probed, all of one sequence; zero for none
+	// If a number does not exist, MariaDB sends the next transaction instead. onlyInRange ignores that transaction if it
+	// lies beyond gtids.
+	onlyInRange bool
 }
 
-// firstFileAfterGap returns the number of the first transaction of the span that committed after micros, or 0.
+// firstCommittedAfter returns the number of the first transaction in p.gtids that committed after micros, or 0 if there
+// is none. Its binary search starts with the last transaction, so it ends at once if that one is not later.
 func (p *commitTimeProbe) firstCommittedAfter(micros int64) (int64, error) {
 	first := int64(0)
 	for low, high, n := max(p.gtids.First, 1), p.gtids.Last, p.gtids.Last; low <= high; n = low + (high-low)/2 {
@@ -159,7 +190,8 @@ func (p *commitTimeProbe) firstCommittedAfter(micros int64) (int64, error) {
 	return first, nil
 }
 
-// commitTimeNear is commitTime, but it falls back on the few transactions before n.
+// commitTimeNear returns the commit time of transaction n. If n has no usable time, it returns the time of the nearest
+// of the few transactions before n that has one, or 0.
 func (p *commitTimeProbe) commitTimeNear(n int64) (micros int64, err error) {
 	const reach = 8
 	for i := n; i >= max(p.gtids.First, n-reach) && micros == 0 && err == nil; i-- {
@@ -168,7 +200,8 @@ func (p *commitTimeProbe) commitTimeNear(n int64) (micros int64, err error) {
 	return micros, err
 }
 
-// commitTime returns the original commit time of transaction n, or 0 if it has none that all servers agree on.
+// commitTime returns the original commit time of transaction n in Unix microseconds. It returns 0 if the server does
+// not send the transaction, or if the transaction has no time that is the same on all servers.
 func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
 	id := gtid.GTID{UUID: p.gtids.UUID, Tag: p.gtids.Tag, Number: n}
 	if id.UUID.Kind() == gtid.KindMariaDB {
@@ -178,24 +211,31 @@ func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
 		}
 		return micros, err
 	}
+
 	c, err := redial(p.ctx, p.login, p.server)
 	if err != nil {
 		return 0, err
 	}
 	defer c.logOut()
+
+	// A dump sends every transaction that is not in the given set, so this set requests only id and the padding.
 	padding := p.padding(id)
 	others := gtid.Minus(p.server.Executed, padding)
 	others.Remove(id)
-	// Without a server id and a replica UUID, the dump displaces no other and ends at the end of the binlog.
+	// Without a server id and a replica UUID, the dump stops at the end of the binlog, and the server does not disconnect
+	// the Reader's main dump in its favor.
 	if err := c.prepareDump(time.Second, ""); err != nil {
 		return 0, err
 	}
 	if err := c.requestDump(0, others); err != nil {
 		return 0, err
 	}
+
 	stream := wire.NewPackets(c.Conn.Conn.Conn, probeBufferSize, func() {})
 	stream.Timeout = firstReadTimeout
 	micros, err := readCommitTime(stream, id, padding, id.UUID == p.server.UUID)
+
+	// The end of the binlog, or a transaction without a GTID, ends the dump early. Neither is a failure of the probe.
 	var refused *wire.ServerError
 	binlogEnded := errors.Is(err, io.EOF) && !stream.Failed
 	reachedAnonymous := errors.As(err, &refused) && refused.Says(textAnonymous)
@@ -205,8 +245,8 @@ func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
 	return 0, fmt.Errorf("verifying transaction %s at %s: %w", id, p.server.Address, err)
 }
 
-// padding returns transactions to request along with id, enough to fill the server's send buffer. Alone, id would stay
-// in that buffer while the server skips the whole backlog after it.
+// padding returns up to 256 transactions after id, which are requested only to fill the server's send buffer. If id
+// were requested alone, it would stay in that buffer until the server had skipped over the whole rest of its binlog.
 func (p *commitTimeProbe) padding(id gtid.GTID) *gtid.Set {
 	const transactions = 256
 	next := single(id)
@@ -217,9 +257,12 @@ func (p *commitTimeProbe) padding(id gtid.GTID) *gtid.Set {
 	return padding
 }
 
-// readCommitTime reads a dump whose first transaction, apart from the padding, should be id. Each server stamps a
-// group's view changes and injected empty transactions with its own time, so those count only on the server that
-// generated the GTID.
+// readCommitTime returns the commit time of id from a dump whose first transaction, apart from the padding, should be
+// id. It returns 0 if another transaction comes first, or if the time is not usable.
+//
+// origin is true if the dump is from the server that generated id, where the time is always usable. On any other
+// server, the transaction's body must be inspected too. Each server logs its own time for a view change of Group
+// Replication and for an injected empty transaction, so their times cannot be compared.
 func readCommitTime(stream *wire.Packets, id gtid.GTID, padding *gtid.Set, origin bool) (micros int64, err error) {
 	var ev wire.Event
 	var head event.GTID
@@ -228,12 +271,14 @@ func readCommitTime(stream *wire.Packets, id gtid.GTID, padding *gtid.Set, origi
 		if err := stream.Next(&ev); err != nil {
 			return micros, err
 		}
+
+		// micros is 0 until the GTID event of id has been read.
 		switch query := ev.Type == event.TypeQuery; {
 		case micros == 0 && (ev.Type == event.TypeGTID || ev.Type == event.TypeGTIDTagged):
 			if err := head.Parse(ev.Type, ev.Body, &tags); err != nil {
 				return 0, err
 			}
-			if padding.Contains(head.GTID) { // a replica may commit out of order
+			if padding.Contains(head.GTID) { // a replica may commit out of order, so padding can precede id
 				break
 			}
 			if head.GTID != id {
@@ -247,11 +292,14 @@ func readCommitTime(stream *wire.Packets, id gtid.GTID, padding *gtid.Set, origi
 				return 0, nil
 			}
 		case micros == 0, query && bytes.HasSuffix(ev.Body, []byte("\x00BEGIN")):
+			// Skip the events before id, and the BEGIN of id.
 		case ev.Type == event.TypeViewChange, query && bytes.HasSuffix(ev.Body, []byte("\x00COMMIT")):
+			// id is a view change or an empty transaction.
 			return 0, nil
 		default:
 			return micros, nil
 		}
+
 		if err := ev.Skip(); err != nil {
 			return 0, err
 		}

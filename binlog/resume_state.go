@@ -7,36 +7,52 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// gtidState is what the Reader has read, and what a new dump must verify. It outlives connections.
-type gtidState struct {
-	seen          *gtid.Set  // every complete group, prepared XA branches included
-	target        *gtid.Set  // gtid_executed at connect; nil once all of it is read
-	location      Place      // where the last transaction ended; Options.Place before the first
-	skipped       gtid.Set   // the purged transactions that a policy has added to seen
-	lastGTIDEvent event.GTID // of the last group
-	tags          event.Tags
+// This file holds two parts of a Reader's state that outlive its connections. When the Reader reconnects, possibly to
+// another server, comparePosition uses them to decide whether it can continue there. gtidState is the Reader's
+// position. rowlessTail remembers which of the latest transactions had no outbox rows, so that a failover which loses
+// only those transactions does not halt the relay.
 
-	unreadFile     string // the file of the first unread transaction, which a new dump must not skip
-	startFile      string // the file at which the next dump must start
-	resending      bool   // the dump started early, so transactions in seen arrive again
-	sample         Place  // its Last is read again to detect GTID reuse; Micros is 0 when there is none
-	mustProbeReuse bool   // the sample differed, so the next connect must find out which GTIDs were reused
+// gtidState records what the Reader has read, and what it must verify in the next binlog dump, which is the stream of
+// events that it requests from the server.
+type gtidState struct {
+	seen          *gtid.Set  // the position: all transactions that were read in full, including XA PREPAREs
+	target        *gtid.Set  // gtid_executed at the last connect; nil once the Reader has caught up with it
+	location      Place      // where the last transaction ended; initially Options.Place
+	skipped       gtid.Set   // the purged transactions that Options.SkipGap has added to seen unread
+	lastGTIDEvent event.GTID // the GTID event of the latest transaction
+	tags          event.Tags // used to parse the tags of GTIDs
+
+	unreadFile string // the file of the first unread transaction, which a new dump must not skip
+	startFile  string // the file at which the next dump must start, because the last dump skipped it
+	resending  bool   // the dump started before the position, so transactions in seen arrive again
+
+	// sample is the last transaction read, while the Reader waits for the dump to send it again. If it arrives with
+	// another commit time, the server has reused its GTID. sample.Micros is 0 if no such check is pending.
+	sample Place
+	// mustProbeReuse makes a connect look for reused GTIDs with separate dumps, before the main one. It is set if the
+	// sample's time differed, or if no main dump will check the sample.
+	mustProbeReuse bool
 }
 
-// rowlessTail holds the transactions that were read since the last one that had, or may have had, outbox rows.
-// A failover that loses only these has lost nothing that was published.
-// Only the goroutine that calls Next changes it. Any may call partToStore and within.
+// rowlessTail holds the transactions that were read since the last one that had, or may have had, outbox rows. For
+// example, if A:90 had rows and the Reader is at A:100, the tail is A:91-100. A new primary that has only A:1-97 has
+// then lost nothing that was published.
+//
+// Only the goroutine that calls Reader.Next changes the tail. Any goroutine may call partToStore and intersect.
 type rowlessTail struct {
 	mu  sync.Mutex
-	set *gtid.Set // nil if it is empty
+	set *gtid.Set // the part of the tail that is stored with the checkpoint; nil if the tail is empty
 
-	// checkpointSaves are the relay's own saves at the end of the tail. Storing them would make each save call for another.
+	// checkpointSaves holds the transactions at the end of the tail in which the relay saved its checkpoint to MySQL. They
+	// are not stored, because each save would then change the checkpoint and cause another save.
 	checkpointSaves *gtid.Set
-	// nextMayHaveRows is set if the next step may cover transactions with rows.
+	// nextMayHaveRows is set when the position advances past transactions whose rows were not read, such as a skipped gap.
+	// The next call of extend then empties the tail instead of adding to it.
 	nextMayHaveRows bool
 }
 
-// extend adds a step without rows.
+// extend adds a step to the tail. A step is one result of Reader.Next and can cover many transactions. The caller
+// passes only steps without rows.
 func (t *rowlessTail) extend(step *Transaction) {
 	if len(step.Ranges) == 0 {
 		return
@@ -45,11 +61,15 @@ func (t *rowlessTail) extend(step *Transaction) {
 		t.reset()
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.set == nil {
 		t.set = new(gtid.Set)
 	}
+
+	// step.Own is set if the step consists only of checkpoint saves. Once any other step follows, the saves are no longer
+	// at the end of the tail, and move to set.
 	target := t.set
 	switch {
 	case step.Own && t.checkpointSaves == nil:
@@ -61,8 +81,9 @@ func (t *rowlessTail) extend(step *Transaction) {
 		t.set.AddSet(t.checkpointSaves)
 		t.checkpointSaves = nil
 	}
+
 	for _, g := range step.Ranges {
-		if g.UUID.Kind() != gtid.KindFile { // offsets cannot follow a failover
+		if g.UUID.Kind() != gtid.KindFile { // file offsets are valid on one server only, so they are useless after a failover
 			target.AddRange(g)
 		}
 	}
@@ -74,12 +95,13 @@ func (t *rowlessTail) reset() {
 	if t.set == nil {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.set, t.checkpointSaves = nil, nil
 }
 
-// partToStore returns the part of the tail to store with a position, or nil.
+// partToStore returns the part of the tail to store with a checkpoint at position, or nil if that part is empty.
 func (t *rowlessTail) partToStore(position *gtid.Set) *gtid.Set {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -98,7 +120,11 @@ func (t *rowlessTail) intersect(set *gtid.Set) *gtid.Set {
 	return part
 }
 
-// coversDivergence reports whether a divergence affects no outbox row. A reset, a restore or a reused GTID may hide unread ones.
+// coversDivergence reports whether the Reader can safely ignore the halt diverged, which says that the server has lost
+// transactions that were read. That is safe if all lost transactions are in the tail.
+//
+// It is not safe if the server seems to have been reset or restored (diverged.Unread is set), or has reused a lost GTID
+// (the GTID is in s.Executed). The server may then have had rows that the Reader never read.
 func (t *rowlessTail) coversDivergence(s *Server, diverged *SourceError) bool {
 	lost := diverged.Lost
 	if lost == nil || lost.IsEmpty() || diverged.Unread != nil {

@@ -73,12 +73,13 @@ func (c *Conn) anonymousBeside(ctx context.Context, s *Server, position *gtid.Se
 	others := s.Executed.Clone()
 	others.Remove(last)
 	files := 0
-	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) }, func(ev *wire.Event) bool {
-		if ev.Type == event.TypeFormatDescription {
-			files++
-		}
-		return files < 2
-	})
+	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDump(0, others) },
+		func(ev *wire.Event) bool {
+			if ev.Type == event.TypeFormatDescription {
+				files++
+			}
+			return files < 2
+		})
 	if refused, ok := errors.AsType[*wire.ServerError](err); ok && refused.Code == codeSourceFatal {
 		return refused.Says(textAnonymous), nil
 	}
