@@ -11,24 +11,41 @@ import (
 	"outbox-relay/router"
 )
 
-// FollowRenames changes c for rules that have followed their tables to new names, which are mapped from the old ones. Each
-// table keeps its history. The position goes back to the first rename, and these tables alone catch up from there.
+// When an operator renames a table and later puts the new name in its rule, the rule "follows" the rename. In between,
+// the table had no rule, so the checkpoint has advanced past its new rows without publishing them. The functions in
+// this file edit the checkpoint before the next session starts (see Options.FollowRenames). They move the position
+// back, so that the relay reads these transactions again for the renamed table alone, which is called a catch-up. They
+// also rewrite the stored History to use the new name, so that the table does not count as a new table. The rename
+// itself was recorded earlier, as a TableRename in History.Renames.
+
+// FollowRenames changes c so that renamed tables continue under their new names, and returns their renames. names maps
+// each old name to the new name. watched are the tables and patterns of the new rules. oldest is the position at which
+// the binlog begins, so it contains the purged transactions. For each pair of names, Renames.Waiting must find a rename
+// in the history of c, and c must be past that rename.
 //
-// c must have passed renames that Renames.Waiting finds. watched are the tables and patterns of the new rules, and
-// oldest is the position at which the binlog begins. Follow returns the renames.
+// For example, transaction 100 renamed a table while the relay's position was 1-98, and c is at 1-150. The position
+// goes back to 1-98. The relay reads 99-150 again (TableRename.Passed), and publishes only the renamed table's rows in
+// 101-150 (TableRename.Unread). With several renames, the position goes back to before the earliest.
 func FollowRenames(
 	c *checkpoint.Checkpoint, names map[router.TableName]router.TableName, watched []string, oldest *gtid.Set,
 	now time.Time,
 ) (followed []TableRename) {
 	h := Decode(c.RuleHistory)
+
+	// An earlier catch-up may be unfinished, and the position may now go back over transactions that it has already
+	// published. Remove these transactions from that catch-up, so that their rows are not published twice.
 	for i := range h.Renames.Tables {
 		if t := &h.Renames.Tables[i]; t.Unread != nil && !t.CaughtUp {
-			t.Unread = gtid.Minus(t.Unread, c.GTIDSet) // these are published, and may now be read again
+			t.Unread = gtid.Minus(t.Unread, c.GTIDSet)
 		}
 	}
+
 	position := c.GTIDSet.Clone()
 	for from, to := range names {
 		t := &h.Renames.Tables[h.Renames.Waiting(from, to)]
+
+		// t.Read ends with the rename, so the table had no rule in the remaining transactions of c. If some of them have been
+		// purged, their rows cannot be read again, which is a possible loss.
 		unread := gtid.Minus(c.GTIDSet, t.Read)
 		if !gtid.Intersect(unread, oldest).IsEmpty() {
 			c.Losses = c.Losses.Add(loss.Loss{
@@ -36,34 +53,43 @@ func FollowRenames(
 				Detail: "binlogs were purged after " + from.String() + " was renamed to " + to.String() +
 					", and before its rule was changed",
 			}, now)
-			t.Layout = nil // the gap may hide any DDL
+			t.Layout = nil // the purged transactions may have changed the table's columns
 		}
+
+		// Set up a catch-up for the transactions that the binlog still has.
 		if unread = gtid.Minus(unread, oldest); !unread.IsEmpty() {
 			t.Passed, t.Unread = gtid.Minus(gtid.Minus(c.GTIDSet, t.Resume), oldest), unread
 			position.Subtract(t.Passed)
 			c.Columns = binlog.ColumnsForCatchUp(c.Columns, c.GTIDSet, binlog.TableName(to), t.Layout)
 		}
+
+		// The table has a rule again, so the fields that describe a waiting table are cleared.
 		t.From, t.To, t.Followed = from, to, true
 		t.Read, t.Resume, t.Layout = nil, nil, nil
 		followed = append(followed, *t)
+
+		// List the new name in c.Tables, so that the next session does not treat the table as new.
 		if slices.Contains(c.Tables, from.String()) && !router.Watches(watched, from.String()) {
 			c.Tables = replaceName(c.Tables, from.String(), to.String())
-			if !t.Replaced {
+			if !t.Replaced { // a different table that was created under the new name inherits no history
 				h.renameTable(from.String(), to.String())
 			}
-		} else { // the old rule stays, or was a pattern
+		} else { // the old name still has a rule, or only a pattern matched the old name
 			c.Tables = append(slices.Clip(c.Tables), to.String())
 		}
 	}
+
 	if !position.Equal(c.GTIDSet) {
 		c.GTIDSet = position
-		c.BinlogFile, c.BinlogPosition, c.Last = "", 0, nil
+		c.BinlogFile, c.BinlogPosition, c.Last = "", 0, nil // these fields described the previous position
 	}
+
 	c.RuleHistory = h.encode()
 	return followed
 }
 
-// FollowPolledRename changes c for a rule that has followed a polled table to a new name. The table keeps its history.
+// FollowPolledRename changes c so that a polled table continues under its new name, and keeps its history. No catch-up
+// is needed, because the unpublished rows are still pending in the table.
 func FollowPolledRename(c *checkpoint.Checkpoint, from, to router.TableName) {
 	c.Tables = replaceName(c.Tables, from.String(), to.String())
 	if h := Decode(c.RuleHistory); h != nil {
@@ -72,6 +98,7 @@ func FollowPolledRename(c *checkpoint.Checkpoint, from, to router.TableName) {
 	}
 }
 
+// replaceName returns a copy of names in which from is replaced by to.
 func replaceName(names []string, from, to string) []string {
 	names = slices.Clone(names)
 	if i := slices.Index(names, from); i >= 0 {
@@ -89,6 +116,7 @@ func (h *History) renameTable(from, to string) {
 			}
 		}
 	}
+
 	for _, s := range h.allStarts() {
 		s.Tables, s.Snapshots = replaceName(s.Tables, from, to), replaceName(s.Snapshots, from, to)
 		if content, known := s.Contents[from]; known {
@@ -96,11 +124,13 @@ func (h *History) renameTable(from, to string) {
 			delete(s.Contents, from)
 		}
 	}
+
 	for i := range h.Skips {
 		if h.Skips[i].Table == from {
 			h.Skips[i].Table = to
 		}
 	}
+
 	for i := range h.Renames.Columns {
 		if h.Renames.Columns[i].Table == from {
 			h.Renames.Columns[i].Table = to

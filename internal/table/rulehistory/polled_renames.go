@@ -8,26 +8,38 @@ import (
 	"outbox-relay/router"
 )
 
-// This file records what a poller finds out about renames. Its strays wait in their tables, so they need no position.
-// The methods are safe for concurrent use.
+// In poll mode, no binlog shows that a table was renamed. If no rule matches the new name, the table's rows would stay
+// pending without anyone noticing. The poller therefore reports what it observes to the Recorder, which keeps the list
+// of renames (TableRename) in the checkpoint, so that the relay can report a problem for such a table.
+//
+// A TableRename whose Read field is not nil stands for a table that waits for a rule. In binlog mode, Read is the
+// position from which to catch up. Polled rows stay in their table, so the methods here set Read to an empty set. All
+// of these methods are safe for concurrent use.
 
-// NotePolledRename records that a polled table has got another name. watched are the rules' tables and patterns.
+// NotePolledRename records that a polled table was renamed. watched are the tables and patterns of the rules, and
+// foldCase says whether the server ignores the case of table names.
 func (r *Recorder) NotePolledRename(from, to router.TableName, watched []string, foldCase bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	t := TableRename{From: from, To: to, FoldCase: foldCase, Micros: now.UnixMicro(), Polled: true}
 	if firstCoveringRule(watched, to, foldCase) == "" {
-		t.Read = new(gtid.Set)
+		t.Read = new(gtid.Set) // no rule matches the new name, so the table waits for a rule
 	}
+
+	// Remove any earlier rename to the same name. Polled renames have no GTID, so add would take t for a duplicate.
 	r.renames.dropUnfollowed(func(old TableRename) bool { return old.Polled && old.To == to })
 	r.renames.add(t)
 	r.renamesChanged = true
 }
 
-// NotePending records whether a stray, or a table of a vacated pattern, has pending rows.
+// NotePending records whether a table without a rule has pending rows. Either the table was renamed, or it still has
+// its name and matches a vacated pattern, whose rule was removed before all of its tables had been renamed. A table of
+// the second kind gets its entry when it first has pending rows, as a rename to its own name.
 func (r *Recorder) NotePending(table router.TableName, pending bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	i := slices.IndexFunc(r.renames.Tables, func(t TableRename) bool { return t.Polled && t.Read != nil && t.To == table })
 	switch {
 	case i >= 0 && r.renames.Tables[i].Written != pending:
@@ -38,15 +50,19 @@ func (r *Recorder) NotePending(table router.TableName, pending bool, now time.Ti
 	}
 }
 
-// KeepPolled forgets the strays that no longer exist, and those whose old name has come back, as it does in a
-// copy-and-swap migration.
+// KeepPolled removes the entries of polled tables that no longer need a rule. That is the case if the table no longer
+// exists, or if another table has taken its old name, as happens in a copy-and-swap migration. exists reports whether
+// the server has a table.
 func (r *Recorder) KeepPolled(exists func(router.TableName) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.renamesChanged = r.renames.dropUnfollowed(func(t TableRename) bool {
 		if waitsForRule := t.Polled && t.Read != nil; !waitsForRule {
 			return false
 		}
+
+		// If LeftBehind is true, From and To are the same name, so the existence of From shows nothing.
 		return !exists(t.To) || !t.LeftBehind() && exists(t.From)
 	}) || r.renamesChanged
 }

@@ -11,53 +11,71 @@ import (
 	"outbox-relay/router"
 )
 
+// Rules select tables by name, so the relay stops publishing a table that is renamed to a name without a rule. That is
+// right for a copy-and-swap migration, which renames the old table away and gives its name to a copy. But after a real
+// rename, the table's new rows must not be lost. This file records the renames that the binlog shows, without acting on
+// them, and the checkpoint stores the list as part of the rule history.
+//
+// For example, after "RENAME TABLE outbox TO events", the table waits for a rule. When the operator changes the rule to
+// events, the rule has "followed" the rename (see FollowRenames). The relay then does a catch-up: it reads the
+// transactions since the rename again, for this table alone.
+
 const (
-	// keptRenames bounds the renames of columns, and those of tables that need nothing more.
+	// keptRenames is the number of recent renames that are kept, of columns and of tables each.
 	keptRenames = 64
-	// keptOpenRenames bounds those of tables that wait for a rule, or catch up. A migration may rename every tenant's.
+	// keptOpenRenames is the number of older table renames that are kept in addition, because their tables still wait for
+	// a rule or are catching up. It is large because a migration may rename one table for each tenant.
 	keptOpenRenames = 1000
 )
 
-// Renames are those that the binlog has shown for watched tables, oldest first. Their lists and sets are replaced,
-// never changed.
+// Renames lists the renames of watched tables and of their columns, oldest first. A copy of a Renames can be read
+// without a lock, because updates replace its slices and GTID sets instead of changing them in place.
 type Renames struct {
 	Tables  []TableRename  `json:"tables,omitempty"`
 	Columns []ColumnRename `json:"columns,omitempty"`
-	// Vacated are patterns that lost their rules before all their tables were renamed.
+	// Vacated are the patterns whose rules were removed while their tables were being renamed one by one. Tables that
+	// still match such a pattern have no rule.
 	Vacated []router.TableName `json:"vacated,omitempty"`
 }
 
-// TableRename is the rename of a watched table. It is dropped if the old name comes back before a rule has followed
-// it, as in a copy-and-swap migration.
+// TableRename is the rename of a watched table. The entry is dropped if another table takes the old name before a rule
+// has followed the rename, as happens in a copy-and-swap migration.
 type TableRename struct {
 	From     router.TableName `json:"from"`
 	To       router.TableName `json:"to"`
-	FoldCase bool             `json:"fold_case,omitempty"`
-	GTID     string           `json:"gtid"`
-	Micros   int64            `json:"micros"`
-	// Replaced means that To is another table, which appeared while the rules awaited the rename of From to that name.
+	FoldCase bool             `json:"fold_case,omitempty"` // the server ignores the case of table names
+	GTID     string           `json:"gtid"`                // the transaction of the rename
+	Micros   int64            `json:"micros"`              // its commit time, in microseconds since 1970
+	// Replaced means that From was not really renamed. The rules expected a rename from From to To, but a different table
+	// appeared under the name To.
 	Replaced bool `json:"replaced,omitempty"`
-	// Polled means that a poller has noticed it. It has no GTID, and Read is empty while it waits.
+	// Polled means that a poller noticed the rename. The entry then has no GTID, and Read is an empty set while the table
+	// waits for a rule.
 	Polled bool `json:"polled,omitempty"`
 
-	// Read has the transactions up to the rename, and Resume is a position before it. Both are nil unless the table
-	// waits for a rule.
+	// Read has the transactions up to and including the rename. Resume is a position before the rename, from which a
+	// catch-up can start. Both are nil unless the table waits for a rule, so Read != nil is the test for that state.
 	Read   *gtid.Set `json:"read,omitempty"`
 	Resume *gtid.Set `json:"resume,omitempty"`
-	// Layout has the table's columns after the rename, while it waits and if the reader has known them.
+	// Layout has the table's columns just after the rename, which a catch-up needs to decode the rows. It is set only
+	// while the table waits, and only if the binlog reader had the columns.
 	Layout json.RawMessage `json:"layout,omitempty"`
-	// Written is set once the waiting table has got a row, and Dismissed if the operator does not want its rows.
-	Written   bool `json:"written,omitempty"`
+	// Written is set once the waiting table has received a row. The relay then reports a problem.
+	Written bool `json:"written,omitempty"`
+	// Dismissed is set if the operator has dismissed that problem, and so does not want the table's rows.
 	Dismissed bool `json:"dismissed,omitempty"`
 
-	// Passed and Unread are those of a binlog.CatchUp, or nil. CaughtUp is set once a checkpoint has reached their end.
-	Passed   *gtid.Set `json:"passed,omitempty"`
-	Unread   *gtid.Set `json:"unread,omitempty"`
-	CaughtUp bool      `json:"caught_up,omitempty"`
-	Followed bool      `json:"followed,omitempty"`
+	// Passed and Unread describe the table's catch-up, and are nil if there is none. Passed has the transactions that are
+	// read again, and Unread has the part of Passed in which the table's rows are still to be published.
+	Passed *gtid.Set `json:"passed,omitempty"`
+	Unread *gtid.Set `json:"unread,omitempty"`
+	// CaughtUp is set once a checkpoint contains all of Passed.
+	CaughtUp bool `json:"caught_up,omitempty"`
+	// Followed is set once a rule has followed the rename.
+	Followed bool `json:"followed,omitempty"`
 }
 
-// RenamesOf returns the renames of h, which may be nil.
+// RenamesOf returns the renames in h. It returns no renames if h is nil.
 func RenamesOf(h *History) Renames {
 	if h == nil {
 		return Renames{}
@@ -65,8 +83,9 @@ func RenamesOf(h *History) Renames {
 	return h.Renames
 }
 
-// Note adds what a statement has renamed. watched are the rules' tables and patterns, and resume is a position before
-// the statement. It reports whether anything has changed.
+// Note updates r for a DDL statement, and reports whether r has changed. It adds the statement's renames of watched
+// tables and columns, and drops the earlier renames that the statement makes obsolete. watched are the tables and
+// patterns of the rules, and resume is a position before the statement.
 func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set) (changed bool) {
 	for _, e := range s.Effects {
 		table, from := router.TableName(e.Table), router.TableName(e.From)
@@ -75,6 +94,7 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 			rule := firstCoveringRule(watched, table, s.FoldCase)
 			changed = rule != "" && r.addColumns(rule, e.Changes.Renamed()) || changed
 		case e.Kind == ddl.Create, e.Kind == ddl.Copy:
+			// A new table has taken the old name, so the rule applies to the new table.
 			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.From, table) }) || changed
 		case e.Kind == ddl.Drop:
 			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.To, table) }) || changed
@@ -83,12 +103,16 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 				return t.sameName(t.To, router.TableName{Schema: table.Schema, Name: t.To.Name})
 			}) || changed
 		case e.Kind == ddl.Rename:
-			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.From, table) || t.sameName(t.To, from) }) || changed
+			// An earlier rename is obsolete if its old name is in use again, or if its table is renamed a second time.
+			changed = r.dropUnfollowed(func(t TableRename) bool {
+				return t.sameName(t.From, table) || t.sameName(t.To, from)
+			}) || changed
 			if firstCoveringRule(watched, from, s.FoldCase) == "" {
 				continue
 			}
+
 			t := TableRename{From: from, To: table, FoldCase: s.FoldCase, GTID: s.GTID.String(), Micros: s.CommitMicros}
-			if firstCoveringRule(watched, table, s.FoldCase) == "" {
+			if firstCoveringRule(watched, table, s.FoldCase) == "" { // the table now waits for a rule
 				t.Read, t.Resume, t.Layout = s.Read.Clone(), resume, s.Renamed[binlog.TableName(table)]
 			}
 			changed = r.add(t) || changed
@@ -97,7 +121,10 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 	return changed
 }
 
-// NoteReplacements records the tables that get an awaited name without that rename, so that they catch up too.
+// NoteReplacements handles an expected rename that does not happen. awaited maps old names to new names, for the rules
+// that were changed ahead of a rename. If the statement makes a different table appear under a new name, for example
+// with CREATE TABLE, NoteReplacements adds an entry with Replaced set, so that this table gets a catch-up too. Call
+// Note first, so that a real rename is already recorded.
 func (r *Renames) NoteReplacements(
 	s binlog.SchemaChange, awaited map[router.TableName]router.TableName, resume *gtid.Set,
 ) (changed bool) {
@@ -109,6 +136,7 @@ func (r *Renames) NoteReplacements(
 		appears := func(e ddl.Effect) bool {
 			return e.Kind != ddl.Drop && e.Kind != ddl.Truncate && t.sameName(router.TableName(e.Table), to)
 		}
+
 		if r.Waiting(from, to) < 0 && slices.ContainsFunc(s.Effects, appears) {
 			changed = r.add(t) || changed
 		}
@@ -116,7 +144,7 @@ func (r *Renames) NoteReplacements(
 	return changed
 }
 
-// firstCoveringRule returns the first of the watched tables and patterns that covers a table, or "".
+// firstCoveringRule returns the first name or pattern in watched that matches a table, or "" if the table has no rule.
 func firstCoveringRule(watched []string, table router.TableName, foldCase bool) string {
 	for _, rule := range watched {
 		if name, err := router.ParseTableName(rule); err == nil && name.Covers(table, foldCase) {
@@ -126,16 +154,19 @@ func firstCoveringRule(watched []string, table router.TableName, foldCase bool) 
 	return ""
 }
 
-// sameName reports whether two names are the same on the server of the rename.
+// sameName reports whether a and b name the same table. It ignores case if the server that logged the rename does.
 func (t *TableRename) sameName(a, b router.TableName) bool {
 	return a == b || t.FoldCase && strings.EqualFold(a.Schema, b.Schema) && strings.EqualFold(a.Name, b.Name)
 }
 
-// add ignores a rename that is read for the second time.
+// add appends a rename, and drops old entries to keep the list short. It ignores a rename that is already in the list,
+// because the relay can read the same statement again after a restart or a rewind.
 func (r *Renames) add(t TableRename) (added bool) {
 	if slices.ContainsFunc(r.Tables, func(old TableRename) bool { return old.GTID == t.GTID && old.To == t.To }) {
 		return false
 	}
+
+	// Keep the most recent renames. Of the older renames, keep only those whose tables wait for a rule or are catching up.
 	all := append(slices.Clone(r.Tables), t)
 	recent := newest(all, keptRenames)
 	open := slices.DeleteFunc(all[:len(all)-len(recent)], func(old TableRename) bool {
@@ -145,29 +176,32 @@ func (r *Renames) add(t TableRename) (added bool) {
 	return true
 }
 
+// newest returns the last n elements of list, or the whole list if it is shorter.
 func newest[T any](list []T, n int) []T { return list[max(len(list)-n, 0):] }
 
-// dropUnfollowed removes the matching renames that no rule has followed.
+// dropUnfollowed removes the renames for which matches returns true, unless a rule has already followed them.
 func (r *Renames) dropUnfollowed(matches func(TableRename) bool) (dropped bool) {
 	before := len(r.Tables)
 	r.Tables = slices.DeleteFunc(slices.Clone(r.Tables), func(t TableRename) bool { return !t.Followed && matches(t) })
 	return len(r.Tables) < before
 }
 
-// Waiting returns the index of the rename that has left a table without a rule under the name to, or -1.
+// Waiting returns the index in r.Tables of the rename between two names, if the table still waits for a rule. Otherwise
+// it returns -1.
 func (r Renames) Waiting(from, to router.TableName) int {
 	return slices.IndexFunc(r.Tables, func(t TableRename) bool {
 		return t.Read != nil && t.sameName(t.From, from) && t.sameName(t.To, to)
 	})
 }
 
-// Within reports whether a position has passed the rename.
+// Within reports whether a position includes the transaction of the rename. It returns false if t has no GTID.
 func (t *TableRename) Within(position *gtid.Set) bool {
 	id, err := gtid.Parse(t.GTID)
 	return err == nil && position.Contains(id)
 }
 
-// NameNow returns today's name of the table that had a name at a commit time.
+// NameNow returns the current name of the table that had the given name at a commit time, in microseconds since 1970.
+// It applies the renames since that time in order, so after the renames a to b and b to c, it returns c for a.
 func (r Renames) NameNow(table router.TableName, micros int64) router.TableName {
 	for _, t := range r.Tables {
 		changedName := !t.Replaced && !t.LeftBehind()
@@ -178,12 +212,13 @@ func (r Renames) NameNow(table router.TableName, micros int64) router.TableName 
 	return table
 }
 
-// RenamedTo returns the name that a table has got, or else its argument.
+// RenamedTo is like NameNow, but applies all recorded renames. If the table was not renamed, its name is returned.
 func (r Renames) RenamedTo(table binlog.TableName) binlog.TableName {
 	return binlog.TableName(r.NameNow(router.TableName(table), 0))
 }
 
-// FormerNames returns the tables whose rules have followed them to another name.
+// FormerNames returns the old names of the tables whose rules have followed a rename. The older part of the binlog has
+// the rows of these tables under the old names.
 func (r Renames) FormerNames() (names []binlog.TableName) {
 	for _, t := range r.Tables {
 		if t.Followed && !t.Replaced && !t.LeftBehind() {
@@ -193,7 +228,8 @@ func (r Renames) FormerNames() (names []binlog.TableName) {
 	return names
 }
 
-// CatchUps returns the unfinished catch-ups. With finished it returns all, for a reader that lags behind the relay.
+// CatchUps returns the unfinished catch-ups, for a binlog reader. If finished is set, it also returns the finished
+// catch-ups. The marker needs these too, because its reader runs behind the relay.
 func (r Renames) CatchUps(finished bool) (all []binlog.CatchUp) {
 	for _, t := range r.Tables {
 		if t.Passed != nil && (finished || !t.CaughtUp) {
@@ -203,7 +239,8 @@ func (r Renames) CatchUps(finished bool) (all []binlog.CatchUp) {
 	return all
 }
 
-// finishCatchUps finishes the catch-ups that a position has completed, so that a later rewind reads all tables.
+// finishCatchUps sets CaughtUp on each catch-up whose transactions are all in position. If an operator later rewinds
+// the checkpoint into these transactions, the relay then reads all tables, and not only the renamed table.
 func (r *Renames) finishCatchUps(position *gtid.Set) (changed bool) {
 	for i, t := range r.Tables {
 		if t.Passed != nil && !t.CaughtUp && position.ContainsSet(t.Passed) {

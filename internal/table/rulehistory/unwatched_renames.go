@@ -8,31 +8,42 @@ import (
 	"outbox-relay/router"
 )
 
-// UnwatchedRenames are the renames that have taken tables away from their rules.
+// If a table is renamed to a name that no rule matches, the relay no longer publishes its rows. That is harmless if the
+// table was only set aside, for example as a backup. But if the application inserts into the renamed table, an operator
+// must add a rule or dismiss the problem. This file selects such tables from Renames, the list of renames that the
+// checkpoint stores, so that the relay and the status command can report them as one problem. It also has the methods
+// with which a session's Recorder, which owns that list, records the first INSERT and the dismissal.
+
+// UnwatchedRenames lists the renames that have left their tables without a rule.
 type UnwatchedRenames []TableRename
 
-// Strays returns the renames whose old name is among the watched tables and patterns, and whose new name is not. It
-// also returns the tables that a vacated pattern has left behind, until they have a rule.
+// Strays returns the entries of the tables that have lost their rule and still wait for a new one. ("Stray" means such
+// an unwatched table.) watched are the tables and patterns of the rules. There are two cases. Usually watched matches
+// the old name of a renamed table, but not the new name. Or the table was never renamed, but the rule for its pattern
+// was removed while the pattern's other tables were being renamed (see TableRename.LeftBehind).
 func (r Renames) Strays(watched []string) (unwatched UnwatchedRenames) {
 	for _, t := range r.Tables {
-		if t.Read != nil && !t.Replaced && t.hasLostRule(watched) {
+		if t.Read != nil && !t.Replaced && t.hasLostRule(watched) { // Read is set only while a table waits for a rule
 			unwatched = append(unwatched, t)
 		}
 	}
 	return unwatched
 }
 
+// hasLostRule reports whether the table had a rule before t, and has no rule under its current name.
 func (t *TableRename) hasLostRule(watched []string) bool {
 	hadRule := t.LeftBehind() || firstCoveringRule(watched, t.From, t.FoldCase) != ""
 	return hadRule && firstCoveringRule(watched, t.To, t.FoldCase) == ""
 }
 
-// WithRows returns those whose new rows wait for a rule. A table that was only put aside has none.
+// WithRows returns the renames that must be reported: the table has received rows since it lost its rule, and the
+// operator has not dismissed the problem.
 func (s UnwatchedRenames) WithRows() UnwatchedRenames {
 	return slices.DeleteFunc(slices.Clone(s), func(t TableRename) bool { return !t.Written || t.Dismissed })
 }
 
-// ID identifies the problem of these renamed tables. It changes when one is added.
+// ID returns the id of the problem that reports these tables. The id changes when a table is added to the list, so an
+// operator cannot dismiss a table that the problem did not show.
 func (s UnwatchedRenames) ID() string {
 	sum := sha256.New()
 	for _, t := range s {
@@ -41,10 +52,11 @@ func (s UnwatchedRenames) ID() string {
 	return hex.EncodeToString(sum.Sum(nil)[:4])
 }
 
-// HaveID reports whether there are any, and their problem has that id.
+// HaveID reports whether s is not empty, and its problem has the given id.
 func (s UnwatchedRenames) HaveID(id string) bool { return len(s) > 0 && s.ID() == id }
 
-// DismissedIn is Recorder.Dismiss for the Checkpoint.RuleHistory that the strays are from. It returns the new value.
+// DismissedIn does the work of Recorder.Dismiss on a stored checkpoint, without a running session. encoded must be the
+// Checkpoint.RuleHistory from which s was read. DismissedIn returns the new value for that field.
 func (s UnwatchedRenames) DismissedIn(encoded string) string {
 	h := Decode(encoded)
 	r := Recorder{renames: h.Renames}
@@ -53,10 +65,11 @@ func (s UnwatchedRenames) DismissedIn(encoded string) string {
 	return h.encode()
 }
 
-// NoteInsert records that a table has got a row while it waits for a rule. Safe for concurrent use.
+// NoteInsert records that a table has received a row while it waits for a rule. Safe for concurrent use.
 func (r *Recorder) NoteInsert(table router.TableName) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for i, t := range r.renames.Tables {
 		if t.Read != nil && !t.Written && t.To == table {
 			r.mutableRename(i).Written = true
@@ -64,10 +77,11 @@ func (r *Recorder) NoteInsert(table router.TableName) {
 	}
 }
 
-// Dismiss records that the rows of some strays are not wanted. Safe for concurrent use.
+// Dismiss records that the operator does not want the rows of these tables to be published. Safe for concurrent use.
 func (r *Recorder) Dismiss(unwatched UnwatchedRenames) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for _, t := range unwatched {
 		if i := r.renames.Waiting(t.From, t.To); i >= 0 {
 			r.mutableRename(i).Dismissed = true
@@ -75,17 +89,20 @@ func (r *Recorder) Dismiss(unwatched UnwatchedRenames) {
 	}
 }
 
-// mutableRename returns a rename that the caller may change. mu is held.
+// mutableRename returns a pointer through which the caller may change the table rename at index i. It first copies the
+// list, which other goroutines may be reading, and marks the renames as changed. The caller must hold r.mu.
 func (r *Recorder) mutableRename(i int) *TableRename {
 	r.renames.Tables, r.renamesChanged = slices.Clone(r.renames.Tables), true
 	return &r.renames.Tables[i]
 }
 
-// Changed reports whether the renames differ from those of the last State. Safe for concurrent use.
+// Changed reports whether the renames have changed since State last encoded them for a checkpoint. If so, the relay
+// saves a checkpoint even if its position has not moved. Safe for concurrent use.
 func (r *Recorder) Changed() bool {
 	if r == nil {
 		return false
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.renamesChanged

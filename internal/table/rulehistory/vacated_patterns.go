@@ -9,26 +9,40 @@ import (
 	"outbox-relay/router"
 )
 
-// This file is about patterns that lose their rule while their tables are being renamed, one after the other. A table
-// that is left behind becomes a stray that is renamed to its own name, so a new rule makes it catch up as any other.
+// Suppose that an operator renames the tables of the pattern shop.outbox_* to shop.events_*, one by one, and changes
+// the rule when only half are done. The remaining tables still receive rows, but have no rule, and their rows would be
+// lost unnoticed. The old pattern is then called "vacated", and the checkpoint keeps it in Renames.Vacated.
+//
+// The relay watches for INSERTs into the tables of a vacated pattern, and reports them to the Recorder, which keeps the
+// session's list of renames. The Recorder adds such a table as a TableRename from its name to the same name. From then
+// on it is handled like any table that was renamed away from its rule: the relay reports a problem, and once the table
+// has a rule again, the relay reads the binlog again for the rows that it did not publish.
 
-// keptVacated bounds Renames.Vacated.
+// keptVacated limits the length of Renames.Vacated.
 const keptVacated = 16
 
-// vacatedPatterns returns the Renames.Vacated of a session that is about to claim c. A pattern from which no table has moved to
-// one of today's rules was retired, and is left out.
+// vacatedPatterns returns Renames.Vacated for a new session that continues from c. known are the renames stored in c.
+//
+// A removed pattern counts as vacated only if at least one of its tables was renamed to a name that has a rule.
+// Otherwise the operator simply wants to stop publishing the pattern's tables.
 func (o *Options) vacatedPatterns(ctx context.Context, c *checkpoint.Checkpoint, known Renames) []router.TableName {
 	rules := o.Rules.tables()
-	for _, to := range o.Awaited { // their rules run with the old names
+	for _, to := range o.Awaited { // until an expected rename happens, o.Rules has only the old name
 		rules = append(rules, to.String())
 	}
 	hasRule := func(pattern router.TableName) bool { return router.Watches(rules, pattern.String()) }
+
+	// A pattern that was already vacated stays so until it has a rule again.
 	patterns := slices.DeleteFunc(slices.Clone(known.Vacated), hasRule)
+
+	// Check each pattern that the previous session watched, and that no longer has a rule.
 	for _, text := range c.Tables {
 		pattern, err := router.ParseTableName(text)
 		if err != nil || !pattern.IsPattern() || hasRule(pattern) || slices.Contains(patterns, pattern) {
 			continue
 		}
+
+		// The first rename may be in the part of the binlog that the relay has not read yet.
 		canReadAhead := !o.Polls && o.Unread != nil
 		if known.hasRenameOutOf(pattern, rules) ||
 			canReadAhead && o.Unread(ctx, c.GTIDSet, c.Tables).hasRenameOutOf(pattern, rules) {
@@ -38,7 +52,8 @@ func (o *Options) vacatedPatterns(ctx context.Context, c *checkpoint.Checkpoint,
 	return newest(patterns, keptVacated)
 }
 
-// hasRenameOutOf reports whether a table was renamed out of a pattern, and into one of some rules.
+// hasRenameOutOf reports whether a table was renamed from a name that matches pattern to a name that does not, and the
+// new name matches one of the tables and patterns in rules.
 func (r Renames) hasRenameOutOf(pattern router.TableName, rules []string) bool {
 	return slices.ContainsFunc(r.Tables, func(t TableRename) bool {
 		return pattern.Covers(t.From, t.FoldCase) && !pattern.Covers(t.To, t.FoldCase) &&
@@ -46,30 +61,44 @@ func (r Renames) hasRenameOutOf(pattern router.TableName, rules []string) bool {
 	})
 }
 
-// IsVacated reports whether a vacated pattern covers a table, and none of the watched tables and patterns does.
+// IsVacated reports whether a table matches a vacated pattern and has no rule. watched are the tables and patterns of
+// the rules, and foldCase says whether the server ignores the case of table names.
 func (r Renames) IsVacated(table router.TableName, watched []string, foldCase bool) bool {
 	covers := func(pattern router.TableName) bool { return pattern.Covers(table, foldCase) }
 	return slices.ContainsFunc(r.Vacated, covers) && firstCoveringRule(watched, table, foldCase) == ""
 }
 
-// LeftBehind reports whether the table still has its name, and has lost the rule of a vacated pattern.
+// LeftBehind reports whether t stands for a table of a vacated pattern, and not for a real rename. The table was "left
+// behind" in the sense that it kept its name while other tables of the pattern were renamed, and so lost its rule. The
+// name has nothing to do with leftover rows.
 func (t *TableRename) LeftBehind() bool { return t.From == t.To }
 
-// NoteLeftBehind records that a table of a vacated pattern has got a row. position is before that row, and its last
-// transaction committed at micros. Safe for concurrent use.
+// NoteLeftBehind records that a row was inserted into a table of a vacated pattern, which has kept its old name and has
+// no rule (see LeftBehind). position must be before that row, and micros is the commit time of the last transaction in
+// position. Only the first call for a waiting table has an effect. Safe for concurrent use.
 func (r *Recorder) NoteLeftBehind(table router.TableName, position *gtid.Set, micros int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.renames.Waiting(table, table) >= 0 {
 		return
 	}
+
+	// Read has the transactions whose rows need not be published when the table gets a rule again.
 	t := TableRename{From: table, To: table, Micros: micros, Read: position.Clone(), Written: true}
-	for run := range position.Ranges() { // any transaction that a checkpoint has passed will do; see Within
+
+	// Callers use TableRename.Within to check that the checkpoint is past a rename, which needs a GTID. There is no RENAME
+	// statement here, so any transaction in position will do.
+	for run := range position.Ranges() {
 		t.GTID = gtid.GTID{UUID: run.UUID, Tag: run.Tag, Number: run.Last}.String()
 	}
-	for _, c := range r.renames.CatchUps(false) { // the table had its rule when these were first read
+
+	// position may have been moved back so that another table can catch up. This table still had its rule when those
+	// transactions were first read, so its rows in them are already published.
+	for _, c := range r.renames.CatchUps(false) {
 		t.Read.AddSet(c.Passed)
 	}
+
 	t.Resume = t.Read
 	r.renamesChanged = r.renames.add(t) || r.renamesChanged
 }
