@@ -8,17 +8,23 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// A read of everything is announced from these sizes on.
+// A command that reads the whole binlog, or searches a large table, can run for minutes. This file prints one line when
+// such a read starts, which tells the user how large the read is and which flag would make it faster. The line goes to
+// Reader.Progress. Nothing is printed if the Reader has no Progress that prints, as in the audit.
+
+// Smaller binlogs and tables than these are read without an announcement.
 const (
 	minAnnouncedBytes = 5e6
 	minAnnouncedRows  = 10_000
 )
 
-// announceBinlog says how large the binlog is, if all of it will be read. It leaves errors to that read.
+// announceBinlog prints the size of the binlog if s has no time range, because the whole binlog is then read. It
+// ignores errors, since the read that follows will report any real failure.
 func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
 	if !r.Progress.canAnnounce() || s.HasTimeRange() {
 		return
 	}
+
 	c, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return
@@ -31,23 +37,28 @@ func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
 		size, _ := strconv.ParseFloat(file[1], 64)
 		total += size
 	}
+
 	if total >= minAnnouncedBytes {
 		r.Progress.Announce("reading the whole binlog (%s); --since makes this faster", quote.Bytes(int64(total)))
 	}
 }
 
-// announce says that a scan goes through a large table. Its size is known from the second statement on.
+// announce prints the size of the table if the scan, which is one call of ReadTable or ReadLeftovers, has to go through
+// all of a large table. It prints at most once. It is called for every chunk of rows, because the estimate of the
+// table's size is available only from the scan's second statement on.
 func (s *tableScan) announce() {
 	isBounded := len(s.bounds) > 0 || s.how.Partition != ""
 	if s.announced || isBounded || !s.reader.Progress.canAnnounce() {
 		return
 	}
+
 	rows := s.reader.Progress.Table.Progress().Total
 	if rows < minAnnouncedRows {
 		return
 	}
 	s.announced = true
 
+	// Suggest the remedy that fits the way in which the user has selected the rows.
 	narrower := "--since with --from binlog"
 	switch {
 	case s.selection.ID != "":
@@ -57,5 +68,6 @@ func (s *tableScan) announce() {
 	case s.reader.Binlog == nil, s.selection.Where != "":
 		narrower = "--ids, or --where on an indexed column,"
 	}
+
 	s.reader.Progress.Announce("searching table %s, about %d rows; %s makes this faster", s.table.Name, rows, narrower)
 }

@@ -12,17 +12,23 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// CommitDelay is the least time from reading a row to asking for the end of the binlog. MySQL shows a committed row a
-// moment before it lists the transaction as executed.
+// A command that reads rows from the binlog silently misses any row that was inserted before the binlog began. This
+// file lets verify and replay find out how much they can see, so that they can warn the user: how far back the binlog
+// goes, whether a table has older rows, and whether a table is hidden by a missing privilege.
+
+// CommitDelay is how long a caller must wait between reading a row with SELECT and asking for the end of the binlog.
+// MySQL makes a committed row visible a moment before it lists the transaction as executed. Without the wait, the
+// binlog that is read might end just before the row's INSERT.
 const CommitDelay = time.Second
 
-// OldestBinlogTime returns the time at which the server's oldest binlog file was begun.
+// OldestBinlogTime returns the time at which the oldest available binlog file begins.
 func (r *Reader) OldestBinlogTime(ctx context.Context) (time.Time, error) {
 	conn, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return time.Time{}, err
 	}
 	defer conn.Close()
+
 	c := (*binlog.Conn)(conn)
 	s, err := c.Server(r.Login.At())
 	if err != nil {
@@ -31,29 +37,40 @@ func (r *Reader) OldestBinlogTime(ctx context.Context) (time.Time, error) {
 	return c.OldestBinlogTime(ctx, s)
 }
 
-// HasRowOlderThanBinlog reports whether a selected table has a row from before the binlog began, as it has after a restore.
-// A server that has purged nothing does not say so itself. It examines the first candidates of each table.
+// HasRowOlderThanBinlog reports whether a selected table has a row that was inserted before begin, the time at which
+// the binlog begins. This happens after a restore from a backup. A restored server may report that it has purged
+// nothing, so only the rows can show that its binlog is incomplete.
+//
+// A row's time column may be empty or misleading, so it only makes the row a candidate. The method takes the first
+// 1,000 candidates of each table, and returns true if the binlog has no INSERT for one of them.
 func (r *Reader) HasRowOlderThanBinlog(ctx context.Context, s Selection, begin time.Time) (bool, error) {
 	const candidates = 1000
 	errEnough := errors.New("enough rows")
+	// key matches a row from a table with its INSERT. Rows without an id column share one key per table, so only their
+	// numbers are compared.
 	key := func(row *Row) string {
 		if row.KeyAsID {
 			return row.Table.Schema + "." + row.Table.Name + ":"
 		}
 		return row.Table.Schema + "." + row.Table.Name + ":" + string(row.ID)
 	}
+
+	// Collect the candidates. The map counts, for each key, the candidates whose INSERT has not been found yet.
 	withoutInsert := map[string]int{}
 	older := Selection{Until: begin, TimeColumn: s.TimeColumn}
 	for i := range r.Tables {
 		if !s.Covers(r.Tables[i].Name) {
 			continue
 		}
+
 		n := 0
 		_, err := r.ReadTable(ctx, &r.Tables[i], older, Scan{AllowNoTimeColumn: true}, func(row *Row) error {
-			// It is dated after the binlog's beginning. Only a date in the future shows that the zone is wrong.
+			// In the assumed time zone, this row was written after the binlog began. Trust that zone and skip the row, unless
+			// the row's time is in the future, which shows that the zone is wrong.
 			if row.TimeMatch == TimeInOtherZone && row.Micros <= time.Now().Add(time.Minute).UnixMicro() {
 				return nil
 			}
+
 			withoutInsert[key(row)]++
 			n++
 			if n == candidates {
@@ -68,6 +85,8 @@ func (r *Reader) HasRowOlderThanBinlog(ctx context.Context, s Selection, begin t
 	if len(withoutInsert) == 0 {
 		return false, nil
 	}
+
+	// Remove each candidate whose INSERT is in the binlog, and stop as soon as none is left.
 	if err := backoff.Sleep(ctx, CommitDelay); err != nil {
 		return false, err
 	}
@@ -85,13 +104,15 @@ func (r *Reader) HasRowOlderThanBinlog(ctx context.Context, s Selection, begin t
 	return err == nil, err
 }
 
-// IsSelectDenied reports whether the account lacks SELECT on a table, which hides it from the patterns of the rules.
+// IsSelectDenied reports whether the MySQL account is denied SELECT on a table. The server does not list such a table,
+// so a rule with a pattern does not find the table.
 func (r *Reader) IsSelectDenied(ctx context.Context, table binlog.TableName) (bool, error) {
 	c, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return false, err
 	}
 	defer c.Close()
+
 	_, err = c.Rows(ctx, queryTimeout, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", sqlname.QuoteTable(table)))
 	if mysqlconn.Refused(err) {
 		return mysqlconn.HasCode(err, mysqlconn.CodeTableDenied, mysqlconn.CodeDatabaseDenied), nil

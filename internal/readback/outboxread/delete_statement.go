@@ -12,8 +12,13 @@ import (
 	"outbox-relay/internal/table/rowid"
 )
 
-// DeleteStatement returns the SQL with which an operator deletes the rows that have some values of Row.ID. It is empty
-// unless the id is the whole primary key, since it could otherwise match other rows too.
+// The sweeper does not delete a leftover row unless it finds the row's record in Kafka. An operator may decide to
+// delete such rows by hand. This file builds the DELETE statement that is printed for the operator. The relay never
+// runs it.
+
+// DeleteStatement returns SQL that deletes the rows with the given ids, which are values of Row.ID. It returns "" if
+// ids is empty. It also returns "" unless the id column is the whole primary key, because the statement could otherwise
+// delete other rows with the same id.
 func DeleteStatement(table binlog.TableName, columns []event.Column, ids []string) string {
 	i := idColumn(columns, "")
 	if i < 0 || !columns[i].PrimaryKey || len(ids) == 0 {
@@ -23,6 +28,7 @@ func DeleteStatement(table binlog.TableName, columns []event.Column, ids []strin
 	if slices.ContainsFunc(columns, func(c event.Column) bool { return c.PrimaryKey && c.Name != id.Name }) {
 		return ""
 	}
+
 	literals := make([]string, len(ids))
 	for n, text := range ids {
 		literals[n] = idLiteral(id, text)
@@ -31,7 +37,8 @@ func DeleteStatement(table binlog.TableName, columns []event.Column, ids []strin
 		sqlname.QuoteTable(table), sqlname.Quote(id.Name), strings.Join(literals, ", ")))
 }
 
-// idLiteral returns an id as SQL that means the same in every sql_mode, and is readable if it needs no escapes.
+// idLiteral returns an id of column c as an SQL literal. Backslash escapes depend on the session's sql_mode, so text
+// that would need escaping is written in hexadecimal. Other text is simply quoted, so that the operator can read it.
 func idLiteral(c *event.Column, id string) string {
 	switch raw, err := hex.DecodeString(hexDigits(id)); {
 	case err == nil && rowid.IsBinary(c):

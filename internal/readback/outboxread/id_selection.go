@@ -14,18 +14,30 @@ import (
 	"outbox-relay/router"
 )
 
-// IDSelection selects rows by their ids. In a table, they are selected whatever their times.
+// Commands often need particular rows: those that the user has listed with --ids, or those whose ids are stored with a
+// problem. This file selects such rows, in two steps. For a table, conditions builds SQL that lets the server find the
+// rows by index, but that may match too many. MatchesIDs then tests each row exactly, and is the only test for a row
+// from the binlog.
+//
+// The ids of one table arrive as a loss.Rows. It keeps numeric ids as ranges (IDs.Spans) and all other ids as text
+// (IDs.Texts). An id of several columns joins their values with slashes: eu/17 for the key (region, seq).
+
+// IDSelection selects rows by their ids. When a table is read, the rows with these ids are selected even if they are
+// outside the Selection's time range.
 type IDSelection struct {
 	tables []tableIDs
 }
 
+// tableIDs has the selected ids of one table.
 type tableIDs struct {
 	loss.Rows
 
-	hexIDs map[string]bool // hexDigits of the ids, since bytes have several spellings
+	// hexIDs has the text ids as normalized by hexDigits. A binary id can be spelled in several ways, such as a UUID with
+	// or without dashes, and all spellings must match.
+	hexIDs map[string]bool
 }
 
-// NewIDSelection returns the selection of some rows. An entry without a table applies to all.
+// NewIDSelection returns a selection of the given rows. An entry with an empty table name applies to every table.
 func NewIDSelection(rows ...loss.Rows) *IDSelection {
 	n := new(IDSelection)
 	for _, r := range rows {
@@ -38,13 +50,13 @@ func NewIDSelection(rows ...loss.Rows) *IDSelection {
 	return n
 }
 
-// Count returns how many rows are named, at least. n may be nil.
+// Count returns a lower bound for the number of selected rows. n may be nil.
 func (n *IDSelection) Count() (count int64) {
 	if n == nil {
 		return 0
 	}
 	for _, t := range n.tables {
-		if t.Wide {
+		if t.Wide { // the exact ids were not kept, so only one row is certain
 			count++
 		} else {
 			count += t.IDs.Count()
@@ -53,11 +65,14 @@ func (n *IDSelection) Count() (count int64) {
 	return count
 }
 
-// forTable returns the named rows of a table, or nil. A row of the binlog has its rule's spelling of the table.
+// forTable returns the selected ids of a table, or nil if the selection has no entry for the table. It prefers an exact
+// match of the name. Failing that, it ignores case, because a row from the binlog spells its table's name as the rule
+// does, which may differ from the server's spelling.
 func (n *IDSelection) forTable(table binlog.TableName) (found *tableIDs) {
 	if n == nil {
 		return nil
 	}
+
 	name := router.TableName(table).String()
 	for i := range n.tables {
 		t := &n.tables[i]
@@ -71,11 +86,15 @@ func (n *IDSelection) forTable(table binlog.TableName) (found *tableIDs) {
 	return found
 }
 
-// MatchesIDs reports whether a row is one of s.Named. It is true of all rows if that is nil.
+// MatchesIDs reports whether s.IDs selects the row. It returns true for every row if s.IDs is nil.
+//
+// A table's entry may have no ids, because there were too many to store. The entry then selects all rows since s.Since.
+// If its field Undated is set, it also selects the rows that have no time.
 func (s *Selection) MatchesIDs(row *Row) bool {
 	if s.IDs == nil {
 		return true
 	}
+
 	table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	switch t := s.IDs.forTable(table); {
 	case !s.Covers(table):
@@ -88,6 +107,7 @@ func (s *Selection) MatchesIDs(row *Row) bool {
 	return row.Micros >= s.Since.UnixMicro()
 }
 
+// has reports whether the row's id is one of the selected ids.
 func (t *tableIDs) has(row *Row) bool {
 	var values []string
 	binary := true
@@ -96,14 +116,18 @@ func (t *tableIDs) has(row *Row) bool {
 		values = append(values, field.text(row))
 		binary = binary && field.isBinary(row.Table.Columns)
 	}
+
 	id := loss.ID(values...)
 	if t.IDs.Has(id) || binary && t.hexIDs[hexDigits(id)] {
 		return true
 	}
+
+	// A row without an id is listed by its position in the binlog, as GTID#N, where N is the row's number in its
+	// transaction.
 	return row.FromBinlog && t.IDs.Has(loss.ID(string(row.Position)+"#"+strconv.Itoa(row.Number)))
 }
 
-// keyColumns returns the arguments for findIDField.
+// keyColumns returns the names of the columns that make up an id. The name "" stands for the table's default id column.
 func (t *tableIDs) keyColumns() []string {
 	if len(t.Key) == 0 {
 		return []string{""}
@@ -111,17 +135,20 @@ func (t *tableIDs) keyColumns() []string {
 	return t.Key
 }
 
-// conditions let the server find the rows by index. They may match more than has does.
+// conditions returns SQL conditions that all selected rows meet, at most one for each column of the id. Other rows may
+// meet the conditions too.
 func (t *tableIDs) conditions(columns []event.Column) (all []string, err error) {
 	isPosition := func(id string) bool { return strings.Contains(id, "#") }
 	for n, name := range t.keyColumns() {
 		field := findIDField(columns, name)
 		if field.column < 0 && slices.ContainsFunc(t.IDs.Texts, isPosition) {
+			// The rows are listed by their positions in the binlog, which cannot be looked up in a table.
 			return []string{"FALSE"}, nil
 		}
 		if field.column < 0 {
 			return nil, fmt.Errorf("the table has no column %q; use --key or --table", cmp.Or(name, "id"))
 		}
+
 		if terms := t.columnConditions(columns, field, n); len(terms) > 0 {
 			all = append(all, "("+strings.Join(terms, " OR ")+")")
 		}
@@ -129,18 +156,23 @@ func (t *tableIDs) conditions(columns []event.Column) (all []string, err error) 
 	return all, nil
 }
 
-// columnConditions returns a condition for each value of the nth column of the key, or none if the server might compare the
-// values otherwise than their texts.
+// columnConditions returns a condition for each selected value or range of the id's nth column, which field describes.
+// A selected row meets at least one of the conditions. The result is nil if the server cannot filter by this column,
+// and the rows are then tested only by MatchesIDs.
 func (t *tableIDs) columnConditions(columns []event.Column, field idField, n int) (terms []string) {
-	const maxSearches = 20 // of a document's text, beyond which it is cheaper to read every row
+	// An id inside a JSON document needs one LIKE per value. With more values than this, reading every row is cheaper.
+	const maxSearches = 20
+
 	c := &columns[field.column]
 	integer := c.Type == event.ColumnLong || c.Type == event.ColumnLongLong
 	switch {
 	case field.path != "" && (len(t.IDs.Spans) > 0 || len(t.IDs.Texts) > maxSearches):
 		return nil
 	case field.path == "" && !integer && (!c.Type.IsCharacter() || len(t.IDs.Spans) > 0):
+		// The server might not compare these values as it would their texts, so a condition could miss a selected row.
 		return nil
 	}
+
 	for _, idRange := range t.IDs.Spans {
 		terms = append(terms, fmt.Sprintf("%s BETWEEN %d AND %d", sqlname.Quote(c.Name), idRange.First, idRange.Last))
 	}

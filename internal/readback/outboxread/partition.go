@@ -17,86 +17,111 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
+// An operator can remove old outbox rows by dropping a partition of the table, after checking with verify --partition
+// that Kafka has all of the partition's rows. That check is incomplete if the partition can still get rows that SELECT
+// does not show yet. This file finds out whether that is possible. If it is, the partition is called open.
+//
+// For example, a partition has the ids below 1000. It is open until a row with an id of 1000 or more exists. Even then,
+// a running INSERT may have been assigned id 999 without having written its row, or may have written the row without
+// having committed. Reader.Partition checks these three cases in this order.
+
 const (
-	// closingDelay is how long after its end a partition by time may still get rows, from a clock that is behind or
-	// was set back.
+	// closingDelay is how long a partition by time counts as open after its upper bound. Rows may still arrive from a
+	// machine whose clock is behind or was set back.
 	closingDelay = time.Hour
-	// statementWait is how long the statements that were running may take to end.
+	// statementWait is how long awaitStatements waits for running statements to end.
 	statementWait = 10 * time.Second
 )
 
 var (
+	// partitionExpression matches a column name, alone or inside one of four time functions. Group 1 is the function. The
+	// column is group 2 if it is quoted, and otherwise group 3.
 	partitionExpression = regexp.MustCompile(
 		"(?i)^\\s*(?:(to_days|to_seconds|unix_timestamp|year)\\s*\\(\\s*)?(?:`([^`]+)`|(\\w+))\\s*\\)?\\s*$")
+	// partitionBound matches the supported upper bounds: an integer, a quoted date or time, and MAXVALUE.
 	partitionBound = regexp.MustCompile(`^(-?\d+|'[\d :.-]+'|MAXVALUE)$`)
 )
 
-// Partition is one range of a partitioned table.
+// Partition describes one partition of a table that is partitioned by RANGE.
 type Partition struct {
-	// OpenReason says why it may get more rows than a SELECT shows now. It is empty if it cannot.
+	// OpenReason explains to the user why the partition may still get rows that SELECT does not show yet. It is empty if
+	// the partition cannot get any more rows.
 	OpenReason string
 
 	table            *Table
 	name             string
-	function, column string // of the partitioning expression; function may be empty
-	end              string // SQL literal, or MAXVALUE
+	function, column string // the parts of the partitioning expression; function may be empty
+	end              string // the exclusive upper bound, as an SQL literal or MAXVALUE
 }
 
-// Partition looks up a partition by range of an AUTO_INCREMENT or time column, and finds out whether it is closed.
+// Partition looks up the named partition of t, and finds out whether it is open. It returns an error unless the table
+// is partitioned by RANGE of an AUTO_INCREMENT column or a time column.
 func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partition, error) {
 	c, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	p := &Partition{table: t, name: name}
 	err = p.loadDefinition(ctx, c)
-	// In this order, each step covers the rows that were on their way during the one before.
+
+	// The order of the checks matters. A row that is being inserted during one check is caught by the next check.
 	if err == nil {
 		p.OpenReason, err = p.checkUpperBound(ctx, c)
 	}
-	if err == nil && p.OpenReason == "" && r.Binlog == nil { // in binlog mode, such a row is published even if it is dropped
+	// The wait is needed only in poll mode. In binlog mode, the relay publishes a late row from the binlog even if the
+	// row's partition has been dropped.
+	if err == nil && p.OpenReason == "" && r.Binlog == nil {
 		p.OpenReason, err = awaitStatements(ctx, c)
 	}
 	if err == nil && p.OpenReason == "" {
 		p.OpenReason, err = p.checkCommitted(ctx, c, r.Meter)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("table %s: %w", t.Name, err)
 	}
 	return p, nil
 }
 
+// tableCondition returns the SQL condition that selects the partition's table in information_schema.
 func (p *Partition) tableCondition() string {
 	return "TABLE_SCHEMA = " + sqlname.Literal(p.table.Name.Schema) + " AND TABLE_NAME = " +
 		sqlname.Literal(p.table.Name.Name)
 }
 
+// loadDefinition sets p.function, p.column and p.end from the server's definition of the partition.
 func (p *Partition) loadDefinition(ctx context.Context, c *mysqlconn.Conn) error {
-	rows, err := c.Rows(ctx, queryTimeout, "SELECT DISTINCT PARTITION_ORDINAL_POSITION, PARTITION_NAME, PARTITION_METHOD, "+
-		"PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS WHERE "+p.tableCondition()+
-		" AND PARTITION_NAME IS NOT NULL ORDER BY 1")
+	rows, err := c.Rows(ctx, queryTimeout,
+		"SELECT DISTINCT PARTITION_ORDINAL_POSITION, PARTITION_NAME, PARTITION_METHOD, "+
+			"PARTITION_EXPRESSION, PARTITION_DESCRIPTION FROM information_schema.PARTITIONS WHERE "+p.tableCondition()+
+			" AND PARTITION_NAME IS NOT NULL ORDER BY 1")
 	if err != nil {
 		return err
 	}
+
 	i := slices.IndexFunc(rows, func(row []string) bool { return strings.EqualFold(row[1], p.name) })
 	if i < 0 {
 		return fmt.Errorf("the table has no partition %.64q; correct --partition or --table", p.name)
 	}
+
 	m := partitionExpression.FindStringSubmatch(rows[i][3])
 	unusual := func(row []string) bool { return !partitionBound.MatchString(row[4]) }
 	if m == nil || !strings.HasPrefix(rows[i][2], "RANGE") || slices.ContainsFunc(rows, unusual) {
 		return errUnsupportedPartitioning
 	}
+
 	p.function = m[1]
 	p.column = m[2] + m[3]
 	p.end = rows[i][4]
 	return nil
 }
 
-var errUnsupportedPartitioning = errors.New("--partition needs RANGE partitions by an AUTO_INCREMENT column or by a time column")
+var errUnsupportedPartitioning = errors.New(
+	"--partition needs RANGE partitions by an AUTO_INCREMENT column or by a time column")
 
-// checkUpperBound says why new rows can still fall into the partition.
+// checkUpperBound returns a reason if new rows can still fall below the partition's upper bound, and otherwise "".
 func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (openReason string, err error) {
 	described, err := catalog.Describe(ctx, c, queryTimeout, p.table.Name)
 	if err != nil {
@@ -106,6 +131,9 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 	if column == nil {
 		return "", errUnsupportedPartitioning
 	}
+
+	// Check that the column's type is supported, and find the UTC offset of its values. If the zone of a DATETIME or DATE
+	// is not configured, assume the westernmost zone, whose clocks reach the upper bound last.
 	offset := time.Duration(0)
 	unix := !column.AutoIncrement && p.isUnixTime(column)
 	switch {
@@ -118,9 +146,12 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 	default:
 		return "", errUnsupportedPartitioning
 	}
+
 	if p.end == "MAXVALUE" {
 		return "it has no upper bound, so new rows can always be added to it", nil
 	}
+
+	// pastEndQuery returns a row if new rows are certain to fall into a later partition.
 	pastEndQuery := fmt.Sprintf("SELECT 1 FROM DUAL WHERE %s(UTC_TIMESTAMP() + INTERVAL %d SECOND) >= %s",
 		p.function, (offset-closingDelay)/time.Second, p.end)
 	openReason = "new rows can be added to it until an hour after its upper bound"
@@ -136,27 +167,32 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 	case column.DataType != "timestamp" && p.table.Policy.Zone == nil:
 		openReason += " in every time zone, or in that of poll.time_zone if you set it"
 	}
+
 	if rows, err := c.Rows(ctx, queryTimeout, pastEndQuery); err != nil || len(rows) > 0 {
 		return "", err
 	}
 	return openReason, nil
 }
 
-// isUnixTime reports whether the partitions are by an integer that is the table's time column, as for a time range.
+// isUnixTime reports whether the table is partitioned directly by an integer column that is also the table's time
+// column. The values are then Unix times, in any of the units that unixMicros accepts.
 func (p *Partition) isUnixTime(c *catalog.Column) bool {
 	isTime := strings.EqualFold(c.Name, p.table.CreatedAt) || strings.EqualFold(c.Name, p.table.Timestamp)
 	return isTime && p.function == "" && (c.DataType == "int" || c.DataType == "bigint")
 }
 
-// awaitStatements waits for the writing statements that are running now. One of them may have drawn an id or a time
-// without having inserted its row.
+// awaitStatements waits until the writing statements that are currently running have ended. Such a statement may
+// already have been assigned an id or a time in the partition, without having inserted its row. The result is a reason
+// if a statement is still running after statementWait, or if the account is not allowed to see the statements.
 func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string, err error) {
-	const refresh = 250 * time.Millisecond // InnoDB keeps this list while it is read every 100 ms
+	// InnoDB refreshes INNODB_TRX only if the table has not been read for 100 ms, so faster polling would see old data.
+	const refresh = 250 * time.Millisecond
 	var running [][]string
 	for i := range statementWait / refresh {
 		if err := backoff.Sleep(ctx, refresh); err != nil {
 			return "", err
 		}
+
 		now, err := c.Rows(ctx, queryTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
 			"WHERE trx_query IS NOT NULL AND trx_tables_locked > 0")
 		if mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege) {
@@ -165,6 +201,8 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string,
 		} else if err != nil {
 			return "", err
 		}
+
+		// Keep only the transactions that every poll has listed. Statements that started later do not matter.
 		if i > 0 {
 			now = slices.DeleteFunc(now, func(a []string) bool {
 				return !slices.ContainsFunc(running, func(b []string) bool { return slices.Equal(a, b) })
@@ -178,12 +216,18 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string,
 	return "connection " + running[0][0] + " is running a long statement that may still add a row", nil
 }
 
-// checkCommitted compares an uncommitted read of each window of the partition with a later committed one.
-func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn, m *rowscan.Meter) (openReason string, err error) {
+// checkCommitted returns a reason if an open transaction has written rows to the partition, and otherwise "". It goes
+// through the partition in key ranges, and computes a count and a checksum of each range twice: first including
+// uncommitted rows, and then with committed rows only. The results differ if a row is still uncommitted, and also if
+// rows were deleted between the two queries.
+func (p *Partition) checkCommitted(
+	ctx context.Context, c *mysqlconn.Conn, m *rowscan.Meter,
+) (openReason string, err error) {
 	plan, err := rowscan.OpenPlan(ctx, c, p.table.Name, "")
 	if err != nil {
 		return "", err
 	}
+
 	walk := rowscan.Walk{Plan: plan.InPartition(p.name), Meter: m}
 	err = walk.Each(ctx, c, nil, func(from string) error {
 		sum := "SELECT CONCAT(COUNT(*), ' ', BIT_XOR(CRC32(" + sqlname.Quote(p.column) + ")))" + from
@@ -191,6 +235,7 @@ func (p *Partition) checkCommitted(ctx context.Context, c *mysqlconn.Conn, m *ro
 		if err != nil {
 			return err
 		}
+
 		if committed, err := c.Query(ctx, queryTimeout, sum); err != nil || committed == uncommitted {
 			return err
 		}

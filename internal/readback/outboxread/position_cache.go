@@ -7,15 +7,19 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// PositionCache keeps the last result of Binlog.PositionAt, which scans a binlog file. It is for the Readers of one
-// command, one after the other: it does not notice a purge. The zero value is ready.
+// PositionCache remembers the last result of Binlog.PositionAt, which finds the binlog position for a time. That search
+// is slow, because it scans a binlog file. The fix command needs the same position more than once, because it repairs
+// rows and then verifies the same rows with another Reader.
+//
+// The cache does not notice when the binlog is purged, so it must not outlive one command. The Readers that share it
+// must not run concurrently. The zero value is an empty cache.
 type PositionCache struct {
-	address  string
-	at       time.Time
+	address  string    // the server that was searched
+	at       time.Time // the time that was searched for
 	position *gtid.Set
 }
 
-// AttachTo makes r use l, and keep its own results there.
+// AttachTo wraps r.Binlog.PositionAt, so that r uses the cached position and stores new results in c.
 func (c *PositionCache) AttachTo(r *Reader) {
 	if r.Binlog == nil {
 		return
@@ -23,7 +27,8 @@ func (c *PositionCache) AttachTo(r *Reader) {
 
 	find := r.Binlog.PositionAt
 	r.Binlog.PositionAt = func(ctx context.Context, t time.Time) (*gtid.Set, error) {
-		if t.IsZero() || !t.Equal(c.at) || c.address != r.Login.Address { // each purge moves the oldest position
+		// The zero time asks for the oldest position. Every purge changes that position, so it is always looked up again.
+		if t.IsZero() || !t.Equal(c.at) || c.address != r.Login.Address {
 			position, err := find(ctx, t)
 			if err != nil {
 				return nil, err

@@ -17,22 +17,35 @@ import (
 	"outbox-relay/router"
 )
 
-// clockSlack is how far the binlog is read after a range, because commit times are not strictly ordered.
+// This file reads past outbox rows from the binlog, which has each row as it was inserted, even if the row has since
+// been changed or deleted. It uses the relay's own binlog reader (a relay.Source), which is built to run forever. To
+// make the read finite, readAndAdvance first notes which transactions the server has committed, and stops when it has
+// read them. It also stops at the end of the selected time range, or if the server stays unreachable. The main callers
+// are verify and replay.
+
+// clockSlack is how far a read continues past the end of a time range. Commit times are not strictly increasing in the
+// binlog, so a transaction in the range can follow a transaction that is after the range.
 const clockSlack = time.Minute
 
-// PollModeWarning says how the binlog's rows can differ from those that a polling relay has published.
+// PollModeWarning warns the user that the rows in the binlog can differ from the rows that a relay in poll mode has
+// published.
 const PollModeWarning = "the binlog has rows as they were inserted, but the relay polls: if the application updates, " +
 	"delays or deletes rows before they are published, the binlog's rows are not those that polling sends"
 
-// ReadBinlog visits the selected rows in commit order, up to the transactions that are committed now.
+// ReadBinlog calls visit for each selected row in the binlog, in commit order. It reads up to the last transaction that
+// is committed when the read starts.
 func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) error) error {
 	r.announceBinlog(ctx, s)
+
 	read := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	start, err := r.Binlog.PositionAt(ctx, s.Since)
 	if err == nil {
 		read.GTIDSet, read.Columns = start, r.unchanged.at(start)
 		err = r.readAndAdvance(ctx, read, s, followDDL, visit)
 	}
+
+	// If the read has failed at a gap in the archived binlog files, report the gap and continue after it. A position that
+	// the read has already reached is of no use, so the next one is tried.
 	for _, find := range r.Binlog.ResumeAfterGaps {
 		halt, halted := errors.AsType[*binlog.SourceError](err)
 		if !halted || r.OnUnreadable == nil {
@@ -41,26 +54,29 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 		if next, failed := find(ctx); failed == nil && !read.GTIDSet.ContainsSet(next) {
 			r.OnUnreadable(loss.Loss{Reason: loss.Purged, Detail: HaltCause(halt)})
 			read.GTIDSet.AddSet(next)
-			read.Columns = nil
+			read.Columns = nil // the tables may have been altered during the gap
 			err = r.readAndAdvance(ctx, read, s, followDDL, visit)
 		}
 	}
 	return err
 }
 
-// ReadAfter is like ReadBinlog for the transactions that a checkpoint has not passed.
+// ReadAfter is like ReadBinlog, but starts at the position of the checkpoint c. It does not change c.
 func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
 	own := *c
 	return r.readAndAdvance(ctx, &own, s, followDDL, visit)
 }
 
-// openBinlog opens a source that also reads the tables under their former names.
+// openBinlog opens the binlog at start. The source also returns the rows that a renamed table received under its former
+// name.
 func (r *Reader) openBinlog(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error) {
 	hooks.Former, hooks.RenamedTo = r.Renames.FormerNames(), r.Renames.RenamedTo
 	return r.Binlog.Open(start, hooks)
 }
 
-// readAndAdvance is ReadAfter, and replaces c.GTIDSet with the position that it has reached.
+// readAndAdvance calls visit for each selected row after the position c.GTIDSet, and replaces c.GTIDSet with the
+// position that it has reached, even if it fails. With the mode stopAtDDL, it returns ErrReadAgain at any DDL that may
+// have changed an outbox table.
 func (r *Reader) readAndAdvance(
 	ctx context.Context, c *checkpoint.Checkpoint, s Selection, mode onDDL, visit func(*Row) error,
 ) error {
@@ -68,8 +84,11 @@ func (r *Reader) readAndAdvance(
 	if err != nil {
 		return err
 	}
+
 	hooks := relay.SourceHooks{Columns: c.Columns, Servers: c.Servers, Lost: r.OnUnreadable}
-	if !s.Table.IsPattern() && len(r.Renames.Tables) == 0 { // the rows of a dropped tenant may be unreadable
+	// If one table is selected, do not decode the others. Their rows could fail the read: for example, the rows of a
+	// tenant whose tables were dropped may be unreadable.
+	if !s.Table.IsPattern() && len(r.Renames.Tables) == 0 {
 		hooks.Only = binlog.TableName(s.Table)
 	}
 
@@ -100,18 +119,24 @@ func (r *Reader) readAndAdvance(
 		if err != nil {
 			return err
 		}
+
 		afterRows = afterRows || tx.HasRows
 		r.Progress.setCommitTime(tx.CommitMicros)
 
 		at := time.UnixMicro(tx.CommitMicros)
-		begun := !at.Before(s.Since) || at.Equal(s.Since.Truncate(time.Second)) // some servers log whole seconds
+		// Some servers log commit times in whole seconds. On those, a commit at 10:00:00.7 is logged as 10:00:00, and must
+		// still count for a range that begins at 10:00:00.5.
+		begun := !at.Before(s.Since) || at.Equal(s.Since.Truncate(time.Second))
 		ended := !s.Until.IsZero() && !at.Before(s.Until)
 		if tx.HasRows && begun && !ended {
 			if err := r.visitRows(tx, &s, &row, visit); err != nil {
 				return err
 			}
 		}
-		// A prepared XA transaction stays out of the ranges, so they alone may never reach the end.
+
+		// The loop's own condition is not enough. A prepared XA transaction is part of end, but is left out of tx.Ranges
+		// until it commits, so the position may never reach end. Therefore also stop when the server has nothing more to
+		// send.
 		if tx.CaughtUp || ended && at.Sub(s.Until) > clockSlack {
 			break
 		}
@@ -122,6 +147,8 @@ func (r *Reader) readAndAdvance(
 	return nil
 }
 
+// visitRows calls visit for each row of tx that is in a selected table and has a selected id. It reuses row for each
+// call.
 func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) error) error {
 	row.Position, row.Micros = tx.GTIDText, tx.CommitMicros
 	former := r.Renames.FormerNames()
@@ -129,13 +156,15 @@ func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit
 		if ok, err := tx.NextRow(&row.Row); !ok {
 			return err
 		}
+
 		table := r.currentTableName(row)
 		if slices.Contains(former, table) && !r.hasRules(router.TableName(table)) {
-			continue // another table has taken the name
+			continue // the row belongs to an unrelated table that has taken the former name of an outbox table
 		}
 		if !s.Covers(table) || !s.matchesID(row) || !s.MatchesIDs(row) {
 			continue
 		}
+
 		row.ID = row.AppendText(row.ID[:0], idColumn(row.Table.Columns, ""))
 		if err := visit(row); err != nil {
 			return err
@@ -150,8 +179,9 @@ func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
 		if err == nil {
 			return executed, nil
 		}
-		r.Conn.Close() // a proxy may have dropped it while it was idle
+		r.Conn.Close() // a proxy may have dropped the idle connection, so log in again below
 	}
+
 	s, err := binlog.Inspect(ctx, r.Login)
 	if err != nil {
 		return nil, err
@@ -159,7 +189,8 @@ func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
 	return s.Executed, nil
 }
 
-// awaitOutage returns when ctx ends or the source, which would retry for ever, has failed for queryTimeout.
+// awaitOutage blocks until the source has been failing for queryTimeout, or until ctx ends, and returns the error. The
+// source itself would retry forever, so the caller cancels the read with this error.
 func awaitOutage(ctx context.Context, source relay.Source) error {
 	for backoff.Sleep(ctx, time.Second) == nil {
 		if s := source.Status(); s.LastError != nil && !s.Searching && time.Since(s.FailingSince) > queryTimeout {

@@ -16,65 +16,102 @@ import (
 	"outbox-relay/snapshot"
 )
 
-// Scan says how ReadTable proceeds.
+// This file reads outbox rows from their table, for the audit and for commands such as verify and replay. ReadTable
+// creates a tableScan, which works in two phases. prepare looks up the table's definition, chooses the order of the
+// rows and turns the Selection into SQL conditions. run then fetches the rows in chunks, and adds each row's id, time
+// and state before it calls the caller's function.
+//
+// Package rowscan builds and runs the statements. It reads each chunk in a separate short transaction, so a slow caller
+// does not keep a transaction open on the server.
+
+// Scan has the options of ReadTable and ReadLeftovers.
 type Scan struct {
-	// Session, if set, has the connection of the previous scan, and keeps it for the next.
+	// ConnCache, if set, supplies the connection of the previous scan, and keeps the connection for the next scan.
 	ConnCache *ConnCache
-	// InOrder sorts by the time column if neither the key nor snapshot.order_by follows the inserts. A numeric
-	// key by which the rows were polled keeps its order.
+
+	// InOrder asks for the rows in the order in which they were written. The rows are then sorted by the time column,
+	// unless the table already has such an order: an AUTO_INCREMENT key, snapshot.order_by, or a numeric key by which the
+	// relay polls.
 	InOrder bool
-	// ChunkRows lowers the number of rows that one transaction reads, for a slow caller.
+
+	// ChunkRows, if positive, lowers the number of rows that one transaction reads. It is meant for a slow caller.
 	ChunkRows int
-	// AllowNoTimeColumn accepts a time range for a table without a time column. All its rows are then Undated.
+
+	// AllowNoTimeColumn accepts a time range for a table that has no time column. All rows of the table are then visited,
+	// with TimeMissing. Without this option, the scan returns ErrNoTimeColumn.
 	AllowNoTimeColumn bool
-	// IncludeBackdated also visits the rows before the range if their time is the rule's timestamp. That is the time of an
-	// event, which may be long before its row was written. Otherwise it visits those that another time zone would put
-	// into the range: even a TIMESTAMP is hours off if the application's zone is not that of its session. With an
-	// AUTO_INCREMENT key it also visits all rows after the first of those, whatever their times say.
+
+	// IncludeBackdated also visits rows whose time is before the range, but that may have been written during the range.
+	// Verify sets it during a possible loss.
+	//
+	// If the time column is the rule's timestamp, all earlier rows are visited, because that column has the time of an
+	// event, which may be long before the row was written. For any other column, the earlier rows are visited if another
+	// time zone would put them into the range. Even a TIMESTAMP is off by hours if the application's zone differs from the
+	// zone of its MySQL session.
+	//
+	// If the table is read by an AUTO_INCREMENT key, the lower bound in time also ends at the first row that may be in the
+	// range. For example, if row 7 is in the range, row 8 is visited even if its time is a year earlier, because row 8 was
+	// inserted after row 7.
 	IncludeBackdated bool
-	// AnyZone lets Backdated allow for another time zone even if the configuration names one.
+
+	// AnyZone makes IncludeBackdated allow for other time zones even if the configuration specifies the zone.
 	AnyZone bool
-	// IncludeUnpublished also visits the rows outside the range that are not marked as published.
+
+	// IncludeUnpublished also visits the rows outside the time range that are not marked as published.
 	IncludeUnpublished bool
-	// Bounds are SQL conditions on the AUTO_INCREMENT column, outside of which the table is not read.
+
+	// Bounds are SQL conditions on the AUTO_INCREMENT column. Only the part of the table that meets them is read.
 	Bounds []string
-	// After, if set, is a key that ReadLeftovers has returned. The scan begins after it.
+
+	// After, if set, is a key that ReadLeftovers has returned. The scan begins after that key.
 	After json.RawMessage
-	// Partition, if not empty, is the only one that is read.
+
+	// Partition, if set, is the name of the only partition to read.
 	Partition string
-	// Ranges, if any, are SQL conditions on the indexed column Table.OrderBy. Only they are read, one after the other.
+
+	// Ranges, if set, are SQL conditions on the column Table.OrderBy, which must have an index. Only these ranges are
+	// read, one after the other.
 	Ranges []string
-	// OnlyNeededColumns reads only the columns that the Reader's rules and the fields of a Row need, and those in Also. A row that
-	// exceeds the row limit only because of the others may then seem to be within it.
+
+	// OnlyNeededColumns reads only the columns that the rules use, those that the fields of a Row are computed from, and
+	// those named in ExtraColumns. The other columns do not count toward a row's size, so a row that exceeds
+	// Reader.RowLimit may then appear to be within the limit.
 	OnlyNeededColumns bool
 	ExtraColumns      []string
 }
 
-// ReadTable visits the selected rows of a table, up to its current last key, in short read-only transactions. With a
-// time range it also visits the rows that may be in it; see Row.Doubt.
+// ReadTable calls visit for each selected row of t, up to the last key that the table has when the scan starts. With a
+// time range, it also visits the rows that only may be in the range, and sets Row.TimeMatch to the reason. The result
+// describes the column from which the rows' times were taken.
 func (r *Reader) ReadTable(
 	ctx context.Context, t *Table, s Selection, how Scan, visit func(*Row) error,
 ) (TimeSource, error) {
 	scan := tableScan{reader: r, table: t, selection: s, how: how, visit: visit}
 	defer scan.close()
+
+	// Rows that are listed by id are selected regardless of their times.
 	if ids := s.IDs.forTable(t.Name); ids != nil && !ids.IDs.IsZero() {
 		scan.ids = ids
 		scan.selection.Since, scan.selection.Until = time.Time{}, time.Time{}
 	}
+
 	scan.conn = how.ConnCache.take(ctx)
 	err := scan.prepare(ctx)
 	if err == nil {
 		err = scan.run(ctx)
 	}
+
 	if err == nil && how.ConnCache.keep(scan.conn) {
-		scan.conn = nil
+		scan.conn = nil // keeps scan.close from closing the cached connection
 	}
+
 	if err != nil {
 		err = fmt.Errorf("table %s: %w", t.Name, err)
 	}
 	return scan.time.describe(), err
 }
 
+// tableScan is the state of one call of ReadTable or ReadLeftovers.
 type tableScan struct {
 	reader    *Reader
 	table     *Table
@@ -84,19 +121,19 @@ type tableScan struct {
 	visit     func(*Row) error
 
 	conn              *mysqlconn.Conn
-	types             rowscan.TypeConn
-	chunk             *rowscan.Rows // that row is from
-	plan              *rowscan.Plan
-	orderBy           string
-	query             rowscan.Query // with the conditions of the selection
-	time              *timeColumn
-	id                int
-	statusColumns     *statusColumns // nil if the relay leaves rows alone
-	bounds            []string       // the conditions of the selection that the plan's index serves
-	mayDropLowerBound bool           // the first row with a time ends the range's lower bound; see Scan.Backdated
-	row               Row
+	types             rowscan.TypeConn // used to look up the types of JSON values; see Table.JSONTypes
+	chunk             *rowscan.Rows    // the chunk that contains the current row
+	plan              *rowscan.Plan    // the table's columns, and the key and index by which it is read
+	orderBy           string           // the column that is sorted by before the primary key, or ""
+	query             rowscan.Query    // has the conditions that the server tests on each row
+	time              *timeColumn      // nil if the table has no time column
+	id                int              // the index of the id column, or -1
+	statusColumns     *statusColumns   // nil if the relay neither marks nor deletes the table's rows
+	bounds            []string         // the conditions that select ranges of the plan's index
+	mayDropLowerBound bool             // the lower bound in time has yet to end; see Scan.IncludeBackdated
+	row               Row              // reused for every row
 
-	announced bool
+	announced bool // the user has been told that the scan is large
 }
 
 func (s *tableScan) close() {
@@ -106,16 +143,18 @@ func (s *tableScan) close() {
 	s.types.Close()
 }
 
-// connect opens s.conn unless it is open.
+// connect returns s.conn. If the scan has no connection yet, connect first opens one and makes its session read-only.
 func (s *tableScan) connect(ctx context.Context) (*mysqlconn.Conn, error) {
 	if s.conn != nil {
 		return s.conn, nil
 	}
+
 	c, err := mysqlconn.Dial(ctx, s.reader.Login)
 	if err != nil {
 		return nil, err
 	}
 	s.conn = c
+
 	if _, err := c.Rows(ctx, queryTimeout, "SET SESSION TRANSACTION READ ONLY"); err != nil {
 		return nil, err
 	}
@@ -125,18 +164,23 @@ func (s *tableScan) connect(ctx context.Context) (*mysqlconn.Conn, error) {
 	return c, c.LimitLockWaits(ctx, s.reader.LockWait)
 }
 
+// prepare connects, reads the table's definition, and sets the fields of s that run needs.
 func (s *tableScan) prepare(ctx context.Context) error {
 	how := s.how
 	c, err := s.connect(ctx)
 	if err != nil {
 		return err
 	}
+
 	s.orderBy = s.table.OrderBy
 	if s.plan, err = rowscan.OpenPlan(ctx, c, s.table.Name, s.orderBy); err != nil {
 		return err
 	}
 	described := s.plan.Described()
 	columns := described.EventColumns()
+
+	// Find the time column, and decide which rows before the time range to include. A column in the server's zone does not
+	// need includesOtherZones, because its condition always allows for every zone.
 	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
 		return err
 	}
@@ -144,6 +188,8 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		s.time.includesBackdated = s.selection.TimeColumn == "" && !strings.EqualFold(s.time.Name, s.table.CreatedAt)
 		s.time.includesOtherZones = !s.time.usesServerZone && (!s.time.zoneIsConfigured || how.AnyZone)
 	}
+
+	// Choose the order. If the caller wants the order of the INSERTs and the key does not provide it, sort by time.
 	isAutoIncrement := s.plan.AutoIncrement()
 	polledByNumber := how.InOrder && s.polledByNumber(columns)
 	if how.InOrder && !isAutoIncrement && !polledByNumber && s.orderBy == "" && s.time != nil {
@@ -153,11 +199,14 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		}
 	}
 	s.plan = s.plan.InPartition(how.Partition)
+
 	inAutoIncrementOrder := isAutoIncrement && s.orderBy == ""
-	s.mayDropLowerBound = how.IncludeBackdated && inAutoIncrementOrder && !s.selection.Since.IsZero() && s.selection.ID == ""
+	s.mayDropLowerBound = how.IncludeBackdated && inAutoIncrementOrder &&
+		!s.selection.Since.IsZero() && s.selection.ID == ""
 	s.row.Ordered, s.id = isAutoIncrement || polledByNumber || s.orderBy != "", idColumn(columns, "")
 	s.row.AssumedZone = s.time != nil && s.time.usesServerZone
 	s.row.KeyAsID = s.id < 0
+
 	s.query = rowscan.Query{Limit: snapshot.DefaultChunk, RowLimit: s.reader.RowLimit}
 	if how.ChunkRows > 0 {
 		s.query.Limit = min(s.query.Limit, how.ChunkRows)
@@ -166,17 +215,21 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	if s.table.JSONTypes {
 		s.query.TypeConn = &s.types
 	}
+
+	// Find the columns that show whether and when the relay has published a row.
 	if s.table.Policy.Action != outbox.None {
 		if s.statusColumns, err = findStatusColumns(s.table, described); err != nil {
 			return err
 		}
 		if i := s.statusColumns.publishedAt; i >= 0 {
+			// findTimeColumn looks for Table.CreatedAt, so this Table makes it describe published_at.
 			marked := Table{CreatedAt: columns[i].Name, Policy: s.table.Policy}
 			if s.row.publishedAt, err = findTimeColumn(ctx, c, &marked, columns, &Selection{}); err != nil {
 				return err
 			}
 		}
 	}
+
 	if how.OnlyNeededColumns {
 		s.selectNeededColumns()
 	}
@@ -187,13 +240,16 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	return nil
 }
 
-// chooseBounds separates the conditions for which the plan's index has ranges. The server need not search for those.
+// chooseBounds decides which conditions go into s.bounds. The scan reads only the index ranges that meet those
+// conditions, whereas it has to examine every row to test s.query.Conditions. A condition qualifies if it is on the
+// first column of the plan's key.
 func (s *tableScan) chooseBounds(columns []event.Column) {
 	if s.ids != nil && len(s.ids.keyColumns()) == 1 {
 		if i := idColumn(columns, s.ids.keyColumns()[0]); i >= 0 && columns[i].Name == s.plan.KeyNames()[0] {
 			s.bounds, s.query.Conditions = s.query.Conditions, nil
 		}
 	}
+
 	if s.plan.AutoIncrement() {
 		s.bounds = append(s.bounds, s.how.Bounds...)
 	} else {
@@ -201,13 +257,14 @@ func (s *tableScan) chooseBounds(columns []event.Column) {
 	}
 }
 
-// selectNeededColumns applies Scan.Narrow.
+// selectNeededColumns implements Scan.OnlyNeededColumns.
 func (s *tableScan) selectNeededColumns() {
 	s.row.Table = s.plan.Layout()
 	rules, err := s.reader.bindingOf(&s.row)
-	if err != nil { // routing a row reports it
+	if err != nil { // read all columns; the caller gets this error when it routes a row
 		return
 	}
+
 	needed := []int{s.id}
 	for _, name := range s.how.ExtraColumns {
 		needed = append(needed, s.row.Column(name))
@@ -218,15 +275,20 @@ func (s *tableScan) selectNeededColumns() {
 	if m := s.statusColumns; m != nil {
 		needed = append(needed, m.status, m.publishedAt, m.lastError, m.sentColumn)
 	}
+
 	s.query.Wants = func(column int) bool { return rules.Reads(column) || slices.Contains(needed, column) }
 }
 
-// polledByNumber reports whether the relay polls the table by a numeric id, as from a sequence.
+// polledByNumber reports whether the relay polls the table, and the key begins with a numeric id. Such ids are assumed
+// to increase with each INSERT, as they do if they come from a sequence.
 func (s *tableScan) polledByNumber(columns []event.Column) bool {
 	id := idColumn(columns, "")
-	return s.table.ClaimedStatus != "" && id >= 0 && columns[id].Type.IsNumeric() && columns[id].Name == s.plan.KeyNames()[0]
+	return s.table.ClaimedStatus != "" && id >= 0 && columns[id].Type.IsNumeric() &&
+		columns[id].Name == s.plan.KeyNames()[0]
 }
 
+// timeCondition returns the SQL condition for the time range. With Scan.IncludeUnpublished, the condition also accepts
+// every row that is not marked as published.
 func (s *tableScan) timeCondition() string {
 	inRange := s.time.condition(&s.selection)
 	if !s.how.IncludeUnpublished || s.statusColumns == nil {
@@ -235,6 +297,8 @@ func (s *tableScan) timeCondition() string {
 	return fmt.Sprintf("(%s OR (%s) IS NOT TRUE)", inRange, s.statusColumns.publishedCondition)
 }
 
+// conditions returns the SQL conditions for the selection. If rows are selected by id, the time range and
+// Selection.Where do not apply. The condition for a time range comes first, because read may have to replace it.
 func (s *tableScan) conditions(columns []event.Column) (out []string, err error) {
 	want := &s.selection
 	switch {
@@ -255,12 +319,15 @@ func (s *tableScan) conditions(columns []event.Column) (out []string, err error)
 	case want.HasTimeRange() && !s.how.AllowNoTimeColumn:
 		return nil, ErrNoTimeColumn
 	}
+
 	if want.Where == "" {
 		return out, nil
 	}
-	return append(out, "("+want.Where+"\n)"), CheckWhere(want.Where) // the line break ends a comment
+	// The line break keeps a "--" comment at the end of the user's text from hiding the closing parenthesis.
+	return append(out, "("+want.Where+"\n)"), CheckWhere(want.Where)
 }
 
+// run visits the selected rows. prepare must have succeeded.
 func (s *tableScan) run(ctx context.Context) (err error) {
 	for _, condition := range s.how.Ranges {
 		if err := s.read(ctx, []string{condition}, nil); err != nil {
@@ -270,33 +337,41 @@ func (s *tableScan) run(ctx context.Context) (err error) {
 	if len(s.how.Ranges) > 0 {
 		return nil
 	}
+
+	// Find the current last key, so that the scan ends even if rows keep arriving. Without an index this is unnecessary,
+	// because rowscan then lists all keys in advance.
 	var last json.RawMessage
-	if s.plan.Indexed() { // otherwise the list of keys is the end
+	if s.plan.Indexed() {
 		if last, err = (&rowscan.Scan{Plan: s.plan}).Last(ctx, s.conn); last == nil {
-			return err
+			return err // nil if the table is empty
 		}
 	}
+
 	return s.read(ctx, s.bounds, last)
 }
 
-// read visits the selected rows within some bounds, up to a key.
+// read visits the selected rows that meet bounds, up to and including the key until. A nil key sets no limit.
 func (s *tableScan) read(ctx context.Context, bounds []string, until json.RawMessage) error {
 	scan := rowscan.Scan{
 		Plan: s.plan, Query: s.query, Bounds: bounds, Until: until, TempDir: s.reader.TempDir, Meter: s.reader.Meter,
 		After: s.how.After,
 	}
 	defer scan.Close()
+
 	for {
 		rows, err := scan.Next(ctx, s.conn)
 		if rows == nil {
 			return err
 		}
 		s.announce()
+
 		droppedLowerBound, err := s.visitChunk(rows)
 		if err != nil {
 			return err
 		}
-		if droppedLowerBound { // continue after the current row, without a lower bound in time
+		// The rest of this chunk was selected with the lower bound in time, so rows may be missing from it. Restart the scan
+		// after the current row, with a time condition that has no lower bound.
+		if droppedLowerBound {
 			scan.After = rows.AppendKey(nil)
 			scan.Close()
 			scan.Query.Conditions[0] = s.timeCondition()
@@ -304,11 +379,13 @@ func (s *tableScan) read(ctx context.Context, bounds []string, until json.RawMes
 	}
 }
 
-// visitChunk stops early if it reaches the row that ends the lower bound in time, and reports that.
+// visitChunk fills in the fields of each selected row of a chunk, and calls s.visit. It returns true, without finishing
+// the chunk, after it has visited the row at which the lower bound in time ends (see Scan.IncludeBackdated).
 func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err error) {
 	s.chunk = rows
 	row := &s.row
-	keyAt := len(snapshot.PositionPrefix + s.table.Name.String() + ":")
+	keyAt := len(snapshot.PositionPrefix + s.table.Name.String() + ":") // where the key begins in a position
+
 	for {
 		if ok, err := rows.Next(&row.Row); !ok {
 			return false, err
@@ -316,6 +393,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 		if !s.selection.matchesID(row) {
 			continue
 		}
+
 		row.Position = rows.AppendPosition(append(row.Position[:0], snapshot.PositionPrefix...))
 		row.ID = row.AppendText(row.ID[:0], s.id)
 		if s.id < 0 {
@@ -325,20 +403,24 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 		if !s.selection.MatchesIDs(row) {
 			continue
 		}
+
 		if s.selection.HasTimeRange() && s.selection.ID == "" {
 			row.TimeMatch = s.time.classify(row.Micros)
 			if s.how.IncludeUnpublished && s.time.excludes(row.Micros) {
 				row.TimeMatch = TimeOutOfRange
 			}
 		}
+
 		if s.statusColumns != nil {
 			row.State, row.Mutable = s.statusColumns.state(row), s.statusColumns.mutable
 			row.StatusColumn = s.statusColumns.statusName
 			row.LooksSent = row.State == Unmarked && s.statusColumns.looksSent(row)
 		}
+
 		if err := s.visit(row); err != nil {
 			return false, err
 		}
+
 		if s.mayDropLowerBound && row.Micros != 0 && row.TimeMatch != TimeOutOfRange {
 			s.mayDropLowerBound, s.time.reachedRange = false, true
 			return true, nil
@@ -346,7 +428,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 	}
 }
 
-// ErrAltered ends the reading of a table whose columns or keys have changed. It is retryable.
+// ErrAltered means that a table's columns or keys changed while the table was being read. A new scan may succeed.
 var ErrAltered = rowscan.ErrAltered
 
 // ErrNoKey means that a table cannot be read, because it has no primary key.

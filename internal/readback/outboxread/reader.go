@@ -1,5 +1,10 @@
-// Package outboxread reads past outbox rows, from their tables or from the binlog, and builds their records. It only
-// reads, so it is safe beside a running relay. Unlike the relay it gives up when a server stays unreachable.
+// Package outboxread reads past outbox rows, from their tables or from the binlog, and builds their Kafka records. The
+// audit, the sweeper and commands such as verify and replay need those rows to compare them with Kafka or to publish
+// them again. The package never writes, so it is safe to use while a relay is running. Unlike the relay, it returns an
+// error when a server stays unreachable.
+//
+// A caller passes a Selection to Reader.ReadTable (read_table.go) or Reader.ReadBinlog (read_binlog.go). Both call a
+// function for each selected Row. This file defines these types, and the methods that turn a Row into a record.
 package outboxread
 
 import (
@@ -23,95 +28,103 @@ import (
 	"outbox-relay/router"
 )
 
-// queryTimeout bounds a small statement, and the attempts to reconnect to the binlog.
+// queryTimeout limits how long a small statement may take, and how long a binlog read keeps trying to reconnect.
 const queryTimeout = 30 * time.Second
 
-// Reader reads one source. One goroutine uses it.
+// Reader reads the outbox rows of one source from one of its MySQL servers. It is not safe for concurrent use.
 type Reader struct {
-	Login    mysqlconn.Login // of one server
-	Replica  bool            // it is not the primary
-	Tables   []Table         // that exist now
-	FoldCase bool            // it ignores the case of table names
-	Router   *router.Router
-	Encoder  relay.Encoder // may be nil
-	RowLimit int64
-	Binlog   *Binlog // nil in poll mode
+	Login    mysqlconn.Login // the server's address and credentials
+	Replica  bool            // the server is not the primary
+	Tables   []Table         // the outbox tables that currently exist
+	FoldCase bool            // the server ignores the case of table names
+	Router   *router.Router  // turns rows into records
+	Encoder  relay.Encoder   // encodes records for the Schema Registry; may be nil
+	RowLimit int64           // the largest row that is read in full, in bytes
+	Binlog   *Binlog         // nil in poll mode
 
-	// LockWait, if set, bounds how long ReadTable waits for a locked table.
+	// LockWait limits how long ReadTable waits for a locked table. Zero sets no limit of its own.
 	LockWait time.Duration
-	TempDir  string         // for the keys of a table whose order has no index
-	Meter    *rowscan.Meter // follows each table that is read; may be nil
-	Progress *Progress      // of a command; may be nil
+	// TempDir is the directory in which keys are sorted, if a table is read in an order that has no index.
+	TempDir  string
+	Meter    *rowscan.Meter // measures the progress through each table; may be nil
+	Progress *Progress      // shows the progress of a command to the user; may be nil
 
-	// Conn, if set, is a connection to the server that saves Executed a login.
+	// Conn is an optional open connection to the server. Executed uses it to avoid logging in again.
 	Conn *mysqlconn.Conn
 
-	// Unread, if set, is called for transactions whose rows the binlog does not show, such as statement-format writes.
+	// OnUnreadable, if set, is called for transactions whose rows cannot be read from the binlog, such as writes that were
+	// logged in statement format.
 	OnUnreadable func(loss.Loss)
 
-	// Renames let rows of the binlog be read under the names that their tables and columns have now.
+	// Renames lists the renamed tables and columns, so that older rows in the binlog can be read under the current names.
 	Renames rulehistory.Renames
 
-	allowedMissing json.RawMessage // see Excuse
-	bindings       map[*event.Table]binding
-	unchanged      unchangedColumns // that readWithCurrentColumns has proved
+	allowedMissing json.RawMessage          // the transactions that a Tail's server need not have
+	bindings       map[*event.Table]binding // the cache of bindingOf
+	unchanged      unchangedColumns         // set by readWithCurrentColumns
 }
 
-// binding is the result of binding the rules to a layout. Earlier rules may fail for every row of a table.
+// binding is the cached result of matching the rules to the columns of one table. An error is cached too, because the
+// rules of an earlier rule period may fail in the same way for every row of the table.
 type binding struct {
 	rules *router.Binding
 	err   error
 }
 
-// Binlog opens the server's binlog under a replica identity that no relay has.
+// Binlog has the functions that give a Reader access to the server's binlog. They connect under a replica identity that
+// no relay uses, so the server does not disconnect a running relay.
 type Binlog struct {
-	// PositionAt returns a position before the transactions since t, or the oldest position for the zero time. It
-	// returns ErrPurged if the binlog does not go back to t.
+	// PositionAt returns a position from which a read includes all transactions committed since t. For the zero time, it
+	// returns the oldest position. It returns ErrPurged if the binlog does not go back to t.
 	PositionAt func(ctx context.Context, t time.Time) (*gtid.Set, error)
-	Open       func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error)
-	// ResumeAfterGaps find the positions, oldest first, at which ReadBinlog goes on if it cannot read a part of
-	// source.binlog_dir. It reports that part to Reader.Unread. Without them it fails there.
+	// Open returns a source of the transactions that follow start.
+	Open func(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error)
+	// ResumeAfterGaps is for a binlog that includes the archived files in source.binlog_dir, some of which may be missing
+	// or unreadable. Each function returns a position at which ReadBinlog can continue after such a gap, and the oldest
+	// position comes first. ReadBinlog reports the gap to Reader.OnUnreadable. If the list is empty, ReadBinlog fails at
+	// the gap.
 	ResumeAfterGaps []func(context.Context) (*gtid.Set, error)
 }
 
 // ErrPurged means that the binlog begins after the requested time.
 var ErrPurged = errors.New("the binlog does not go back to --since")
 
-// Table says how a table is read.
+// Table has the settings with which one outbox table is read.
 type Table struct {
 	Name      binlog.TableName
-	OrderBy   string // snapshot.order_by
-	JSONTypes bool   // see snapshot.Table
-	// CreatedAt and Timestamp, the rule's timestamp column, are the candidates for a row's time.
+	OrderBy   string // the column in snapshot.order_by; empty to read in key order
+	JSONTypes bool   // look up the types of ambiguous JSON values; see snapshot.Table
+	// CreatedAt and Timestamp name the columns that can supply a row's time. Timestamp is the rule's timestamp column,
+	// which is used if the table has no usable CreatedAt column.
 	CreatedAt, Timestamp string
-	TimestampZone        *time.Location // of Timestamp; other DATETIME columns are in that of Policy
-	Policy               outbox.Policy
-	ClaimColumns         []string // that polling changes
-	ClaimedStatus        string   // the status of a row that is being polled; empty in binlog mode
+	TimestampZone        *time.Location // the zone of Timestamp; other DATETIME columns use Policy.Zone
+	Policy               outbox.Policy  // the table's after_publish setting
+	ClaimColumns         []string       // the columns that the poller sets when it claims a row
+	ClaimedStatus        string         // the status of a row that the poller has claimed; empty in binlog mode
 }
 
-// MayHaveDeleted reports whether the relay may have deleted rows that were written since a time.
+// MayHaveDeleted reports whether the cleanup may already have deleted rows that were written after since.
 func (t *Table) MayHaveDeleted(since time.Time) bool {
-	kept := t.Policy.Retention + t.Policy.Delay // only one of them is set
+	kept := t.Policy.Retention + t.Policy.Delay // at most one of the two is set
 	return t.Policy.Deletes() && (kept == 0 || time.Since(since) > kept)
 }
 
-// MarksTimeIn reports whether marking writes the time of publication into a column.
+// MarksTimeIn reports whether the relay writes the time of publication into column when it marks a row.
 func (t *Table) MarksTimeIn(column string) bool {
 	return t.Policy.Action == outbox.Mark &&
 		strings.EqualFold(column, cmp.Or(t.Policy.Columns.PublishedAt, "published_at"))
 }
 
-// Selection narrows the rows. The zero value selects all.
+// Selection specifies which rows to read. The zero value selects all rows.
 type Selection struct {
-	Since, Until time.Time        // Since <= time < Until
-	TimeColumn   string           // empty for created_at, or else the rule's timestamp column
-	Where        string           // SQL; not for the binlog
-	Table        router.TableName // or a pattern
-	// ID selects rows by the text of IDColumn, which is by default id, or else the primary key. It may have a path;
-	// see CutPath.
+	Since, Until time.Time        // selects Since <= time < Until; a zero time sets no bound
+	TimeColumn   string           // overrides Table.CreatedAt and Table.Timestamp
+	Where        string           // an SQL condition, which only ReadTable applies
+	Table        router.TableName // a table name or a pattern
+	// ID, if set, selects the rows whose IDColumn has this text. IDColumn defaults to the column named id, or else to the
+	// primary key. IDColumn may include a JSON path, as in payload:$.id.
 	ID, IDColumn string
-	IDs          *IDSelection // may be nil
+	IDs          *IDSelection // selects a list of ids for each table; may be nil
 }
 
 // HasTimeRange reports whether s has a time range.
@@ -125,29 +138,34 @@ func (s *Selection) Covers(table binlog.TableName) bool {
 	return s.Table == router.TableName{} || s.Table.Covers(router.TableName(table), false)
 }
 
-// Row is an outbox row. It is valid while it is visited.
+// Row is an outbox row, read from its table or from the binlog. A Reader reuses the Row and its slices, so they are
+// valid only during the call that receives them.
 type Row struct {
 	binlog.Row
 
+	// Position is the GTID of a row from the binlog. For a row from a table, it has the table's name and the row's key.
 	Position []byte
-	ID       []byte // human-readable; empty for a binlog row without an id column
-	Serial   uint64 // its AUTO_INCREMENT value, if the caller has set it
-	KeyAsID  bool   // the table has no id column, and ID is the row's key
-	// Micros is the commit time of a binlog row, and otherwise the row's time column; 0 without one.
-	Micros       int64
-	AssumedZone  bool      // Micros rests on the application writing the server's time zone
-	TimeMatch    TimeMatch // whether it is in the time range
-	FromBinlog   bool
-	Ordered      bool // the table's rows come in the order in which they were written
-	State        State
-	LooksSent    bool   // it is Unmarked, but has an outbox.SentMark
-	Mutable      []int  // columns that the relay may have changed since the INSERT
-	StatusColumn string // the name of one of them; empty if there is none
+	ID       []byte // the id as text; empty for a row from the binlog that has no id column
+	Serial   uint64 // the row's AUTO_INCREMENT value; this package leaves it for the caller to set
+	KeyAsID  bool   // the table has no id column, so ID has the row's key instead
 
-	publishedAt *timeColumn // nil if there is none
+	// Micros is the commit time of a row from the binlog, or the time column's value for a row from a table. It is in Unix
+	// microseconds, and is 0 if the row has no time.
+	Micros       int64
+	AssumedZone  bool      // Micros is correct only if the application writes in the server's time zone
+	TimeMatch    TimeMatch // how certain it is that the row is in the selected time range
+	FromBinlog   bool
+	Ordered      bool   // the rows of this table are visited in the order in which they were written
+	State        State  // what the row's status columns record
+	LooksSent    bool   // State is Unmarked, but a column suggests that an existing publisher has sent the row
+	Mutable      []int  // the indexes of the columns that the relay may have changed since the INSERT
+	StatusColumn string // the name of the status column; empty if there is none
+
+	publishedAt *timeColumn // the column in which marking stores the time; nil if there is none
 }
 
-// TableOf returns the name that a row's table has in Tables. A row of the binlog has the spelling of its rule.
+// TableOf returns the name under which a row's table is listed in r.Tables. That can differ from the name in a row from
+// the binlog, because the table may have been renamed, and because such a row spells the name as its rule does.
 func (r *Reader) TableOf(row *Row) binlog.TableName {
 	name := r.currentTableName(row)
 	for i := 0; r.FoldCase && row.FromBinlog && i < len(r.Tables); i++ {
@@ -158,7 +176,8 @@ func (r *Reader) TableOf(row *Row) binlog.TableName {
 	return name
 }
 
-// currentTableName returns the name of a row's table, or the one that it has got since if that has rules.
+// currentTableName returns the name of a row's table. If the row is from the binlog and the table was renamed after the
+// row's commit, the result is the new name, provided that a rule covers the new name.
 func (r *Reader) currentTableName(row *Row) binlog.TableName {
 	name := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	if now := r.Renames.NameNow(name, row.Micros); row.FromBinlog && now != name && r.hasRules(now) {
@@ -167,12 +186,14 @@ func (r *Reader) currentTableName(row *Row) binlog.TableName {
 	return binlog.TableName(name)
 }
 
+// hasRules reports whether any rule covers the table, ignoring case.
 func (r *Reader) hasRules(table router.TableName) bool {
 	return slices.ContainsFunc(r.Router.Tables(), func(rule router.TableName) bool { return rule.Covers(table, true) })
 }
 
-// RoutedName returns the name that the rules see for a table. In binlog mode that is the spelling of a rule which names
-// it, even if the server has another.
+// RoutedName returns the table name that the relay passes to the router. The spelling matters, because the name can
+// become part of a record. In binlog mode, on a server that ignores case, the relay uses the spelling of the rule that
+// names the table: for the rule shop.Outbox, the table shop.outbox is routed as shop.Outbox.
 func (r *Reader) RoutedName(table binlog.TableName) binlog.TableName {
 	if r.FoldCase && r.Binlog != nil {
 		for _, rule := range r.Router.Tables() {
@@ -192,7 +213,7 @@ func (r *Reader) WithRules(rules *router.Router, encoder relay.Encoder) *Reader 
 	return &other
 }
 
-// Route fills rec as [router.Router.Route] does, taking micros for the commit time.
+// Route fills rec with the row's record, as [router.Router.Route] does. It uses micros as the commit time.
 func (r *Reader) Route(row *Row, micros int64, rec *router.Record) (router.Outcome, error) {
 	b, err := r.bindingOf(row)
 	if err != nil {
@@ -202,7 +223,7 @@ func (r *Reader) Route(row *Row, micros int64, rec *router.Record) (router.Outco
 	return r.Router.Route(b, row.Cells, meta, row.Number, rec)
 }
 
-// ReadsMutable reports whether the rules use a column of a row that the relay may have changed.
+// ReadsMutable reports whether the row's record depends on a column that the relay may have changed since the INSERT.
 func (r *Reader) ReadsMutable(row *Row) bool {
 	if len(row.Mutable) == 0 {
 		return false
@@ -211,10 +232,14 @@ func (r *Reader) ReadsMutable(row *Row) bool {
 	return err == nil && slices.ContainsFunc(row.Mutable, b.Reads)
 }
 
+// bindingOf returns the rules for a row's table, matched to the columns that the row has. The result is cached.
 func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	if b, ok := r.bindings[row.Table]; ok {
 		return b.rules, b.err
 	}
+
+	// Bind under the name that the rules expect. A row from before a rename keeps its old table name if a rule still
+	// covers that name.
 	table := *row.Table
 	name := binlog.TableName{Schema: table.Schema, Name: table.Name}
 	if !r.hasRules(router.TableName(name)) {
@@ -224,6 +249,7 @@ func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	table.Schema, table.Name = name.Schema, name.Name
 	b, err := r.Renames.Bind(r.Router, &table)
 
+	// Every scan and every schema change adds a key, so the cache is emptied when it has grown large.
 	if r.bindings == nil || len(r.bindings) > 1000 {
 		r.bindings = map[*event.Table]binding{}
 	}
@@ -231,7 +257,8 @@ func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	return b, err
 }
 
-// Encode frames a routed record for Schema Registry, if its rule asks for that. The error may be a *router.Poison.
+// Encode converts a routed record to the Schema Registry's format, if its rule has a schema. The error may be a
+// *router.Poison.
 func (r *Reader) Encode(ctx context.Context, rec *router.Record) error {
 	if r.Encoder == nil {
 		return nil
@@ -239,21 +266,24 @@ func (r *Reader) Encode(ctx context.Context, rec *router.Record) error {
 	return r.Encoder.Encode(ctx, rec)
 }
 
-// Record builds the record with which a row is published again. A row from a table has the current time, as in a
-// snapshot. It returns false for an ignored row, and a *router.Poison for one that has no record.
+// Record fills rec with the record that publishes a row again, and reports whether there is such a record. It returns
+// false and no error if the rules ignore the row, and false and a *router.Poison for a poison row. A row from a table
+// has no commit time, so the current time is used, as in a snapshot.
 func (r *Reader) Record(ctx context.Context, row *Row, rec *router.Record) (bool, error) {
 	micros := row.Micros
 	if !row.FromBinlog {
 		micros = time.Now().UnixMicro()
 	}
+
 	if outcome, err := r.Route(row, micros, rec); outcome != router.Routed {
 		return false, err
 	}
+
 	err := r.Encode(ctx, rec)
 	return err == nil, err
 }
 
-// BatchSize returns the size of an uncompressed batch with one record, in bytes, rounded up.
+// BatchSize returns a slight overestimate of the size of an uncompressed Kafka batch that contains only rec, in bytes.
 func BatchSize(rec *router.Record) int {
 	const batchFraming, headerFraming = 80, 4
 	size := batchFraming + len(rec.Key) + len(rec.Value)

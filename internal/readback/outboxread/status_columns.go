@@ -14,32 +14,44 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// State is what the relay has recorded in a row.
+// The relay can record the outcome of publishing in the row itself, in columns such as status and published_at. Code
+// that compares a table with Kafka needs two facts about those columns. One is the row's State, such as published or
+// failed. The other is which columns the relay may have changed, because a record that is rebuilt from those columns
+// can differ from the published record.
+//
+// A table scan calls findStatusColumns once, and then state and looksSent for each row. Package outbox defines the same
+// states as SQL conditions (outbox.Layout), and the two definitions must agree.
+
+// State is the outcome of publishing that a row's status columns record.
 type State uint8
 
 // The states of a row.
 const (
-	Unmarked State = iota
-	Published
-	Failed
-	UnknownStatus // in poll mode, a status that the relay neither writes nor polls
+	Unmarked      State = iota // the row is marked neither as published nor as failed
+	Published                  // the row is marked as published
+	Failed                     // the row is marked as failed
+	UnknownStatus              // in poll mode, the row has a status that the relay neither writes nor polls for
 )
 
-// statusColumns are the columns that the relay changes in a table. An index is -1 if there is no such column.
+// statusColumns describes the columns that the relay changes in one table, and the values that it writes.
 type statusColumns struct {
-	status, publishedAt, lastError int
-	published, failed              []byte
-	pending, claimed               []byte
-	statusName                     string
-	publishedCondition             string                 // as an SQL condition
-	equal                          func(a, b []byte) bool // as the server compares statuses
-	mutable                        []int
-	text                           []byte
+	status, publishedAt, lastError int                    // column indexes; -1 if the table has no such column
+	published, failed              []byte                 // values of the status column; empty if unused
+	pending, claimed               []byte                 // likewise; claimed is set only in poll mode
+	statusName                     string                 // the name of the status column
+	publishedCondition             string                 // SQL that is true for a row that is marked as published
+	equal                          func(a, b []byte) bool // compares two statuses as the column's collation does
+	mutable                        []int                  // the indexes of all columns that the relay may change
+	text                           []byte                 // a buffer that is reused for each row
 
-	sentIndicator *outbox.SentMark // nil in poll mode, where the configuration alone says what is pending
-	sentColumn    int
+	// sentIndicator describes a column in which an existing publisher seems to have marked the rows that it sent, such as
+	// state = 'SENT'. It is nil if there is no such column. It is also nil in poll mode, where only the configuration
+	// defines which rows are pending.
+	sentIndicator *outbox.SentMark
+	sentColumn    int // the index of that column, or -1
 }
 
+// caseSensitive matches the names of the collations that distinguish upper and lower case.
 var caseSensitive = regexp.MustCompile(`_(bin|cs|ks)$`)
 
 // caseMatters reports whether a column's values must be compared byte for byte.
@@ -47,10 +59,13 @@ func caseMatters(c *catalog.Column) bool {
 	return c.DataType != "enum" && (c.CollationName == "" || caseSensitive.MatchString(c.CollationName))
 }
 
+// findStatusColumns finds the status columns of t in the table's definition, described.
 func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, error) {
 	columns := described.EventColumns()
 	l, err := outbox.NewLayout(t.Policy, columns)
-	if err != nil { // marking reports it, and comparing needs none of its columns
+	// The table may be missing a column that marking needs. The marker reports that problem, and rows can be compared
+	// without the column. So try again with a policy that deletes, which requires no status columns.
+	if err != nil {
 		lenient := t.Policy
 		lenient.Action, lenient.Retention = outbox.Delete, 0
 		l, err = outbox.NewLayout(lenient, columns)
@@ -58,6 +73,7 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 	if err != nil {
 		return nil, err
 	}
+
 	index := func(c *event.Column) int {
 		if c == nil {
 			return -1
@@ -70,6 +86,7 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 		pending: []byte(l.Values.Pending), claimed: []byte(t.ClaimedStatus), equal: bytes.EqualFold,
 		publishedCondition: l.Published(), sentColumn: -1,
 	}
+
 	if sent := outbox.FindSentMark(t.Policy, described); sent != nil && t.ClaimedStatus == "" {
 		s.sentIndicator, s.sentColumn = sent, index(sent.Column)
 	}
@@ -79,6 +96,8 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 			s.equal = bytes.Equal
 		}
 	}
+
+	// Besides the columns that the relay sets, the server changes every ON UPDATE column when the relay updates a row.
 	s.mutable = []int{s.status, s.publishedAt, s.lastError, index(l.Attempts)}
 	for i, column := range described.Columns {
 		if column.OnUpdate {
@@ -89,7 +108,10 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 		s.mutable = append(s.mutable, outbox.ColumnIndex(columns, name))
 	}
 	s.mutable = slices.DeleteFunc(s.mutable, func(i int) bool { return i < 0 })
-	for i, column := range described.Columns { // a generated column follows the generated ones that it reads
+
+	// A generated column changes if it depends on a column that changes. One loop finds indirect dependencies too, because
+	// a generated column can refer only to generated columns that are defined before it.
+	for i, column := range described.Columns {
 		expression := strings.ToLower(column.Expression)
 		reads := func(other int) bool {
 			return strings.Contains(expression, strings.ToLower(sqlname.Quote(columns[other].Name)))
@@ -101,12 +123,14 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 	return s, nil
 }
 
-// looksSent evaluates outbox.SentMark.Condition.
+// looksSent reports whether an existing publisher seems to have marked the row as sent. It is the Go equivalent of the
+// SQL in outbox.SentMark.Condition.
 func (s *statusColumns) looksSent(row *Row) bool {
 	switch {
 	case s.sentIndicator == nil:
 		return false
 	case s.sentIndicator.Values == nil:
+		// The column has the time of sending. Its zone is unknown, so a time up to two days in the future still counts.
 		const anyZone = 48 * time.Hour
 		at := timeColumn{Column: &row.Table.Columns[s.sentColumn], index: s.sentColumn, zone: time.UTC}
 		micros := at.micros(row.Cells)
@@ -117,26 +141,29 @@ func (s *statusColumns) looksSent(row *Row) bool {
 	return s.sentIndicator.Has(string(s.text))
 }
 
-// state evaluates the conditions Published and Failed of an outbox.Layout.
+// state returns the row's State. It is the Go equivalent of the SQL conditions Published and Failed of outbox.Layout.
 func (s *statusColumns) state(row *Row) State {
 	isSet := func(i int) bool { return i >= 0 && len(row.Cells[i].Raw) > 0 }
 	s.text = s.text[:0]
 	if isSet(s.status) {
 		s.text, _ = value.Append(s.text, &row.Table.Columns[s.status], row.Cells[s.status].Raw)
 	}
+
 	hasStatus := func(status []byte) bool { return len(status) > 0 && s.equal(s.text, status) }
 	switch {
 	case hasStatus(s.published):
 		return Published
 	case s.status < 0 && isSet(s.publishedAt):
+		// Without a status column, a row is published if published_at has a real time.
 		at := timeColumn{Column: &row.Table.Columns[s.publishedAt], index: s.publishedAt, zone: time.UTC}
 		if at.micros(row.Cells) > 0 {
 			return Published
 		}
-		if len(s.claimed) > 0 { // a zero time is neither pending nor published
+		if len(s.claimed) > 0 { // the poller treats a zero time as neither pending nor published
 			return UnknownStatus
 		}
 	case hasStatus(s.failed), len(s.failed) == 0 && isSet(s.lastError):
+		// If no failed status is configured, an error text in the row is what marks the failure.
 		return Failed
 	case len(s.claimed) > 0 && s.status >= 0 && !hasStatus(s.pending) && !hasStatus(s.claimed):
 		return UnknownStatus

@@ -11,53 +11,68 @@ import (
 	"outbox-relay/relay"
 )
 
+// The audit and the watch command repeatedly read the part of the binlog that is new since their last read. Connecting
+// each time would be expensive, because the server searches a whole binlog file for the start position of every new
+// connection. A Tail therefore keeps one connection open. Each call of ReadThrough continues where the previous call
+// stopped, and reads up to a position that the caller chooses.
+
 const (
-	// A Tail has reached the end of the binlog once it has had to wait idleWait for each of idleHeartbeats heartbeats. Those
-	// that come at once were buffered since the last read.
+	// ReadThrough also returns when the server has nothing more to send, which it detects by the server's heartbeats. It
+	// must have waited at least idleWait for each of idleHeartbeats heartbeats, with no transaction in between. A
+	// heartbeat that arrives sooner does not count, because it may have been buffered since the previous call.
 	idleWait       = 50 * time.Millisecond
 	idleHeartbeats = 2
-	// A server also sends heartbeats while it searches a file for the start. So for up to searchLimit, those before the
-	// first transaction do not count.
+
+	// The server also sends heartbeats while it is still searching for the start position. So heartbeats do not count
+	// until the first transaction has arrived, or until searchLimit has elapsed.
 	searchLimit = 30 * time.Second
 )
 
-// Tail reads the binlog piece by piece on one connection, because a server searches a whole file for each new one. One
-// goroutine uses it. After an error it can only be closed.
+// Tail reads the binlog in consecutive parts, on one connection. It is not safe for concurrent use. After an error, the
+// caller may only call Close.
 type Tail struct {
-	// OnUnreadable is called for transactions whose rows the binlog does not show.
+	// OnUnreadable is called for transactions whose rows cannot be read from the binlog. It must not be nil.
 	OnUnreadable func(loss.Loss)
 
 	reader  *Reader
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	source  relay.Source
-	read    *gtid.Set
-	next    *binlog.Transaction // the first one after the last piece, or nil
-	updates uint64
-	started bool // the source has returned a step, so it knows the columns
+	read    *gtid.Set           // the transactions that have been read
+	next    *binlog.Transaction // received, but after the end of the last ReadThrough; or nil
+	updates uint64              // the source's count of updates at the last call of Updated
+	started bool                // source.Next has returned once, so the source has looked up the columns
 
-	searchDeadline time.Time // until then, unless it is zero
+	searchDeadline time.Time // heartbeats before this time do not count; zero after the first transaction
 }
 
-// OpenTail returns a Tail that begins after a position and works until ctx ends. columns are as Tail.Position returns.
+// OpenTail returns a Tail that reads the transactions after start, and that works until ctx ends. columns has the
+// tables' column layouts at start, as Tail.Position returns them, or is nil if they are not known.
 func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.RawMessage) (_ *Tail, err error) {
-	t := &Tail{reader: r, read: start.Clone(), OnUnreadable: func(loss.Loss) {}, searchDeadline: time.Now().Add(searchLimit)}
+	t := &Tail{reader: r, read: start.Clone(), OnUnreadable: func(loss.Loss) {},
+		searchDeadline: time.Now().Add(searchLimit)}
 	if columns == nil {
 		columns = r.unchanged.at(start)
 	}
+
 	t.source, err = r.openBinlog(start, relay.SourceHooks{
 		Columns: columns, Servers: r.allowedMissing, Lost: func(l loss.Loss) { t.OnUnreadable(l) },
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	go func() { t.cancel(awaitOutage(t.ctx, t.source)) }()
 	return t, nil
 }
 
-// AllowForgottenTransactions lets a Tail begin on a server that lacks the transactions which the relay has forgotten, because they had no
-// outbox rows. servers has the form of Checkpoint.Servers. A Tail finds out everything else for itself.
+// AllowForgottenTransactions lets later Tails start on a server that no longer has certain harmless transactions. These
+// are transactions without outbox rows that the relay has read and then removed from its position. The checkpoint lists
+// them as "forgotten" in Checkpoint.Servers, which the caller passes as servers.
+//
+// The Tail's source receives that list under the key "rowless", for transactions that are known to have no outbox rows.
+// The rest of servers is not passed on, because the source finds out those facts itself.
 func (r *Reader) AllowForgottenTransactions(servers json.RawMessage) {
 	var known struct {
 		Forgotten *gtid.Set `json:"forgotten"`
@@ -69,29 +84,34 @@ func (r *Reader) AllowForgottenTransactions(servers json.RawMessage) {
 	}
 }
 
-// ColumnsAt returns the column layouts at a position: the known ones, and those that the server can still tell. No Tail
-// may be open, since the server would end its connection.
+// ColumnsAt returns the tables' column layouts at a position. The result combines the layouts in known, which may be
+// nil, with those that can still be looked up on the server. The Reader must not have an open Tail: ColumnsAt connects
+// under the same replica identity, so the server would disconnect that Tail.
 func (r *Reader) ColumnsAt(ctx context.Context, position *gtid.Set, known json.RawMessage) (json.RawMessage, error) {
 	t, err := r.OpenTail(ctx, position, known)
 	if err != nil {
 		return nil, err
 	}
 	defer t.Close()
-	_, err = t.source.Next(t.ctx) // the lookup precedes the first step
+
+	_, err = t.source.Next(t.ctx) // the source looks up the columns during its first Next
 	if err != nil {
 		return nil, err
 	}
 	return t.source.Columns(position)
 }
 
-// Close disconnects.
+// Close closes the connection to the server.
 func (t *Tail) Close() {
 	t.cancel(nil)
 	t.source.Close()
 }
 
-// ReadThrough visits the next rows in commit order, up to the first transaction that end lacks. The first call
-// connects even with nothing to read, because the columns cannot be looked up once a table is dropped.
+// ReadThrough calls visit for the next rows, in commit order. It returns when it has read all transactions in end, when
+// the next transaction with rows is not in end, or when the server has nothing more to send.
+//
+// The first call connects even if there is nothing to read. Connecting looks up the tables' columns, which would no
+// longer be possible if a table were dropped before a later call.
 func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 	row := Row{FromBinlog: true, Ordered: true}
 	for idle := 0; idle < idleHeartbeats && (!t.started || !t.read.ContainsSet(end)); t.next = nil {
@@ -106,21 +126,26 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 			}
 		}
 		t.started = true
+
 		tx := t.next
 		if tx.HasRows {
 			if !end.Contains(tx.GTID) {
-				return nil
+				return nil // t.next keeps the transaction for the next call
 			}
 			if err := t.reader.visitRows(tx, &Selection{}, &row, visit); err != nil {
 				return err
 			}
 		}
+
+		// Advance the position. tx.Lost has transactions that were read earlier and that the server no longer has.
 		if tx.Lost != nil {
 			t.read.Subtract(tx.Lost)
 		}
 		for _, gtids := range tx.Ranges {
 			t.read.AddRange(gtids)
 		}
+
+		// If tx.Ranges is empty, the source has received only a heartbeat.
 		if len(tx.Ranges) > 0 {
 			idle, t.searchDeadline = 0, time.Time{}
 		} else if time.Since(began) >= idleWait && began.After(t.searchDeadline) {
@@ -130,19 +155,21 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 	return nil
 }
 
-// Position returns the transactions that were read, and the column layouts there.
+// Position returns the transactions that have been read, and the tables' column layouts at that position.
 func (t *Tail) Position() (*gtid.Set, json.RawMessage, error) {
 	position := t.read.Clone()
 	columns, err := t.source.Columns(position)
 	return position, columns, err
 }
 
-// Updated reports whether an outbox row was updated, or its table altered, in what was read since the last call.
+// Updated reports whether the transactions read since the previous call of Updated have updated an outbox row or
+// altered an outbox table. If the source does not count updates, the result is always true, to be safe.
 func (t *Tail) Updated() bool {
 	counter, ok := t.source.(interface{ Updates() uint64 })
 	if !ok {
 		return true
 	}
+
 	before := t.updates
 	t.updates = counter.Updates()
 	return t.updates > before

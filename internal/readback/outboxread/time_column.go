@@ -17,57 +17,71 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// ErrNoTimeColumn means that a table cannot be read by time.
+// To select a table's rows by time, a scan needs a column such as created_at. That column is not fully reliable: it may
+// be empty, and a DATETIME does not record its time zone. Omitting a row could hide a loss, so the SQL from
+// timeColumn.condition selects every row that may be in the range. timeColumn.classify then labels each row with a
+// TimeMatch, which tells the caller how certain the selection is.
+//
+// For example, the range is 10:00 to 11:00 UTC, and created_at is a DATETIME on a server in UTC. A row with 10:30 is
+// TimeInRange. A row with 19:30 is also read, as TimeInOtherZone, because the application may write times in UTC+9.
+
+// ErrNoTimeColumn means that a time range was selected for a table that has no time column.
 var ErrNoTimeColumn = errors.New("the table has no time column created_at; specify one with --time-column")
 
-// TimeMatch says why a row of a table may or may not be in the selected time range.
+// TimeMatch tells whether a row from a table is in the selected time range, or why that is uncertain.
 type TimeMatch uint8
 
-// The doubts about a row.
+// The values of TimeMatch.
 const (
-	TimeInRange     TimeMatch = iota
-	TimeMissing               // it has no time
-	TimeInOtherZone           // it is outside the range in the assumed time zone, and inside it in another
-	TimeBackdated             // its time is before the range, but is that of an event; see Scan.Backdated
-	TimeOutOfRange            // its time is not in the range; see Scan.Unpublished
+	TimeInRange     TimeMatch = iota // the row is in the range, or no range was selected
+	TimeMissing                      // the row has no time
+	TimeInOtherZone                  // the row is outside the range in the assumed zone, but may be inside in another
+	TimeBackdated                    // the row's time is before the range, but it may have been written later
+	TimeOutOfRange                   // the row is outside the range, and was read only for Scan.IncludeUnpublished
 )
 
-// TimeSource says how the rows of a table get their times.
+// TimeSource describes where the times of a table's rows come from, so that a command can tell the user.
 type TimeSource struct {
-	Column      string // empty if the table has none
-	AssumedZone string // such as UTC+09:00; empty unless the column is a DATETIME whose zone is not configured
-	Backdated   bool   // Scan.Backdated is set, and the column has the times of events
+	Column      string // the name of the time column; empty if the table has none
+	AssumedZone string // such as UTC+09:00; set only for a DATETIME whose zone is not configured
+	Backdated   bool   // the column has event times, so Scan.IncludeBackdated has read all earlier rows
 }
 
 const (
-	// The offsets of the world's time zones.
+	// The lowest and highest UTC offsets of the world's time zones, and the difference between them.
 	minZoneOffset, maxZoneOffset = -12 * time.Hour, 14 * time.Hour
 	maxZoneDifference            = maxZoneOffset - minZoneOffset
-	// maxUnsetMicros is the latest value that stands for "not set", such as a zero time in any zone.
+	// maxUnsetMicros is the latest time that still means "not set". Applications use the start of 1970 for that, and a
+	// time zone can shift it by several hours.
 	maxUnsetMicros = int64(24 * time.Hour / time.Microsecond)
-	// An integer below maxSeconds counts seconds. Each finer unit has a thousand times that limit.
+	// An integer time below maxSeconds is in seconds. The limit for each finer unit is a thousand times higher than the
+	// previous limit. See unixMicros.
 	maxSeconds = 100_000_000_000
 )
 
-// timeColumn is the column that says when a row was written.
+// timeColumn describes the column that has the time at which a row was written, and the range that one scan selects.
 type timeColumn struct {
 	*event.Column
 
-	index int
-	zone  *time.Location
-	// usesServerZone is set for a DATETIME in the server's time zone, of which zone has only today's offset.
+	index int            // the column's index in a row
+	zone  *time.Location // the zone in which the column's values are interpreted
+	// usesServerZone is set for a DATETIME whose zone is not configured, and is assumed to be the server's zone. The field
+	// zone then has the server's current offset, without any rules for daylight saving time.
 	usesServerZone bool
-	// zoneIsConfigured is set if the configuration names the zone in which the application writes.
+	// zoneIsConfigured is set if the configuration specifies the zone in which the application writes.
 	zoneIsConfigured bool
-	// includesBackdated is set if all rows before the range are read too, and shifted if those that a time zone explains are.
+	// These two fields implement Scan.IncludeBackdated. With includesBackdated, all rows before the range are read too.
+	// With includesOtherZones, the rows up to maxZoneDifference before the range are read too.
 	includesBackdated, includesOtherZones bool
-	// reachedRange is set once the key has passed a row that may be in the range. The rest were written later, so all are read.
+	// reachedRange is set once a scan in AUTO_INCREMENT order has visited a row that may be in the range. The remaining
+	// rows were written after that row, so the lower bound of the range no longer applies to them.
 	reachedRange bool
-	// from and to are the selected range, in the microseconds that micros returns.
+	// from and to are the selected range. They can be compared directly with the results of the method micros.
 	from, to int64
 }
 
-// findTimeColumn returns nil if the table has none.
+// findTimeColumn returns the table's time column, set up for the time range of s. It uses s.TimeColumn if that is set.
+// Otherwise it tries t.CreatedAt and then t.Timestamp, and returns nil if neither is a column of a suitable type.
 func findTimeColumn(
 	ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event.Column, s *Selection,
 ) (*timeColumn, error) {
@@ -76,13 +90,16 @@ func findTimeColumn(
 		if i < 0 {
 			continue
 		}
+
 		found := &timeColumn{Column: &columns[i], index: i, zone: time.UTC}
+		// Only a DATETIME needs a zone. A TIMESTAMP or an integer is read as UTC.
 		switch {
 		case found.Type == event.ColumnTimestamp, found.isInteger():
 		case found.Type != event.ColumnDatetime:
 			continue
 		case strings.EqualFold(name, t.Timestamp):
-			found.zone, found.zoneIsConfigured = t.TimestampZone, t.TimestampZone != time.UTC // the default
+			// UTC is the default of TimestampZone, so it does not count as configured.
+			found.zone, found.zoneIsConfigured = t.TimestampZone, t.TimestampZone != time.UTC
 		case t.Policy.Zone != nil:
 			found.zone, found.zoneIsConfigured = t.Policy.Zone, true
 		default:
@@ -95,6 +112,7 @@ func findTimeColumn(
 		}
 		return found, found.setRange(ctx, c, s)
 	}
+
 	if s.TimeColumn != "" {
 		return nil, fmt.Errorf("the table has no DATETIME, TIMESTAMP, INT or BIGINT column %q; correct --time-column",
 			s.TimeColumn)
@@ -106,7 +124,7 @@ func (c *timeColumn) isInteger() bool {
 	return c.Type == event.ColumnLong || c.Type == event.ColumnLongLong
 }
 
-// serverOffset returns the offset from UTC that the server's default time zone has at a time.
+// serverOffset returns the UTC offset that the server's default time zone has at the given time.
 func serverOffset(ctx context.Context, c *mysqlconn.Conn, at time.Time) (time.Duration, error) {
 	text, err := c.Query(ctx, queryTimeout, fmt.Sprintf(
 		"SELECT TIMESTAMPDIFF(SECOND, '%s', CONVERT_TZ('%[1]s', '+00:00', @@global.time_zone))",
@@ -123,6 +141,12 @@ func offsetAt(t time.Time, zone *time.Location) time.Duration {
 	return time.Duration(seconds) * time.Second
 }
 
+// setRange sets c.from and c.to from the time range of s.
+//
+// If the column uses the server's zone, the method micros converts every value with today's offset, although a
+// different offset may have applied on the row's date. The bounds are shifted by the same error. For example, if the
+// server is now at UTC+2 and was at UTC+1 at s.Since, the rows of that time appear one hour too early, so c.from is
+// moved one hour earlier too.
 func (c *timeColumn) setRange(ctx context.Context, conn *mysqlconn.Conn, s *Selection) (err error) {
 	bound := func(t time.Time, open int64) int64 {
 		switch {
@@ -131,18 +155,23 @@ func (c *timeColumn) setRange(ctx context.Context, conn *mysqlconn.Conn, s *Sele
 		case !c.usesServerZone:
 			return t.UnixMicro()
 		}
+
 		var offset time.Duration
 		offset, err = serverOffset(ctx, conn, t)
 		return t.Add(offset - offsetAt(t, c.zone)).UnixMicro()
 	}
+
 	c.from = bound(s.Since, math.MinInt64)
 	c.to = bound(s.Until, math.MaxInt64)
 	return err
 }
 
-// condition returns SQL for the rows that may be in a time range.
+// condition returns an SQL condition that selects every row that may be in the time range of s, including the rows that
+// have no time.
 func (c *timeColumn) condition(s *Selection) string {
 	column := sqlname.Quote(c.Name)
+	// literal formats t as a value of the column. If the column's zone is only assumed, literal uses the offset anyZone
+	// instead. Each bound below passes the offset that makes the range widest.
 	literal := func(t time.Time, anyZone time.Duration) string {
 		if c.usesServerZone {
 			t = t.UTC().Add(anyZone)
@@ -151,11 +180,14 @@ func (c *timeColumn) condition(s *Selection) string {
 		}
 		return t.Format("'2006-01-02 15:04:05.000000'")
 	}
+
 	if c.isInteger() {
+		// Convert the column to microseconds in SQL, in the same way as unixMicros.
 		column = fmt.Sprintf("IF(%s <= 0, 0, IF(%[1]s < %[2]d, %[1]s * 1000000, IF(%[1]s < %[2]d000, %[1]s * 1000, "+
 			"IF(%[1]s < %[2]d000000, %[1]s, %[1]s DIV 1000))))", column, maxSeconds)
 		literal = func(t time.Time, _ time.Duration) string { return strconv.FormatInt(t.UnixMicro(), 10) }
 	}
+
 	var bounds []string
 	switch {
 	case c.includesBackdated, c.reachedRange:
@@ -169,11 +201,13 @@ func (c *timeColumn) condition(s *Selection) string {
 	if !s.Until.IsZero() {
 		bounds = append(bounds, column+" < "+literal(s.Until, maxZoneOffset))
 	}
+
 	return fmt.Sprintf("(%s OR %s IS NULL OR %[2]s <= %s)",
 		strings.Join(bounds, " AND "), column, literal(time.UnixMicro(maxUnsetMicros), minZoneOffset))
 }
 
-// classify classifies a row that meets the condition. c may be nil.
+// classify returns the TimeMatch of a row that meets the SQL from condition. micros is the row's time. c may be nil,
+// because micros is 0 for a table without a time column.
 func (c *timeColumn) classify(micros int64) TimeMatch {
 	if micros == 0 {
 		return TimeMissing
@@ -191,7 +225,8 @@ func (c *timeColumn) classify(micros int64) TimeMatch {
 	return TimeInRange
 }
 
-// excludes reports whether a time is outside the range, beyond all doubt. c may be nil.
+// excludes reports whether a row's time is certainly outside the range. It is needed with Scan.IncludeUnpublished,
+// which also reads rows that do not meet the SQL from condition. c may be nil if micros is 0.
 func (c *timeColumn) excludes(micros int64) bool {
 	match := c.classify(micros)
 	if match == TimeInRange {
@@ -200,11 +235,12 @@ func (c *timeColumn) excludes(micros int64) bool {
 	return match == TimeInOtherZone && micros-maxZoneDifference.Microseconds() >= c.to
 }
 
-// describe describes c, which may be nil.
+// describe returns the TimeSource for c. If c is nil, the result is the zero value.
 func (c *timeColumn) describe() (d TimeSource) {
 	if c == nil {
 		return d
 	}
+
 	d.Column, d.Backdated = c.Name, c.includesBackdated
 	if c.usesServerZone {
 		d.AssumedZone = time.Now().In(c.zone).Format("UTC-07:00")
@@ -212,7 +248,7 @@ func (c *timeColumn) describe() (d TimeSource) {
 	return d
 }
 
-// micros returns a row's time, or 0. c may be nil.
+// micros returns a row's time in Unix microseconds. It returns 0 if the time is NULL or not set, or if c is nil.
 func (c *timeColumn) micros(cells []event.Cell) (micros int64) {
 	switch {
 	case c == nil || cells[c.index].State != event.CellValue:
@@ -222,14 +258,15 @@ func (c *timeColumn) micros(cells []event.Cell) (micros int64) {
 	default:
 		micros, _ = value.TimeMicrosIn(c.Column, cells[c.index].Raw, c.zone)
 	}
+
 	if micros <= maxUnsetMicros {
 		return 0
 	}
 	return micros
 }
 
-// unixMicros reads seconds, milliseconds, microseconds or nanoseconds since 1970. Only one of them yields a time from
-// 1973 to 5138.
+// unixMicros converts a Unix time in seconds, milliseconds, microseconds or nanoseconds to microseconds. It infers the
+// unit from the size of n, because at most one of the units yields a time between the years 1973 and 5138.
 func unixMicros(n int64) int64 {
 	switch {
 	case n < maxSeconds:

@@ -8,13 +8,19 @@ import (
 	"outbox-relay/internal/mysql/sqltoken"
 )
 
+// The flag --where lets a user select rows with SQL, which is inserted into a SELECT as "(text)". A command that only
+// reads must not change or lock anything, so this file checks the text first. For example, it rejects "1) FOR UPDATE --
+// ", which would close the parenthesis and lock the rows.
+
 const maxWhereBytes = 64 << 10
 
-// activeComment matches comments that a server may execute, depending on its version.
+// activeComment matches the start of a comment that the server may act on: a versioned comment (/*! or MariaDB's /*M!),
+// or an optimizer hint (/*+). The tokenizer could skip such a comment, and CheckWhere would then miss the SQL inside.
 var activeComment = regexp.MustCompile(`/\*(M?!|\+)`)
 
-// CheckWhere refuses SQL that is not one self-contained condition, or that takes locks or writes files. The read-only
-// transaction in which it runs stops the other writes, such as those of stored functions.
+// CheckWhere returns an error if text is not one self-contained condition, or if it would take locks or write files. It
+// does not detect other writes, such as those of a stored function. Those fail because the condition runs in a
+// read-only transaction.
 func CheckWhere(text string) error {
 	if len(text) > maxWhereBytes {
 		return fmt.Errorf("--where has %d bytes; the limit is %d", len(text), maxWhereBytes)
@@ -22,13 +28,15 @@ func CheckWhere(text string) error {
 	if activeComment.MatchString(text) {
 		return errors.New("--where must not contain a versioned comment or an optimizer hint")
 	}
+
 	tokens, depth := sqltoken.New([]byte(text), 0), 0
 	if tokens.Peek().Kind == sqltoken.End {
 		return errors.New("--where is empty; write TRUE to select all rows")
 	}
+
 	for {
 		t := tokens.Next()
-		unquoted := sqltoken.Token{Kind: sqltoken.Word, Text: []byte(t.Name())}
+		unquoted := sqltoken.Token{Kind: sqltoken.Word, Text: []byte(t.Name())} // a function's name may be in backticks
 		switch {
 		case t.Kind == sqltoken.End && depth == 0:
 			return nil

@@ -4,14 +4,18 @@ import (
 	"outbox-relay/internal/mysql/sqltoken"
 )
 
-// ParseEquality returns the two sides of a condition of the form column = value, where value is a string or an integer.
-// That is the only kind that can be tested on rows of the binlog.
+// ParseEquality splits a condition of the form column = value, where the value is a non-empty string or an unsigned
+// integer. For example, topic = 'orders' yields "topic" and "orders". For any other condition, ok is false.
+//
+// The server cannot evaluate SQL on rows from the binlog. So replay accepts --where for the binlog only in this form,
+// and compares the column's text itself.
 func ParseEquality(where string) (column, value string, ok bool) {
 	tokens := sqltoken.New([]byte(where), 0)
 	name := tokens.Next()
 	if !name.IsName() || !tokens.Accept("=") {
 		return "", "", false
 	}
+
 	right := tokens.Next()
 	switch {
 	case right.Kind == sqltoken.String:
