@@ -18,36 +18,46 @@ import (
 	"outbox-relay/internal/table/trouble"
 )
 
+// This file has the main loop of retention. With action: mark, published rows stay in their table, which would grow
+// without limit. The RetentionCleaner deletes or archives those rows once after_publish.retention has passed, and
+// deletes the rows of an archive after archive_retention. Each session of the relay runs one cleaner.
+//
+// The cleaner works in rounds, and a round gives each table a turn of about 10 seconds at most. A turn continues the
+// table's scan (retentionScan), which reads the published rows in key order and deletes the expired rows. Rounds follow
+// each other until all scans have ended. The cleaner then sleeps for up to a minute, and starts new scans.
+
 const (
-	// maxRunInterval is the longest wait between passes.
+	// maxRunInterval is the longest time that the cleaner sleeps after all scans have ended.
 	maxRunInterval = time.Minute
 	// turnLength is how long one table is cleaned while the others wait.
 	turnLength = 10 * time.Second
 )
 
-// RetentionCleaner deletes or archives the published rows whose retention has passed. It keeps no durable state.
+// RetentionCleaner deletes or archives the published rows whose retention has passed. It stores nothing in the
+// checkpoint, because a new scan finds the remaining rows again.
 type RetentionCleaner struct {
-	task           retryingTask
+	task           retryingTask // runs the work while it is allowed, and keeps the latest error
 	o              *Options
-	interval       time.Duration // between passes
+	interval       time.Duration // the time from the end of a table's scan to its next scan
 	turnLength     time.Duration
 	result         atomic.Pointer[roundResult] // never nil
-	undatedWarning atomic.Pointer[string]      // the warning about rows without a valid time
+	undatedWarning atomic.Pointer[string]      // describes rows without a valid published_at; nil if none
 
-	lastFullScan map[binlog.TableName]time.Time // when each table was last scanned to its end
+	// Only the goroutine that calls Run uses these fields, except that Problems reads tableErrors.
+	lastFullScan map[binlog.TableName]time.Time // when a scan last reached the end of each table
 	scans        map[binlog.TableName]*retentionScan
-	idleTables   IdleTables
-	tableErrors  trouble.Tables
+	idleTables   IdleTables     // the tables without expired rows, which are visited less often
+	tableErrors  trouble.Tables // the errors that concern only one table
 	replicas     replicaLagWatcher
 }
 
-// roundResult is what other goroutines see of the walks.
+// roundResult is the outcome of the latest round, which other goroutines read. It is never modified once it is stored.
 type roundResult struct {
-	oldestWaiting time.Time // see walk
-	problems      []problem.Problem
+	oldestWaiting time.Time         // see RetentionCleaner.OldestWaiting
+	problems      []problem.Problem // one for each table that keeps rows because their topic is absent
 }
 
-// NewRetentionCleaner starts nothing.
+// NewRetentionCleaner returns a cleaner for the tables of o.Rules. The cleaner does nothing until Run is called.
 func NewRetentionCleaner(o *Options) *RetentionCleaner {
 	c := &RetentionCleaner{
 		task: retryingTask{o: o}, o: o, interval: maxRunInterval, turnLength: turnLength,
@@ -55,6 +65,8 @@ func NewRetentionCleaner(o *Options) *RetentionCleaner {
 		replicas: replicaLagWatcher{primary: o.Primary},
 	}
 	c.result.Store(&roundResult{})
+
+	// A short retention needs more frequent scans, or rows would stay much longer than the retention.
 	for _, r := range o.Rules {
 		if age := cmp.Or(r.Policy.Retention, r.Policy.ArchiveRetention); age > 0 {
 			c.interval = min(c.interval, age/2)
@@ -63,42 +75,52 @@ func NewRetentionCleaner(o *Options) *RetentionCleaner {
 	return c
 }
 
-// HasWork reports whether any table has a retention.
+// HasWork reports whether any table or archive has a retention.
 func (c *RetentionCleaner) HasWork() bool {
 	return slices.ContainsFunc(c.o.Rules, func(r outbox.Rule) bool {
 		return r.Policy.Retention+r.Policy.ArchiveRetention > 0
 	})
 }
 
-// Run cleans, whenever allowed returns true, until ctx ends. It returns at once if no table has a retention.
+// Run deletes expired rows until ctx ends, but only while allowed returns true. It returns at once if no table has a
+// retention.
 func (c *RetentionCleaner) Run(ctx context.Context, allowed func() bool) {
 	if !c.HasWork() {
 		return
 	}
 	defer c.forgetOtherTables(nil)
+
+	// While a possible loss blocks deleting, the gate would refuse every DELETE, so a scan would be wasted.
 	worthScanning := func() bool { return allowed() && !c.o.LossHolds() }
 	c.task.run(ctx, worthScanning, func(ctx context.Context) error {
-		_ = c.cleanUntilDone(ctx, c.o.Rules) // it has recorded the error
+		_ = c.cleanUntilDone(ctx, c.o.Rules) // the error is already recorded for Err or Problems
 		return backoff.Sleep(ctx, c.interval)
 	})
 }
 
-// Problems returns the tables that cannot be cleaned. Any goroutine may call it.
+// Problems returns a problem for each table that fails, and for each table that keeps expired rows because their topic
+// is absent from Kafka. Any goroutine may call it.
 func (c *RetentionCleaner) Problems() []problem.Problem {
 	failing := c.tableErrors.Problems("cannot apply after_publish.retention to", "its expired rows are not deleted")
-	if c.o.LossHolds() { // nothing is scanned, and the topic of the kept rows may be back
+
+	// No scan runs while a possible loss blocks deleting, so the problems about absent topics may be outdated. For
+	// example, creating an absent topic again opens a possible loss.
+	if c.o.LossHolds() {
 		return failing
 	}
 	return append(failing, c.result.Load().problems...)
 }
 
-// OldestWaiting returns a time before the publishing of every row that waits or was kept. Any goroutine may call it.
+// OldestWaiting returns a time before the publishing of every row that retention has yet to delete. The relay uses that
+// time to decide when it can stop checking that the topics of earlier rules exist. The result is the zero time until
+// the scans have established a time. Any goroutine may call OldestWaiting.
 func (c *RetentionCleaner) OldestWaiting() time.Time { return c.result.Load().oldestWaiting }
 
-// Describe adds a long wait to a status. Any goroutine may call it.
+// Describe adds to st why the cleaner is waiting for the gate, if the wait is long. Any goroutine may call it.
 func (c *RetentionCleaner) Describe(st *cleanup.Status) { c.task.wait.addToStatus(st) }
 
-// Err returns why the last pass failed or had to keep rows, apart from Problems, or nil. Any goroutine may call it.
+// Err returns an error if the latest round failed, if MySQL refused to delete some rows, or if rows are kept because
+// they have no valid published_at. It does not include what Problems returns. Any goroutine may call it.
 func (c *RetentionCleaner) Err() error {
 	err, undated := c.task.errAfter(1), c.undatedWarning.Load()
 	switch {
@@ -110,12 +132,16 @@ func (c *RetentionCleaner) Err() error {
 	return problem.Wrap(fmt.Errorf("%w; %s", err, *undated), verifyUndatedStep)
 }
 
+// verifyUndatedStep is the advice for rows without a valid published_at. Those rows may never have been published, and
+// retention deletes them once an operator has corrected the time.
 var verifyUndatedStep = problem.Run(problem.Find, "before you correct these rows, check that they are in Kafka with",
 	"outbox-relay verify --strict")
 
-// cleanUntilDone cleans the tables of rules, and their archives, until none has expired rows left.
+// cleanUntilDone runs rounds over the tables of rules and their archives, until no scan is left unfinished. It returns
+// the error of the last round, or else the errors of the failing tables.
 func (c *RetentionCleaner) cleanUntilDone(ctx context.Context, rules outbox.Rules) error {
 	defer c.replicas.stop()
+
 	for first := true; ; first = false {
 		unfinished, err := c.runRound(ctx, rules, first)
 		switch {
@@ -126,17 +152,21 @@ func (c *RetentionCleaner) cleanUntilDone(ctx context.Context, rules outbox.Rule
 		default:
 			c.task.recordSuccess()
 		}
+
 		if !unfinished {
 			return cmp.Or(err, c.tableErrors.Err(1))
 		}
 	}
 }
 
-// runRound gives each table a turn, so that one that fails or has a backlog does not hold up the others. After the first
-// round, a table that has finished waits for the interval.
+// runRound gives each table one turn, so that a table that fails or has many expired rows does not delay the others. If
+// first is set, new scans start at once. Otherwise, a table whose scan has ended waits for c.interval before its next
+// scan. unfinished reports whether any scan needs another turn.
 func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, first bool) (unfinished bool, err error) {
 	w := c.task.newWriter(cleanup.Expired)
 	defer w.close()
+
+	// List the tables again in each round, because tables that match a rule's pattern can be created and dropped.
 	var targets []retentionTarget
 	if err := w.withConnection(ctx, func() error {
 		tables, err := rules.Tables(ctx, w.session.Conn, w.session.FoldCase)
@@ -145,12 +175,14 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 	}); err != nil {
 		return false, err
 	}
+
 	c.forgetOtherTables(targets)
 	names := make([]binlog.TableName, len(targets))
 	for i, target := range targets {
 		names[i] = target.name
 	}
 	skipped := c.idleTables.TablesToSkip(names)
+
 	var undated string
 	result := roundResult{oldestWaiting: time.Now()}
 	for _, target := range targets {
@@ -159,6 +191,8 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 			scan = &retentionScan{}
 			c.scans[target.name] = scan
 		}
+
+		// A scan is in progress as long as its remainingSQL is not empty.
 		isDue := first || scan.remainingSQL != "" || time.Since(scan.endedAt) >= c.interval
 		if isDue && !skipped[target.name] {
 			scan.deleted = 0
@@ -169,6 +203,9 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 		if ctx.Err() != nil {
 			return false, ctx.Err()
 		}
+
+		// Collect the state of each table, even if the table had no turn in this round. Archives do not count for
+		// oldestWaiting, because their rows are deleted without a check of their topics.
 		result.problems = append(result.problems, scan.problems...)
 		if target.name == target.outbox && scan.oldestWaiting.Before(result.oldestWaiting) {
 			result.oldestWaiting = scan.oldestWaiting
@@ -176,21 +213,25 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 		kept := scan.knownKeptRows()
 		c.o.Metrics.retention.setKept(target.name, kept)
 		unfinished = unfinished || scan.remainingSQL != ""
-		err, undated = cmp.Or(err, scan.err, kept.refusalError(target.name)), cmp.Or(undated, kept.undatedWarning(target.name))
+		err, undated = cmp.Or(err, scan.err, kept.refusalError(target.name)),
+			cmp.Or(undated, kept.undatedWarning(target.name))
 	}
+
 	c.result.Store(&result)
 	if undated == "" {
 		c.undatedWarning.Store(nil)
-	} else if c.undatedWarning.Swap(&undated) == nil {
+	} else if c.undatedWarning.Swap(&undated) == nil { // log only when the warning first appears
 		c.o.Logger.Warn("retention keeps rows without a valid time of publishing", "detail", undated)
 	}
 	return unfinished, err
 }
 
+// takeTurn continues the scan of one table, or starts a new scan, for about c.turnLength at most. It records an error
+// of that table in c.tableErrors, and any other error, such as a lost connection, in scan.err.
 func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target retentionTarget, scan *retentionScan) {
 	exists, err := w.withTable(ctx, target.outbox, func(t *Table) (err error) {
 		s := retentionTurn{c: c, w: w, t: t, retentionScan: scan}
-		if target.name != target.outbox {
+		if target.name != target.outbox { // the target is an archive
 			w.evidence = cleanup.Archived
 			if s.t, err = t.describeArchive(ctx, w.session.Conn, target.retention); err != nil {
 				return err
@@ -202,9 +243,13 @@ func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target reten
 		}
 		return s.run(ctx)
 	})
+
+	// After an error, or if the table is gone, discard the scan. The table's primary key may have changed, which would
+	// make the scan's position invalid.
 	if ctx.Err() == nil && (err != nil || !exists) {
 		*scan = retentionScan{endedAt: time.Now(), pace: scan.pace} // the key may have changed
 	}
+
 	scan.err = nil
 	switch {
 	case err == nil:
@@ -228,6 +273,7 @@ func (c *RetentionCleaner) forgetOtherTables(targets []retentionTarget) {
 	for _, target := range targets {
 		delete(gone, target.name)
 	}
+
 	for name := range gone {
 		delete(c.scans, name)
 		delete(c.lastFullScan, name)

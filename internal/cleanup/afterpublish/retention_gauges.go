@@ -11,7 +11,12 @@ import (
 	"outbox-relay/internal/support/labels"
 )
 
-// maxTableLabels bounds the label table. Further tables are combined.
+// This file exports two Prometheus gauges for each table that has a retention: how far retention is behind, and how
+// many rows it keeps instead of deleting them. The RetentionCleaner sets the values. A pattern in a rule can match any
+// number of tables, so the number of label values is limited. The gauges are therefore a custom collector, which
+// combines the tables that share a label value when Prometheus scrapes the metrics.
+
+// maxTableLabels limits the number of values of the label "table". All further tables share one value.
 const maxTableLabels = 1000
 
 var (
@@ -21,16 +26,20 @@ var (
 		"Published rows that retention steps over.", []string{"table", "reason"}, nil)
 )
 
-// retentionGauges collects the state of the tables that are being cleaned. It is safe for concurrent use.
+// retentionGauges is the prometheus.Collector for both gauges. It is safe for concurrent use.
 type retentionGauges struct {
-	labels labels.Bounded
+	labels labels.Bounded // maps each table's name to its label value
 
 	mu     sync.Mutex
 	tables map[binlog.TableName]tableGauges
 }
 
+// tableGauges has the values of the gauges for one table.
 type tableGauges struct {
-	lag                                      time.Duration
+	// lag is how long ago the rows that retention is deleting expired.
+	lag time.Duration
+	// These are the numbers of kept rows, by reason: MySQL refused the DELETE, published_at is not valid, no rule matches
+	// the row, or the row's topic is absent from Kafka.
 	refused, undated, unmatched, absentTopic int
 }
 
@@ -46,12 +55,14 @@ func (g *retentionGauges) setLag(table binlog.TableName, lag time.Duration) {
 	g.tables[table] = t
 }
 
+// setKept replaces the numbers of kept rows of a table, and leaves its lag unchanged.
 func (g *retentionGauges) setKept(table binlog.TableName, k *keptRows) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.tables[table] = tableGauges{g.tables[table].lag, k.refused.rows, k.undated.rows, k.unmatched, k.absentTopic.rows}
 }
 
+// forget removes a table that retention no longer cleans.
 func (g *retentionGauges) forget(table binlog.TableName) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -76,9 +87,12 @@ func (g *retentionGauges) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+// byLabel returns the values for each value of the label "table". Tables that share a label value are combined into
+// their largest lag and the sums of their kept rows.
 func (g *retentionGauges) byLabel() map[string]tableGauges {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	out := map[string]tableGauges{}
 	for name, t := range g.tables {
 		label := g.labels.Of(name.String())

@@ -13,44 +13,59 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
+// This file finds and deletes the expired rows of one table. Most tables have no index on published_at, so a plain
+// DELETE by age would read and lock the whole table. Instead, a scan reads the published rows in the order of the
+// primary key, in batches of up to 500, and deletes the expired rows by their keys. The RetentionCleaner runs a scan in
+// turns of about 10 seconds, so that the tables can alternate.
+//
+// Old rows usually come first, so most scans are quick scans, which end after 10,000 consecutive rows that have not
+// expired. A full scan continues to the end of the table, and runs ten times per retention. For example, with a
+// retention of 10 days, a quick scan runs every minute and a full scan once a day.
+
 const (
-	// quickScanRows is how many rows that have yet to expire end a quick walk, if no expired one is among them.
+	// quickScanRows is the number of consecutive unexpired rows after which a quick scan ends.
 	quickScanRows = 10_000
-	// revisitInterval is how long quick walks skip the rows that stay at the head of a table. It is also the longest
-	// time from a start to the first full walk.
+	// revisitInterval is how long quick scans may skip the head of a table (see retentionScan.quickStartSQL) before they
+	// read it again. It is also the longest time from the relay's start to the first full scan.
 	revisitInterval = time.Hour
-	// maxLockWaits lets a batch find one locked row. After that many waits, its remaining rows stay.
+	// maxLockWaits is how many lock wait timeouts one batch may have. The batch is halved after each timeout, so ten
+	// timeouts isolate one locked row among 500. At the limit, the batch's remaining rows are left for a later scan.
 	maxLockWaits = 12
 )
 
-// retentionScan is the way through one table's published rows. It goes in key order, so it needs no index on published_at, and
-// can take many turns.
+// retentionScan is the state of retention for one table: the position of the current scan, and the results of earlier
+// scans. It lasts from one turn to the next.
 type retentionScan struct {
-	keyScan // its after is empty only between walks
+	// keyScan is the position in the table. Its remainingSQL, the condition for the keys that are not scanned yet, is
+	// empty exactly when no scan is in progress.
+	keyScan
 
 	isQuick         bool
-	unexpiredStreak int  // rows since the last expired one
-	isAtHead        bool // hardly any row so far was young
-	keptSoFar       keptRows
+	unexpiredStreak int      // the unexpired rows since the last batch that had an expired row
+	isAtHead        bool     // no batch of this scan has had more than a few unexpired rows
+	keptSoFar       keptRows // the rows that this scan could not delete, including keptAtHead
 
-	// quickStartSQL is where a quick walk begins: after the leading rows that stay or are not published, which are skipped.
+	// quickStartSQL is the condition for the keys at which a quick scan starts, or empty to start at the first row. Rows
+	// that retention cannot delete, and rows that are not published, accumulate at the beginning (the head) of a table.
+	// Without this position, every quick scan would have to read them again.
 	quickStartSQL   string
-	keptAtHead      keptRows
-	quickStartSince time.Time
+	keptAtHead      keptRows  // the kept rows before quickStartSQL
+	quickStartSince time.Time // when quickStartSQL was last cleared
 
-	deleted int // in the last turn
+	deleted int // the number of rows that the latest turn has deleted
 
-	dueBefore     time.Time         // this walk deletes the rows that were published earlier
-	oldestWaiting time.Time         // no row from before it waits or was kept
-	problems      []problem.Problem // of last
+	dueBefore     time.Time         // the current scan deletes the rows that were published before this time
+	oldestWaiting time.Time         // retention is done with the rows that were published before this time
+	problems      []problem.Problem // the problem about an absent topic, if the last finished scan found one
 
 	pace         retentionPace
-	endedAt      time.Time // of the last walk
-	keptLastScan keptRows  // what that one found
-	err          error     // of the last turn, unless it was the table's own
+	endedAt      time.Time // when the last scan ended
+	keptLastScan keptRows  // the rows that the last finished scan could not delete
+	err          error     // the latest turn's error, unless that error concerns only this table
 }
 
-// knownKeptRows returns the rows that stay, as far as they are known.
+// knownKeptRows returns the kept rows to report. A scan in progress has only a partial count, so the count of the last
+// finished scan is used until the current scan exceeds it.
 func (k *retentionScan) knownKeptRows() *keptRows {
 	if k.keptSoFar.total() > k.keptLastScan.total() {
 		return &k.keptSoFar
@@ -58,32 +73,36 @@ func (k *retentionScan) knownKeptRows() *keptRows {
 	return &k.keptLastScan
 }
 
-// retentionTurn is one turn of a walk.
+// retentionTurn is one turn of a scan. It adds to the scan's lasting state what is valid only during the turn.
 type retentionTurn struct {
 	*retentionScan
 
 	c      *RetentionCleaner
-	w      *writer
-	t      *Table
-	filter *ruleFilter // nil for an archive
+	w      *writer     // the connection to the primary
+	t      *Table      // the table's current columns and cleanup policy
+	filter *ruleFilter // selects the rows that the relay's rules match; nil if the table is an archive
 
-	workingSince      time.Time // when the work since the last rest began
-	deletedSincePause int       // rows that it has deleted
+	workingSince      time.Time // when the work since the last pause began, moved forward to exclude waits
+	deletedSincePause int       // the number of rows that this work has deleted
 }
 
+// run starts a scan if none is in progress. It then cleans batches until the scan ends or the turn's time is over.
 func (s *retentionTurn) run(ctx context.Context) error {
 	if s.remainingSQL == "" {
 		s.beginScan(ctx)
 	}
+
 	for began := time.Now(); ; {
 		more, err := s.cleanNextBatch(ctx)
-		if errors.Is(err, cleanup.ErrBlocked) { // the next walk starts over
+		// If the gate does not allow deleting at the moment, abandon the scan. The next scan will find the same rows.
+		if errors.Is(err, cleanup.ErrBlocked) {
 			s.remainingSQL, s.endedAt = "", time.Now()
 			return nil
 		}
 		if err != nil {
 			return err
 		}
+
 		if !more {
 			s.c.lastFullScan[s.t.Name] = time.Now()
 		}
@@ -91,16 +110,20 @@ func (s *retentionTurn) run(ctx context.Context) error {
 			s.remainingSQL = ""
 			s.endedAt = time.Now()
 			s.keptLastScan = s.keptSoFar
+			// With an AUTO_INCREMENT key the old rows come first, so even a quick scan has seen all expired rows.
 			s.recordScanEnd(!more || s.t.AutoIncrement)
 			return nil
 		}
+
 		if time.Since(began) >= s.c.turnLength {
 			return nil
 		}
 	}
 }
 
-// recordScanEnd records what a walk has shown. whole is set if it has seen all expired rows.
+// recordScanEnd updates s.problems and s.oldestWaiting after a scan has finished. sawAllExpired says whether the scan
+// has covered all expired rows of the table. oldestWaiting advances only if no expired row is left that a later scan
+// may still delete, such as a row that MySQL refused to delete or whose topic is absent.
 func (s *retentionTurn) recordScanEnd(sawAllExpired bool) {
 	s.problems = nil
 	if s.keptLastScan.absentTopic.rows > 0 {
@@ -110,50 +133,66 @@ func (s *retentionTurn) recordScanEnd(sawAllExpired bool) {
 	}
 }
 
+// beginScan starts a new scan, and decides whether the scan is quick or full and where it begins.
 func (s *retentionTurn) beginScan(ctx context.Context) {
+	// A row is due once its retention is over and the audit, if there is one, has checked the row.
 	s.dueBefore = time.Now().Add(-s.t.Policy.Retention)
 	if audit := s.c.o.Audit; audit != nil && audit.ReleasedThrough(s.t.Name).Before(s.dueBefore) {
 		s.dueBefore = audit.ReleasedThrough(s.t.Name)
 	}
 
 	name, fullScanInterval := s.t.Name, s.t.Policy.Retention/10
-	if s.t.AutoIncrement && s.c.lastFullScan[name].IsZero() { // its old rows come first, so a restart need not scan it all
+	// With an AUTO_INCREMENT key the old rows come first, so a start of the relay need not cause a full scan at once.
+	// Record a fictitious full scan, dated so that the first real one is due within revisitInterval.
+	if s.t.AutoIncrement && s.c.lastFullScan[name].IsZero() {
 		s.c.lastFullScan[name] = time.Now().Add(min(revisitInterval-fullScanInterval, 0))
 	}
 	s.isQuick = time.Since(s.c.lastFullScan[name]) < fullScanInterval
+
+	// Start at the table's first row if this is a full scan, or if the rows at the head may have become deletable.
 	if !s.isQuick || time.Since(s.quickStartSince) >= revisitInterval || s.absentTopicRowsChanged(ctx) {
 		s.quickStartSQL = ""
 		s.keptAtHead = keptRows{}
 		s.quickStartSince = time.Now()
 	}
+
 	s.keyScan = keyScan{remainingSQL: cmp.Or(s.quickStartSQL, "TRUE")}
 	s.keptSoFar = s.keptAtHead
 	s.unexpiredStreak = 0
 	s.isAtHead = true
 }
 
-// scannedBatch is the result of one scan.
+// scannedBatch is the result of one SELECT of a scan.
 type scannedBatch struct {
-	expired   []*row
-	medianLag time.Duration // their median, which one old row that stays cannot distort
+	expired []*row
+	// medianLag is the median time since the expired rows expired. Unlike the maximum, the median is not distorted by one
+	// old row that cannot be deleted.
+	medianLag time.Duration
 	unexpired int
 	rowsRead  int
-	last      *row // nil at the end of a window
+	// last is the row after which the scan continues. It is nil if the batch has exhausted its window, which is the range
+	// of keys that one SELECT may read. The scan then continues with the next window.
+	last *row
 }
 
-// cleanNextBatch deletes the expired ones among the next rows, and reports whether more rows follow.
+// cleanNextBatch reads the next batch, deletes its expired rows, pauses, and advances the scan. It reports whether the
+// table may have more rows.
 func (s *retentionTurn) cleanNextBatch(ctx context.Context) (more bool, err error) {
 	before := s.keptSoFar
 	s.workingSince = time.Now()
 	defer func() {
-		if err != nil { // the batch may be repeated
+		if err != nil { // the batch may be read again, and its kept rows must not be counted twice
 			s.keptSoFar = before
 		}
 	}()
+
 	b, err := s.readBatch(ctx)
 	if err != nil {
 		return false, err
 	}
+
+	// Drop the rows that no rule matches, because they may belong to another program. The filter also drops the rows that
+	// it cannot read, which are counted as refused instead of unmatched.
 	due := b.expired
 	if s.filter != nil {
 		if due, err = s.filter.matchingRows(ctx, b.expired, s.recordRefused); err != nil {
@@ -162,33 +201,44 @@ func (s *retentionTurn) cleanNextBatch(ctx context.Context) (more bool, err erro
 		unreadable := s.keptSoFar.refused.rows - before.refused.rows
 		s.keptSoFar.unmatched += max(len(b.expired)-len(due)-unreadable, 0)
 	}
+
 	if len(due) == 0 {
 		b.medianLag = 0
 	}
 	s.c.o.Metrics.retention.setLag(s.t.Name, b.medianLag)
+
 	deleted, took, err := s.deleteRows(ctx, due)
 	if err != nil {
 		return false, err
 	}
 	s.deleted += deleted
-	// Rows wait for up to one interval anyway, and a few old ones are no backlog.
+
+	// Adjust the pace. An expired row normally waits for up to one interval between scans, so only a longer lag is a
+	// backlog, and only if the batch has deleted more than a few rows. The replicas are watched only once a full batch has
+	// shown a backlog.
 	hasBacklog := b.medianLag > s.c.interval+s.c.interval/10 && deleted >= maxScanRows/20
 	if hasBacklog && b.last != nil {
 		s.c.replicas.start(ctx)
 	}
-	s.pace.adjust(batchLoad{hasBacklog: hasBacklog, longestDelete: took, isOverloaded: s.w.isBusy(ctx) || s.c.replicas.lagging.Load() > 0})
+	s.pace.adjust(batchLoad{hasBacklog: hasBacklog, longestDelete: took,
+		isOverloaded: s.w.isBusy(ctx) || s.c.replicas.lagging.Load() > 0})
 	if err := s.pause(ctx); err != nil {
 		return false, err
 	}
+
 	if b.last != nil {
 		s.advancePast(s.t, b.last)
 	} else if more, err := s.advanceWindow(); !more {
 		return false, err
 	}
+
 	s.unexpiredStreak += b.unexpired
 	if len(b.expired) > 0 {
 		s.unexpiredStreak = 0
 	}
+
+	// While the scan is still at the head of the table, let later quick scans start behind this batch if reading the batch
+	// again would be wasted: either its window has no published rows, or the batch has many rows that must be kept.
 	const few = maxScanRows / 10
 	s.isAtHead = s.isAtHead && b.unexpired <= few
 	if s.isAtHead && (b.rowsRead == 0 || s.keptSoFar.total()-before.total() > few) {
@@ -197,6 +247,9 @@ func (s *retentionTurn) cleanNextBatch(ctx context.Context) (more bool, err erro
 	return true, nil
 }
 
+// readBatch selects the next published rows, and finds out which of them have expired. A row that the audit has not
+// checked yet counts as unexpired. Rows without a valid published_at are counted in s.keptSoFar. readBatch does not
+// advance the scan.
 func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err error) {
 	if err := s.w.readUTCOffset(ctx, s.t, maxScanRows); err != nil {
 		return b, err
@@ -209,6 +262,7 @@ func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err erro
 	if err != nil {
 		return b, err
 	}
+
 	b.rowsRead = len(found)
 	var lags []int64
 	for i, values := range found {
@@ -221,12 +275,15 @@ func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err erro
 			b.expired = append(b.expired, s.t.rowFromScan(values))
 			lags = append(lags, secondsExpired)
 		}
+
+		// With a limit on the rows per second, a batch has at most one second's worth of expired rows.
 		reachedRateLimit := s.t.Policy.RetentionRate > 0 && len(b.expired) == s.t.Policy.RetentionRate
 		if i == maxScanRows-1 || reachedRateLimit {
 			b.last = s.t.rowFromScan(values)
 			break
 		}
 	}
+
 	slices.Sort(lags)
 	if len(lags) > 0 {
 		b.medianLag = time.Duration(lags[len(lags)/2]) * time.Second
@@ -234,19 +291,23 @@ func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err erro
 	return b, nil
 }
 
-// deleteRows steps over the rows that the server refuses to delete, or that are locked. took is its longest statement.
+// deleteRows deletes the given rows. If a statement fails because a row is locked or MySQL refuses to delete a row,
+// bisect retries each half of the rows until that row is alone. The row is then counted as refused, and stays in the
+// table. took is the duration of the longest statement.
 func (s *retentionTurn) deleteRows(ctx context.Context, rows []*row) (deleted int, took time.Duration, err error) {
 	locked := func(err error) bool { return mysqlconn.HasCode(err, mysqlconn.CodeLockWaitTimeout) }
-	var waits []error
+	var waits []error // the lock wait timeouts so far
+
 	write := func(part []*row) error {
 		if len(waits) >= maxLockWaits {
 			return waits[0]
 		}
-		if len(part) < len(rows) { // an earlier statement has failed
+		if len(part) < len(rows) { // this is a retry with a part of the rows, which is paced like a new batch
 			if err := s.pause(ctx); err != nil {
 				return err
 			}
 		}
+
 		statements, err := s.deleteStatements(ctx, part, len(part) == len(rows))
 		if statements == nil {
 			return err
@@ -256,47 +317,57 @@ func (s *retentionTurn) deleteRows(ctx context.Context, rows []*row) (deleted in
 		n, err := s.w.exec(ctx, statements...)
 		switch {
 		case locked(err):
-			waits, s.workingSince = append(waits, err), time.Now() // waiting is no work
+			// Waiting for a lock puts no load on the server, so that time must not lengthen the next pause.
+			waits, s.workingSince = append(waits, err), time.Now()
 			return err
 		case err != nil && !mysqlconn.RowRefused(err):
 			return err
 		}
+
 		deleted, s.deletedSincePause, took = deleted+n, s.deletedSincePause+n, max(took, time.Since(began))
-		if s.filter != nil {
+		if s.filter != nil { // the metric counts only outbox rows, and not the rows of an archive
 			s.c.o.Metrics.Deleted.Add(float64(n))
 		}
 		return err
 	}
+
 	err = bisect(rows, func(err error) bool { return mysqlconn.RowRefused(err) || locked(err) }, write, s.recordRefused)
 	return deleted, took, err
 }
 
-// deleteStatements returns nil if none of the rows may be deleted. count is set at the first attempt for them.
+// deleteStatements asks the gate, and returns the statements that delete or archive the rows that the gate allows. It
+// returns nil if the gate allows none. Rows with an absent topic are counted only if isFirstAttempt is set, so that a
+// retry does not count them again.
 func (s *retentionTurn) deleteStatements(ctx context.Context, rows []*row, isFirstAttempt bool) ([]string, error) {
 	b := &batch{Table: s.t.Name, Key: s.t.KeyNames()}
 	if isFirstAttempt {
 		b.absentTopicRows = &s.keptSoFar.absentTopic
 	}
 
+	// The time spent waiting for the gate is not work, and must not lengthen the next pause.
 	s.w.timeAtGate = 0
 	rows, decision, err := s.w.deletableRows(ctx, s.t, b, rows)
 	s.workingSince = s.workingSince.Add(s.w.timeAtGate)
 	if len(rows) == 0 {
 		return nil, err
 	}
+
+	// The DELETE repeats the conditions, because a row may have changed since it was selected.
 	return s.t.DeleteStatements(decision, s.w.keyCondition(s.t, b.Key, rows)+" AND "+s.t.expiredSQL()+s.exceptUpdated())
 }
 
-// recordRefused counts a row that has to stay. It returns nil.
+// recordRefused counts a row that could not be read or deleted. It always returns nil, so that the caller continues
+// with the other rows.
 func (s *retentionTurn) recordRefused(r *row, cause error) error {
 	s.keptSoFar.refused.add(1, func() string { return s.t.describeKey(r) })
 	s.keptSoFar.refusalCause = cmp.Or(s.keptSoFar.refusalCause, cause)
 	return nil
 }
 
-// pause waits in proportion to the work since the last rest.
+// pause sleeps in proportion to the work that was done since the last pause.
 func (s *retentionTurn) pause(ctx context.Context) error {
-	err := backoff.Sleep(ctx, s.pace.pauseAfter(time.Since(s.workingSince), s.deletedSincePause, s.t.Policy.RetentionRate))
+	err := backoff.Sleep(ctx,
+		s.pace.pauseAfter(time.Since(s.workingSince), s.deletedSincePause, s.t.Policy.RetentionRate))
 	s.workingSince, s.deletedSincePause = time.Now(), 0
 	return err
 }
