@@ -1,44 +1,54 @@
-// Package cleanup decides whether outbox rows may be deleted. That is the one thing that the relay cannot undo.
+// Package cleanup contains the gate, which decides whether outbox rows may be deleted. A DELETE is the one action that
+// the relay cannot undo: if the row's record is missing from Kafka, the event is lost. Many components delete rows, so
+// the conditions for all of them are kept in one function, Decide.
 //
-// A DELETE cannot be built without a Decision that permits it, and only Decide returns one. Each batch asks just
-// before its statement. Conditions on the row itself, such as its checksum, stay in SQL. The package does no I/O.
+// Just before each DELETE, the caller passes Decide its Evidence that Kafka has the rows, and the current facts about
+// the rows and the process. The code that builds a DELETE requires a Decision that allows it, and only Decide can
+// create such a Decision. The package does no I/O. Conditions on a single row, such as its checksum, are part of the
+// SQL statement instead.
 package cleanup
 
 import "outbox-relay/internal/table/outbox"
 
-// Evidence says why rows count as delivered. The zero value is no evidence.
+// Evidence is the reason for believing that Kafka has the records of some rows. The zero value means that there is no
+// evidence.
 type Evidence uint8
 
 // The kinds of evidence.
 const (
 	// Polled rows were claimed by the poller, and Kafka has acknowledged them.
 	Polled Evidence = iota + 1
-	// Acknowledged rows were published by a snapshot, a redrive or a repair.
+	// Acknowledged rows were published by a snapshot, a redrive or a repair, and Kafka has acknowledged them.
 	Acknowledged
-	// Stored rows are in the binlog, before a stored checkpoint.
+	// Stored rows were found by the marker in the binlog, before the position of a stored checkpoint. A checkpoint covers
+	// only rows that the relay has finished publishing.
 	Stored
-	// Expired rows are marked as published, by any program.
+	// Expired rows were found by retention. They are marked as published in their table, although another program may have
+	// marked them.
 	Expired
-	// Archived rows were moved to an archive.
+	// Archived rows are in an archive table, to which the cleanup copied them when it deleted them from their outbox
+	// table.
 	Archived
-	// ReadBack rows were just found in Kafka.
+	// ReadBack rows were just compared with Kafka, and their records were found.
 	ReadBack
-	// GivenUp rows are not delivered. An operator has said that consumers do not need them.
+	// GivenUp rows may be missing from Kafka, but an operator has chosen to discard them with fix --give-up.
 	GivenUp
 )
 
-// Fact is the state of one condition. The zero value is Unmet, so a fact that nobody has set deletes nothing.
+// Fact says whether one condition for deleting is met. The zero value is Unmet, so a caller that forgets to set a fact
+// cannot cause a DELETE.
 type Fact uint8
 
 // The states of a condition.
 const (
 	Unmet Fact = iota
 	Met
-	// DoesNotApply is for what the caller does not have: a command has no lease, and a relay may have no audit.
+	// DoesNotApply is for a condition on a component that the caller does not have. For example, a command has no leader
+	// lease, and a relay may run without the audit. Such a condition does not prevent a DELETE.
 	DoesNotApply
 )
 
-// MetIf returns Met or Unmet.
+// MetIf returns Met if met is true, and otherwise Unmet.
 func MetIf(met bool) Fact {
 	if met {
 		return Met
@@ -48,41 +58,54 @@ func MetIf(met bool) Fact {
 
 // RowFacts are the facts about the rows of one batch.
 type RowFacts struct {
-	Due         Fact // their retention is over
-	Audited     Fact // the audit has passed them
-	NotUpdated  Fact // the statement leaves out every row with an unpublished UPDATE
-	TopicsExist Fact // Kafka still shows the topics that may have their records
+	Due         Fact // the retention of the rows is over
+	Audited     Fact // the audit has checked the rows
+	NotUpdated  Fact // the DELETE excludes every row that has an unpublished UPDATE
+	TopicsExist Fact // Kafka still lists every topic to which the rows may have been published
 }
 
-// ProcessFacts has the facts about the relay or the command that deletes.
+// ProcessFacts are the facts about the relay or the command that wants to delete rows.
 type ProcessFacts struct {
-	Active   Fact // it has the leader lease, and is not paused
-	CaughtUp Fact // it has lately been at the end of the binlog, so it knows of each TRUNCATE
-	Surveyed Fact // it has just compared the written topics with those that Kafka has
-	// Losses must be read last, because the audit and the survey report a loss before they advance.
+	// Active means that the relay holds the leader lease and is not paused.
+	Active Fact
+	// CaughtUp means that the relay has recently been at the end of the binlog. A relay that is behind may not have read a
+	// TRUNCATE yet, after which new rows can reuse the ids of the rows that are to be deleted.
+	CaughtUp Fact
+	// Surveyed means that a topic survey has finished within the last few seconds.
+	Surveyed Fact
+	// Losses are the open possible losses. The caller must read them after the results of the audit and the topic survey.
+	// Both record a loss before they report progress, so in this order the caller cannot see the progress but miss the
+	// loss.
 	Losses Losses
 }
 
-// CommandFacts returns the facts about a process that is no relay.
+// CommandFacts returns the facts about a command such as fix, which has no leader lease, does not follow the binlog and
+// runs no topic survey.
 func CommandFacts(losses Losses) ProcessFacts {
 	return ProcessFacts{Active: DoesNotApply, CaughtUp: DoesNotApply, Surveyed: DoesNotApply, Losses: losses}
 }
 
-// NeedsSurvey reports whether Decide looks at the topics. It does if they may have changed since the evidence.
+// NeedsSurvey reports whether Decide requires a recent topic survey for this evidence and policy. A survey is required
+// when time has passed since the evidence was obtained, because a topic may have been deleted or re-created in that
+// time.
 func NeedsSurvey(e Evidence, p *outbox.Policy) bool {
 	return e == Expired || e == ReadBack || e == Stored && p.Delay > 0
 }
 
-// Decide says what happens to the rows of a batch.
+// Decide returns whether the rows of a batch may be deleted now, must wait, or must be kept. p is the cleanup policy of
+// their table.
 //
-// For example, a row is committed on Monday under a delay of a day. It waits until Tuesday, and until the audit has
-// passed it. If its topic was re-created meanwhile, the survey opens a possible loss, and the row waits for the repair.
-// If its topic is gone, it is kept, so that the rows after it can go.
+// For example, a table has action: delete with a delay (p.Delay) of one day, and a row is committed on Monday. The row
+// waits until Tuesday, and until the audit has checked it. If its topic was re-created in the meantime, the topic
+// survey opens a possible loss, and the row waits until that loss is resolved. If its topic no longer exists, the row
+// is kept instead, so that it does not block the deleting of later rows.
 func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) Decision {
 	if !acceptsEvidence(e, p) {
 		return Decision{Keep, NoEvidence}
 	}
-	if e == Polled { // a row that stays would be published again
+
+	// In poll mode, a row that stays in its table would be published again, so its DELETE never waits.
+	if e == Polled {
 		return Decision{result: Delete}
 	}
 
@@ -99,7 +122,7 @@ func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) D
 		return Decision{Wait, LossOpen}
 	case (e == Stored || e == Expired) && rows.Audited == Unmet:
 		return Decision{Wait, AwaitsAudit}
-	case e == Expired && rows.NotUpdated == Unmet: // the others have checksums
+	case e == Expired && rows.NotUpdated == Unmet: // other DELETEs detect an updated row by its checksum
 		return Decision{Wait, UnpublishedUpdate}
 	case (delayed || e == ReadBack) && process.CaughtUp == Unmet:
 		return Decision{Wait, BehindBinlog}
@@ -111,12 +134,14 @@ func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) D
 	return Decision{result: Delete}
 }
 
-// acceptsEvidence reports whether a policy deletes rows on a kind of evidence.
+// acceptsEvidence reports whether a table's policy ever deletes rows on the given kind of evidence.
 func acceptsEvidence(e Evidence, p *outbox.Policy) bool {
 	switch e {
 	case Polled, Stored, ReadBack, GivenUp:
 		return p.Action == outbox.Delete
 	case Acknowledged:
+		// Swept is set if the table has the audit or a delay. An acknowledgement is then not enough, and the sweeper deletes
+		// the rows later, after it has found them in Kafka.
 		return p.Action == outbox.Delete && !p.Swept
 	case Expired, Archived:
 		return p.Retention > 0

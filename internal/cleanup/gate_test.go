@@ -41,7 +41,8 @@ var paths = map[string]struct {
 		Stored, delays, []Reason{Inactive, NotDue, AwaitsAudit, BehindBinlog, AwaitsSurvey, TopicAbsent}, ofKafka, ofAudit,
 	},
 	"retention": {
-		Expired, retains, []Reason{Inactive, NotDue, AwaitsAudit, UnpublishedUpdate, AwaitsSurvey, TopicAbsent}, ofKafka, ofAudit,
+		Expired, retains, []Reason{Inactive, NotDue, AwaitsAudit, UnpublishedUpdate, AwaitsSurvey, TopicAbsent},
+		ofKafka, ofAudit,
 	},
 	"archive":       {Archived, retains, []Reason{Inactive, NotDue}, ofKafka, ofKafka},
 	"sweeper, fix":  {ReadBack, delays, []Reason{Inactive, BehindBinlog, AwaitsSurvey, TopicAbsent}, ofAll, ofAll},
@@ -122,7 +123,8 @@ func TestZeroValuesDeleteNothing(t *testing.T) {
 		t.Errorf("the zero decision has the error %v", err)
 	}
 	for name, path := range paths {
-		if err := Decide(path.evidence, path.policy, RowFacts{}, ProcessFacts{}).Err(); (err == nil) != (path.evidence == Polled) {
+		if err := Decide(path.evidence, path.policy,
+			RowFacts{}, ProcessFacts{}).Err(); (err == nil) != (path.evidence == Polled) {
 			t.Errorf("%s without facts: %v", name, err)
 		}
 	}
