@@ -18,7 +18,9 @@ func TestStatusGolden(t *testing.T) {
 
 		sweeper.tables[name] = tableState{leftovers: verify.RemainingRows{Count: 400, Example: "id 1042 (missing)"}}
 		s.Problems("Rows that are due to be deleted are missing from Kafka", sweeper.Problems)
-		sweeper.tables[name] = tableState{leftovers: verify.RemainingRows{Count: 400, Example: "id 1042 (missing)", AbsentTopic: golden.Topic}}
+		sweeper.tables[name] = tableState{
+			leftovers: verify.RemainingRows{Count: 400, Example: "id 1042 (missing)", AbsentTopic: golden.Topic},
+		}
 		s.Problems("Their topic no longer exists", sweeper.Problems)
 		s.Wording("internal/table/pendingrows", "Stale")
 	})

@@ -1,8 +1,12 @@
-// Package sweep deletes the rows that action: delete leaves behind, inside the active relay. Package afterpublish deletes
-// only what it finds in the binlog. That leaves the rows of a snapshot, a redrive, a repair, or a purged binlog.
+// Package sweep implements the sweeper, which runs in the active relay and deletes leftover rows. With action: delete,
+// the marker deletes the rows that it finds in the binlog. If the table has the audit or a delayed delete, the marker
+// leaves behind the rows that a snapshot, a redrive or a repair has published. It also misses the rows whose binlog was
+// purged.
 //
-// A Sweeper looks for rows that should be gone. Package verify reads them back from Kafka, and deletes those that it
-// finds there. The others are listed. Nothing is stored, so a start or a takeover finds them all again.
+// The Sweeper works in rounds. A round first probes each table: it reads up to 1,000 rows that should already be gone.
+// Only if the probe finds new rows, or a retry is due, does the round compare the table with Kafka, using package
+// verify. It deletes the rows whose records are in Kafka, and reports the others as a problem. The Sweeper stores
+// nothing in the checkpoint, because probing finds the same rows again after a restart or on another instance.
 package sweep
 
 import (
@@ -24,16 +28,21 @@ import (
 )
 
 const (
-	// Rounds are half of Options.Wait apart, within these limits. While rows are listed, they are at most problemInterval.
+	// The interval between rounds is half of Options.UsualRowLifetime, but at least minInterval and at most maxInterval.
+	// While there is a problem, the interval is at most problemInterval, so that the status soon shows when the rows are
+	// gone.
 	minInterval, maxInterval, problemInterval = time.Second, time.Hour, time.Minute
-	// readyPollInterval is how often a round that is due asks whether it may begin.
+	// readyPollInterval is how often Run checks whether the marker is ready, when a round is due but cannot start yet.
 	readyPollInterval = 250 * time.Millisecond
-	// A round that takes longer than workWithoutPause, and deletes nothing, is followed by pauseFactor times the excess.
+	// These limit the load from rounds that delete nothing. If such a round works for longer than workWithoutPause, the
+	// next round waits pauseFactor times the excess. For example, 8 seconds of work are followed by a pause of 300
+	// seconds.
 	workWithoutPause, pauseFactor = 5 * time.Second, 100
-	// comparisonTimeDivisor divides the time of comparisons in that. It includes waits for Kafka and for locks, and the same
-	// rows have a backoff of their own.
+	// comparisonTimeDivisor makes only a tenth of the time of comparisons count as work for that pause. A comparison may
+	// spend its time waiting for Kafka or for locks, and repeated comparisons of the same rows already have their own
+	// backoff.
 	comparisonTimeDivisor = 10
-	// maxPause bounds that rest, and the time after which the rows that have stayed are compared again.
+	// maxPause limits that pause. It also limits the delay before rows that could not be deleted are compared again.
 	maxPause = 24 * time.Hour
 )
 
@@ -41,43 +50,57 @@ const (
 type Options struct {
 	// UsualRowLifetime is how long a row normally stays in its table.
 	UsualRowLifetime time.Duration
-	// OpenRows finds the server and its tables.
+	// OpenRows finds the MySQL server and its outbox tables, and returns a reader for their rows.
 	OpenRows func(context.Context) (*outboxread.Reader, error)
-	// OpenVerifier connects to Kafka too, until the caller calls done.
+	// OpenVerifier returns a verifier that is connected to MySQL and Kafka. done closes the connections. It must be safe
+	// to call done more than once, and concurrently.
 	OpenVerifier func(context.Context) (_ *verify.Verifier, done func(), _ error)
-	// HasDeadLetter reports whether a row may have a dead letter that waits. It does not block.
+	// HasDeadLetter reports whether a row may have a pending dead letter. It must not block.
 	HasDeadLetter func(table, id string) bool
 	Logger        *slog.Logger
 }
 
-// Sweeper works on the tables with outbox.Policy.Swept. Its methods are safe for concurrent use.
+// Sweeper deletes and reports the leftover rows of the tables whose policy has Swept set. Its methods are safe for
+// concurrent use.
 type Sweeper struct {
 	o        Options
-	interval time.Duration
+	interval time.Duration // the usual time between two rounds
 
-	mu             sync.Mutex
-	tables         map[binlog.TableName]tableState // outlives a Run, so that a skip or a pause does not take rows off the list
-	cleanedThrough cleanedThroughFunc              // nil unless Run is running
+	mu sync.Mutex
+	// tables is kept from one call of Run to the next. A skip or a pause interrupts Run, and the reported rows must not
+	// disappear from the status because of that.
+	tables         map[binlog.TableName]tableState
+	cleanedThrough cleanedThroughFunc // nil unless Run is running
 
-	recounts atomic.Int64 // calls of Recount
+	recounts atomic.Int64 // the number of calls of Recount so far
 }
 
-// cleanedThroughFunc is afterpublish.Marker.Settled.
+// cleanedThroughFunc is the type of afterpublish.Marker.CleanedThrough. The function returns the time up to which the
+// marker has finished with a table's rows, so any older row is a leftover row. It returns the zero time while the table
+// must not be swept, for example because the relay is behind the binlog.
 type cleanedThroughFunc = func(binlog.TableName) time.Time
 
-// New starts nothing.
+// New returns a Sweeper, which does nothing until Run is called.
 func New(o Options) *Sweeper {
-	return &Sweeper{o: o, interval: min(max(o.UsualRowLifetime/2, minInterval), maxInterval), tables: map[binlog.TableName]tableState{}}
+	return &Sweeper{
+		o: o, interval: min(max(o.UsualRowLifetime/2, minInterval), maxInterval),
+		tables: map[binlog.TableName]tableState{},
+	}
 }
 
-// Run implements afterpublish.Options.Sweep. It retries every error, and may be called again after it has returned.
+// Run runs rounds until ctx ends. It implements afterpublish.Options.Sweep, so the marker calls it and passes its own
+// options, which are used for deleting. After an error, a later round tries again. Run may be called again after it has
+// returned.
 func (s *Sweeper) Run(ctx context.Context, marking *afterpublish.Options, cleanedThrough cleanedThroughFunc) {
 	s.setCleanedThrough(cleanedThrough)
 	defer s.setCleanedThrough(nil)
+
 	for pause := time.Duration(0); backoff.Sleep(ctx, pause) == nil; {
+		// The empty table name asks whether the marker is ready at all, regardless of any particular table.
 		if pause = readyPollInterval; cleanedThrough(binlog.TableName{}).IsZero() {
 			continue
 		}
+
 		began := time.Now()
 		done, err := s.runRound(ctx, marking)
 		done.took, done.hasProblems = time.Since(began), err != nil || len(s.Problems()) > 0
@@ -85,16 +108,18 @@ func (s *Sweeper) Run(ctx context.Context, marking *afterpublish.Options, cleane
 	}
 }
 
-// roundStats is what a round has done.
+// roundStats has the facts about a round that determine the pause after it.
 type roundStats struct {
 	took            time.Duration
-	comparisonTime  time.Duration // the part of took that was not spent on probes
+	comparisonTime  time.Duration // the part of took that was spent on comparing and deleting
 	deletedRows     bool
-	reachedRowLimit bool // a table has reached its limit of rows
-	hasProblems     bool // it has failed, or rows are listed
+	reachedRowLimit bool // a table has more rows to compare than one round may read
+	hasProblems     bool // the round has failed, or the Sweeper reports a problem
 }
 
-// pauseAfter returns the time between a round and the next. Rows fall due one by one, so deleting some is no reason to hurry.
+// pauseAfter returns how long to wait before the next round. The pause is never shorter than the round. Only a round
+// that has reached its row limit is continued early. Deleting some rows does not shorten the pause, because rows can
+// fall due continuously, and the rounds would then never stop.
 func (s *Sweeper) pauseAfter(e roundStats) time.Duration {
 	pause := s.interval
 	switch {
@@ -110,6 +135,8 @@ func (s *Sweeper) pauseAfter(e roundStats) time.Duration {
 	return max(pause, e.took, pauseForWork(e.took-e.comparisonTime+e.comparisonTime/comparisonTimeDivisor))
 }
 
+// pauseForWork returns the pause that a round without deletes must take after the given time of work. The result is
+// negative if the work was shorter than workWithoutPause.
 func pauseForWork(work time.Duration) time.Duration {
 	return min(pauseFactor*(work-workWithoutPause), maxPause)
 }
@@ -120,14 +147,16 @@ func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 	s.cleanedThrough = cleanedThrough
 }
 
-// runRound looks at each table, and compares its rows with Kafka if some are new or it is time to try again.
+// runRound probes each table, and sweeps the tables that have new leftover rows or whose retry is due.
 func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
 	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, before time.Time) error {
+		// Keep the topic survey running while rows remain, so that the relay notices if their topic is created again.
 		if t.leftovers.Count > 0 {
 			marking.WatchTopics(t.leftovers.AbsentTopic)
 		}
 
 		if !t.needsComparison(time.Now()) {
+			// If the probe found no new row, the table counts as compared up to this time.
 			if !t.hasRowsToCompare(false) {
 				t.comparedThrough = before
 			}
@@ -138,7 +167,7 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		n, err := s.sweepTable(ctx, marking, name, t, before)
 		done.comparisonTime += time.Since(began)
 		done.reachedRowLimit = done.reachedRowLimit || err == nil && t.scan.resumeAfter != nil
-		if err != nil { // the table's key may have changed
+		if err != nil { // start the scan again, because a changed primary key would make its position invalid
 			t.scan = tableScan{}
 		}
 		if n > 0 {
@@ -146,6 +175,8 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 			s.o.Logger.Info("deleted leftover rows after finding them in Kafka",
 				"table", name.String(), "rows", n)
 		}
+
+		// A refusal by the gate and a stop of the relay do not count as failures of the table.
 		if errors.Is(err, cleanup.ErrBlocked) || ctx.Err() != nil {
 			return err
 		}
@@ -158,7 +189,9 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 	return done, err
 }
 
-// probeEachTable probes the tables that are settled, and passes each to work. It returns the errors of all.
+// probeEachTable probes each swept table for which the marker is ready, calls work, and stores the table's new state.
+// work receives a copy of the state, which it may change, and the time before which a row must have been written to
+// count as a leftover row. An error in one table does not stop the others, and the result joins all errors.
 func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName, *tableState, time.Time) error) error {
 	rows, err := s.o.OpenRows(ctx)
 	if err != nil {
@@ -166,6 +199,7 @@ func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName
 	}
 	var session outboxread.ConnCache
 	defer session.Close()
+
 	var errs []error
 	present := map[binlog.TableName]bool{}
 	for i := range rows.Tables {
@@ -176,49 +210,58 @@ func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName
 		if !source.Policy.Swept || cleanedThrough.IsZero() {
 			continue
 		}
+
 		name := router.TableName(source.Name).String()
 		t.hasDeadLetter = func(id string) bool { return s.o.HasDeadLetter(name, id) }
 
-		// A row's own time is a little earlier than its commit.
+		// cleanedThrough is a commit time, but the probe reads a row's time column, which is set a little before the commit.
+		// Subtract a margin, so that rows which the marker is about to delete do not look like leftover rows.
 		before := cleanedThrough.Add(-min(s.interval, problemInterval))
 		probe := func() error { return t.probe(ctx, rows, source, before, &session) }
-		err := probe() // marking reports a table that cannot be read
+		err := probe() // not stored as a problem, because the marker already reports a table that cannot be read
 		if err == nil {
 			err = work(source.Name, &t, before)
 			s.storeOrProbeAgain(source.Name, &t, recounts, probe)
 		}
 		errs = append(errs, err)
 	}
+
+	// Forget the tables that no longer exist or are no longer swept.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.tables, func(name binlog.TableName, _ tableState) bool { return !present[name] })
 	return errors.Join(errs...)
 }
 
-// loadTable returns a copy of what is known about a table, and the time through which it is settled.
+// loadTable returns a copy of a table's state, and the time up to which the marker has finished with the table. The
+// time is zero if the table must not be swept now, or if Run is not running.
 func (s *Sweeper) loadTable(name binlog.TableName) (tableState, time.Time) {
 	s.mu.Lock()
 	t, cleanedThrough := s.tables[name], s.cleanedThrough
 	s.mu.Unlock()
+
 	if cleanedThrough == nil {
 		return t, time.Time{}
 	}
 	return t, cleanedThrough(name)
 }
 
-// storeOrProbeAgain stores a table that was loaded after that many recounts. After a further one it probes the table again,
-// or it would list the rows that a command has deleted meanwhile.
+// storeOrProbeAgain stores t as the state of a table. recounts is the value that s.recounts had when t was loaded. If
+// Recount has been called since, a command has deleted rows that t may still count, and storing t would bring them back
+// into the status. In that case the method first calls probe, which updates t.
 func (s *Sweeper) storeOrProbeAgain(name binlog.TableName, t *tableState, recounts int64, probe func() error) {
 	for !s.storeUnlessRecounted(name, *t, recounts) {
 		recounts = s.recounts.Load()
-		_ = probe() // after an error they stay listed until the next round
+		_ = probe() // after an error, the deleted rows are reported until the next round
 	}
 }
 
-// storeUnlessRecounted reports false, and stores nothing, if there were more recounts than that.
+// storeUnlessRecounted stores t as the state of a table, unless s.recounts no longer equals recounts, in which case it
+// returns false. If Run is not running, it discards t instead of storing it.
 func (s *Sweeper) storeUnlessRecounted(name binlog.TableName, t tableState, recounts int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.recounts.Load() != recounts {
 		return false
 	}
@@ -228,7 +271,9 @@ func (s *Sweeper) storeUnlessRecounted(name binlog.TableName, t tableState, reco
 	return true
 }
 
-// sweepTable deletes the rows of a table that Kafka has, and notes the others in t.
+// sweepTable compares the rows of a table that were written before the given time with Kafka, and deletes the rows
+// whose records it finds. It records the remaining rows in t. If the table has more rows than one round may read, the
+// next call continues with the rest.
 func (s *Sweeper) sweepTable(
 	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *tableState, before time.Time,
 ) (deleted int64, err error) {
@@ -237,11 +282,13 @@ func (s *Sweeper) sweepTable(
 		return 0, err
 	}
 	defer done()
-	defer context.AfterFunc(ctx, done)() // a request to Kafka must not delay a stop
+	defer context.AfterFunc(ctx, done)() // closing the connections interrupts a Kafka request that would delay a stop
 	v.Marking = marking
+
 	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
-		Table: router.TableName(name), Before: before, TimeSkew: t.clockLead, KeepsRowsBeforeStart: true, LeftoverRound: round,
+		Table: router.TableName(name), Before: before, TimeSkew: t.clockLead, KeepsRowsBeforeStart: true,
+		LeftoverRound: round,
 	})
 	if err != nil {
 		return 0, err
@@ -255,17 +302,19 @@ func (s *Sweeper) sweepTable(
 	found.leftovers, found.someDeletesRefused = report.Remaining(), deleted < report.DeletableCount()
 
 	t.recordRound(found, s.interval, time.Now())
-	if found.NextKey == nil {
+	if found.NextKey == nil { // the comparison has reached the end of the table
 		t.comparedThrough = before
 	}
 	return deleted, nil
 }
 
-// Recount looks at the tables at once, after a command has deleted rows. It compares none, but the next round
-// retries those that are listed.
+// Recount probes the tables at once, so that the status no longer counts the rows that a command such as fix has just
+// deleted. It does not compare rows with Kafka, but it makes the next round compare the remaining rows again.
 func (s *Sweeper) Recount(ctx context.Context) {
 	s.recounts.Add(1)
-	_ = s.probeEachTable(ctx, func(_ binlog.TableName, t *tableState, _ time.Time) error { // after an error they stay listed
+
+	// An error can be ignored. The deleted rows are then reported until the next round.
+	_ = s.probeEachTable(ctx, func(_ binlog.TableName, t *tableState, _ time.Time) error {
 		t.retryAt = time.Time{}
 		return nil
 	})

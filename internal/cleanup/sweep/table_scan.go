@@ -9,32 +9,49 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
+// This file chooses the rows that the sweeper compares with Kafka in one round. Its methods are on tableState, the
+// sweeper's state for one table. A round compares at most a million rows, so a scan of the whole table (tableScan) can
+// take several rounds.
+//
+// Finding a record in Kafka is usually cheap, but showing that a record is missing means reading the whole topic. A
+// single row without a record would make every scan that expensive. So a scan skips the rows that earlier scans could
+// not delete, until their retry is due. For example, with a one-hour interval, row 7 is found missing at 12:00. The
+// scans for new rows at 13:00 and 14:00 skip row 7. It is compared again 4 hours after the first attempt, then after 16
+// more hours, and then once a day.
+
 const (
-	// maxRowsPerRound bounds the memory of a round.
+	// maxRowsPerRound limits the rows of one table that a round compares, and so the memory that the round needs.
 	maxRowsPerRound = 1_000_000
-	// failedRowGracePeriod is how long after it has fallen due a failed row is still compared. It spans a restart.
+	// failedRowGracePeriod is how long a row that is marked as failed is still compared after it has become due for
+	// deletion. The row may have been published in the meantime. The period is long enough that a restart of the relay
+	// does not make the sweeper miss the row.
 	failedRowGracePeriod = 2 * maxInterval
 )
 
-// tableScan is the rounds that compare a table from its first key to its last. Its slices are replaced, never changed.
-//
-// Only the whole topic shows that a record is absent. So a pass leaves out the rows that have stayed, unless it is
-// their retry. Otherwise one of them would make each round read everything.
+// tableScan is the state of one comparison of a table from its first key to its last. Between two scans, it has the
+// rows that the next scan will skip. Copies of a tableScan share its slices, so the slices must be replaced instead of
+// modified.
 type tableScan struct {
-	resumeAfter json.RawMessage // the last key of a round that has reached its limit; nil between passes
+	// resumeAfter is the last key that the previous round has read, if that round reached its row limit. It is nil between
+	// scans.
+	resumeAfter json.RawMessage
 
-	skippedIDs    []uint64 // verify.HashID of the rows that it leaves out, in order
-	skippedSeen   int      // how many of them it has come across
-	undeletedIDs  []uint64 // the further rows that have stayed
-	leftovers     verify.RemainingRows
-	idsIncomplete bool // left has rows that are in neither list
+	skippedIDs    []uint64             // the sorted verify.HashID values of the rows that this scan skips
+	skippedSeen   int                  // how many of the skipped rows this scan has found in the table
+	undeletedIDs  []uint64             // the hashes of the rows that this scan has compared, but must keep
+	leftovers     verify.RemainingRows // describes the rows to report, both skipped and compared
+	idsIncomplete bool                 // some remaining rows are in neither list of hashes
 
+	// retryAt is when the skipped rows must be compared again, and retryDelay is the delay from which retryAt was
+	// computed. Unlike tableState.retryAt, this time is not postponed by scans for new rows.
 	retryDelay time.Duration
-	retryAt    time.Time // of the waiting rows
+	retryAt    time.Time
 }
 
-// nextRound returns the rows to compare, and the set to which reading adds the waiting ones.
+// nextRound returns the selection of rows for the next round. While that round reads the table, it adds to skippedSeen
+// the hash of each row of skippedIDs that it finds.
 func (t *tableState) nextRound(now time.Time) (_ verify.LeftoverRound, skippedSeen map[uint64]bool) {
+	// If a new scan begins and a retry is due, forget the skipped rows, so that the scan compares all rows.
 	if scan := &t.scan; scan.resumeAfter == nil && (now.After(t.retryAt) || now.After(scan.retryAt)) {
 		*scan = tableScan{retryDelay: scan.retryDelay}
 	}
@@ -48,11 +65,17 @@ func (t *tableState) nextRound(now time.Time) (_ verify.LeftoverRound, skippedSe
 		}
 		return t.isLeftToCommand(row)
 	}
-	return verify.LeftoverRound{Skip: skip, AfterKey: t.scan.resumeAfter, Limit: maxRowsPerRound, Hints: t.hints, EarlierRemaining: t.scan.leftovers}, skippedSeen
+
+	return verify.LeftoverRound{
+		Skip: skip, AfterKey: t.scan.resumeAfter, Limit: maxRowsPerRound, Hints: t.hints,
+		EarlierRemaining: t.scan.leftovers,
+	}, skippedSeen
 }
 
-// isLeftToCommand reports whether a row has failed, and its dead letter still waits or it has been due for long. The
-// command that publishes it deletes it.
+// isLeftToCommand reports whether the sweeper need not compare a row, because the row is marked as failed and is
+// unlikely to be in Kafka. That is the case if the row's dead letter is still pending, or if the row has been due for
+// longer than failedRowGracePeriod. The command that eventually publishes the row, such as fix or redrive, also deletes
+// it.
 func (t *tableState) isLeftToCommand(row *outboxread.Row) bool {
 	if row.State != outboxread.Failed {
 		return false
@@ -62,37 +85,47 @@ func (t *tableState) isLeftToCommand(row *outboxread.Row) bool {
 	return old || t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
 }
 
-// roundResult is what a round has found.
+// roundResult is the result of one round's comparison of one table.
 type roundResult struct {
 	verify.RoundResult
 
-	leftovers          verify.RemainingRows
-	clockLead          time.Duration
-	skippedSeen        int
-	someDeletesRefused bool // some deletable rows were not deleted
+	leftovers          verify.RemainingRows // the rows to report, including those of the scan's earlier rounds
+	clockLead          time.Duration        // how much older some rows look than their records in Kafka
+	skippedSeen        int                  // how many of the skipped rows the round has found in the table
+	someDeletesRefused bool                 // some rows were found in Kafka, but could not be deleted
 }
 
-// recordRound takes the result of a round. interval is the time between two passes.
+// recordRound adds the result of a round to the current scan. If the round has reached the end of the table,
+// recordRound also ends the scan and prepares the next. interval is the usual time between two scans.
 func (t *tableState) recordRound(r roundResult, interval time.Duration, now time.Time) {
 	scan := &t.scan
 	scan.resumeAfter, scan.leftovers, t.hints = r.NextKey, r.leftovers, r.Hints
 	scan.skippedSeen += r.skippedSeen
-	scan.idsIncomplete = scan.idsIncomplete || r.someDeletesRefused || len(scan.skippedIDs)+len(scan.undeletedIDs)+len(r.KeptIDHashes) >= verify.MaxKeptIDs
+
+	// The round does not return the ids of rows whose DELETE was refused, and the number of remembered ids is limited.
+	scan.idsIncomplete = scan.idsIncomplete || r.someDeletesRefused ||
+		len(scan.skippedIDs)+len(scan.undeletedIDs)+len(r.KeptIDHashes) >= verify.MaxKeptIDs
 	if !scan.idsIncomplete {
 		scan.undeletedIDs = slices.Concat(scan.undeletedIDs, r.KeptIDHashes)
 	}
+
 	if scan.resumeAfter != nil {
 		return
 	}
 
 	t.recordComparison(r.leftovers, r.clockLead, interval, now)
-	if scan.skippedSeen < len(scan.skippedIDs) { // some of the listed rows are gone
+
+	// If some skipped rows are no longer in the table, the reported count is outdated. Make the next scan compare all
+	// rows.
+	if scan.skippedSeen < len(scan.skippedIDs) {
 		t.retryAt = time.Time{}
 	}
 	*scan = scan.nextScan(interval, now)
 }
 
-// nextScan returns the pass after one that has ended.
+// nextScan returns the initial state of the scan that follows this finished scan. The next scan skips all rows that
+// this scan has skipped or kept. If the ids of those rows are not all known, the next scan skips nothing, because it
+// could not tell which rows are already counted.
 func (scan *tableScan) nextScan(interval time.Duration, now time.Time) tableScan {
 	skipped := slices.Concat(scan.skippedIDs, scan.undeletedIDs)
 	if scan.idsIncomplete || len(skipped) == 0 {
@@ -100,8 +133,12 @@ func (scan *tableScan) nextScan(interval time.Duration, now time.Time) tableScan
 	}
 
 	slices.Sort(skipped)
-	next := tableScan{skippedIDs: slices.Compact(skipped), leftovers: scan.leftovers, retryDelay: scan.retryDelay, retryAt: scan.retryAt}
-	if len(scan.skippedIDs) == 0 { // it has compared them all
+	next := tableScan{
+		skippedIDs: slices.Compact(skipped), leftovers: scan.leftovers, retryDelay: scan.retryDelay, retryAt: scan.retryAt,
+	}
+
+	// A scan that skipped nothing has compared all remaining rows, so their next retry is scheduled, with a longer delay.
+	if len(scan.skippedIDs) == 0 {
 		next.retryDelay = min(retryGrowth*max(scan.retryDelay, interval), maxPause)
 		next.retryAt = now.Add(next.retryDelay)
 	}

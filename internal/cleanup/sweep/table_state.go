@@ -10,74 +10,99 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
+// This file decides when the sweeper compares a table with Kafka. A comparison is expensive, so each of the sweeper's
+// rounds first runs a cheap probe, which reads up to 1,000 rows that are "due": old enough that they should have been
+// deleted. tableState remembers those rows from round to round. A comparison is needed only if the probe finds a row
+// that was not compared yet, or if it is time to retry the rows that could not be deleted.
+//
+// For example, with a one-hour interval, a probe finds row 7, and the comparison shows that its record is missing.
+// Later probes find only row 7, so the next comparisons follow after 4, 16 and then every 24 hours. A new row 9 is
+// compared without waiting for that retry.
+
 const (
-	// maxProbedRows is how many of a table's rows are remembered. Rows after them wait for the next retry.
+	// maxProbedRows is the most rows that a probe reads. If that many rows cannot be deleted, they hide any later rows
+	// from the probe, and those later rows are found only by the next retry.
 	maxProbedRows = 1000
-	// probeChunk keeps the probe of a healthy table small: its first row ends it.
+	// probeChunk is the number of rows that each SELECT of a probe reads. It is small, because in a table without leftover
+	// rows the first row is usually recent, which ends the probe.
 	probeChunk = 100
 	// retryGrowth is the factor by which the time between two comparisons of the same rows grows.
 	retryGrowth = 4
-	// maxClockLead is the most by which a time zone makes rows look older.
+	// maxClockLead limits tableState.clockLead. It is the largest difference between two time zones.
 	maxClockLead = 26 * time.Hour
-	// maxUnreportedFailures is how many sweeps in a row may fail before that is listed.
+	// maxUnreportedFailures is how many consecutive comparisons of a table may fail before the error is reported as a
+	// problem.
 	maxUnreportedFailures = 1
 )
 
 var rowHashSeed = maphash.MakeSeed()
 
-// tableState is what a Sweeper knows about one table. Its map is replaced, never changed.
+// tableState is the Sweeper's state for one table. A round works on a copy, which shares the map probedRows with the
+// stored state. So that map must be replaced instead of modified.
 type tableState struct {
-	probedRows map[uint64]probedRow // the first ones that should be gone, by a hash of their values; nil before a probe
-	clockLead  time.Duration        // see verify.Report.Lead
+	// probedRows has the rows that the latest probe found, by a hash of their values. It is nil before the first probe.
+	probedRows map[uint64]probedRow
+	// clockLead is how much older the table's rows look than they are, for example because the application writes its time
+	// column in another zone. Comparisons measure it (verify.Report.TimeSkew). Probes subtract it from their time limit,
+	// because they would otherwise keep finding rows that are not due.
+	clockLead time.Duration
 
-	leftovers  verify.RemainingRows
-	retryDelay time.Duration
-	retryAt    time.Time
+	leftovers  verify.RemainingRows // the rows that could not be deleted, which are reported as a problem
+	retryDelay time.Duration        // the delay from which retryAt was computed
+	retryAt    time.Time            // when to compare the same rows again; zero for the next round
 
-	scan            tableScan
-	nextScanAt      time.Time // before which new rows begin no pass
-	comparedThrough time.Time // rows from before it were compared, or are presumed to be
-	hints           verify.OffsetHints
+	scan            tableScan          // the progress of a comparison, which can take several rounds
+	nextScanAt      time.Time          // new rows do not start a comparison before this time
+	comparedThrough time.Time          // older rows were compared, or are assumed to have been before a restart
+	hints           verify.OffsetHints // where earlier comparisons found records in Kafka
 
-	hasDeadLetter func(id string) bool // may be nil
+	hasDeadLetter func(id string) bool // reports whether a row may have a pending dead letter; may be nil
 
-	failures int // in a row
-	err      error
+	failures int   // the number of consecutive comparisons that have failed
+	err      error // the latest error, once failures exceeds maxUnreportedFailures
 }
 
 // probedRow is a row that a probe has found.
 type probedRow struct {
-	firstSeen       time.Time // first
-	isDue           bool      // a row without a time is due only once it was seen for long enough
-	isPending       bool      // it is not marked as failed
-	isMarkedSent    bool      // see outboxread.Row.CalledSent
-	wasCompared     bool
-	isLeftToCommand bool // see isLeftToCommand
-	hasDeadLetter   bool // it may have a dead letter that waits
+	firstSeen       time.Time // when a probe first found the row
+	isDue           bool      // the row is old enough to be deleted
+	isPending       bool      // the row is not marked as failed
+	isMarkedSent    bool      // a column suggests that another publisher has sent the row
+	wasCompared     bool      // a comparison has finished since the row became due
+	isLeftToCommand bool      // the row has failed, and the command that publishes it will delete it
+	hasDeadLetter   bool      // the row may have a pending dead letter
 }
 
-// probe reads the first rows that were written before a time.
+// probe reads the first maxProbedRows rows of source that were written before the given time or that have no time, and
+// records them in t.
 func (t *tableState) probe(
 	ctx context.Context, rows *outboxread.Reader, source *outboxread.Table, before time.Time, s *outboxread.ConnCache,
 ) error {
 	found, now := map[uint64]probedRow{}, time.Now()
-	// Restarts could otherwise keep a row from ever being seen for a whole delay.
+
+	// A row without a time is normally due only once the probes have seen it for long enough. With a delayed delete that
+	// can take days, and each restart would begin the wait again. So the first probe treats such rows as due. The
+	// comparison still checks their age, by the timestamps of their records.
 	presumeDue := t.probedRows == nil && source.Policy.Delay > 0
 	scanOptions := outboxread.Scan{ConnCache: s, ChunkRows: probeChunk, OnlyNeededColumns: true}
 	t.comparedThrough = cmp.Or(t.comparedThrough, before)
-	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.clockLead), maxProbedRows, scanOptions, func(row *outboxread.Row) error {
-		hash := hashRowValues(row)
-		c, known := t.probedRows[hash]
-		if !known {
-			c.firstSeen = now
-		}
-		c.isDue = c.isDue || row.Micros != 0 || presumeDue || c.firstSeen.Before(before)
-		c.isPending, c.isMarkedSent = row.State != outboxread.Failed, row.LooksSent
-		c.isLeftToCommand = t.isLeftToCommand(row)
-		c.hasDeadLetter = t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
-		found[hash] = c
-		return nil
-	})
+
+	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.clockLead), maxProbedRows,
+		scanOptions, func(row *outboxread.Row) error {
+			hash := hashRowValues(row)
+			c, known := t.probedRows[hash]
+			if !known {
+				c.firstSeen = now
+			}
+
+			// A row with a time (Micros) is due, because ReadLeftovers returns such a row only if it is old enough.
+			c.isDue = c.isDue || row.Micros != 0 || presumeDue || c.firstSeen.Before(before)
+			c.isPending, c.isMarkedSent = row.State != outboxread.Failed, row.LooksSent
+			c.isLeftToCommand = t.isLeftToCommand(row)
+			c.hasDeadLetter = t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
+			found[hash] = c
+			return nil
+		})
 	if err == nil {
 		t.recordProbe(found)
 	}
@@ -93,15 +118,21 @@ func hashRowValues(row *outboxread.Row) uint64 {
 	return h.Sum64()
 }
 
-// recordProbe takes the result of a probe. It lowers the number of listed rows if some have gone.
+// recordProbe stores the rows that a probe has found. If the probe shows that some of the reported rows are gone,
+// recordProbe lowers their count without waiting for a comparison.
 func (t *tableState) recordProbe(found map[uint64]probedRow) {
+	// If the dead letter of a compared row is no longer pending, a command may have published the row. Compare it again in
+	// the next round.
 	for hash, c := range found {
-		if was := t.probedRows[hash]; was.wasCompared && was.hasDeadLetter && !c.hasDeadLetter { // a command may have published it
+		if was := t.probedRows[hash]; was.wasCompared && was.hasDeadLetter && !c.hasDeadLetter {
 			t.retryAt = time.Time{}
 		}
 	}
 
 	t.probedRows = found
+
+	// Estimate how many rows a comparison would report now. A comparison does not report the rows that were discarded on
+	// purpose, or that another publisher seems to have sent.
 	var due, pending, sent int64
 	for _, c := range found {
 		if c.isDue {
@@ -118,27 +149,40 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 
 	switch {
 	case due == 0:
-		*t = tableState{probedRows: found, clockLead: t.clockLead, nextScanAt: t.nextScanAt, comparedThrough: t.comparedThrough, hints: t.hints}
+		// The table has no leftover rows, so clear the reported rows, the retries and the errors.
+		*t = tableState{
+			probedRows: found, clockLead: t.clockLead, nextScanAt: t.nextScanAt, comparedThrough: t.comparedThrough,
+			hints: t.hints,
+		}
 	case len(found) < maxProbedRows && pending < t.leftovers.Count:
-		t.leftovers.Count, t.retryAt = pending, time.Time{} // the first of them may be another now
+		// The probe has seen all due rows, and they are fewer than reported. The row that the problem gives as an example may
+		// be gone too, so compare again in the next round.
+		t.leftovers.Count, t.retryAt = pending, time.Time{}
 	}
 }
 
-// needsComparison reports whether a row is due that was not compared yet, or not lately.
+// needsComparison reports whether this round should compare the table with Kafka. It should if a comparison is
+// unfinished, if the probe has found a new due row, or if the retry of the known rows is due.
 func (t *tableState) needsComparison(now time.Time) bool {
 	retryIsDue := now.After(t.retryAt)
 	listMayBeStale := retryIsDue && t.leftovers.Count != 0
+
 	switch {
 	case t.scan.resumeAfter != nil:
 		return true
-	case now.Before(t.nextScanAt) && !listMayBeStale: // only a list that may be stale cannot wait
+	case now.Before(t.nextScanAt) && !listMayBeStale:
+		// Rounds are more frequent while there is a problem, but new rows are still compared only at the usual interval.
+		// Only a retry of the reported rows may come sooner, so that the status does not stay outdated.
 		return false
 	}
 	return t.hasRowsToCompare(retryIsDue)
 }
 
-// hasRowsToCompare reports whether the probe has found a reason for a pass: a new row, or with again any row.
+// hasRowsToCompare reports whether the latest probe has found a due row that is worth comparing. Rows that were already
+// compared count only if includeCompared is set.
 func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
+	// A failed row that is left to a command is normally no reason for a comparison. But if the probe has reached its
+	// limit, such rows may hide other rows, which only a comparison would find.
 	hidesOthers := len(t.probedRows) >= maxProbedRows
 	for _, c := range t.probedRows {
 		isWorthComparing := c.isDue && (!c.isLeftToCommand || hidesOthers)
@@ -149,8 +193,11 @@ func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
 	return false
 }
 
-// recordComparison takes the result of a comparison. interval is the time between two rounds.
+// recordComparison records that a comparison has reached the end of the table, and schedules the retry. left describes
+// the rows that remain, clockLead is the value that the comparison has measured, and interval is the usual time between
+// two rounds.
 func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, interval time.Duration, now time.Time) {
+	// Mark the due rows as compared. If any of them is new, the retry delay starts again from the interval.
 	rows := make(map[uint64]probedRow, len(t.probedRows))
 	for hash, c := range t.probedRows {
 		if c.isDue && !c.wasCompared {
@@ -158,17 +205,20 @@ func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, inte
 		}
 		rows[hash] = c
 	}
+
 	t.probedRows, t.leftovers, t.clockLead = rows, left, min(max(t.clockLead, clockLead), maxClockLead)
 	t.retryDelay = min(retryGrowth*t.retryDelay, maxPause)
 	t.retryAt, t.nextScanAt = now.Add(t.retryDelay), now.Add(interval)
 }
 
-// recordAttempt takes the result of a sweep, and reports whether its error is listed from now on.
+// recordAttempt records whether an attempt to compare and delete the table's rows has failed. It returns true only for
+// the failure at which the error starts to be reported, so that the caller logs the error once.
 func (t *tableState) recordAttempt(err error) bool {
 	if err == nil {
 		t.failures, t.err = 0, nil
 		return false
 	}
+
 	t.failures++
 	if t.failures > maxUnreportedFailures {
 		t.err = err
