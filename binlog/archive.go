@@ -42,13 +42,13 @@ type archive struct {
 type archivedFile struct {
 	*binlogfile.File
 
-	needs   *gtid.Set // the purged transactions that precede it
-	count   uint64    // of needs
-	seeded  uint32    // if it is the first after a backup, the second before its first transaction
-	foreign error     // why it does not fit the server, or nil
-	stale   bool      // the server wrote it before a reset
-	// unproved is set if nothing shows that it leads to the server, and no hole would halt the Reader after it.
-	unproved *loss.Loss
+	needs       *gtid.Set // the purged transactions that precede it
+	count       uint64    // of needs
+	seeded      uint32    // if it is the first after a backup, the second before its first transaction
+	foreign     error     // why it does not fit the server, or nil
+	beforeReset bool      // the server wrote it before a reset
+	// unverifiedLoss is set if nothing shows that it leads to the server, and no hole would halt the Reader after it.
+	unverifiedLoss *loss.Loss
 
 	trusted bool            // it is known to continue the position's history
 	end     *binlogfile.End // set once it was read to its closing event
@@ -118,7 +118,7 @@ func (a *archive) refresh(ctx context.Context, c *Conn, s *Server, kind gtid.Kin
 		if f.Err != nil {
 			continue
 		}
-		f.needs, f.unproved = gtid.Intersect(f.Before, s.Purged), nil
+		f.needs, f.unverifiedLoss = gtid.Intersect(f.Before, s.Purged), nil
 		f.count = f.needs.Count()
 		if f.unlogged != nil {
 			f.needs.AddSet(f.unlogged)

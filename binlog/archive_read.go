@@ -84,7 +84,7 @@ func (r *Reader) openArchived(ctx context.Context, f *archivedFile, s *Server) e
 	r.dump.pos = wire.FileStart
 	r.archive.last = f
 	r.log.Info("reading a purged binlog from source.binlog_dir", "file", f.Name)
-	r.lose(f.unproved)
+	r.lose(f.unverifiedLoss)
 	return nil
 }
 
@@ -152,7 +152,7 @@ func (r *Reader) beginArchived(ev *wire.Event) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrCorrupt, err)
 	}
-	if d.file.stale && a.reissued.Contains(id) {
+	if d.file.beforeReset && a.reissued.Contains(id) {
 		return errBeforeReset
 	}
 	// No skip can name a transaction without a GTID. A scan cannot report a loss, so it halts there.

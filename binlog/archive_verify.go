@@ -130,12 +130,12 @@ func (a *archive) looksLikeOwnFile(f *archivedFile) bool {
 // own files, because a replica may have filtered out rows.
 func (a *archive) chooseNextFile(ctx context.Context, g *gtidState) (*archivedFile, error) {
 	switch f, err := a.nextVerifiedFile(ctx, g, true); {
-	case err != nil, f != nil && f.unproved == nil:
+	case err != nil, f != nil && f.unverifiedLoss == nil:
 		return f, err
 	case f != nil:
 		// The server's own file could not be verified, and another server's file may do better. If the second search chooses
 		// the same file, it sets unproved again.
-		f.unproved = nil
+		f.unverifiedLoss = nil
 	}
 	return a.nextVerifiedFile(ctx, g, false)
 }
@@ -168,7 +168,7 @@ func (a *archive) nextVerifiedFile(ctx context.Context, g *gtidState, onlyOwn bo
 func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set) error {
 	// A stale file is already known to be from before a reset. It is used only for the transactions of a data backup from
 	// which the server was restored.
-	if !f.usable() || f.stale {
+	if !f.usable() || f.beforeReset {
 		return nil
 	}
 
@@ -185,7 +185,7 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 	// the server generated. Any other file is verified by a commit time, if it has one to compare.
 	own, generated := a.looksLikeOwnFile(f), len(a.server.newestOwnRanges(supplied, supplied)) > 0
 	if own && (f.MariaDB || generated) {
-		if err := a.checkOwnFileChain(ctx, f, read); err != nil || !f.usable() || f.unproved != nil {
+		if err := a.checkOwnFileChain(ctx, f, read); err != nil || !f.usable() || f.unverifiedLoss != nil {
 			return err
 		}
 	} else if compared, err := a.compareUnpurgedCommit(ctx, f); compared || err != nil {
@@ -255,7 +255,7 @@ func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have 
 
 		after := a.find(leads)
 		if after == nil {
-			f.unproved = unverifiedFileLoss(f, at, next)
+			f.unverifiedLoss = unverifiedFileLoss(f, at, next)
 			return nil
 		}
 		at = after
@@ -298,7 +298,7 @@ func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *
 		}
 
 		if !follows(next.File, at.File) {
-			f.unproved = unverifiedFileLoss(f, at, next)
+			f.unverifiedLoss = unverifiedFileLoss(f, at, next)
 			return nil
 		}
 
@@ -414,10 +414,10 @@ func unverifiedFileLoss(f, last, next *archivedFile) *loss.Loss {
 // or nil if there is no such file.
 func (a *archive) unverifiedLossBefore(position *gtid.Set) *loss.Loss {
 	f := a.find(func(f *archivedFile) bool {
-		return f.unproved != nil && position.ContainsSet(gtid.Intersect(&f.contents.gtids, a.purged))
+		return f.unverifiedLoss != nil && position.ContainsSet(gtid.Intersect(&f.contents.gtids, a.purged))
 	})
 	if f == nil {
 		return nil
 	}
-	return f.unproved
+	return f.unverifiedLoss
 }

@@ -51,7 +51,7 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	var last *archivedFile       // of the own files numbered below a.oldest, the one that most transactions precede
 	begun := map[uint64]uint32{} // for each file number, the creation time of the newest own file
 	for _, f := range a.files {
-		f.stale = false
+		f.beforeReset = false
 		matchesServer := f.Err == nil && f.ServerID == a.oldest.ServerID && strings.HasSuffix(f.Base, base)
 		if !matchesServer || f.Created >= a.oldest.Created {
 			continue
@@ -93,8 +93,8 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	// so a stale file has other transactions under the same GTIDs, if this server generated them.
 	a.reissued = gtid.Intersect(a.logged, a.generated)
 	for _, f := range earlier {
-		f.stale = f.Created <= before || f.Number >= a.oldest.Number
-		if f.stale && !gtid.Intersect(f.Before, a.reissued).IsEmpty() {
+		f.beforeReset = f.Created <= before || f.Number >= a.oldest.Number
+		if f.beforeReset && !gtid.Intersect(f.Before, a.reissued).IsEmpty() {
 			f.foreign = errBeforeReset
 		}
 	}

@@ -53,7 +53,7 @@ func (r *Reader) connect(ctx context.Context) error {
 		err := r.attempt(ctx, l)
 		if err == nil {
 			r.retry.rotation.Worked()
-			clear(r.retry.lacked)
+			clear(r.retry.missingEarlier)
 			return nil
 		}
 		if ctx.Err() != nil {

@@ -28,9 +28,9 @@ type retryState struct {
 	refusals  map[string]refusal
 	fallbacks map[string]servercheck.Severity // readable servers that were passed over in the hope of a better one
 	left      gtid.UUID                       // the server whose dump has just ended with errBetterServer
-	// lacked are GTIDs that a server was seen to lack and may assign again, with no other trace. They are kept while
+	// missingEarlier are GTIDs that a server was seen to lack and may assign again, with no other trace. They are kept while
 	// the Reader waits for another server.
-	lacked map[serverAt]*gtid.Set
+	missingEarlier map[serverAt]*gtid.Set
 	// unlogged has the servers that were seen leaving rows out of their binlogs since the last dump.
 	unlogged map[gtid.UUID]*unloggedRows
 	// gtidsOff is set if the server of the Reader's coordinates was seen without GTIDs since the last dump.
@@ -51,7 +51,7 @@ type refusal struct {
 func newRetryState(o *Options) retryState {
 	return retryState{
 		rotation: NewTour(o.Login, o.Addresses), refusals: map[string]refusal{},
-		fallbacks: map[string]servercheck.Severity{}, lacked: map[serverAt]*gtid.Set{},
+		fallbacks: map[string]servercheck.Severity{}, missingEarlier: map[serverAt]*gtid.Set{},
 		unlogged: map[gtid.UUID]*unloggedRows{},
 	}
 }

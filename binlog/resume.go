@@ -46,9 +46,9 @@ type positionChange struct {
 	// deleted holds the transactions that were read in MariaDB GTID domains which the server has since deleted. They are
 	// removed from the position.
 	deleted *gtid.Set
-	// regained holds errant transactions that an earlier connect removed from the position, and that this server has
+	// errantToRestore holds errant transactions that an earlier connect removed from the position, and that this server has
 	// executed and purged. They are added back, because they were read and so are not a gap.
-	regained *gtid.Set
+	errantToRestore *gtid.Set
 	// lost holds the transactions of a divergence. They are removed from the position (Options.ContinueDiverged).
 	lost *gtid.Set
 	// gap holds the transactions of a gap. They are added to the position unread (Options.SkipGap).
@@ -213,7 +213,7 @@ func (r *Reader) comparePosition(
 
 	// Errant transactions that were removed from the position earlier must not count as a gap.
 	if regained := r.servers.forgottenIn(gtid.Minus(s.Purged, read)); !regained.IsEmpty() {
-		change.regained, read = regained, read.Clone()
+		change.errantToRestore, read = regained, read.Clone()
 		read.AddSet(regained)
 	}
 
@@ -273,7 +273,7 @@ func (r *Reader) findDivergence(
 
 	// lacked holds the GTIDs that were missing from this server at an earlier attempt. If the server has one of them now,
 	// it is taken to have assigned that GTID to a new transaction.
-	switch lacked := gtid.Intersect(read, r.retry.lacked[serverAt{s.UUID, s.Address}]); {
+	switch lacked := gtid.Intersect(read, r.retry.missingEarlier[serverAt{s.UUID, s.Address}]); {
 	case !reused.IsEmpty(), !missing.ContainsSet(lacked):
 		reused.AddSet(missing)
 		reused.AddSet(lacked)
@@ -287,7 +287,7 @@ func (r *Reader) findDivergence(
 	}
 
 	if !diverged.Retry && diverged.Lost != nil {
-		r.retry.lacked[serverAt{s.UUID, s.Address}] = diverged.Lost
+		r.retry.missingEarlier[serverAt{s.UUID, s.Address}] = diverged.Lost
 	}
 
 	// A server that was reset or restored may also have lost transactions that the Reader never read.
@@ -430,7 +430,7 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 		r.gtids.skipped.AddSet(gap)
 	}
 
-	if regained := change.regained; regained != nil {
+	if regained := change.errantToRestore; regained != nil {
 		r.skipPurged(regained)
 		r.servers.addErrant(regained.Clone())
 	}

@@ -77,7 +77,7 @@ func (p *binlogInput) step(read, enqueue context.Context, tx *binlog.Transaction
 	if p.retry.halted() && p.Status().Connected {
 		p.retry.recovered()
 	}
-	p.exceptions.beginTransaction(tx)
+	p.decider.beginTransaction(tx)
 	if p.follower != nil {
 		if err := p.follower.beforeTransaction(read, p.Source, tx); err != nil {
 			return err

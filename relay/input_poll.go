@@ -154,7 +154,7 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
 	p.progress.tableWaits.Store(max(p.WaitingSince().UnixMicro(), 0))
 	// Every row that was waiting has been claimed.
-	if skip := p.exceptions.skips.pollRequest; skip.isPending() && p.Passed() {
+	if skip := p.decider.skips.pollRequest; skip.isPending() && p.Passed() {
 		if err := p.Settled(read); err != nil {
 			return err
 		}

@@ -88,7 +88,7 @@ func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
 	// If an earlier session has read this transaction, its FilledLater entries are already stored. Adding them again
 	// would count a row twice if the row list has only counted that row, without storing its id.
 	readBeforeHalt := u.readBeforeHalt != nil && u.readBeforeHalt.Contains(id)
-	if readBeforeHalt || u.pump.exceptions.wasReadDuringStall(id) {
+	if readBeforeHalt || u.pump.decider.wasReadDuringStall(id) {
 		all = slices.DeleteFunc(all, func(f rowlist.Entry) bool { return f.Reason == rowlist.FilledLater })
 	}
 

@@ -39,7 +39,7 @@ type session struct {
 	saved    *savedState // the saver's
 	poison   *poisonHandler
 	stalls   *stalls
-	keeps    *headroomWatch
+	headroom *headroomWatch
 	known    *knownPoison             // where the pump must halt, or nil
 	permit   *poisonrows.PermitCursor // may be nil
 	read     *gtid.Set                // as in skipRequest; may be nil
@@ -66,8 +66,8 @@ type session struct {
 	committer *committer       // nil unless the sink is Transactional
 	encoder   *retryingEncoder // nil without Options.Encoder
 
-	pulses pulses
-	doubts ruleWarnings
+	pulses       pulses
+	ruleWarnings ruleWarnings
 
 	confirmed atomic.Uint64 // lease term in which no other instance can have been active
 
@@ -96,10 +96,10 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	s.poison.onFailed, s.poison.onSkipped = func(_, _, _ string) {}, func(string) {}
 	held := hold.NewLedger(tracker, r.o.rulesFingerprint(), c.Stalled)
 	source := func() binlog.Status { return s.currentInput().Status() }
-	s.keeps = &headroomWatch{o: s.o, log: s.log, saved: s.saved, tracker: tracker, held: held, sourceStatus: source}
+	s.headroom = &headroomWatch{o: s.o, log: s.log, saved: s.saved, tracker: tracker, held: held, sourceStatus: source}
 	s.stalls = &stalls{
 		o: s.o, log: s.log, pausing: s.pausing, tracker: tracker, progress: s.progress, saved: s.saved,
-		poison: s.poison, binlogRetention: s.keeps, held: held, skips: topicSkips{stored: c.TopicSkips},
+		poison: s.poison, binlogRetention: s.headroom, held: held, skips: topicSkips{stored: c.TopicSkips},
 		hooks: stallHooks{
 			acked: s.acked, poisoned: s.poisoned, recordLoss: s.lost, endSession: s.end,
 			allowed: s.allowed, lastSaveError: s.lastSave, sourceStatus: source,
@@ -178,7 +178,7 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 		defer s.encoder.register(reg)
 	}
 	s.pump = newPump(s, s.stalls.wrapSink(s.sink, s.encoder))
-	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.keeps.run(ctx, reg) })
+	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.headroom.run(ctx, reg) })
 	if s.o.OpenPoller != nil {
 		return s.openPolling()
 	}
@@ -394,7 +394,7 @@ func (s *session) drain(ctx context.Context, patient bool) {
 	}
 }
 
-// lastSaveError stores the final position. A relay that lost its lease leaves the store to the next one.
+// lastSave stores the final position. A relay that lost its lease leaves the store to the next one.
 func (s *session) lastSave() error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 
 // boundTables has the bindings that a pump has made.
 type boundTables struct {
-	rules  *rulehistory.Recorder // may be nil
-	doubts *ruleWarnings
+	rules        *rulehistory.Recorder // may be nil
+	ruleWarnings *ruleWarnings
 
 	bindings map[*event.Table]*router.Binding
 	last     boundTable   // of the previous row
@@ -40,7 +40,7 @@ func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 			clear(p.tables.bindings)
 		}
 		p.tables.bindings[t] = b
-		p.tables.doubts.logNew(p.log, tableName(t), b.Doubts())
+		p.tables.ruleWarnings.logNew(p.log, tableName(t), b.Doubts())
 	}
 	p.tables.last = boundTable{t, b, p.metrics.rows.WithLabelValues(p.metrics.tables.Of(tableName(t)))}
 	if p.from.batch != nil {

@@ -28,15 +28,15 @@ type pump struct {
 	pausing *pausing
 	pulse   *pulse
 
-	sink       Sink
-	committer  *committer // nil unless the sink is Transactional
-	tracker    *checkpoint.Tracker
-	progress   *progress
-	held       *hold.Ledger
-	poison     *poisonHandler
-	exceptions rowDecider
-	tables     boundTables
-	retry      sourceRetry
+	sink      Sink
+	committer *committer // nil unless the sink is Transactional
+	tracker   *checkpoint.Tracker
+	progress  *progress
+	held      *hold.Ledger
+	poison    *poisonHandler
+	decider   rowDecider
+	tables    boundTables
+	retry     sourceRetry
 
 	unfinished checkpoint.Begun // the rows enqueued of the transaction in which the pump halted
 }
@@ -71,9 +71,9 @@ func newPump(s *session, sink Sink) *pump {
 		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, pulse: &s.pulses.pump,
 		sink: sink, committer: s.committer, tracker: s.tracker, progress: s.progress, held: s.stalls.held, poison: s.poison,
 
-		exceptions: newRowDecider(s),
-		tables:     boundTables{rules: s.saver.rules, doubts: &s.doubts, bindings: map[*event.Table]*router.Binding{}},
-		retry:      sourceRetry{o: s.o, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
+		decider: newRowDecider(s),
+		tables:  boundTables{rules: s.saver.rules, ruleWarnings: &s.ruleWarnings, bindings: map[*event.Table]*router.Binding{}},
+		retry:   sourceRetry{o: s.o, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
 	}
 }
 
@@ -105,7 +105,7 @@ func (p *pump) run(read, enqueue context.Context, current func() input) error {
 func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, _ error) {
 	p.pulse.enter(phaseWorking)
 	defer p.pulse.enter(phaseWaiting)
-	if err := p.exceptions.haltIfKnownPoison(&p.currentRow); err != nil {
+	if err := p.decider.haltIfKnownPoison(&p.currentRow); err != nil {
 		return false, err
 	}
 
@@ -120,7 +120,7 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, _ erro
 	outcome, err := p.o.Router.Route(table.binding, p.row.Cells, metaOf(&p.row, p.from.name, micros), p.row.Number, &p.rec)
 
 	// Decide what becomes of it.
-	d := p.exceptions.decide(ctx, &p.currentRow, outcome, err)
+	d := p.decider.decide(ctx, &p.currentRow, outcome, err)
 	if p.o.Trace != nil && d.hasRecord() {
 		p.rec.Trace = p.o.Trace(&p.row, &p.rec, micros)
 	}

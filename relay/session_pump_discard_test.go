@@ -27,7 +27,7 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 		insert.Table = "app.o"
 		rows = append(rows, poisonrows.Row{Insert: insert, State: poisonrows.Gone})
 	}
-	e := &s.pump.exceptions
+	e := &s.pump.decider
 	e.permit = poisonrows.NewPermitCursor(&poisonrows.Permit{Rows: rows},
 		func(_ context.Context, asked poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 			return make([]poisonrows.TableVersion, len(asked)), nil

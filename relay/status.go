@@ -195,7 +195,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		found.addWithWarning(st, w)
 	}
 	found.addWithWarning(st, problem.FromLines(sink.Warnings, sink.Problems, problem.Other)...)
-	found.addWithWarning(st, s.doubts.problems()...)
+	found.addWithWarning(st, s.ruleWarnings.problems()...)
 	st.Source = SourceStatus{
 		Connected: src.Connected, Searching: src.Searching, Address: src.Address, Since: src.Since,
 		LastError: Sentence(src.LastError), ReplicaDelaySeconds: src.ReplicaDelay.Seconds(),
@@ -227,7 +227,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		lag = time.Since(st.Snapshot.StartedAt) // the binlog since then is unread
 	}
 	st.LagSeconds = max(lag, src.ReplicaDelay, 0).Seconds()
-	if near, ok := s.keeps.purgeNearProblem(max(lag, 0)); ok {
+	if near, ok := s.headroom.purgeNearProblem(max(lag, 0)); ok {
 		st.PurgeNear = near.Line()
 		found.add(near)
 	}

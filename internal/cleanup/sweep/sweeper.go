@@ -287,7 +287,7 @@ func (s *Sweeper) sweepTable(
 
 	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
-		Table: router.TableName(name), Before: before, TimeSkew: t.clockLead, KeepsRowsBeforeStart: true,
+		Table: router.TableName(name), Before: before, TimeSkew: t.timeSkew, KeepsRowsBeforeStart: true,
 		LeftoverRound: round,
 	})
 	if err != nil {
@@ -295,7 +295,7 @@ func (s *Sweeper) sweepTable(
 	}
 	defer report.Close()
 
-	found := roundResult{RoundResult: report.RoundResult(), clockLead: report.TimeSkew(), skippedSeen: len(skippedSeen)}
+	found := roundResult{RoundResult: report.RoundResult(), timeSkew: report.TimeSkew(), skippedSeen: len(skippedSeen)}
 	if deleted, err = report.DeleteDelivered(ctx); err != nil {
 		return deleted, err
 	}

@@ -81,7 +81,7 @@ func (t *tableState) isLeftToCommand(row *outboxread.Row) bool {
 		return false
 	}
 
-	old := row.Micros != 0 && time.UnixMicro(row.Micros).Before(t.comparedThrough.Add(-t.clockLead-failedRowGracePeriod))
+	old := row.Micros != 0 && time.UnixMicro(row.Micros).Before(t.comparedThrough.Add(-t.timeSkew-failedRowGracePeriod))
 	return old || t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
 }
 
@@ -90,7 +90,7 @@ type roundResult struct {
 	verify.RoundResult
 
 	leftovers          verify.RemainingRows // the rows to report, including those of the scan's earlier rounds
-	clockLead          time.Duration        // how much older some rows look than their records in Kafka
+	timeSkew           time.Duration        // how much older some rows look than their records in Kafka
 	skippedSeen        int                  // how many of the skipped rows the round has found in the table
 	someDeletesRefused bool                 // some rows were found in Kafka, but could not be deleted
 }
@@ -113,7 +113,7 @@ func (t *tableState) recordRound(r roundResult, interval time.Duration, now time
 		return
 	}
 
-	t.recordComparison(r.leftovers, r.clockLead, interval, now)
+	t.recordComparison(r.leftovers, r.timeSkew, interval, now)
 
 	// If some skipped rows are no longer in the table, the reported count is outdated. Make the next scan compare all
 	// rows.

@@ -91,7 +91,7 @@ func TestOnlyAFailedRowThatIsLongDueAwaitsACommand(t *testing.T) {
 		"undated":      {row: outboxread.Row{State: outboxread.Failed}},
 		"pending":      {row: outboxread.Row{State: outboxread.Unmarked, Micros: old}},
 	} {
-		known := tableState{comparedThrough: now, clockLead: c.lead}
+		known := tableState{comparedThrough: now, timeSkew: c.lead}
 		if round, _ := known.nextRound(now); round.Skip(&c.row) != c.want {
 			t.Errorf("%s: left out is %t", name, !c.want)
 		}

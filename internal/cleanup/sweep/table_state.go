@@ -28,8 +28,8 @@ const (
 	probeChunk = 100
 	// retryGrowth is the factor by which the time between two comparisons of the same rows grows.
 	retryGrowth = 4
-	// maxClockLead limits tableState.clockLead. It is the largest difference between two time zones.
-	maxClockLead = 26 * time.Hour
+	// maxTimeSkew limits tableState.timeSkew. It is the largest difference between two time zones.
+	maxTimeSkew = 26 * time.Hour
 	// maxUnreportedFailures is how many consecutive comparisons of a table may fail before the error is reported as a
 	// problem.
 	maxUnreportedFailures = 1
@@ -42,10 +42,10 @@ var rowHashSeed = maphash.MakeSeed()
 type tableState struct {
 	// probedRows has the rows that the latest probe found, by a hash of their values. It is nil before the first probe.
 	probedRows map[uint64]probedRow
-	// clockLead is how much older the table's rows look than they are, for example because the application writes its time
+	// timeSkew is how much older the table's rows look than they are, for example because the application writes its time
 	// column in another zone. Comparisons measure it (verify.Report.TimeSkew). Probes subtract it from their time limit,
 	// because they would otherwise keep finding rows that are not due.
-	clockLead time.Duration
+	timeSkew time.Duration
 
 	leftovers  verify.RemainingRows // the rows that could not be deleted, which are reported as a problem
 	retryDelay time.Duration        // the delay from which retryAt was computed
@@ -87,7 +87,7 @@ func (t *tableState) probe(
 	scanOptions := outboxread.Scan{ConnCache: s, ChunkRows: probeChunk, OnlyNeededColumns: true}
 	t.comparedThrough = cmp.Or(t.comparedThrough, before)
 
-	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.clockLead), maxProbedRows,
+	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.timeSkew), maxProbedRows,
 		scanOptions, func(row *outboxread.Row) error {
 			hash := hashRowValues(row)
 			c, known := t.probedRows[hash]
@@ -151,7 +151,7 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 	case due == 0:
 		// The table has no leftover rows, so clear the reported rows, the retries and the errors.
 		*t = tableState{
-			probedRows: found, clockLead: t.clockLead, nextScanAt: t.nextScanAt, comparedThrough: t.comparedThrough,
+			probedRows: found, timeSkew: t.timeSkew, nextScanAt: t.nextScanAt, comparedThrough: t.comparedThrough,
 			hints: t.hints,
 		}
 	case len(found) < maxProbedRows && pending < t.leftovers.Count:
@@ -194,7 +194,7 @@ func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
 }
 
 // recordComparison records that a comparison has reached the end of the table, and schedules the retry. left describes
-// the rows that remain, clockLead is the value that the comparison has measured, and interval is the usual time between
+// the rows that remain, timeSkew is the value that the comparison has measured, and interval is the usual time between
 // two rounds.
 func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, interval time.Duration, now time.Time) {
 	// Mark the due rows as compared. If any of them is new, the retry delay starts again from the interval.
@@ -206,7 +206,7 @@ func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, inte
 		rows[hash] = c
 	}
 
-	t.probedRows, t.leftovers, t.clockLead = rows, left, min(max(t.clockLead, clockLead), maxClockLead)
+	t.probedRows, t.leftovers, t.timeSkew = rows, left, min(max(t.timeSkew, clockLead), maxTimeSkew)
 	t.retryDelay = min(retryGrowth*t.retryDelay, maxPause)
 	t.retryAt, t.nextScanAt = now.Add(t.retryDelay), now.Add(interval)
 }

@@ -51,8 +51,8 @@ func TestAProbeLowersTheListedRows(t *testing.T) {
 			t.Errorf("%d rows are listed, want %d", known.leftovers.Count, len(found))
 		}
 	}
-	if known.clockLead != maxClockLead {
-		t.Errorf("the lead is %v, want %v", known.clockLead, maxClockLead)
+	if known.timeSkew != maxTimeSkew {
+		t.Errorf("the lead is %v, want %v", known.timeSkew, maxTimeSkew)
 	}
 }
 

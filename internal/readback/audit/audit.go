@@ -185,7 +185,7 @@ func (a *Auditor) runPasses(ctx context.Context) {
 
 		quiet := a.failures < maxQuietFailures && mayBeSchemaChange(err)
 		if !quiet {
-			a.recordPassError(err)
+			a.recordPassOutcome(err)
 		}
 
 		// An audit that is behind catches up in growing steps: 1 target in the first pass, then 2, 4, 8 and so on.
@@ -208,9 +208,9 @@ func (a *Auditor) runPasses(ctx context.Context) {
 	}
 }
 
-// recordPassError stores the outcome of a pass for Status. err is nil if the pass succeeded. If no pass has ever
+// recordPassOutcome stores the outcome of a pass for Status. err is nil if the pass succeeded. If no pass has ever
 // succeeded, it also records when the failures began, because the rows inserted since then will not be audited.
-func (a *Auditor) recordPassError(err error) {
+func (a *Auditor) recordPassOutcome(err error) {
 	a.failedStage = a.stage
 	a.withLock(func() {
 		a.err, a.waitingFor = err, ""

@@ -332,7 +332,7 @@ func TestRowsFromBeforeTheAuditCouldFirstRunAreKept(t *testing.T) {
 			Losses: func() loss.List { return losses }, Save: func() {},
 			Lost: func(l loss.Loss) { losses = losses.Add(l, time.Now()) },
 		})
-		a.recordPassError(errors.New("too many connections"))
+		a.recordPassOutcome(errors.New("too many connections"))
 		failed := time.Now()
 		a = New(o, a.State(), a.relay)
 		(&pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader),

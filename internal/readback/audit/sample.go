@@ -213,7 +213,7 @@ func (k *keyScan) digest(key [][]byte) (d prefilter.Digest) {
 // matchInsert records the key of an INSERT, to be paired with the listed keys. It reports whether the INSERT comes
 // after its table's sample, in which case the row was not read in full. It returns false for a row that is not from the
 // binlog.
-func (p *pass) matchInsert(row *outboxread.Row) (skimmed bool, _ error) {
+func (p *pass) matchInsert(row *outboxread.Row) (isKeyOnly bool, _ error) {
 	s := p.sample
 	if s == nil || len(s.keyScans) == 0 || !row.FromBinlog {
 		return false, nil

@@ -29,7 +29,7 @@ func TestAnErrorIsShownUntilAPassGetsFurther(t *testing.T) {
 		a.opts.OpenRows = func(context.Context, rulehistory.Rules) (*outboxread.Reader, error) {
 			return &outboxread.Reader{Login: login}, err
 		}
-		a.recordPassError(a.runPass(t.Context()))
+		a.recordPassOutcome(a.runPass(t.Context()))
 		if a.stage.retryLimit() != maxReconnectDelay {
 			t.Errorf("%q is retried after up to %v", a.err, a.stage.retryLimit())
 		}

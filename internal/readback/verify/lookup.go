@@ -139,7 +139,7 @@ func (rp *readPlanner) firstOffsetAt(t *topic, p partition, depth readDepth) int
 // bound from a halt or from the audit rules that out, except in a compacted topic.
 func (rp *readPlanner) mayHaveOlderRecords(t *topic) bool {
 	bounded := rp.haltLowerBound() > 0 || rp.auditLowerBound() > 0
-	return t.isPartlyRead() && (t.Compacted || !bounded)
+	return t.hasOlderRecords() && (t.Compacted || !bounded)
 }
 
 // recentRanges returns a function that gives, for each partition of a topic, the offsets that depthRecent covers.

@@ -25,11 +25,11 @@ type lossScope struct {
 	lossListsRows bool // the loss lists the ids of its rows
 	idWasReused   bool // the row has a listed id, but was committed after the loss, so it is a different row
 
-	lossIsElsewhere      bool // the loss affects only other tables or topics
-	isUnwanted           bool // the loss is a truncation of any topic, and the row is not meant to be in Kafka
-	isOutsideLoss        bool // the row is known to be from before or after the loss
-	absenceMayBeExpected bool // the record may be absent for another reason, such as retention
-	canBeRepublished     bool // the row is not a poison row, and its topic is not compacted
+	lossIsElsewhere           bool // the loss affects only other tables or topics
+	isAbsentWithoutTruncation bool // the loss is a truncation of any topic, and the row is not meant to be in Kafka
+	isOutsideLoss             bool // the row is known to be from before or after the loss
+	absenceMayBeExpected      bool // the record may be absent for another reason, such as retention
+	canBeRepublished          bool // the row is not a poison row, and its topic is not compacted
 }
 
 // decide returns the row's status in a request for a possible loss. counted is false if the report leaves the row out.
@@ -44,7 +44,7 @@ func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
 		return status, !s.idWasReused
 	case !mayBeMissing:
 		return status, true
-	case s.lossIsElsewhere, s.isUnwanted:
+	case s.lossIsElsewhere, s.isAbsentWithoutTruncation:
 		return status, false
 	case status.needsRepair() && !s.absenceMayBeExpected: // nothing but the loss explains the absence
 		return status, true
@@ -68,7 +68,7 @@ func (j *joiner) lossScopeOf(e *entry, found Status) lossScope {
 		s.idWasReused = e.commitMillis != 0 && l.EndedBefore(time.UnixMilli(e.commitMillis).Add(-auditClockMargin))
 	case found != Delivered:
 		s.lossIsElsewhere = !lossIncludesTable(*l, j.tables.list[e.table].parsed) || !j.lossIncludesTopic(e)
-		s.isUnwanted = j.isForTruncation() && j.isUnwanted(e)
+		s.isAbsentWithoutTruncation = j.isForTruncation() && j.isAbsentWithoutTruncation(e)
 		s.isOutsideLoss = j.isOutsideLoss(e)
 		s.absenceMayBeExpected = e.joined.has(absenceMayBeExpected)
 		s.canBeRepublished = !e.routing.has(isPoison) && !j.topics.list[e.topic].Compacted
@@ -88,10 +88,10 @@ func (j *joiner) lossIncludesTopic(e *entry) bool {
 	return len(topics) == 0 || slices.Contains(topics, j.topics.list[e.topic].name) || mayBeOther
 }
 
-// isUnwanted reports whether the row e would be absent from Kafka even without a truncation, so that repairing the
+// isAbsentWithoutTruncation reports whether the row e would be absent from Kafka even without a truncation, so that repairing the
 // truncation must not publish it. Either the row's current values were never published to this cluster, or its record
 // was removed together with its topic or by retention.bytes.
-func (j *joiner) isUnwanted(e *entry) bool {
+func (j *joiner) isAbsentWithoutTruncation(e *entry) bool {
 	switch {
 	case j.topics.list[e.topic].isAbsent(), e.joined.has(wasEditedAfterPublish), j.expiredBySizeLimit(e):
 		return true

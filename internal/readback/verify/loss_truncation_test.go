@@ -60,7 +60,7 @@ func TestATruncationRevivesNoRowThatHasMadeRoom(t *testing.T) {
 		r.tables.add("a", new(table))
 
 		e := entry{commitMillis: now.Add(-5 * time.Hour).UnixMilli()}
-		if got := r.newJoiner(t.Context()).isUnwanted(&e); got != c.want {
+		if got := r.newJoiner(t.Context()).isAbsentWithoutTruncation(&e); got != c.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

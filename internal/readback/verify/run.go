@@ -46,7 +46,7 @@ type run struct {
 func (r *run) compare(ctx context.Context) (*Report, error) {
 	defer r.store.close()
 
-	if err := r.loadLosses(ctx); err != nil {
+	if err := r.loadRelayState(ctx); err != nil {
 		return nil, err
 	}
 

@@ -20,7 +20,7 @@ import (
 
 // A row without a record is not missing if the relay has simply not reached it yet. This file finds out how far the
 // relay is, for a run (one comparison of rows with Kafka). The run reads the relay's checkpoint twice:
-//   - Before it reads the rows, loadLosses gets the possible losses and the rule history, because they affect which
+//   - Before it reads the rows, loadRelayState gets the possible losses and the rule history, because they affect which
 //     rows are read and which records are expected.
 //   - After it has read the rows, loadCheckpoint gets the relay's position. addInFlight later reads the binlog from
 //     that position, and the rows that it finds there count as in flight.
@@ -31,9 +31,9 @@ import (
 // replicaCatchUpTimeout is how long a comparison that reads from a replica waits for it to reach the checkpoint.
 const replicaCatchUpTimeout = 10 * time.Second
 
-// loadLosses reads from the checkpoint the rule history, the open possible losses that overlap the selection, and
+// loadRelayState reads from the checkpoint the rule history, the open possible losses that overlap the selection, and
 // whether the relay polls. An unreadable checkpoint is not an error here: it is stored in lossesErr and reported later.
-func (r *run) loadLosses(ctx context.Context) error {
+func (r *run) loadRelayState(ctx context.Context) error {
 	c, err := r.Checkpoint(ctx)
 	if err != nil {
 		if !errors.Is(err, checkpoint.ErrNotFound) {

@@ -25,7 +25,7 @@ type runParams struct {
 	window      *windowParams // nil except for the audit, which supplies the rows through a Window
 	leftovers   *leftoverRun  // nil except for CompareLeftovers
 
-	// loadLosses sets these fields from the relay's checkpoint, before the first row is read.
+	// loadRelayState sets these fields from the relay's checkpoint, before the first row is read.
 	losses            loss.List              // the open possible losses that overlap the selection
 	lossesErr         error                  // the error if the losses could not be read
 	pollingCheckpoint *checkpoint.Checkpoint // set if the relay polls but this comparison can read the binlog

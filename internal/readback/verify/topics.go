@@ -81,8 +81,8 @@ type partition struct {
 // isAbsent reports whether the topic does not exist, as far as Kafka shows.
 func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.deniedErr == nil }
 
-// isPartlyRead reports whether Kafka retains records from before the offset at which the first read begins.
-func (t *topic) isPartlyRead() bool {
+// hasOlderRecords reports whether Kafka retains records from before the offset at which the first read begins.
+func (t *topic) hasOlderRecords() bool {
 	return slices.ContainsFunc(t.partitions, func(p partition) bool { return p.recentFrom > p.start })
 }
 

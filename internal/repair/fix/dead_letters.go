@@ -253,7 +253,7 @@ func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 
 	done := r.Operator.ShowProgress("processing the dead letters")
 	result, err := r.queue.Publish(ctx, deadletter.Plan{
-		DryRun: dryRun, RepairOptions: r.plan.remedy, OnFailure: report, OnRepaired: repaired,
+		DryRun: dryRun, RepairOptions: r.plan.repairOptionsFor, OnFailure: report, OnRepaired: repaired,
 	})
 	done()
 	r.lastResult = result
@@ -266,7 +266,7 @@ func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	r.addPublished(int64(result.Published), "dead letter")
 	if result.Published > 0 && ctx.Err() == nil {
 		r.result.Marked += r.queue.MarkRedriven(ctx)
-		r.warnOfSmallerRows(ctx)
+		r.warnOfUnpublishedCorrections(ctx)
 	}
 	if errors.Is(err, deadletter.ErrMetadataFull) && len(r.failed) > 0 {
 		return r.failureError()
@@ -281,14 +281,14 @@ func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	return err
 }
 
-// warnOfSmallerRows warns if an oversized row was redriven with its original values, although the operator has made the
+// warnOfUnpublishedCorrections warns if an oversized row was redriven with its original values, although the operator has made the
 // row smaller in its table. That happens if the topic's limit was raised too. The relay does not report UPDATEs of such
 // large rows, so the operator would otherwise not learn that the correction is unpublished.
-func (r *deadLetterRound) warnOfSmallerRows(ctx context.Context) {
+func (r *deadLetterRound) warnOfUnpublishedCorrections(ctx context.Context) {
 	// A value that contains a timestamp can differ by this many bytes without having been edited.
 	const timestampSlack = 16
 	smaller := func(e *deadletter.Entry) bool {
-		tableVersion := r.plan.remedy(e).Corrected
+		tableVersion := r.plan.repairOptionsFor(e).Corrected
 		return e.Reason == "too_large" && tableVersion != nil && int64(len(tableVersion.Value)+timestampSlack) < e.Size
 	}
 	if !slices.ContainsFunc(r.plan.entries, smaller) {

@@ -174,9 +174,9 @@ func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 	return state == rowPublishable || repairFailed || state >= rowMatchedByID
 }
 
-// remedy tells the package deadletter what it may do for a dead letter besides sending the dead letter's own record. It
+// repairOptionsFor tells the package deadletter what it may do for a dead letter besides sending the dead letter's own record. It
 // is used as deadletter.Plan.RepairOptions.
-func (p *deadLetterPlan) remedy(e *deadletter.Entry) deadletter.RepairOptions {
+func (p *deadLetterPlan) repairOptionsFor(e *deadletter.Entry) deadletter.RepairOptions {
 	state, planned := p.states[e.Location]
 	unknown := p.postponesUnread && !planned
 	r := deadletter.RepairOptions{

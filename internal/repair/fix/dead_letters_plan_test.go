@@ -87,10 +87,10 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		got := row.classify(e, e, c.named, c.premature)
 		p := deadLetterPlan{states: map[deadletter.Location]rowState{e.Location: got}, giveUp: true}
 		p.rows = tableRows{rowIDOf(e): row}
-		if r := p.remedy(e); got != c.want || r.GiveUp != c.mayGiveUp {
+		if r := p.repairOptionsFor(e); got != c.want || r.GiveUp != c.mayGiveUp {
 			t.Errorf("%s: got %d and %+v", name, got, r)
 		}
-		if r := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: 1}}); r != (deadletter.RepairOptions{}) {
+		if r := p.repairOptionsFor(&deadletter.Entry{Location: deadletter.Location{Offset: 1}}); r != (deadletter.RepairOptions{}) {
 			t.Errorf("%s: one that has arrived since gets %+v", name, r)
 		}
 	}
@@ -167,7 +167,7 @@ func TestADeadLetterThatHasNotHadItsTurnIsNotGivenUp(t *testing.T) {
 	p := deadLetterPlan{states: uses, giveUp: true, postponesUnread: true, whyUnrepaired: "Kafka rejects another row"}
 
 	for offset, postponed := range map[int64]bool{0: true, 1: false, 2: true} {
-		got := p.remedy(&deadletter.Entry{Location: deadletter.Location{Offset: offset}})
+		got := p.repairOptionsFor(&deadletter.Entry{Location: deadletter.Location{Offset: offset}})
 		if got != (deadletter.RepairOptions{Postponed: postponed}) {
 			t.Errorf("offset %d: got %+v", offset, got)
 		}
