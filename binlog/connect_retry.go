@@ -28,8 +28,8 @@ type retryState struct {
 	refusals  map[string]refusal
 	fallbacks map[string]servercheck.Severity // readable servers that were passed over in the hope of a better one
 	left      gtid.UUID                       // the server whose dump has just ended with errBetterServer
-	// missingEarlier are GTIDs that a server was seen to lack and may assign again, with no other trace. They are kept while
-	// the Reader waits for another server.
+	// missingEarlier are GTIDs that a server was seen to lack and may assign again, with no other trace. They are kept
+	// while the Reader waits for another server.
 	missingEarlier map[serverAt]*gtid.Set
 	// unlogged has the servers that were seen leaving rows out of their binlogs since the last dump.
 	unlogged map[gtid.UUID]*unloggedRows

@@ -46,8 +46,8 @@ type positionChange struct {
 	// deleted holds the transactions that were read in MariaDB GTID domains which the server has since deleted. They are
 	// removed from the position.
 	deleted *gtid.Set
-	// errantToRestore holds errant transactions that an earlier connect removed from the position, and that this server has
-	// executed and purged. They are added back, because they were read and so are not a gap.
+	// errantToRestore holds errant transactions that an earlier connect removed from the position, and that this server
+	// has executed and purged. They are added back, because they were read and so are not a gap.
 	errantToRestore *gtid.Set
 	// lost holds the transactions of a divergence. They are removed from the position (Options.ContinueDiverged).
 	lost *gtid.Set

@@ -72,8 +72,10 @@ func newPump(s *session, sink Sink) *pump {
 		sink: sink, committer: s.committer, tracker: s.tracker, progress: s.progress, held: s.stalls.held, poison: s.poison,
 
 		decider: newRowDecider(s),
-		tables:  boundTables{rules: s.saver.rules, ruleWarnings: &s.ruleWarnings, bindings: map[*event.Table]*router.Binding{}},
-		retry:   sourceRetry{o: s.o, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
+		tables: boundTables{
+			rules: s.saver.rules, ruleWarnings: &s.ruleWarnings, bindings: map[*event.Table]*router.Binding{},
+		},
+		retry: sourceRetry{o: s.o, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
 	}
 }
 

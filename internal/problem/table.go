@@ -145,8 +145,9 @@ var traitsTable = []Traits{
 	},
 	{
 		Code: CheckpointFailing, Title: "the checkpoint cannot be used", Stop: Wait,
-		publishingText: "This instance cannot record its progress, so publishing may stop and a restart may publish duplicates.",
-		riskText:       notLost,
+		publishingText: "This instance cannot record its progress, so publishing may stop and a restart may " +
+			"publish duplicates.",
+		riskText: notLost,
 		DefaultStep: Do("if a backup has locked the checkpoint store, wait for the backup or stop it; " +
 			"otherwise check that the store responds and is writable"),
 	},

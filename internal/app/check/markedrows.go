@@ -23,8 +23,8 @@ import (
 // variablePart matches a topic's template from its first reference on.
 var variablePart = regexp.MustCompile(`[{$].*`)
 
-// markedRows is afterpublish.FindMarked with a comparison before each DELETE, since a mark does not prove a record.
-// watch needs no id in the records, as verify does. A table that cannot be read is left to other checks.
+// markedRows is afterpublish.WarnOfMarkedRows with a comparison before each DELETE, since a mark does not prove a
+// record. watch needs no id in the records, as verify does. A table that cannot be read is left to other checks.
 func markedRows(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) []checks.Result {
 	routes := setup.Routes(cfg)
 	rules, err := router.New(routes)

@@ -150,7 +150,7 @@ func PlainIDHeaders(cfg *config.Config) func(table string) []string {
 const maxFailureDelay = 10 * time.Second
 
 // MarkRedriven applies after_publish to the rows of the published dead letters. Without that setting it does nothing.
-// It leaves some rows to DeleteReadBack.
+// It leaves some rows to DeleteVerified.
 func MarkRedriven(ctx context.Context, cfg *config.Config, q *redrive.Queue) (redrive.MarkResult, error) {
 	rules := MarkRules(cfg)
 	if !WritesRows(rules) {

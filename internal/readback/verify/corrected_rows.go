@@ -31,8 +31,8 @@ import (
 const (
 	detailCorrected = "the row was corrected and then published by a command; only the values of its original INSERT " +
 		"are known"
-	detailCorrectionExpired = "the row was corrected and then published by a command, and that record may since have expired " +
-		"from Kafka"
+	detailCorrectionExpired = "the row was corrected and then published by a command, and that record may since " +
+		"have expired from Kafka"
 	detailCorrectionLost = "the row could not be published, and has been deleted; if a corrected version was published, " +
 		"that record may be lost, so insert the corrected row again with a new id"
 )

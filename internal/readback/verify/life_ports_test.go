@@ -33,7 +33,7 @@ func (w *world) change() error {
 	return nil
 }
 
-// These implement deadletter.Log and deadletter.Sender.
+// These implement deadletter.TopicStore and deadletter.Sender.
 
 func (w *world) Read(_ context.Context, _ kafka.Reading, receive func(kafka.Letter) error) error {
 	for _, l := range w.letters {

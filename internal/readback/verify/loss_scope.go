@@ -88,9 +88,9 @@ func (j *joiner) lossIncludesTopic(e *entry) bool {
 	return len(topics) == 0 || slices.Contains(topics, j.topics.list[e.topic].name) || mayBeOther
 }
 
-// isAbsentWithoutTruncation reports whether the row e would be absent from Kafka even without a truncation, so that repairing the
-// truncation must not publish it. Either the row's current values were never published to this cluster, or its record
-// was removed together with its topic or by retention.bytes.
+// isAbsentWithoutTruncation reports whether the row e would be absent from Kafka even without a truncation, so that
+// repairing the truncation must not publish it. Either the row's current values were never published to this cluster,
+// or its record was removed together with its topic or by retention.bytes.
 func (j *joiner) isAbsentWithoutTruncation(e *entry) bool {
 	switch {
 	case j.topics.list[e.topic].isAbsent(), e.joined.has(wasEditedAfterPublish), j.expiredBySizeLimit(e):

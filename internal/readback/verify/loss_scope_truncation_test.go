@@ -30,7 +30,8 @@ func TestATruncationRevivesNoRowThatWasLeftOut(t *testing.T) {
 	} {
 		e := &entry{kind: kindTableRow}
 		c.change(e)
-		if _, counted := (lossScope{isAbsentWithoutTruncation: j.isAbsentWithoutTruncation(e)}).decide(Missing, Missing); counted != c.repaired {
+		scope := lossScope{isAbsentWithoutTruncation: j.isAbsentWithoutTruncation(e)}
+		if _, counted := scope.decide(Missing, Missing); counted != c.repaired {
 			t.Errorf("a row that is %s is repaired: %v", name, counted)
 		}
 	}

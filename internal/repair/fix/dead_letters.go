@@ -281,9 +281,9 @@ func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	return err
 }
 
-// warnOfUnpublishedCorrections warns if an oversized row was redriven with its original values, although the operator has made the
-// row smaller in its table. That happens if the topic's limit was raised too. The relay does not report UPDATEs of such
-// large rows, so the operator would otherwise not learn that the correction is unpublished.
+// warnOfUnpublishedCorrections warns if an oversized row was redriven with its original values, although the operator
+// has made the row smaller in its table. That happens if the topic's limit was raised too. The relay does not report
+// UPDATEs of such large rows, so the operator would otherwise not learn that the correction is unpublished.
 func (r *deadLetterRound) warnOfUnpublishedCorrections(ctx context.Context) {
 	// A value that contains a timestamp can differ by this many bytes without having been edited.
 	const timestampSlack = 16

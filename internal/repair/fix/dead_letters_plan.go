@@ -174,8 +174,8 @@ func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 	return state == rowPublishable || repairFailed || state >= rowMatchedByID
 }
 
-// repairOptionsFor tells the package deadletter what it may do for a dead letter besides sending the dead letter's own record. It
-// is used as deadletter.Plan.RepairOptions.
+// repairOptionsFor tells the package deadletter what it may do for a dead letter besides sending the dead letter's own
+// record. It is used as deadletter.Plan.RepairOptions.
 func (p *deadLetterPlan) repairOptionsFor(e *deadletter.Entry) deadletter.RepairOptions {
 	state, planned := p.states[e.Location]
 	unknown := p.postponesUnread && !planned

@@ -90,7 +90,8 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		if r := p.repairOptionsFor(e); got != c.want || r.GiveUp != c.mayGiveUp {
 			t.Errorf("%s: got %d and %+v", name, got, r)
 		}
-		if r := p.repairOptionsFor(&deadletter.Entry{Location: deadletter.Location{Offset: 1}}); r != (deadletter.RepairOptions{}) {
+		later := &deadletter.Entry{Location: deadletter.Location{Offset: 1}}
+		if r := p.repairOptionsFor(later); r != (deadletter.RepairOptions{}) {
 			t.Errorf("%s: one that has arrived since gets %+v", name, r)
 		}
 	}
