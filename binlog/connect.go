@@ -180,7 +180,7 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 	if err != nil {
 		return nil, nil, fmt.Errorf("identifying the server at %s: %w", s.Address, err)
 	}
-	checked := *s // compare may refresh s.Executed, but the filter gate needs a set that is older than the report
+	checked := *s // comparePosition may refresh s.Executed, but the filter gate needs a set older than the report
 	change, err := r.comparePosition(ctx, c, s, report)
 	if err != nil {
 		return nil, nil, err
