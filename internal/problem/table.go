@@ -72,7 +72,8 @@ var (
 const unknownRisk = "The relay cannot tell whether this puts rows at risk."
 
 // traitsTable has a row for every code, with the most urgent code first. A code must come before the codes that it can
-// cause, because [List] processes problems in this order and merges each effect into a cause that is already listed.
+// cause, because [List] processes problems in this order and merges each effect into a cause that is already listed. In
+// a DefaultStep, Do builds a step without a command, and Restarting marks a step that restarts or reloads the relay.
 var traitsTable = []Traits{
 	{
 		Code: OnlyCopy, Title: "do not restart", RowsAtRisk: true,
