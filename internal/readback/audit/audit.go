@@ -74,7 +74,9 @@ type Options struct {
 }
 
 // Auditor is the audit of one session. It implements relay.Auditor, and its exported methods are safe for concurrent
-// use.
+// use. Its progress is in the field state, which has three main parts. Through is the time up to which committed rows
+// have been audited, and is zero until the first pass has succeeded. Position is the audited part of the binlog, and is
+// nil in poll mode. Cursors has the greatest audited id or time of each table that the audit reads with SELECT.
 type Auditor struct {
 	opts        *Options
 	relay       relay.AuditHooks // callbacks into the session
@@ -149,6 +151,7 @@ func (a *Auditor) Run(ctx context.Context) {
 			continue
 		}
 
+		// The goroutine cancels the passes as soon as the relay is paused or loses the lease.
 		allowed, cancel := context.WithCancel(ctx)
 		stop := async.Start(allowed, func(ctx context.Context) {
 			defer cancel()
@@ -171,6 +174,8 @@ func mayBeSchemaChange(err error) bool {
 
 // runPasses runs one pass after another until ctx ends, and backs off after a failure.
 func (a *Auditor) runPasses(ctx context.Context) {
+	// ShareMemory reserves this audit's part of the process's memory for comparisons, and async.Start starts a goroutine.
+	// Both act at once, and return a function that undoes their work.
 	defer verify.ShareMemory()()
 	defer a.kafka.close()
 	defer a.closeTail()
@@ -270,7 +275,8 @@ func (a *Auditor) Skipped(position string) { a.withLock(func() { a.skips.add(pos
 // missingRowLosses returns the open possible losses that the audit has reported for missing rows.
 func (a *Auditor) missingRowLosses() loss.List { return a.openLosses(loss.Audit) }
 
-// lossesBlockingCleanup returns the open possible losses that stop the cleanup from relying on the audit's progress.
+// lossesBlockingCleanup returns the open possible losses that stop the cleanup from relying on the audit's progress:
+// missing or unchecked rows, a replaced binlog or server, and records that Kafka has lost.
 func (a *Auditor) lossesBlockingCleanup() loss.List {
 	return a.openLosses(cleanup.LossesVoidingAudit...)
 }
@@ -290,8 +296,8 @@ func (a *Auditor) lastBinlogReplacement() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	// l.To may come from the server's clock, so it is capped at the present. It is also rounded up to a whole second, so a
-	// stored time within a second before l.To already belongs to this loss.
+	// l.To, the end of the loss's period, may come from the server's clock, so it is capped at the present. It is also
+	// rounded up to a whole second, so a stored time within a second before l.To already belongs to this loss.
 	for _, l := range losses {
 		at := earliest(l.To, time.Now())
 		noted := a.binlogReplacedAt.After(l.To.Add(-time.Second))
@@ -313,6 +319,8 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 	if catchUp != nil && catchUp.Contains(id) {
 		return false
 	}
+	// The audit must have read the transaction from the binlog. If the binlog was replaced after the last pass, the
+	// position proves nothing, because a new transaction may have reused an audited GTID.
 	return position != nil && position.Contains(id) && !a.lastBinlogReplacement().After(through)
 }
 
@@ -322,8 +330,9 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
 	c := a.cursorOf(table)
-	// A table without a cursor is audited only through the binlog. That is not enough in poll mode, just after
-	// switch-mode, or if the cursor is absent only because the table cannot be read.
+	// A table without a cursor is audited only through the binlog. That is not enough in poll mode, which has no Position.
+	// Nor is it enough just after switch-mode, when the last rows may have been polled, or if the cursor is absent only
+	// because the table cannot be read.
 	isUnaudited := c == nil && (a.state.Position == nil || a.state.ModeSwitched || a.failingTables.Has(table))
 	if c != nil {
 		through = earliest(through, c.SuspendedAt) // earlier if recent passes could not read the table

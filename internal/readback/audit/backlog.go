@@ -22,6 +22,7 @@ func (p *pass) awaitLargeBacklog(ctx context.Context) error {
 // last pass.
 func (p *pass) countNewIDs() (n uint64) {
 	for _, w := range p.walks {
+		// A walk is the range of one table that the pass reads. It has no rows if the table has no cursor (w.from) yet.
 		if w.isAutoIncrement && w.from != nil {
 			after, last := w.idBounds()
 			n += max(last, after) - after
@@ -33,8 +34,10 @@ func (p *pass) countNewIDs() (n uint64) {
 // comparesInserts reports whether each published row is compared in the version of its INSERT in the binlog, under the
 // current rules. The pass then needs neither all columns of a table nor the exact size of its rows.
 //
-// It is false in poll mode, after switch-mode or a change of rules, and if the pass reads a table that earlier passes
-// could not read.
+// That requires binlog mode (p.position is set), and no switch-mode since the last pass, because the pass does not read
+// the INSERTs from before the switch. For the same reason, it must not resume a table that earlier passes could not
+// read. Finally, no rule may have been removed, and the rule history must have nothing that affects the rows, such as a
+// change of rules.
 func (p *pass) comparesInserts() bool {
 	return p.position != nil && !p.previous.ModeSwitched && len(p.resumedTables) == 0 && len(p.removedRules) == 0 &&
 		p.relevantRuleHistory() == nil

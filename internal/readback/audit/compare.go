@@ -74,7 +74,10 @@ type missingRows struct {
 	allIDs     *missingIDCollector // for the command that repairs the rows
 }
 
-// passComparison has the working data of compareAndRepair.
+// passComparison has the working data of compareAndRepair. It also uses these fields of the pass: began is the time at
+// which the pass's period ends, and previous.Through is the time at which that period starts. position is the pass's
+// end in the binlog, and tail is the audit's own binlog reader. Both are nil in poll mode. startOffsets are Kafka
+// offsets before which the rows have no records, and walks are the ranges of the tables that were read.
 type passComparison struct {
 	*pass
 
@@ -92,9 +95,13 @@ func (p *pass) compareAndRepair(ctx context.Context, ends verify.Offsets) (*pass
 	defer c.closeReport()
 
 	err := c.runFirstSearch(ctx, ends)
+	// A row may look missing only because it was inserted or updated after the end of the pass. If the binlog reader is
+	// open, look for such changes.
 	if err == nil && p.tail != nil && c.result.needsReadAhead() {
 		err = c.readBinlogAhead(ctx)
 	}
+	// The first search may have started too late. Search further back if more records could change the result: for a
+	// missing row, for an undelivered row of a new table, or for equal rows that have too few records.
 	if err == nil && (c.result.missing > 0 || c.result.hasNewTableRow || c.result.hasTooFewRecords) {
 		err = c.runWideSearch(ctx, wideSearchDelay)
 	}
@@ -105,11 +112,12 @@ func (p *pass) compareAndRepair(ctx context.Context, ends verify.Offsets) (*pass
 		return nil, err
 	}
 
+	// Look for an earlier possible loss before relay.Lost opens the one for this pass.
 	hasEarlierLoss := len(p.missingRowLosses()) > 0
 	if c.result.missing > 0 {
 		p.withLock(func() { p.missingInPass = c.result.missing })
 		p.relay.Lost(c.result.possibleLoss(p.previous.Through, p.began))
-		// After a repair has failed, no other is attempted until the possible loss is resolved.
+		// After a repair has failed, which RepairStopped records, no other is attempted until the possible loss is resolved.
 		if p.opts.Repair && (!hasEarlierLoss || p.previous.RepairStopped == "") {
 			err = c.repair(ctx, hasEarlierLoss)
 		}
@@ -195,8 +203,9 @@ func (c *passComparison) runWideSearch(ctx context.Context, after time.Duration)
 // result.
 func (c *passComparison) searchForOldRows(ctx context.Context) error {
 	since := c.result.oldestWithoutInsert
+	// The wide search has already covered a row that was written at least narrowSearchMargin after that search's start.
 	if since.IsZero() || !since.Before(c.earliestPublishTime().Add(narrowSearchMargin-wideSearchMargin)) {
-		return nil // there is no row from before the start of the wide search
+		return nil
 	}
 
 	err := c.search(ctx, verify.ReadBounds{From: c.startOffsets, Since: since.Add(-wideSearchMargin), Wide: true})
@@ -230,6 +239,8 @@ func (c *passComparison) isDeliveredOldRow(id rowID) bool {
 
 // classifyFindings builds a new c.result from c.report.
 func (c *passComparison) classifyFindings(ctx context.Context) error {
+	// The relay reports the rows that it deliberately skips by their binlog positions. The pass cannot identify all those
+	// rows if the list has overflowed, or if the list has entries and a part of the binlog was unreadable.
 	var skipsIncomplete bool
 	c.withLock(func() {
 		skipsIncomplete = !c.skips.overflowedAt.IsZero() || c.binlogIncomplete && len(c.skips.positions) > 0
@@ -247,7 +258,8 @@ func (c *passComparison) classifyFindings(ctx context.Context) error {
 }
 
 // withFallbackTime dates a polled row at the Unix epoch if the row has no time and may be much older than the pass.
-// That is the case if the row was pending or failed in an earlier pass, or if its whole table was read.
+// That is the case if its whole table was read. It is also the case if its id (f.Serial) is at or before the table's
+// cursor (w.from), as for a row that was pending or failed in an earlier pass.
 //
 // The verify command that is printed for a possible loss selects rows by time. With the period of the pass, that
 // command would leave the row out, because the rows with higher ids are older than the period.
@@ -277,24 +289,31 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 	if f.EqualRecordsAreTaken {
 		delete(c.leftToNextPass, id)
 	}
-	// The next pass reads such a row again, together with its INSERT.
+	// If a row's INSERT is after the end of this pass, the next pass reads the row again, together with that INSERT. A row
+	// is InFlight if the relay has not finished publishing it.
 	isLeftToNextPass := f.HasNoInsert && c.leftToNextPass[id]
 	isPending := isLeftToNextPass || f.Status == verify.InFlight
 
 	switch {
+	// The relay deliberately did not publish the row, or an earlier search has found its record.
 	case c.skipped[id], c.isDeliveredOldRow(id):
 		return nil
 	case f.Status == verify.Skipped: // polling has marked the row as failed
 		r.checked--
 		r.failed[f.Table] = addFailedID(r.failed[f.Table], f.Serial)
 		return nil
+	// Remember the row's id, so that the next pass reads the row again. That needs an id and room in the list.
 	case isPending && f.Serial > 0 && len(r.pending[f.Table]) < maxIDGaps: // Serial is the row's AUTO_INCREMENT value
 		r.checked--
 		r.pending[f.Table] = addPendingID(r.pending[f.Table], f.Serial)
 		return nil
+	// These rows are not reported. The next pass checks the first kind through its INSERT. For the second, an UPDATE after
+	// the end of the pass can explain why the row has another topic or key than its INSERT. The relay already reports the
+	// third kind.
 	case isLeftToNextPass, f.TopicOrKeyChanged && c.sawLaterUpdate, c.isListedAsUpdated(f):
 		r.checked--
 		return nil
+	// The table has lost its last rule, and is audited one last time. Report only its rows that are certainly missing.
 	case len(c.removedRules) > 0 && c.hasNoRule(f.Table) && f.Status != verify.Missing: // the topic may be deleted too
 		r.checked--
 		return nil
@@ -303,6 +322,8 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		// show. The INSERT may be after this target, so make the retry end later.
 		c.withLock(c.dropReachedTargets)
 		return f.Denied
+	// The comparison itself is inconclusive, for example because the record may have expired. In all the later cases, the
+	// row looks missing or different, but is counted as unknown if there may be a harmless explanation.
 	case f.Status != verify.Missing && f.Status != verify.Different:
 		r.unknown.addFinding(f)
 	case c.readFromStart[f.Table]: // the table may have been renamed, with rows that were published long ago
@@ -320,6 +341,7 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 	case skipsIncomplete:
 		f.Detail = "it is not in Kafka, and the audit cannot tell whether the relay has skipped it"
 		r.unknown.addFinding(f)
+	// The row's INSERT and a later UPDATE may both be in the unreadable part of the binlog.
 	case c.binlogIncomplete && f.HasNoInsert && f.Status == verify.Different:
 		f.Detail += ", but it may have been updated"
 		r.unknown.addFinding(f)
@@ -327,7 +349,9 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		r.addMissing(f)
 	}
 
-	// The row is missing or unknown. Record which further checks could still explain it.
+	// The row is missing or unknown. Record which further checks could still explain it. A row without an INSERT, which
+	// includes every polled row, may have been published long ago. searchForOldRows needs its real time, so the epoch from
+	// withFallbackTime does not count.
 	if f.Written.Unix() > 0 && (f.HasNoInsert || c.position == nil) {
 		r.oldestWithoutInsert = earliest(r.oldestWithoutInsert, f.Written)
 	}
@@ -348,6 +372,8 @@ func (c *passComparison) isListedAsUpdated(f verify.Finding) bool {
 	}
 
 	rowList := c.relay.Updated().Of(f.Table)
+	// Of can fall back to the list of another name, so check the name. The ids are comparable only if the list uses the
+	// same key columns. IDs has a positive number for each listed id.
 	if rowList == nil || rowList.Table != f.Table {
 		return false
 	}
@@ -476,6 +502,7 @@ func (c *passComparison) readTablesForRepair(ctx context.Context,
 	for _, w := range c.walks {
 		name := router.TableName(w.table.Name).String()
 		if slices.ContainsFunc(c.result.missingByTable, func(t missingRows) bool { return t.table == name }) {
+			// Leave out the rows that had failed in earlier passes, because an operator may have chosen to discard them.
 			if err := w.withoutFailed().eachNewRow(ctx, c.reader, how, c.onlyMissingRows(visit)); err != nil {
 				return err
 			}

@@ -18,13 +18,16 @@ import (
 // audit's own binlog reader, and c.window has the rows that are being compared.
 
 // needsReadAhead reports whether the binlog after the end of the pass could explain why a row was not found in Kafka.
+// It could have the INSERT of a row that has none so far, the UPDATE that changed a row's topic or key, or the INSERT
+// of an equal row that was matched to this row's record.
 func (r *passResult) needsReadAhead() bool {
 	return len(r.withoutInsert) > 0 || r.hasChangedKey || r.hasTooFewRecords
 }
 
-// readBinlogAhead reads the binlog from the end of the pass through c.executed, which includes the transaction of every
-// row that was read. It then classifies the rows again. An undelivered row whose INSERT it finds is left to the next
-// pass. If it finds an UPDATE, rows whose topic or key differs from their INSERT are not reported.
+// readBinlogAhead reads the binlog from the end of the pass through c.executed. That is the server's GTID set from
+// after the tables were read, so it includes the transaction of every row. It then classifies the rows again. An
+// undelivered row whose INSERT it finds is left to the next pass. If it finds an UPDATE, rows whose topic or key
+// differs from their INSERT are not reported.
 //
 // Rows whose records are equal and carry no id need more care. Any of these records can be matched to any of the rows,
 // so a loss shows only as too few records. Suppose that rows A and B are equal, and only the INSERT of B is after the
@@ -60,15 +63,19 @@ func (c *passComparison) readBinlogAhead(ctx context.Context) error {
 		}
 		return nil
 	})
+	// A SourceError also means that the binlog is unreadable, so continue with what was read.
 	if err != nil && !errors.As(err, new(*binlog.SourceError)) {
 		return err
 	}
 
+	// Updated covers only what was read since its previous call, which was at the end of the pass.
 	c.sawLaterUpdate = c.tail.Updated()
 	return c.classifyFindings(ctx)
 }
 
-// acceptRecordOf allows the records from the transaction of an INSERT to be matched to the rows of this pass.
+// acceptRecordOf allows the records from the transaction of an INSERT to be matched to the rows of this pass. A record
+// without an id counts only if its transaction is in window.Transactions. If that set is nil, no such record counts,
+// and the set stays nil.
 func (c *passComparison) acceptRecordOf(insert *outboxread.Row) {
 	transaction, err := transactionOf(string(insert.Position))
 	if err == nil && c.window.Transactions != nil {

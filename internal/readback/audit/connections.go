@@ -19,6 +19,7 @@ import (
 // delete rows that it has never checked.
 func (p *pass) connect(ctx context.Context) (err error) {
 	p.tablesListedAt = time.Now()
+	// The tables whose rules were removed since the last pass are listed too, so that their last rows are audited.
 	if p.reader, err = p.opts.OpenRows(ctx, p.removedRules); err != nil {
 		return err
 	}

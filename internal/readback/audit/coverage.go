@@ -58,6 +58,7 @@ func findWalkKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table,
 		return walkKey{whyNoColumn: fmt.Sprintf("the audit reads at most %d tables", maxWalkedTables)}, nil
 	}
 
+	// The plan describes the table's columns and its key. The empty argument asks for no other order than the key's.
 	plan, err := rowscan.NewPlan(ctx, c, t.Name, "")
 
 	switch {
@@ -79,6 +80,8 @@ func findWalkKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table,
 // reached, and only the binlog would still show those rows.
 func chooseWalkKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 	t := plan.Described()
+	// An AUTO_INCREMENT column named "id" identifies a row alone. Any other "id" may be absent or have duplicates, so the
+	// other columns of the key are needed too.
 	var extraColumns []string
 	if id := t.Column("id"); !isWalkable(id) || !id.AutoIncrement {
 		extraColumns = slices.DeleteFunc(plan.KeyNames(), func(name string) bool { return strings.EqualFold(name, "id") })

@@ -50,12 +50,15 @@ func (a *Auditor) unknownPeriodStart(l loss.Loss) time.Time {
 	return l.Since().Add(-2*a.opts.Delay - time.Second)
 }
 
-// lossCoversUnknown reports whether a possible loss explains the unknown rows, based on its kind and its start.
+// lossCoversUnknown reports whether a possible loss explains the unknown rows. The loss must be of a kind that causes
+// unknown rows, and the rows' period (from u.From) must not start before the loss could have affected it. A loss whose
+// start is not known (l.From is zero) covers any period.
 func (a *Auditor) lossCoversUnknown(l loss.Loss, u unknownRows) bool {
 	return slices.Contains(unknownRowReasons, l.Reason) && (l.From.IsZero() || !u.From.Before(a.unknownPeriodStart(l)))
 }
 
-// reportableUnknown returns u, or the zero value if u was dismissed or is too old to show.
+// reportableUnknown returns u, or the zero value if u was dismissed or is too old to show. u counts u.Rows unknown
+// rows, which were written after u.From, and of which the last was counted at u.At.
 func (a *Auditor) reportableUnknown(u unknownRows, now time.Time) unknownRows {
 	if a.isPeriodDismissed(u.From, u.At) {
 		return unknownRows{}

@@ -22,7 +22,10 @@ import (
 //
 // The table's cursor, which records how far the table has been read, stays where it is and is marked as suspended. The
 // cleanup goes by the time of the suspension. When the table can be read again, a pass resumes from that cursor, and
-// searches Kafka from that time. A tableWalk is the range of one table that a pass reads.
+// searches Kafka from that time. A tableWalk is the range of one table that a pass reads, and w.from is the cursor at
+// which it starts. p.previous is the progress that the previous pass stored: it had audited the rows up to the time
+// Through, and the binlog up to Position. p.failingTables keeps each table's error from one pass to the next, while
+// p.excludedTables is only for this pass.
 
 // tableLockWait is how long a statement waits for a lock on a table, if the audit has other tables to read.
 const tableLockWait = 2 * time.Second
@@ -36,12 +39,14 @@ func (e comparisonError) Unwrap() error { return e.error }
 // tryExcludeTable handles an error from reading a table. It returns nil if it has excluded the table, so that the pass
 // can continue. Otherwise it returns the error, and the pass fails. err must already name the table.
 func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err error) error {
+	// If access was denied, attach the GRANT statements that would allow it.
 	err = p.opts.Grants.Advise(p.conn, err, table)
 	switch {
-	// The error is not specific to this table, or no other table is left to audit.
+	// The error comes from the connection, the server or the comparison, or no other table is left to audit.
 	case !trouble.OfTable(err), errors.As(err, new(comparisonError)), len(p.excludedTables)+1 >= len(p.reader.Tables):
 		return err
-	// A migration is probably under way. Retry the pass a few times before the table is reported.
+	// A migration is probably under way. Retry the pass a few times before the table is reported, unless an earlier pass
+	// has already excluded it.
 	case mayBeSchemaChange(err) && p.failures < maxQuietFailures && !p.failingTables.Has(table):
 		return err
 	}
@@ -52,6 +57,8 @@ func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err 
 	}
 
 	p.excludedTables[table] = true
+	// Failed records the error, and returns true only once, when the table becomes a problem. The helper that only records
+	// the ends of the tables leaves the warning to the passes.
 	if p.failingTables.Failed(table, err) && !p.omitsTableWarnings {
 		p.opts.Logger.Warn("the audit cannot read a table; retrying, and auditing the others",
 			trouble.LogAttrs(table, err)...)
@@ -100,7 +107,8 @@ func (p *pass) suspendedCursor(table binlog.TableName) *cursor {
 	}
 
 	// Only the binlog shows which rows the relay deliberately skipped, and the pass that resumes the table will not read
-	// this part of the binlog again. Store their ids, so that it does not report those rows as missing.
+	// this part of the binlog again. Store their ids, so that it does not report those rows as missing. p.skipped includes
+	// the ids that the cursor had before, because prepareResumedTables has added them.
 	skipped := map[string]bool{}
 	for id := range p.skipped {
 		if id.table == router.TableName(table).String() && len(skipped) < maxStoredSkips {
@@ -127,6 +135,9 @@ func (p *pass) prepareResumedTables() {
 	}
 
 	for _, w := range p.walks {
+		// The table is read from a suspended cursor, and the audit was in binlog mode both then and now. Its rows belong to
+		// the transactions since the suspension. A record without an id counts only if its transaction is listed for the
+		// pass, so list those transactions.
 		if w.from != nil && w.from.SuspendedPosition != nil && p.position != nil {
 			p.resumedTables[w.table.Name] = true
 			p.earlierTransactions.AddSet(gtid.Minus(p.previous.Position, w.from.SuspendedPosition))
@@ -141,7 +152,8 @@ func (p *pass) isFromResumedTable(row *outboxread.Row) bool {
 }
 
 // firstSearch returns the bounds of the normal search in Kafka: from the offsets that the previous pass recorded, up to
-// ends. If the pass resumes a table, the search reaches back to when that table was last read.
+// ends. If the pass resumes a table, the search reaches back to when that table was last read. Wide makes that earlier
+// time override the recorded offsets.
 func (p *pass) firstSearch(ends verify.Offsets) verify.ReadBounds {
 	since := p.earliestPublishTime()
 	return verify.ReadBounds{From: p.startOffsets, Since: since.Add(-narrowSearchMargin), To: ends,

@@ -54,12 +54,14 @@ func (g *Group) fetchedSince(t time.Time) *kafkaread.Shared {
 	return g.share.Since(t)
 }
 
-// delayEnd returns when audit.delay ends for this pass. A row is delivered only if Kafka still has its record then.
+// delayEnd returns when audit.delay ends for this pass, counted from when the pass chose its rows. A row is delivered
+// only if Kafka still has its record then.
 func (p *pass) delayEnd() time.Time { return p.began.Add(p.opts.Delay) }
 
 // awaitDelay waits until the pass may read Kafka. That is the end of its delay, or the following tick if at least two
 // audits of the Group read the same topic.
 func (p *pass) awaitDelay(ctx context.Context) error {
+	// Register this audit as a reader of its rows' topics. IsUseful is true once two audits have registered for one topic.
 	g := p.opts.Group
 	if g != nil {
 		g.share.Expect(p.opts.Name, p.window.Topics())

@@ -109,6 +109,7 @@ func keepNewestFailed(ranges []idRange, room *uint64) []idRange {
 	first := len(ranges)
 	for ; first > 0 && *room >= minFailedRangeCost; first-- {
 		r := &ranges[first-1]
+		// If the range has more rows than there is room for, keep only its highest ids.
 		r.from = r.to - min(r.to-r.from, *room-1)
 		*room -= max(r.to-r.from+1, minFailedRangeCost)
 	}

@@ -23,7 +23,8 @@ import (
 // marking takes to commit, and for a difference between the clocks of the server and the relay.
 const markSlack = 10 * time.Minute
 
-// withOverflow returns a copy of c whose overflow range is widened to contain the given ranges.
+// withOverflow returns a copy of c whose overflow range is widened to contain the given ranges. Either ranges or
+// c.Overflow must not be empty.
 func (c *cursor) withOverflow(ranges []idRange) *cursor {
 	all := sortedRanges(ranges, parseRanges(c.Overflow))
 	overflow := idRange{from: all[0].from}
@@ -56,7 +57,8 @@ func rangesContain(ranges []idRange, id uint64) bool {
 	return slices.ContainsFunc(ranges, func(r idRange) bool { return r.from <= id && id <= r.to })
 }
 
-// loadOverflowRanges sets p.overflowRanges from the cursors of the tables that the pass reads.
+// loadOverflowRanges sets p.overflowRanges from the cursors of the tables that the pass reads. A walk is the read of
+// one table, and w.from is its cursor, or nil.
 func (p *pass) loadOverflowRanges() {
 	p.overflowRanges = map[binlog.TableName][]idRange{}
 	for _, w := range p.walks {
@@ -69,11 +71,14 @@ func (p *pass) loadOverflowRanges() {
 // wasAudited reports whether a row is in an overflow range and was marked as published well before the last pass. That
 // row was no longer pending then, so an earlier pass has already audited it.
 func (p *pass) wasAudited(row *outboxread.Row) bool {
+	// row.Serial is the row's AUTO_INCREMENT id, and Published means that its status columns mark it as published.
 	if len(p.overflowRanges) == 0 || row.State != outboxread.Published ||
 		!rangesContain(p.overflowRanges[p.reader.TableOf(row)], row.Serial) {
 		return false
 	}
 
+	// marked is 0 if the row does not record when it was marked. earliestPublishTime is the end of the previous pass, or
+	// earlier if a table could not be read then.
 	marked := row.MarkedMillis()
 	return marked > 0 && time.UnixMilli(marked).Before(p.earliestPublishTime().Add(-markSlack))
 }

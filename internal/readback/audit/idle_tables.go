@@ -25,7 +25,8 @@ const (
 // all other tables individually. If a statement fails, none of its tables is returned, and the individual queries then
 // show which table caused the error.
 //
-// It returns nothing in poll mode, where every table needs further queries to show that it is not reusing ids.
+// It returns nothing in poll mode (p.reader.Binlog is nil), where every table needs further queries to show that it is
+// not reusing ids.
 func (p *pass) findIdleWalks(ctx context.Context) map[binlog.TableName]*tableWalk {
 	if p.reader.Binlog == nil || len(p.reader.Tables) < minTablesToBatch {
 		return nil
@@ -60,8 +61,10 @@ func (p *pass) findIdleWalks(ctx context.Context) map[binlog.TableName]*tableWal
 	return idle
 }
 
-// walkIfIdle returns the walk that a table would have if it had no new rows. It returns nil if the table must be
-// queried individually anyway: it has no usable cursor, it has id gaps to read again, or the last pass did not read it.
+// walkIfIdle returns the walk that a table would have if it had no new rows: one that starts and ends at the table's
+// cursor. It returns nil if the table must be queried individually anyway. That is the case if it has no cursor for the
+// column by which it is now read, or if it has id gaps (lower ids to read again). It is also the case if the last pass
+// did not read the table, which a suspended cursor or a recorded error shows.
 func (p *pass) walkIfIdle(t outboxread.Table) *tableWalk {
 	key, c := p.walkKeys[t.Name], p.previous.Cursors[t.Name.String()]
 	if c == nil || key.column != c.Column || len(c.idGaps) > 0 || !c.SuspendedAt.IsZero() || p.failingTables.Has(t.Name) {

@@ -14,8 +14,9 @@ import (
 // Package verify pairs the two by the row's id. pass.addRow calls trackInsertPairing to detect the two cases in which
 // pairing fails, and which could otherwise make a delivered row look missing:
 //
-//   - A slow commit puts the INSERT into one pass and the table's row into a later pass. The later pass must then
-//     accept the records of that earlier transaction.
+//   - A slow commit puts the INSERT into one pass and the table's row into a later pass. A record without an id
+//     normally counts only if its transaction belongs to the current pass, because it could otherwise be the record of
+//     an equal, earlier row. So the later pass must add that earlier transaction to those that it accepts.
 //   - A column of the id is added or dropped between the INSERT and the read, so the two get different ids. Rows of
 //     that table that have no record are then reported as unknown (not checked) instead of missing.
 
@@ -36,6 +37,7 @@ var rowSeed = maphash.MakeSeed()
 // p.tableHash, so trackIDColumns must have been called for the row's layout.
 func (p *pass) rowHash(row *outboxread.Row) uint64 {
 	id := p.withCompositeID(row).ID
+	// An INSERT into a table without an id or a key has only its binlog position to identify it.
 	if len(id) == 0 {
 		id = []byte(positionOf(row))
 	}
@@ -68,7 +70,8 @@ func (p *pass) trackInsertPairing(row *outboxread.Row) {
 	}
 
 	if row.FromBinlog {
-		// The rows of a transaction become visible together, so one row is enough to recognize the transaction.
+		// The rows of a transaction become visible together, so one row is enough to recognize the transaction. Remember the
+		// transaction's first row (number 0), and the first row after each change of the table.
 		if isNewLayout || row.Number == 0 {
 			p.recentInserts.add(p.rowHash(row), string(row.Position))
 		}
@@ -90,6 +93,7 @@ func (p *pass) trackInsertPairing(row *outboxread.Row) {
 func (p *pass) trackIDColumns(row *outboxread.Row) {
 	name := p.reader.TableOf(row)
 	absent := func(column string) bool { return row.Column(column) < 0 }
+	// The id consists of the column "id" and the other key columns, as far as this row has them.
 	columns := slices.DeleteFunc(append([]string{"id"}, p.walkKeys[name].extraKeyColumns...), absent)
 
 	table := router.TableName(name).String()

@@ -48,7 +48,8 @@ func (c *missingIDCollector) compactBatch() {
 
 	c.batch.IDs = loss.NewIDs(c.batchIDs...)
 	c.batchIDs = c.batchIDs[:0]
-	// With needs ids on both sides, so the first batch is merged with itself. That still applies the size limit.
+	// With returns no ids at all if either side has none, so the first batch is merged with itself. That still applies the
+	// size limit.
 	if c.compacted.Table == "" {
 		c.compacted = c.batch
 	}

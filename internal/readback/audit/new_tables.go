@@ -11,7 +11,8 @@ import (
 )
 
 // Each pass of the audit reads a table from its cursor, the greatest id or time that the previous pass reached. That
-// read is called a walk. This file decides where the walk starts when a table has no usable cursor:
+// read is called a walk, and w.last is the greatest id or time at which it ends. This file decides where the walk
+// starts when a table has no usable cursor:
 //
 //   - A table that has just got its first rule starts at its end, because the audit checks only new rows.
 //   - A polled table that has appeared under an existing rule, or that reuses ids after a TRUNCATE, is read from its
@@ -45,6 +46,7 @@ func (p *pass) isNewTable(t outboxread.Table) bool {
 // findWalkStart sets w.from to the cursor at which the walk starts, or leaves it nil if the table starts at its current
 // end.
 func (p *pass) findWalkStart(ctx context.Context, w *tableWalk) (err error) {
+	// A cursor is usable only if it is for the same column and data type as this walk.
 	if c := p.previous.Cursors[w.table.Name.String()]; c != nil && w.canResumeFrom(*c) {
 		w.from, w.renamed = c, c.Renamed
 	}
@@ -60,6 +62,8 @@ func (p *pass) findWalkStart(ctx context.Context, w *tableWalk) (err error) {
 		return err
 	}
 
+	// A table without a usable cursor is read from its start if it has just appeared. A table with one is read from its
+	// start only if its ids have started again, which would put new rows behind the cursor.
 	readFromStart := p.appearedUnderExistingRule(w.table)
 	if w.from != nil {
 		readFromStart, err = w.reusesIDs(ctx, p.conn)
@@ -68,7 +72,8 @@ func (p *pass) findWalkStart(ctx context.Context, w *tableWalk) (err error) {
 		return err
 	}
 
-	// Start at the first row, unless the table turns out to be an audited table under a new name.
+	// Start at the first row, which a cursor without a value stands for, unless the table turns out to be an audited table
+	// under a new name.
 	p.readFromStart[router.TableName(w.table.Name).String()] = true
 	w.from = &cursor{Column: w.column}
 	return p.resumeRenamedTable(ctx, w)
@@ -85,6 +90,7 @@ func (p *pass) appearedUnderExistingRule(t outboxread.Table) bool {
 
 // uncoveredTables returns the polled tables that exist but cannot be audited, for the next state.UncoveredTables.
 func (p *pass) uncoveredTables() (names []string) {
+	// p.coverage has one entry for each of p.reader.Tables, in the same order.
 	for i, t := range p.coverage {
 		if !t.Covered && !p.walkKeys[p.reader.Tables[i].Name].tableIsAbsent && len(names) < maxWalkedTables {
 			names = append(names, t.Table)
@@ -103,7 +109,8 @@ func (p *pass) storeNewCursors(walks []*tableWalk) {
 		}
 
 		// If the rule history has the table's greatest id from when the rule took effect, start there instead of at the
-		// current end. The rows inserted since then are then audited too.
+		// current end. The rows inserted since then are then audited too. That id must be of the walk's column. CreatedAt is
+		// cleared because it belongs to the row at the current end.
 		c := w.endCursor()
 		atRuleStart, known := p.relevantRuleHistory().ContentAtStart(router.TableName(w.table.Name))
 		if known && atRuleStart.Column == w.column {

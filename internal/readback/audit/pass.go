@@ -40,7 +40,9 @@ const (
 	columnsTimeout = 15 * time.Second
 )
 
-// pass has the working data of one pass. Data that outlives the pass is in the embedded Auditor.
+// pass has the working data of one pass. Data that outlives the pass is in the embedded Auditor. The progress (state)
+// has three main parts: the time Through up to which committed rows have been audited, which is zero before the first
+// pass; the audited Position in the binlog, which is nil in poll mode; and the tables' Cursors.
 type pass struct {
 	*Auditor
 	insertPairing
@@ -137,6 +139,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 		slices.ContainsFunc(p.walks, func(w *tableWalk) bool { return w.renamed || w.primaryKeyChanged() })
 	p.window = v.NewWindow(ctx, positionsChanged, p.relevantRuleHistory())
 	defer p.window.Close()
+	// The topics of the last pass are only a hint, which lets the Window fetch their settings together.
 	p.window.ModeSwitched, p.window.ExpectedTopics = p.previous.ModeSwitched, a.topics
 	p.prepareResumedTables()
 	p.loadOverflowRanges()
@@ -156,6 +159,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := p.readBinlog(tailCtx); err != nil {
 		return err
 	}
+	// If only the keys of some rows were read, read in full those for which the binlog had no INSERT.
 	if err := p.completeSample(ctx); err != nil {
 		return err
 	}
@@ -213,6 +217,8 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 //
 // A failure is only logged. readBinlog reports the error if it persists.
 func (p *pass) storeColumns(ctx context.Context) {
+	// The lookup is needed only once, and not if the binlog reader is open, because that already has the layouts. In poll
+	// mode, or without a stored position, there is no binlog to decode.
 	if p.columnsStored || p.tail != nil || p.reader.Binlog == nil || p.previous.Position == nil {
 		return
 	}
@@ -239,6 +245,7 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 		if p.position, err = p.reader.Executed(ctx); err != nil {
 			return err
 		}
+		// A replica that is behind the audited position would move the progress backwards.
 		if p.reader.Replica && p.previous.Position != nil && !p.position.ContainsSet(p.previous.Position) {
 			return fmt.Errorf("the replica at %s lacks transactions that were audited", p.reader.Login.At())
 		}
@@ -257,6 +264,7 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 	}
 
 	p.readFromStart, p.excludedTables = map[string]bool{}, map[binlog.TableName]bool{}
+	// Tables without new rows are found in bulk. A table that fails here is left to a later pass, if possible.
 	idle := p.findIdleWalks(ctx)
 	for _, t := range p.reader.Tables {
 		w := idle[t.Name]
@@ -277,7 +285,8 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 	}
 
 	// In poll mode, nothing shows the rows of a table that was created after the tables were listed, so the pass is
-	// complete only up to that time. A replica does not have the rows that it has not applied yet.
+	// complete only up to that time. The very first pass is exempt, because it only sets the starting point. A replica
+	// does not have the rows that it has not applied yet.
 	p.through = p.began
 	if p.position == nil && !p.previous.Through.IsZero() {
 		p.through = p.tablesListedAt
@@ -306,6 +315,7 @@ const (
 // If the table has no suitable column, the walk's column is empty.
 func (p *pass) planWalk(ctx context.Context, t outboxread.Table) (w *tableWalk, err error) {
 	w = &tableWalk{table: t, walkKey: p.walkKeys[t.Name]}
+	// Look the column up again if none is cached, if the cached one is old, or if the table failed in the last pass.
 	if w.column == "" || time.Since(w.lookedUpAt) > walkKeyLifetime || p.failingTables.Has(t.Name) {
 		if w.walkKey, err = findWalkKey(ctx, p.conn, &t, p.reader.Binlog == nil, len(p.walks)); err != nil {
 			return nil, err
@@ -325,14 +335,17 @@ func (p *pass) planWalk(ctx context.Context, t outboxread.Table) (w *tableWalk, 
 
 // addRow adds a row, from a table or from the binlog, to the comparison.
 func (p *pass) addRow(row *outboxread.Row) error {
-	// Leave out rows that earlier passes have dealt with. For a resumed table, those passes have compared the INSERTs.
+	// Leave out two kinds of rows that earlier passes have dealt with. The first was audited before a restart, and is only
+	// read again as part of a wider id range. The second is marked as failed in a table that those passes could not read.
+	// They have compared its INSERT instead.
 	if p.wasAudited(row) || p.isFromResumedTable(row) && row.State == outboxread.Failed {
 		return nil
 	}
 
-	// Without its INSERT, nothing shows what a row contained when it was published. The row may have been updated since,
-	// so a record with the same id and key but another value is accepted. That is not safe in a table that is read from
-	// its start: the table may reuse ids, so such a record may belong to an earlier row.
+	// Without its INSERT, nothing shows what a row contained when it was published. The pass may have no INSERT in poll
+	// mode, after switch-mode, and for a resumed table. Such a row may have been updated since, so a record with the same
+	// id and key but another value is accepted. That is not safe in a table that is read from its start: the table may
+	// reuse ids, so such a record may belong to an earlier row.
 	name := p.reader.TableOf(row)
 	mayHaveNoInsert := p.reader.Binlog == nil || p.previous.ModeSwitched || p.isFromResumedTable(row)
 	maybeUpdated := mayHaveNoInsert && (len(p.readFromStart) == 0 || !p.readFromStart[router.TableName(name).String()])
@@ -340,6 +353,7 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	if p.reader.Binlog != nil {
 		p.trackInsertPairing(row)
 	}
+	// matchInsert records the INSERT for the sample. isKeyOnly is set if its row is not also read from the table.
 	isKeyOnly, err := p.matchInsert(row)
 	if err != nil {
 		return err
@@ -351,7 +365,8 @@ func (p *pass) addRow(row *outboxread.Row) error {
 		return err
 	}
 
-	// The row's expected record cannot be built. That is harmless if the relay did not publish the row either.
+	// The row's expected record cannot be built. That is harmless if the relay did not publish the row either. p.skips has
+	// the binlog positions of the rows that the relay deliberately skipped, and overflowedAt is set if some are omitted.
 	var skips int
 	var skipsIncomplete bool
 	p.withLock(func() { skips, skipsIncomplete = len(p.skips.positions), !p.skips.overflowedAt.IsZero() })
@@ -361,6 +376,8 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	case p.skipped[id], row.State == outboxread.Failed: // no record is expected
 	case isColumnMismatch && p.reader.Binlog == nil: // the poller also waits until the rule fits the table
 		return err
+	// A retry would not help: the row does not fit the rules, or nothing can show whether it was skipped. Report one
+	// unknown row, and block the cleanup (true).
 	case isColumnMismatch, skipsIncomplete:
 		p.sawColumnMismatch = p.sawColumnMismatch || isColumnMismatch
 		p.unchecked.add(1, fmt.Sprintf("a row of %s: %v", name, err), true)
@@ -401,7 +418,8 @@ func (p *pass) readTables(ctx context.Context) error {
 	narrow := p.comparesInserts()
 	return p.eachWalk(ctx, func(w *tableWalk) error {
 		// A walk by time ends at the newest time in the table, but more rows may get that same time. Wait until that second
-		// is over, and until the transactions with rows in the range have ended.
+		// is over, and until the transactions with rows in the range have ended. A walk without conditions has no rows, and
+		// need not wait.
 		if !w.isAutoIncrement && len(w.rangeConditions()) > 0 {
 			if err := backoff.Sleep(ctx, time.Second-time.Since(ended)); err != nil {
 				return err
@@ -433,6 +451,8 @@ func (p *pass) tolerateMalformed(w *tableWalk, err error) error {
 		return err
 	}
 
+	// The number of rows is not known, so count one, and block the cleanup (true). The ids that the walk did not reach
+	// must not become id gaps, or the next pass would read them again.
 	p.unchecked.add(1, "a table: "+err.Error(), true)
 	w.idGaps = idGapFinder{}
 	return nil
@@ -478,6 +498,9 @@ func (p *pass) awaitRelayCaughtUp(ctx context.Context) (err error) {
 // awaitRelayAtTarget waits until the relay's stored checkpoint contains the unaudited transactions of p.executed. In
 // poll mode, it waits until the relay has published the rows that were due at p.began.
 func (p *pass) awaitRelayAtTarget(ctx context.Context) error {
+	// Without a previous position, the pass reads no INSERTs, and waits only for the transactions after its own position.
+	// CatchUp has the transactions that the relay reads again for a renamed table. They count as unaudited even if the
+	// previous position includes them.
 	var unaudited *gtid.Set
 	if p.position != nil {
 		unaudited = gtid.Minus(p.executed, cmp.Or(p.previous.Position, p.position))
@@ -520,10 +543,13 @@ func (p *pass) checkServerHasTransactions(ctx context.Context, transactions *gti
 // readBinlog adds the INSERTs between the previous pass and p.position to the comparison. ctx must outlive the pass,
 // because the binlog reader stays open for the next pass.
 func (p *pass) readBinlog(ctx context.Context) (err error) {
+	// There is nothing to read in poll mode, or if the previous pass stored no position to start from.
 	if p.position == nil || p.previous.Position == nil {
 		return nil
 	}
 
+	// Count the rows that a reset of the binlog may hide. Then let the binlog reader start on a server that no longer has
+	// certain transactions, which the relay knows to contain no outbox rows.
 	p.recordReplacedBinlog()
 	if p.relay.Servers != nil {
 		p.reader.AllowForgottenTransactions(p.relay.Servers())
@@ -552,8 +578,9 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		return p.addRow(row)
 	})
 
-	// The relay has already moved past this part of the binlog, for example after an operator's skip, so a retry would not
-	// help. Report the part as unknown, and assume that it may contain UPDATEs.
+	// A SourceError means that a part of the binlog is unreadable, and would halt a relay. The relay has already moved
+	// past that part, for example after an operator's skip, so a retry would not help. Report the part as unknown, and
+	// assume that it may contain UPDATEs.
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
 		why := halt.Detail
 		if halt.Reason == binlog.ReasonPurged {
@@ -568,9 +595,11 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		return err
 	}
 
+	// Updated reports whether the part that was just read has an UPDATE or DDL for an outbox table, and resets that fact.
 	p.window.HasUpdates = p.tail.Updated()
 	// A record without an id is attributed to a row by its GTID, so list the transactions of this pass. If anything is
-	// unchecked, the binlog may have been replaced and its GTIDs reused, so the list is left unset.
+	// unchecked, the binlog may have been replaced and its GTIDs reused, so the list is left unset. No such record then
+	// counts as proof of delivery.
 	if p.unchecked.rows == 0 {
 		p.window.Transactions = gtid.Minus(p.executed, p.previous.Position)
 		p.window.Transactions.AddSet(&p.earlierTransactions)
@@ -599,8 +628,8 @@ func (p *pass) commitProgress(result *passResult) {
 	s.Columns = p.columns
 	s.ModeSwitched = false
 	s.CatchUp = nil
-	// If the target is from before this session, the rows after it may have been published under earlier rules, so the
-	// earlier fingerprints are kept.
+	// If the target is from before this session, which began at p.created, the rows after it may have been published under
+	// earlier rules, so the earlier fingerprints are kept.
 	if !p.isCatchingUp || p.began.After(p.created) {
 		s.Rules = p.opts.Rules
 	}
@@ -617,7 +646,8 @@ func (p *pass) commitProgress(result *passResult) {
 			p.unchecked.add(lost, whyTooManyIDGaps, p.position == nil)
 		}
 		failed := keepNewestFailed(sortedRanges(p.failed[name], result.failed[name]), &failedRoom)
-		// The key may have changed after this target, so the next pass must notice the change too.
+		// The key may have changed after this target, so the next pass must notice the change too. Keep the old primary key
+		// in the cursor for that.
 		if p.isCatchingUp && w.primaryKeyChanged() {
 			w.primaryKey = w.from.PrimaryKey
 		}
@@ -644,15 +674,19 @@ func (p *pass) commitProgress(result *passResult) {
 		p.opts.Logger.Warn("the audit could not check some rows", "rows", p.unchecked.rows,
 			"detail", p.unchecked.firstReason)
 	}
+	// Open a possible loss if some unchecked rows must not be deleted, and the cleanup does delete rows. forgottenReason
+	// is set if the checkpoint from which this session started did not identify all unaudited rows.
 	p.unchecked.blockingReason = cmp.Or(p.unchecked.blockingReason, s.forgottenReason)
 	s.forgottenReason = ""
 	if p.unchecked.blockingReason != "" && p.opts.Deletes && !isDismissed {
 		p.relay.Lost(p.unchecked.possibleLoss(p.previous.Through, p.began))
 	}
 
+	// Since starts the period in which no row was missing or unknown, so any such row restarts that period.
 	if s.Since.IsZero() || p.unchecked.rows+result.missing > 0 {
 		s.Since = s.Through
 	}
+	// These two fields describe the audit's open possible losses. If the earlier ones are resolved, start afresh.
 	if !result.hasEarlierLoss {
 		s.Missing, s.RepairStopped = 0, ""
 	}
@@ -683,6 +717,7 @@ func (p *pass) resolveSkipLosses(s *state) {
 	}
 
 	for _, l := range p.relay.Losses() {
+		// No row between s.Since and s.Through was missing or unknown, so the loss's whole period must lie between them.
 		if l.Reason == loss.Skipped && !l.From.Before(s.Since) && l.EndedBefore(s.Through) {
 			p.opts.Logger.Info("the audit has found all rows of a possible loss", "id", l.ID)
 			p.relay.Settled(l.ID)

@@ -16,10 +16,12 @@ import (
 // A table can leave the audit while its last rows are still unchecked: its rule is removed, or the table is dropped or
 // renamed. This file keeps those rows from being overlooked. If the rule is removed, one more pass of the audit reads
 // the table under the old rule. If the table disappears, its cursor (the greatest id or time that was audited) is kept,
-// so that the audit can continue from there if the table comes back, possibly under another name.
+// so that the audit can continue from there if the table comes back, possibly under another name. In binlog mode, that
+// is done only for a renamed table.
 //
-// p.previous is the progress that the previous pass stored, and a tableWalk is the range of one table that a pass
-// reads.
+// p.previous is the progress that the previous pass stored. Its field Through is the time up to which rows have been
+// audited, and is zero before the first pass. A tableWalk is the range of one table that a pass reads, starting at the
+// cursor w.from. A cursor's SuspendedAt is the time through which an absent or unreadable table was audited.
 
 // absentCursorLifetime is how long the cursor of a polled table is kept after the table has disappeared. A migration
 // may rename a table and later rename it back.
@@ -59,6 +61,8 @@ func (p *pass) resumeRenamedTable(ctx context.Context, w *tableWalk) error {
 		reached, last := w.idBounds()
 		hasSameKeys := c.PrimaryKey == w.primaryKey && w.canResumeFrom(*c)
 		isInUnreadRange := reached < after && after <= last
+		// A cursor qualifies only if it has a created_at to compare, and its table had the same keys and no longer exists.
+		// Its id must also be above the start that was chosen so far (reached), and not above this table's greatest id.
 		if c.CreatedAt == "" || !hasSameKeys || !isInUnreadRange || p.tableExists(name) {
 			continue
 		}
@@ -80,7 +84,8 @@ func (p *pass) keepRenamedCursors(cursors map[string]*cursor) {
 	for _, t := range p.reader.Tables {
 		name := t.Name.String()
 		// A pass that is catching up has waited for the relay only up to an earlier point. The relay may not have read the
-		// rename yet, so any absent table may have been renamed.
+		// rename yet, so any absent table may have been renamed. RenamedTo returns the same name for a table that was not
+		// renamed.
 		renamed := p.isCatchingUp || p.reader.Renames.RenamedTo(t.Name) != t.Name
 		if renamed && p.walkKeys[t.Name].tableIsAbsent && p.previous.Cursors[name] != nil {
 			cursors[name] = p.suspendedCursor(t.Name)
@@ -91,13 +96,15 @@ func (p *pass) keepRenamedCursors(cursors map[string]*cursor) {
 // keepAbsentCursors adds to cursors, which the next pass will start from, the cursors of the tables that do not exist
 // now.
 func (p *pass) keepAbsentCursors(cursors map[string]*cursor, now time.Time) {
-	// In binlog mode, the binlog shows the rows of a table that comes back, so only a renamed table needs its cursor.
+	// In binlog mode (p.position is set), the binlog shows the rows of a table that comes back, so only a renamed table
+	// needs its cursor.
 	if p.position != nil {
 		p.keepRenamedCursors(cursors)
 		return
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(p.previous.Cursors)) {
+		// Keep only the cursors of absent tables that still have a rule, and that have no new cursor yet.
 		if cursors[name] != nil || p.tableExists(name) || p.hasNoRule(name) {
 			continue
 		}

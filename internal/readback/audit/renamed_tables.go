@@ -30,6 +30,8 @@ func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) j
 	}
 
 	before, after := binlog.TableName(from).String(), binlog.TableName(to).String()
+	// The position header of a polled record contains its table's name. Renamed tells the next pass that those headers may
+	// have the old name, so that it does not rely on them to identify rows.
 	if c := s.Cursors[before]; c != nil {
 		c.Renamed = s.Position == nil // only in poll mode, which has no binlog position
 	}
@@ -65,6 +67,7 @@ func renameMapKey[T any](values map[string]T, from, to string) {
 func WasRenamed(
 	ctx context.Context, text json.RawMessage, rows *outboxread.Reader, from, to router.TableName,
 ) (bool, error) {
+	// Only the cursors are needed, so no current rules are passed. c.After is the id of the last audited row.
 	s, _ := decodeState(text, nil, time.Now())
 	c := s.Cursors[binlog.TableName(from).String()]
 	for _, t := range rows.Tables {
@@ -72,6 +75,8 @@ func WasRenamed(
 			continue
 		}
 
+		// Choose the column as poll mode does (true), ignoring the limit on the number of tables (0). The ids are comparable
+		// only if that is the column of the old table's cursor.
 		key, err := findWalkKey(ctx, rows.Conn, &t, true, 0)
 		if err != nil || key.column != c.Column {
 			return false, err

@@ -34,6 +34,8 @@ func (p *pass) withCompositeID(row *outboxread.Row) *outboxread.Row {
 		return row
 	}
 
+	// If the table has no id column, the reader has put the row's key into ID and set KeyAsID. Replace that too, because a
+	// row from the binlog has no such ID.
 	copied := *row
 	copied.ID, copied.KeyAsID = nil, false
 	if row.Column("id") >= 0 {

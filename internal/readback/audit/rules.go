@@ -15,6 +15,8 @@ import (
 // rule history, from which verify builds the records that were expected at the time.
 //
 // A pass (pass.go) is one round of the audit, and p.previous is the progress that the previous pass stored.
+// p.previous.Through is the time up to which rows have been audited, p.previous.Rules has the stored fingerprints, and
+// p.opts.Rules has the current ones.
 
 // Fingerprint identifies the rules of one table or table pattern by hashes. In the stored progress, a field is emptied
 // when the settings behind it change.
@@ -65,6 +67,8 @@ func (p *pass) relevantRuleHistory() *rulehistory.History {
 		return nil
 	}
 
+	// removedRules has the rules of the tables that have lost all their rules since the last pass. Move is set if the
+	// relay has made a planned move to another Kafka cluster since then. Skips has only the skips of whole topics.
 	sameRules := len(p.removedRules) == 0 && maps.EqualFunc(p.previous.Rules, p.opts.Rules, same)
 	if sameRules && recent.Move == nil && len(recent.Permits)+len(recent.Skips) == 0 {
 		return nil
@@ -75,6 +79,7 @@ func (p *pass) relevantRuleHistory() *rulehistory.History {
 // hadRules reports whether a table had rules at the last pass.
 func (p *pass) hadRules(table binlog.TableName) bool { return anyRuleCovers(p.previous.Rules, table) }
 
+// anyRuleCovers reports whether one of the table names or patterns in rules matches a table, ignoring case (true).
 func anyRuleCovers(rules map[string]Fingerprint, table binlog.TableName) bool {
 	for rule := range rules {
 		name, err := router.ParseTableName(rule)

@@ -27,7 +27,7 @@ import (
 // For example, a table has the new ids 1 to 5000. readSampled reads rows 1 to 100 in full, and lists the keys 101 to
 // 5000. While the pass reads the binlog, matchInsert pairs each INSERT with its key. If key 4000 is left without an
 // INSERT, completeSample reads that row in full. A tableWalk is the range of a table's new rows, along an id or time
-// column.
+// column. It starts after the cursor w.from, which is nil if there is nothing to read, and ends at w.last.
 
 const (
 	// sampledRows is how many new rows of each table a pass reads in full.
@@ -74,6 +74,8 @@ type keyScan struct {
 func (p *pass) newSample(tempDir string) *sample {
 	var skipsIncomplete bool
 	p.withLock(func() { skipsIncomplete = !p.skips.overflowedAt.IsZero() })
+	// Without a previous position, the pass reads no INSERTs. CatchUp is set after a table was renamed, when the INSERTs
+	// of its rows may be before that position.
 	if !p.comparesInserts() || p.previous.Position == nil || p.previous.CatchUp != nil || skipsIncomplete {
 		return nil
 	}
@@ -118,6 +120,7 @@ func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Sca
 		// include all rows behind the table's cursor. Those rows committed late, and an earlier pass may have read their
 		// INSERTs.
 		at := string(s.appendValue(nil, row, row.Column(w.column)))
+		// So stop only at a row with a new value, and only once the previous row was past the cursor.
 		if last != "" && at != last && compareValues(last, w.from.After) > 0 {
 			return errSampleComplete
 		}
@@ -171,6 +174,7 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 	defer w.idGaps.finish()
 
 	cells := make([][]byte, len(k.columns))
+	// Each splits the range into parts, and passes the FROM and WHERE clauses of each part. nil adds no conditions.
 	return (&rowscan.Walk{Plan: plan, Bounds: k.remainingRange()}).Each(ctx, p.conn, nil, func(from string) error {
 		statement := "SELECT " + strings.Join(quoted, ", ") + from + " ORDER BY 1"
 		result, err := p.conn.Select(ctx, statementTimeout, statementTimeout, statement)
@@ -262,6 +266,8 @@ func (p *pass) completeSample(ctx context.Context) error {
 	if err := p.awaitRelay(ctx); err != nil {
 		return err
 	}
+	// A record without an id counts only if its transaction is in this set. awaitRelay may have advanced p.executed, the
+	// server's GTID set. earlierTransactions has those whose INSERTs an earlier pass read, and may have grown too.
 	if transactions := p.window.Transactions; transactions != nil {
 		transactions.AddSet(gtid.Minus(p.executed, p.previous.Position))
 		transactions.AddSet(&p.earlierTransactions)
@@ -277,6 +283,8 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 		return false, nil
 	}
 
+	// Match counts the keys that have an INSERT, and calls the function for the others, with the data that
+	// scanRemainingKeys stored.
 	s.keyOnlyRows, err = s.keys.Match(ctx, func(_ prefilter.Digest, data []byte) error {
 		// An item without data is an INSERT. It is returned if its key was listed twice, because a statement timed out and
 		// was repeated.

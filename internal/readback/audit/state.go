@@ -16,7 +16,8 @@ import (
 //
 // A checkpoint has limited room, so it may omit some id gaps (ids that a later pass must read again) and skipped rows.
 // It then records that something was omitted, and after a restart the affected rows are reported as unknown, meaning
-// that they could not be checked. The JSON keys cannot change, so some differ from the names of their fields.
+// that they could not be checked. The exception is the id gaps of a polled table, for which one wider range is read
+// again. The JSON keys cannot change, so some differ from the names of their fields.
 
 const (
 	// These are the most id gaps and skipped rows that are kept in memory, and the most that a checkpoint stores.
@@ -134,7 +135,9 @@ func encodeState(s state, skips *skippedRows) json.RawMessage {
 			out.IDGaps[table] = formatRanges(withRows[:n])
 		}
 
-		// In poll mode no binlog would show the rows of the omitted id gaps, so store one range that contains them all.
+		// In poll mode no binlog would show the rows of the omitted id gaps, so store one range that contains them all. A
+		// range from before a restart that has not been read yet is kept too. LostIDGaps must then be positive for the sake
+		// of release 0.4.0; see HasOverflow.
 		if s.Position == nil && (n < len(withRows) || s.Cursors[table].Overflow != "") {
 			out.Cursors[table], out.HasOverflow = s.Cursors[table].withOverflow(withRows[n:]), true
 			out.LostIDGaps = max(out.LostIDGaps, 1)
@@ -169,6 +172,8 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 			c.idGaps = parseRanges(in.IDGaps[table])
 		}
 	}
+	// Id gaps were omitted, and no overflow range contains them. Their rows are unknown, so the period without unknown
+	// rows (Since) starts again.
 	if in.LostIDGaps > 0 && !in.HasOverflow {
 		in.Unknown.add(in.LostIDGaps, whyTooManyIDGaps, in.Since, now)
 		in.Since = in.Through
@@ -183,7 +188,8 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 
 	// A change in the set of watched tables invalidates two things. A skipped row is identified by its number among the
 	// watched rows of its transaction, so the stored numbers may now mean other rows. And a pass assumes that all current
-	// tables were already watched at its target, so the stored targets are dropped.
+	// tables were already watched at its target, so the stored targets are dropped. A target that is dated in the future
+	// is dropped in any case.
 	in.Rules = commonRules(in.Rules, rules)
 	tablesChanged := !slices.Equal(slices.Sorted(maps.Keys(in.Rules)), slices.Sorted(maps.Keys(rules)))
 	if in.SkipsIncomplete || tablesChanged && in.Skips != "" {
@@ -261,6 +267,7 @@ func (skips *skippedRows) add(position string, now time.Time) {
 // dropAudited removes the rows that a pass has audited. The pass started at began, and read the binlog through
 // position.
 func (skips *skippedRows) dropAudited(position *gtid.Set, began time.Time) {
+	// position is nil in poll mode, where no pass will read these rows from the binlog.
 	maps.DeleteFunc(skips.positions, func(text string, _ bool) bool {
 		id, _ := transactionOf(text)
 		return position == nil || position.Contains(id)

@@ -31,6 +31,8 @@ const (
 // Status returns the audit's progress and its problems. It does no I/O.
 func (a *Auditor) Status() relay.AuditStatus {
 	a.mu.Lock()
+	// s.Through is the time up to which rows have been audited. through is earlier if some table cannot be read. repairing
+	// counts the missing rows that the current pass has reported, and that s does not include yet.
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waitingFor, a.err, a.missingInPass
 	through, sampling := a.auditedThrough(), a.sampling
 	a.mu.Unlock()
@@ -44,6 +46,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired, Unknown: unknown.Rows,
 		Error: relay.Sentence(err), Sampling: sampling,
 	}
+	// The first start sets s.Through without checking any rows, and does not count as a pass.
 	if s.Passes > 0 {
 		st.Through = s.Through.UTC()
 	}
@@ -62,6 +65,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	coversAllTables := len(tables) > 0 && len(uncovered) == 0 && a.failingTables.Len() == 0
 	st.Clean = s.Passes > 0 && coversAllTables && st.Unknown == 0 && len(blockingLosses) == 0
 	st.Verified = st.Clean && len(binlogOnly) == 0
+	// The last argument includes the count of missing rows. It leaves out "0 missing" until a pass has been completed.
 	st.Summary = formatSummary(&st, st.Verified, len(uncovered), len(binlogOnly), now,
 		!st.Through.IsZero() || st.Missing > 0)
 	// Qualified is an alternative summary that never says "verified". The relay shows it while other problems keep rows
@@ -88,6 +92,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 
 	st.Problems = append(st.Problems,
 		a.failingTables.Problems("cannot audit", "its new rows are not audited"+cleanupNote)...)
+	// A table that the audit cannot cover is a problem only if the cleanup is supposed to delete rows.
 	if len(uncovered) > 0 && a.opts.Deletes {
 		warn(problem.Problem{
 			Code: problem.AuditUnknown, Reason: "not_covered",
@@ -108,6 +113,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 				s.RepairStopped).Following(ofLoss, ""))
 	}
 
+	// If an open possible loss explains the unknown rows, they are listed as its effect.
 	if unknown.Rows > 0 {
 		p := unknownProblem(unknown.Rows, unknown.Why, unknown.From.UTC())
 		p.ID = unknown.id()
@@ -155,6 +161,7 @@ func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly i
 		text = "verified"
 	}
 	text += " through " + st.Through.Format(layout+" UTC")
+	// No pass has been completed, or the audit covers none of the tables.
 	if st.Through.IsZero() || uncovered == len(st.Tables) && uncovered > 0 {
 		text = "nothing verified yet"
 	}

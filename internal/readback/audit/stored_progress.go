@@ -23,12 +23,14 @@ func Through(text json.RawMessage) time.Time {
 func Unaudited(text json.RawMessage, tables []outboxread.Table) (rows []outboxread.Selection) {
 	s, _ := decodeState(text, nil, time.Now())
 
-	// In binlog mode, select all rows since the last pass by time, with a margin for clocks that differ.
+	// Only binlog mode stores a position. There, select all rows since the last pass by time, with a margin for clocks
+	// that differ.
 	if s.Position != nil {
 		rows = append(rows, outboxread.Selection{Since: s.Through.Add(-narrowSearchMargin)})
 	}
 
-	// In both modes, select the rows that each table's cursor shows as not yet read.
+	// In both modes, select the rows that each table's cursor shows as not yet read: those after the greatest audited id
+	// or time, and those with lower ids that were uncommitted or pending.
 	for _, t := range tables {
 		if c := s.Cursors[t.Name.String()]; c != nil {
 			rows = append(rows, outboxread.Selection{Table: router.TableName(t.Name), Where: c.unreadCondition()})

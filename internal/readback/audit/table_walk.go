@@ -134,6 +134,7 @@ func (w *tableWalk) findEnd(ctx context.Context, c *mysqlconn.Conn) (err error) 
 	if !keyValuePattern.MatchString(w.last) {
 		w.last = ""
 	}
+	// Only a time contains a hyphen. Times in this format can be compared as text.
 	if strings.Contains(w.last, "-") && w.last > time.Now().Add(maxTimeInFuture).UTC().Format(time.DateTime) {
 		w.walkKey = walkKey{whyNoColumn: "a row's " + w.column + " is in the future"}
 	}
@@ -145,7 +146,8 @@ func (w *tableWalk) endCursor() *cursor {
 	return &cursor{Column: w.column, Type: w.columnType, After: w.last, CreatedAt: w.createdAt, PrimaryKey: w.primaryKey}
 }
 
-// canResumeFrom reports whether the walk can start at a cursor: the cursor must be for the same column and data type.
+// canResumeFrom reports whether the walk can start at a cursor: the cursor must be for the same column and data type. A
+// cursor of an AUTO_INCREMENT column stores no type.
 func (w *tableWalk) canResumeFrom(c cursor) bool {
 	return c.Column == w.column && (c.Type == "" || c.Type == w.columnType)
 }
@@ -221,6 +223,7 @@ func (w *tableWalk) detectIDReuse(createdAtOfCursor func() (string, error),
 	// The greatest id has gone down. That also happens when the newest rows are deleted, but deleting leaves the counter
 	// unchanged.
 	next, err := nextID()
+	// The counter has gone back if the next row would get an id that the cursor has already reached.
 	return next <= after, err
 }
 
@@ -266,8 +269,10 @@ func (w *tableWalk) withoutFailed() *tableWalk {
 func (w *tableWalk) rangeConditions() (conditions []string) {
 	column := sqlname.Quote(w.column)
 	switch {
+	// The table has no cursor to start from, or has no rows.
 	case w.from == nil || w.last == "":
 	case w.isAutoIncrement:
+		// The time only dates new id gaps, so it does not matter here.
 		for idGaps := range slices.Chunk(w.unreadIDRanges(time.Time{}), rangesPerStatement) {
 			conditions = append(conditions, rangesCondition(column, idGaps))
 		}
@@ -349,6 +354,7 @@ func (w *tableWalk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (open
 		return false, err
 	}
 
+	// Each splits the range into parts, and passes the FROM and WHERE clauses of each part. nil adds no conditions.
 	err = (&rowscan.Walk{Plan: plan, Bounds: w.rangeConditions()}).Each(ctx, c, nil, func(from string) error {
 		committed, err := c.Query(ctx, statementTimeout, "SELECT COUNT(*)"+from)
 		if err != nil {

@@ -83,6 +83,8 @@ func (a *Auditor) addTargetsPeriodically(ctx context.Context) {
 		}
 		a.mu.Unlock()
 
+		// state.Through is the time up to which rows have been audited. While it is zero, the audit has no starting point
+		// yet, and a target would be of no use. Otherwise add a target if the newest one is old enough.
 		if !p.previous.Through.IsZero() && time.Since(newest) >= 2*a.opts.Delay && a.addCurrentTarget(ctx, p) != nil {
 			background.walkKeys = nil // look the columns up again next time; reporting errors is left to the passes
 		}
@@ -102,6 +104,7 @@ func (a *Auditor) addCurrentTarget(ctx context.Context, p *pass) error {
 	if err := p.findCurrentEnds(ctx); err != nil {
 		return err
 	}
+	// Forget the errors of the tables that could be read this time.
 	p.failingTables.Keep(func(table binlog.TableName) bool { return p.excludedTables[table] })
 
 	// A table that has just got its first rule has no cursor yet. The next pass starts it at the end that it has then, so
@@ -164,6 +167,8 @@ func (p *pass) chooseTarget(ctx context.Context) error {
 // source.mode or the binlog have changed since the target was recorded, or if the audit is already past the target. p
 // must have the current ends.
 func (p *pass) isTargetOutdated(target passTarget) bool {
+	// A walk is the range of one table that the pass reads. The target must have an end for exactly the tables that are
+	// walked now, for the same columns. It is also useless if a table is new or reuses ids (readFromStart).
 	otherKey := func(w *tableWalk) bool { return !w.canResumeFrom(target.TableEnds[w.table.Name.String()]) }
 	tablesChanged := len(target.TableEnds) != len(p.walks) || slices.ContainsFunc(p.walks, otherKey) ||
 		len(p.readFromStart) > 0
@@ -171,11 +176,14 @@ func (p *pass) isTargetOutdated(target passTarget) bool {
 	switch {
 	case tablesChanged, p.lastBinlogReplacement().After(target.Through):
 		return true
+	// In poll mode, only a target from binlog mode is outdated.
 	case p.position == nil:
 		return target.Position != nil
+	// In binlog mode, the target or the stored progress is from poll mode.
 	case target.Position == nil, target.Executed == nil, p.previous.Position == nil:
 		return true
 	}
+	// The target must include everything that was already audited, and the server must still have all its transactions.
 	return !target.Position.ContainsSet(p.previous.Position) || !p.executed.ContainsSet(target.Executed)
 }
 

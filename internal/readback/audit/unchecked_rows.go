@@ -20,7 +20,8 @@ import (
 // cleanup.
 //
 // p.previous is the progress that the previous pass stored. It has a cursor for each table that is read directly, which
-// records how far that table has been audited.
+// records how far that table has been audited. p.previous.Through is the time up to which rows have been audited.
+// p.position and p.previous.Position are the pass's end and start in the binlog, and are nil in poll mode.
 
 // uncheckedRows counts the rows that a pass could not check.
 type uncheckedRows struct {
@@ -84,12 +85,15 @@ func (p *pass) recordUnreadBinlog(why string) {
 // possible loss for the event normally covers those rows. If an operator has already dismissed that loss, they are
 // counted here.
 func (p *pass) recordReplacedBinlog() {
+	// lastBinlogReplacement returns the time of the last such event, or zero. It remembers that time even after the
+	// possible loss has been dismissed.
 	if !p.lastBinlogReplacement().After(p.previous.Through) {
 		return
 	}
 
 	losses := p.openLosses(loss.BinlogReset, loss.OtherServer)
 	switch i := slices.IndexFunc(losses, func(l loss.Loss) bool { return l.To.After(p.previous.Through) }); {
+	// No open loss reaches into the period of this pass, so an operator has dismissed the loss.
 	case i < 0:
 		p.binlogIncomplete = true
 		p.unchecked.add(1, "the first rows after the server was reset or replaced", true)
@@ -119,13 +123,16 @@ func (p *pass) recordUnreadTables() {
 		case read[t.Name], t.Policy.Action == outbox.Delete: // nothing was left out, or the relay deletes the rows anyway
 		case slices.Contains(p.previous.UncoveredTables, name):
 			// A polled table has just become covered. Retention has kept all its rows until now, and would start to delete them.
+			// They can be of any age, so the possible loss starts at the Unix epoch.
 			if p.coverage[i].Covered && t.Policy.Retention > 0 {
 				p.unchecked.add(1, "the rows of table "+name+" from before it was covered", true)
 				p.unchecked.oldest = time.Unix(0, 0)
 			}
+		// The pass reads no binlog from before the switch, so only the table could have shown those rows.
 		case p.previous.ModeSwitched:
 			p.unchecked.add(1, "the last rows of table "+name+" before switch-mode", true)
-		case p.walkKeys[t.Name].tableIsAbsent, p.excludedTables[t.Name]: // the table keeps its cursor for a later pass
+		case p.walkKeys[t.Name].tableIsAbsent, p.excludedTables[t.Name]: // a later pass can resume from a kept cursor
+		// A polled table has a cursor that this pass could not use. In binlog mode, the INSERTs would cover its rows.
 		case p.position == nil && p.previous.Cursors[name] != nil:
 			p.unchecked.add(1, "table "+name+", which can no longer be read along the same column", true)
 		}
@@ -136,6 +143,7 @@ func (p *pass) recordUnreadTables() {
 // out. That includes a table that cannot be read now, if it keeps its cursor for a later pass.
 func (p *pass) tablesReadFromCursor() map[binlog.TableName]bool {
 	read := map[binlog.TableName]bool{}
+	// excludedTables are the tables that cannot be read now. A walk is the read of one table, from the cursor w.from.
 	for table := range p.excludedTables {
 		read[table] = p.previous.Cursors[table.String()] != nil && !p.previous.ModeSwitched
 	}
