@@ -47,6 +47,7 @@ func (r *Reader) announceBinlog(ctx context.Context, s Selection) {
 // all of a large table. It prints at most once. It is called for every chunk of rows, because the estimate of the
 // table's size is available only from the scan's second statement on.
 func (s *tableScan) announce() {
+	// The scan reads only part of the table if it is limited to ranges of an index, or to one partition.
 	isBounded := len(s.bounds) > 0 || s.how.Partition != ""
 	if s.announced || isBounded || !s.reader.Progress.canAnnounce() {
 		return
@@ -61,10 +62,13 @@ func (s *tableScan) announce() {
 	// Suggest the remedy that fits the way in which the user has selected the rows.
 	narrower := "--since with --from binlog"
 	switch {
+	// One id is searched for in a column.
 	case s.selection.ID != "":
 		narrower = "only an index on --column"
+	// The rows are selected by a list of ids.
 	case s.ids != nil:
 		narrower = "only an index on --key"
+	// The binlog is no alternative: it is not available, or the rows are selected by SQL, which only a table can apply.
 	case s.reader.Binlog == nil, s.selection.Where != "":
 		narrower = "--ids, or --where on an indexed column,"
 	}

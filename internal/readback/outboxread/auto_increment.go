@@ -54,6 +54,7 @@ func (r *Reader) AutoIncrements(ctx context.Context) (map[catalog.TableName]Auto
 		if err != nil {
 			return nil, err
 		}
+		// described is nil if the table does not exist.
 		if described == nil || described.MySQL57 {
 			continue
 		}

@@ -65,8 +65,9 @@ func (r *Reader) HasRowOlderThanBinlog(ctx context.Context, s Selection, begin t
 
 		n := 0
 		_, err := r.ReadTable(ctx, &r.Tables[i], older, Scan{AllowNoTimeColumn: true}, func(row *Row) error {
-			// In the assumed time zone, this row was written after the binlog began. Trust that zone and skip the row, unless
-			// the row's time is in the future, which shows that the zone is wrong.
+			// ReadTable also returns rows that are old enough only if their times are in another zone than the assumed one. In
+			// the assumed zone, such a row was written after the binlog began. Trust that zone and skip the row, unless the
+			// row's time is in the future, which shows that the zone is wrong.
 			if row.TimeMatch == TimeInOtherZone && row.Micros <= time.Now().Add(time.Minute).UnixMicro() {
 				return nil
 			}
@@ -101,6 +102,7 @@ func (r *Reader) HasRowOlderThanBinlog(ctx context.Context, s Selection, begin t
 	if errors.Is(err, errEnough) {
 		return false, nil
 	}
+	// If the read reached the end of the binlog, some candidate has no INSERT.
 	return err == nil, err
 }
 
@@ -114,6 +116,7 @@ func (r *Reader) IsSelectDenied(ctx context.Context, table binlog.TableName) (bo
 	defer c.Close()
 
 	_, err = c.Rows(ctx, queryTimeout, fmt.Sprintf("SELECT 1 FROM %s LIMIT 0", sqlname.QuoteTable(table)))
+	// Any error that the server itself returns is an answer. Only a failure to reach the server is returned as an error.
 	if mysqlconn.Refused(err) {
 		return mysqlconn.HasCode(err, mysqlconn.CodeTableDenied, mysqlconn.CodeDatabaseDenied), nil
 	}

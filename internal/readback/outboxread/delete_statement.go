@@ -20,6 +20,7 @@ import (
 // ids is empty. It also returns "" unless the id column is the whole primary key, because the statement could otherwise
 // delete other rows with the same id.
 func DeleteStatement(table binlog.TableName, columns []event.Column, ids []string) string {
+	// The empty name selects the default id column: the one named "id", or else a primary key of one column.
 	i := idColumn(columns, "")
 	if i < 0 || !columns[i].PrimaryKey || len(ids) == 0 {
 		return ""
@@ -40,6 +41,7 @@ func DeleteStatement(table binlog.TableName, columns []event.Column, ids []strin
 // idLiteral returns an id of column c as an SQL literal. Backslash escapes depend on the session's sql_mode, so text
 // that would need escaping is written in hexadecimal. Other text is simply quoted, so that the operator can read it.
 func idLiteral(c *event.Column, id string) string {
+	// The id of a binary column arrives in hexadecimal. hexDigits removes any dashes and a leading 0x.
 	switch raw, err := hex.DecodeString(hexDigits(id)); {
 	case err == nil && rowid.IsBinary(c):
 		return fmt.Sprintf("x'%x'", raw)

@@ -96,6 +96,8 @@ func (s *Selection) MatchesIDs(row *Row) bool {
 	}
 
 	table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
+	// Covers is false for a table without an entry, so t is not nil in the later cases. row.Micros is the row's time, or 0
+	// if it has none.
 	switch t := s.IDs.forTable(table); {
 	case !s.Covers(table):
 		return false
@@ -166,8 +168,11 @@ func (t *tableIDs) columnConditions(columns []event.Column, field idField, n int
 	c := &columns[field.column]
 	integer := c.Type == event.ColumnLong || c.Type == event.ColumnLongLong
 	switch {
+	// The id is a member of a JSON document. LIKE cannot search for a range, and is too slow for many values.
 	case field.path != "" && (len(t.IDs.Spans) > 0 || len(t.IDs.Texts) > maxSearches):
 		return nil
+	// The id is a whole column. An integer column can be filtered by values and ranges, and a character column only by
+	// values.
 	case field.path == "" && !integer && (!c.Type.IsCharacter() || len(t.IDs.Spans) > 0):
 		// The server might not compare these values as it would their texts, so a condition could miss a selected row.
 		return nil

@@ -125,6 +125,7 @@ func (r *Row) Document(column int) []byte {
 	}
 
 	c := &r.Table.Columns[column]
+	// For BINARY and VARBINARY, Meta is the column's maximum length in bytes.
 	if rowid.IsBinary(c) && (c.Type == event.ColumnBlob || c.Meta > longestID) {
 		if raw, err := value.Append(nil, c, r.Cells[column].Raw); err == nil {
 			return raw

@@ -63,6 +63,7 @@ func (m MinIDs) add(table binlog.TableName, id uint64, inRange bool) {
 // entries if the binlog has DDL for an outbox table, or if anything cannot be read. That is safe, because a full scan
 // is always correct. It also returns none if s.TimeColumn is set, because that column need not follow the commit times.
 func (r *Reader) FindMinIDs(ctx context.Context, s Selection) MinIDs {
+	// A bound also needs access to the binlog, and a range that has a start.
 	if r.Binlog == nil || s.Since.IsZero() || s.TimeColumn != "" {
 		return nil
 	}
@@ -81,6 +82,7 @@ func (r *Reader) FindMinIDs(ctx context.Context, s Selection) MinIDs {
 		func(row *Row) error {
 			table := r.TableOf(row)
 			if minID, wanted := minIDs[table]; wanted {
+				// row.Micros is the commit time. Integer returns 0 if the row has no usable id.
 				minIDs.add(table, row.Integer(minID.Column), row.Micros >= since.UnixMicro())
 			}
 			if len(minIDs) == 0 {

@@ -70,8 +70,8 @@ func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partiti
 	if err == nil {
 		p.OpenReason, err = p.checkUpperBound(ctx, c)
 	}
-	// The wait is needed only in poll mode. In binlog mode, the relay publishes a late row from the binlog even if the
-	// row's partition has been dropped.
+	// The wait is needed only in poll mode, where r.Binlog is nil. In binlog mode, the relay publishes a late row from the
+	// binlog even if the row's partition has been dropped.
 	if err == nil && p.OpenReason == "" && r.Binlog == nil {
 		p.OpenReason, err = awaitStatements(ctx, c)
 	}
@@ -106,6 +106,8 @@ func (p *Partition) loadDefinition(ctx context.Context, c *mysqlconn.Conn) error
 		return fmt.Errorf("the table has no partition %.64q; correct --partition or --table", p.name)
 	}
 
+	// The partition must have a supported expression and the method RANGE or RANGE COLUMNS, and every partition of the
+	// table must have a supported bound.
 	m := partitionExpression.FindStringSubmatch(rows[i][3])
 	unusual := func(row []string) bool { return !partitionBound.MatchString(row[4]) }
 	if m == nil || !strings.HasPrefix(rows[i][2], "RANGE") || slices.ContainsFunc(rows, unusual) {
@@ -164,6 +166,7 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 		end, _ := strconv.ParseInt(p.end, 10, 64)
 		pastEndQuery = fmt.Sprintf("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() - %d > %d",
 			closingDelay/time.Second, unixMicros(max(end, 0))/1e6)
+	// The zone of a DATETIME or DATE is not configured, so the westernmost zone was assumed above.
 	case column.DataType != "timestamp" && p.table.Policy.Zone == nil:
 		openReason += " in every time zone, or in that of poll.time_zone if you set it"
 	}
@@ -229,6 +232,7 @@ func (p *Partition) checkCommitted(
 	}
 
 	walk := rowscan.Walk{Plan: plan.InPartition(p.name), Meter: m}
+	// from has the FROM and WHERE clauses of one key range.
 	err = walk.Each(ctx, c, nil, func(from string) error {
 		sum := "SELECT CONCAT(COUNT(*), ' ', BIT_XOR(CRC32(" + sqlname.Quote(p.column) + ")))" + from
 		uncommitted, err := rowscan.QueryUncommitted(ctx, c, sum)

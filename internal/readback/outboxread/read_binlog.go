@@ -37,6 +37,8 @@ const PollModeWarning = "the binlog has rows as they were inserted, but the rela
 func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) error) error {
 	r.announceBinlog(ctx, s)
 
+	// read tracks how far the binlog has been read. r.unchanged supplies the tables' columns at the start, if an earlier
+	// read has found them. followDDL means that DDL does not end the read.
 	read := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	start, err := r.Binlog.PositionAt(ctx, s.Since)
 	if err == nil {
@@ -44,8 +46,9 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 		err = r.readAndAdvance(ctx, read, s, followDDL, visit)
 	}
 
-	// If the read has failed at a gap in the archived binlog files, report the gap and continue after it. A position that
-	// the read has already reached is of no use, so the next one is tried.
+	// If the read has failed at a gap in the archived binlog files, report the gap and continue after it. A gap shows as a
+	// SourceError, and can be skipped only if the caller accepts reports of unreadable transactions. A position that the
+	// read has already reached is of no use, so the next one is tried.
 	for _, find := range r.Binlog.ResumeAfterGaps {
 		halt, halted := errors.AsType[*binlog.SourceError](err)
 		if !halted || r.OnUnreadable == nil {
@@ -87,13 +90,15 @@ func (r *Reader) readAndAdvance(
 
 	hooks := relay.SourceHooks{Columns: c.Columns, Servers: c.Servers, Lost: r.OnUnreadable}
 	// If one table is selected, do not decode the others. Their rows could fail the read: for example, the rows of a
-	// tenant whose tables were dropped may be unreadable.
+	// tenant whose tables were dropped may be unreadable. After a rename, the selected table's rows may be under another
+	// name, so all tables are decoded.
 	if !s.Table.IsPattern() && len(r.Renames.Tables) == 0 {
 		hooks.Only = binlog.TableName(s.Table)
 	}
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	// afterRows is set once a transaction has had rows. Before that, changesTables treats CREATE TABLE as harmless.
 	afterRows := false
 	if mode == stopAtDDL {
 		hooks.SchemaChanged = func(change binlog.SchemaChange) {
@@ -161,10 +166,12 @@ func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit
 		if slices.Contains(former, table) && !r.hasRules(router.TableName(table)) {
 			continue // the row belongs to an unrelated table that has taken the former name of an outbox table
 		}
+		// matchesID tests the single id s.ID, and MatchesIDs the list s.IDs. Each accepts every row if its field is not set.
 		if !s.Covers(table) || !s.matchesID(row) || !s.MatchesIDs(row) {
 			continue
 		}
 
+		// The empty name selects the table's default id column.
 		row.ID = row.AppendText(row.ID[:0], idColumn(row.Table.Columns, ""))
 		if err := visit(row); err != nil {
 			return err
@@ -193,6 +200,8 @@ func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
 // source itself would retry forever, so the caller cancels the read with this error.
 func awaitOutage(ctx context.Context, source relay.Source) error {
 	for backoff.Sleep(ctx, time.Second) == nil {
+		// Searching means that the source has connected again, and the server has not sent anything new yet. That is not an
+		// outage, even though the last error is still set.
 		if s := source.Status(); s.LastError != nil && !s.Searching && time.Since(s.FailingSince) > queryTimeout {
 			return fmt.Errorf("cannot read the binlog: %w", s.LastError)
 		}
