@@ -36,7 +36,9 @@ func (r *Reader) findGapOrArchivedFile(
 		return nil, purged, nil
 	}
 
-	// Bring the list of files up to date, and look for a file that continues from read.
+	// Bring the list of files up to date, and look for a file that continues from read. The archive must use the same kind
+	// of position as the Reader. KindFile means file offsets instead of GTIDs. noSample tells refresh that the commit time
+	// of the last transaction read is unknown, so that time cannot reveal a file from before a reset.
 	kind := c.positionKind(s)
 	if _, byOffset := r.flavor.(*fileFlavor); byOffset {
 		kind = gtid.KindFile
@@ -73,7 +75,8 @@ func (r *Reader) findGapOrArchivedFile(
 	}
 	e := purgedError(s, read, gap, a.describeMissingFiles(&state, after))
 
-	// The usual first step is to set up an archive. Replace that step, since there is one already.
+	// The usual first step is to set up an archive. Replace that step, since there is an archive already, and keep the
+	// other steps.
 	copyFiles := "copy intact binlog files into " + quote.Terminal(c.login().BinlogDir) +
 		"; the relay then continues by itself"
 	_ = e.advise(gapRemedy(copyFiles, gap), e.Advice()[1:])
@@ -90,7 +93,8 @@ func inaccessibleArchiveError(purged *SourceError, err error) *SourceError {
 	}
 }
 
-// positionBefore returns the purged transactions that precede a file.
+// positionBefore returns the purged transactions that precede a file. With GTIDs, the file's header lists them. With
+// file offsets, they are all bytes of the earlier binlogs.
 func (a *archive) positionBefore(f *archivedFile, s *Server) *gtid.Set {
 	if a.kind != gtid.KindFile {
 		return f.needs.Clone()
@@ -127,7 +131,8 @@ func (a *archive) firstFileAfterGap(read *gtid.Set) *archivedFile {
 // between the position g.seen and the file after. If after is nil, the gap ends at the server's oldest binlog.
 func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string {
 	// reached is the newest file in which the Reader has read or must continue, or nil. A file has end set if it was read
-	// completely, and problem set if reading it failed.
+	// completely, and problem set if reading it failed. So with GTIDs, the Reader has reached a file if it has read
+	// everything before the file (needs), and one of those two fields is set.
 	reached := a.find(func(f *archivedFile) bool {
 		if a.kind == gtid.KindFile {
 			return f.usable() && f.Number == resumeNumber(g.seen)
@@ -135,8 +140,9 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 		return f.usable() && g.seen.ContainsSet(f.needs) && (f.end != nil || f.problem != nil)
 	})
 
-	// Find the base name and the number of the first file that is needed, from the best information available. first is 0
-	// if the number is unknown.
+	// Find the base name and the number of the first file that is needed, from the best information available. The file in
+	// which the Reader stopped is overridden by the file of a position of offsets, and that in turn by reached. If reached
+	// was read to its end, the next file is needed. first is 0 if the number is unknown.
 	base, first := binlogfile.SplitName(g.location.File)
 	if at, ok := resumeOffset(g.seen); ok {
 		base, first = at.Tag, resumeNumber(g.seen)
@@ -148,7 +154,9 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 		}
 	}
 
-	// Find the number of the last file that is needed. File numbers of different servers cannot be compared.
+	// Find the number of the last file that is needed. That is the file just before after or, without after, just before
+	// the server's oldest binlog (a.oldest). File numbers of different servers cannot be compared, so last stays at first
+	// if another server wrote reached.
 	last := first
 	sameServer := func(id uint32) bool { return reached == nil || id == reached.ServerID }
 	if after != nil && after.Number > 1 && sameServer(after.ServerID) {
@@ -159,6 +167,8 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 	}
 
 	notes := a.describeUnusableFiles(first)
+	// present matches a copy of the first needed file that is unusable or was not read to its end. The operator must then
+	// be told what is wrong with that file, which the notes do, and not that it is missing.
 	present := func(f *archivedFile) bool { return f.Number == first && (!f.usable() || f.end == nil) }
 	switch {
 	case len(a.files) == 0:
@@ -184,6 +194,8 @@ func (a *archive) describeUnusableFiles(from uint64) (notes []string) {
 	slices.SortStableFunc(files, func(f, g *archivedFile) int { return cmp.Compare(f.Number-from, g.Number-from) })
 
 	for _, f := range files {
+		// Err means that the file's header could not be read, foreign that the file does not fit the server's history, and
+		// problem that the file could not be read to its end.
 		err := cmp.Or(f.Err, f.foreign, f.problem)
 		if err == nil {
 			continue

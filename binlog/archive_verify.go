@@ -26,9 +26,10 @@ import (
 // server's file must agree with the server on the commit time of a transaction that both have, or extend to the time at
 // which the next file was created.
 //
-// The result is recorded in the archivedFile. A file that fails a check gets the error foreign or problem, and is no
-// longer usable. A file that can be neither confirmed nor refuted is read, but with the possible loss in unproved. The
-// field needs holds the purged transactions that precede a file, all of which must be read before the file.
+// The result is recorded in the archivedFile. A file that fails a check gets an error in its field foreign or problem,
+// and is no longer usable. A file that can be neither confirmed nor refuted is read, but with the possible loss in
+// unverifiedLoss. The field needs holds the purged transactions that precede a file, all of which must be read before
+// the file.
 
 // fileScan is the result of reading a file's GTID events, without its rows.
 type fileScan struct {
@@ -88,6 +89,8 @@ func (a *archive) scanEvent(scan *fileScan, ev *wire.Event) {
 	}
 
 	scan.unfinished = head.GTID
+	// Commit times are collected only from transactions that the server has executed too. A former primary's file may have
+	// others, which say nothing about the server's history.
 	if err != nil || !a.server.Executed.Contains(head.GTID) {
 		return
 	}
@@ -129,24 +132,26 @@ func (a *archive) looksLikeOwnFile(f *archivedFile) bool {
 // chooseNextFile returns the file to read next from the position in g, or nil if there is none. It prefers the server's
 // own files, because a replica may have filtered out rows.
 func (a *archive) chooseNextFile(ctx context.Context, g *gtidState) (*archivedFile, error) {
+	// Search only the server's own files first, and take the result if it was fully verified. Otherwise search all files.
 	switch f, err := a.nextVerifiedFile(ctx, g, true); {
 	case err != nil, f != nil && f.unverifiedLoss == nil:
 		return f, err
 	case f != nil:
 		// The server's own file could not be verified, and another server's file may do better. If the second search chooses
-		// the same file, it sets unproved again.
+		// the same file, it sets unverifiedLoss again.
 		f.unverifiedLoss = nil
 	}
 	return a.nextVerifiedFile(ctx, g, false)
 }
 
-// nextVerifiedFile returns the first file proposed by a.next that is still usable after the checks, or nil. A file that
-// fails a check becomes unusable, so a.next does not propose it again.
+// nextVerifiedFile returns the first file proposed by a.next that is still usable after the checks, or nil. a.next
+// proposes an unread file that can be read from the position in g. With onlyOwn, it considers only the files that the
+// server seems to have written. A file that fails a check becomes unusable, so a.next does not propose it again.
 func (a *archive) nextVerifiedFile(ctx context.Context, g *gtidState, onlyOwn bool) (*archivedFile, error) {
 	for {
 		f := a.next(g, onlyOwn)
-		// With file offsets, files are checked while they are read. If the server still has its file number 1, it has no
-		// earlier file that could be linked to that one.
+		// With file offsets (KindFile) instead of GTIDs, files are checked while they are read. If the server still has its
+		// file number 1, it has no earlier file that could be linked to that one.
 		if f == nil || a.kind == gtid.KindFile || a.oldest.Number <= 1 {
 			return f, nil
 		}
@@ -166,8 +171,8 @@ func (a *archive) nextVerifiedFile(ctx context.Context, g *gtidState, onlyOwn bo
 // checkFile scans a file and verifies it, given that the Reader has read the transactions in read. It records the
 // result in f, and returns an error only if a check could not be run.
 func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set) error {
-	// A stale file is already known to be from before a reset. It is used only for the transactions of a data backup from
-	// which the server was restored.
+	// A file that is already known to be from before a reset needs no check. It is used only for the transactions of a
+	// data backup from which the server was restored.
 	if !f.usable() || f.beforeReset {
 		return nil
 	}
@@ -176,13 +181,16 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 		return err
 	}
 	// a.logged holds the purged transactions that were once in the server's own binlogs. Only those can be verified.
+	// supplied is the part of them that f has and that is still unread.
 	supplied := gtid.Minus(gtid.Intersect(&f.contents.gtids, a.logged), read)
 	if supplied.IsEmpty() {
 		return nil
 	}
 
 	// Two MySQL servers may share a server_id, so a file counts as the server's own only if it also supplies GTIDs that
-	// the server generated. Any other file is verified by a commit time, if it has one to compare.
+	// the server generated. MariaDB's GTIDs have no UUID, so that test would add nothing there (see checkLastOwnFile). For
+	// an own file, the check ends here if its chain of links was contradicted or incomplete. Any other file is verified by
+	// a commit time, if it has one to compare.
 	own, generated := a.looksLikeOwnFile(f), len(a.server.newestOwnRanges(supplied, supplied)) > 0
 	if own && (f.MariaDB || generated) {
 		if err := a.checkOwnFileChain(ctx, f, read); err != nil || !f.usable() || f.unverifiedLoss != nil {
@@ -203,7 +211,8 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 
 	// Two kinds of file from another server need no such connection. A former primary's file may simply end before the
 	// next file begins. And if the two files have transactions in common, the Reader compares their exact commit times
-	// when it reads the next file (see checkCommitTime).
+	// when it reads the next file (see checkCommitTime). That requires commit times in f, and a next file that is in the
+	// archive and not on the server. The files overlap if f has a transaction of the server that does not precede next.
 	overlaps := !next.needs.ContainsSet(gtid.Intersect(&f.contents.gtids, a.server.Executed))
 	overlapIsComparedLater := f.contents.hasCommitTimes && next.File != &a.oldest
 	isOtherServers := !own && !generated
@@ -226,6 +235,8 @@ func (a *archive) latestSuccessor(f *archivedFile, have *gtid.Set) (next *archiv
 		return a.serverOldestFile()
 	}
 	for _, g := range a.files {
+		// g can be read after f if nothing that precedes g is missing. It must also be newer than the best file so far, which
+		// is f at first.
 		if g.usable() && have.ContainsSet(g.needs) && g.Created > cmp.Or(next, f).Created {
 			next = g
 		}
@@ -235,8 +246,8 @@ func (a *archive) latestSuccessor(f *archivedFile, have *gtid.Set) (next *archiv
 
 // checkLeadsTo checks that no reset can lie between f and next. It follows the consecutively numbered files from f on,
 // and succeeds when one of them leads directly to next or to the server's oldest binlog, or has a transaction that
-// committed after next was created. If the files end before that, it sets f.unproved. It adds the transactions of the
-// visited files to have.
+// committed after next was created. If the files end before that, it sets f.unverifiedLoss. It adds the transactions of
+// the visited files to have.
 func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have *gtid.Set) error {
 	for at := f; ; {
 		if err := a.ensureScanned(ctx, at); err != nil {
@@ -244,11 +255,14 @@ func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have 
 		}
 		have.AddSet(&at.contents.gtids)
 
-		// leads reports whether g directly follows the file at: by its number, its creation time and its GTIDs.
+		// leads reports whether g directly follows the file at: g is readable and has the same server_id and the next number
+		// (follows), it was created when at ended (leadsTo), and nothing that precedes g is missing.
 		leads := func(g *archivedFile) bool {
 			return g.Err == nil && follows(g.File, at.File) && leadsTo(at.contents.end, g.Created) &&
 				have.ContainsSet(g.needs)
 		}
+		// If the chain has a commit from the time at which next was created, or later, then it covers the whole time up to
+		// next, and leaves no room for a reset.
 		if at.contents.latestCommit >= next.Created || leads(next) || leads(a.serverOldestFile()) {
 			return nil
 		}
@@ -266,6 +280,7 @@ func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have 
 // If the times differ, the GTID was reused, and it sets f.problem. It reports whether a comparison was possible.
 func (a *archive) compareUnpurgedCommit(ctx context.Context, f *archivedFile) (bool, error) {
 	kept := f.contents.firstUnpurged
+	// There is nothing to compare if the file has no such transaction, or if the server has purged it since the scan.
 	if kept.Micros == 0 || a.purged.Contains(kept.Last) {
 		return false, nil
 	}
@@ -281,7 +296,7 @@ func (a *archive) compareUnpurgedCommit(ctx context.Context, f *archivedFile) (b
 
 // checkOwnFileChain checks that f, which the server wrote, leads to the server's next file. If f closes the gap, it
 // follows the links all the way to the server's oldest binlog. It sets f.foreign if a link is contradicted. It sets
-// f.unproved if a file number is missing although no GTID is, because the link then cannot be checked.
+// f.unverifiedLoss if a file number is missing although no GTID is, because the link then cannot be checked.
 func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *gtid.Set) error {
 	have := read.Clone()
 	for at := f; ; {
@@ -302,8 +317,8 @@ func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *
 			return nil
 		}
 
-		// Only the file that closes the gap needs more than one link. Earlier files are followed by a file that is checked in
-		// turn.
+		// Only the file that closes the gap needs more than one link. Earlier files, after which some purged transactions are
+		// still unread, are followed by a file that is checked in turn.
 		at = next
 		if at.File == &a.oldest || !have.ContainsSet(a.purged) {
 			return nil
@@ -354,6 +369,9 @@ func (a *archive) findSuccessor(f *archivedFile) (next *archivedFile, mismatch e
 	later := []*archivedFile{a.serverOldestFile()}
 	for _, g := range a.files {
 		// If the file with the higher number is the older one, then that file is from before a reset, and f is not at fault.
+		// A slightly older file still counts if its creation fits the end of f (leadsTo), since the clock may have been
+		// corrected after a shutdown. The candidates are the other usable own files that are numbered between f and the
+		// server's oldest binlog.
 		older := g.Created < f.Created && !leadsTo(f.contents.end, g.Created)
 		if a.looksLikeOwnFile(g) && g.usable() && a.precedesByNumber(g) && g.Number > f.Number && !older {
 			later = append(later, g)
@@ -377,20 +395,21 @@ func (a *archive) findSuccessor(f *archivedFile) (next *archivedFile, mismatch e
 // can.
 func (a *archive) checkPrecedes(f *archivedFile, later *binlogfile.File) error {
 	end := f.contents.end
-	// If the numbers are consecutive, the event that closes f must fit the creation of the later file.
+	// If the numbers are consecutive, the event that closes f must fit the creation of the later file. end is zero if the
+	// scan found no such event.
 	if follows(later, f.File) && end != (binlogfile.End{}) {
 		if err := a.checkEnd(f, end, later); err != nil {
 			return err
 		}
-		// After a rotation, the matching times are enough. The GTIDs are not compared, because MySQL can leave the last GTIDs
-		// of f out of the next file's header (see firstUnreadFile).
+		// After a rotation (end.Next names the next file) on MySQL, the matching times are enough. The GTIDs are not
+		// compared, because MySQL can leave the last GTIDs of f out of the next file's header (see firstUnreadFile).
 		if end.Next != "" && a.kind == gtid.KindMySQL {
 			return nil
 		}
-
-		// The later file's header (Before) must list every GTID in f that the server generated. The exception is the GTIDs of
-		// a restored data backup, which count as purged but are in no header.
 	}
+
+	// The later file's header (Before) must list every GTID in f that the server generated. The exception is the GTIDs of
+	// a restored data backup, which count as purged but are in no header.
 	unlisted := gtid.Minus(gtid.Intersect(&f.contents.gtids, a.generated), later.Before)
 	unlisted.Subtract(gtid.Minus(a.purged, a.logged))
 	if !unlisted.IsEmpty() {
@@ -400,8 +419,8 @@ func (a *archive) checkPrecedes(f *archivedFile, later *binlogfile.File) error {
 }
 
 // unverifiedFileLoss returns the possible loss for reading f without verification. If f is from before a reset, the
-// real transactions between the creation of f and that of next are never read. last is the file at which the chain from
-// f broke off.
+// real transactions between the creation of f and that of next are never read. Creation times are whole seconds, so the
+// range includes all of the last second. last is the file at which the chain from f broke off.
 func unverifiedFileLoss(f, last, next *archivedFile) *loss.Loss {
 	return &loss.Loss{
 		Reason: loss.Purged, From: time.Unix(int64(f.Created), 0), To: time.Unix(int64(next.Created)+1, 0),

@@ -17,7 +17,8 @@ import (
 //   - After a restore from a data backup, the server's files do not list the backup's transactions as preceding them,
 //     so the Reader could read the files too early. accountForRestoredBackup corrects the order.
 //
-// Below, a.oldest is the oldest binlog that the server still has, and a.generated holds all GTIDs with its UUID.
+// Below, a.oldest is the oldest binlog that the server still has, a.newest is the number of its newest binlog, and
+// a.generated holds all GTIDs with its UUID.
 
 // errBeforeReset is the reason for rejecting a file whose GTIDs the server has reused.
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")
@@ -36,11 +37,12 @@ func (a *archive) startingGTIDs(ctx context.Context, f *archivedFile) (_ *gtid.S
 	return &f.opening.gtids, nil
 }
 
-// markFilesBeforeReset sets stale on the files that a MySQL server wrote before a reset. A reset keeps the server's
-// UUID, so it shows only in a file that does not fit the server's current files. For example, an archived binlog.000040
-// that is older than the server's binlog.000003 must be from before a reset, if the server has not reached number 40.
+// markFilesBeforeReset sets beforeReset on the files that a MySQL server wrote before a reset. A reset keeps the
+// server's UUID, so it shows only in a file that does not fit the server's current files. For example, an archived
+// binlog.000040 that is older than the server's binlog.000003 must be from before a reset, if the server has not
+// reached number 40.
 //
-// A stale file remains usable, because it may hold the transactions of a data backup that was restored after the reset.
+// Such a file remains usable, because it may hold the transactions of a data backup that was restored after the reset.
 // It is rejected only if it comes after a GTID that the server has reused.
 func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
@@ -63,6 +65,7 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 			continue
 		}
 		own, begun[f.Number] = append(own, f), max(begun[f.Number], f.Created)
+		// f.count is the number of purged transactions that precede f.
 		if f.Number < a.oldest.Number && (last == nil || f.count >= last.count) {
 			last = f
 		}
@@ -90,9 +93,12 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	}
 
 	// a.logged holds the transactions of the binlogs that the server has purged. It wrote those binlogs after the reset,
-	// so a stale file has other transactions under the same GTIDs, if this server generated them.
+	// so a file from before the reset has other transactions under the same GTIDs, if this server generated them.
 	a.reissued = gtid.Intersect(a.logged, a.generated)
 	for _, f := range earlier {
+		// A file is from before the reset if it is no newer than the file that was just found. So is a file that is older
+		// than a.oldest without having a lower number, because the numbers only grow between resets. If its header lists a
+		// reused GTID, the file continues the old history and is rejected.
 		f.beforeReset = f.Created <= before || f.Number >= a.oldest.Number
 		if f.beforeReset && !gtid.Intersect(f.Before, a.reissued).IsEmpty() {
 			f.foreign = errBeforeReset
@@ -162,6 +168,7 @@ func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error
 		// The file comes after a restored range, unless it starts at an earlier number of the same GTID sequence.
 		newest := newestBySequence(start)
 		for g := range restored.Ranges() {
+			// n is the highest number of that sequence at the file's start.
 			if n, listed := newest[gtidSequence{g.UUID, g.Tag}]; !listed || n > g.Last {
 				f.needs.AddRange(g)
 			}

@@ -107,6 +107,8 @@ func (c *Conn) LostHistory(ctx context.Context, s *Server, o Options) (*loss.Los
 		_, err = c.readsThroughArchive(ctx, s, r.gtids.seen, o.Place)
 	}
 
+	// A halt's Unread is the possible loss of skipping that halt. Among the halts with ReasonPurged, only a gap has
+	// Missing. The others are about files that cannot be opened, and are returned as errors.
 	switch halt, ok := errors.AsType[*SourceError](err); {
 	case !ok:
 		return change.resetLoss, err
@@ -132,6 +134,7 @@ func (c *Conn) tryPosition(ctx context.Context, s *Server, o Options) (r *Reader
 		return nil, change, err
 	}
 
+	// Get the server's replication state. The arguments request no check of table filters, and accept a read-only server.
 	report, err := c.checkServer(s, nil, false)
 	if err != nil {
 		return nil, change, err
@@ -188,14 +191,15 @@ func (r *Reader) comparePosition(
 		change.errant, read = errant, gtid.Minus(read, errant)
 	}
 
-	// Check for a divergence.
+	// Check for a divergence. r.retry.rotation.All reports whether every configured server has been tried. Until then,
+	// tryOthersFirst returns a transient error, so that the Reader connects to the next server.
 	switch diverged, err := r.findDivergence(ctx, c, s, report, read); {
 	case err != nil:
 		return change, err
 	case diverged == nil:
 		// The server has everything that was read.
 	case r.rowless.coversDivergence(s, diverged):
-		// None of the lost transactions had outbox rows, so they are treated like errant ones.
+		// None of the lost transactions had outbox rows (see rowlessTail), so they are treated like errant ones.
 		if !r.retry.rotation.All() {
 			return change, tryOthersFirst(diverged.Detail)
 		}
@@ -222,6 +226,8 @@ func (r *Reader) comparePosition(
 	change.readsArchive = file != nil
 	if purged == nil {
 		r.metrics.gap.Set(float64(gtid.Minus(s.Purged, read).Count()))
+		// The GTIDs fit, but the binlog files may still show a reset. After a divergence, findDivergence has already dealt
+		// with that question.
 		if err == nil && change.lost == nil {
 			change.resetLoss = r.detectBinlogReset(ctx, c, s, report)
 		}
@@ -235,6 +241,8 @@ func (r *Reader) comparePosition(
 	purged.Unread.To = c.latestCommit(ctx, s, purged.Missing)
 	switch {
 	case !r.o.SkipGap:
+		// Own is set if the checkpoint is stored in a MySQL table. The transaction that saves a checkpoint always comes after
+		// the saved position.
 		if r.o.Own != (TableName{}) {
 			purged.Detail += "; one of them may be the save that stored this checkpoint in " + r.o.Own.String()
 		}
@@ -254,6 +262,7 @@ func (r *Reader) comparePosition(
 func (r *Reader) findDivergence(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report, read *gtid.Set,
 ) (*SourceError, error) {
+	// HasExecuted may wait, and updates s.Executed. Any error other than a divergence ends the comparison.
 	err := c.HasExecuted(ctx, s, read)
 	missing := gtid.Minus(read, s.Executed)
 	r.metrics.diverged.Set(float64(missing.Count()))
@@ -264,7 +273,9 @@ func (r *Reader) findDivergence(
 
 	// Reuse is detected by the commit time of the last transaction read, called the sample (see resume_reuse.go). The
 	// binlog dump normally checks the sample, but a divergence or a gap halts the Reader before any dump, and skipping
-	// that halt discards the sample. In those cases the sample must be checked now, with a separate dump.
+	// that halt discards the sample. In those cases the sample must be checked now, with a separate dump. There is a gap
+	// if the server has purged something that is not in read. r.flavor.replaced returns the reused GTIDs, in the way that
+	// suits the kind of position.
 	r.gtids.mustProbeReuse = r.gtids.mustProbeReuse || diverged != nil || !read.ContainsSet(s.Purged)
 	reused, err := r.flavor.replaced(ctx, c, s, report)
 	if err != nil {
@@ -286,11 +297,14 @@ func (r *Reader) findDivergence(
 		diverged.Retry = true
 	}
 
+	// If retrying is unsafe, the server may reuse the lost GTIDs, and the sets would then match again. Remember those
+	// GTIDs for the next attempt (see lacked above).
 	if !diverged.Retry && diverged.Lost != nil {
 		r.retry.missingEarlier[serverAt{s.UUID, s.Address}] = diverged.Lost
 	}
 
-	// A server that was reset or restored may also have lost transactions that the Reader never read.
+	// A server that was reset or restored may also have lost transactions that the Reader never read. Unread is the
+	// possible loss for those transactions, and starts at the last commit that was read.
 	if diverged.Unread == nil && r.seemsResetOrRestored(ctx, c, s, read, missing) {
 		diverged.advise(stepsRewritten).Unread = rewrittenLoss(s)
 	}
@@ -311,6 +325,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 		return c.hasOffsets(ctx, s, set)
 	}
 
+	// A MariaDB server no longer lists the transactions of a GTID domain that it has deleted, but they are not lost.
 	if s.deleted != nil {
 		set = gtid.Minus(set, s.deleted)
 	}
@@ -335,10 +350,14 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 			return fmt.Errorf("the server at %s: %w", s.Address, err)
 		}
 
+		// A MariaDB server that was restored from a backup knows only the last GTID of each domain. withPredecessors adds the
+		// transactions of former primaries that precede that GTID.
 		s.Executed = executed
 		s.Executed = s.withPredecessors(set)
 		missing := gtid.Minus(set, s.Executed)
 		inCluster := report.Group != "" || report.Galera()
+		// behind means that replication may still deliver transactions. stopped means that a stopped applier has received
+		// transactions that it has not applied.
 		switch behind, stopped := report.MayCatchUp(executed); {
 		case missing.IsEmpty():
 			return nil
@@ -355,6 +374,7 @@ func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error 
 			return fmt.Errorf("the server at %s is still committing %s, which the relay has read; "+
 				"check whether it is waiting for a semi-synchronous replica", s.Address, missing)
 		case !inCluster || waited > groupMissingGTIDsWait:
+			// Nothing suggests that the transactions will arrive, and a cluster member has had its longer wait.
 			e := divergedError(s, report, set, missing)
 			// Retrying is unsafe if the server may reuse the GTIDs, because the sets would then match again.
 			e.Retry = !mayReuseGTIDs(s, report, missing)
@@ -384,7 +404,8 @@ func (c *Conn) committingGTIDs(ctx context.Context) (*gtid.Set, error) {
 	return gtid.ParseSet(ownerThread.ReplaceAllString(owned, ""))
 }
 
-// mayReuseGTIDs reports whether the server may assign GTIDs of the set to new transactions.
+// mayReuseGTIDs reports whether the server may assign GTIDs of the set to new transactions. That applies to the
+// server's own GTIDs, to those of its replication group, and to any GTID on a Galera node.
 func mayReuseGTIDs(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 	for g := range set.Ranges() {
 		if s.generates(g.UUID) || g.UUID.String() == report.Group {
@@ -396,6 +417,8 @@ func mayReuseGTIDs(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 
 // applyPositionChange adjusts the position as comparePosition has decided, and reports the possible losses.
 func (r *Reader) applyPositionChange(s *Server, change positionChange) {
+	// Remember which errant transactions leave the position, so that a later connect can restore them. r.lose, below,
+	// reports a possible loss to Options.Lost.
 	r.servers.moveTo(s, r.gtids.seen, change)
 	if change.resetLoss != nil {
 		r.continueAfterReset(change.resetLoss)
@@ -439,7 +462,8 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 // skipPurged adds purged transactions to the position without reading them. The next Transaction that Next returns
 // includes them, so that the checkpoint advances past them.
 func (r *Reader) skipPurged(purged *gtid.Set) {
-	// The skipped transactions may have contained DDL or outbox rows.
+	// The skipped transactions may have contained DDL or outbox rows. So the known column layouts cannot be trusted, and
+	// the transactions must not count as having had no rows. r.pending collects the ranges for the next result of Next.
 	r.columns.dropLayouts(nil, purged)
 	r.rowless.nextMayHaveRows = true
 	r.gtids.seen.AddSet(purged)
@@ -452,6 +476,7 @@ func (r *Reader) skipPurged(purged *gtid.Set) {
 // removeFromPosition removes transactions that the server does not have from the position. If they stayed, and the
 // server assigned their GTIDs again, the new transactions would count as read. Next reports them in Transaction.Lost.
 func (r *Reader) removeFromPosition(lost *gtid.Set) {
+	// The lost transactions may have contained DDL, so the known column layouts cannot be trusted.
 	r.columns.dropLayouts(lost, nil)
 	r.gtids.seen.Subtract(lost)
 	if lost.Contains(r.gtids.location.Last) {

@@ -27,6 +27,8 @@ var stepsCopiedServer = problem.Steps{
 // case if the checkpoint was saved on another server, and this server is neither a replica nor a member of a cluster.
 // The halt keeps its Reason, so source.on_gap and an operator's skip still apply to it.
 func (r *Reader) explainIfCopiedServer(purged *SourceError, s *Server, report *servercheck.Report) {
+	// saved is the server from which the last transaction was read, or zero if that is unknown. A halt without Missing is
+	// not about a known gap, so it keeps its advice.
 	saved := r.gtids.location.Server
 	follows := report.Replica() || report.Group != "" || report.Galera()
 	if purged.Missing == nil || saved == (gtid.UUID{}) || saved == s.UUID || follows {

@@ -58,6 +58,7 @@ func (r *Reader) firstUnreadFile(ctx context.Context, c *Conn, s *Server) (strin
 	}
 
 	for file, pos := location.File, location.Position; file != ""; file, pos = c.fileAfter(ctx, file), wire.FileStart {
+		// A file that exists has at least its header events. So only a read from the start can show that there is no file.
 		empty := pos <= wire.FileStart
 		for e, err := range c.events(ctx, file, pos) {
 			if mysqlconn.Refused(err) {
@@ -137,7 +138,8 @@ var (
 )
 
 // explainRefusal takes the error with which a server refused to send the rest of a file. It returns a copy whose
-// Missing and At say what an operator would have to skip to continue.
+// Missing and At say what an operator would have to skip to continue. It recognizes two refusals: a transaction without
+// a GTID (an anonymous transaction), and an event that the server cannot read.
 func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceError) error {
 	e := *refusal
 	if at := anonymousErrorPattern.FindStringSubmatch(e.Err.Error()); at != nil {
@@ -189,6 +191,8 @@ func (c *Conn) binlogs(ctx context.Context) ([]binlogFile, error) {
 // The halt has no Missing, so it cannot be skipped. Only the operator knows whether the files are gone for good, and
 // confirms that by purging them.
 func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
+	// A removed file causes one of two errors: the one with which the server ends a dump (codeSourceFatal), or "no such
+	// file" from a query. If the error already has a more specific reason than a purge or a refusal, keep that reason.
 	sent, ok := errors.AsType[*wire.ServerError](err)
 	if (!ok || sent.Code != codeSourceFatal) && !mysqlconn.HasCode(err, codeNoFile) {
 		return err
@@ -197,6 +201,7 @@ func (c *Conn) explainRemovedFiles(ctx context.Context, err error) error {
 		return err
 	}
 
+	// kept is the first file that is still on the disk. It is 0 if no file was removed, and -1 if no such file is listed.
 	files, _ := c.binlogs(ctx)
 	kept := slices.IndexFunc(files, func(f binlogFile) bool { return f.size > 0 })
 	if kept <= 0 {
@@ -266,6 +271,7 @@ func (r *Reader) checkFirstFile(file string) error {
 // with a higher number at startup continues after that number.
 func (r *Reader) reportUnlistedFiles(file string) {
 	number := binlogNumber(file)
+	// nextFile is the number that should follow the previous file, and is 0 at the first file of a dump.
 	if next := r.dump.nextFile; next != 0 && number > next {
 		r.lose(&loss.Loss{
 			Reason: loss.Purged, From: r.lastCommit(),
@@ -366,7 +372,8 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 func (r *Reader) endResentGroup() {
 	// Make sure that the position has the whole transaction. A wide transaction covers more numbers than its GTID: its
 	// other bytes in a position of file offsets, or the sequence numbers that MariaDB left out before it. If an operator
-	// skipped the transaction, only its GTID is in the position so far.
+	// skipped the transaction, only its GTID is in the position so far. r.flavor.rest returns those other numbers, and
+	// r.pass adds numbers to the position without any rows.
 	if g := &r.group; g.wide {
 		r.pass(setOf(single(g.gtid), r.flavor.rest()))
 	} else if !r.gtids.seen.Contains(g.gtid) {

@@ -41,6 +41,8 @@ func (t *replicatedTime) gtidIn(position *gtid.Set) (gtid.GTID, bool) {
 // waiting candidate is not replaced, or a lagging checkpoint might never reach one.
 func (r *Reader) offerReplicatedTime() {
 	g, m := &r.group, &r.servers
+	// r.group is the latest transaction. It is a candidate only if it was read to its end (it is not open), has a MariaDB
+	// GTID, and committed at least replicatedTimeStep after the previous candidate.
 	if g.open || g.gtid.UUID.Kind() != gtid.KindMariaDB ||
 		g.commitMicros < m.offeredMicros+replicatedTimeStep.Microseconds() {
 		return
@@ -71,7 +73,8 @@ func (m *serverMemory) replicatedTimeAt(p *gtid.Set) *replicatedTime {
 func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *gtid.Set) time.Time {
 	seen, m := r.gtids.seen, &r.servers
 	// earliestCommit returns the sample's time if all unread transactions come after the sample, from the same server. If
-	// some lie between transactions that were read, they may be older than any of the times below.
+	// some lie between transactions that were read, they may be older than any of the times below, so the result is then
+	// zero.
 	if begin := r.earliestCommit(unread); !begin.IsZero() || !interiorGaps(seen, unread).IsEmpty() {
 		return begin
 	}
@@ -79,6 +82,8 @@ func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *g
 	m.mu.Lock()
 	timed, replicated := m.Timed, m.Replicated
 	m.mu.Unlock()
+	// Use the first time that applies. timed is a reading of a server's clock, and is valid only for the position and the
+	// server for which it was taken.
 	switch id, read := replicated.gtidIn(seen); {
 	case r.gtids.hasSample() && allLaterInDomain(unread, r.gtids.location.Last):
 		// Another MariaDB server generated some of the transactions, but their numbers show that they follow the sample.
@@ -90,13 +95,16 @@ func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *g
 		// The server generated the gap after its binlog was reset, and so after the last commit read before the reset.
 		return m.beforeReset
 	case read && allLaterInDomain(unread, id):
-		// With secure_timestamp=YES, a replica logs its own time, which may be later than the original commits.
+		// The position contains the replicated transaction, and the whole gap follows that transaction, so its time is a
+		// lower bound. But with secure_timestamp=YES, a replica logs its own time, which may be later than the original
+		// commits.
 		if mode, err := c.Query(ctx, queryTimeout, "SELECT @@global.secure_timestamp"); err == nil && mode != "YES" {
 			return time.UnixMicro(replicated.Micros)
 		}
 	case unread.Kind() == gtid.KindFile && seen.Origin().File != 0 && !s.ReadOnly:
-		// The position is a file offset, and the gap was written after that file was created. A read-only server is
-		// excluded, because it may have replicated transactions that committed earlier.
+		// The position is a file offset, and the gap was written after that file was created. Origin has the file's number
+		// and creation time, or zeros if they are unknown. A read-only server is excluded, because it may have replicated
+		// transactions that committed earlier.
 		return time.Unix(int64(seen.Origin().Created), 0)
 	}
 	return time.Time{}
@@ -106,6 +114,8 @@ func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *g
 // the sequence numbers of a domain, so it does not matter which server generated a transaction.
 func allLaterInDomain(unread *gtid.Set, id gtid.GTID) bool {
 	for g := range unread.Ranges() {
+		// Only the end of a range is compared. A set includes all lower numbers with each MariaDB GTID, so the first range of
+		// a new primary starts at 1.
 		if g.UUID.Kind() != gtid.KindMariaDB || domainOf(g.UUID) != domainOf(id.UUID) || g.Last <= id.Number {
 			return false
 		}

@@ -56,6 +56,7 @@ func readShortDump(
 	}
 	defer c.logOut()
 
+	// Request a heartbeat every second, and send no replica UUID.
 	if err := c.prepareDump(time.Second, ""); err != nil {
 		return err
 	}
@@ -68,6 +69,7 @@ func readShortDump(
 	for ev := new(wire.Event); err == nil; {
 		err = stream.Next(ev)
 		visitorIsDone := err == nil && !visit(ev)
+		// The server also sends an EOF at the end of the binlog. Failed distinguishes a broken connection from that.
 		binlogEnded := errors.Is(err, io.EOF) && !stream.Failed
 		if visitorIsDone || binlogEnded {
 			return nil
@@ -109,8 +111,9 @@ func (c *Conn) fileCreated(ctx context.Context, s *Server, file string) (seconds
 	return b.created, err
 }
 
-// RanThrough reports whether the server ran without a restart from the binlog file from to the later file to. It
-// returns false if that cannot be determined.
+// RanThrough reports whether the server ran without a restart from the binlog file from to the later file to. That is
+// so if each file after from, up to and including to, was created by a rotation. It returns false if that cannot be
+// determined.
 func (c *Conn) RanThrough(ctx context.Context, s *Server, from, to string) bool {
 	files, _ := c.binlogs(ctx) // after an error the list is empty, so the result is false
 	index := func(name string) int {
@@ -138,7 +141,8 @@ func (c *Conn) inspectOffset(
 	started := false
 	err = readShortDump(ctx, c.login(), s, func(c *Conn) error { return c.requestDumpAt(0, file, at) },
 		func(ev *wire.Event) bool {
-			// Every dump begins with the file's header events, whatever the offset is. started is set once they have arrived.
+			// Every dump begins with the file's header events, whatever the offset is. started is set once the format
+			// description has arrived. In an encrypted MariaDB binlog, one more header event follows it.
 			if !started || ev.Type == event.TypeStartEncryption {
 				started = started || ev.Type == event.TypeFormatDescription
 				return true

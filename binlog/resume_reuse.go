@@ -44,6 +44,8 @@ func (r *Reader) sampleToResend(s *Server) Place {
 		return Place{}
 	}
 
+	// The main dump can resend the sample only on the MySQL server that generated it, and only while that server still has
+	// the GTID in its binlog.
 	generatedHere := s.UUID.Kind() == gtid.KindMySQL && p.Last.UUID == s.UUID
 	stillInBinlog := generatedHere && s.Executed.Contains(p.Last) && !s.Purged.Contains(p.Last)
 	if !stillInBinlog {
@@ -61,7 +63,8 @@ func (r *Reader) compareSample() error {
 		return errSampleDiffers
 	}
 
-	// The Reader did not report that it had caught up while the sample was unverified. From here on it may.
+	// While the sample was unverified, announced was set so that the Reader would not report that it had caught up. From
+	// here on it may.
 	r.dump.announced = false
 	return nil
 }
@@ -75,7 +78,9 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 	last, purged := location.Last, s.Purged.Contains(location.Last)
 
 	// There are three reasons not to probe: MySQL has purged the sample, the main dump will check the sample, or the
-	// sample is from another Galera node, whose commit times may differ from those of this node.
+	// sample is from another Galera node, whose commit times may differ from those of this node. If MariaDB has purged the
+	// sample, the search below still runs, because other domains may have GTIDs in the binlog. Without a sample, a time
+	// from the server's clock is used instead.
 	switch {
 	case !r.gtids.hasSample():
 		return r.reusedSincePositionTime(ctx, c, s, report)
@@ -96,12 +101,14 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 		}
 		differs = micros != 0
 	}
-	// MySQL 5.7 and MariaDB log whole seconds, so a transaction in the same second as the sample may be a new one too.
+	// MySQL 5.7 and MariaDB log whole seconds, so a transaction in the same second as the sample may be a new one too. If
+	// the sample was replaced, move the limit back to include that second.
 	if differs && location.Micros%1e6 == 0 {
-		location.Micros-- // the server logs whole seconds, so all of the sample's second is suspect
+		location.Micros--
 	}
 
-	// In each sequence, everything from the first transaction that committed after the sample was reused.
+	// In each sequence, everything from the first transaction that committed after the sample was reused. Index 0 is the
+	// sample's own sequence, and first is 0 if a sequence has no such transaction.
 	for i, gtids := range append([]gtid.Range{own}, others...) {
 		probe.gtids = gtids
 		first, err := probe.firstCommittedAfter(location.Micros)
@@ -128,7 +135,7 @@ func possiblyReusedRanges(s *Server, read *gtid.Set, last gtid.GTID) (own gtid.R
 	sample := gtidSequence{last.UUID, last.Tag}
 	newest[sample] = last.Number
 	for g := range gtid.Minus(s.Executed, s.Purged).Ranges() {
-
+		// Ranges ascend, so the last one that starts within what was read replaces the earlier ones.
 		if source := (gtidSequence{g.UUID, g.Tag}); sameOrigin(g.UUID, last.UUID) && g.First <= newest[source] {
 			g.Last = min(g.Last, newest[source])
 			ranges[source] = g
@@ -149,7 +156,8 @@ func sameOrigin(a, b gtid.UUID) bool {
 }
 
 // reusedGTIDsError returns the halt for a server that has lost the transactions in lost and has reused their GTIDs.
-// location holds the sample, if there is one.
+// location holds the sample, if there is one. With a sample, the halt also gets a possible loss (Unread), because the
+// server may have lost unread transactions too.
 func reusedGTIDsError(s *Server, report *servercheck.Report, location Place, read, lost *gtid.Set) *SourceError {
 	e := divergedError(s, report, read, lost)
 	if location.Micros != 0 {

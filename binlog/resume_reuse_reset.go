@@ -38,12 +38,15 @@ func (r *Reader) detectBinlogReset(ctx context.Context, c *Conn, s *Server, repo
 	case report.Galera():
 		// A Galera node restarts its binlog whenever it copies the state of another node, so new files mean nothing.
 	case timed.isFor(r.gtids.seen) && timed.wasTakenOn(s) && s.Purged.ContainsSet(r.gtids.seen):
-		// No transaction of the position is left to compare, so check whether the recorded file is still the same. This case
-		// comes before the sample because timed is the more recent of the two: after a reset, the checkpoint keeps the sample
-		// from before the reset until another transaction is read.
+		// timed was recorded for this position on this server, and the server has purged the whole position. No transaction
+		// is left to compare, so check whether the recorded file is still the same. This case comes before the sample because
+		// timed is the more recent of the two: after a reset, the checkpoint keeps the sample from before the reset until
+		// another transaction is read.
 		wasReset = c.binlogFileWasReplaced(ctx, s, timed.File, 0, time.UnixMicro(timed.Micros))
 	case r.gtids.hasSample():
-		// If this server generated the sample and has purged it, check the file and offset at which the Reader stopped.
+		// If this server generated the sample and has purged it, check the file and offset at which the Reader stopped. They
+		// are meaningful only if the Reader stopped on this server. A sample that is not purged needs no such check, because
+		// its commit time is compared.
 		ownSampleWasPurged := location.Server == s.UUID && s.generates(location.Last.UUID) && s.Purged.Contains(location.Last)
 		wasReset = ownSampleWasPurged &&
 			(c.binlogFileWasReplaced(ctx, s, location.File, location.Position, time.Time{}) ||
@@ -73,6 +76,8 @@ func (c *Conn) binlogFileWasReplaced(
 		if f.name != name {
 			continue
 		}
+		// The file is new if it is too short for the offset, if the offset lies inside a transaction, or if it was created
+		// after existedAt.
 		if existedAt.IsZero() {
 			return uint64(f.size) < offset || c.isInsideTransaction(ctx, s, name, offset)
 		}
@@ -150,6 +155,7 @@ func (r *Reader) ownTransactionsAreIntact(ctx context.Context, c *Conn, s *Serve
 	sample := r.gtids.location
 	for _, gtids := range s.newestOwnRanges(read, read) {
 		last := gtid.GTID{UUID: gtids.UUID, Tag: gtids.Tag, Number: gtids.Last}
+		// The comparison needs both commit times: that of the sample, and that of last in the server's binlog.
 		if !r.gtids.hasSample() || s.Purged.Contains(last) {
 			return false
 		}

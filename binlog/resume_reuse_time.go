@@ -51,8 +51,9 @@ func (s *Server) newPositionTime(position *gtid.Set) *positionTime {
 	return &positionTime{Position: position.Clone(), Server: s.UUID.String(), Micros: s.clock, File: s.clockFile}
 }
 
-// newestOwnRanges looks at the GTIDs that s generated and that are in both a and b. It returns the range with the
-// highest numbers for each sequence, which is a combination of UUID and tag.
+// newestOwnRanges looks at the GTIDs that s generated and that are in both a and b. To examine a single set, callers
+// pass it twice. It returns the range with the highest numbers for each sequence, which is a combination of UUID and
+// tag.
 func (s *Server) newestOwnRanges(a, b *gtid.Set) map[gtidSequence]gtid.Range {
 	ranges := map[gtidSequence]gtid.Range{}
 	for g := range gtid.Intersect(a, b).Ranges() {
@@ -79,6 +80,7 @@ func (t *positionTime) wasTakenOn(s *Server) bool {
 func (r *Reader) recordPositionTime(ctx context.Context, c *Conn, s *Server) {
 	m, seen := &r.servers, r.gtids.seen
 	timed := m.Timed.isFor(seen) && m.Timed.wasTakenOn(s)
+	// Nothing has to be recorded if there is a sample, or if this position already has a complete positionTime from s.
 	if r.gtids.hasSample() || timed && m.Timed.Ended != 0 {
 		return
 	}
@@ -112,6 +114,8 @@ func (r *Reader) reusedSincePositionTime(
 		return reused, nil
 	}
 
+	// Search the server's own GTIDs that are in the position and still in its binlog. The probe reads commit times from
+	// the binlog, and first is 0 if none is later than the recorded time.
 	for _, gtids := range s.newestOwnRanges(t.Position, gtid.Minus(s.Executed, s.Purged)) {
 		probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: gtids, onlyInRange: true}
 		first, err := probe.firstCommittedAfter(t.Micros)
