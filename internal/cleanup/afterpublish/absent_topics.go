@@ -73,6 +73,7 @@ func (o *Options) newTopicRules(t *Table, writtenAs binlog.TableName, columns *e
 	for i := range o.Eras {
 		for _, rule := range o.Eras[i].Routes.Rules {
 			pattern, _ := router.ParseTableName(rule.Table)
+			// An earlier rule may know the table only by its name from before a rename.
 			if pattern.Covers(router.TableName(t.Name), columns.FoldCase) ||
 				pattern.Covers(router.TableName(writtenAs), columns.FoldCase) {
 				found.rules = append(found.rules, o.newTopicRule(&o.Eras[i], rule, t, columns))
@@ -87,6 +88,7 @@ func (o *Options) newTopicRules(t *Table, writtenAs binlog.TableName, columns *e
 // bound, the result has no binding.
 func (o *Options) newTopicRule(period *cleanup.RulePeriod, rule router.Rule, t *Table, columns *event.Table) topicRule {
 	conditions := len(rule.When) + len(rule.WhenNot)
+	// Apply the rule to the table's current name, and make the router ignore a row that does not meet the conditions.
 	rule.Table, rule.Otherwise = router.TableName(t.Name).String(), "ignore"
 	rule.When, rule.WhenNot = t.withoutMarkingConditions(rule.When), t.withoutMarkingConditions(rule.WhenNot)
 	out := topicRule{period: period, hasAllConditions: len(rule.When)+len(rule.WhenNot) == conditions}
@@ -134,10 +136,13 @@ func (r *topicRules) findAbsentTopic(
 
 	var matchedPeriod *cleanup.RulePeriod // the period in which a rule has certainly matched the row
 	for _, rule := range r.rules {
+		// Skip the remaining rules of a period once one has certainly matched, because the first match decides. Also skip a
+		// period that ended before the row was written (Covers is false).
 		if rule.period == matchedPeriod || !rule.period.Covers(written) {
 			continue
 		}
 
+		// If the rule has no binding, or routing fails, only a fixed topic is known. An empty topic means that it is unknown.
 		topic := rule.fixedTopic
 		if rule.binding != nil {
 			outcome, _ := rule.router.Route(rule.binding, cells, router.Meta{}, 0, &r.rec)
@@ -162,8 +167,10 @@ func (r *topicRules) findAbsentTopic(
 // exist. A row that cannot be read is not returned. Rows with an absent topic are counted in b.absentTopicRows, if the
 // batch has that counter.
 func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch, rows []*row) ([]*row, error) {
+	// topicCheckReader selects whole rows by their keys. It also selects its extraSQL, whose value from.Extra returns.
 	w.topicCheckReader.switchTable(w, t)
-	// Retention's batches do not come from the binlog and have no commit time, so select the age of each row's mark.
+	// Retention's batches (evidence Expired) do not come from the binlog and have no commit time, so select the age of
+	// each row's mark.
 	if w.evidence == cleanup.Expired {
 		w.topicCheckReader.extraSQL = t.publishedAgeSQL()
 	}

@@ -69,6 +69,8 @@ func (w *writer) checkForMarkedRows(ctx context.Context, t *Table, polls bool) (
 			value, condition+exceptPending, t.ByKey(), outbox.List(t.Key, outbox.Quoted), quickScanRows))
 	}
 
+	// sent describes the existing publisher's column, and is nil if none was recognized. RecordsSuccess means that the
+	// table has a column in which after_publish can mark a row as published.
 	sent := outbox.FindSentMark(t.Policy, t.Described)
 	if t.RecordsSuccess() {
 		// Without a status column, a row counts as published by its published_at alone. Exclude the rows that the existing
@@ -90,6 +92,7 @@ func (w *writer) checkForMarkedRows(ctx context.Context, t *Table, polls bool) (
 		return nil, nil
 	}
 
+	// Select the column's value from one sent row, so that the printed DELETE can name that value.
 	marked, err := first(outbox.Printed(sent.Column), sent.Condition())
 	if len(marked) == 0 {
 		return nil, err
@@ -118,6 +121,7 @@ func (t *Table) markedWarning(proviso, condition string) checks.Result {
 // readablePublishedSQL returns the same condition as Published, for printing. Published writes a text status as a
 // hexadecimal literal, so this version puts the status in quotes if it needs no escaping.
 func (t *Table) readablePublishedSQL() string {
+	// Without a status column, or with an integer status, the condition has no such literal.
 	if t.Status == nil || outbox.IsInteger(t.Status) || !sqlname.Plain(t.Values.Published) {
 		return t.Published()
 	}

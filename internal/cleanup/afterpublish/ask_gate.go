@@ -30,6 +30,8 @@ const (
 func (o *Options) askGate(
 	e cleanup.Evidence, p *outbox.Policy, rows cleanup.RowFacts, topicsCheckedAt time.Time,
 ) cleanup.Decision {
+	// Do not request a survey if there is none to ask (a command), if the rows must wait for their delay anyway, or if the
+	// gate needs none for this evidence and policy.
 	if o.Topics == nil || rows.Due == cleanup.Unmet || !cleanup.NeedsSurvey(e, p) {
 		rows.TopicsExist = cleanup.DoesNotApply
 		return cleanup.Decide(e, p, rows, o.Process())
@@ -44,6 +46,8 @@ func (o *Options) askGate(
 
 // LossHolds reports whether an open possible loss currently blocks the deleting of rows whose retention is over.
 func (o *Options) LossHolds() bool {
+	// For expired rows the answer does not depend on the policy, so an empty one is passed. It does depend on whether the
+	// audit is on.
 	return o.Process().Losses.Hold(cleanup.Expired, &outbox.Policy{}, o.Audit != nil)
 }
 
@@ -65,6 +69,7 @@ func (o *Options) auditFact(isAudited func(AuditProgress) bool) cleanup.Fact {
 // those rows the call waits only for a topic survey, and otherwise returns an error that wraps cleanup.ErrBlocked.
 func (w *writer) deletableRows(ctx context.Context, t *Table, b *batch, rows []*row) ([]*row, cleanup.Decision, error) {
 	mustBlock := w.evidence == cleanup.Stored || w.evidence == cleanup.Acknowledged
+	// comparedAt is when the rows were found in Kafka, and is zero if they were not compared.
 	topicsCheckedAt := w.comparedAt
 	defer w.wait.set("")
 
@@ -106,7 +111,8 @@ func (w *writer) batchFacts(t *Table, b *batch) cleanup.RowFacts {
 		return b.gateFacts
 	case cleanup.Expired:
 		// Retention's scan has already excluded the rows that have not expired or that the audit has not reached. Its DELETE
-		// excludes the updated rows by their ids, which is only possible if none is missing from the row list.
+		// excludes the updated rows by their ids, which is only possible if none is missing from the row list (Unlisted
+		// counts those). What remains to check about the audit is that it has released any rows of the table at all.
 		updates := w.o.updatedRowList(t)
 		return cleanup.RowFacts{
 			Due:        cleanup.Met,

@@ -32,6 +32,7 @@ type AuditProgress interface {
 // It returns "" if nothing has to be excluded. A limit on the time is not enough for those rows, because another
 // program may have given them any published_at.
 func (s *retentionTurn) exceptUnaudited() string {
+	// The condition is needed only if the audit is on and the table is not an archive.
 	if s.c.o.Audit != nil && s.filter != nil {
 		if unread := s.c.o.Audit.Unread(s.t.Name); unread != "" {
 			return " AND (" + unread + ") IS NOT TRUE"
@@ -45,6 +46,7 @@ func (s *retentionTurn) exceptUnaudited() string {
 // 2 for rounding), so the result is 42. Comparing ages instead of times means that the clocks of the server and the
 // relay need not agree.
 func (s *retentionTurn) minSecondsExpired(ctx context.Context) (int64, error) {
+	// Without the audit, and in an archive, a row may be deleted as soon as it has expired.
 	if s.c.o.Audit == nil || s.filter == nil {
 		return 0, nil
 	}

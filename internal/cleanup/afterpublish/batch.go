@@ -108,6 +108,8 @@ func (o *Options) limitToRecordColumns(b *batch) {
 	}
 
 	for i := range b.Columns {
+		// An empty Format takes a column out of the comparison. A column stays in if a rule reads it, if it is part of the
+		// key, or if it is the creation time.
 		if !binding.Reads(i) && !b.source.Columns[i].PrimaryKey && i != created {
 			b.Columns[i].Format = ""
 		}
@@ -170,6 +172,7 @@ func (id *rowIdentifier) identify(r *binlog.Row, key []string) *row {
 	for i, cell := range r.Cells {
 		c := &r.Table.Columns[i]
 		out.Checksums[i] = checksumUnknown
+		// A key column is decoded even if it is not compared, because its value is needed for out.Key.
 		if id.columns != nil && id.columns[i].Format == "" && !c.PrimaryKey {
 			continue
 		}
@@ -231,6 +234,9 @@ func (b *batch) statementGroups() (groups [][]*row) {
 func (b *batch) unchangedSQL(t *Table, group []*row) string {
 	var terms []string
 	totals, weight := make([]int64, len(group)), int64(1)
+	// t.Stable leaves out the columns that change without a new event, such as those that marking writes. Of the others,
+	// skip a column that the batch does not have in this format, that is not compared, or whose checksum is unknown. The
+	// rows of a group all have the same unknown columns, so the first row is enough.
 	for _, c := range t.Stable {
 		i := slices.Index(b.Columns, checksumColumn{c.Name, textFormat(c)})
 		if i < 0 || b.Columns[i].Format == "" || group[0].Checksums[i] == checksumUnknown {

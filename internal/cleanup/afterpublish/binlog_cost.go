@@ -29,6 +29,7 @@ const (
 // binlogCostText returns the estimate for table t, as a clause that starts with "; " and continues a sentence. It
 // returns "" if the binlog does not get whole rows, or if their size cannot be determined.
 func (t *Table) binlogCostText(ctx context.Context, c *mysqlconn.Conn) string {
+	// With minimal_row_image the relay's writes do not log whole rows, and without an action there are no writes.
 	if t.Policy.MinimalRowImage || t.Policy.Action == outbox.None {
 		return ""
 	}
@@ -40,6 +41,7 @@ func (t *Table) binlogCostText(ctx context.Context, c *mysqlconn.Conn) string {
 	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
 		"SELECT ROUND(AVG(size)), @@log_bin AND @@binlog_row_image = 'FULL' AND @@binlog_format = 'ROW', @@version "+
 			"FROM (SELECT %s size FROM %s ORDER BY %s LIMIT %d) sample", sizes, t.ByKey(), newest, sampledRows))
+	// The second column is "1" if the server logs whole rows.
 	if err != nil || len(rows) != 1 || rows[0][1] != "1" {
 		return ""
 	}

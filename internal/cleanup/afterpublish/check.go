@@ -91,6 +91,8 @@ func ageText(age time.Duration) string {
 // Check tests whether the policy of this table can be carried out in session s, without changing a row. It returns an
 // error if not. The warnings describe side effects of a policy that works.
 func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []string, err error) {
+	// Build one statement of each kind that the policy uses. outbox.Never is a condition that no row meets, and "check"
+	// takes the place of a failure message.
 	var statements []string
 	if t.Policy.Action == outbox.Mark {
 		statements = append(statements, t.updateSQL(t.SetPublished(), t.Published()+" AND "+outbox.Never))
@@ -111,6 +113,7 @@ func (t *Table) Check(ctx context.Context, s *primary.Session) (warnings []strin
 		return nil, err
 	}
 
+	// MySQL 5.7 does not store the AUTO_INCREMENT counter. After a restart it continues from the highest remaining id.
 	if t.Policy.Deletes() && t.AutoIncrement && mysqlsession.IsMySQL57(s.GetServerVersion()) {
 		warnings = append(warnings, "after a restart, MySQL 5.7 reuses the ids of the newest deleted rows, "+
 			"so consumers and an archive can see the same id twice; identify events by another column and drop the "+

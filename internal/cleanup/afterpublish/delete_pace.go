@@ -48,6 +48,7 @@ func (f *follower) paceDeletes(ctx context.Context, next time.Time) error {
 		return nil
 	}
 
+	// There is one batch per table, and the first batch has the oldest row. That row became due m.delay after its commit.
 	began, first := time.Now(), f.batches[0].firstCommit
 	allowed := portionTime(f.batchedRows/len(f.batches), next.Sub(first), began.Sub(first)-m.delay)
 	if allowed == 0 {

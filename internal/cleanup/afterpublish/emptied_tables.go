@@ -44,6 +44,7 @@ func (m *Marker) SchemaChanged(change binlog.SchemaChange) {
 		if m.progress.Emptied == nil {
 			m.progress.Emptied = emptiedTables{}
 		}
+		// change.Read has all transactions up to and including the statement. dirty requests a save of the checkpoint.
 		m.progress.Emptied[emptiedKey(table, change.FoldCase)] = change.Read
 		m.dirty = true
 	}

@@ -86,6 +86,8 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 		defer reader.close()
 
 		failed := FailedRow{MarkingColumns: t.markingColumns(), id: &rowIdentifier{}}
+		// The scan needs only the keys, so its extra expression is a constant. MayHaveFailed is the part of Failed that an
+		// index on the status can serve.
 		s := scanQuery{extraSQL: "1", where: t.Failed(), stateSQL: t.MayHaveFailed()}
 		if f.includePending && !t.RecordsFailure() {
 			failed.Pending, s.where, s.stateSQL = true, t.Pending(), t.Pending()
@@ -99,6 +101,8 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 			}
 
 			return reader.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
+				// A template describes one set of columns, so a new one is needed whenever the reader has described the table
+				// again.
 				if failed.batchTemplate == nil || failed.batchTemplate.source != r.Table {
 					failed.batchTemplate = newBatch(r.Table, t.KeyNames())
 				}
@@ -121,6 +125,7 @@ func (f *FailedRows) MarkOrDelete(ctx context.Context, rows []RowVersion) (finis
 	var all []*batch
 	for _, r := range rows {
 		own := batches[r.batchTemplate]
+		// Start a new batch, as a copy of the empty template, if the table has none with room.
 		if len(own) == 0 || own[len(own)-1].isFull() {
 			own = append(own, new(*r.batchTemplate))
 			batches[r.batchTemplate], all = own, append(all, own[len(own)-1])

@@ -49,11 +49,14 @@ func (t *failingTable) dropRows() {
 // writeOrPostpone writes a batch of rows from the binlog. If the batch's table is already failing, or fails now, it
 // postpones the batch and returns nil. It returns errors that are not specific to the table, such as a lost connection.
 func (f *follower) writeOrPostpone(ctx context.Context, b *batch) error {
+	// With a nil error, postponeBatch takes the batch only if the table is already failing.
 	if f.postponeBatch(b, nil) {
 		return nil
 	}
 
 	err := f.m.writeBinlogBatch(ctx, f.writer, b)
+	// A missing table is postponed too, until the relay knows whether it was renamed or dropped. isTableError queries the
+	// server, to rule out that the whole server is failing.
 	if errors.Is(err, errTableMissing) || f.writer.isTableError(ctx, err) {
 		f.postponeBatch(b, err)
 		return nil
@@ -83,6 +86,7 @@ func (f *follower) postponeBatch(b *batch, err error) bool {
 	if t.doneBefore == nil {
 		t.doneBefore = f.done
 	}
+	// Once rows have been dropped, later batches need not be kept either, because a new follower will read them again.
 	if !t.needsReread {
 		t.batches = append(t.batches, b)
 		if len(b.Rows) == 0 || m.countWaitingRows() > maxWaitingRows {
@@ -100,6 +104,7 @@ func (m *Marker) recordTableError(name binlog.TableName, err error) {
 	}
 
 	m.o.Metrics.Failures.Inc()
+	// Failed records the attempt, and returns true only once, when the table becomes a problem.
 	if m.tableErrors.Failed(name, err) {
 		m.o.Logger.Warn("cannot mark or delete the published rows of a table; retrying, and marking the others",
 			trouble.LogAttrs(name, err)...)
@@ -134,6 +139,8 @@ func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableNam
 func (m *Marker) nextSegment() *binlogSegment {
 	works := func(name binlog.TableName) bool { return m.failingTables[name] == nil }
 	for _, s := range m.progress.Segments {
+		// PartlyDone is how far the segment is finished for all tables except WaitingTables. There is work if no table was
+		// postponed, if PartlyDone has not reached the segment's end, or if a waiting table works again.
 		if s.PartlyDone == nil || !s.isDoneAt(s.PartlyDone) || slices.ContainsFunc(s.WaitingTables, works) {
 			return s
 		}
@@ -227,6 +234,7 @@ func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
 		m.restartFollower()
 	}
 	delete(m.failingTables, name)
+	// Recovered forgets the table's error, and returns true if that error had been reported.
 	if m.tableErrors.Recovered(name) {
 		m.o.Logger.Info("marking the rows of a table again", "table", name.String())
 	}

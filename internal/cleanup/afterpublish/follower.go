@@ -101,6 +101,7 @@ func (m *Marker) recordFollowerProgress(position *gtid.Set) {
 		return
 	}
 
+	// For a closed segment, the limit is the segment's own end.
 	if c.segment != m.progress.openSegment() {
 		position = c.segment.Published
 	}
@@ -121,7 +122,8 @@ func (m *Marker) recordFollowerProgress(position *gtid.Set) {
 		m.dirty = true
 	}
 
-	// While tables are failing, also record how far the follower has come for the other tables.
+	// While tables are failing, also record how far the follower has come for the other tables. waiting lists the failing
+	// tables. If there are none but PartlyDone is still set, recordPartlyDone can clear it.
 	if (c.segment.PartlyDone != nil || waiting != nil) &&
 		c.segment.recordPartlyDone(partCoveredBy(position, c.done), waiting) {
 		m.dirty = true
@@ -177,7 +179,7 @@ func (m *Marker) followNextSegment(ctx context.Context, skipGap bool) error {
 	defer f.writer.close()
 
 	// The reader reconnects without limit and returns no error meanwhile. Stop it after a grace period, so that the status
-	// shows the failure.
+	// shows the failure. contextWhile polls the function, and cancels the context once it returns false.
 	var unreachable error
 	connected, stop := contextWhile(ctx, func() bool {
 		if s := f.reader.Status(); !s.Connected && s.LastError != nil && time.Since(s.FailingSince) > reconnectGracePeriod {
@@ -196,9 +198,11 @@ func (m *Marker) followNextSegment(ctx context.Context, skipGap bool) error {
 		return nil
 	}
 
+	// waiting lists the failing tables for which this follower has postponed rows.
 	_, waiting := m.doneForAllTables()
 	m.restartFollower()
 
+	// If the server refused a file from before its switch to GTIDs, this call advances Marked past that file.
 	if f.segment.skipAnonymousFile(err, m.progress.openSegment().Published) {
 		m.reportAbandoned(reasonPurged, "detail", "the server no longer sends the binlog from before gtid_mode=ON")
 		m.dirty = true
@@ -287,8 +291,9 @@ func (f *follower) run(ctx context.Context) error {
 		reachedCheckpoint := f.segment.isDoneAt(f.read)
 		f.m.mu.Unlock()
 		nothingToWrite := f.batchedRows == 0 && f.pendingWrite == nil
-		// With nothing to write, flush only records the transactions as done. tx.CaughtUp is not a reason to flush, because
-		// with TLS it can be set while more transactions are waiting in the socket.
+		// Flush if the follower has read everything that is published, if there is nothing to write, or if the batches are
+		// old. With nothing to write, flush only records the transactions as done. tx.CaughtUp is not a reason to flush,
+		// because with TLS it can be set while more transactions are waiting in the socket.
 		if reachedCheckpoint || nothingToWrite || time.Since(f.batchingSince) > maxBatchAge {
 			if err := f.flush(ctx); err != nil {
 				return err
@@ -297,8 +302,8 @@ func (f *follower) run(ctx context.Context) error {
 
 		if reachedCheckpoint {
 			f.m.followerTask.recordSuccess()
-			// A closed segment can end with partially published transactions, which are not in Published. Read on until those
-			// are done too, or until the binlog ends.
+			// A closed segment can end with partially published transactions, which are not in Published. BegunAtEnd lists them.
+			// Read on until those are done too, or until the binlog ends (tx.CaughtUp).
 			if f.segmentIsClosed && (tx.CaughtUp || !slices.ContainsFunc(f.segment.BegunAtEnd, f.isUnread)) {
 				return nil
 			}
@@ -327,6 +332,8 @@ func (f *follower) handleReadError(ctx context.Context, err error) error {
 		return err
 	}
 
+	// A halt without a GTID is not about one transaction, and is always a failure. So is a halt at a transaction that is,
+	// or later becomes, published.
 	if id, err := gtid.Parse(halt.GTID); err == nil {
 		if published, err := f.awaitPublished(ctx, &binlog.Transaction{GTID: id}); !published {
 			return err
@@ -346,8 +353,9 @@ func (f *follower) isPublished(id gtid.GTID, commitMicros int64) bool {
 	// committed later than any that the relay has read.
 	reusesGTID := commitMicros > s.LatestCommit
 	if s.Published.Contains(id) {
-		// An excluded transaction may have been skipped unread, so its commit time says nothing. It is safe to process,
-		// because rowOutcome never treats its rows as published.
+		// Excluded has the transactions in which it is unknown which rows were published. Such a transaction may have been
+		// skipped unread, so its commit time says nothing. It is safe to process, because rowOutcome never treats its rows as
+		// published.
 		return s.Excluded.Contains(id) || !reusesGTID
 	}
 	return begunRows(s.BegunAtEnd, id) > 0 && !reusesGTID
@@ -450,6 +458,8 @@ func (f *follower) rowOutcome(tx *binlog.Transaction) (failure string, due bool,
 // the table has no after_publish action, or if the relay ignored the row because no rule matches it.
 func (f *follower) addRow(ctx context.Context, failure string) error {
 	t, err := f.lookUpTable(ctx, f.row.Table)
+	// t is also nil after an error, and while the table is failing. A failed row is added even if it matches no rule, so
+	// that it can be marked as failed.
 	if t == nil || failure == "" && !f.matchesRule(t) {
 		return err
 	}
@@ -608,7 +618,9 @@ func (f *follower) detachBatches() func(context.Context) error {
 		f.m.mu.Lock()
 		defer f.m.mu.Unlock()
 		f.done = read
-		// If the follower has caught up with everything that the relay has read, no row is waiting.
+		// If the follower has caught up with everything that the relay has read, no row is waiting. It has if it is in the
+		// open segment, has finished all published transactions, and has seen the latest commit with rows that the relay has
+		// read. The last test covers rows that no checkpoint includes yet.
 		if !f.segmentIsClosed && micros >= f.segment.LatestCommit && f.segment.isDoneAt(read) {
 			f.m.oldestUnmarked = time.Time{}
 		}

@@ -46,11 +46,14 @@ func (waiting waitingTransaction) dueAt(delay time.Duration) time.Time {
 // isBlockedByGate reports whether the follower is waiting for the gate, for example for the audit or the delay. Such a
 // wait can be long, so neither a stopping relay nor the pump waits for the follower then. mu must be held.
 func (m *Marker) isBlockedByGate() bool {
-	// Without a delay, ask the gate again. The reason may have gone while the follower was sleeping.
+	// waitingAt is set while the follower waits before a transaction. Without a delay, ask the gate again, because the
+	// reason may have gone while the follower was sleeping. The zero time says that the rows' topics were never checked.
 	if m.waitingAt != nil && m.delay == 0 {
 		return isLeftToNextSession(
 			m.o.askGate(cleanup.Stored, m.deletePolicy, m.transactionFacts(*m.waitingAt), time.Time{}).Reason())
 	}
+	// With a delay, any wait before a transaction counts. The follower's writer can also be waiting for the gate just
+	// before a DELETE, and records its reason in followerTask.wait.
 	return m.waitingAt != nil || isLeftToNextSession(m.followerTask.wait.get())
 }
 
@@ -101,6 +104,8 @@ func (f *follower) awaitGate(ctx context.Context, tx *binlog.Transaction) error 
 		return err
 	}
 
+	// Waiting is not a failure, so clear any earlier error. All earlier transactions are processed, which makes this one
+	// the oldest that is unmarked.
 	m.followerTask.recordSuccess()
 	m.mu.Lock()
 	m.waitingAt, m.oldestUnmarked, m.doneThrough, m.binlogFile =
@@ -171,13 +176,15 @@ func (m *Marker) Describe(st *cleanup.Status) {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// The file is reported only while the follower has work left: it waits at a transaction, or is behind the checkpoint.
 	if m.delay > 0 && (m.waitingAt != nil || m.isBehind()) {
 		st.BinlogFile = m.binlogFile
 	}
 }
 
-// OldestWaiting returns a time before the commit of every row that the follower has yet to mark or delete. The relay
-// uses it to decide when the topic survey can forget a topic that the rules no longer name.
+// OldestWaiting tells how far back the marker's unfinished work reaches. The follower has finished all rows that were
+// committed before the returned time, including those of failing tables. The relay uses the time to decide when the
+// topic survey can forget a topic that the rules no longer name.
 func (m *Marker) OldestWaiting() time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -193,6 +200,8 @@ func (m *Marker) OldestWaiting() time.Time {
 // followedThrough returns a time such that the follower has processed all earlier commits. That time advances to now if
 // the follower has caught up with the relay, and the relay with the binlog. mu must be held.
 func (m *Marker) followedThrough(now time.Time) time.Time {
+	// The follower has caught up if it is not waiting for the gate, the relay has connected (login), and the checkpoint
+	// covers nothing unprocessed. The fact CaughtUp says whether the relay has recently been at the end of the binlog.
 	if m.waitingAt == nil && m.login != nil && !m.isBehind() && m.o.Process().CaughtUp != cleanup.Unmet {
 		m.doneThrough = now
 	}

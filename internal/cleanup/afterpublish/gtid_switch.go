@@ -22,6 +22,9 @@ import (
 // relay too, so the operator has to set gtid_mode=ON_PERMISSIVE again, which lets the follower read every file.
 func (s *binlogSegment) skipAnonymousFile(err error, position *gtid.Set) bool {
 	halt, ok := errors.AsType[*binlog.SourceError](err)
+	// ReasonGTIDMode is the refusal, and Missing is what must be skipped to get past the file. If Marked already contains
+	// Missing, skipping again would not help. Missing must also consist of file offsets, because with GTIDs the halt is
+	// not about a file from before the switch.
 	refused := ok && halt.Reason == binlog.ReasonGTIDMode && halt.Missing != nil && !s.Marked.ContainsSet(halt.Missing)
 	if !refused || halt.Missing.Kind() != gtid.KindFile || position.Kind() == gtid.KindFile {
 		return false

@@ -36,6 +36,7 @@ func (w *writer) keyCondition(t *Table, key []string, rows []*row) string {
 // also locks the row after the end of a range, so the last key of each run is listed separately. If the key is not a
 // single integer, or there are few rows, the result is the plain list from keyIn.
 func (t *Table) keyRanges(key []string, rows []*row) string {
+	// MinRun is the length of the shortest run that becomes a range.
 	if len(rows) < rowscan.MinRun || len(key) > 1 || !outbox.IsInteger(t.Key[0]) {
 		return keyIn(key, rows)
 	}

@@ -40,6 +40,7 @@ type scanQuery struct {
 // A page can be empty although later windows have matching rows. selectNext does not advance the scan; the caller does
 // that with advancePast or advanceWindow.
 func (k *keyScan) selectNext(ctx context.Context, w *writer, t *Table, s scanQuery) (found [][]string, err error) {
+	// A plan says along which index the table is read. Without a column to order by (""), the order is that of the key.
 	plan, err := rowscan.PlanOf(t.Described, "")
 	if err != nil {
 		return nil, fmt.Errorf("it %w", err) // the error's text continues a sentence about the table
@@ -50,6 +51,7 @@ func (k *keyScan) selectNext(ctx context.Context, w *writer, t *Table, s scanQue
 		k.windows.Bounds = []string{k.remainingSQL}
 	}
 
+	// Within returns a plan for an index on the state column followed by the key, or nil if there is no such index.
 	if column := t.stateColumn(); column != nil && s.stateSQL != "" {
 		if within := plan.Within(column.Name); within != nil {
 			k.windows.Plan, k.windows.Bounds = within, append(k.windows.Bounds, s.stateSQL)
@@ -80,6 +82,8 @@ func (k *keyScan) advanceWindow() (more bool, err error) {
 		return false, nil
 	}
 
+	// After is the last key of the finished window. With no upper bound (nil), Between returns the single condition "key >
+	// After".
 	after, err := k.windows.Plan.Between(k.windows.After, nil)
 	if err != nil {
 		return false, err

@@ -69,7 +69,8 @@ func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bo
 			if err != nil {
 				return err
 			}
-			// A key value of NULL stands for a value that could not be read. No statement has matched such a row.
+			// A key value of NULL stands for a value that could not be read. No statement has matched such a row. The same
+			// values are unknown in all rows of a group, so the first row is enough.
 			changed = changed || left || slices.Contains(group[0].Key, "NULL")
 		}
 		return nil
@@ -87,7 +88,8 @@ func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bo
 		return false, false, err
 	}
 
-	// The pause is proportional to the time spent on the batch. Time spent waiting for the gate does not count.
+	// The pause is proportional to the time spent on the batch. Time spent waiting for the gate does not count. With the
+	// factor 0, there is no pause unless the server is busy.
 	return changed && exists, exists, w.pause(ctx, began.Add(w.timeAtGate), 0)
 }
 
@@ -117,11 +119,14 @@ func (w *writer) markOrDeleteBisecting(ctx context.Context, t *Table, b *batch, 
 			}
 		}
 
+		// Only the refused DELETE of a published row has a fallback. In every other case, including a successful retry above,
+		// err is the result.
 		if !mysqlconn.RowRefused(err) || action != outbox.Delete || r.Failure != "" {
 			return err
 		}
 
-		// The server refuses to delete this published row, so the row stays in the table.
+		// The server refuses to delete this published row, so the row stays in the table. Mark it if the table has a column
+		// for that.
 		if t.RecordsSuccess() {
 			if err := write(outbox.Mark, r); err != nil {
 				return err
@@ -173,6 +178,7 @@ func (w *writer) markOrDeleteGroup(
 
 	switch failure := group[0].Failure; {
 	case action == outbox.None, failure != "" && !t.RecordsFailure():
+		// There is nothing to write: the table has no action, or the row has failed and no column can record that.
 		return false, nil
 	case failure != "":
 		set, write.counter = t.SetFailed(failure), w.o.Metrics.Failed
@@ -248,6 +254,7 @@ func (w *writer) execAndConfirm(ctx context.Context, t *Table, b *batch, group [
 		// not committed yet. A locking read waits for the commit, so that the second attempt finds them.
 		left, err := w.query(ctx, fmt.Sprintf("SELECT %s FROM %s WHERE %s LOCK IN SHARE MODE",
 			write.unchangedSQL, t.ByKey(), keyIn(b.Key, group)+write.unmarkedSQL))
+		// If no unchanged row is left, the write is complete. Any row that the query still found has changed.
 		if err != nil || !slices.ContainsFunc(left, func(r []string) bool { return r[0] == "1" }) {
 			// A write that affected no row does not show that writes to this table work.
 			if n > 0 {

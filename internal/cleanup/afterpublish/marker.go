@@ -136,7 +136,8 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 	}
 
 	// Failed rows that were not listed individually can be recognized only with the same fingerprint. Otherwise their
-	// transactions stay unmarked.
+	// transactions stay unmarked, and loadUnlisted returns true. Recognizing the rows also needs the topic skips, which
+	// continueSkips brings up to date.
 	for _, s := range l.Segments {
 		if s.loadUnlisted(o.Fingerprint) {
 			m.reportAbandoned(reasonOverflow, "through", s.Published.String())
@@ -150,7 +151,8 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 		l.Segments = l.Segments[1:]
 	}
 
-	// If rows are waiting, their commit time is not known yet. Use the checkpoint's time for the lag.
+	// Rows are waiting if Marked has not reached the end of the oldest segment. Their commit time is not known yet. Use
+	// the checkpoint's time for the lag.
 	if first := l.Segments[0]; !first.isDoneAt(first.Marked) {
 		m.oldestUnmarked = c.Time
 	}
@@ -219,6 +221,8 @@ func (m *Marker) RecordFailure(position, reason, message string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.dirty = true
+	// Snapshot rows have their own list. For a row from the binlog, recordFailure returns false if the list of failed rows
+	// is full. The row's transaction then stays unmarked.
 	if strings.HasPrefix(position, snapshotPrefix) {
 		m.snapshot.recordFailure(position, message)
 	} else if !m.progress.recordFailure(position, reason, message) {
@@ -295,6 +299,8 @@ func (m *Marker) HasFailureBacklog() bool {
 		return false
 	}
 
+	// errAfter(1) is the error of the latest attempt, or nil. The follower can shorten the list only if the stored
+	// checkpoint is ahead of it.
 	markingWorks := m.followerTask.errAfter(1) == nil && len(m.failingTables) == 0
 	return markingWorks && m.isBehind() && !m.isBlockedByGate()
 }
@@ -303,9 +309,11 @@ func (m *Marker) HasFailureBacklog() bool {
 // held.
 func (m *Marker) isBehind() bool {
 	s := m.progress.openSegment()
+	// An earlier segment still has work.
 	if m.nextSegment() != s {
 		return true
 	}
+	// Marked is updated only from time to time, so also look at the running follower's own progress.
 	isDone := s.isDoneAt(s.Marked) || m.cursor != nil && s.isDoneAt(m.cursor.done)
 	return !isDone
 }
@@ -320,6 +328,9 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 	const attempts, maxInactive = 3, 10 * time.Second
 	for lastAllowed := time.Now(); ; {
 		m.mu.Lock()
+		// done means that no snapshot rows are left, and that the follower has nothing more to do now: it never started
+		// because the relay has not connected, it has caught up, or the gate blocks it. waiting means that failing tables
+		// still have postponed rows, and that the gate does not leave those rows to the next session.
 		done := len(m.snapshot.stored) == 0 && (m.login == nil || !m.isBehind() || m.isBlockedByGate())
 		waiting := len(m.failingTables) > 0 && !isLeftToNextSession(m.retryTask.wait.get())
 		m.mu.Unlock()
@@ -327,6 +338,7 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 			return nil
 		}
 
+		// errAfter returns a task's error once that many attempts in a row have failed.
 		if err := cmp.Or(m.followerTask.errAfter(attempts), m.snapshotTask.errAfter(attempts),
 			m.retryTask.errAfter(attempts)); err != nil {
 			return err
@@ -355,6 +367,7 @@ func (m *Marker) Errors() (ofBinlog, ofSnapshot error) {
 
 // NoEffectError returns the errors of the failing tables if at least one of them is ErrNoEffect, and otherwise nil.
 func (m *Marker) NoEffectError() error {
+	// Err(1) includes every table whose latest attempt has failed.
 	if err := m.tableErrors.Err(1); errors.Is(err, ErrNoEffect) {
 		return err
 	}

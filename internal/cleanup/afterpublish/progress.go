@@ -102,24 +102,27 @@ func loadProgress(
 
 	if len(p.Segments) > 0 {
 		s := p.openSegment()
+		// Treat the segment as ending at c, which lists its partially published transactions in Begun.
 		s.BegunAtEnd = c.Begun
 		// The relay will read the rows after the checkpoint again, and they may succeed this time, so forget their failures.
-		// The exception is the transactions that were read during a stall. The relay omits some of their rows when it reads
-		// them again, and calls Marker.ForgetFailure for each row that it does retry.
+		// The exception is the transactions that were read during a stall (c.Stalled.Through). The relay omits some of their
+		// rows when it reads them again, and calls Marker.ForgetFailure for each row that it does retry.
 		s.dropFailures(func(id gtid.GTID, n int) bool {
 			return !s.coversRow(id, n) && (c.Stalled == nil || !c.Stalled.Through.Contains(id))
 		})
 		again := s.excludedToReread(c)
 		s.Excluded, s.Unlisted = gtid.Minus(s.Excluded, again), s.Unlisted.without(again)
 
-		// The usual case: neither the position nor the rules have changed, so the open segment continues.
+		// The usual case: neither the position nor the rules have changed, so the open segment continues. The first two terms
+		// together test that Published equals the checkpoint's position.
 		if s.Published.ContainsSet(c.GTIDSet) && s.isDoneAt(c.GTIDSet) && reflect.DeepEqual(s.Selectors, selectors) {
 			s.BegunAtEnd = nil
 			return p, nil
 		}
 
 		// If the checkpoint was moved back, the transactions after it no longer count as published. A catch-up also moves the
-		// position back, but only for one table, and the rows of the other tables stay published.
+		// position back, but only for one table, and the rows of the other tables stay published. Passed has the transactions
+		// that the catch-up reads again.
 		lost := gtid.Minus(s.Published, c.GTIDSet)
 		for _, again := range catchUps {
 			lost.Subtract(again.Passed)
@@ -127,7 +130,8 @@ func loadProgress(
 		p.forget(lost)
 	}
 
-	// Drop the segments that are finished, and open a new one.
+	// Drop the segments that are finished, and open a new one. A segment is finished if Marked has reached Published, and
+	// it does not end with a partially published transaction, whose rows Marked does not cover.
 	p.Segments = slices.DeleteFunc(p.Segments,
 		func(s *binlogSegment) bool { return s.isDoneAt(s.Marked) && len(s.BegunAtEnd) == 0 })
 	start := c.GTIDSet.Clone()
@@ -150,6 +154,7 @@ func (m *Marker) LearnColumns(start *gtid.Set, columns json.RawMessage) {
 
 	s := m.progress.openSegment()
 	columnsChanged := len(columns) > 0 && !bytes.Equal(columns, s.Columns)
+	// Columns must describe the tables at Marked, so the layouts fit only if the follower starts where the relay does.
 	if columnsChanged && s.Marked.Equal(start) {
 		s.Columns, m.dirty = columns, true
 	}
@@ -260,6 +265,8 @@ func (s *binlogSegment) rowOutcome(id gtid.GTID, n int) (failure string, due boo
 	if len(s.Failed.value) > 0 {
 		failure = s.Failed.value[id.String()+"#"+strconv.Itoa(n)]
 	}
+	// A listed failure is certain, even in an excluded transaction. Any other row there has an unknown outcome, and is
+	// left alone.
 	return failure, failure != "" || !s.Excluded.Contains(id)
 }
 

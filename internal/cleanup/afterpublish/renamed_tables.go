@@ -82,7 +82,8 @@ func (w *writer) describeCurrentTable(ctx context.Context, name binlog.TableName
 	}
 
 	// If a rule names the table exactly, fail so that the rows wait. Either the operator will update the rule, or a copy
-	// of the table with the same rows will get the old name, as in an online schema change.
+	// of the table with the same rows will get the old name, as in an online schema change. If the rename is awaited, the
+	// configured rules have the new name already, so there is nothing for the operator to do.
 	named := slices.ContainsFunc(rules, func(r outbox.Rule) bool {
 		return !r.Table.IsPattern() && r.Covers(name, foldCase)
 	})
@@ -99,6 +100,7 @@ func (w *writer) describeCurrentTable(ctx context.Context, name binlog.TableName
 			moved = append(moved, r)
 		}
 	}
+	// Return that result, unless access is denied to a new name that the configured rules do not have (not awaited).
 	if t, err := Describe(ctx, moved, conn, now, foldCase); awaited || !mysqlconn.Denied(err) {
 		return t, err
 	}
@@ -112,8 +114,8 @@ func (w *writer) describeCurrentTable(ctx context.Context, name binlog.TableName
 // renamed.
 var errTableMissing = errors.New("the table is gone")
 
-// isMissingUnexplained reports whether a table was found missing at a time that the relay's reader has not reached yet.
-// mu must be held.
+// isMissingUnexplained reports whether it is too early to know why a table is missing. That is so until the relay's
+// reader has reached the time at which the table was found missing. mu must be held.
 func (m *Marker) isMissingUnexplained(table binlog.TableName) bool {
 	at, vanished := m.missingSince[table]
 	return vanished && !m.o.Renames.KnownThrough(at)
@@ -124,6 +126,7 @@ func (m *Marker) isMissingUnexplained(table binlog.TableName) bool {
 // rows are left alone and the result is nil.
 func (m *Marker) writeBinlogBatch(ctx context.Context, w *writer, b *batch) error {
 	exists, err := m.writeBatch(ctx, w, b)
+	// There is no reason to wait for an explanation if renames are not tracked, or if the batch has no rows.
 	if err != nil || m.o.Renames == nil || len(b.Rows) == 0 {
 		return err
 	}
@@ -150,6 +153,7 @@ func (m *Marker) writeBinlogBatch(ctx context.Context, w *writer, b *batch) erro
 // abandonIfRenamed reports the rows of a missing table as abandoned if the table was renamed, because they stay
 // unmarked under the new name. A dropped table has no rows left, so it is not reported. mu must be held.
 func (m *Marker) abandonIfRenamed(table binlog.TableName) {
+	// An awaited rename is known only from the rules and may not have happened, so it does not count.
 	if now, awaited := m.o.renamedTo(table); now != table && !awaited {
 		m.reportAbandoned(reasonChanged, "table", table.String(), "renamed_to", now.String())
 	}

@@ -88,6 +88,7 @@ func (c *RetentionCleaner) Run(ctx context.Context, allowed func() bool) {
 	if !c.HasWork() {
 		return
 	}
+	// On return, drop the state and the metrics of all tables.
 	defer c.forgetOtherTables(nil)
 
 	// While a possible loss blocks deleting, the gate would refuse every DELETE, so a scan would be wasted.
@@ -111,9 +112,10 @@ func (c *RetentionCleaner) Problems() []problem.Problem {
 	return append(failing, c.result.Load().problems...)
 }
 
-// OldestWaiting returns a time before the publishing of every row that retention has yet to delete. The relay uses that
-// time to decide when it can stop checking that the topics of earlier rules exist. The result is the zero time until
-// the scans have established a time. Any goroutine may call OldestWaiting.
+// OldestWaiting tells how far back retention's unfinished work reaches. Retention has finished with all rows that were
+// published before the returned time. The relay uses that time to decide when it can stop checking that the topics of
+// earlier rules exist. The result is the zero time until the scans have established a time. Any goroutine may call
+// OldestWaiting.
 func (c *RetentionCleaner) OldestWaiting() time.Time { return c.result.Load().oldestWaiting }
 
 // Describe adds to st why the cleaner is waiting for the gate, if the wait is long. Any goroutine may call it.
@@ -122,6 +124,7 @@ func (c *RetentionCleaner) Describe(st *cleanup.Status) { c.task.wait.addToStatu
 // Err returns an error if the latest round failed, if MySQL refused to delete some rows, or if rows are kept because
 // they have no valid published_at. It does not include what Problems returns. Any goroutine may call it.
 func (c *RetentionCleaner) Err() error {
+	// errAfter(1) is the error of the latest round, or nil if that round succeeded.
 	err, undated := c.task.errAfter(1), c.undatedWarning.Load()
 	switch {
 	case undated == nil:
@@ -153,6 +156,7 @@ func (c *RetentionCleaner) cleanUntilDone(ctx context.Context, rules outbox.Rule
 			c.task.recordSuccess()
 		}
 
+		// tableErrors.Err(1) includes every table whose latest turn has failed.
 		if !unfinished {
 			return cmp.Or(err, c.tableErrors.Err(1))
 		}
@@ -181,6 +185,7 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 	for i, target := range targets {
 		names[i] = target.name
 	}
+	// With many idle tables, a round visits only some of them and skips the rest.
 	skipped := c.idleTables.TablesToSkip(names)
 
 	var undated string
@@ -192,11 +197,14 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 			c.scans[target.name] = scan
 		}
 
-		// A scan is in progress as long as its remainingSQL is not empty.
+		// A table is due in the first round, while its scan is in progress, and once the interval since its last scan is
+		// over. A scan is in progress as long as remainingSQL, the condition for the keys that it has yet to read, is not
+		// empty.
 		isDue := first || scan.remainingSQL != "" || time.Since(scan.endedAt) >= c.interval
 		if isDue && !skipped[target.name] {
 			scan.deleted = 0
 			c.takeTurn(ctx, w, target, scan)
+			// A table is idle if its scan has ended, and this turn deleted nothing and had no error.
 			foundNoWork := scan.deleted == 0 && scan.remainingSQL == ""
 			c.idleTables.RecordVisit(target.name, foundNoWork && scan.err == nil && !c.tableErrors.Has(target.name))
 		}
@@ -205,7 +213,8 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 		}
 
 		// Collect the state of each table, even if the table had no turn in this round. Archives do not count for
-		// oldestWaiting, because their rows are deleted without a check of their topics.
+		// oldestWaiting, because their rows are deleted without a check of their topics. A target is an archive if its name
+		// differs from its outbox.
 		result.problems = append(result.problems, scan.problems...)
 		if target.name == target.outbox && scan.oldestWaiting.Before(result.oldestWaiting) {
 			result.oldestWaiting = scan.oldestWaiting
@@ -247,7 +256,7 @@ func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target reten
 	// After an error, or if the table is gone, discard the scan. The table's primary key may have changed, which would
 	// make the scan's position invalid.
 	if ctx.Err() == nil && (err != nil || !exists) {
-		*scan = retentionScan{endedAt: time.Now(), pace: scan.pace} // the key may have changed
+		*scan = retentionScan{endedAt: time.Now(), pace: scan.pace}
 	}
 
 	scan.err = nil
@@ -259,6 +268,7 @@ func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target reten
 		}
 	case w.isTableError(ctx, err):
 		c.o.Metrics.Failures.Inc()
+		// Failed records the attempt, and returns true only once, when the table becomes a problem.
 		if c.tableErrors.Failed(target.name, err) {
 			c.o.Logger.Warn("cannot apply retention to a table; retrying", trouble.LogAttrs(target.name, err)...)
 		}

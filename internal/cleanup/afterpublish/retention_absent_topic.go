@@ -72,15 +72,17 @@ func (kept *absentTopicRows) add(t *Table, r *row, absence *topicAbsence, sameTo
 	}
 
 	// If the rules that chose the topic were replaced before until, the rows that were marked later may have gone to
-	// another topic. So stop at the end of those rules' period. markTimeTolerance allows for the time between publishing
-	// and marking a row, and the two extra seconds allow for rounding.
+	// another topic. So stop at the end of those rules' period. Covers is false for a time after that end, and period is
+	// nil if no rule covers the table. markTimeTolerance allows for the time between publishing and marking a row, and the
+	// two extra seconds allow for rounding.
 	if absence.period != nil && !absence.period.Covers(until.Add(-markTimeTolerance)) {
 		until = absence.period.Until.Add(markTimeTolerance + 2*time.Second)
 	}
 
 	// Add "published_at <= until". The limit is a fixed time, so the DELETE never selects newer rows, however late the
 	// operator runs it. The condition compares the row's age with the seconds since until, because the expression for the
-	// age already accounts for the column's time zone.
+	// age already accounts for the column's time zone. Unix rounds down, so one second is added to include a row that was
+	// marked just before until.
 	kept.discardSQL += fmt.Sprintf(" AND %s >= UNIX_TIMESTAMP() - %d", t.publishedAgeSQL(), until.Unix()+1)
 }
 
@@ -104,6 +106,7 @@ func (s *retentionTurn) absentTopicRowsChanged(ctx context.Context) bool {
 		return true
 	}
 
+	// If the row's topic is unknown (empty), there is no topic to ask the survey about.
 	topicIsBack := kept.topic != "" && !s.c.o.Topics.Absent(kept.topic)
 	return topicIsBack
 }

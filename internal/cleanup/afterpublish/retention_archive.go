@@ -51,7 +51,8 @@ func retentionTargets(rules outbox.Rules, tables []binlog.TableName, foldCase bo
 		switch i, shared := archives[id]; {
 		case !shared:
 			archives[id], out = len(out), append(out, retentionTarget{archive, name, p.ArchiveRetention})
-		// A retention of 0 means "for ever", so it is longer than any other.
+		// A retention of 0 means "for ever", so it is longer than any other. Keep the archive's retention if it is 0 already,
+		// and otherwise take this table's if that is longer.
 		case out[i].retention > 0 && (p.ArchiveRetention == 0 || p.ArchiveRetention > out[i].retention):
 			out[i].retention = p.ArchiveRetention
 		}

@@ -34,10 +34,12 @@ const (
 // published_at is the only sign that a row was published, so the condition also rejects a time long before the row's
 // creation.
 func (t *Table) validPublishedAtSQL() string {
+	// The limit is one day after the Unix epoch, so that it excludes the epoch in every time zone.
 	at := outbox.Quoted(t.PublishedAt)
 	condition := at + " > '1970-01-02'"
 
-	// A column that marking overwrites (t.Touched) no longer has the time of creation.
+	// The creation time is usable unless the policy turns the column off (Unused), the table does not have it, or marking
+	// overwrites it (t.Touched).
 	i := outbox.ColumnIndex(t.Columns, cmp.Or(t.Policy.CreatedAt, "created_at"))
 	hasCreationTime := t.Policy.CreatedAt != outbox.Unused && i >= 0 && !slices.Contains(t.Touched, &t.Columns[i])
 	if t.Status != nil || !hasCreationTime {
@@ -69,6 +71,7 @@ func (t *Table) expiredSQL() string {
 // SQL conditions that each start with " AND". After a row's key, the query selects the seconds since the row was
 // marked, or NULL if its published_at is not valid.
 func (t *Table) publishedAgeQuery(conditions string) scanQuery {
+	// QuickNow is the current time in the column's time zone, like Now, but can save a conversion for each row.
 	s := scanQuery{where: t.Published() + conditions}
 	s.extraSQL = fmt.Sprintf("IF(%s, TIMESTAMPDIFF(SECOND, %s, %s), NULL)",
 		t.validPublishedAtSQL(), outbox.Quoted(t.PublishedAt), t.QuickNow(t.PublishedAt))
