@@ -33,6 +33,7 @@ func (pr *problemRun) closeListsOfCorrected(ctx context.Context) {
 
 	_ = pr.awaitBacklogBriefly(ctx) // if rows are listed later, the next run of fix closes their list
 	if c, err := pr.Source.Checkpoint(ctx); err == nil {
+		// false: this run does not finish the work of an earlier run.
 		pr.closeLongChangedLists(ctx, c, false)
 	}
 }
@@ -52,6 +53,7 @@ func (pr *problemRun) awaitBacklogBriefly(ctx context.Context) error {
 // check reads the whole table, so it is made only if this run has published at least as many rows as are unlisted.
 // resumes waives that condition. It is set if this run has finished the work of an earlier run.
 func (pr *problemRun) closeLongChangedLists(ctx context.Context, c *checkpoint.Checkpoint, resumes bool) {
+	// c.Filled has the lists of rows_filled. A list that cannot be dismissed simply stays open.
 	for _, list := range c.Filled {
 		enough := resumes || pr.result.Published >= list.Unlisted
 		if enough && pr.isLongListRepaired(ctx, &list, correctedRow) {
@@ -84,6 +86,8 @@ func (pr *problemRun) isLongListRepaired(ctx context.Context, list *rowlist.Tabl
 	var unlisted unlistedCandidates
 	listedVerified := true
 	err = r.Each(ctx, func(f verify.Finding) error {
+		// Divide the table's rows into those whose ids the list stores, those that could be unlisted rows because their ids
+		// are in the range of Trail (or the range is unknown), and those that have nothing to do with the list.
 		switch state := deliveryStates[f.Status][kind]; {
 		case list.IDs[f.ListedID()] > 0:
 			listedVerified = listedVerified && state.allowsClosing()
@@ -98,14 +102,19 @@ func (pr *problemRun) isLongListRepaired(ctx context.Context, list *rowlist.Tabl
 		return nil
 	})
 
+	// unlisted.add has filed each candidate without an acceptable status under missing or ambiguous. Such candidates do
+	// not matter if the ids of the repaired rows match the checksum, because those are then exactly the unlisted rows.
 	unlistedVerified := len(unlisted.missing)+len(unlisted.ambiguous) == 0 || list.Trail.IsOf(unlisted.repaired)
 	enough := max(repairedCount, pr.result.Published) >= list.Count() // the cleanup may have deleted this run's rows
+	// Besides the three conditions, the comparison must not report any rows that it was unable to examine.
 	return err == nil && len(r.Totals().IncompleteReasons) == 0 && listedVerified && unlistedVerified && enough
 }
 
 // wasRepairedAndDeleted reports whether all rows of a list of changed rows were repaired, and the cleanup has since
 // deleted some of them. The list must store all of its ids.
 func (pr *problemRun) wasRepairedAndDeleted(ctx context.Context, list *rowlist.TableRows) bool {
+	// deletesRows is true only in binlog mode with action: delete. The check below needs the binlog, and an id for each
+	// row.
 	if list.Unlisted > 0 || !pr.deletesRows() {
 		return false
 	}
@@ -117,7 +126,9 @@ func (pr *problemRun) wasRepairedAndDeleted(ctx context.Context, list *rowlist.T
 		return false
 	}
 
-	// The binlog still has the deleted rows, so a comparison that includes the binlog can find their records.
+	// The binlog still has the deleted rows, so a comparison that includes the binlog can find their records. Every row
+	// must be delivered, and none by the relay itself (all.relayed): the relay does not publish UPDATEs, so its record
+	// does not show that the changed values are in Kafka.
 	q.From = verify.FromAuto
 	all, err := pr.compareAndSummarize(ctx, q)
 	return err == nil && allDelivered(&all.totals) && len(all.relayed) == 0

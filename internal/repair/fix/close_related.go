@@ -83,6 +83,8 @@ func (j *Job) FinishPublishing(ctx context.Context, p Published) (changed int64,
 // the given time. Unlike FinishPublishing, it does not mark or delete rows, because the resolver's own plan covers
 // that.
 func (pr *problemRun) closeRelatedProblems(ctx context.Context, since time.Time) {
+	// The resolver for dead_letters has already stored the states of its dead letters. After any other resolver, close the
+	// dead letters here, and make the relay count again if any were closed.
 	if pr.problem.Code != problem.DeadLetters && len(pr.closeDeliveredDeadLetters(ctx, since)) > 0 {
 		Recount(ctx, pr.Relay, problem.DeadLetters)
 	}
@@ -118,6 +120,7 @@ func (j *Job) closeDeliveredDeadLetters(ctx context.Context, since time.Time) []
 			closed = append(closed, e)
 		}
 		if len(s.Locations) > 0 {
+			// false: this is not a dry run.
 			_, _ = q.Resolve(ctx, s, deadletter.Repaired, false)
 		}
 		q.Close()
@@ -138,6 +141,8 @@ func (j *Job) deliveredDeadLetters(ctx context.Context, q DeadLetters, since tim
 	for _, from := range []time.Time{since, {}} {
 		p := deadLetterPlan{deadLetterBatch: list}
 		err := p.findRows(ctx, j, list.entries, from)
+		// The argument says whether the operator gave a problem's id. It has no effect on rowDelivered, the only state that
+		// is used here.
 		p.classifyRows(false)
 		p.close()
 		if err != nil {
@@ -157,6 +162,7 @@ func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 	}
 
 	for _, n := range skippedAndFilledLists(c) {
+		// The zero HaltedAt sets no limit on how far back Kafka is read.
 		ids, err := j.repairedListedIDs(ctx, &n, verify.HaltedAt{})
 		if err != nil {
 			break
@@ -165,7 +171,8 @@ func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 			rows = append(rows, n.Rows())
 		}
 
-		// A long list also counts rows whose ids it does not store. The whole list is closed only if those are repaired too.
+		// n.IDs has the ids that the list stores. A long list also counts rows whose ids it does not store, so the whole list
+		// is closed only if both groups are repaired. Otherwise only the repaired ids are removed.
 		if len(ids) == len(n.IDs) && j.unlistedAreRepaired(ctx, &n) {
 			_ = j.Relay.Dismiss(ctx, n.ID())
 		} else {
@@ -183,6 +190,7 @@ func skippedAndFilledLists(c *checkpoint.Checkpoint) []rowlist.TableRows {
 // request is enough.
 func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []string) {
 	if len(ids) > 0 && len(ids) == len(n.IDs) {
+		// This id removes all rows with stored ids, and keeps the rows that the list only counts.
 		_ = r.Dismiss(ctx, n.ListedID())
 		return
 	}
@@ -222,15 +230,17 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 		return nil, err
 	}
 
-	// A row has no finding if the cleanup has already deleted it. It still counts if this job has published it.
+	// A row has no finding if the cleanup has already deleted it. It still counts if this job has published it. That is
+	// checked only for a list that identifies its rows by their id column, which is what a nil n.Key means.
 	for id := range n.IDs {
 		if _, found := published[id]; !found && n.Key == nil {
 			published[id] = j.publishedFromTable[listedRowID(n.Table, "", id)]
 		}
 	}
 
-	// If the list identifies its rows by a key other than their id column, the findings match none of its ids. Such rows
-	// can only be closed together, when every compared row is repaired.
+	// If the list identifies its rows by a key other than their id column, the findings may match none of its ids. Such
+	// rows can only be closed together. whole says that they may be: the comparison has examined every requested row, and
+	// each of them is repaired.
 	t := r.Totals()
 	whole := len(t.IncompleteReasons) == 0 && int64(all) == t.Rows
 	ids = slices.Sorted(maps.Keys(n.IDs))
@@ -257,8 +267,8 @@ func (j *Job) closeAuditLosses(ctx context.Context) {
 		}
 		r.Close()
 
-		// If the loss does not name its rows by id, the comparison must also be complete, or it could have missed deleted
-		// rows.
+		// If the loss does not name its rows by id (q.IDs is nil), the comparison must also be complete, or it could have
+		// missed deleted rows.
 		t := r.Totals()
 		if (q.IDs != nil || !t.Incomplete) && allDelivered(t) {
 			_ = j.Relay.Dismiss(ctx, l.ID)

@@ -24,6 +24,8 @@ import (
 // Kafka from before that time.
 func correctedRowsRequest(rows poisonrows.Rows) verify.Request {
 	q := requestByIDs(rows.ByTable()...)
+	// The relay may not have moved past the INSERTs, so the rows would normally count as in flight. With
+	// DetectsChangedRows, a row that has changed since its INSERT counts as missing instead, and can be published.
 	q.DetectsChangedRows, q.Halted.Since = true, time.UnixMicro(rows[0].CommitMicros)
 	return q
 }

@@ -56,6 +56,7 @@ func (pr *problemRun) drainDeadLetterTopic(ctx context.Context, topic string) er
 	}
 	defer q.Close()
 
+	// before is the number of pending dead letters at the start of the previous round, or -1 in the first round.
 	for before := -1; ; {
 		// Listing the pending dead letters also verifies the result of the previous round.
 		waiting, err := listDeadLetters(ctx, q, deadletter.State.IsPending)
@@ -143,7 +144,9 @@ func (r *deadLetterRound) publishAndClose(ctx context.Context) error {
 		return err
 	}
 
-	// A failure is not final if this round has made progress, and has left some rows for the next round.
+	// A failure is not final if this round has made progress, and has left some rows for the next round. That is the case
+	// if the topic has more pending dead letters than fit into the batch, if the record of a failed dead letter's row was
+	// not built (rowUnread), or if a row had to wait for older dead letters with its key (rowPostponed).
 	unread := r.plan.total > len(r.plan.entries) || len(r.plan.withState(r.failed, rowUnread)) > 0
 	hasMore := unread || len(r.plan.withState(r.plan.entries, rowPostponed)) > 0
 	needsAnotherRound := hasMore && r.resolvedCount > 0
@@ -170,7 +173,8 @@ func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 			"if a dead letter is incomplete or Kafka rejects it, publish the row from its table instead")
 	}
 
-	// Do not ask again if the operator has already confirmed a plan and nothing more will be sent.
+	// Do not ask again if the operator has already confirmed a plan and nothing more will be sent. Nothing is sent if
+	// every dead letter that would be resolved counts as Delivered, which means that its row is in Kafka already.
 	if alreadyConfirmed := r.lastResult.Resolved() == r.lastResult.Delivered && r.confirmed; !alreadyConfirmed {
 		if err := r.confirm(ctx, "%s", strings.Join(parts, "; ")); err != nil {
 			return err
@@ -192,6 +196,7 @@ func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 func (r *deadLetterRound) closeMatchedByID(ctx context.Context) error {
 	var rows []verify.Finding
 	for _, e := range r.plan.withState(r.failed, rowMatchedByID) {
+		// The new state takes effect only in applyPlan below, which is not reached unless the operator agrees.
 		rows = append(rows, verify.Finding{Table: e.Table, ID: e.ID})
 		r.plan.states[e.Location] = rowDelivered
 	}
@@ -199,6 +204,7 @@ func (r *deadLetterRound) closeMatchedByID(ctx context.Context) error {
 		return nil
 	}
 
+	// confirmRisk asks whether unpublished rows could have been deleted. It returns an error if the risk remains.
 	risk, err := r.reusedIDRisk(ctx, rows)
 	if err == nil {
 		_, err = r.confirmRisk(ctx, risk, "resolve "+quote.Count(len(rows), "dead letter"))
@@ -220,6 +226,7 @@ func (r *deadLetterRound) discardFailed(ctx context.Context) error {
 
 	plan := fmt.Sprintf("discard %s that cannot be published: %s",
 		quote.Count(len(entries), "dead letter"), describeDeadLetters(entries))
+	// Blocked counts the dead letters that were not tried, because they are postponed or an earlier one is still pending.
 	if r.lastResult.Blocked > 0 {
 		plan += fmt.Sprintf("; then publish the %d waiting behind, and discard only those that also fail",
 			r.lastResult.Blocked)
@@ -262,12 +269,17 @@ func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	}
 
 	r.resolvedCount += result.Resolved()
+	// Repaired dead letters were usually replaced by their rows. Published dead letters were redriven with their own
+	// records.
 	r.addPublished(int64(result.Repaired), "row")
 	r.addPublished(int64(result.Published), "dead letter")
 	if result.Published > 0 && ctx.Err() == nil {
 		r.result.Marked += r.queue.MarkRedriven(ctx)
 		r.warnOfUnpublishedCorrections(ctx)
 	}
+	// The states of dead letters that are resolved behind a pending one are stored in the consumer group's offset
+	// metadata, whose size is limited. If it is full, report the failed dead letters instead, because resolving those
+	// frees the space.
 	if errors.Is(err, deadletter.ErrMetadataFull) && len(r.failed) > 0 {
 		return r.failureError()
 	}
@@ -287,6 +299,8 @@ func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 func (r *deadLetterRound) warnOfUnpublishedCorrections(ctx context.Context) {
 	// A value that contains a timestamp can differ by this many bytes without having been edited.
 	const timestampSlack = 16
+	// smaller reports whether a dead letter was too large, and the table's version of its row is clearly smaller than the
+	// size that the dead letter records.
 	smaller := func(e *deadletter.Entry) bool {
 		tableVersion := r.plan.repairOptionsFor(e).Corrected
 		return e.Reason == "too_large" && tableVersion != nil && int64(len(tableVersion.Value)+timestampSlack) < e.Size
@@ -342,6 +356,7 @@ func (r *deadLetterRound) failureError() error {
 	parts := []string{fmt.Sprintf("%s cannot be published: %s",
 		quote.Count(r.lastResult.Unpublishable+r.lastResult.Refused, "dead letter"), describeDeadLetters(r.failed))}
 
+	// A dead letter fails either because its record was rejected, or because it has no complete record to send.
 	if errors.As(r.firstFailure, new(*deadletter.RefusedError)) {
 		parts = append(parts, fmt.Sprintf("dead letter %s was rejected: %v", e.Location, r.firstFailure))
 	} else {
@@ -364,8 +379,11 @@ func (r *deadLetterRound) failureSteps(e *deadletter.Entry) problem.Steps {
 	switch state := r.plan.states[e.Location]; {
 	case state == rowNeedsProblemID:
 		return problem.Steps{r.fixStep(problem.Publish, "to publish the row with its current values, run", "")}
+	// The row may still resolve the dead letter in a later run, for example once it can be checked, so --give-up is not
+	// offered.
 	case !r.plan.mayDiscard(e):
 		return r.rerunSteps("wait until that condition has cleared")
+	// The dead letter does not identify its row, so fix could not find a corrected version.
 	case e.ID == "":
 		correction = "correct the row's topic, or insert the event again as a new row and discard the old one"
 	}

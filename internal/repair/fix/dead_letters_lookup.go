@@ -46,6 +46,7 @@ func listDeadLetters(
 				l.latest[id] = e
 			}
 		}
+		// This applies to dead letters in any state, but only to row ids that are already in the batch.
 		if last := l.latest[id]; last != nil && !e.Time.Before(last.Time) {
 			l.latest[id] = e
 		}
@@ -112,6 +113,7 @@ func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.
 		entries = slices.DeleteFunc(slices.Clone(entries), func(e *deadletter.Entry) bool {
 			// If a dead letter is discarded and its row is deleted too, the row is not worth a search of the binlog.
 			forgotten := len(l.comparisons) > 0 && !e.State.IsPending()
+			// Also leave out a dead letter that does not identify its row, or whose row was already found in its table.
 			return e.ID == "" || l.rows[rowIDOf(e)] != nil || forgotten
 		})
 		if len(entries) == 0 {
@@ -119,6 +121,8 @@ func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.
 		}
 
 		q := request(entries)
+		// The comparison fills l.rows in two ways. Visit receives the record of each row that is read from a table, and Each
+		// below delivers the finding of every row. PreparesMarking lets the caller mark the delivered rows later.
 		q.ListedStatuses, q.PreparesMarking, q.Visit, q.Halted.Since = verify.Statuses(), true, l.rows.addRecord, since
 		c, err := j.Source.Compare(ctx, q)
 		if err != nil {

@@ -56,6 +56,8 @@ func (t tableRows) addRecord(table, id string, rec *router.Record) {
 func (t tableRows) addFinding(f verify.Finding) error {
 	row := t.getOrAdd(newRowID(f.Table, f.ID))
 	row.findingCount++
+	// A row that the relay has published by itself proves less than one that a repair has published, because it may be a
+	// newer row. It replaces the stored finding only if that finding is "delivered" too.
 	provesLess := f.Status != verify.Delivered || f.PublishedByRelay && row.finding.Status == verify.Delivered
 	if row.findingCount == 1 || provesLess {
 		row.finding = f
@@ -89,14 +91,16 @@ func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
 	case hasKeys:
 		return otherRow
 
-	// If the dead letter's row came from the binlog, positions decide. A record or a newer dead letter from another
-	// position belongs to a second INSERT with the same id.
+	// If the dead letter's row came from the binlog (logged), positions decide. Origin is a hash of the binlog position in
+	// the record that the relay has published. A record or a newer dead letter from another position belongs to a second
+	// INSERT with the same id.
 	case logged && r.finding.PublishedByRelay && r.finding.Origin == verify.OriginOf(e.Position):
 		return sameRow
 	case logged && (r.finding.PublishedByRelay || latest.Position != e.Position):
 		return otherRow
 
-	// The row still has the dead letter's value and key.
+	// The row still has the dead letter's value and key. Hash is empty if the dead letter's value was null or could not be
+	// built, and then proves nothing. The key is not compared if the dead letter has none.
 	case e.Hash != "" && r.valueHash == e.Hash && (r.key == e.Key || e.Key == ""):
 		return sameRow
 

@@ -70,6 +70,7 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 		return rowMatchedByID
 	case f.Status == verify.Unknown && premature:
 		return rowNotYetCheckable
+	// The row was not found in Kafka, but a repair would not publish it, for example because it is still a poison row.
 	case !f.Repairable:
 		return rowUnpublishable
 	case f.Status == verify.Different && !chosenByID:
@@ -77,6 +78,8 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 	// Unpublishable is set if the dead letter's own record can never be sent, so that only the row can resolve it.
 	case needsRepair && e.Unpublishable != nil:
 		return rowNeedsRepair
+	// The dead letter has a complete record, and the row may be a different row or is one of several with this id. Such a
+	// row must not be sent in the dead letter's place.
 	case match == sameIDOnly, r.findingCount > 1:
 		return rowIDReused
 	case r.tableVersion == nil:
@@ -89,6 +92,7 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 // different topic or key. The dead letter's offset then says nothing about the row's order within its new key. Only the
 // table has that order.
 func (r *tableRow) changedTopicOrKey(e *deadletter.Entry) bool {
+	// topic is empty if the table has provided no record with a topic for the row, so there is nothing to compare.
 	if r == nil || r.topic == "" || e.Unpublishable == nil {
 		return false
 	}
@@ -128,6 +132,8 @@ func (p *deadLetterPlan) classifyRows(chosenByID bool) {
 func (p *deadLetterPlan) postponeBehindParkedKeys() {
 	parking := map[[2]string]*deadletter.Entry{} // the first dead letter of each topic and key
 	for _, e := range slices.Backward(p.entries) {
+		// ParksKey means that later rows with e's key become dead letters too. If e's row was itself corrected to another
+		// topic or key, it will not be published under this key, so no row has to wait for it.
 		if e.ParksKey && !p.rows[rowIDOf(e)].changedTopicOrKey(e) {
 			parking[[2]string{e.Topic, e.Key}] = e
 		}
@@ -147,6 +153,7 @@ func (p *deadLetterPlan) postponeBehindParkedKeys() {
 func mayPrecede(a, b *deadletter.Entry) bool {
 	first, aLogged := transactionOf(a)
 	second, bLogged := transactionOf(b)
+	// If both rows came from the binlog and were committed on the same server, their GTIDs give the order.
 	if aLogged && bLogged && first.UUID == second.UUID {
 		return first.Number <= second.Number
 	}
@@ -170,6 +177,8 @@ func (p *deadLetterPlan) withState(entries []*deadletter.Entry, state rowState) 
 // false for a dead letter that has arrived since the plan was made.
 func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 	state := p.states[e.Location]
+	// A row that still needs a repair although one was tried cannot help either, nor can the states from rowMatchedByID
+	// on.
 	repairFailed := state == rowNeedsRepair && p.whyUnrepaired != ""
 	return state == rowPublishable || repairFailed || state >= rowMatchedByID
 }

@@ -115,6 +115,8 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 		return o, err
 	}
 
+	// An instance reports the standby role whenever it has no session. If it is halted or not ready, it has problems of
+	// its own to work on, so only a healthy instance counts as a standby here.
 	isStandby := st.Role != relay.RoleActive && st.Halt == nil && st.Ready
 	if j.ID == "" && isStandby {
 		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active instance", j.Config.Name)
@@ -211,7 +213,8 @@ func findCurrentProblem(st *relay.Status, old problem.Problem) (problem.Problem,
 		return p, true
 	}
 
-	// Search all possible losses, because the list of problems may show this loss only as an effect of another problem.
+	// A loss that has grown has the same reason as before, and its period includes the old period (Covers). Search all
+	// possible losses, because the list of problems may show this loss only as an effect of another problem.
 	if old.Code == problem.PossibleLoss {
 		was := loss.Loss{Reason: loss.Reason(old.Reason), From: old.Rows.From, To: old.Rows.To}
 		for _, l := range st.PossibleLosses {

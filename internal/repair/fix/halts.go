@@ -27,6 +27,8 @@ func (pr *problemRun) resolveHalt(ctx context.Context) error {
 	switch err := pr.checkHaltSkippable(); {
 	case err != nil:
 		return err
+	// Halt.Loss is the reason of the possible loss that a skip would open. BinlogReset means that the server was reset or
+	// restored, or that its binlog has diverged in a failover.
 	case pr.status.Halt.Loss == string(loss.BinlogReset):
 		return pr.continueOnRestoredServer(ctx)
 	case !pr.GiveUp:
@@ -50,7 +52,8 @@ func (pr *problemRun) checkHaltSkippable() error {
 	switch {
 	case !pr.canSkipHalt():
 		return pr.leaveToOperator()
-	// With exactly-once delivery, the relay cannot leave a halt while rows are waiting for a stalled topic.
+	// With exactly-once delivery (haltAwaitsStall), the relay cannot leave a halt while rows are waiting for a stalled
+	// topic. skippableHeldRows counts those rows, except for topics that may recover by themselves.
 	case pr.haltAwaitsStall() && pr.skippableHeldRows() > 0:
 		return staysOpen("Kafka has not yet acknowledged the rows that precede the halt",
 			pr.rerunSteps("resolve the stall first")...)
@@ -127,6 +130,7 @@ func (pr *problemRun) resolveCopiedServer(ctx context.Context) error {
 // canSkipHalt reports whether the relay is halted at a position that can be skipped. It returns false while the spool
 // has the only copy of some rows, because a skip starts a new session, which would lose those rows.
 func (pr *problemRun) canSkipHalt() bool {
+	// The relay reports a position only for a halt that can be skipped.
 	return pr.status.Halt != nil && pr.status.Halt.Position != "" && !pr.holdsOnlyCopy()
 }
 
@@ -152,6 +156,7 @@ func (pr *problemRun) skipHalt(ctx context.Context) error {
 		}
 
 		st := pr.status
+		// The old halt must be gone or replaced by another, and the relay must not report that it is still starting.
 		passed := st.Halt == nil || st.Halt.Position != position
 		if passed && st.Cause != relay.CauseStarting {
 			return nil

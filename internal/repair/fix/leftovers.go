@@ -35,6 +35,8 @@ func (pr *problemRun) deleteLeftovers(
 	for {
 		before := pr.result.Deleted
 		left, err := pr.deleteLeftoverBatch(ctx, table, giveUp)
+		// MayHaveMore is set if the comparison has reached that limit. If nothing was deleted, the next comparison would only
+		// find the same rows.
 		if err != nil || !left.MayHaveMore || pr.result.Deleted == before {
 			return left, err
 		}
@@ -54,6 +56,7 @@ func (pr *problemRun) deleteLeftoverBatch(
 	ctx context.Context, table router.TableName, giveUp bool,
 ) (verify.RemainingRows, error) {
 	done := pr.Operator.ShowProgress("")
+	// A resolver can set cleanupRows to limit the deletion to the rows that it has published. nil means all rows.
 	r, err := pr.Source.CompareLeftovers(ctx, table, pr.cleanupRows)
 	done()
 	switch lossOpen := errors.Is(err, cleanup.ErrBlocked); {
@@ -80,6 +83,7 @@ func (pr *problemRun) deleteLeftoverBatch(
 		_, err = pr.confirmRisk(ctx, risk, "permanently delete "+quote.Count(left.Count, noun))
 	case r.DeletableCount() == 0:
 		return left, nil
+	// In a dry run, confirm only shows the plan and returns an error, so nothing is deleted.
 	case !pr.confirmed || pr.DryRun:
 		err = pr.confirm(ctx, "delete %s", quote.Count(r.DeletableCount(), noun))
 	}
@@ -87,6 +91,7 @@ func (pr *problemRun) deleteLeftoverBatch(
 		return left, err
 	}
 	if giveUp {
+		// This makes DeleteDelivered also delete the rows that were not found in Kafka.
 		r.GiveUp()
 		pr.result.GaveUp = true
 	}
@@ -114,6 +119,8 @@ func (pr *problemRun) deleteLeftoverBatch(
 // cleanUp deletes the delivered rows that are due, after a problem has been resolved. An error is only a warning and
 // does not reopen the problem, because the relay will report the leftover rows later.
 func (pr *problemRun) cleanUp(ctx context.Context) {
+	// Deleting needs a confirmed plan, because the first plan announces this cleanup. If rows were deleted already, the
+	// resolver has called deleteLeftovers itself.
 	if pr.DryRun || !pr.confirmed || pr.result.Deleted > 0 {
 		return
 	}
@@ -128,6 +135,7 @@ func (pr *problemRun) cleanUp(ctx context.Context) {
 		return
 	}
 
+	// Cover all tables, and delete only the rows that are in Kafka.
 	if _, err := pr.deleteLeftovers(ctx, router.TableName{}, false); err != nil {
 		pr.printf("Warning: %v.", err)
 	}

@@ -86,6 +86,7 @@ func (pr *problemRun) riskWithQuestion(
 		return lossRisk{}, err
 	}
 
+	// The problem begins at the earliest commit time of its rows if that is known, and otherwise when it was opened.
 	since := cmp.Or(pr.problem.Rows.From, pr.problem.Since)
 	for _, table := range tables {
 		if c.EarlyDeletes.In(table, since) {
@@ -110,8 +111,10 @@ func (pr *problemRun) closeProblem(ctx context.Context, risk lossRisk) error {
 // gaveUp is set if the operator accepts a loss of rows, which requires --give-up.
 func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action string) (gaveUp bool, _ error) {
 	switch q := risk.question; {
-	// There is no risk, so the operator only has to have confirmed some plan. A dry run that previews all steps has not
-	// sent its rows, so it cannot state that they are in Kafka.
+	// There is no risk, so the operator only has to have confirmed some plan. previewsAllSteps is true in a dry run for
+	// skipped rows, which continues as if each repair had succeeded. Such a run has not sent its rows, so it cannot state
+	// that they are in Kafka. With --give-up, it shows what would happen to rejected rows. Otherwise it just ends if it
+	// has already shown a plan.
 	case risk.isZero() && pr.confirmed:
 		return false, nil
 	case risk.isZero() && pr.previewsAllSteps() && pr.GiveUp:
@@ -156,6 +159,7 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 	// rows were published.
 	var open unverifiedRows
 	err := r.Each(ctx, func(f verify.Finding) error {
+		// A real run would have published the row if a repair can publish it and its topic exists.
 		planned := pr.previewsAllSteps() && f.Repairable && !f.NoTopic
 		if !planned && !pr.deliveryStateOf(pr.problem.Code, f.Status).allowsClosing() {
 			open.add(&f)
@@ -166,8 +170,9 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 		return lossRisk{}, err
 	}
 
-	// Add the rows that could not be compared at all. If a possible loss does not name its rows by id, that includes rows
-	// which may have been deleted without a trace.
+	// Add the rows that could not be compared at all. If q is for a possible loss (q.Loss) that does not name its rows by
+	// id (q.IDs), that includes rows which may have been deleted without a trace. Deleted rows that the binlog does not
+	// have set Incomplete but add no IncompleteReasons, so they need a check of their own.
 	t := r.Totals()
 	risk := open.risk().plus(uncheckedRowsRisk(t))
 	if t.Incomplete && q.IDs == nil && q.Loss != nil {
@@ -179,6 +184,7 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 	}
 
 	if !risk.isZero() {
+		// PrematureReason is set if some rows cannot be classified yet, for example because the relay has halted before them.
 		risk.whyTooEarly = cmp.Or(t.PrematureReason, risk.whyTooEarly)
 	}
 	return risk, nil
@@ -196,6 +202,8 @@ func (o *unverifiedRows) add(f *verify.Finding) {
 		o.example = fmt.Sprintf("%s id %s (%s: %s)", f.Table, f.ID, f.Status.Words(), f.Detail)
 	}
 	o.count++
+	// fix has normally tried to publish the rows by now. A row that still has one of these statuses is therefore taken to
+	// need a correction.
 	o.hasPoisonRows = o.hasPoisonRows ||
 		slices.Contains([]verify.Status{verify.Missing, verify.Skipped, verify.Ignored}, f.Status)
 	o.hasInFlightRows = o.hasInFlightRows || f.Status == verify.InFlight
@@ -235,6 +243,8 @@ func (pr *problemRun) deletedRowsRisk(ctx context.Context, r Comparison, l loss.
 
 	// Describe what was checked, and why each table may have lost rows.
 	parts := []string{"the rows that are still in the tables are in Kafka, but deleted rows cannot be checked"}
+	// If the binlog was read and the loss is about rows that the relay had published, the binlog has covered the rows that
+	// were deleted recently. Only older deletions are then in question.
 	if since := r.Totals().BinlogSince; !since.IsZero() && l.OfPublishedRows() {
 		parts[0] = "all rows written since the binlog began at " + since.Format(time.RFC3339) +
 			" are in Kafka, and so are the older rows that are still in the tables; rows that were deleted before that " +

@@ -75,6 +75,8 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
+	// found carries a lossRisk, which is not zero if some pending rows may be missing from Kafka. They keep the problem
+	// open, unless deleteLeftovers has just discarded them.
 	case !found.isZero() && !pr.result.GaveUp:
 		return staysOpen(found.why, pr.pendingSteps(&found.totals, left, "to publish them, run")...)
 	case pr.DryRun:
@@ -104,6 +106,7 @@ func (pr *problemRun) pendingSteps(
 	// fix with the id would not help.
 	absent := found.Rows - found.Counts[verify.Delivered] - found.Counts[verify.InFlight]
 	onlyInherited := found.MayPredateRelay > 0 && found.MayPredateRelay == absent
+	// Offer to publish only if this run was not allowed to (isCleanupOnly), and the operator has not discarded the rows.
 	if pr.isCleanupOnly() && !pr.result.GaveUp && !onlyInherited {
 		steps = append(steps, pr.fixStep(problem.Publish, publish, ""))
 	}
@@ -117,6 +120,8 @@ func (pr *problemRun) pendingSteps(
 	}
 
 	const unneeded = "if consumers do not need those rows, "
+	// --give-up can delete only the rows that left counts, which requires action: delete. If there are none, or if this
+	// run already had the flag, the operator has to act by hand.
 	if left.Count > 0 && !pr.GiveUp {
 		return append(steps, pr.giveUpStep(unneeded+"delete them with"))
 	}
@@ -132,6 +137,7 @@ func (pr *problemRun) verifyStillPending(ctx context.Context) (bool, error) {
 		return slices.ContainsFunc(left, same), err
 	}
 
+	// Make the relay count the pending rows again now, and see whether it still lists the problem.
 	Recount(ctx, pr.Relay, problem.RowsPending)
 	err := pr.refreshStatus(ctx)
 	_, listed := findProblem(pr.status, same)

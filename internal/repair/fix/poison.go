@@ -91,12 +91,14 @@ func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 		if err := c.awaitEarlierRows(ctx); err != nil {
 			return err
 		}
+		// The relay is running, is halted for another reason, or has a halt that cannot be skipped safely.
 		if c.currentHalt().Code != problem.PoisonRow || !c.canSkipHalt() {
 			return nil
 		}
 
 		// First try a permit. If a row is known to be still too large, stop: a retry would fail again, and would only
-		// duplicate the rows in other partitions.
+		// duplicate the rows in other partitions. That is an error only at the halt at which this run began (start). The
+		// caller reports a later halt as a separate problem.
 		halt := *c.status.Halt
 		advanced, err := c.publishWithPermit(ctx, &halt)
 		if row := c.firstOversizedRow(&halt); err == nil && row != nil {
@@ -112,8 +114,9 @@ func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 			advanced, err = c.publishCorrectedRow(ctx, &halt)
 		}
 
-		// Finally, retry the INSERT. That is pointless at a halt which arose during this run, because the relay has just
-		// tried the row.
+		// Finally, retry the INSERT. That is pointless at a halt which arose from an earlier iteration, because the relay has
+		// just tried the row. In the first iteration, the row is retried even if the halt has moved to an earlier row while
+		// awaitEarlierRows was waiting.
 		if err == nil && !advanced {
 			if halts > 0 && halt.Position != start {
 				return nil
@@ -140,6 +143,7 @@ func (pr *problemRun) awaitSkipped(ctx context.Context, halt *relay.HaltStatus) 
 	ofRow := func(s checkpoint.Skip) bool { return s.Position == halt.Position }
 	for deadline := time.Now().Add(earlierRowsTimeout); pr.status.Halt == nil && time.Now().Before(deadline); {
 		c, err := pr.Source.Checkpoint(ctx)
+		// The checkpoint keeps a skip only until the relay has moved past the skip's row.
 		if err != nil || !slices.ContainsFunc(c.Skips, ofRow) {
 			return nil
 		}
@@ -218,6 +222,9 @@ func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus
 	}
 
 	q := haltedRowRequest(halt)
+	// The relay has not moved past the row, so the row would normally count as in flight. With DetectsChangedRows, it
+	// counts as missing if it has changed since its INSERT. Halted.GTID limits the read of Kafka to the time since that
+	// INSERT.
 	q.DetectsChangedRows, q.PreparesMarking, q.ListedStatuses = true, true, verify.Statuses()
 	q.Halted.GTID = halt.GTID
 	r, err := c.compare(ctx, q)
@@ -226,6 +233,8 @@ func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus
 	}
 
 	found, err := summarize(ctx, r)
+	// The row is corrected if a repair has already published it, or would publish it now. The id must also match exactly
+	// one row: otherwise the row is deleted, or fix cannot tell which row caused the halt.
 	sent = len(found.repairedIDs) == 1
 	corrected := sent || found.totals.Repairable > 0
 	if err != nil || found.totals.Rows != 1 || !corrected {
@@ -247,7 +256,8 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 	}
 	defer r.Close()
 
-	// The corrected row must not reach Kafka ahead of earlier rows that are still in flight.
+	// The corrected row must not reach Kafka ahead of earlier rows that are still in flight. As in awaitEarlierRows, this
+	// is checked only if a rule, and not Kafka, has rejected the row. Here the held rows of a stalled topic count too.
 	overtakes := !problem.TopicCanHelp(halt.PoisonReason) && c.status.Sink.InFlightRecords > 0
 	if overtakes {
 		return false, c.earlierRowsError()
@@ -297,6 +307,8 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 		c.printf("Published the corrected row %s of %s.", halt.ID, halt.Table)
 	}
 
+	// HaltedSince is the commit time of the halt's row. It is zero if unknown, and later comparisons then have no time
+	// limit.
 	c.trackEarliestCommit(r.Totals().HaltedSince)
 	c.correctedIDs[halt.Table] = append(c.correctedIDs[halt.Table], loss.ID(halt.ID))
 	return true, c.skipHalt(ctx)
@@ -332,6 +344,7 @@ func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpo
 		return nil // nothing is listed, or else the rows stay listed
 	}
 
+	// Close the lists of changed rows that have more rows than ids, and then remove the other rows by their ids.
 	c.closeLongChangedLists(ctx, after, c.resumesEarlierPermit)
 	done := c.Operator.ShowProgress("")
 	c.dismissCorrectedRows(ctx, before, after)
@@ -341,7 +354,8 @@ func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpo
 	for _, table := range slices.Sorted(maps.Keys(c.correctedIDs)) {
 		rows = append(rows, loss.Rows{Table: table, IDs: loss.NewIDs(c.correctedIDs[table]...)})
 
-		// A long list stores only a checksum of its later ids, so those rows can only be closed together.
+		// A long list stores only a checksum of its later ids (Unlisted counts them), so those rows can only be closed
+		// together. That is safe if the list began during this run, and has no rows but those that fix has published.
 		n := after.Skipped.Of(table)
 		isNewLongList := n != nil && n.Unlisted > 0 && before.Skipped.Of(table) == nil
 		if isNewLongList && containsOnlyIDs(n, c.correctedIDs[table]) {
@@ -356,6 +370,7 @@ func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpo
 	q := requestByIDs(rows...)
 	q.Halted, c.cleanupRows = c.halted, q.IDs
 	found, err := c.publishAndVerify(ctx, q)
+	// Only rows that still cannot be published keep the problem open here. Any other risk in found is not reported.
 	if err == nil && found.hasPoisonRows {
 		return staysOpen(found.why, c.statusStep("the halt is resolved; to see what remains to be done, run"))
 	}
@@ -369,6 +384,8 @@ func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpo
 // older, so comparing them would read much more of Kafka.
 func (c *poisonRun) dismissCorrectedRows(ctx context.Context, before, after *checkpoint.Checkpoint) {
 	for _, n := range skippedAndFilledLists(after) {
+		// own is the list n without the rows that were already listed before this run, unless this run has published them
+		// itself (correctedIDs) or through a permit (publishedFromTable).
 		own := n
 		own.IDs = maps.Clone(n.IDs)
 		for _, earlier := range skippedAndFilledLists(before) {
@@ -382,6 +399,7 @@ func (c *poisonRun) dismissCorrectedRows(ctx context.Context, before, after *che
 		}
 
 		ids, _ := c.repairedListedIDs(ctx, &own, c.halted)
+		// Some rows were not found to be repaired. The cleanup may have deleted them since, so check with the binlog too.
 		if len(ids) < len(n.IDs) && c.wasRepairedAndDeleted(ctx, &n) {
 			ids = slices.Collect(maps.Keys(n.IDs))
 		}
@@ -408,10 +426,12 @@ func (pr *problemRun) awaitBacklog(ctx context.Context) error {
 		switch {
 		case st.Halt != nil, storedAll:
 			return nil
+		// No problem has stopped publishing, and the relay is still reading or waiting for acknowledgements, so it is busy.
 		case !blocked && (!st.CaughtUp || st.Sink.InFlightRecords > 0):
 			idle = time.Time{}
 		case idle.IsZero():
 			idle = time.Now()
+		// The relay has had time to save a checkpoint, or has saved one since it ran out of work.
 		case time.Since(idle) > pr.checkpointDelay(), !blocked && st.Checkpoint.SavedAt.After(idle):
 			// A checkpoint that is stored in the source database never includes the transaction that saved it, so storedAll may
 			// never become true.

@@ -46,6 +46,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 		}
 		plan += ", because " + open.why
 	}
+	// TopicCanHelp is true if Kafka, and not a rule, has rejected the row.
 	if problem.TopicCanHelp(halt.PoisonReason) {
 		plan += "; " + duplicatesWarning
 	}
@@ -77,6 +78,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 // poison rows in the binlog if that includes the row, and otherwise looks the row up individually.
 func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
 	if at := c.indexOfHaltedRow(ctx, halt); at >= 0 {
+		// A row is "lost" if it is still a poison row in its table, or has been deleted.
 		return !c.count.Rows[at].State.IsLost(), nil
 	}
 
@@ -111,19 +113,23 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 		// other skipped row is closed by mistake.
 		if list := c.Skipped.Of(halt.Table); list != nil {
 			hasOneRowWithoutID := list.Count() == 1 && (list.Unlisted == 1 || list.Key != nil)
+			// Entries are numbered, so LastUnlisted == Last means that the newest entry was counted without its id.
 			mayHideRow := list.LastUnlisted == list.Last || list.Key != nil
 			switch {
 			case list.IDs[id] > 0:
 				return pr.dismissWithRetry(ctx, list.RowID(id), deadline)
 			case hasOneRowWithoutID && !list.Since.Before(halt.Since):
 				return pr.dismissWithRetry(ctx, list.ID(), deadline)
+			// A list's id changes with each entry. The status at the halt did not have this id, so the list has gained an entry
+			// since, which may be the discarded row.
 			case mayHideRow && !hasProblem(before, list.ID()):
 				return mayBeListed("fix cannot distinguish it from the other skipped rows")
 			}
 		}
 
 		// The row is not listed. Stop waiting once the relay has used up the skip, or has saved a checkpoint well after it
-		// became idle.
+		// became idle. A skip is used up when it is gone from the checkpoint. That test applies only to a row from the
+		// binlog, which has a GTID.
 		if !pr.status.CaughtUp || pr.status.Sink.InFlightRecords > 0 {
 			busy = time.Now()
 		}

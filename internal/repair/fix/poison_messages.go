@@ -104,6 +104,7 @@ func describePermitPlan(rows, others poisonrows.Rows) string {
 	if n := len(rows.In(poisonrows.AlreadyPublished)); n > 0 {
 		parts = append(parts, "skip "+quote.Count(n, "corrected row")+" already in Kafka")
 	}
+	// Lost returns the rows that are uncorrected or deleted.
 	if n := len(rows.Lost()); n > 0 {
 		parts = append(parts, "permanently discard "+quote.Count(n, "row"))
 	}
@@ -124,6 +125,7 @@ func (c *poisonRun) haltSteps() problem.Steps {
 
 	steps := withoutGiveUpAll(p.Steps)
 	limit, large := c.raiseLimitStep(halt)
+	// Put the step that raises the limit first, unless the relay's steps already have the same command.
 	if large && !slices.ContainsFunc(steps, func(s problem.Step) bool { return s.Command == limit.Command }) {
 		steps = slices.Insert(steps, 0, limit)
 	}
@@ -142,6 +144,7 @@ func withoutGiveUpAll(steps problem.Steps) problem.Steps {
 // suggestBulkSteps prints faster alternatives when fix has to resolve halts one at a time, because no permit can cover
 // their rows. It prints them only at the second such halt, which is the first sign that there may be many.
 func (c *poisonRun) suggestBulkSteps(ctx context.Context, halt *relay.HaltStatus) {
+	// indexOfHaltedRow counts the poison rows if necessary, and returns -1 if no permit can cover the halt's row.
 	if c.indexOfHaltedRow(ctx, halt) >= 0 {
 		return
 	}
@@ -183,6 +186,7 @@ func (c *poisonRun) raiseLimitStep(halt *relay.HaltStatus) (_ problem.Step, larg
 
 	size := c.count.LargestRecord[halt.Topic]
 	text := fmt.Sprintf("to publish all large rows as they were inserted, make room for the largest (%d bytes)", size)
+	// If the record also exceeds the relay's own request size, raising the topic's limit is not enough.
 	if limit := int(c.Config.Kafka.MaxRequestSize); limit > 0 && size > limit {
 		text += ": raise kafka.max_request_size, restart the relay, and raise the topic's limit"
 	}

@@ -57,6 +57,7 @@ func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *relay.HaltStatus
 		return -1
 	}
 
+	// Through has the transactions that the count has searched. If the halt's transaction is newer, count again.
 	if c.count == nil || !c.count.Through.Contains(id) {
 		defer c.Operator.ShowProgress("counting the bad rows that follow the halt")()
 		if c.count, c.countErr = c.Source.CountPoisonRows(ctx); c.countErr != nil {
@@ -65,6 +66,7 @@ func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *relay.HaltStatus
 	}
 
 	at := c.count.Rows.Index(halt.Position)
+	// The count has not predicted this halt, or has predicted it for another reason than the relay reports.
 	if at < 0 || string(c.count.Rows[at].Reason) != halt.PoisonReason {
 		return -1
 	}
@@ -83,6 +85,7 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 	}
 	first := c.count.FirstWaitingIndex(at)
 	c.printCount(c.count, first, "cannot be published as inserted")
+	// Without --all, a permit would end at or before the halt's row, so it could not resolve the halt.
 	if len(c.count.Rows[first:at+1].Lost()) > 0 && !c.All {
 		return false, nil
 	}
@@ -95,6 +98,7 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 	permit, ahead := c.count.BuildPermit(first, c.All)
 	if !c.correctionsConfirmed {
 		plan := describePermitPlan(ahead, c.count.Rows[first+len(ahead):]) + c.stallDuplicatesWarning()
+		// TopicCanHelp is true if Kafka, and not a rule, has rejected the row.
 		if problem.TopicCanHelp(halt.PoisonReason) {
 			plan += "; " + duplicatesWarning + " once"
 		}
@@ -143,13 +147,15 @@ func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *poisonrows.Row {
 func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 	rows := c.count.Rows
 
-	// Errors are ignored, because a permit should also work for a user who may not read the topics.
+	// Errors are ignored, because a permit should also work for a user who may not read the topics. false: mark no rows.
 	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(poisonrows.Corrected), false)
 
 	for i := at; i < len(rows); i++ {
 		switch f, compared := found[rows[i].Insert]; {
 		case f.NoTopic:
 			return missingTopicError(&rows[i], &f, c.currentHalt().Steps)
+		// ResumesPermit means that an earlier permit covered transactions after the checkpoint, so the record may be from
+		// that permit.
 		case compared && isRepaired(&f) && !c.count.ResumesPermit:
 			rows[i].State = poisonrows.AlreadyPublished
 		}
@@ -208,8 +214,8 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	c.deliveredRows = slices.Concat(c.deliveredRows, published, rows.In(poisonrows.AlreadyPublished))
 	c.cleanupRows = outboxread.NewIDSelection(c.deliveredRows.ByTable()...)
 
-	// If every corrected row has arrived, the wait failed only because a stall of another topic keeps the checkpoint from
-	// advancing.
+	// An openError in stopped means that a wait has timed out. If every corrected row has arrived nevertheless, the wait
+	// failed only because a stall of another topic keeps the checkpoint from advancing.
 	if len(published) == len(rows.In(poisonrows.Corrected)) && isOpenError(stopped) {
 		return nil
 	}
@@ -259,6 +265,7 @@ func (c *poisonRun) countProcessed(rows poisonrows.Rows) (n int) {
 	// If the relay has halted at a counted row and no topic is stalled, it has handled all rows before that row.
 	if halt := c.status.Halt; halt != nil && c.status.Stall == nil {
 		if at := c.count.Rows.Index(halt.Position); at >= 0 {
+			// at is an index into the whole count, of which rows is a contiguous part. Convert it to a number of those rows.
 			return min(max(at-c.count.Rows.Index(rows[0].Position()), 0), len(rows))
 		}
 	}
@@ -281,6 +288,7 @@ func (c *poisonRun) giveUpAll(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
+	// The permit was sent, and the relay has used it. In the next case, it was sent but had no effect.
 	case permitted && c.unusedPermits == 0:
 		return c.awaitBacklog(ctx)
 	case permitted:

@@ -57,6 +57,7 @@ func (pr *problemRun) retryHalt(ctx context.Context, halt *relay.HaltStatus) (ad
 func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	row := &retriedRow{problemRun: pr, halt: halt}
+	// unblocked is when the relay was last seen without a problem that stops some or all publishing (Problem.Blocks).
 	for unblocked := time.Now(); ; {
 		if err := pr.refreshStatus(ctx); err != nil || pr.status.Halt != nil {
 			return err
@@ -99,6 +100,7 @@ type retriedRow struct {
 // row that the relay has read from its table has no GTID, and has to be looked up.
 func (row *retriedRow) isPublished(ctx context.Context) (bool, error) {
 	wanted, parseErr := gtid.Parse(row.halt.GTID)
+	// The checkpoint includes a transaction only after Kafka has acknowledged all of its records.
 	if stored, err := gtid.ParseSet(row.status.Checkpoint.GTIDSet); err == nil && parseErr == nil {
 		return stored.Contains(wanted), nil
 	}

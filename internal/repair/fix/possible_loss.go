@@ -50,8 +50,9 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 	q := verify.RequestForLoss(l)
 	found, err := pr.publishAndVerify(ctx, q)
 
-	// A row that the relay has published by itself may be a newer row with the id of a lost row. In binlog mode, the
-	// comparison tells the two apart by their commit times. Poll mode has no commit times, so fix has to ask.
+	// found.isZero() means that no risk remains so far, and found.relayed has the delivered rows that the relay has
+	// published by itself. Such a row may be a newer row with the id of a lost row. In binlog mode, the comparison tells
+	// the two apart by their commit times. Poll mode has no commit times, so fix has to ask.
 	if err == nil && found.isZero() && len(found.relayed) > 0 && pr.Config.Source.Polls() {
 		found.lossRisk, err = pr.reusedIDRisk(ctx, found.relayed)
 	}
@@ -90,7 +91,8 @@ func (pr *problemRun) closeUnauditedLosses(ctx context.Context, closed loss.Loss
 	}
 
 	for _, l := range c.Losses {
-		// The end of a loss is rounded up to a whole second, so allow one second more.
+		// Explains is true if the closed loss means that binlogs are gone, and l begins within its period. The end of a loss
+		// is rounded up to a whole second, so allow one second more.
 		if l.Reason == loss.Unaudited && closed.Explains(l) && l.EndedBefore(compared.Add(time.Second)) {
 			_ = pr.dismiss(ctx, l.ID)
 		}
@@ -105,7 +107,8 @@ func (pr *problemRun) resolveUnknownRows(ctx context.Context) error {
 		return pr.leaveToOperator()
 	}
 
-	// Plan, confirm, publish and verify.
+	// Plan, confirm, publish and verify. This loss is never stored, and only selects the rows to compare. Open means that
+	// rows after To may be missing too.
 	unknown := loss.Loss{Reason: loss.Unaudited, From: pr.problem.Rows.From, To: time.Now(), Open: true}
 	found, err := pr.publishAndVerify(ctx, verify.RequestForLoss(unknown))
 	if err != nil {

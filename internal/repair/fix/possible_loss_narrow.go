@@ -18,6 +18,8 @@ import (
 // narrowLoss removes the repaired rows from a possible loss that stays open. totals is the result of an earlier
 // comparison of the loss's rows with Kafka. Errors are ignored, because they only leave the loss as it is.
 func (j *Job) narrowLoss(ctx context.Context, l loss.Loss, totals *verify.Report) {
+	// Rows can be removed only from a loss of the audit that has the exact ids of all its rows (CanDismissPart). If no row
+	// was delivered, none can have been repaired.
 	if j.DryRun || !loss.CanDismissPart(l) || totals.Counts[verify.Delivered] == 0 {
 		return
 	}

@@ -115,6 +115,7 @@ func (pr *problemRun) execute(ctx context.Context) error {
 
 	err = pr.reportResult(err)
 	if pr.endRepair != nil {
+		// Uncounted means that the operator has accepted a loss, but that the number of lost rows is unknown.
 		pr.endRepair(report.Repair{
 			Resolved: pr.result.Closed, Published: pr.result.Published,
 			Discarded: pr.discarded, Uncounted: pr.result.GaveUp && pr.discarded == 0,
@@ -149,6 +150,7 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 		}
 
 		err := resolvers[pr.problem.Code](pr, ctx)
+		// The result is final, unless the id may be out of date and a fresh status is available to check that.
 		if !errors.As(err, new(staleIDError)) || pr.refreshStatus(ctx) != nil {
 			return err
 		}
@@ -178,6 +180,7 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 // dismissal that the relay was unable to store.
 func (pr *problemRun) wasClosedMeanwhile(ctx context.Context) bool {
 	c, err := pr.Source.Checkpoint(ctx)
+	// A standby does not list all stored problems, so only the list of an active relay counts.
 	return err == nil && pr.status.Role == relay.RoleActive && !stored.Has(c, pr.problem.ID)
 }
 
@@ -225,6 +228,7 @@ func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) e
 	}
 
 	pr.confirmed = pr.confirmed || err == nil
+	// The first confirmed plan is the start of the repair in the relay's log.
 	if pr.confirmed && pr.endRepair == nil && pr.BeginRepair != nil {
 		pr.endRepair = pr.BeginRepair(pr.problem.ID)
 	}
@@ -247,6 +251,7 @@ func (pr *problemRun) resolveManualSteps(ctx context.Context) error {
 
 	// Plan: remind the operator of the steps that must come first.
 	for _, step := range pr.problem.Steps {
+		// A step of the kind Finish only clears the problem, which is what this function does.
 		if step.Kind != problem.Finish {
 			pr.printf("Do this first: %s", step.Line())
 		}

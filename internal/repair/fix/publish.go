@@ -81,8 +81,8 @@ func (pr *problemRun) compareAndSummarize(ctx context.Context, q verify.Request)
 // accounted for.
 func (pr *problemRun) publishAndVerify(ctx context.Context, q verify.Request) (found comparisonSummary, err error) {
 	// Request the findings that would keep the problem open. For rows that are selected by id, also request the delivered
-	// rows, so that the caller can check for reused ids. A wide range is excluded, because it also contains rows that are
-	// not part of the loss.
+	// rows, so that the caller can check for reused ids. That is not done if a possible loss could not keep its exact ids
+	// and has only a range around them (Wide), because the range also contains rows that are not part of the loss.
 	q.ListedStatuses, q.PreparesMarking = pr.blockingStatuses(), true
 	hasWideRange := q.Loss != nil && slices.ContainsFunc(q.Loss.Rows, func(r loss.Rows) bool { return r.Wide })
 	if q.IDs != nil && !hasWideRange {
@@ -148,6 +148,7 @@ func (pr *problemRun) publishMissing(ctx context.Context, q verify.Request) (las
 
 			sent = first[0]
 			rejected, err = pr.confirmAndPublishRows(ctx, r, first)
+			// The dry run has shown its plan. Return r as if the rows had been published, so that the later steps are shown too.
 			if errors.Is(err, errDryRun) && pr.previewsAllSteps() {
 				return r, nil, nil
 			}
@@ -176,11 +177,13 @@ func (pr *problemRun) firstMissingRows(ctx context.Context, r Comparison) (first
 func (pr *problemRun) confirmAndPublishRows(
 	ctx context.Context, r Comparison, first []verify.Finding,
 ) (rejected, err error) {
+	// The values may have been changed on purpose, so publishing them needs the operator to give the problem's id.
 	if n := r.Totals().Counts[verify.Different]; n > 0 && !pr.chosenByID() {
 		return nil, staysOpen("Kafka has different values for "+quote.Count(n, "row")+
 			", which happens after an UPDATE or when an id is reused",
 			pr.fixStep(problem.Publish, "to publish the current values, run", ""))
 	}
+	// If there are too many rows for one repair, fail before asking the operator.
 	if err := r.CheckRepair(); err != nil {
 		return nil, err
 	}
@@ -212,6 +215,8 @@ func (pr *problemRun) confirmRepair(ctx context.Context, r Comparison, first []v
 		return err
 	}
 
+	// KafkaTruncated means that Kafka has lost acknowledged records. If the comparison has read the binlog (BinlogSince is
+	// set), the repair takes the deleted rows from there.
 	if pr.problem.Reason == string(loss.KafkaTruncated) && !r.Totals().BinlogSince.IsZero() {
 		pr.printf("Note: deleted rows will be published as they were inserted, including any values that were erased later.")
 	}

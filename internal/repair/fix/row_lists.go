@@ -101,12 +101,15 @@ func (pr *problemRun) repairRowList(ctx context.Context, kind rowListKind) error
 	if list == nil {
 		return err
 	}
+	// For changed rows, two cases cannot be checked by the stored ids alone: a list that also counts rows without their
+	// ids, and a list of which the cleanup has deleted some rows.
 	if !kind.insertIsMissing && (pr.isLongListRepaired(ctx, list, changedRow) || pr.wasRepairedAndDeleted(ctx, list)) {
 		return pr.closeProblem(ctx, lossRisk{})
 	}
 	// Without the problem's id, fix publishes nothing. It still closes the list if all rows are repaired, because an
 	// earlier run may have been interrupted after it had published them.
 	if !pr.chosenByID() {
+		// Count includes the rows without a stored id, so a list that has such rows always needs the problem's id.
 		if ids, _ := pr.repairedListedIDs(ctx, list, verify.HaltedAt{}); int64(len(ids)) < list.Count() {
 			return pr.requireProblemID(kind.whyNeedsID)
 		}
@@ -140,13 +143,17 @@ func (pr *problemRun) publishListedRows(
 	ctx context.Context, kind rowListKind, list *rowlist.TableRows,
 ) (lossRisk, error) {
 	q := requestByIDs(list.Rows())
+	// The checkpoint may not have moved past a skipped row yet. With this option, a corrected row then counts as missing
+	// and is published, instead of counting as in flight.
 	q.DetectsChangedRows = kind.insertIsMissing
 	found, err := pr.publishAndVerify(ctx, q)
 
-	// found.relayed has the rows that the relay has published by itself, whose ids may therefore have been reused.
+	// If the table has fewer rows than the list has ids, some rows were deleted. found.relayed has the rows that the relay
+	// has published by itself, whose ids may therefore have been reused.
 	gone := found.totals.Rows < int64(len(list.IDs))
 	goneOrReused := gone || len(found.relayed) > 0
 	switch {
+	// All listed rows are in the table, and some cannot be published. The binlog could add nothing to that result.
 	case err != nil, found.hasPoisonRows && !goneOrReused:
 		return found.lossRisk, err
 	// The original of a skipped row may have been deleted, and then only the binlog has it. Repeat the repair with the
@@ -158,6 +165,7 @@ func (pr *problemRun) publishListedRows(
 			return found.lossRisk, err
 		}
 		return pr.reusedIDRisk(ctx, relayed)
+	// A risk keeps the list open anyway, or there is no sign of a reused id.
 	case !found.isZero() || len(found.relayed) == 0:
 		return found.lossRisk, nil
 	}
@@ -181,6 +189,7 @@ func (pr *problemRun) verifyUpdatedRows(
 	switch more := found.totals.Rows - int64(len(list.IDs)); {
 	case err != nil:
 		return lossRisk{}, err
+	// The tables and the binlog together have more rows than the list has ids, so some id was inserted twice.
 	case more > 0:
 		return lossRisk{why: fmt.Sprintf("%s of %s reused, so some of the updated rows may no longer exist",
 			quote.Counted(more, "id", "ids"), list.Table+quote.Plural(more, " was", " were"))}, nil
@@ -234,6 +243,7 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 		return err
 	}
 	table, err := router.ParseTableName(list.Table)
+	// The list that collects the rows of many tables has no table name. Without a table or ids, nothing can be published.
 	if err != nil || len(list.IDs) == 0 {
 		return pr.closeProblem(ctx, lossRisk{why: "the ids of the rows are not stored"})
 	}
@@ -247,8 +257,9 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 		return err
 	}
 
-	// If ids are known to be reused and the relay has published every listed id, the table has only newer rows, and there
-	// is nothing to publish.
+	// A risk without a question is one that the operator cannot rule out: ids are known to be reused, or the relay has
+	// seen rows being deleted. If the relay has also published every listed id, the table is taken to have only newer
+	// rows, and there is nothing to publish.
 	if onlyNewerRowsLeft := !risk.isZero() && risk.question == nil &&
 		len(found.relayed) == len(list.IDs); onlyNewerRowsLeft {
 		return pr.closeProblem(ctx, risk.plus(unlistedRowsRisk(list)))

@@ -73,6 +73,8 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 		return unlistedRowsRisk(list), nil
 	}
 
+	// Publish the missing rows. Only skipped rows get here without a matching checksum. DetectsChangedRows makes a
+	// corrected row count as missing even if the checkpoint has not moved past its INSERT.
 	var found comparisonSummary
 	if len(s.missing) > 0 {
 		if !s.matchesChecksum(list, s.missing) {
@@ -89,8 +91,10 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 
 	// If the checksum matches, the search has found exactly the unlisted rows, and the other candidates do not matter.
 	switch {
+	// All unlisted rows are repaired.
 	case s.matchesChecksum(list, found.repairedIDs):
 		return lossRisk{}, nil
+	// The right rows were found, but not all were verified as repaired, so the risk from publishing them remains.
 	case s.matchesChecksum(list, s.missing):
 		return found.lossRisk, nil
 	}
@@ -118,6 +122,7 @@ func (pr *problemRun) identifyUnlisted(ctx context.Context, list *rowlist.TableR
 	candidates := slices.Concat(s.missing, s.ambiguous)
 	table, _ := router.ParseTableName(list.Table)
 	for _, rule := range pr.Config.Tables {
+		// A rule's table name may be a pattern. true makes the match ignore case.
 		covers := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}.Covers(table, true)
 		if covers && rule.Snapshot.Where != "" && !s.matchesChecksum(list, candidates) {
 			selected, err := pr.searchUnlisted(ctx, list, checkpointLags, rule.Snapshot.Where)
@@ -181,6 +186,7 @@ func (j *Job) searchUnlisted(
 		Selection: outboxread.Selection{Table: table}, From: verify.FromTable, ListedStatuses: verify.Statuses(),
 	}
 	idRange := list.Trail.Span()
+	// Wide says that the range may include ids which were never on the list.
 	if q.Where = where; where == "" && !idRange.IsZero() {
 		q.IDs = outboxread.NewIDSelection(loss.Rows{Table: list.Table, IDs: idRange, Wide: true})
 	}
@@ -240,6 +246,7 @@ func (j *Job) unlistedAreRepaired(ctx context.Context, list *rowlist.TableRows) 
 	if list.Trail.Span().IsZero() {
 		return false
 	}
+	// Search without an SQL condition. checkpointLags (true) has no effect, because the list has a range.
 	s, err := j.searchUnlisted(ctx, list, true, "")
 	return err == nil && list.Trail.IsOf(s.repaired)
 }

@@ -29,10 +29,13 @@ import (
 // a mistake. So fix requires the problem's id, and examines the waiting rows before it skips them.
 func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	switch {
+	// During a snapshot, waiting rows may have been read from their tables, and fix would not find those in the binlog.
 	case !pr.canSkipTopic(), pr.status.Snapshot != nil:
 		return pr.leaveToOperator()
 	case !pr.chosenByID():
 		return staysOpen("fix works on a stalled topic only if you give it the problem's id", pr.problem.Steps.Shown()...)
+	// A halt has to be resolved first, except with exactly-once delivery (haltAwaitsStall), where the halt cannot be
+	// resolved before the stall.
 	case pr.status.Halt != nil && !pr.haltAwaitsStall(), !pr.status.PausedSince.IsZero():
 		return staysOpen("the relay cannot reread the waiting rows while it is halted or paused",
 			pr.rerunSteps("resolve the halt or resume the relay first")...)
@@ -100,6 +103,7 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 		return pr.stallGrewError()
 	}
 
+	// nil: poll mode has no rows counted from the binlog, so the skip covers the rows that are waiting.
 	if err := pr.skipTopic(ctx, before, nil); err != nil {
 		return err
 	}
@@ -151,6 +155,7 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	}
 
 	pr.printCount(count, 0, "waiting for topic "+pr.problem.Topic)
+	// Lost returns the rows that are uncorrected or deleted, which the skip would discard.
 	if lost := len(count.Rows.Lost()); lost > 0 && !pr.GiveUp {
 		why := "nothing was changed, because " + quote.Counted(lost, "waiting row is", "waiting rows are") +
 			" not corrected"
@@ -158,6 +163,7 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
+	// This comparison marks nothing (false). It only looks for corrected rows whose new topic does not exist.
 	found, err := pr.compareCorrectedRows(ctx, corrected, false)
 	for _, row := range corrected {
 		if f := found[row.Insert]; f.NoTopic {
@@ -180,6 +186,7 @@ func (pr *problemRun) includeNewlyCorrected(ctx context.Context, rows poisonrows
 		return err
 	}
 
+	// Both lists are in commit order, so a row normally keeps its index. Comparing the INSERTs makes sure of that.
 	for i, r := range now.Rows[:min(len(now.Rows), len(rows))] {
 		if r.Insert == rows[i].Insert && r.State == poisonrows.Corrected {
 			rows[i] = r

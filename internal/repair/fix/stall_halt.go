@@ -87,6 +87,7 @@ func (pr *problemRun) stallDuplicatesWarning() string {
 // beyond that position. The relay omits that record after a permit has sent a row to another topic (see Rerouted in
 // internal/kafka/hold). If the checkpoint cannot be read, the function assumes that the record is missing.
 func (pr *problemRun) skipRereadsPermitRows(ctx context.Context) bool {
+	// Either no stall will outlast the halt, or the relay is in poll mode, which has no permits.
 	if pr.nonBlockingHeldRows() == 0 || pr.Config.Source.Polls() {
 		return false
 	}
@@ -102,7 +103,8 @@ func (pr *problemRun) rowsWithDeferredCleanup(ctx context.Context) poisonrows.Ro
 	}
 
 	count, err := pr.Source.CountPoisonRows(ctx)
-	// An error can be ignored, because the relay will later report the rows as pending.
+	// ResumesPermit is set if an earlier permit covered transactions after the checkpoint. Without it, the corrected rows
+	// have not been published yet. An error can be ignored, because the relay will later report the rows as pending.
 	if err != nil || !count.ResumesPermit {
 		return nil
 	}
@@ -112,9 +114,11 @@ func (pr *problemRun) rowsWithDeferredCleanup(ctx context.Context) poisonrows.Ro
 // markDeferred waits until the relay has read the rows from rowsWithDeferredCleanup again, and then marks them. rows
 // must not be empty.
 func (pr *problemRun) markDeferred(ctx context.Context, rows poisonrows.Rows) error {
+	// Given only a GTID, awaitRow waits until the checkpoint includes that transaction.
 	if err := pr.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID}); err != nil {
 		return err
 	}
+	// true makes the comparison mark the rows that it finds in Kafka.
 	_, err := pr.compareCorrectedRows(ctx, rows, true)
 	return err
 }

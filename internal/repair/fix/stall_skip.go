@@ -57,6 +57,7 @@ func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoi
 	}
 
 	defer pr.Operator.ShowProgress(waitingForRelay)()
+	// rows is the total that the lists will have once the relay has skipped every counted row.
 	rows := skippedCount(before) + int64(len(counted.Rows))
 	ofTopic := func(s checkpoint.TopicSkip) bool { return s.Topic == pr.problem.Topic }
 
@@ -109,6 +110,7 @@ func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Ch
 		if err := pr.Relay.Dismiss(ctx, list.ID()); err != nil {
 			return err
 		}
+		// The list covers the first rows of own. Of those, the uncorrected and the deleted rows (Lost) are discarded.
 		discarded = append(discarded, own[:list.Count()].Lost()...)
 	}
 
@@ -146,14 +148,17 @@ func containsOnlyIDs(list *rowlist.TableRows, ids []string) bool {
 // topic, or if risk says that corrected rows may not have reached Kafka. If the skip has left rows on a list of skipped
 // rows, that list is reported as a follow-up problem instead. A remaining halt is shown as a follow-up too.
 func (pr *problemRun) reportStallRemainder(ctx context.Context, before *checkpoint.Checkpoint, risk lossRisk) error {
+	// First remove the published rows from the lists that closeStallLists has not closed.
 	pr.dismissRepairedRows(ctx)
 	if err := pr.refreshStatus(ctx); err != nil {
 		return err
 	}
+	// If the relay still offers to skip the topic, rows that the skip did not cover are waiting for it.
 	if pr.canSkipTopic() {
 		return pr.stallGrewError()
 	}
 
+	// Look for a list of skipped rows that is new since the skip, or has more rows than before.
 	p, grown := findProblem(pr.status, func(p problem.Problem) bool {
 		earlier := before.Skipped.Of(p.Rows.Table)
 		return p.Code == problem.RowsSkipped && (earlier == nil || p.Rows.Count > earlier.Count())

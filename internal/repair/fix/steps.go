@@ -37,6 +37,7 @@ func (pr *problemRun) nextSteps(open *openError) (steps problem.Steps) {
 			continue
 		}
 		steps = append(steps, step)
+		// A step of the kind Fix removes a cause of the problem, unless it only runs the fix command.
 		changed = changed || !runsFix && step.Kind == problem.Fix
 	}
 
@@ -65,6 +66,8 @@ func (q Request) fixFlagsOf(step problem.Step) (flags []string, runsFix bool) {
 
 // hasTried reports whether running fix with the given flags would only repeat this request.
 func (q Request) hasTried(flags []string) bool {
+	// --give-up and --all make a different request whether they are added or removed. --nothing-deleted does so only if it
+	// is added, because it answers a question that this run has left open.
 	answers := slices.Contains(flags, "--nothing-deleted") && !q.NothingDeleted
 	return slices.Contains(flags, "--give-up") == q.GiveUp && slices.Contains(flags, "--all") == q.All && !answers
 }
