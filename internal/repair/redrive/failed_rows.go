@@ -138,6 +138,7 @@ type candidateRow struct {
 }
 
 func (c candidateRow) matches(l deadLetter) bool {
+	// A negative timestamp is unknown, and fits any other.
 	timestampFits := c.timestamp == l.timestamp || c.timestamp < 0 || l.timestamp < 0
 	isUnexpected := func(name string) bool { return !slices.Contains(c.allowedHeaders, name) }
 	return timestampFits && !slices.ContainsFunc(c.requiredHeaders, l.headers.isMissing) &&
@@ -156,12 +157,13 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 		l.redrivenByOffset, l.alreadyMatched = e.State == deadletter.Redriven, alreadyMatched
 		l.published, l.publishedNow = acked != deadletter.NotAcked, acked == deadletter.AckedNow
 
+		// relay.Redrive publishes nothing. It restores the original record, and fails if the dead letter is incomplete.
 		if rec, err := relay.Redrive(message.Record); err == nil {
 			l.headers, l.headerNames = hashHeaders(rec), headerNames(rec)
 		}
 
 		// If the row was read by polling or by a snapshot, its position has its table and primary key, which identify the row
-		// better than any header.
+		// better than any header. Without the prefix and the row number "#0", the position equals FailedRow.Name.
 		identity := rowIdentityOf(message.Record)
 		for _, prefix := range []string{"poll:", "snapshot:"} {
 			if name, ok := strings.CutPrefix(e.Position, prefix); ok {
@@ -192,6 +194,7 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 // least as many positions as rows, and the latest dead letter of each position must be published. For example, if two
 // identical rows have failed and only one of their dead letters was redriven, both rows stay failed.
 func allRowsArePublished(equal []deadLetter, rows int) bool {
+	// equal is in the order of reading, so the latest dead letter of a position overwrites the earlier ones.
 	published := map[string]bool{}
 	for _, l := range equal {
 		published[l.position] = l.published
@@ -283,6 +286,8 @@ func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]b
 	var confirmed []afterpublish.RowVersion
 	for f, equal := range rows {
 		versions, used := matchRows(all[f], equal, matched)
+		// Count the rows that stay failed although a dead letter with their fingerprint was redriven. Either that dead letter
+		// does not identify its row, or only the group's offset says that it was published.
 		if slices.ContainsFunc(all[f], func(l deadLetter) bool { return l.hasNoRowID && l.published }) {
 			result.Ambiguous += len(equal) - len(versions)
 		} else if slices.ContainsFunc(all[f], func(l deadLetter) bool { return l.redrivenByOffset && !l.published }) {
@@ -306,6 +311,8 @@ func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]b
 	result.Unmatched = len(unmatched)
 
 	result.Rows, err = o.Rows.MarkOrDelete(ctx, confirmed)
+	// Store the progress only if every matched row was marked or deleted. Otherwise a later run needs the same dead
+	// letters again, and would not use them once they are stored as matched.
 	if err == nil && len(confirmed) > 0 && result.Rows == len(confirmed) {
 		err = q.storeMatchedOffsets(all, matched)
 	}
@@ -391,7 +398,7 @@ func (r *failedRowRouter) possibleFingerprints(
 
 	// If the rule uses an absent column, the router reports an error but still builds the rest of the record. The row can
 	// still be matched, unless the value itself needs the column. The value is then nil, and must not be mistaken for a
-	// tombstone.
+	// tombstone. The commit time is made up, and 0 is the row's number within its transaction.
 	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
 	poison, _ := errors.AsType[*router.Poison](problem)
 	columnIsMissing := poison != nil && poison.Reason == router.ReasonMissingColumn
@@ -440,6 +447,8 @@ func (r *failedRowRouter) possibleFingerprints(
 // are those that do not depend on the row's transaction. A header that needs a column which marking has overwritten is
 // absent from the rebuilt record, so a dead letter with that header never matches.
 func (r *failedRowRouter) newCandidate(row *afterpublish.FailedRow) candidateRow {
+	// Route the row with another position, commit time and row number (1) than r.rec. Only the headers that are equal in
+	// both records are required.
 	_, _ = r.router.Route(r.binding, r.cells,
 		router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.comparisonRec)
 	timestamp := r.rec.TimestampMillis

@@ -39,6 +39,7 @@ func (q *Queue) Publish(ctx context.Context, plan deadletter.Plan) (deadletter.R
 	}
 
 	run := q.NewRedriveRun(s, plan)
+	// All reads from the oldest retained dead letter, instead of from the group's committed offset.
 	err = run.Run(ctx, kafka.Reading{All: true})
 	releasesKeys := q.options.ParksKeys && !plan.DryRun
 	if err == nil && releasesKeys && q.ReachedEnd() {
@@ -67,6 +68,7 @@ func (q *Queue) catchUp(ctx context.Context, run *deadletter.RedriveRun) error {
 		}
 
 		before := run.Result
+		// Read only from the committed offset. If that offset then falls short of the end, a dead letter has stayed pending.
 		if err := run.Run(ctx, kafka.Reading{}); err != nil || !q.ReachedEnd() {
 			return err
 		}

@@ -88,6 +88,7 @@ func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acke
 	defer time.AfterFunc(ackTimeout, func() { abort(errNoAck) }).Stop()
 
 	s.mu.Lock()
+	// s.records still has the records of the previous Send, so the sequence numbers continue after those.
 	s.firstSequence += uint64(len(s.records))
 	s.records, s.acked, s.refusal, s.abort = records, nil, nil, abort
 	s.mu.Unlock()
@@ -96,6 +97,8 @@ func (s *kafkaSender) Send(ctx context.Context, records ...*router.Record) (acke
 		return nil, err
 	}
 
+	// ctx has ended if the caller has canceled it, if ackTimeout has passed, or if the sink has stopped or halted a
+	// partition. If ctx already has a cause, abort keeps that cause.
 	if err := s.publish(ctx); err != nil || ctx.Err() != nil {
 		abort(err)
 		err = s.drainAfterAbort(ctx)
@@ -153,6 +156,7 @@ func (s *kafkaSender) connect(ctx context.Context) error {
 	if s.sink != nil {
 		return nil
 	}
+	// The sink calls Judge to ask what to do with a refused record, and Poisoned once it has halted a partition.
 	sink, err := kafkasink.New(s.options.Kafka, relay.SinkHooks{
 		Acked: s.recordAcks, Judge: s.handleRefusal, Poisoned: func(poison *relay.Poison) { s.abortSend(refusalOf(poison)) },
 	})
