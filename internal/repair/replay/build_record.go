@@ -67,6 +67,7 @@ func (r *Replayer) buildRecord(
 func (r *Replayer) buildOriginalOrCorrected(
 	ctx context.Context, s *selector, row *outboxread.Row, rec *router.Record,
 ) (routed bool, _ error) {
+	// corrected is nil unless Plan has found a corrected row for this INSERT. The call may read from the table.
 	corrected, err := s.corrected.correctedRecord(ctx, row)
 	if corrected != nil {
 		if err = r.Rows.Encode(ctx, corrected); err == nil {
@@ -110,6 +111,8 @@ func isUnpublishable(err error) bool {
 // checkTopic checks a record against the topic to which it would be sent. It returns an unroutableError if the topic
 // does not exist and would not be created, and errTooLarge if the record exceeds the topic's size limit.
 func (r *Replayer) checkTopic(ctx context.Context, s *selector, rec *router.Record) error {
+	// s.Topic is set if the operator redirects all records to one topic. Below, zero partitions without an error mean that
+	// the topic does not exist. An error with partitions means that only the topic's configuration could not be read.
 	name := cmp.Or(s.Topic, rec.Topic)
 	t, cached := s.topics[name]
 	if !cached {

@@ -60,6 +60,8 @@ func (c *correctedRows) addPoisonRow(row *outboxread.Row) {
 // deleted.
 func (c *correctedRows) lookUpInTables(ctx context.Context, selected outboxread.Selection) error {
 	err := c.reader.ClassifyByRouting(ctx, c.rows)
+	// ClassifyByRouting has changed the state of each row that it found in its table. If all rows are still Gone, none
+	// could be mistaken for a correction, and the binlog need not be read again.
 	if err == nil && len(c.rows.In(poisonrows.Gone)) < len(c.rows) {
 		err = c.detectReusedKeys(ctx, selected)
 	}
@@ -88,6 +90,8 @@ func (c *correctedRows) detectReusedKeys(ctx context.Context, selected outboxrea
 	indexByName := map[poisonrows.Name]int{}
 	toTheEnd := outboxread.Selection{Since: selected.Since, Table: selected.Table}
 	err := source.ReadBinlog(ctx, toTheEnd, func(row *outboxread.Row) error {
+		// indexByName has the keys of the collected INSERTs that this read has already seen. It is checked before the current
+		// row is added, so that a row does not count as reusing its own key.
 		name := c.currentName(row)
 		if i, reused := indexByName[name]; reused {
 			c.rows[i].State = poisonrows.Gone
@@ -116,6 +120,7 @@ func (c *correctedRows) correctedRecord(ctx context.Context, row *outboxread.Row
 		return nil, nil
 	}
 
+	// ConsumeRow advances the cursor, and reads the next batch of rows from the tables when necessary.
 	_, rec, err := c.versions.ConsumeRow(ctx, c.rows[c.indexes[positionOf(row)]].Insert)
 	if errors.Is(err, poisonrows.ErrRowChanged) {
 		return nil, nil

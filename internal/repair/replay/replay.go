@@ -160,6 +160,7 @@ func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 // countRows reads the rows as Run would, and returns the counts without publishing anything.
 func (r *Replayer) countRows(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("counting rows")
+	// Rows.Binlog is nil in poll mode.
 	s, err := newSelector(q, r.Rows.Binlog == nil)
 	if err != nil {
 		return Result{}, err
@@ -204,6 +205,7 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	// Keep publishing after Kafka has rejected a record, and list that record's row as unsent.
 	p.SkipsRejected = true
 	p.OnSkip = func(poison *relay.Poison, rec *router.Record) {
 		s.unsent.add(rec.Table, rowName(rec.Trace), poison.Reason, poison)
@@ -261,6 +263,7 @@ func (r *Replayer) forEachRecord(
 // any sign. So checkBinlogCoversRange fails if the request has a start time and such rows exist, and otherwise warns.
 func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *Result) error {
 	begin, err := r.Rows.OldestBinlogTime(ctx)
+	// A request without a start time has a zero Since, which also counts as starting before the binlog.
 	if err != nil || !q.Since.Before(begin) {
 		return err
 	}
@@ -319,6 +322,8 @@ func (r *Replayer) readTable(
 		return err
 	}
 
+	// Read the rows in the order in which they were written. With a rate limit, each transaction reads at most one
+	// second's worth of rows, so that a slow replay does not keep a transaction open for long.
 	how := outboxread.Scan{InOrder: true, ChunkRows: s.Rate}
 	dating, err := r.Rows.ReadTable(ctx, t, s.Selection, how, func(row *outboxread.Row) error {
 		if !s.inRange(t, row) {

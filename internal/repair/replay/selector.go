@@ -91,6 +91,8 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 	case !routed && err == nil:
 		result.Ignored++
 		return false, nil
+	// In poll mode, the status column shows whether the relay has handled a row. This row is still pending, or has a
+	// status that the relay neither writes nor polls for.
 	case s.isPollMode && (row.State == outboxread.Unmarked || row.State == outboxread.UnknownStatus):
 		result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
 		return false, nil
@@ -98,10 +100,12 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 		s.unsent.add(rec.Table, s.nameOf(row), unroutable.reason, err)
 		result.Unroutable++
 		return false, nil
+	// This is the only case that just warns. The row is still published.
 	case !row.Ordered:
 		result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")
 	}
 
+	// If the request has no Topic, rec keeps its topic. targetHasOwnRows then stays false, so finish ignores both flags.
 	s.targetHasOwnRows = s.targetHasOwnRows || rec.Topic == s.Topic
 	if rec.Topic != s.Topic {
 		rec.Topic, s.hasRedirectedRows = cmp.Or(s.Topic, rec.Topic), true
@@ -126,6 +130,7 @@ func (s *selector) nameOf(row *outboxread.Row) rowName {
 
 // finish completes the result after the last row. It returns an error if the request is probably a mistake.
 func (s *selector) finish() error {
+	// IDs.Count is a lower bound for the number of rows that the request lists by id, and 0 if it lists none.
 	if absent := s.IDs.Count() - s.rowsFound; absent > 0 {
 		text := fmt.Sprintf("%d of the ids match no row of the %s", absent, s.result.From)
 		if s.rowsMayBeDeleted {
@@ -138,6 +143,7 @@ func (s *selector) finish() error {
 	case s.rowsFound > 0 || s.Where == "": // only a condition that matches nothing is suspicious
 	case s.From == FromBinlog:
 		return fmt.Errorf("no row of the binlog has exactly that value in a column %q", s.IDColumn)
+	// The condition matched nothing, the operator did not choose the table, and the cleanup may have deleted the rows.
 	case s.From == FromAuto && s.rowsMayBeDeleted:
 		return s.deletedRowsError()
 	}
@@ -174,6 +180,7 @@ func (s *selector) beginTable(t *outboxread.Table) error {
 	case s.From == FromTable:
 		// The operator has chosen the table, and so has accepted that deleted rows are left out.
 		s.result.warn(deleted)
+	// A table is read without a condition only because FromAuto could not use the binlog, as in poll mode.
 	case s.Where == "":
 		s.result.warnIncomplete(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
 	case t.Policy.Action == outbox.Delete:
@@ -206,8 +213,8 @@ func (s *selector) deletedRowsAdvice() string {
 // inRange reports whether a row of a table is certain to be in the requested time range. It counts the rows for
 // endTable.
 func (s *selector) inRange(t *outboxread.Table, row *outboxread.Row) bool {
-	// If the range applies to the time of publication, a row that the poller has not published yet has no time. Such a row
-	// is in no range, so it needs no warning.
+	// If the range applies to the time of publication (MarksTimeIn), a row that the poller has not published yet has no
+	// time. Such a row is in no range, so it needs no warning.
 	isUndatedAndUnpublished := row.TimeMatch == outboxread.TimeMissing && row.State != outboxread.Published
 	if s.isPollMode && isUndatedAndUnpublished && t.MarksTimeIn(s.TimeColumn) {
 		return false
