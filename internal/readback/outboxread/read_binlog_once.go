@@ -63,6 +63,7 @@ func (r *Reader) readWithCurrentColumns(ctx context.Context, s Selection, mode o
 		return err
 	}
 
+	// Look up the columns at the server's current position. The nil says that no layouts are known in advance.
 	now, err := r.Executed(ctx)
 	if err != nil {
 		return err
@@ -96,6 +97,7 @@ const (
 // afterRows is true if the read has already returned rows. CREATE TABLE counts only in that case, because the new table
 // may replace the table of those rows. Before any rows, it is harmless, because the statement itself lists the columns.
 func (r *Reader) changesTables(effects []ddl.Effect, afterRows bool) bool {
+	// A former name counts too, because the older part of the binlog has a renamed table's rows under that name.
 	watched := func(t ddl.Table) bool {
 		return r.hasRules(router.TableName(t)) || slices.Contains(r.Renames.FormerNames(), binlog.TableName(t))
 	}
@@ -103,8 +105,10 @@ func (r *Reader) changesTables(effects []ddl.Effect, afterRows bool) bool {
 	return slices.ContainsFunc(effects, func(e ddl.Effect) bool {
 		switch e.Kind {
 		case ddl.AllUnknown:
+			// The statement may have changed any table.
 			return true
 		case ddl.DropSchema:
+			// The effect names only the schema. A rule with a pattern is assumed to cover a table in that schema.
 			return slices.ContainsFunc(r.Router.Tables(), func(rule router.TableName) bool {
 				return rule.IsPattern() || strings.EqualFold(rule.Schema, e.Table.Schema)
 			})

@@ -33,8 +33,10 @@ func (r *Reader) ReadLeftovers(
 	defer scan.close()
 	scan.visit = func(row *Row) error {
 
-		// If the key follows the order of the INSERTs, as an AUTO_INCREMENT key does, the first row that is too recent ends
-		// the scan. With any other key, an old row may still follow, so the server has to examine the whole table.
+		// If the key follows the order of the INSERTs (row.Ordered), as an AUTO_INCREMENT key does, the first row that is too
+		// recent ends the scan. With any other key, an old row may still follow, so the server has to examine the whole
+		// table. A row without a time has Micros 0, so it is never too recent. limit counts down the rows that are still
+		// wanted.
 		switch isTooRecent := row.Micros >= before.UnixMicro(); {
 		case limit == 0, isTooRecent && row.Ordered:
 			return errEnoughLeftovers
@@ -71,6 +73,7 @@ func (r *Reader) ReadLeftovers(
 // leftoverConditions returns the SQL conditions for ReadLeftovers. If the rows come in the order of their INSERTs,
 // there is no condition on the time, because the scan must receive the first recent row in order to stop there.
 func (s *tableScan) leftoverConditions(before time.Time) []string {
+	// Unlike NOT, IS NOT TRUE also selects the rows for which the condition is NULL.
 	conditions := []string{"(" + s.statusColumns.publishedCondition + ") IS NOT TRUE"}
 	if s.time == nil || s.row.Ordered {
 		return conditions

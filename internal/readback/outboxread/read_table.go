@@ -89,7 +89,8 @@ func (r *Reader) ReadTable(
 	scan := tableScan{reader: r, table: t, selection: s, how: how, visit: visit}
 	defer scan.close()
 
-	// Rows that are listed by id are selected regardless of their times.
+	// Rows that are listed by id are selected regardless of their times. The table's entry has no ids if there were too
+	// many to store, and the time range then still applies.
 	if ids := s.IDs.forTable(t.Name); ids != nil && !ids.IDs.IsZero() {
 		scan.ids = ids
 		scan.selection.Since, scan.selection.Until = time.Time{}, time.Time{}
@@ -185,6 +186,7 @@ func (s *tableScan) prepare(ctx context.Context) error {
 		return err
 	}
 	if how.IncludeBackdated && s.time != nil {
+		// If the time column is neither the user's choice nor CreatedAt, it is the rule's timestamp, which has event times.
 		s.time.includesBackdated = s.selection.TimeColumn == "" && !strings.EqualFold(s.time.Name, s.table.CreatedAt)
 		s.time.includesOtherZones = !s.time.usesServerZone && (!s.time.zoneIsConfigured || how.AnyZone)
 	}
@@ -200,6 +202,8 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	}
 	s.plan = s.plan.InPartition(how.Partition)
 
+	// The lower bound in time can end early only if later rows were inserted later, and only if there is such a bound. A
+	// selection of one id has none.
 	inAutoIncrementOrder := isAutoIncrement && s.orderBy == ""
 	s.mayDropLowerBound = how.IncludeBackdated && inAutoIncrementOrder &&
 		!s.selection.Since.IsZero() && s.selection.ID == ""
@@ -244,12 +248,14 @@ func (s *tableScan) prepare(ctx context.Context) error {
 // conditions, whereas it has to examine every row to test s.query.Conditions. A condition qualifies if it is on the
 // first column of the plan's key.
 func (s *tableScan) chooseBounds(columns []event.Column) {
+	// If the rows are listed by an id of one column, the only condition is on that column (see conditions).
 	if s.ids != nil && len(s.ids.keyColumns()) == 1 {
 		if i := idColumn(columns, s.ids.keyColumns()[0]); i >= 0 && columns[i].Name == s.plan.KeyNames()[0] {
 			s.bounds, s.query.Conditions = s.query.Conditions, nil
 		}
 	}
 
+	// Scan.Bounds are on the AUTO_INCREMENT column, so they qualify only if the key begins with that column.
 	if s.plan.AutoIncrement() {
 		s.bounds = append(s.bounds, s.how.Bounds...)
 	} else {
@@ -280,7 +286,7 @@ func (s *tableScan) selectNeededColumns() {
 }
 
 // polledByNumber reports whether the relay polls the table, and the key begins with a numeric id. Such ids are assumed
-// to increase with each INSERT, as they do if they come from a sequence.
+// to increase with each INSERT, as they do if they come from a sequence. ClaimedStatus is set only in poll mode.
 func (s *tableScan) polledByNumber(columns []event.Column) bool {
 	id := idColumn(columns, "")
 	return s.table.ClaimedStatus != "" && id >= 0 && columns[id].Type.IsNumeric() &&
@@ -390,6 +396,8 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 		if ok, err := rows.Next(&row.Row); !ok {
 			return false, err
 		}
+		// The SQL conditions on ids can select too many rows, so each row is tested again: here against the one id in
+		// Selection.ID, and below against the lists in Selection.IDs.
 		if !s.selection.matchesID(row) {
 			continue
 		}
@@ -404,6 +412,7 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 			continue
 		}
 
+		// A row that is selected by Selection.ID was read regardless of the time range, so it is not classified.
 		if s.selection.HasTimeRange() && s.selection.ID == "" {
 			row.TimeMatch = s.time.classify(row.Micros)
 			if s.how.IncludeUnpublished && s.time.excludes(row.Micros) {
@@ -421,6 +430,8 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 			return false, err
 		}
 
+		// This is the first row that has a time and may be in the range. The following rows were inserted after it, so they
+		// may have been written during the range even if their time is earlier.
 		if s.mayDropLowerBound && row.Micros != 0 && row.TimeMatch != TimeOutOfRange {
 			s.mayDropLowerBound, s.time.reachedRange = false, true
 			return true, nil

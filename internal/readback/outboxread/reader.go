@@ -103,7 +103,8 @@ type Table struct {
 	ClaimedStatus        string         // the status of a row that the poller has claimed; empty in binlog mode
 }
 
-// MayHaveDeleted reports whether the cleanup may already have deleted rows that were written after since.
+// MayHaveDeleted reports whether the cleanup may already have deleted rows that were written after since. That is so if
+// the policy deletes rows at once, or keeps them for less time than has elapsed since then.
 func (t *Table) MayHaveDeleted(since time.Time) bool {
 	kept := t.Policy.Retention + t.Policy.Delay // at most one of the two is set
 	return t.Policy.Deletes() && (kept == 0 || time.Since(since) > kept)
@@ -130,7 +131,8 @@ type Selection struct {
 // HasTimeRange reports whether s has a time range.
 func (s *Selection) HasTimeRange() bool { return !s.Since.IsZero() || !s.Until.IsZero() }
 
-// Covers reports whether s includes rows of a table.
+// Covers reports whether s includes rows of a table. If s lists ids, the table must have an entry in s.IDs. If s.Table
+// is set, it must match the table, including the case of its name.
 func (s *Selection) Covers(table binlog.TableName) bool {
 	if s.IDs != nil && s.IDs.forTable(table) == nil {
 		return false

@@ -27,6 +27,7 @@ func idColumn(columns []event.Column, name string) int {
 		return i
 	}
 
+	// Find the first column of the primary key, and check that no second one follows. Without a primary key, i is -1.
 	primary := func(c event.Column) bool { return c.PrimaryKey }
 	if i := slices.IndexFunc(columns, primary); !slices.ContainsFunc(columns[i+1:], primary) {
 		return i
@@ -60,6 +61,7 @@ func (s *Selection) matchesID(row *Row) bool {
 
 	names, values := s.idParts(row.Table.Columns)
 	for i, name := range names {
+		// A field is a column, or a JSON path within a column. A binary id matches in any spelling of its bytes.
 		field := findIDField(row.Table.Columns, name)
 		text := field.text(row)
 		sameBytes := text != "" && field.isBinary(row.Table.Columns) && hexDigits(text) == hexDigits(values[i])

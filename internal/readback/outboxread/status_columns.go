@@ -54,7 +54,8 @@ type statusColumns struct {
 // caseSensitive matches the names of the collations that distinguish upper and lower case.
 var caseSensitive = regexp.MustCompile(`_(bin|cs|ks)$`)
 
-// caseMatters reports whether a column's values must be compared byte for byte.
+// caseMatters reports whether a column's values must be compared byte for byte. That applies to a column with a
+// case-sensitive collation or without any collation, unless the column is an ENUM.
 func caseMatters(c *catalog.Column) bool {
 	return c.DataType != "enum" && (c.CollationName == "" || caseSensitive.MatchString(c.CollationName))
 }
@@ -87,6 +88,7 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 		publishedCondition: l.Published(), sentColumn: -1,
 	}
 
+	// ClaimedStatus is empty in binlog mode.
 	if sent := outbox.FindSentMark(t.Policy, described); sent != nil && t.ClaimedStatus == "" {
 		s.sentIndicator, s.sentColumn = sent, index(sent.Column)
 	}
@@ -142,6 +144,7 @@ func (s *statusColumns) looksSent(row *Row) bool {
 }
 
 // state returns the row's State. It is the Go equivalent of the SQL conditions Published and Failed of outbox.Layout.
+// In the code, a non-empty s.claimed means poll mode.
 func (s *statusColumns) state(row *Row) State {
 	isSet := func(i int) bool { return i >= 0 && len(row.Cells[i].Raw) > 0 }
 	s.text = s.text[:0]
@@ -166,6 +169,7 @@ func (s *statusColumns) state(row *Row) State {
 		// If no failed status is configured, an error text in the row is what marks the failure.
 		return Failed
 	case len(s.claimed) > 0 && s.status >= 0 && !hasStatus(s.pending) && !hasStatus(s.claimed):
+		// The poller selects only pending and claimed rows, so it will not publish a row with any other status.
 		return UnknownStatus
 	}
 	return Unmarked

@@ -72,8 +72,9 @@ func (t *Table) firstPending(
 		selected = sqlname.Quote(column)
 	}
 
-	// Search the table one key range at a time. The first range with a pending row ends the search if the ranges are in
-	// the order of column, or if no value is needed. Otherwise all ranges must be searched.
+	// Search the table one key range at a time. from has the FROM and WHERE clauses for the pending rows of a range. The
+	// first range with a pending row ends the search if an index returns the ranges in the order of column, or if no value
+	// is needed. Otherwise all ranges must be searched.
 	began, ordered := time.Now(), column == "" || plan.Indexed()
 	pending := []string{"(" + l.Pending() + " OR " + l.StatusIs(t.ClaimedStatus) + ")"}
 	err = (&rowscan.Walk{Plan: plan}).Each(ctx, c, pending, func(from string) error {
@@ -82,6 +83,7 @@ func (t *Table) firstPending(
 		}
 
 		least, err := c.Query(ctx, queryTimeout, "SELECT MIN("+selected+")"+from)
+		// An empty result means that the range has no pending row, or that the query has failed.
 		if least == "" {
 			return err
 		}

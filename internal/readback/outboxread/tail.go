@@ -63,6 +63,7 @@ func (r *Reader) OpenTail(ctx context.Context, start *gtid.Set, columns json.Raw
 	}
 
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
+	// The source would try to reconnect forever. awaitOutage returns an error once it has been failing for queryTimeout.
 	go func() { t.cancel(awaitOutage(t.ctx, t.source)) }()
 	return t, nil
 }
@@ -132,6 +133,7 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 			if !end.Contains(tx.GTID) {
 				return nil // t.next keeps the transaction for the next call
 			}
+			// The empty Selection selects all rows.
 			if err := t.reader.visitRows(tx, &Selection{}, &row, visit); err != nil {
 				return err
 			}
@@ -145,7 +147,8 @@ func (t *Tail) ReadThrough(end *gtid.Set, visit func(*Row) error) error {
 			t.read.AddRange(gtids)
 		}
 
-		// If tx.Ranges is empty, the source has received only a heartbeat.
+		// If tx.Ranges is empty, the source has received only a heartbeat. The heartbeat shows that the server is idle only
+		// if it was not already buffered, and if the server is no longer searching for the start position.
 		if len(tx.Ranges) > 0 {
 			idle, t.searchDeadline = 0, time.Time{}
 		} else if time.Since(began) >= idleWait && began.After(t.searchDeadline) {

@@ -191,6 +191,7 @@ func (c *timeColumn) condition(s *Selection) string {
 	var bounds []string
 	switch {
 	case c.includesBackdated, c.reachedRange:
+		// Rows of any earlier time are wanted, so there is no lower bound.
 		bounds = append(bounds, "TRUE")
 	case s.Since.IsZero():
 	case c.includesOtherZones:
@@ -218,6 +219,9 @@ func (c *timeColumn) classify(micros int64) TimeMatch {
 	zoneMayDiffer := c.usesServerZone || c.includesOtherZones
 	switch {
 	case isShortlyBefore && zoneMayDiffer && !c.includesBackdated, c.usesServerZone && micros >= c.to:
+		// Another zone could move the row into the range, from before its start or from after its end. In a column of event
+		// times (includesBackdated), an earlier row counts as backdated instead. A row after the end needs no test of its
+		// distance, because the SQL has already limited that.
 		return TimeInOtherZone
 	case isBefore && (c.includesBackdated || c.reachedRange):
 		return TimeBackdated
@@ -229,6 +233,8 @@ func (c *timeColumn) classify(micros int64) TimeMatch {
 // which also reads rows that do not meet the SQL from condition. c may be nil if micros is 0.
 func (c *timeColumn) excludes(micros int64) bool {
 	match := c.classify(micros)
+	// classify assumes that the row meets the SQL, so two of its results must be checked. TimeInRange is only its default,
+	// and TimeInOtherZone includes rows that are later than any zone could explain.
 	if match == TimeInRange {
 		return micros < c.from || micros >= c.to
 	}

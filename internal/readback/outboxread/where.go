@@ -29,6 +29,7 @@ func CheckWhere(text string) error {
 		return errors.New("--where must not contain a versioned comment or an optimizer hint")
 	}
 
+	// The mode 0 tokenizes as under the default sql_mode. Below, Is reports whether a token is any of the given words.
 	tokens, depth := sqltoken.New([]byte(text), 0), 0
 	if tokens.Peek().Kind == sqltoken.End {
 		return errors.New("--where is empty; write TRUE to select all rows")

@@ -10,6 +10,7 @@ import (
 // The server cannot evaluate SQL on rows from the binlog. So replay accepts --where for the binlog only in this form,
 // and compares the column's text itself.
 func ParseEquality(where string) (column, value string, ok bool) {
+	// The mode 0, here and for Value, treats quotes and backslashes as the default sql_mode does.
 	tokens := sqltoken.New([]byte(where), 0)
 	name := tokens.Next()
 	if !name.IsName() || !tokens.Accept("=") {
