@@ -33,6 +33,7 @@ func newItemRef(side Side, offset int64, size int) itemRef {
 	return (itemRef(offset)<<sizeBits|itemRef(size))<<sideBits | itemRef(side)
 }
 
+// side, size and offset unpack an itemRef. MaxData has the lowest sizeBits bits set, so it serves as a mask.
 func (p itemRef) side() Side    { return Side(p & (1<<sideBits - 1)) }
 func (p itemRef) size() int     { return int(p >> sideBits & MaxData) }
 func (p itemRef) offset() int64 { return int64(p >> (sideBits + sizeBits)) }

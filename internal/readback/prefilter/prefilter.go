@@ -136,7 +136,8 @@ func (f *Filter) matchBatch(
 		return nil
 	})
 
-	// Count the matched groups, and keep only the groups whose items the caller needs.
+	// Count the matched groups, and keep only the groups whose items the caller needs. It needs neither a matched group
+	// nor a group that consists only of records.
 	for key, g := range groups {
 		if g.isMatched() {
 			matched++
@@ -178,6 +179,7 @@ func (g group) with(it *item) group {
 		g.hasConflict = true
 	}
 	if side != Record {
+		// A group can have any number of records. A second item of any other side, or another Row hash, means a second row.
 		hasSideAlready := g.sides&(1<<side) != 0
 		hasOtherRow := g.sides&rowSides != 0 && g.row != it.Row
 		g.hasConflict = g.hasConflict || hasSideAlready || hasOtherRow
