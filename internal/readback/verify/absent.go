@@ -14,7 +14,9 @@ import (
 // today is Missing.
 //
 // The joiner (join.go) matches rows with records, and calls classifyAbsent for the rows that remain. An entry is one
-// row, reduced to hashes and flags (entry.go, facts.go).
+// row, reduced to hashes and flags (entry.go, facts.go). t.candidatePartitions(e) is the partition in which the row's
+// record should be, or all partitions if that is not known. A partition with start > 0 has had its oldest records
+// deleted.
 
 // classifyAbsent gives a status to a row for which nothing was found in Kafka. A missing row of a compacted topic is
 // not finished here. It goes on to the join by key, which checks whether a newer record of its key has replaced it.
@@ -22,6 +24,7 @@ func (j *joiner) classifyAbsent(e *entry) error {
 	t := j.topics.list[e.topic]
 	e.status, e.detail = j.explainAbsence(e, t)
 
+	// The row would be reported, but the existing publisher may have sent it in a record that cannot be found by id.
 	if j.mayHaveRecordWithoutID(e, t) && (e.status == Missing || e.status == Unknown) {
 		j.caveats.addNote(`topic %s contains records from another publisher, which cannot be compared here because they do `+
 			`not have the rule's id headers; use "outbox-relay watch" to find the rows that are really missing, `+
@@ -31,6 +34,7 @@ func (j *joiner) classifyAbsent(e *entry) error {
 		j.warnIfBackdated(e)
 	}
 
+	// Compaction cannot explain the absence of a poison row, which yields no record that could have been replaced.
 	if e.status != Missing || !t.Compacted || e.routing.has(isPoison) {
 		return j.finishRow(e, e.status, e.detail)
 	}
@@ -40,6 +44,7 @@ func (j *joiner) classifyAbsent(e *entry) error {
 	if e.routing.has(hasNullValue) {
 		tombstone := *e
 		tombstone.kind = kindTombstone
+		// The new kind no longer shows whether the row is from a table or the binlog, which compareAge needs to know.
 		tombstone.record |= e.rowSourceFacts()
 		if err := j.addByKey(&tombstone); err != nil {
 			return err
@@ -57,10 +62,12 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of the row's table has not finished"
 	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.treatsAbsentAsMissing():
-		// The request names this row, and is strict or follows an alarm of the audit. The row is to be published whatever its
-		// status column says.
+		// The row is marked as failed, but is not poison, so it can be published. The request names this row, and is strict
+		// or follows an alarm of the audit. The row is then to be published whatever its status column says.
 		return Missing, "the row is not in Kafka, and is marked as failed"
 	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.appMayHaveMarkedFailed(e):
+		// The failed status explains the absence only if the relay has set it. The flag, here and below, lets fix omit a row
+		// that is known to be outside the possible loss that it is repairing (loss_scope.go).
 		e.joined |= absenceMayBeExpected
 		return Unknown, `the row is not in Kafka, and is marked as failed; unless the relay skipped it, ` +
 			`the row may be lost; to publish it, use "outbox-relay replay --where"`
@@ -73,10 +80,13 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 		return Unknown, "the row's rule, topic or key depends on a column that changes when the row is marked; try " +
 			j.fromBinlogFlags()
 	case t.isFormer && t.deniedErr != nil:
+		// Only earlier rules or skipped rows use the topic, and Kafka denies access to it, so the record may be there.
 		return Unknown, "the row's former topic cannot be read: " + t.deniedErr.Error()
 	case t.mayHideRecord(e), j.poisonRows.deadLettersHidden:
+		// An open transaction has stopped the read of the row's partition, or of a dead-letter topic, before its end.
 		j.report.PrematureReason = "an open Kafka transaction may hide records"
 		return Unknown, "an open Kafka transaction may hide the row's record"
+	// The audit has chosen the first offset to read by time alone, but marking has overwritten the row's time.
 	case e.timing.has(markingChangedTime) &&
 		slices.ContainsFunc(t.candidatePartitions(e), func(p partition) bool { return p.startWasGuessed }):
 		return Unknown, "marking the row changed its timestamp, so its record may be older than the records that were read"
@@ -88,8 +98,8 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	}
 
 	mayIncludeRow := j.tables.lossMayInclude(e)
-	// Only a possible loss with a known start turns an expired row into a missing row. Otherwise a repair would publish
-	// every row that has ever expired.
+	// Only a possible loss with a known start (From is after 1970) turns an expired row into a missing row. Otherwise a
+	// repair would publish every row that has ever expired.
 	hasStartAndIncludesRow := func(l loss.Loss) bool { return l.From.Unix() > 0 && mayIncludeRow(l) }
 	status, detail := j.classifyByRetention(e, t)
 
@@ -109,12 +119,15 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 		return Missing, "the row is part of a possible loss; Kafka has deleted old records, " +
 			"so the row's record may also have expired"
 	case status != Missing && j.tables.isNearOpenLoss(e):
+		// An open possible loss may include the row, but the cases above did not apply: the loss has no known start, the
+		// topic is compacted, or the row is poison. The operator must decide.
 		return Unknown, detail + `; the row is part of a possible loss; to publish it, use "outbox-relay replay --where"`
 	case status == Expired && e.routing.has(isPoison) && j.request.Partition != "":
 		// The operator is checking whether a table partition can be dropped. A poison row was never published, so calling it
 		// expired would hide that dropping the partition loses the row.
 		return Skipped, e.detail
 	case status == Expired && e.state.has(isUnmarked) && j.request.Partition != "":
+		// Likewise, nothing shows that this pending row ever had a record that could expire.
 		return Unknown, detail + `, and the row is not marked as published; publish it with "outbox-relay replay", ` +
 			`or drop the partition yourself if you know that it was sent`
 	case status != Missing:
@@ -136,8 +149,8 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 
 // appMayHaveMarkedFailed reports whether the application, and not the relay, may have given a row its failed status.
 // Binlog mode publishes a row whatever its status is, so the row should then be in Kafka. The audit (j.window != nil)
-// always allows for this possibility if binlog mode was used. Other callers do so only if an open possible loss may
-// include the row.
+// always allows for this possibility in binlog mode (Rows.Binlog != nil), and just after a change of source.mode. Other
+// callers do so only in binlog mode, and only if an open possible loss may include the row.
 func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 	if j.window != nil {
 		return j.Rows.Binlog != nil || j.window.ModeSwitched
@@ -148,7 +161,8 @@ func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 // classifyByRetention returns Expired if Kafka's retention explains why a row has no record, Unknown if it may explain
 // that, and otherwise Missing with an empty detail.
 func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
-	// A row without a time is still known to be old if a later row of its table is old.
+	// A row is old if it was older than retention.ms when the comparison began. A row without a time (millis is 0) is
+	// still known to be old if a later row of its table is old. Retention is not positive if the topic has no time limit.
 	limit := j.began.Add(-t.Retention)
 	oldByTime := e.millis > 0 && e.millis < limit.UnixMilli()
 	oldByOrder := e.millis == 0 && j.tables.isKnownOlderThan(e, limit)
@@ -168,11 +182,15 @@ func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
 		}
 		switch {
 		case !old:
-			// The row is within retention.ms, so it is missing.
+			// The row is not known to be older than retention.ms, so it is missing.
 		case e.timing.has(timeZoneIsAssumed) && slices.ContainsFunc(own, isNearDeletedRecords):
+			// Kafka has deleted records, and the row seems newer than the first remaining record, but by no more than a wrong
+			// time zone could explain.
 			return Unknown, "the row's record may have expired, if the row's DATETIME is not in the server's time zone; " +
 				"set poll.time_zone"
 		case !slices.ContainsFunc(own, hasOlder) && slices.ContainsFunc(t.partitions, deletedPastRow):
+			// The row's partition has no older record, so it may have been added after the row was published. The record would
+			// then have gone to another partition, and retention has advanced past the row's time in one of those.
 			return Unknown, "Kafka has deleted no records from the row's partition, but the record may have expired from " +
 				"another partition if the topic had fewer partitions at the time"
 		}

@@ -58,6 +58,7 @@ func (f *bloomFilter) add(row *entry) {
 		return
 	}
 
+	// A row has alternatives if several versions of the rules may have published it. Kafka may have the record of any.
 	if len(row.packedAlternatives) == 0 {
 		f.addHashes(row)
 		return
@@ -88,7 +89,8 @@ func (f *bloomFilter) mayMatch(record *entry) bool {
 }
 
 // mayReplace reports whether a record of a compacted topic may have the key of some row, and so may have replaced that
-// row's record. A filter that stores no keys cannot rule that out.
+// row's record. A filter that stores no keys cannot rule that out. The caller must try mayMatch first, because a full
+// filter has stopped storing keys and only mayMatch allows for that.
 func (f *bloomFilter) mayReplace(record *entry) bool { return !f.isGrowable || f.has(record.key) }
 
 func (f *bloomFilter) has(hash uint64) bool {

@@ -59,6 +59,8 @@ func (c *caveats) prematureReason() string {
 // warnIfRelayHalts takes the expected records of a row that the relay has not published yet. If the row is a poison row
 // that will halt the relay, the report is marked as incomplete. Only the first such row is reported.
 func (c *caveats) warnIfRelayHalts(d *expectedSet) {
+	// The relay will apply today's rules to the row, so a record that is poison under earlier rules does not count. The
+	// poison policy of the row's rule must be to halt.
 	if !c.relayHalts && d.routing.has(isPoison) && !d.routing.has(usesEarlierRules) && c.HaltsOnPoison(int(d.rec.Rule)) {
 		c.relayHalts = true
 		c.markIncomplete(`the relay halts at %s id %s, a %s; that row and all later rows wait until you resolve the halt; `+
@@ -88,6 +90,7 @@ func (c *caveats) warnAboutPartition(counts map[Status]int64) {
 }
 
 // warnAboutUnmatchedIDs marks the report as incomplete if the request lists more ids than the number of rows found.
+// found is that number of rows.
 func (c *caveats) warnAboutUnmatchedIDs(found int64) {
 	if absent := c.request.IDs.Count() - found; absent > 0 {
 		c.markIncomplete("%d of the ids match no row that was read", absent)

@@ -27,6 +27,7 @@ type recordEnvelope struct {
 
 // envelopeOf returns the envelope of f, which is an expected record of row.
 func envelopeOf(row *outboxread.Row, f *expectedRecord) recordEnvelope {
+	// f.rules is nil if no record was built, because no rule covers the row's table or the rules do not fit its columns.
 	if f.routing.has(isPoison) || f.rules == nil {
 		return recordEnvelope{isPoison: true}
 	}

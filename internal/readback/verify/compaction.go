@@ -18,6 +18,10 @@ import (
 // records. For example, rows 5, 8 and 9 have the key "A", and Kafka has only the record of row 8. Row 9 is Missing, and
 // can be repaired. Row 5 is Compacted if the partition has an offset gap, which is an offset whose record is gone.
 // Without an offset gap, compaction has removed nothing, so row 5 is Missing too, but must not be repaired.
+//
+// Each row and record is an entry (entry.go). A record that matches a row has taken on that row's seq, which numbers
+// the rows in the order of reading, and normally its time. partition.windowStart is the offset at which the audit began
+// to read, and is 0 in other comparisons.
 
 // maxZoneDifference is the greatest difference between two time zones.
 const maxZoneDifference = 26 * time.Hour
@@ -38,6 +42,8 @@ func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (e
 			return nil
 		}
 
+		// Remember each topic's number of empty offsets, and move its ends. eachAllowed drops a topic to which Kafka denies
+		// access, if the comparison can do without that topic.
 		endsOf, gaps := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetNewest), map[*topic]int64{}
 		topics, err = r.topics.eachAllowed(topics, func(t *topic) error {
 			ends, err := endsOf(t.name)
@@ -104,6 +110,7 @@ func (j *joiner) compareAge(a, b *entry) int {
 	readInOneSequence := a.rowSourceFacts() == b.rowSourceFacts() &&
 		(a.table == b.table || a.rowSourceFacts() == matchesBinlogRow)
 	if a.timing.has(isInInsertOrder) && readInOneSequence {
+		// The exception is two rows of a table that have the same time, if there is no numeric id to order them.
 		if a.rowSourceFacts() == matchesTableRow && a.numericID == 0 && a.millis != 0 && a.millis == b.millis {
 			return 0 // a table that is read in order of time breaks ties by its key, which may be random
 		}
@@ -113,9 +120,11 @@ func (j *joiner) compareAge(a, b *entry) int {
 	byTime, byID := compareTimes(a, b), cmp.Compare(a.numericID, b.numericID)
 	switch byCommit := cmp.Compare(a.gtidNumber, b.gtidNumber); {
 	case a.gtidServer == b.gtidServer && byCommit != 0 && byTime*byCommit >= 0:
-		// The commit order is more reliable than the ids, which MySQL allocates before the commit.
+		// The entries are from different transactions of one server, and their times do not contradict the order of the
+		// GTIDs. That commit order is more reliable than the ids, which MySQL allocates before the commit.
 		return byCommit
 	case a.numericID == 0 || b.numericID == 0 || !a.timing.has(isInInsertOrder):
+		// An id is not a number, or nothing shows that the ids increase with each INSERT.
 		return byTime
 	case byTime*byID < 0:
 		// The times contradict the ids, for example because a time column is in another zone.
@@ -223,6 +232,8 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 
 	switch {
 	case e.status == Different && (age <= 0 || g.recordCount > 0 && e.at != g.last.at):
+		// The key's last record may be newer than the row, or is not the row's own record (e.at is that record's location). A
+		// repair would overwrite the value of that last record.
 		e.routing |= mustNotBeRepaired
 		return j.finishRow(e, Different, e.detail+"; the row's key now has a different value")
 	case e.status == Different && t.mayHideRecord(e):
@@ -233,10 +244,12 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 		e.routing |= mustNotBeRepaired
 		return j.finishRow(e, Missing, e.detail+"; --repair skips this row, because its key may have a newer value")
 	case age <= 0:
+		// The key's record may be newer and the partition has an offset gap, so the row may be compacted away or lost.
 		e.setRecordLocation(&g.last)
 		return j.finishRow(e, Unknown, "the topic is compacted, and the row's key has a record that may be newer")
 	case g.recordCount == 0 && e.status == Missing && t.mayHaveLostKey(e, time.Now()):
-		// The key has no record at all. Kafka also removes a tombstone after a while, so the key may have been deleted.
+		// The key has no record at all. Kafka also removes a tombstone after a while, so the key may have been deleted. That
+		// explains the absence if the row is itself the key's newest tombstone (the same seq), or is older than that one.
 		if g.tombstone != nil && (g.tombstone.seq == e.seq || j.compareAge(g.tombstone, e) > 0) {
 			return j.finishRow(e, Compacted, "a tombstone has removed the row's key")
 		}

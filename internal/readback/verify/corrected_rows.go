@@ -62,13 +62,17 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 		status, detail = DeadLettered, deadLetterDetail(l.reason)
 	}
 
+	// A row that was read from its table has already been compared in its corrected version. The limit bounds the memory.
 	if !e.isOnlyInBinlog() || len(j.deletedPoisonRows) == maxPoisonRows {
 		return j.decideAndReport(e, status, detail)
 	}
 
 	l, hasDeadLetter := j.poisonRows.deadLetters[j.tables.rowNameOf(e)]
 	row := &deletedPoisonRow{deadLetterIsRepaired: l.state == deadletter.Repaired}
-	// Set the row aside only if there are signs that it was not published as inserted, and a record could identify it.
+	// Set the row aside only if there are signs that it was not published as inserted, and a record could identify it. Any
+	// one sign is enough: a dead letter, a poison row, an oversized record, a skip, or a record with other content. A
+	// record can identify the row by its table and id, or by the position of its INSERT, which insertPositions has for
+	// poison and skipped rows.
 	leftOut := hasDeadLetter || e.routing.has(isPoison|isOversized) || e.history.has(wasSkippedByOperator)
 	mayBeCorrected := leftOut || status == DeadLettered || status == Different
 	findable := j.noOtherSourceHasID(row) || j.poisonRows.insertPositions[e.seq] != ""
@@ -111,7 +115,8 @@ func (j *joiner) finishDeletedPoisonRows() error {
 		case j.poisonRows.corrections[row.seq] != nil:
 			found = statusResult{Delivered, detailCorrected}
 		case !row.joined.has(correctionWasPublished), row.status == Compacted:
-			// The status from the joins stands.
+			// Nothing shows that a corrected version was published, or a newer record of the key has replaced it anyway. The
+			// status from the joins stands.
 		case j.correctionMayHaveExpired(&row.entry):
 			found = statusResult{Expired, detailCorrectionExpired}
 		default:
@@ -152,7 +157,8 @@ func (j *joiner) newCorrectionTargets() (correctionTargets, error) {
 		return targets, nil
 	}
 
-	// If a second row has the same table and id, a record with that id could belong to either row.
+	// If a second row has the same table and id, a record with that id could belong to either row. So go through all rows
+	// of the comparison, and drop each name that a row with another seq has too.
 	return targets, j.store.entries.each(j.ctx, func(e *entry) error {
 		if !e.isRow() {
 			return nil
@@ -176,6 +182,8 @@ func (j *joiner) findCorrections(targets correctionTargets) error {
 		return nil
 	}
 
+	// The search starts from the earliest time or commit time of any row. A request names its rows by a list of ids
+	// (selectsByID), or by the one id of a trace.
 	since, searchAllTopics := j.began.UnixMilli(), j.selectsByID || j.request.ID != ""
 	tables := map[string]bool{}
 	for _, row := range rows {
@@ -245,6 +253,7 @@ func findRowByTableAndID(
 
 	// The position of a row that was read from its table names the table and the primary key.
 	position := transactionOf(rec)
+	// transactionOf has returned the position header without its row number, or nil if the record has no such header.
 	if position != nil {
 		table, _ := splitTableAndKey(trimPositionPrefix(position))
 		tables = []string{string(table)}
@@ -278,6 +287,8 @@ func (j *joiner) correctionMayHaveExpired(e *entry) bool {
 		return slices.ContainsFunc(j.topics.list, isPastRetention)
 	}
 
+	// retention.bytes may have removed the record if some partition no longer starts at offset 0. Compaction is not
+	// accepted as the cause if an open possible loss may include the row, because the record may then be lost instead.
 	trimmedBySize := own.SizeLimit && slices.ContainsFunc(own.partitions, func(p partition) bool { return p.start > 0 })
 	replaced := own.Compacted && !j.tables.isNearOpenLoss(e)
 	return isPastRetention(own) || trimmedBySize || replaced

@@ -19,7 +19,8 @@ import (
 //
 // The methods belong to rowSource (rows.go), which reads the rows from the tables and the binlog. Of its caveats
 // (caveats.go), addNote only informs the operator, while markIncomplete and markDeletedUnchecked also mark the report
-// as incomplete. A request with an ID comes from the trace command.
+// as incomplete. A request with an ID comes from the trace command, and selectsByID means that the request lists its
+// rows. Rows.Binlog is nil in poll mode.
 
 // readCoverage records which tables and which part of the binlog a rowSource has read.
 type readCoverage struct {
@@ -57,6 +58,8 @@ func (c *readCoverage) addTable(name string, d outboxread.TimeSource, floor outb
 
 // warnAboutDeletedRows warns if after_publish may have deleted selected rows of table t and the binlog is not read.
 func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
+	// Listed rows that are not found get their own warning (warnAboutUnmatchedIDs). A check of a table partition is only
+	// about the rows that the partition still has.
 	if src.readsBinlog() || src.selectsByID || !t.MayHaveDeleted(src.request.Since) || src.request.Partition != "" {
 		return
 	}
@@ -68,6 +71,7 @@ func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 		// A trace makes no statement about other rows, and with --from table the operator has accepted the limit.
 		src.caveats.addNote(text)
 	case src.Rows.Binlog == nil && src.request.Where == "":
+		// Only poll mode keeps the binlog from being read. With --where, changing the mode would not help.
 		src.caveats.markDeletedUnchecked(text + "; read the binlog with --set source.mode=binlog, " +
 			"select newer rows with --since, or check only the tables with --from table")
 	default:
@@ -85,11 +89,13 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 		return nil
 	}
 
+	// --where reads only the tables, so its rows may have been deleted. An explicit --from shows that the operator knows.
 	if q.Where != "" && q.From == FromAuto && src.store.rowCount == 0 {
 		src.caveats.markIncomplete("--where matches no row, and cannot select deleted rows; use --since, " +
 			"or check only the tables with --from table")
 	}
 
+	// An operator who has asked only about the tables is not warned about the deleted rows of a loss.
 	tablesOnly := q.Where != "" || q.From == FromTable
 	if src.lossesErr != nil && !tablesOnly {
 		src.caveats.markIncomplete("cannot read the relay's checkpoint, which lists its possible losses: %v", src.lossesErr)
@@ -99,13 +105,16 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 	archivedUntil, _ := src.Rows.ArchivedUntil(ctx)
 	for _, l := range src.losses {
 		const dismissAdvice = `; once you have dealt with its rows, run "outbox-relay dismiss %[1]s"`
-		// MySQL's purged binlog files are still readable if source.binlog_dir has copies for the whole loss.
+		// MySQL's purged binlog files are still readable if source.binlog_dir has copies for the whole loss: the read began
+		// no later than the loss, and the loss ends where the server's own files begin. That time has whole seconds.
 		archived := !src.binlogReadFrom.After(l.From) && !l.To.After(archivedUntil.Add(time.Second))
 		begin := src.binlogOldest
 		// The binlog's start time has whole seconds, and the reset may have removed rows from that same second.
 		if l.Reason == loss.BinlogReset {
 			begin = begin.Add(time.Second)
 		}
+		// Some INSERTs of the loss were not read if their files were purged, if both the loss and the selection begin before
+		// the binlog does, if a part of the binlog was unreadable, or if the binlog was not read at all.
 		purged := l.Reason == loss.Purged && !archived
 		precedesBinlog := l.From.Before(begin) && q.Since.Before(begin)
 		unread := purged || precedesBinlog || src.hasUnreadableBinlog || src.binlogOldest.IsZero()
@@ -154,9 +163,10 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 	return nil
 }
 
-// warnIfOlderThanBinlog takes a delivered row and the timestamp of its record. It warns that the binlog does not cover
-// the time range if the row has no INSERT and its record is older than the binlog. This detects a restored server,
-// whose binlog starts late although MySQL reports nothing as purged. A timestamp that the rule sets is no such sign.
+// warnIfOlderThanBinlog detects a restored server, whose binlog starts late although MySQL reports nothing as purged.
+// It takes a delivered row and the timestamp of its record. If the row's INSERT was not read, and both the record and
+// --since are older than the binlog, it warns that the binlog does not cover the time range. A timestamp that the rule
+// sets is no such sign, because it need not be the time of the commit.
 func (src *rowSource) warnIfOlderThanBinlog(row *entry, recordMillis int64) {
 	since, begin := src.request.Since, src.binlogOldest
 	onlyInTable := row.kind == kindTableRow && !row.joined.has(isPairedWithInsert)

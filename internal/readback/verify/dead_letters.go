@@ -20,7 +20,8 @@ import (
 // table and id. It is filled while the binlog and Kafka are read, and the joiner consults it for rows without a record.
 //
 // The index is for commands. The audit (window != nil) and the search for leftover rows (leftovers != nil) use little
-// of it except the states of the dead letters.
+// of it except the states of the dead letters. A topic with Partitions == 0 does not exist. Request.Strict asks for
+// absent rows to be reported as missing, so that a repair publishes them.
 
 // maxPoisonRows limits the size of each in-memory collection of dead letters, INSERTs or deleted poison rows.
 const maxPoisonRows = 100_000
@@ -70,7 +71,8 @@ func newPoisonRowIndex(q *runParams, c *caveats, tables *tableSet, topics *topic
 // while its new record lies beyond the offsets that are read.
 //
 // If the states cannot be read, all dead letters count as pending. The audit reads the states only while a possible
-// loss is open.
+// loss is open. The function starts from a Progress without stored states (the nil), in which all dead letters are
+// pending.
 func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 	t.deadLetterStates, _ = deadletter.NewProgress(deadletter.Options{Relay: r.Relay, Topic: t.name}, nil)
 	needed := r.window == nil || len(r.losses) > 0
@@ -90,6 +92,7 @@ func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 // addDeadLetter takes a message from a dead-letter topic, and indexes it by its row's table and id. It returns the
 // parsed dead letter if that explains why its row has no record, and otherwise nil.
 func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *deadletter.Entry {
+	// Classify parses the message and looks up its state. It returns nil unless the message is this relay's dead letter.
 	d := r.topics.list[at.topic].deadLetterStates.Classify(
 		kafka.Letter{Partition: at.partition, Offset: at.offset, Record: rec})
 	if d == nil {
@@ -99,6 +102,7 @@ func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *d
 	byID := r.window == nil && r.leftovers == nil && d.ID != "" && len(r.indexedLocations) < maxPoisonRows
 	// A parked row was not poison itself. After a redrive its record equals the row, so the joins find that record.
 	wasOnlyParked := d.IsParked() && d.State == deadletter.Redriven
+	// If a row has several dead letters, the newest is kept.
 	if name := newRowName(d.Table, d.ID); byID && !wasOnlyParked && rec.TimestampMillis >= r.deadLetters[name].millis {
 		r.deadLetters[name] = deadLetterInfo{d.State, d.Reason, at, rec.TimestampMillis}
 		r.indexedLocations[at] = true
@@ -129,6 +133,7 @@ func (r *poisonRowIndex) stateExplainsAbsence(s deadletter.State) bool {
 // or if its rule has no id header.
 func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetterInfo, bool) {
 	absent := status == Missing || status == Skipped || status == Unknown
+	// A strict request does not accept a dead letter that has only the row's id: the corrected row is to be published.
 	if !absent || r.request.Strict || len(r.deadLetters) == 0 {
 		return deadLetterInfo{}, false
 	}
@@ -144,10 +149,13 @@ func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetter
 // matters if records have no id header: a dead letter that was too large to keep its value then matches every row with
 // its key. The dead letter's own headers name its row, so the index can tell those rows apart.
 func (r *poisonRowIndex) belongsToOtherRow(offered, row *entry) bool {
+	// The match stands if it was made by id, if the join has no dead letter to offer, or if that one is not in the index.
 	if row.ids.has(hasID) || offered.kind != kindDeadLetter || !r.indexedLocations[offered.at] {
 		return false
 	}
 
+	// The offered dead letter is indexed under its own row. It is another row's if the index has none that explains this
+	// row.
 	own, found := r.deadLetters[r.tables.rowNameOf(row)]
 	return !found || !r.stateExplainsAbsence(own.state)
 }

@@ -54,7 +54,8 @@ func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 	}
 
 	// In binlog mode the audit normally reads a row twice, from its table and as an INSERT, and the prefilter requires
-	// both. A row comes only once in poll mode. So does an INSERT whose row was deleted at once or is not read.
+	// both. A row comes only once in poll mode (Rows.Binlog is nil). So does an INSERT if no row of its table was offered,
+	// or if the audit says that it does not add this row from the table (insertHasNoRow).
 	side := prefilter.Row
 	switch {
 	case d.Rows.Binlog == nil:
@@ -64,6 +65,9 @@ func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 		side = prefilter.Insert
 	}
 
+	// The filter takes a row that has an id to group by, only harmless flags, and only one expected record. It takes
+	// nothing from a compacted topic, where the row's record may be needed to explain the absence of an older row of its
+	// key.
 	if e.ids.has(hasID) && e.pack()&^harmlessFacts == 0 && len(e.packedAlternatives) == 0 &&
 		!d.topics.list[e.topic].Compacted {
 		if taken, err = d.add(side, e, pair); taken || err != nil {
@@ -92,13 +96,15 @@ func (d *digestFilter) offerRecord(e *entry) (taken bool, err error) {
 	// grouped says whether the record's group is enough to decide which row may use the record. A record has an owner if
 	// its position header names a table and a primary key. In binlog mode, groups ignore the owner, so a record with an
 	// owner needs the full comparison. In poll mode, rows are grouped by owner where they have one. A record without an
-	// owner is then outside the row's group, although the row may use it.
+	// owner is then outside the row's group, although the row may use it. That cannot happen if the id is unique, or if
+	// positions do not identify rows in this pass, because the rows then have no owners either (see ownerOf).
 	grouped := e.owner == 0
 	if d.Rows.Binlog == nil {
 		grouped = e.owner != 0 || e.ids.has(hasUniqueID) || d.window.positionsAreAmbiguous
 	}
 
 	if e.kind == kindRecord && e.ids.has(hasID) && grouped && !d.topics.list[e.topic].Compacted {
+		// Only rows have a pair hash, so a record passes 0.
 		if taken, err = d.add(prefilter.Record, e, 0); taken || err != nil {
 			return taken, err
 		}

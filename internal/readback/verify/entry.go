@@ -78,8 +78,8 @@ type recordLocation struct {
 
 func (e *entry) isRow() bool { return e.kind >= kindBinlogRow }
 
-// isWithoutInsert reports whether e is a row of a table whose INSERT was not read. A row with the flag
-// topicOrKeyChanged does have an INSERT, although the two are compared separately.
+// isWithoutInsert reports whether e is a row of a table whose INSERT was not read. Either of two flags shows that it
+// was read: the row was merged with its INSERT, or the two differ in topic or key and are compared separately.
 func (e *entry) isWithoutInsert() bool {
 	return e.kind == kindTableRow && !e.joined.has(isPairedWithInsert|topicOrKeyChanged)
 }

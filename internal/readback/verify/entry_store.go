@@ -30,7 +30,8 @@ type entryStore struct {
 	targets            searchTargets // the rows to find, if the comparison may stop at each row's first record
 }
 
-// addRow adds a row to the comparison. identity is a hash that a table's row shares with its INSERT.
+// addRow adds a row to the comparison. identity is a hash that a table's row shares with its INSERT. It is not
+// e.identity, which matches the row with records.
 func (s *entryStore) addRow(ctx context.Context, e *entry, identity uint64) error {
 	s.filter.add(e)
 	s.hasUnsearchableRow = s.hasUnsearchableRow || !e.isSearchable()
@@ -58,7 +59,8 @@ func (s *entryStore) forwardRow(ctx context.Context, e *entry, identity uint64) 
 	return s.unpaired.add(ctx, identity, rank, e)
 }
 
-// add adds an entry to the last stage, from which joinByContent reads.
+// add adds an entry to the last stage, from which joinByContent reads. Within a group of equal content, the rank puts
+// records before the rows that may use them, and keeps records with the same position (origin) together.
 func (s *entryStore) add(ctx context.Context, e *entry) error {
 	return s.entries.add(ctx, e.content, e.rank(e.origin), e)
 }

@@ -46,18 +46,21 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 	case j.window != nil, j.request.Debezium:
 		return false
 	case byOtherPublisher && sameKey && sameValue && (e.mayPrecedeStart() || !e.routing.has(hasNoPosition)):
-		// Only the headers differ. If the rule omits the position header, the record could also be the relay's, so the row
-		// must then be old enough.
+		// Only the headers differ. If the rule omits the position header (hasNoPosition), the record could also be the
+		// relay's. The record is then accepted only if the row may be older than the relay's start.
 		return true
 	}
 
-	// A trace (request.ID) only shows where the record is, so an equal key or an equal value is enough.
+	// A trace (request.ID) only shows where the record is, so an equal key or an equal value is enough. The row must be
+	// from before the relay's start. If it is too close to the start to tell, the record must also have no position
+	// header.
 	precedesRelay := e.mayPrecedeStart() && (byOtherPublisher || e.historyCoverage != rulehistory.AroundStart)
 	return j.request.ID != "" && precedesRelay && (sameKey || sameValue)
 }
 
 // mayHaveRecordWithoutID reports whether the existing publisher may have published row e to topic t in a record that
-// cannot be found by the row's id. The row must be older than the relay, or the relay's progress must be unknown.
+// cannot be found by the row's id. The row must be older than the relay, or the relay's progress must be unknown. As in
+// isFromExistingPublisher, neither the audit nor the comparison with Debezium makes this allowance.
 func (j *joiner) mayHaveRecordWithoutID(e *entry, t *topic) bool {
 	return t.hasUnmatchableRecords(e) && e.ids.has(hasID) && j.window == nil && !j.request.Debezium &&
 		(e.mayPrecedeStart() || j.caveats.whyProgressUnknown != "")
@@ -65,14 +68,17 @@ func (j *joiner) mayHaveRecordWithoutID(e *entry, t *topic) bool {
 
 // mayBelongToExistingPublisher reports whether a row may have been in its table before the relay first started. Kafka
 // cannot show that the existing publisher did not publish such a row: its record may look different, be in another
-// topic, or have expired.
+// topic, or have expired. Unlike mayPrecedeStart, the flag mayPredateRelay also covers a row that was pending when the
+// relay began to poll, and that the relay therefore had to publish.
 func (e *entry) mayBelongToExistingPublisher() bool {
 	return e.history.has(mayPredateRelay) || e.mayPrecedeStart()
 }
 
 // trustsSentColumn reports whether a row counts as already published because of a column such as state = 'SENT'. The
 // meaning of that column is guessed from names, and the application may use it for something else. So the column is not
-// trusted for a row that the relay had to publish and that is certainly missing from Kafka.
+// trusted for a row that the relay had to publish and that is certainly missing from Kafka. That is a row which is
+// newer than the relay's start and has the status Missing, in a topic where no record of another publisher could be the
+// row's.
 func (j *joiner) trustsSentColumn(e *entry, status Status) bool {
 	return e.state.has(looksAlreadySent) &&
 		(e.mayBelongToExistingPublisher() || status != Missing || j.topics.list[e.topic].hasUnmatchableRecords(e))

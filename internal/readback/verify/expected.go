@@ -21,6 +21,8 @@ import (
 //
 // The primary expected record is the one that a repair would publish, normally today's. The others are its
 // alternatives. After Kafka has been read, chooseExpectedRecords picks the expected record that the row is compared by.
+//
+// A PeriodSet has one bit for each rule period, so a&b != 0 means that two sets share a period.
 
 // RuleSet builds records under the rules of one rule period.
 type RuleSet struct {
@@ -120,7 +122,8 @@ func union(a, b []string) []string {
 }
 
 // warnIfRulesChanged takes the rule history from a second read of the checkpoint. If the relay's rules have changed
-// since useHistory, rows may have records that were not expected, so absent rows cannot be called missing.
+// since useHistory, rows may have records that were not expected, so absent rows cannot be called missing. Setting
+// whyProgressUnknown makes them unknown instead.
 func (b *recordBuilder) warnIfRulesChanged(now *rulehistory.History) {
 	present := func(h *rulehistory.History) rulehistory.Rules { return h.Periods[len(h.Periods)-1].Rules }
 	if then := b.ruleHistory.history; then != nil && now != nil && !present(then).Equal(present(now)) {
@@ -187,15 +190,17 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 		return err
 	}
 
-	// Find the periods in which the relay may have read the row.
+	// Find the periods in which the relay may have read the row (ExpectedPeriods). If the table had no rules in any of
+	// them, the configured rules are assumed. PossiblePeriods adds those in which a replay may have published the row.
+	// Coverage is Recorded if the history covers the row, and otherwise says why it does not.
 	t, at := b.tableHistoryOf(row), b.ruleHistory.toHistoryRow(row)
 	location := t.Locate(&at)
 	if location.ExpectedPeriods == 0 {
 		location.ExpectedPeriods = configuredPeriod
 	}
 
-	// The audit ignores an INSERT from before the relay began to publish its table. The rows that the audit reads from a
-	// table are always new, whatever their time column says.
+	// The audit (b.window != nil) ignores an INSERT from before the relay began to publish its table. The rows that the
+	// audit reads from a table are always new, whatever their time column says.
 	unwatched := location.Coverage == rulehistory.BeforeStart || location.Coverage == rulehistory.BeforeSnapshot
 	if b.window != nil && unwatched {
 		if row.FromBinlog {
@@ -205,7 +210,8 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 		location.Coverage = rulehistory.Recorded
 	}
 
-	// If the row does not have the columns that today's rules need, earlier rules may still fit it.
+	// If the row does not have the columns that today's rules need, earlier rules may still fit it. d.periods then stays
+	// 0, which tells addEarlierRecords that there is no primary record yet.
 	switch {
 	case err == nil:
 		d.periods = t.versions[0].periods
@@ -217,11 +223,14 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	}
 
 	built := b.addEarlierRecords(ctx, t, location.PossiblePeriods|location.ExpectedPeriods, row, d)
+	// An operator may have discarded the row with a permit, with a skip of the row, or with a skip of its topic.
 	permitted := b.wasCoveredByPermit(ctx, t, &at, d, location.ExpectedPeriods)
 	skippedExplicitly := t.Skipped(&at, row.Position, &d.rec) || b.wasSkippedWithTopic(ctx, t, &at, d)
 	skipped := permitted || skippedExplicitly
 
-	// If no record could be built under the rules of the row's own time, its absence from Kafka shows nothing.
+	// If no record could be built under the rules of the row's own time, its absence from Kafka shows nothing. That does
+	// not matter if the history does not cover the row or the row was skipped, because either has its own status. err is
+	// still set if today's rules do not fit the row either.
 	if built&location.ExpectedPeriods == 0 && location.Coverage == rulehistory.Recorded && !skipped {
 		if err != nil {
 			return err
@@ -346,7 +355,7 @@ func (b *recordBuilder) buildEarlier(
 }
 
 // firstStart returns when the relay first began to publish. It returns the zero time if the rule history does not go
-// back that far, or if rules have been removed since.
+// back that far, because old periods were dropped (ForgottenUntil), or if rules have been removed since.
 func (b *recordBuilder) firstStart() time.Time {
 	h := b.ruleHistory.history
 	if h == nil || h.ForgottenUntil != nil || len(h.RulesRemovedSince(h.Began())) > 0 {

@@ -67,8 +67,9 @@ func (b *recordBuilder) buildWithRules(
 	outcome, err := rules.Route(row, row.Micros, &d.rec)
 
 	var inexact inexactFacts
-	// If marking has changed a column that the rules read, find the parts of the record that depend on that column. A row
-	// that is ignored and has a status unknown to the relay is exempt, because marking did not set that status.
+	// If marking may have changed a column that the rules read, find the parts of the record that depend on that column. A
+	// row that is ignored and has a status unknown to the relay is exempt, because marking did not set that status. The
+	// outcome is 0 if the rules could not be applied at all.
 	leftOut := outcome == router.Ignored && row.State == outboxread.UnknownStatus
 	if outcome != 0 && !leftOut && rules.ReadsMutable(row) {
 		inexact = b.findInexactParts(row, d)
@@ -99,6 +100,7 @@ func (b *recordBuilder) buildWithRules(
 	d.setRow(row)
 	d.millis = d.rec.TimestampMillis
 
+	// Rejected means that a rule matches, but that the row is poison.
 	d.matchesRule = outcome == router.Routed || outcome == router.Rejected
 	d.skipPolicyPeriods = 0
 	// The caller narrows this set to the periods of these rules. The audit (b.window != nil) does not need the set,
@@ -134,7 +136,9 @@ func timingOf(row *outboxread.Row) timeFacts {
 		factIf(timeIsOutsideRange, row.TimeMatch == outboxread.TimeOutOfRange)
 }
 
-// stateOf returns the flags that follow from a row's status in its table.
+// stateOf returns the flags that follow from a row's status in its table. A pending row counts as waiting for the
+// poller only if nothing casts doubt on the relay's progress (whyProgressUnknown), such as a checkpoint from binlog
+// mode.
 func (b *recordBuilder) stateOf(row *outboxread.Row) stateFacts {
 	pending := !row.FromBinlog && row.State == outboxread.Unmarked
 
@@ -158,17 +162,20 @@ func (b *recordBuilder) findInexactParts(row *outboxread.Row, d *expectedRecord)
 	d.maskedRow = *row
 	d.maskedRow.Cells = cells
 
+	// If the rule needs a masked column, the router reports the row as poison, and names that column and the field of the
+	// rule that reads it. Any other result means that the record does not depend on the masked columns.
 	_, err := d.rules.Route(&d.maskedRow, row.Micros, &d.maskedRec)
 	poisonErr, ok := errors.AsType[*router.Poison](err)
 	if !ok || poisonErr.Reason != router.ReasonMissingColumn {
 		return 0
 	}
 
-	// In poll mode, a rule may have a "when" condition on the status column only if marking cannot change the result of
-	// that condition.
+	// If a "when" condition reads a masked column, another rule may have matched before the row was marked. The status
+	// column in poll mode is an exception: there, a rule may test that column only if marking cannot change the result.
 	statusIsStable := b.isPolling() && row.StatusColumn != "" && poisonErr.Column == row.StatusColumn
 	ruleMayDiffer := strings.HasPrefix(poisonErr.Field, "when") && !statusIsStable
 	routing := ruleMayDiffer || d.maskedRec.Topic != d.rec.Topic || !bytes.Equal(d.maskedRec.Key, d.rec.Key)
+	// The value may differ if none could be built without the masked columns, or if both records have values that differ.
 	value := d.maskedRec.Value == nil || d.rec.Value != nil && !bytes.Equal(d.maskedRec.Value, d.rec.Value)
 	return headersMayDiffer | factIf(routeMayDiffer, routing) | factIf(valueMayDiffer, value)
 }

@@ -59,10 +59,13 @@ func (e *entry) acceptsSimilarity(f *entry, l similarity) bool {
 		return true
 	case l == sameContent:
 		// Without an id, an equal record under rules from before the row's INSERT belongs to another, equal row. Later rules
-		// are plausible, because a replay may have published the row again.
+		// are plausible, because a replay may have published the row again. The two sets share no period here, and later
+		// periods have higher bits, so the greater set has the latest period. Without its INSERT, the row's own period is
+		// uncertain, so earlier rules are accepted too.
 		return f.ids.has(hasID) || f.periods > e.expectedPeriods || !e.hasBinlogInsert()
 	}
-	// The id alone is enough only if f cannot be built exactly, so that no record could be equal to it.
+	// The id alone is enough only if either the headers or the value of f cannot be built exactly, so that no record could
+	// be equal to f.
 	return f.ids.has(hasID) && f.inexact.has(headersMayDiffer|valueMayDiffer)
 }
 
@@ -106,6 +109,8 @@ func (e *entry) switchToAlternative(f *entry) {
 	if e.routing.has(isPoison) {
 		e.state &^= isFailedOrSkipped // it may have come from the poison policy of the rules that are being replaced
 	}
+	// An owner is the hash of the row's table and primary key (identity.go). If f has the row's id, its owner applies even
+	// if it is 0, which means that the id is used instead.
 	if f.owner != 0 || f.ids.has(hasRowID) {
 		e.owner = f.owner
 	}
@@ -220,12 +225,14 @@ func (c *expectedChooser) choose(e *entry, found []similarity) {
 	c.expected = e.appendAllExpected(c.expected[:0])
 
 	// Earlier rules may have ignored the row. A strict request does not accept that as a reason for its absence. Neither
-	// does a possible loss, if only the row's own time column says that those rules applied. In both cases the row is also
-	// expected under today's rules.
+	// does an open possible loss in binlog mode, if the row's INSERT was not read, so that only its time column says that
+	// those rules applied. The false allows for that time to be hours off. In both cases the row is also expected under
+	// today's rules.
 	if c.request.Strict || !e.hasBinlogInsert() && !c.isPolling() && c.tables.isCoveredByLoss(e, false) {
 		e.expectedPeriods |= configuredPeriod
 	}
 
+	// The closest match in Kafka wins, and compareLikelihood breaks ties. Index 0 is the primary expected record.
 	best := 0
 	for i := range c.expected {
 		if cmp.Or(cmp.Compare(found[i], found[best]), e.compareLikelihood(&c.expected[i], &c.expected[best])) > 0 {
@@ -254,6 +261,7 @@ func (c *expectedChooser) choose(e *entry, found []similarity) {
 // negative number for the reverse. Rules from the row's time rank above other rules, and among them, rules that publish
 // the row rank highest. In a tie, the earlier period wins.
 func (e *entry) compareLikelihood(a, b *entry) int {
+	// need ranks f by how strongly its rules demand a record. A poison row that was not skipped ranks in between.
 	need := func(f *entry) int {
 		switch {
 		case f.periods&e.expectedPeriods == 0:
@@ -274,6 +282,7 @@ func (e *entry) compareLikelihood(a, b *entry) int {
 // its primary expected record, which a repair publishes.
 func (j *joiner) switchToRepairRecord(e *entry) {
 	compared := *e
+	// Index 0 is e itself, and index 1 is its only alternative, which choose has set to the primary expected record.
 	e.switchToAlternative(&e.appendAllExpected(nil)[1])
 	e.detail = compared.detail
 	if e.topic != compared.topic {

@@ -24,15 +24,17 @@ func (ts *topicSet) topicColumnMayBeEmptied(row *outboxread.Row, f *expectedReco
 		// The topic exists, the row still has the values of its INSERT, or no rule gives it a topic.
 		return false
 	case !f.ids.has(hasID), f.state.has(awaitsPolling | isFailedOrSkipped):
-		// The record could not be found without an id, or the row has not been published.
+		// The record could not be found without an id, or the row has not been published: it is waiting to be polled, has
+		// failed or was skipped.
 		return false
 	case ts.window != nil && !ts.isPolling():
-		// In binlog mode, the audit compares the row's INSERT instead.
+		// In binlog mode, the audit (ts.window != nil) compares the row's INSERT instead.
 		return false
 	case f.rec.Topic == "":
 		// The row yields no valid topic. If it is marked as published, it must have had one.
 		return row.State == outboxread.Published
 	}
+	// The topic's name is valid, but the topic does not exist. Any column that is empty but not NULL may be the cause.
 	return slices.ContainsFunc(row.Cells, func(c event.Cell) bool { return c.State == event.CellValue && len(c.Raw) == 0 })
 }
 
@@ -69,6 +71,7 @@ func (ts *topicSet) topicsOfRule(rule ruleID) []string {
 		return topics
 	}
 
+	// Topics lists the topic templates of all rules. Keep only this rule's.
 	uses := slices.DeleteFunc(rule.router.Topics(), func(u router.TopicUse) bool { return u.Rule != rule.index })
 	topics, _ := ts.Cluster.Topics() // fails only if the cluster connection was closed
 	topics = slices.DeleteFunc(topics, func(name string) bool {

@@ -24,6 +24,8 @@ func (b *recordBuilder) wasCoveredByPermit(
 	}
 
 	// The rules yield a record, so a permit can have covered the row only if the record was too large for Kafka.
+	// HasPermitForOversized tests the record against the limit that the permit has stored. If the row's time is not within
+	// the permit's own period, the record must exceed today's limit too.
 	exceeds := func(limit recordsize.Limit) bool { return b.meter.Exceeds(&d.rec, limit) }
 	today := func() recordsize.Limit {
 		return recordsize.LimitOf(b.topicOf(ctx, d).MaxMessage, b.Kafka.MaxRequestSize, b.Kafka.Compression)
@@ -33,6 +35,7 @@ func (b *recordBuilder) wasCoveredByPermit(
 
 // wasSkippedWithTopic reports whether a row that was read from its table belongs to a topic that an operator has
 // skipped, and that still does not exist. Once the topic exists, the row may instead have been published and lost.
+// MayBeSkippedWith tests whether the row may be older than a skip of the topic.
 func (b *recordBuilder) wasSkippedWithTopic(
 	ctx context.Context, t *tableRuleHistory, at *rulehistory.Row, d *expectedSet,
 ) bool {

@@ -127,8 +127,8 @@ const (
 	awaitsPolling
 	// isFailedOrSkipped means that the row is marked as failed, or is a poison row whose rule has the policy skip.
 	isFailedOrSkipped
-	// hasUnpolledStatus means that the status column has a value other than pending, published or failed. Poll mode does
-	// not publish such a row.
+	// hasUnpolledStatus means that, in poll mode, the row is neither pending, claimed, published nor failed. The poller
+	// does not publish such a row.
 	hasUnpolledStatus
 	// looksAlreadySent means that the row is pending, but a column such as state = 'SENT' suggests that the existing
 	// publisher has published it.

@@ -35,9 +35,13 @@ func (s *statusInputs) decide() (_ statusResult, counted bool) {
 	case !counted, !s.scope.isForLoss:
 		return r, counted
 	case s.scope.correctionMayBeLost:
+		// The row was corrected and then deleted. It must not count as missing, or a repair would publish its uncorrected
+		// INSERT.
 		return statusResult{Unknown, detailCorrectionLost}, true
 	}
 
+	// The request is for a possible loss. scope.decide omits an absent row that is known to be outside the loss. If the
+	// row may be part of the loss, it can undo the adjustments above, or turn an expired row into a missing row.
 	r.status, counted = s.scope.decide(s.fromJoins.status, r.status)
 	// If the loss has restored the status from the joins, restore its explanation too.
 	if r.status == s.fromJoins.status {
@@ -53,7 +57,8 @@ func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 	r := s.afterHistory
 	switch {
 	case !s.timing.has(mayBeOutsideRange), r.status == Delivered, r.status == Unknown:
-		// For a delivered row, finishDelivered has already checked the range by the record's timestamp.
+		// The row is certainly in the range, or is already unknown. For a delivered row, finishDelivered has already checked
+		// the range by the record's timestamp.
 		return r, true
 	case !r.status.needsRepair():
 		// The row needs no action. It is omitted if it has a time, because that time is probably outside the range.
@@ -71,6 +76,8 @@ func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 			", and falls within the range if its DATETIME is not in the server's time zone; " +
 			"set poll.time_zone" + orFix}, true
 	case s.timing.has(mayBeBackdated | isInRangeInOtherZone):
+		// Either flag is enough. The server's zone was not assumed for a row that is in range in another zone, or the case
+		// above would apply, so this text does not advise poll.time_zone.
 		return statusResult{Unknown, itIs +
 			", and may have been written within the range if its time column holds an event " +
 			"time or uses another time zone; select it with an earlier --since" + orFix}, true
@@ -89,8 +96,9 @@ func (s Status) needsRepair() bool { return s == Missing || s == Different }
 func (j *joiner) decideAndReport(e *entry, status Status, detail string) error {
 	j.Progress.Count()
 
-	// These statuses may change if more of Kafka is read. The caller uses needsFullRead and absentRows to decide whether
-	// to read more and join again.
+	// Only a part of Kafka may have been read, and a record in the remainder could change the status. If so,
+	// requireFullReadIfNeeded sets needsFullRead on the row's topic. absentRows counts the rows whose status older records
+	// could change. The caller uses both to decide whether to read more and join again.
 	j.requireFullReadIfNeeded(e, status)
 	if status != Delivered && status != InFlight && status != Ignored && status != DeadLettered {
 		j.report.absentRows++
@@ -115,6 +123,7 @@ func (j *joiner) decideAndReport(e *entry, status Status, detail string) error {
 
 // reportRow counts a row with its final status, and adds a finding if the request lists that status.
 func (j *joiner) reportRow(e *entry, status Status, detail string) error {
+	// Remember the row if the caller will mark or delete the rows that Kafka has. That includes rows that are not counted.
 	j.collectForCleanup(e, status)
 	if j.request.OnlyUnmarked && !j.isPending(e, status) {
 		return nil
@@ -147,7 +156,7 @@ func (j *joiner) isPending(e *entry, status Status) bool {
 }
 
 // isRepairable reports whether a repair may publish the row: it is missing or different, its record can be built, and
-// its topic and key are certain.
+// its topic and key are certain. Each of the two routing flags rules out a repair.
 func (e *entry) isRepairable() bool {
 	return e.status.needsRepair() && !e.routing.has(isPoison|mustNotBeRepaired) && !e.inexact.has(routeMayDiffer)
 }

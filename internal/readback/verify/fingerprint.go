@@ -94,6 +94,7 @@ func (h *recordHasher) roleOf(name string) headerRole {
 	switch {
 	case name == router.PositionHeader:
 		return positionHeader
+	// These are the replay header, a CloudEvent's time, the headers that only a dead letter has, and Debezium's context.
 	case name == republish.Header, name == "ce_time", strings.HasPrefix(name, "dead-letter-"),
 		name == "__debezium.context.runId", strings.HasPrefix(name, "__debezium.context.") && !h.includesContextHeaders:
 		return varyingHeader
@@ -162,6 +163,8 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 	// The router sets rec.Position only if the rule omits the position header.
 	e.routing |= factIf(hasNoPosition, rec.Position != nil)
 
+	// id is 0 if no header has contributed to it. The identity includes the Kafka key, unless there is an id that no other
+	// table or source can have in this topic.
 	e.content, e.identity = combineHashes(combineHashes(e.key, e.value), headers), combineHashes(e.key, id)
 	if id != 0 {
 		e.ids |= hasID | factIf(hasUniqueID, unique && e.ids.has(hasRowID))

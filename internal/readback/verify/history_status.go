@@ -14,7 +14,8 @@ import (
 // snapshot, Monday's row gets the status BeforeStart instead of Missing.
 //
 // The joiner (join.go) calls these functions with e, the entry of a row. The row's historyCoverage and its history
-// flags (facts.go) were set from the rule history when the row was read. j.window is set only in the audit.
+// flags (facts.go) were set from the rule history when the row was read. has(a|b) tests for either flag. j.window is
+// set only in the audit.
 
 // applyHistory takes a row that is missing, different or unknown. It returns another status and detail if the rule
 // history explains the row's state, and otherwise returns them unchanged.
@@ -26,24 +27,30 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 	case j.request.Strict,
 		j.tables.isCoveredByLoss(e, e.history.has(coverageIsCertain|wasSkippedByOperator) || e.hasBinlogInsert()):
 		// A strict request accepts no explanation, and neither does a row that an open possible loss covers. The second
-		// argument says whether the row's time can be taken as exact.
+		// argument compares the row's time with the loss exactly, instead of allowing for it to be hours off. That is done if
+		// more than the time column is known about the row: its position or id relative to the relay's start, a skip or a
+		// permit that covers it, or its INSERT.
 		return status, detail
 	}
 
 	const orStrict = "; --strict counts it as missing"
 	t := j.topics.list[e.topic]
+	// The row is compared under earlier rules, whose topic today's rules do not use (isFormer) and which no longer exists
+	// (it has no partitions). The topic without a name is only a placeholder for rows that have no valid topic.
 	topicWasDeleted := e.routing.has(usesEarlierRules) && t.isFormer && t.name != "" && t.Partitions == 0
 	// If the row is compared as it was inserted, a different record may be that of its corrected version.
 	asInserted := e.isOnlyInBinlog() || j.window != nil
 
 	switch {
 	case e.history.has(wasSkippedByOperator) && (status != Different || asInserted):
+		// A skip explains an absent record. It does not explain why a table's current row differs from its record.
 		return Skipped, `an operator discarded the row with "outbox-relay skip" or "fix --give-up"; ` +
 			`to publish it after correcting it, run verify with --ids, --strict and --repair`
 	case e.routing.has(isOversized) && status == Missing:
 		return Skipped, "the row is too large for its topic, and the poison policy was skip"
 	case e.historyCoverage == rulehistory.BeforeSnapshot && j.relayRanBeforeRow(e):
-		// The snapshot was not the relay's first start, so the row should have been published.
+		// The row is older than a snapshot that the history takes for the first start, but a relay was already publishing. So
+		// the row should have been published.
 	case e.historyCoverage == rulehistory.BeforeStart, e.historyCoverage == rulehistory.BeforeSnapshot:
 		return BeforeStart, "the row was written before the relay began to publish its table"
 	case e.historyCoverage == rulehistory.BeforeMove:
@@ -61,6 +68,8 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 	case status == Different:
 		// The remaining explanations are only for rows that have no record.
 	case e.history.has(mayHaveBeenLeftOut) && j.window == nil:
+		// Several versions of the rules may have applied, and one of them ignores or skips the row. The audit does not accept
+		// this explanation.
 		return Unknown, "the row is not in Kafka, and only the binlog can show whether the earlier rules left it out" +
 			orStrict
 	case topicWasDeleted && e.history.has(mayBeInOtherTopic):
@@ -78,15 +87,18 @@ func (e *entry) isOnlyInBinlog() bool {
 	return e.kind == kindBinlogRow && !e.joined.has(isPairedWithInsert)
 }
 
-// correctionMayBeLost reports whether the requested possible loss, in which Kafka has lost records, may include the
-// record of a corrected row that has since been deleted. Only the row's INSERT is left. It shows neither the corrected
-// values nor the topic, and a repair must not publish it instead of the corrected row.
+// correctionMayBeLost is for a request that repairs a possible loss in which Kafka has lost records. One of those
+// records may have been a corrected poison row that has since been deleted. Only the row's INSERT is then left, which
+// shows neither the corrected values nor the topic, so a repair must not publish it. The function reports whether e may
+// be such a row. status is the result of the joins.
 func (j *joiner) correctionMayBeLost(e *entry, status Status) bool {
 	l := j.request.Loss
 	if l == nil || l.Reason != loss.KafkaTruncated || !lossIncludesTable(*l, j.tables.list[e.table].parsed) {
 		return false
 	}
 
+	// The dead letter shows that a corrected version was published. finishDeletedPoisonRows has made the row Unknown if
+	// that record is neither found nor explained by retention or compaction.
 	if e.joined.has(correctionWasPublished) {
 		return status == Unknown
 	}
@@ -104,7 +116,9 @@ func (e *entry) hasUnknownRules() bool {
 
 // relayRanBeforeRow takes a row that is older than the relay's first snapshot, and reports whether a relay was already
 // publishing when the row was written. A start after a lost checkpoint looks like a first start in the rule history.
-// The difference shows in Kafka: the row's topic has a record from the binlog that is no newer than the row.
+// The difference shows in Kafka: the row's topic has a record from the binlog that is no newer than the row. This
+// applies only to a table that has had rules since the history began. A table that was added later was not being
+// published, even if another table shares its topic.
 func (j *joiner) relayRanBeforeRow(e *entry) bool {
 	since := j.topics.list[e.topic].firstBinlogMillis
 	return since > 0 && since <= e.millis &&
@@ -130,19 +144,23 @@ func (v *Verifier) exceedsSizeLimit(rec *router.Record, t *topic) bool {
 }
 
 // isEarlierVersion takes a record that has the id of row e but differs from the expected record. It reports whether the
-// record still counts as the row's, because forgotten rules or a schema migration explain the difference. No difference
-// is accepted for a row that an open possible loss covers.
+// record still counts as the row's, because forgotten rules, a schema migration or an update explain the difference. It
+// may also set j.report.valuesDiffer. No difference is accepted for a row that an open possible loss covers, and the
+// false in that test allows for the row's time to be hours off.
 func (j *joiner) isEarlierVersion(e, record *entry) bool {
 	sameKey, sameValue := record.key == e.key, record.value == e.value
 	switch {
 	case j.tables.isCoveredByLoss(e, false):
 		return false
 	case e.hasUnknownRules() && (sameValue && sameKey || j.window != nil):
-		// The unknown rules may have built other headers. For the audit, the id alone is enough.
+		// The unknown rules may have built other headers. They may also have built another key or value. The audit accepts
+		// that too, since the record with the row's id is all that it can check. For a command, such a row stays different
+		// here, and applyHistory decides its status.
 		return true
 	case !sameValue && sameKey:
 		// The column may have changed from text to JSON, which reformats its values. valuesDiffer asks compareNormalizing for
-		// a second comparison, in which the values are compared as normalized JSON.
+		// a second comparison, in which the values are compared as normalized JSON (normalizesJSON). That is pointless if the
+		// value is allowed to differ anyway, or is encoded with a schema. normalizedValue is 0 if it was not computed.
 		j.report.valuesDiffer = j.report.valuesDiffer || !e.inexact.has(valueMayDiffer) && e.schemaID == 0
 		return j.builder.normalizesJSON && record.normalizedValue != 0 && record.normalizedValue == e.normalizedValue
 	}

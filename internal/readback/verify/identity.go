@@ -119,7 +119,8 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 
 	key := trimPositionPrefix(position)
 	table, width := splitTableAndKey(key)
-	// The owner is used only if the position fits a current table. A record from before its table was renamed, or before
+	// The owner is used only if the position fits a current table: the table exists, and the position has as many key
+	// values as the table's rows do, if that number is known yet. A record from before its table was renamed, or before
 	// its primary key got other columns, would otherwise match no row.
 	if rows, exists := id.keyWidths[string(table)]; exists && (rows == 0 || rows == width) {
 		e.owner = id.ownerOf(e, key)
@@ -131,14 +132,19 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 
 	switch {
 	case e.owner != 0:
+		// Records with the same origin count as duplicates of one row, however that row was read.
 		e.origin = e.owner
 		id.useOwnerAsID(e)
 		id.identifyByOwner(e, rec.Topic)
 	case !e.ids.has(hasUniqueID) && id.sourceGTIDs.isFromOtherSource(rec),
 		id.mayEqualOtherRow(e) && id.belongsToOtherRow(e, position):
-		// This kind also stands for the records of other rows. No row is matched with such a record.
+		// The record's id, if it has one, is not enough to tell whose record it is. Its transaction belongs to another
+		// source, or the record belongs to an equal row that is not being compared. The kind stands for both, and no row is
+		// matched with such a record.
 		e.kind = kindOtherSource
 	case len(id.losses) > 0 && !e.ids.has(hasID):
+		// During a possible loss, the old record of an equal row must not hide the loss. A row within the requested time
+		// range does not use a record that has this flag (see takeRecord).
 		e.record |= factIf(wasCommittedBeforeRange, id.committedBeforeRange(e, position))
 	}
 }
@@ -173,19 +179,21 @@ func (v *Verifier) useOwnerAsID(e *entry) {
 // belongsToOtherRow takes a record that several rows could equal, and reports whether it belongs to a row that is not
 // being compared.
 func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
-	// The audit has the set of transactions from which its rows come.
+	// In binlog mode, the audit normally has the set of transactions from which its rows come. A record of any other
+	// transaction belongs to another pass.
 	if w := id.window; w != nil && w.Transactions != nil {
 		g, err := gtid.Parse(string(position))
 		return err == nil && !w.Transactions.Contains(g)
 	}
 
-	// The relay has not published the requested rows from the binlog, so only a record with an owner can be theirs.
+	// With "--ids --strict --from table", which a halt advises, the relay has not published the requested rows from the
+	// binlog. So if a record without a row id has a position, it can be theirs only if it has an owner, which e does not.
 	if len(position) > 0 && id.needsOwnPosition(e) {
 		return true
 	}
 
-	// A record that is older than all rows is rejected only while a possible loss is open. A clock can be wrong, but
-	// during a loss a duplicate is better than a lost row that seems delivered.
+	// A record that is older than all rows, and than the start of the selection, is rejected only while a possible loss is
+	// open. A clock can be wrong, but during a loss a duplicate is better than a lost row that seems delivered.
 	return len(id.losses) > 0 &&
 		e.millis < min(id.store.oldestMillis-roundingMillis, id.tableSelection().Since.UnixMilli())
 }
@@ -195,6 +203,8 @@ func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
 func (id *recordIdentifier) committedBeforeRange(e *entry, position []byte) bool {
 	g, err := gtid.Parse(string(position))
 	server, number := splitGTID(g)
+	// The position is no GTID, or its transaction is no older than an INSERT of the same server that was read for the
+	// range.
 	if first, seen := id.firstCommits[server]; err != nil || seen && number >= first {
 		return false
 	}
@@ -237,6 +247,7 @@ type ownerGroups struct {
 // subgroupOf returns the subgroup to which a record is added, or in which a row looks for its record. When the owner
 // changes, it first calls end for the previous owner's subgroup.
 func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error) (_ *joinGroup, err error) {
+	// The previous owner is complete. If its row did not appear, keep its records for the rows without an owner.
 	if e.owner != o.owner {
 		if unused := o.own.matchPool; !o.ownerRowSeen {
 			o.withoutRow.moveFrom(&unused)
@@ -252,7 +263,7 @@ func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error
 		// All owners have been visited, so their unused records become available.
 		o.shared.moveFrom(&o.withoutRow)
 	case e.owner == 0, e.isRow() && o.own.isEmpty():
-		// A row whose owner has no records falls back on the records without an owner.
+		// Records without an owner go into the shared subgroup. A row whose owner has no records falls back on those.
 	case e.isRow():
 		// The row has a record of its own. If its INSERT was read too, equal records without an owner are counted as its
 		// duplicates.
