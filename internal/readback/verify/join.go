@@ -110,6 +110,8 @@ func decrementIfPositive(n *int64) bool {
 // INSERT in flight for it, and otherwise calls next with the row.
 func (j *joiner) matchDeadLetterOrInFlight(g *matchPool, e *entry, next func(*entry) error) error {
 	switch {
+	// A dead letter explains the absence, unless the request disregards dead letters, or the dead letter's headers show
+	// that it is that of another row with the same key.
 	case !j.request.IgnoresDeadLetters && !j.poisonRows.belongsToOtherRow(&g.deadLetter, e) && g.take(kindDeadLetter):
 		e.setRecordLocation(&g.deadLetter)
 		return j.finishRow(e, DeadLettered, deadLetterDetail(g.deadLetter.detail))
@@ -149,6 +151,8 @@ func (j *joiner) joinByContent() error {
 		}
 	}
 
+	// eachSubgroup divides each group further, so that a record whose position header names one row's primary key is not
+	// used by another row of a table. The first function gets each entry, and the second runs after each subgroup.
 	return j.eachSubgroup(entries, func(g *joinGroup, e *entry) error {
 		if e.isRow() {
 			return j.matchByContent(g, e)
@@ -163,6 +167,8 @@ func (j *joiner) joinByContent() error {
 			return j.addByKey(e)
 		}
 
+		// A record's origin is the hash of its position header, or 0 if it has none. Records without that header cannot be
+		// recognized as duplicates, so each of them counts.
 		isDuplicate := e.origin == g.previousOrigin && e.origin != 0
 		g.previousOrigin = e.origin
 		g.add(e)
@@ -184,6 +190,8 @@ func (j *joiner) joinByContent() error {
 // matchByContent classifies row e if its group has an identical record, dead letter or INSERT in flight left. Otherwise
 // it adds the row to the join by id.
 func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
+	// A row's origin is the hash of its table and id. So e completes a pair if the row that was just delivered has the
+	// same table and id, and one of the two is from the table and the other from the binlog.
 	completesPair := g.unpairedOrigin != 0 && e.origin == g.unpairedOrigin && e.kind != g.unpairedKind
 	switch {
 	case e.routing.has(matchesNoRule) && e.routing.has(usesEarlierRules):
@@ -195,10 +203,14 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 		// two has already been counted.
 		g.unpairedOrigin = 0
 		return nil
+	// takeRecord uses up a record if it can. The case after this one, and the code after the switch, thus handle a row
+	// that has a record.
 	case !j.takeRecord(g, e):
 		e.joined |= factIf(equalRecordsAreTaken, g.recordCount > 0)
 		return j.matchDeadLetterOrInFlight(&g.matchPool, e, j.addByID)
 	case j.window != nil && !e.joined.has(isPairedWithInsert):
+		// This is the audit, and the row was not merged with its other version. Remember the row in case that version
+		// follows.
 		g.unpairedOrigin, g.unpairedKind = e.origin, e.kind
 	}
 
@@ -209,13 +221,16 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 		g.last.table = e.table
 		g.last.seq = e.seq
 		g.last.origin = e.origin
+		// A record with a GTID, which only the audit stores, keeps its own timestamp.
 		if g.last.gtidNumber == 0 {
 			g.last.millis = cmp.Or(e.millis, g.last.millis)
 		}
 		g.last.facts = facts{ids: e.ids & hasID, timing: e.timing & isInInsertOrder, record: e.rowSourceFacts()}
 	}
 
-	// Without a unique id, another source may count the same record for a row of its own.
+	// If the configuration has other sources and the id is not unique across them, another source may count the same
+	// record for a row of its own. Setting example makes forwardLastRecord save the group's counts, so that the verify
+	// command can check them across the sources. The audit has no such check.
 	if j.window == nil && j.OtherSources != nil && !e.ids.has(hasUniqueID) && g.example == "" {
 		g.example = fmt.Sprintf("%s id %s", j.tables.list[e.table].name, e.id)
 	}
@@ -230,12 +245,15 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 		}
 	}
 
-	// Without an id, an identical record counts only if it can be told from the record of an equal row.
+	// Without an id, an identical record counts only if it can be told from the record of an equal row. That fails in the
+	// audit if the position header does not identify the row either. It also fails during a possible loss if the row needs
+	// a record from the time range, but the age of the record cannot be determined.
 	if j.window.mayBelongToOtherRow(e) || j.needsRecordInRange(e) && !j.canDateRecord(e) {
 		return j.finishRow(e, Unknown, "an identical record exists, but may belong to another row; "+
 			"give the rule a header with {id}")
 	}
 
+	// Save what the records show about the row's age, for Report.UnverifiedTables and for the deletion of leftover rows.
 	j.tables.trackPublishedBeforeLoss(e, &g.first)
 	j.dateByNewestRecord(e, g.newestMillis)
 	counted, err := j.finishDelivered(e, &g.first, "", false)
@@ -243,7 +261,9 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	return err
 }
 
-// takeRecord uses up an identical record for a row, and reports whether a suitable record was left.
+// takeRecord uses up an identical record for a row, and reports whether a suitable record was left. A row that needs a
+// record from the requested time range must also use up one of unusedInRange. If its record cannot be dated, the row
+// takes any record, and matchByContent reports it as unknown.
 func (j *joiner) takeRecord(g *joinGroup, e *entry) bool {
 	return (!j.needsRecordInRange(e) || !j.canDateRecord(e) || decrementIfPositive(&g.unusedInRange)) && g.take(kindRecord)
 }
@@ -252,6 +272,7 @@ func (j *joiner) takeRecord(g *joinGroup, e *entry) bool {
 // possible loss is open, to a row in the range whose record has no id. An older identical record may belong to an equal
 // row that was deleted, and would hide the loss.
 func (j *joiner) needsRecordInRange(e *entry) bool {
+	// The row counts as in the range only if its time is known, is certain, and is not before the start of the range.
 	written := cmp.Or(e.writtenMillis, e.millis)
 	return len(j.losses) > 0 && !e.ids.has(hasID) && !e.timing.has(mayBeOutsideRange) &&
 		written > 0 && !j.beforeRange(written)
@@ -268,7 +289,8 @@ func (j *joiner) canDateRecord(e *entry) bool {
 // may be outside the requested time range and the record's timestamp confirms that, the row is omitted from the report
 // and counted is false.
 func (j *joiner) finishDelivered(e, record *entry, detail string, partly bool) (counted bool, err error) {
-	// A record with the row's id shows when the row existed, which also helps to date the rows before it.
+	// A record with the row's id shows when the row existed, which also helps to date the rows before it. If that time is
+	// before the binlog begins, the report may need a warning that the binlog does not cover the range.
 	if e.ids.has(hasID) {
 		j.tables.list[e.table].observeWrittenBy(e, record.millis)
 		j.source.warnIfOlderThanBinlog(e, record.millis)
@@ -283,11 +305,14 @@ func (j *joiner) finishDelivered(e, record *entry, detail string, partly bool) (
 	e.record |= record.record & wasPublishedByRelay
 	e.recordOrigin = record.origin
 	j.setLeftoverMatch(e, record, !partly)
+	// If the request is for a possible loss in which partitions lost their newest records, the records that are still
+	// there show how far back the loss can reach.
 	if j.isForTruncation() {
 		j.report.survivingRecords.add(e)
 	}
 
-	// A table partition must not be dropped while the poller has yet to mark one of its rows.
+	// A request for a table partition asks whether that partition can be dropped. It cannot while the poller has yet to
+	// mark one of its rows.
 	if j.request.Partition != "" && e.state.has(awaitsPolling) {
 		return true, j.finishRow(e, InFlight, detailNotMarked)
 	}

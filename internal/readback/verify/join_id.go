@@ -47,6 +47,8 @@ func (v idComparison) hasRecord() bool {
 
 // decide returns the status of the row.
 func (v idComparison) decide() idResult {
+	// The row can have a record unless it is still waiting to be polled or is a poison row. That record cannot be
+	// identical if it has another schema, or if its headers may differ, usually because marking has changed a column.
 	publishable := !v.state.has(awaitsPolling) && !v.routing.has(isPoison)
 	cannotBeEqual := v.schemaDiffers || v.inexact.has(headersMayDiffer)
 
@@ -69,7 +71,8 @@ func (v idComparison) decide() idResult {
 // decideWithRecord returns the status of a row that has a record with its id.
 func (v idComparison) decideWithRecord() idResult {
 	// A row that is compared only in part would also accept the record of another row with the same id. Where that could
-	// hide a loss, each row must have a record of its own.
+	// hide a loss, each row must have a record of its own. A loss could be hidden if an open possible loss may include the
+	// row, the row's headers cannot be compared, and another table or source may use its id.
 	mayBeLost := v.isNearOpenLoss && v.inexact.has(headersMayDiffer) && !v.ids.has(hasUniqueID)
 	needsOwnRecord := mayBeLost || v.idIsShared
 	onlyHeadersMayDiffer := v.sameValue && v.inexact.has(headersMayDiffer)
@@ -77,15 +80,19 @@ func (v idComparison) decideWithRecord() idResult {
 	switch {
 	case v.isFromDebezium:
 		return idResult{status: Different, detail: v.difference}
+	// Such a record is accepted although it differs, so it may count for only one row.
 	case v.isEarlierVersion && v.hasUnusedRecord:
 		return idResult{status: Delivered, detail: "the row was published in an earlier form", usesRecord: true}
+	// Another key is acceptable only if marking may have changed a column that decides the row's rule, topic or key.
 	case !v.sameKey && !v.inexact.has(routeMayDiffer):
 		return idResult{status: Different, detail: "the key differs"}
+	// In the audit, the row may have been updated, and other tables or sources may use its id and key. A record with
+	// another value is then either this row's record from before the update, or the record of another row.
 	case v.inexact.has(mayShareIDAndKey) && !v.schemaDiffers && !v.sameValue:
 		const why = "a record with the same id and key has a different value, and may come from another table or source"
 		return idResult{status: Unknown, detail: why}
 	case mayBeLost && v.state.has(isUnmarked) && !v.schemaDiffers:
-		// The row was never marked, so marking cannot explain the difference.
+		// The row was never marked, so marking cannot explain the difference. Nor can a change of the schema.
 		const why = "the row is not marked, and the record with its id has different content, " +
 			"so that record may belong to another row"
 		return idResult{status: Different, detail: why}
@@ -94,6 +101,7 @@ func (v idComparison) decideWithRecord() idResult {
 		return idResult{status: Unknown, detail: why}
 	case v.idIsShared && !v.hasUnusedRecord:
 		return idResult{status: Unknown, detail: "there are more rows than records with this id and key"}
+	// Every remaining difference has a known cause: another schema, or a column that has changed since publishing.
 	case v.schemaDiffers, v.inexact.has(valueMayDiffer), onlyHeadersMayDiffer:
 		return idResult{status: Delivered, detail: detailComparedInPart, partlyCompared: true, usesRecord: needsOwnRecord}
 	case !v.sameValue:
@@ -106,6 +114,7 @@ func (v idComparison) decideWithRecord() idResult {
 func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	record := &g.last
 	bothHaveSchema := e.schemaID != 0 && record.schemaID != 0
+	// A schemaID is 0 for a value without a Schema Registry id. Both the first and the last record must have the row's.
 	sameSchema := record.schemaID == e.schemaID && g.first.schemaID == e.schemaID
 	v := idComparison{
 		facts: e.facts, recordExists: g.recordCount > 0, hasUnusedRecord: g.unused[kindRecord] > 0,
@@ -125,7 +134,8 @@ func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	return v
 }
 
-// addByID adds an entry to the join by id.
+// addByID adds an entry to the join by id. e.identity is the hash of the topic and the id, or of the topic and the key
+// if there is no id. rank sorts records before rows, and its argument 0 asks for no further order among them.
 func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, e.rank(0), e) }
 
 // joinByID classifies the rows that have no identical record. In each group, the records, dead letters and INSERTs in
@@ -154,6 +164,7 @@ func (j *joiner) matchByID(g *matchPool, e *entry) error {
 		g.take(kindRecord)
 	}
 	if v.hasRecord() {
+		// The join by content passes on one entry for all identical records, and copies is their number.
 		j.report.Duplicates += record.copies - 1
 		e.setRecordLocation(record)
 		e.copies = record.copies
@@ -170,6 +181,7 @@ func (j *joiner) matchByID(g *matchPool, e *entry) error {
 		return err
 	case Different:
 		e.status, e.detail = r.status, r.detail
+		// If the record was published for this very row, and not for an earlier row with its id, the row has changed since.
 		e.joined |= factIf(wasEditedAfterPublish, isRecordOfInsert(e, record))
 		// In a compacted topic, the join by key must check that a repair would not overwrite a newer value.
 		if j.topics.list[e.topic].Compacted {

@@ -52,7 +52,8 @@ type RemainingRows struct {
 	// Discarded counts the rows that the relay left unpublished on purpose. AlreadySent counts the rows in which a column
 	// suggests that another publisher has sent them. Neither kind is a problem, or is included in Count.
 	Discarded, AlreadySent int64
-	// MayHaveMore is set if the comparison reached its row limit, so there may be further leftover rows.
+	// MayHaveMore is set if the comparison has read maxRepairRows rows, so there may be further leftover rows. Reaching a
+	// lower LeftoverRound.Limit does not set it; RoundResult.NextKey shows that.
 	MayHaveMore bool
 
 	ids []string // the ids of the first maxDeleteSQLIDs rows
@@ -97,6 +98,7 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l LeftoverRequest) (*Re
 		return nil, cleanup.ErrBlocked
 	}
 
+	// c.Skipped has the row lists of skipped rows. Only a list that has ids can exclude rows from the comparison.
 	var skipped []loss.Rows
 	for _, n := range c.Skipped {
 		if len(n.IDs) > 0 {
@@ -130,6 +132,7 @@ func (j *joiner) setLeftoverMatch(e, record *entry, whole bool) {
 
 // dateByNewestRecord decides whether a row without a time is due, given millis, the timestamp of its newest equal
 // record. The oldest record would not do, because after a TRUNCATE it may belong to an earlier row with the same id.
+// The method does nothing outside CompareLeftovers.
 func (j *joiner) dateByNewestRecord(e *entry, millis int64) {
 	if j.leftovers != nil && e.writtenMillis == 0 {
 		e.match.isTooRecent = millis >= j.tables.list[e.table].dueBeforeMillis
@@ -179,8 +182,10 @@ func (l *RemainingRows) add(e *entry, why string) {
 // Remaining describes the rows of CompareLeftovers that DeleteDelivered does not delete.
 func (r *Report) Remaining() RemainingRows {
 	remaining, request := r.leftovers.remaining, r.run.leftovers
+	// Skipped rows are not compared, but they are read, so they count towards the limit.
 	remaining.MayHaveMore = r.run.store.rowCount+request.skippedRows.Count() >= maxRepairRows
 
+	// The statement needs a single table and the ids of all counted rows.
 	if request.Table != (router.TableName{}) && remaining.Count == int64(len(remaining.ids)) {
 		remaining.DeleteSQL = outboxread.DeleteStatement(binlog.TableName(request.Table), request.columns, remaining.ids)
 	}

@@ -71,7 +71,9 @@ func (f leftoverFacts) isVerified() bool {
 
 // wasCompacted reports whether the row was published and compaction has since removed its record. The status Compacted
 // only means that the row's key has a newer record, which does not prove that the row itself was ever published. So the
-// rule history must also show that the relay was publishing the table to this cluster when the row was written.
+// rule history must also show that the relay was publishing the table to this cluster when the row was written
+// (Recorded), and the relay must not have discarded the row. The row also needs a time of its own, because no record is
+// left to show that it is old enough.
 func (f leftoverFacts) wasCompacted() bool {
 	return f.status == Compacted && f.hasTime && f.historyCoverage == rulehistory.Recorded && !f.wasDiscarded
 }
@@ -112,6 +114,8 @@ func newRecordMatch(row, record *entry, whole bool, dueBeforeMillis int64) recor
 	// only if the row has no time at all.
 	datesRow := record.record.has(cameFromBinlog) || row.writtenMillis == 0
 
+	// A delivered row was matched by its content or by its id, so if its expected record has an id, the record has the
+	// same id. row.match.isTooRecent is already set if dateByNewestRecord has found a recent equal record.
 	return recordMatch{
 		sameID:         row.ids.has(hasID),
 		sameContent:    whole || record.value == row.value,

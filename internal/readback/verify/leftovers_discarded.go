@@ -21,12 +21,15 @@ func wasDiscarded(e *entry, status Status) bool {
 	switch {
 	case status == DeadLettered:
 		return true
+	// The row is in Kafka. Or it was written while the relay was not publishing its table, so the relay never read it.
 	case status == Delivered, e.historyCoverage == rulehistory.BeforeStart:
 		return false
 	}
 
 	// The status alone is not enough. The row is no longer DeadLettered once its dead letter has expired, and
-	// Request.Strict reports a skipped row as Missing. The following facts hold in both cases.
+	// Request.Strict reports a skipped row as Missing. So the row also counts if any of these flags is set: it is a poison
+	// row, it is too large and its rule skips such rows, a skip or a permit covers it, or it was edited after it was
+	// published.
 	return e.routing.has(isPoison|isOversized) || e.history.has(wasSkippedByOperator) ||
 		e.joined.has(wasEditedAfterPublish)
 }
@@ -40,8 +43,9 @@ func (j *joiner) isDiscardedLeftover(e *entry, status Status) bool {
 }
 
 // isRecordOfInsert reports whether a record with the row's id was published for the INSERT of this row, and not for an
-// earlier row that had the same id. That is so if ids are never reused, or if the record's timestamp is within an hour
-// (lookBackMargin) after the row was written.
+// earlier row that had the same id. That is so if the id is unique, as it is together with an idempotency_key, or if
+// the record's timestamp is within an hour (lookBackMargin) after the row was written. The record may also seem up to a
+// second older than the row (roundingMillis), because a time column without fractions rounds the row's time.
 func isRecordOfInsert(row, record *entry) bool {
 	after := record.millis - row.writtenMillis
 	followsRow := row.writtenMillis > 0 && after > -roundingMillis && after < lookBackMargin.Milliseconds()

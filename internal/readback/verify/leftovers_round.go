@@ -62,6 +62,7 @@ func (l *leftoverRun) newResults() leftoverResults {
 // rememberIfKept adds the id of the row e to RoundResult.KeptIDHashes if the row is old enough to be deleted, but must
 // be kept. p holds what the comparison has found out about the row.
 func (j *joiner) rememberIfKept(e *entry, p leftoverFacts) {
+	// A row that is too recent or still in flight may become deletable soon, so later rounds must not leave it out.
 	due := !p.record.isTooRecent && p.status != InFlight
 	isKept := p.decide(j.leftovers.KeepsRowsBeforeStart) != actionDelete
 

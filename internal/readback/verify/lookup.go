@@ -58,6 +58,8 @@ type readPlanner struct {
 // status. The joiner, which matches rows with records, calls it for each row that it classifies.
 func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 	t := j.topics.list[e.topic]
+	// The row is confirmed if it is delivered by an identical record, and one record is enough for it. A compacted topic
+	// is always read in full.
 	isConfirmed := status == Delivered && e.joined.has(hasEqualRecord) && e.isSearchable() && !t.Compacted
 	// For rows that are listed by id, fix also needs to know whether the relay published the row before a command did. If
 	// only the command's record has been found, the relay's record may be in the unread part.
@@ -68,6 +70,8 @@ func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 
 // isSearchable reports whether a single equal record is enough to classify the row e. If the row's time is unknown or
 // uncertain, all of its records are needed, because their timestamps show whether the row is in the selected range.
+// Without an id, the record may be that of an equal row. A row that is poison or that matches no rule has no record to
+// search for.
 func (e *entry) isSearchable() bool {
 	return e.ids.has(hasID) && e.millis > 0 && !e.timing.has(mayBeOutsideRange) && !e.routing.has(isPoison|matchesNoRule)
 }
@@ -100,6 +104,7 @@ func (rp *readPlanner) readFully(ctx context.Context, topics []*topic, depth rea
 		for n := range t.partitions {
 			p := &t.partitions[n]
 			p.depthStart = rp.firstOffsetAt(t, *p, depth)
+			// This estimate serves only for the message below. recordCount is the number of records already read.
 			offsets += p.end - p.depthStart - p.recordCount
 		}
 	}
@@ -124,10 +129,12 @@ func (rp *readPlanner) readFully(ctx context.Context, topics []*topic, depth rea
 		}
 	}
 
+	// In compacted topics, also read the records that have arrived meanwhile, which may have replaced those of the rows.
 	return rp.records.readReplacements(ctx, topics)
 }
 
-// firstOffsetAt returns the offset at which a full read of partition p to the given depth begins.
+// firstOffsetAt returns the offset at which a full read of partition p to the given depth begins. p.start is the first
+// offset that Kafka retains, and p.recentFrom is where depthRecent begins.
 func (rp *readPlanner) firstOffsetAt(t *topic, p partition, depth readDepth) int64 {
 	if depth == depthAll && rp.mayHaveOlderRecords(t) {
 		return p.start
@@ -160,6 +167,9 @@ func (rp *readPlanner) recentRanges(ctx context.Context, topics []*topic) rangeC
 func (rp *readPlanner) haltLowerBound() int64 {
 	since := rp.request.Halted.Since
 	hasOtherRows := rp.store.rowCount > rp.request.IDs.Count()
+	// The bound holds only for the listed rows, and only if their commit time is known. The comparison may have added
+	// other rows that equal them, and those can be older. The request must also be the kind that fix makes at a halt: it
+	// needs only one record per row, no possible loss is open, and any row without a record counts as missing.
 	if since.IsZero() || hasOtherRows || !rp.stopsAtFirstRecord() || !rp.treatsAbsentAsMissing() {
 		return 0
 	}
@@ -182,10 +192,13 @@ func (rp *readPlanner) haltLowerBound() int64 {
 // time 21:00, and the record that a repair publishes at 12:05 would never be found.
 func (rp *readPlanner) auditLowerBound() int64 {
 	l := rp.request.Loss
+	// The request must be for a loss that lists its rows, and one equal record must be enough for each of those rows.
 	if l == nil || !rp.selectsByID || rp.store.hasUnsearchableRow {
 		return 0
 	}
 
+	// All open losses must come from the audit. CanDismissPart tests that l has the exact ids of its rows, which it does
+	// not if there were too many to store.
 	hasOtherLoss := slices.ContainsFunc(rp.losses, func(l loss.Loss) bool { return l.Reason != loss.Audit })
 	if hasOtherLoss || !loss.CanDismissPart(*l) {
 		return 0

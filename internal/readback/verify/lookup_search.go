@@ -55,6 +55,7 @@ func newBackwardCursor(offset, floor int64) searchCursor {
 // nextRange returns the offsets that the cursor reads next, given the offsets that were already read. The range is
 // empty if the cursor is finished.
 func (c *searchCursor) nextRange(read offsetSet) kafkaread.Range {
+	// A backward cursor that has read all of its range moves back, until it has unread offsets or has reached floor.
 	for c.width > 0 && c.from > c.floor && isEmptyRange(read.firstMissingRange(c.from, c.end)) {
 		c.from = max(c.from-c.width, c.floor)
 		c.width *= 2
@@ -86,7 +87,8 @@ func (t *partitionSearch) bestCursor() (best *searchCursor) {
 }
 
 // search looks for the records of the rows, no further back than depth. It then sets needsFullRead on each topic that
-// could not be searched or has a row that was not found, and clears the flag on the other topics.
+// could not be searched or has a row that was not found, and clears the flag on the other topics. Dead-letter topics
+// are never searched, and topicsToRead decides separately whether they must be read.
 func (rp *readPlanner) search(ctx context.Context, depth readDepth) error {
 	rp.store.targets.sort()
 	searches := rp.newPartitionSearches(depth)
@@ -119,6 +121,8 @@ func (rp *readPlanner) search(ctx context.Context, depth readDepth) error {
 // newPartitionSearches returns a search for each partition of the topics in which one record can confirm a row.
 func (rp *readPlanner) newPartitionSearches(depth readDepth) (searches []*partitionSearch) {
 	for i, t := range rp.topics.list {
+		// A search is pointless if the topic is read in full anyway: the request needs all records, some row needs more than
+		// one equal record, or the topic is compacted. A dead-letter topic has none of the records that are looked for.
 		if !rp.stopsAtFirstRecord() || t.hasUnsearchableRow || t.Compacted || t.holdsDeadLetters {
 			continue
 		}
@@ -127,6 +131,7 @@ func (rp *readPlanner) newPartitionSearches(depth readDepth) (searches []*partit
 			p := &t.partitions[n]
 			p.depthStart = rp.firstOffsetAt(t, *p, depth)
 			next := &partitionSearch{partition: p, queueID: queueID{int32(i), int32(n)}}
+			// Use the hint only if its offset is still within the partition.
 			if hint, known := rp.hints[hintKey{t.name, int32(n)}]; known && p.start <= hint && hint <= p.end {
 				next.afterHint, next.beforeHint = searchCursor{from: hint, end: p.end}, newBackwardCursor(hint, p.depthStart)
 			}
@@ -164,10 +169,13 @@ func (rp *readPlanner) runSearches(ctx context.Context, searches []*partitionSea
 // moveCursorsTo restarts the cursors afterRow and beforeRow at the time of row. It leaves them where they are if the
 // last step of afterRow found a row, because further rows are likely to follow.
 func (rp *readPlanner) moveCursorsTo(ctx context.Context, t *partitionSearch, row *searchTarget) {
+	// Start the cursor at the end of the partition when the first failed row needs it. Its width is 0 until then.
 	if row.rowHasFailed && t.beforeEnd.width == 0 {
 		t.beforeEnd = newBackwardCursor(t.end, t.depthStart)
 	}
 
+	// Stay if the cursors have already started at this second, or if they have started elsewhere and afterRow has not
+	// missed since it last found a row.
 	if t.targetSecond == row.second || t.targetSecond != 0 && t.afterRow.misses == 0 {
 		return
 	}
@@ -209,6 +217,7 @@ func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper,
 		return err
 	})
 
+	// next is the offset at which reading would continue. If the step has not advanced, another step would not either.
 	t.offsetsRead.add(part.From, next)
 	t.isBlocked = next == part.From
 

@@ -52,6 +52,8 @@ func (s *searchTargets) addRow(row *entry, t *topic) {
 	s.buffer = row.appendAllExpected(s.buffer[:0])
 	for i := range s.buffer {
 		f, number := &s.buffer[i], len(s.targets)
+		// An expected record without a timestamp of its own takes the row's. owner is the hash of the table and primary key
+		// in the position header, or 0 if the row's records are not recognized by that header.
 		f.millis = cmp.Or(f.millis, row.millis)
 		s.hasOwnedRow = s.hasOwnedRow || f.owner != 0
 		if !f.isSearchable() || number > targetIndexMask {

@@ -106,10 +106,14 @@ func (s *autoIncrementIDs) add(row *outboxread.Row) uint64 {
 }
 
 // trackPublishedBeforeLoss updates highestBeforeLoss and highestLongBeforeLoss for the row e, which equals record. It
-// goes by the record's timestamp, because the application may write the row's own time in any time zone. It ignores a
-// row whose INSERT is in the binlog (commitMillis is set), and a record whose timestamp the relay did not set.
+// goes by the record's timestamp, because the application may write the row's own time in any time zone. e.rowSerial is
+// the row's AUTO_INCREMENT id.
 func (ts *tableSet) trackPublishedBeforeLoss(e, record *entry) {
 	t := ts.list[e.table]
+	// Ignore the row if its table's ids are not being collected, or if the record cannot show that the row precedes the
+	// loss: the rule takes the timestamp from a column, the record has no id and may be an equal row's, or a replay or a
+	// repair published it. A row whose INSERT was read (commitMillis is set) does not precede the loss either, because the
+	// binlog is read from the start of the loss.
 	if t.autoIncrement == nil || t.ruleSetsTime || e.commitMillis > 0 || !e.ids.has(hasID) ||
 		!record.record.has(wasPublishedByRelay) {
 		return
@@ -160,12 +164,16 @@ func (s *autoIncrementIDs) describeIDGaps(from uint64) string {
 func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, _ error) {
 	run, l := r.run, *r.run.request.Loss
 
-	// If the binlog has every row that Kafka may have lost, deleted rows were compared too, and the ids do not matter.
+	// If the binlog has every row that Kafka may have lost, deleted rows were compared too, and the ids do not matter. The
+	// binlog has those rows if the records that survived a truncation show it, or if it reaches back further than the
+	// topics' retention. This shortcut does not apply if the relay polls, or if an open loss may include rows that the
+	// relay never read.
 	withinBinlog := r.survivingRecords.lossBeganWithinBinlog() || run.binlogOutlastsRetention(ctx, l)
 	if withinBinlog && !run.isPolling() && !slices.ContainsFunc(run.losses, mayIncludeUnreadRows) {
 		return nil, nil
 	}
 
+	// Report each table or pattern of the rules that no existing table matches.
 	for _, rule := range run.Rows.Router.Tables() {
 		exists := func(t outboxread.Table) bool { return rule.Covers(router.TableName(t.Name), run.Rows.FoldCase) }
 		if !slices.ContainsFunc(run.Rows.Tables, exists) {
@@ -219,7 +227,9 @@ func explainUnverified(
 		return "has no AUTO_INCREMENT key that would reveal deleted rows", false, nil
 	}
 
-	// Choose from, the lowest id to check, and find out whether the table has a row from before the loss.
+	// Choose from, the lowest id to check, and find out whether the table has a row from before the loss. first is the
+	// lowest id that was read from the table, or the next id if no row was read. By default the check starts one id before
+	// first, so that a deleted predecessor shows up as an id gap.
 	first := cmp.Or(s.lowest, s.Next)
 	from, hasRowBeforeLoss := max(s.highestLongBeforeLoss, first-1, 1), s.highestBeforeLoss > 0
 	switch {
@@ -235,6 +245,8 @@ func explainUnverified(
 		switch {
 		case older:
 			from, hasRowBeforeLoss = first, true
+		// The loss is about rows that the relay may never have read. Without a row from before the loss, the table is
+		// reported below in any case, so this only limits the ids that the message lists.
 		case !l.OfPublishedRows() && !hasRowBeforeLoss:
 			from = first // the rows before it were probably published, and then deleted
 		case l.From.Unix() <= 0: // the loss has no known start, so every id matters
@@ -259,6 +271,8 @@ func (r *run) tablesNotFullyInBinlog(
 	ctx context.Context, tables []outboxread.Table, began time.Time,
 ) ([]outboxread.Table, error) {
 	h := r.builder.ruleHistory.history
+	// No table can be removed if the first start is unknown, if the binlog was not read, or if the first start has no
+	// position in this binlog, as in poll mode. The same goes for a loss that may include rows which the relay never read.
 	if began.IsZero() || r.source.binlogOldest.IsZero() || h.Starts[0].Position == nil ||
 		slices.ContainsFunc(r.losses, mayIncludeUnreadRows) {
 		return tables, nil
@@ -284,11 +298,14 @@ func (r *run) tablesNotFullyInBinlog(
 // binlog would have expired from Kafka 23 days ago, so the loss cannot have affected it.
 func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
 	h, from := r.builder.ruleHistory.history, r.source.binlogReadFrom
+	// The argument applies only to records that Kafka has lost. It needs the rule history, which lists the snapshots, and
+	// the time from which the binlog was read.
 	if l.Reason != loss.KafkaTruncated || h == nil || from.IsZero() {
 		return false
 	}
 
 	for _, name := range l.Topics {
+		// false makes it an error if Kafka denies access to the topic. A retention that is not positive sets no time limit.
 		n, err := r.topics.numberOf(ctx, name, false)
 		if err != nil || r.topics.list[n].Retention <= 0 {
 			return false

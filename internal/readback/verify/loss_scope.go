@@ -65,6 +65,7 @@ func (j *joiner) lossScopeOf(e *entry, found Status) lossScope {
 
 	switch {
 	case s.lossListsRows:
+		// commitMillis is 0 unless the row's INSERT was read from the binlog. Without it, reuse cannot be detected.
 		s.idWasReused = e.commitMillis != 0 && l.EndedBefore(time.UnixMilli(e.commitMillis).Add(-auditClockMargin))
 	case found != Delivered:
 		s.lossIsElsewhere = !lossIncludesTable(*l, j.tables.list[e.table].parsed) || !j.lossIncludesTopic(e)
@@ -93,17 +94,22 @@ func (j *joiner) lossIncludesTopic(e *entry) bool {
 // or its record was removed together with its topic or by retention.bytes.
 func (j *joiner) isAbsentWithoutTruncation(e *entry) bool {
 	switch {
+	// The topic does not exist, the row has changed since it was published, or retention.bytes has removed the record.
 	case j.topics.list[e.topic].isAbsent(), e.joined.has(wasEditedAfterPublish), j.expiredBySizeLimit(e):
 		return true
+	// The relay has not published a poison row, or a row that is marked as failed.
 	case e.routing.has(isPoison), e.state.has(isFailedOrSkipped):
 		return true
 	case e.history.has(wasSkippedByOperator), e.routing.has(isOversized): // never published, unless by a later repair
+		// A row that has changed since its INSERT, or is marked as published, has probably had such a repair.
 		return !e.history.has(mayHaveBeenRepaired) && !j.tables.isMarked(e)
-	// The row seems older than the relay's first start. It was published after all if an earlier relay was running, whose
-	// checkpoint was lost.
+	// The row seems older than the relay's first start, which began with a snapshot. That snapshot did not publish the row
+	// if the row was already deleted. The row was published after all if an earlier relay was running, whose checkpoint
+	// was lost.
 	case e.historyCoverage == rulehistory.BeforeSnapshot:
 		return !j.relayRanBeforeRow(e)
 	}
+	// The row was written while the relay was not publishing its table, or its record is in the previous Kafka cluster.
 	return e.historyCoverage == rulehistory.BeforeStart || e.historyCoverage == rulehistory.BeforeMove
 }
 
@@ -116,7 +122,9 @@ func (j *joiner) isOutsideLoss(e *entry) bool {
 	case l.From.Unix() <= 0: // the loss has no known start
 		return j.expiredBefore(e, l.To)
 	case e.commitMillis > 0: // the row is from the binlog, which is read from the start of the loss, so it is not too old
+		// Only for an unaudited loss does a commit after the end of the loss rule the row out.
 		return unaudited && l.EndedBefore(time.UnixMilli(e.commitMillis-roundingMillis))
+	// The row's table or time does not fit the loss, whatever the time zone, or the relay marked the row before the loss.
 	case !j.tables.lossMayInclude(e)(l), e.state.has(wasMarkedBeforeLoss):
 		return true
 	}
@@ -137,6 +145,8 @@ func (j *joiner) expiredBefore(e *entry, at time.Time) bool {
 		at = at.Add(-maxZoneDifference)
 	}
 
+	// The topic must have a time limit, the comparison must have found that the record may have expired, and the row must
+	// have a time. The later of the record's expected timestamp and the commit time is the cautious choice.
 	millis := max(e.millis, e.commitMillis)
 	return retention > 0 && e.joined.has(absenceMayBeExpected) && millis > 0 && millis < at.Add(-retention).UnixMilli()
 }

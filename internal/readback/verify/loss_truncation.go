@@ -57,11 +57,16 @@ func (s *survivingRecords) lossBeganWithinBinlog() bool {
 // row but was written well before the loss.
 func (j *joiner) expiredBySizeLimit(e *entry) bool {
 	t := j.topics.list[e.topic]
+	// The topic must have retention.bytes. The row's commit time must be known, and the records' timestamps must be commit
+	// times too, which they are not if the rule takes them from a column.
 	if !t.SizeLimit || e.commitMillis == 0 || j.tables.list[e.table].ruleSetsTime {
 		return false
 	}
 
 	wellBeforeLoss := j.request.Loss.To.Add(-lookBackMargin).UnixMilli()
+	// The truncation remains a possible cause if Kafka has deleted nothing from the partition, if no record was read, or
+	// if the first record that was read (firstMillis) is older than the row or too close to the loss. The result is true
+	// only if that applies to none of the partitions in which the row's record could be.
 	mayHaveLost := func(p partition) bool {
 		return p.start == 0 || p.recordCount == 0 || p.firstMillis < e.commitMillis || p.firstMillis > wellBeforeLoss
 	}

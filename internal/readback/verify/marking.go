@@ -79,6 +79,8 @@ func rowHash(table int32, id []byte) uint64 {
 
 // collectForCleanup remembers the row e, whose final status is known, for DeleteDelivered or MarkDelivered.
 func (j *joiner) collectForCleanup(e *entry, status Status) {
+	// j.leftovers is set only in CompareLeftovers, which prepares deletions. The rest of this method prepares marking, and
+	// needs the after_publish settings in j.Marking.
 	if j.leftovers != nil {
 		j.collectLeftover(e, status)
 	}
@@ -88,6 +90,7 @@ func (j *joiner) collectForCleanup(e *entry, status Status) {
 		return
 	}
 
+	// Any row counts here, even one that needs no marking. A row that is in flight or ignored is not expected in Kafka.
 	u.hasUndeliveredWithoutID = u.hasUndeliveredWithoutID ||
 		!e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
 	if !e.state.has(needsMarking) {
@@ -98,6 +101,7 @@ func (j *joiner) collectForCleanup(e *entry, status Status) {
 	atLimit := len(u.delivered.list)+len(u.deliveredWithoutID.list) >= maxRepairRows
 
 	switch hash := rowHash(e.table, e.id); {
+	// Remember nothing if the table does not have action: mark, or if there is no room for another delivered row.
 	case !j.tables.marksRows(e), atLimit && status == Delivered:
 	case status != Delivered:
 		u.undelivered.add(hash)

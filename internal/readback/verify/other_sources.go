@@ -29,7 +29,9 @@ type sourceGTIDs struct {
 	lastIsOtherSource bool
 }
 
-// loadSourceGTIDs sets id.sourceGTIDs if the configuration has other sources. scanned is when the last row was read.
+// loadSourceGTIDs sets id.sourceGTIDs if the configuration has other sources. It does nothing in poll mode, where
+// Rows.Binlog is nil, or if there are no rows to compare. scanned is when the last row was read. The recordIdentifier
+// uses the result to decide which row a record may count for.
 func (id *recordIdentifier) loadSourceGTIDs(ctx context.Context, scanned time.Time) error {
 	if id.OtherSources == nil || id.Rows.Binlog == nil || id.store.rowCount == 0 {
 		return nil
@@ -62,6 +64,7 @@ func (o *sourceGTIDs) isFromOtherSource(rec *router.Record) bool {
 	if text := transactionOf(rec); !bytes.Equal(text, o.lastPosition) {
 		g, err := gtid.Parse(string(text))
 		o.lastPosition = append(o.lastPosition[:0], text...)
+		// KindFile is a binlog file and offset in the form of a GTID. Only real GTIDs are attributed to a source.
 		isGTID := err == nil && g.UUID.Kind() != gtid.KindFile
 		o.lastIsOtherSource = isGTID && !o.own.Contains(g) && (o.others == nil || o.others[g.UUID])
 	}

@@ -64,8 +64,9 @@ func (p *insertPairing) endGroup() error {
 	switch {
 	case p.row.seq == 0 || p.paired || p.insert.seq == 0: // there is nothing to pair
 	case p.window != nil && !p.window.HasUpdates && p.row.key != p.insert.key && p.row.periods == p.insert.periods:
-		// The audit saw no UPDATE and the rules are the same, so nothing explains why the topic or key differs. The two
-		// entries may be different rows, and both are compared.
+		// This is the audit (p.window is set), and it saw no UPDATE or DDL. The row and the INSERT have the same rule
+		// periods, but key, the hash of the topic and key, differs. Nothing explains that, so the two entries may be
+		// different rows, and both are compared.
 		p.row.joined |= topicOrKeyChanged
 	// Pair the two, unless the row may have been written after the end of the selected range. Such a row may only have
 	// reused the id of the INSERT.
@@ -104,6 +105,7 @@ func (e *entry) copyFrom(other *entry) {
 func (p *insertPairing) mergeHistory(insert *entry) {
 	row := &p.row
 	switch {
+	// The relay has not published the INSERT if it polls, or if the INSERT precedes the snapshot with which it started.
 	case p.isPolling(), insert.historyCoverage == rulehistory.BeforeSnapshot: // keep what the table's row shows
 	// The INSERT is close to the relay's first start. If the relay started in poll mode, only the row's mark shows which
 	// publisher sent the row, so the row keeps its own historyCoverage.
@@ -120,7 +122,10 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 	}
 
 	// After a schema change, the table's row may no longer yield the record that was published. Kafka may then have the
-	// record of either version, so the INSERT's expected records become alternatives of the row.
+	// record of either version, so the INSERT's expected records become alternatives of the row. A schema change shows in
+	// another number of columns, or in a key that has become empty. It is accepted as the cause only if the value is
+	// unchanged. cannotBeRebuilt means that the table's row lacks something that the rules of its time need, usually a
+	// dropped column.
 	migrated := row.columnCount != insert.columnCount || row.routing.has(hasEmptyKey) && !insert.routing.has(hasEmptyKey)
 	onlyValueIsEqual := row.value == insert.value && row.content != insert.content
 	if row.history.has(cannotBeRebuilt) || migrated && onlyValueIsEqual {
@@ -133,8 +138,12 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 // merge combines insert into p.row, so that one entry stands for both.
 func (p *insertPairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
+	// owner ties a record to a row by the primary key in its position header, and only a table's row has one. The INSERT
+	// takes it because the INSERT may replace the row below.
 	p.paired, insert.owner = true, row.owner
 	insert.state |= row.state & needsMarking // only the table shows whether the row is marked
+	// The time of the INSERT also helps to date the earlier rows of the table. The rule history is merged only outside the
+	// audit, because the audit replaces the row with its INSERT below.
 	t.observeWrittenBy(row, insert.millis)
 	if p.window == nil {
 		p.mergeHistory(insert)
@@ -143,6 +152,7 @@ func (p *insertPairing) merge(insert *entry) {
 	// Comparing contents does not detect every corrected row. The expected record of a poison INSERT leaves out the part
 	// that failed, so it can equal the complete record of the corrected row.
 	corrected := insert.routing.has(isPoison) && !row.routing.has(isPoison)
+	// A row that has changed or is marked as published may have been published by fix, even if its INSERT was skipped.
 	repaired := corrected || row.content != insert.content || p.tables.isMarked(row)
 
 	switch {
@@ -154,7 +164,8 @@ func (p *insertPairing) merge(insert *entry) {
 	case row.routing.has(matchesNoRule) && !insert.routing.has(matchesNoRule) && !p.isPolling():
 		row.copyFrom(insert)
 	// The row is unchanged. It takes the order and the time of its INSERT, so that it can be ordered among deleted rows,
-	// which only the binlog has. It keeps the state that only the table shows.
+	// which only the binlog has. It keeps the state that only the table shows. usesCommitOrder is set if after_publish
+	// deletes the table's rows, with --from both, and in a trace.
 	case t.usesCommitOrder && row.content == insert.content && !corrected:
 		row.kind = kindBinlogRow
 		row.seq = insert.seq

@@ -183,17 +183,22 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			what = kindDeadLetter
 			detail = info.Reason
 			rec.Topic = info.Topic
+			// A topic counts as unknown if the comparison does not use it.
 			if _, valid := r.topics.index[info.Topic]; !valid || info.Reason == string(router.ReasonInvalidTopic) {
 				rec.Topic = ""
 			}
 		}
 
 		e := r.builder.hasher.entryOf(&rec)
+		// If the record has no position header, the topic notes that another publisher writes to it.
 		t.trackOtherPublisher(&e)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis,
 			recordLocation{topic, n, m.Offset}
+		// r.window is set only in the audit, which does not use this flag.
 		e.record |= factIf(wasPublishedByRelay, r.window == nil && !isReplayed(&rec))
 		r.identifier.identifyRecord(&e, &rec)
+		// Some row seems older than the relay's first snapshot. An even older record from the binlog would show that a relay
+		// was already running then, so keep the time of the earliest such record.
 		if r.builder.ruleHistory.hasRowBeforeSnapshot && e.kind == kindRecord {
 			t.trackFirstBinlogRecord(&rec)
 		}
@@ -204,12 +209,16 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			return nil
 		}
 
+		// Tell the search, which stops once each row has a record, about this record.
 		if r.request.StopsAtFirstRecord && e.kind == kindRecord {
 			r.store.targets.markFound(&e)
 		}
+		// In a second comparison, a record with a row's id may also match by its value as a JSON column would format it.
 		if r.builder.normalizesJSON && e.ids.has(hasID) {
 			e.normalizedValue = r.normalizer.hash(rec.Value)
 		}
+		// gtidNumber stays 0 unless this is the audit, the topic is compacted, and the record's position is a GTID. Without a
+		// GTID, the audit relies on the timestamp to tell which record of a key is newer.
 		r.topics.setGTID(&e, transactionOf(&rec))
 		if r.window != nil && e.gtidNumber == 0 && isReplayed(&rec) {
 			// The timestamp is the time of the replay. Keeping it would make the record seem newer than a later row of the same

@@ -85,6 +85,7 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 	// Collect the versions of the rows to publish, and the keys to guard in compacted topics.
 	wanted := &rowsToRepair{list: make([]rowToRepair, 0, r.Repairable), kinds: map[entryKind]bool{}}
 	guard := r.run.newKeyGuard()
+	// The limiter allows bursts of a tenth of a chunk.
 	how, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
 	var noTopic error
 	err = r.findings.each(ctx, func(e *entry) error {
@@ -97,6 +98,7 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 		}
 		wanted.add(e)
 		if r.run.topics.list[e.topic].Compacted {
+			// Adding the key to the map is what makes the guard watch it.
 			guard.hasNewRecord[e.key], how.ChunkRows = false, guardedChunk
 		}
 		return nil
@@ -133,6 +135,8 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 		if err := limit.Wait(ctx); err != nil {
 			return err
 		}
+		// Build the record to send, under the rules of the expected record. ok is false if there is none, as for a poison
+		// row.
 		if ok, err := d.rules.Record(ctx, row, &d.rec); !ok {
 			return err
 		}

@@ -40,6 +40,8 @@ type rowToRepair struct {
 func (w *rowsToRepair) add(e *entry) {
 	row := rowToRepair{version: e.rowVersion(), insertSeq: uint32(min(e.insertSeq, math.MaxUint32))}
 	if e.kind == kindTableRow {
+		// The order of reading is not enough if this row's INSERT precedes that of the previous row, or if the row has an
+		// INSERT but its table is not read in the order of the INSERTs.
 		overtakes := len(w.list) > 0 && row.insertSeq < w.list[len(w.list)-1].insertSeq
 		w.needsSorting = w.needsSorting || overtakes || row.insertSeq > 0 && !e.timing.has(isInInsertOrder)
 	}
@@ -129,6 +131,8 @@ func (r *run) eachRowInRepairOrder(
 	latestSeq := map[binlog.TableName]uint32{} // the highest insertSeq of each table so far
 	err := read(func(row *outboxread.Row) error {
 		insertSeq, ok := wanted.take(&d.entry)
+		// This applies only to a table that is read in the order of writing (Ordered). Otherwise the preceding row says
+		// nothing about this one, and a row without an INSERT keeps 0 and comes first.
 		if table := r.Rows.TableOf(row); !row.FromBinlog && row.Ordered {
 			latestSeq[table] = max(latestSeq[table], cmp.Or(insertSeq, wanted.insertSeqOf(d.entry)))
 			insertSeq = cmp.Or(insertSeq, latestSeq[table])

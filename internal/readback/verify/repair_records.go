@@ -14,13 +14,12 @@ import (
 // dead letters, it must publish the records itself, in the order of the dead letters. This file offers the two steps
 // separately for that purpose: EachRepairRecord builds the records, and MarkRepaired marks the rows afterwards.
 
-// This file has the two halves of a repair, for a caller that publishes the rows in an order of its own.
-
 // EachRepairRecord calls visit with each record that Repair would publish, and with the table and id of its row. The
 // records have the replay header, and the caller may keep them.
 func (r *Report) EachRepairRecord(ctx context.Context, visit func(table, id string, rec *router.Record)) error {
 	now := time.Now()
 	return r.eachRepairable(ctx, func(table string, row *outboxread.Row, d *expectedSet) error {
+		// Build the record to send, under the rules of the expected record. routed is false if the row yields no record.
 		routed, err := d.rules.Record(ctx, row, &d.rec)
 		if routed {
 			visit(table, string(d.id), republish.Marked(&d.rec, now))

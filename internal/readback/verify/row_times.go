@@ -49,6 +49,7 @@ func (ts *tableSet) setCutoffTimes(topics []*topic) {
 // observeWrittenBy notes that the row e already existed at the time millis. If the table is read in the order of its
 // inserts, all earlier rows existed at that time too.
 func (t *table) observeWrittenBy(e *entry, millis int64) {
+	// Only a row from a table that is read in that order says anything about other rows. millis is 0 if it is unknown.
 	if e.kind != kindTableRow || !e.timing.has(isInInsertOrder) || millis == 0 {
 		return
 	}
@@ -89,6 +90,7 @@ func (j *joiner) warnAboutOlderEqualRecord(e *entry) {
 // time may be that of an earlier event. The row may then have been written recently, and be missing instead of expired.
 func (j *joiner) warnIfBackdated(e *entry) {
 	t := j.tables.list[e.table]
+	// The doubt can apply to this row, or to the table's time column. In the second case, the row's INSERT removes it.
 	tableMayBeBackdated := t.mayBeBackdated && !e.hasBinlogInsert()
 	if e.timing.has(mayBeBackdated) || tableMayBeBackdated {
 		j.caveats.markIncomplete("rows of table %s whose timestamp is older than the records in Kafka are not checked, "+
@@ -131,6 +133,8 @@ func (ts *tableSet) isCoveredByLoss(e *entry, exact bool) bool {
 			e.history.has(coverageIsCertain):
 			return false // the relay cannot have skipped a row from before its first start
 		case millis == 0:
+			// A row without a time may be in any loss. The exception is a loss from the audit and a row from before the relay
+			// began to publish its table.
 			return l.Reason != loss.Audit || e.historyCoverage != rulehistory.BeforeStart
 		case exact || l.Reason == loss.Audit:
 			return !time.UnixMilli(millis).Before(l.From) && !l.EndedBefore(time.UnixMilli(millis-roundingMillis))

@@ -47,7 +47,7 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 		src.floors = src.Rows.FindMinIDs(ctx, src.request.Selection)
 	}
 
-	// A request with an ID is a trace, which may not need the binlog.
+	// A request with an ID is a trace, which may not need the binlog. The empty Scan asks for no particular order.
 	err := src.eachTableRow(ctx, outboxread.Scan{}, visit)
 	if err != nil || !src.readsBinlog() || src.request.ID != "" && !src.traceNeedsBinlog() {
 		return err
@@ -58,6 +58,9 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 // eachTableRow visits the selected rows of the tables.
 func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
 	q := &src.request
+	// A time range for a table without a time column is an error only with --from table, and only if the request lists no
+	// ids and no possible loss is open. During a loss, rows whose time is before the range are read too if they may have
+	// been written within it. To check a loss without ids, even a configured time zone is not trusted.
 	how.AllowNoTimeColumn = q.From != FromTable || src.selectsByID || len(src.losses) > 0
 	how.IncludeBackdated, how.AnyZone = len(src.losses) > 0, src.isForLossWithoutIDs()
 	how.Partition = q.Partition
@@ -76,10 +79,11 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		}
 
 		src.Progress.Begin("reading table " + t.Name.String())
+		// floors has the first ids that eachRow has found, if it looked for them. dating describes the table's time column.
 		how.Bounds = src.floors[t.Name].Bounds()
 		dating, err := src.Rows.ReadTable(ctx, t, src.tableSelection(), how, visit)
 		// A table without a key cannot be searched by id. That is no error if the binlog can supply its rows, or during the
-		// search for equal rows.
+		// search for equal rows, for which withEqualRows clears q.IDs.
 		if src.selectsByID && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || q.IDs == nil) {
 			continue
 		}
@@ -91,6 +95,8 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		known.wasRead = true
 		known.ruleSetsTime = t.Timestamp != ""
 		known.mayBeBackdated = dating.Backdated
+		// Rows take the order of their INSERTs where they are likely to be listed among deleted rows: if after_publish
+		// deletes rows, with --from both, and in a trace.
 		known.usesCommitOrder = t.Policy.Deletes() || q.From == FromBoth || q.ID != ""
 		// While withEqualRows searches for equal rows, q.IDs is nil. The report does not list that search as coverage.
 		if !src.selectsByID || q.IDs != nil {
@@ -106,6 +112,8 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.Row) error) (err error) {
 	src.Progress.Begin("reading rows from the binlog")
 
+	// The reader calls OnUnreadable for a part of the binlog whose rows it cannot read. Warn only once, and not about a
+	// part that begins after the selected range.
 	src.Rows.OnUnreadable = func(l loss.Loss) {
 		if until := src.request.Until; !src.hasUnreadableBinlog && (until.IsZero() || l.From.Before(until)) {
 			src.warnBinlogUnreadable(l.Detail)
@@ -207,6 +215,9 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 // row could have an equal record, it remembers the record's content hash for withEqualRows.
 func (src *rowSource) rememberSharedContent(d *expectedSet) {
 	needsOwn := d.positionHash != 0 && src.needsOwnPosition(&d.entry)
+	// There is nothing to look for if the request lists no ids, the record's id is unique, or the row has no record at
+	// all. Nor is there if the record has a position header and counts only with this row's primary key in it (needsOwn),
+	// because an equal row's record cannot then be mistaken for it.
 	if src.request.IDs == nil || d.ids.has(hasUniqueID) || d.routing.has(matchesNoRule) || needsOwn {
 		return
 	}
@@ -241,6 +252,8 @@ func (src *rowSource) withEqualRows(read rowReader) rowReader {
 				return nil
 			}
 			err := src.builder.buildExpected(ctx, row, &d)
+			// Visit only equal rows. Leave out a row from before the relay began to publish its table, because the relay has
+			// published no record for it.
 			if err != nil || !src.sharedContents[d.content] || d.historyCoverage == rulehistory.BeforeStart {
 				return err
 			}

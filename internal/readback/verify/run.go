@@ -81,13 +81,15 @@ func (r *run) readKafkaAndJoin(ctx context.Context, addInFlight func() error) (*
 	if err != nil {
 		return nil, err
 	}
+	// The search for single records must know the first offset that Kafka retains before it reads anything.
 	if r.stopsAtFirstRecord() {
 		if err := r.topics.loadStartOffsets(ctx, topics); err != nil {
 			return nil, err
 		}
 	}
 
-	// Try the recent records first. They suffice if every row is found, or if there can be no older records.
+	// Try the recent records first. They suffice if every row is found, or if there can be no older records. absentRows
+	// counts the rows whose status an older record could change.
 	report, err := r.compareAtDepth(ctx, depthRecent, addInFlight)
 	if err != nil || report.absentRows == 0 ||
 		!slices.ContainsFunc(r.planner.topicsToRead(depthAll), r.planner.mayHaveOlderRecords) {

@@ -46,6 +46,8 @@ func (r *run) loadRelayState(ctx context.Context) error {
 
 	q := &r.request
 	for _, l := range c.Losses {
+		// Keep the losses that overlap the request in both table and time. A request for all tables, or for a pattern, is
+		// taken to overlap the tables of every loss.
 		selected := q.Table == router.TableName{} || q.Table.IsPattern() || lossIncludesTable(l, q.Table)
 		// A loss of a table that no rule covers has not really ended, because the relay still moves past its rows.
 		endedBefore := l.EndedBefore(q.Since) && len(r.tablesWithoutRule(l)) == 0
@@ -53,11 +55,13 @@ func (r *run) loadRelayState(ctx context.Context) error {
 			r.losses = append(r.losses, l)
 		}
 	}
+	// The loss that the request is for counts as open even if the checkpoint does not list it.
 	if q.Loss != nil && !r.losses.Has(q.Loss.ID) {
 		r.losses = append(r.losses, *q.Loss)
 	}
 
-	// The running relay may use another source.mode than this command does.
+	// The running relay may use another source.mode than this command does. c.Polling is the relay's mode, and Rows.Binlog
+	// is nil if this command is configured for poll mode.
 	switch {
 	case c.Polling && r.Rows.Binlog != nil:
 		return r.assumePolling(ctx)
@@ -109,6 +113,8 @@ func (r *run) assumePolling(ctx context.Context) error {
 // loadCheckpoint returns the checkpoint after which rows are in flight. It returns nil if the comparison needs no
 // checkpoint, or if the checkpoint cannot be read, in which case it adds a warning to the report.
 func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
+	// The checkpoint is not needed in poll mode, which has no position, or for Debezium's records. Without rows, it is
+	// still needed if the binlog is read and this is not a trace (request.ID), because addInFlight also warns about halts.
 	nothingToCheck := r.store.rowCount == 0 && (!r.readsBinlog() || r.request.ID != "")
 	if r.Rows.Binlog == nil || r.request.Debezium || nothingToCheck {
 		return nil
@@ -135,6 +141,7 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	}
 
 	r.builder.warnIfRulesChanged(rulehistory.Decode(c.RuleHistory))
+	// While the relay's snapshot of a table is unfinished, that table's rows without a record count as in flight.
 	for _, t := range r.tables.list {
 		same := func(s checkpoint.SnapshotTable) bool { return strings.EqualFold(s.Table, t.name) }
 		t.inSnapshot = c.Snapshot.Reading() && slices.ContainsFunc(c.Snapshot.Tables, same)
@@ -182,12 +189,14 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			return err
 		}
 
+		// If the row was corrected after this INSERT, only its id shows that it is in flight.
 		r.poisonRows.rememberIDInFlight(row)
 		if d.routing.has(matchesNoRule) {
 			return nil
 		}
 
 		oldest = min(oldest, row.Micros)
+		// A poison row does not halt the relay if a skip names its transaction, or the row itself as "transaction#number".
 		skipped := func(s checkpoint.Skip) bool {
 			return s.Position == string(row.Position) || s.Position == fmt.Sprintf("%s#%d", row.Position, row.Number)
 		}
@@ -195,6 +204,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			r.caveats.warnIfRelayHalts(&d)
 		}
 
+		// With Request.DetectsChangedRows, leave the INSERT out unless a selected row still equals it. A changed row is then
+		// not reported as in flight.
 		if !r.store.mayBeInFlight(row, &d.expectedRecord) {
 			return nil
 		}

@@ -32,9 +32,11 @@ type runParams struct {
 }
 
 // isPolling reports whether the relay polls, so that its progress is shown by the rows' marks and not by a position.
+// Rows.Binlog is nil if this process is configured for poll mode.
 func (p *runParams) isPolling() bool { return p.Rows.Binlog == nil || p.pollingCheckpoint != nil }
 
-// readsBinlog reports whether the comparison may read rows from the binlog, including rows that were deleted.
+// readsBinlog reports whether the comparison may read rows from the binlog, including rows that were deleted. A --where
+// condition is SQL, which only the tables can evaluate.
 func (p *runParams) readsBinlog() bool {
 	request := &p.request
 	return p.Rows.Binlog != nil && request.Where == "" && request.From != FromTable
@@ -45,6 +47,8 @@ func (p *runParams) readsBinlog() bool {
 // done only for an ordinary request with --since, and only if no possible loss is open.
 func (p *runParams) mayNarrowTables() bool {
 	request := &p.request
+	// The request must read both the tables and the binlog, and select by time and not by id. If the losses could not be
+	// read, one may be open.
 	readsBoth := p.readsBinlog() && request.From != FromBinlog && !p.isPolling()
 	byTime := !request.Since.IsZero() && request.ID == "" && !p.selectsByID
 	plain := !request.Strict && !request.OnlyUnmarked && !request.Debezium
@@ -52,6 +56,7 @@ func (p *runParams) mayNarrowTables() bool {
 }
 
 // stopsAtFirstRecord reports whether the comparison may stop reading Kafka once it has found one record for each row.
+// While a possible loss is open, all records are read even if the request would allow stopping.
 func (p *runParams) stopsAtFirstRecord() bool {
 	return p.request.StopsAtFirstRecord && len(p.losses) == 0
 }
@@ -93,6 +98,9 @@ func (p *runParams) tablesWithoutRule(l loss.Loss) []string {
 	rules, selected := p.Rows.Router.Tables(), p.request.Table
 	return slices.DeleteFunc(slices.Clone(l.Tables), func(text string) bool {
 		name, _ := router.ParseTableName(text) // the relay wrote the name, so it is valid
+		// The second argument of Covers says whether to ignore case. For a loss that reports a table without a rule, only a
+		// rule with the exact spelling counts. A table is removed if a rule covers it, or if the request selects other
+		// tables.
 		covers := func(rule router.TableName) bool { return rule.Covers(name, l.Reason != loss.UnwatchedTable) }
 		return slices.ContainsFunc(rules, covers) || selected != router.TableName{} && !selected.Covers(name, true)
 	})
@@ -102,6 +110,7 @@ func (p *runParams) tablesWithoutRule(l loss.Loss) []string {
 func lossIncludesTable(l loss.Loss, table router.TableName) bool {
 	return len(l.Tables) == 0 || slices.ContainsFunc(l.Tables, func(text string) bool {
 		name, err := router.ParseTableName(text)
+		// To be safe, a name that cannot be parsed matches any table, and case is ignored (true).
 		return err != nil || name.Covers(table, true)
 	})
 }
@@ -114,6 +123,7 @@ func (p *runParams) markedBeforeLoss(row *outboxread.Row) bool {
 	}
 
 	marked := row.MarkedMillis()
+	// marked is 0 if the row has no time of marking. The column may lack fractions, so allow for a second of rounding.
 	return marked > 0 && marked+roundingMillis <= p.request.Loss.From.UnixMilli()
 }
 
@@ -130,11 +140,13 @@ func (p *runParams) treatsAbsentAsMissing() bool {
 // for rows that the relay has not published from the binlog. An equal record with a binlog position must then belong to
 // another row.
 func (p *runParams) needsOwnPosition(e *entry) bool {
+	// has is true if any of the given flags is set, so the record must have neither the row's id nor a unique id.
 	return p.selectsByID && p.request.Strict && p.request.From == FromTable && !e.ids.has(hasRowID|hasUniqueID)
 }
 
 // mayEqualOtherRow reports whether another row could have a record equal to that of e. That is possible if the record
-// has no id, or has an id that other tables or sources may use too.
+// does not have the row's own id. Outside the audit, it is also possible if other tables or sources may use the same id
+// (SharedIDs), and nothing else in the record makes the id unique.
 func (p *runParams) mayEqualOtherRow(e *entry) bool {
 	return !e.ids.has(hasRowID) || p.window == nil && p.SharedIDs && !e.ids.has(hasUniqueID)
 }

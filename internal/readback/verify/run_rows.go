@@ -71,6 +71,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			named, _ := rowid.Of("", row.Table.Columns, row.Cells)
 			r.tables.list[number].key, e.keyID = named.Key, named.IDs.String()
 		}
+		// autoIncrement is set if the table's ids are collected, so that id gaps can reveal deleted rows.
 		if s := r.tables.list[number].autoIncrement; s != nil {
 			e.rowSerial = s.add(row)
 		}
@@ -108,6 +109,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		if r.request.Visit != nil && !row.FromBinlog {
 			r.request.Visit(r.tables.list[number].name, string(row.ID), &d.rec)
 		}
+		// Remember what is needed later to find other rows with an equal record, and to tell whether the row has changed
+		// since an INSERT that is in flight. Each call does nothing unless the request needs it.
 		r.source.rememberSharedContent(&d)
 		r.store.rememberEnvelopes(row, &d)
 		if r.onRow != nil {
@@ -129,6 +132,9 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 // this row. It also makes sure that the comparison reads that topic, from a time early enough for the row.
 func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expectedRecord) (err error) {
 	e := &f.entry
+	// r.window is set only in the audit, which may know further reasons why the record need not be identical. The
+	// identifier ties a table's row to its primary key. positionHash is 0 if the rule omits the position header, in which
+	// case the record cannot be looked up by that key.
 	e.inexact |= r.window.inexactFactsOf(f)
 	r.identifier.identifyRow(e, row.Position)
 	if f.positionHash != 0 {
@@ -142,6 +148,8 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expect
 		return err
 	}
 
+	// A record that is too large explains the row's absence only if the poison policy was skip in a rule period in which
+	// the relay may have read the row.
 	e.routing |= factIf(isOversized, f.skipPolicyPeriods&e.expectedPeriods != 0 &&
 		r.exceedsSizeLimit(&f.rec, r.topics.list[e.topic]))
 	r.topics.setGTID(e, row.Position)
@@ -150,9 +158,13 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expect
 		e.partition = r.Kafka.PartitionOf(&f.rec, r.topics.list[e.topic].Partitions)
 	}
 
+	// Kafka is read from the time of the oldest row. A row does not count if it has no record, or if it is outside the
+	// range and was read only to see whether it is still pending.
 	if !e.routing.has(matchesNoRule) && !e.timing.has(timeIsOutsideRange) {
 		r.store.oldestMillis = min(r.store.oldestMillis, e.millis)
 	}
+	// The audit keeps a start time of its own. Earlier rules may have given the record an older timestamp than the current
+	// rules would, so include that timestamp, unless the row is marked as failed or was skipped.
 	if w := r.window; w != nil && e.routing.has(usesEarlierRules) && !e.state.has(isFailedOrSkipped) && e.millis > 0 {
 		w.oldestMillis = min(w.oldestMillis, e.millis)
 	}

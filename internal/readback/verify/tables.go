@@ -53,6 +53,8 @@ func (ts *tableSet) rowNameOf(e *entry) rowName {
 
 // isMarked reports whether the row e was read from its table and is marked there as published.
 func (ts *tableSet) isMarked(e *entry) bool {
+	// No flag stands for "published". A row in a table with action: mark is published if it has none of the flags for the
+	// other states: pending, failed, or an unknown status value.
 	return e.kind == kindTableRow && !e.state.has(isUnmarked|isFailedOrSkipped|hasUnpolledStatus) && ts.marksRows(e)
 }
 

@@ -78,7 +78,8 @@ type partition struct {
 	shared *kafkaread.Shared // see ReadBounds.Shared
 }
 
-// isAbsent reports whether the topic does not exist, as far as Kafka shows.
+// isAbsent reports whether the topic does not exist, as far as Kafka shows. The placeholder without a name has no
+// partitions either, and nor has a topic to which Kafka denies access, so both are excluded.
 func (t *topic) isAbsent() bool { return t.name != "" && t.Partitions == 0 && t.deniedErr == nil }
 
 // hasOlderRecords reports whether Kafka retains records from before the offset at which the first read begins.
@@ -117,6 +118,8 @@ func (ts *topicSet) numberOf(ctx context.Context, name string, former bool) (_ i
 	if name != "" {
 		t.Topic, err = ts.describe(ctx, name)
 	}
+	// The audit (ts.window is set) can continue without a topic to which Kafka denies access, and any comparison can
+	// continue without a former topic. See eachAllowed.
 	if (ts.window != nil || former) && kafkaread.Denied(err) {
 		err = nil // describeTopics asks again later, and notes the denial
 	}
@@ -219,6 +222,7 @@ func (ts *topicSet) anyNeedsFullRead() bool {
 // absentTopic returns the name of the topic of the row e if that topic does not exist and publishing would not create
 // it. Otherwise it returns "".
 func (ts *topicSet) absentTopic(e *entry) string {
+	// Publishing creates the topic if the relay creates topics itself (Enabled), or lets the broker do so (ByBroker).
 	if t, create := ts.list[e.topic], ts.Kafka.CreateTopics; t.isAbsent() && !create.Enabled && !create.ByBroker {
 		return t.name
 	}

@@ -93,6 +93,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 		}
 
 		read, rules = append(read, shown), append(rules, tracedRules(d))
+		// The limit applies separately to the rows in the tables and to the others, which are INSERTs from the binlog.
 		if len(inTable) > maxTraced || len(read) > len(inTable)+maxTraced {
 			return fmt.Errorf(`more than %d rows match; add --since, or use "outbox-relay verify --where"`, maxTraced)
 		}
@@ -115,6 +116,8 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 	if slices.ContainsFunc(report.run.topics.list, (*topic).mayHaveUnreadCopies) {
 		trace.Notes = append(trace.Notes, "duplicates of the record were not counted; use --json to count them")
 	}
+	// A trace by another column than the id (IDColumn) can match further rows that were deleted. Warn if it has found
+	// rows, but the binlog begins later than the requested range.
 	if since := report.BinlogSince; len(read) > 0 && s.IDColumn != "" && since.After(s.Since) {
 		trace.Notes = append(trace.Notes, "deleted rows are shown only since "+formatTime(since)+", when the binlog begins")
 	}
@@ -183,6 +186,7 @@ func newTracedRow(row *outboxread.Row) TracedRow {
 		c := Column{Name: row.Table.Columns[i].Name}
 		if text := row.AppendText(nil, i); cell.State != event.CellNull {
 			c.Value = truncateForDisplay(text)
+			// If the state of the cell is not CellValue either, its value was not read and is unknown.
 			c.Truncated = len(text) > maxShownBytes || cell.State != event.CellValue
 		}
 		t.Columns = append(t.Columns, c)

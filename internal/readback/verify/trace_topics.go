@@ -68,6 +68,7 @@ func (v *Verifier) readRuleTopics(ctx context.Context, s topicSearch, visit func
 		if err != nil {
 			return err
 		}
+		// For each partition, get the offsets from the first record at or after s.since (recentFrom) to the end.
 		parts, err := v.offsetsSince(ctx, map[string]int32{name: partitions}, s.since.UnixMilli())(name)
 		if err != nil {
 			return err

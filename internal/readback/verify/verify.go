@@ -131,6 +131,7 @@ func (v *Verifier) Verify(ctx context.Context, q Request) (*Report, error) {
 		return nil, errors.New("poll mode does not read the binlog; leave out --from")
 	}
 
+	// A MySQL partition is selected in the SELECT statement, so such a request reads only the tables.
 	if q.Partition != "" {
 		q.From = FromTable
 	}

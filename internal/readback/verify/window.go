@@ -99,6 +99,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	r := v.newRun(Request{ListedStatuses: []Status{Missing, Different, Unknown, Expired, InFlight, BeforeHistory}})
 	r.builder.useHistory(history)
 
+	// Rows.Binlog is nil in poll mode.
 	polls := v.Rows.Binlog == nil
 	w := &Window{windowParams: windowParams{verifier: r.Verifier, oldestMillis: math.MaxInt64},
 		run: r, add: r.rowAdder(ctx)}
@@ -112,6 +113,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	} else {
 		r.store.unpaired = r.newSmallSorter() // pairs the rows from the tables with their INSERTs
 	}
+	// A polled row's position is its table and primary key, which a row of another source can have too.
 	w.positionsAreAmbiguous = moved || polls && v.OtherSources != nil
 
 	// timestamps has the columns from which rules take their records' timestamps, and created is the name of the
@@ -126,18 +128,23 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	// Kafka is read by timestamp, so track the earliest timestamp that a record of the rows can have. The time of a row
 	// from a table is its record's timestamp only if a rule takes the timestamp from a column.
 	r.onRow = func(row *outboxread.Row, d *expectedSet) error {
+		// d.millis is the timestamp of the expected record, or 0 if that is unknown. A table's row that is marked as failed
+		// is ignored too, because the relay has normally not published it.
 		if d.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
 			return nil
 		}
 		w.oldestMillis = min(w.oldestMillis, d.millis)
 
+		// row.Mutable has the indexes of the columns that the relay may have changed since the INSERT.
 		isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
 		if !slices.ContainsFunc(row.Mutable, isTimestamp) {
 			return nil
 		}
 
 		// Marking may have overwritten the timestamp column, as it does with updated_at, so the record may be older than the
-		// column shows. Use the row's creation time instead. If that is unknown too, flag the row.
+		// column shows. Use the row's creation time instead. If that column is absent or empty, or marking changes it too,
+		// flag the row, so that it is not reported as missing when the read may have begun too late. Only poll mode needs the
+		// flag, because binlog mode compares the INSERT, which has the original timestamp.
 		if i := row.Column(created); i < 0 || d.writtenMillis == 0 || slices.Contains(row.Mutable, i) {
 			d.timing |= factIf(markingChangedTime, polls)
 		} else {
@@ -171,7 +178,7 @@ func (w *Window) Add(row *outboxread.Row, how AddOptions) error {
 	}
 
 	// The row was not counted, so building its expected record has failed. If the row can be routed, the cause must be its
-	// schema.
+	// schema. Only Route's error matters, so the commit time is given as 0.
 	if _, routing := w.run.Rows.Route(row, 0, new(router.Record)); routing != nil {
 		return ErrColumnMismatch
 	}
@@ -186,9 +193,12 @@ func (w *windowParams) inexactFactsOf(d *expectedRecord) inexactFacts {
 	}
 
 	// A row that may have been updated is matched by its id and key, which a row of another table or source may share.
+	// This applies if the caller has set MaybeUpdated, ids are shared (SharedIDs), and the record's id is not unique. It
+	// does not apply if the expected record already allows for another value, as it does when marking changes the value.
 	mayShareID := w.rowInexact == valueMayDiffer && w.verifier.SharedIDs && !d.inexact.has(valueMayDiffer) &&
 		!d.ids.has(hasUniqueID)
-	// A record with neither an id nor a reliable position cannot be tied to one row.
+	// A record with neither an id nor a reliable position cannot be tied to one row. positionHash is 0 if the rule omits
+	// the position header.
 	isUnidentifiable := !d.ids.has(hasID) && (w.positionsAreAmbiguous || d.positionHash == 0)
 
 	return w.rowInexact | factIf(mayShareIDAndKey, mayShareID) |
@@ -217,6 +227,7 @@ func (w *windowParams) mayBelongToOtherRow(e *entry) bool {
 	if w == nil {
 		return false
 	}
+	// In binlog mode, a record without an id is tied to this pass only by its transaction, which needs w.Transactions.
 	ofAnyTransaction := !e.ids.has(hasID) && w.verifier.Rows.Binlog != nil && w.Transactions == nil
 	return e.inexact.has(hasNoIDOrPosition) || ofAnyTransaction
 }
@@ -302,8 +313,9 @@ func (w *Window) Compare(ctx context.Context, bounds ReadBounds) (*Report, error
 				return nil, fmt.Errorf("topic %s: %w", t.name, kafkaread.ErrOpenTransaction)
 			}
 
-			// A start of 0 tells the classification that retention cannot have removed a row's record. That holds if everything
-			// that Kafka has deleted is before the offsets at which the rows' records can be.
+			// p.start is the first offset that Kafka retains. Setting it to 0 tells the classification that retention cannot
+			// have removed a row's record. That holds if Kafka retains an offset before the start of the read (recentFrom), or
+			// still has everything from the caller's From offset on.
 			if from, _ := bounds.From.of(t.name, int32(n)); p.start < p.recentFrom || p.start <= from {
 				p.start = 0
 			}
@@ -350,6 +362,7 @@ func (w *Window) rangesToRead(ctx context.Context, topics []*topic, bounds ReadB
 	return func(t *topic) ([]partition, error) {
 		parts, err := since(t.name)
 		var later []partition
+		// Until applies if it is set, except in a wide read of a compacted topic.
 		if err == nil && until != nil && (!bounds.Wide || !t.Compacted) {
 			later, err = until(t.name)
 		}
@@ -375,12 +388,16 @@ func (bounds *ReadBounds) narrow(t *topic, parts, later []partition) []partition
 			p.shared = bounds.Shared
 		}
 
+		// recentFrom is where the read begins. The caller's offset replaces the one that was found by time, unless it is past
+		// the end of the partition. A wide read takes it only if it is earlier. If a wide read has no such offset and does
+		// not begin at 0, it may have missed older records.
 		from, known := bounds.From.of(t.name, n)
 		if known && from <= p.end && (!bounds.Wide || from < p.recentFrom) {
 			p.recentFrom = from
 		}
 		p.startWasGuessed = bounds.Wide && !known && p.recentFrom > 0
 
+		// Stop at the caller's To offset, unless that is before the start. Then stop at the time Until, if that is earlier.
 		if to, known := bounds.To.of(t.name, n); known && p.recentFrom <= to {
 			p.end = min(p.end, to)
 		}
