@@ -62,6 +62,8 @@ type rowName string
 // an id, because ids are percent-encoded.
 const deletedPrefix = "\x00"
 
+// nameOf returns the rowName of a row. rowid.Of finds the row's id in its primary key or its column id, and needs no
+// table name for that. loss.ID percent-encodes its arguments, so the id, the key and the position contain no spaces.
 func nameOf(row *outboxread.Row) rowName {
 	if named, ok := rowid.Of("", row.Table.Columns, row.Cells); ok {
 		return rowName(named.IDs.String() + " " + loss.ID(named.Key...))
@@ -84,6 +86,7 @@ func (r *unsentCollector) add(table string, name rowName, reason string, cause e
 	text, deleted := strings.CutPrefix(string(name), deletedPrefix)
 	id, key, hasID := strings.Cut(text, " ")
 	for _, u := range r.groups {
+		// One command must serve the whole group, so ids and positions are never mixed, nor are deleted and existing rows.
 		sameGroup := u.Table == table && u.Key == key && u.Reason == reason && u.byPosition != hasID && u.Deleted == deleted
 		if sameGroup && u.idListBytes+len(id) < maxIDListBytes {
 			u.IDs = append(u.IDs, id)
