@@ -42,10 +42,12 @@ func (d candidateDeletion) isConfirmed() bool { return d.awaitedInsert == nil }
 // was reported less than loss.EarlyDeleteInterval ago.
 func (w *transactionWatch) WantsDeletes(source *event.Table, txHasInserted bool) bool {
 	t := w.detector.layoutOf(source)
+	// Either nobody wants the reports, or the table has no layout because its columns do not fit the rules.
 	if w.detector.OnEarlyDelete == nil || t == nil {
 		return false
 	}
 
+	// These are the two cases at the top of this file. statementTime is the time of this DELETE in the binlog.
 	mayBeEarly := txHasInserted || t.marksRows
 	return mayBeEarly && w.statementTime.Sub(t.lastEarlyDelete) >= loss.EarlyDeleteInterval
 }
@@ -112,7 +114,8 @@ func (w *transactionWatch) reportEarlyDeletions() {
 	}
 }
 
-// rulesIgnoreRow reports whether the rules deliberately leave the row with these cells unpublished.
+// rulesIgnoreRow reports whether the rules deliberately leave the row with these cells unpublished. It routes the row
+// into the reusable buffer d.finalRecord. Only the outcome is used, so the row's position and number are left empty.
 func (d *Detector) rulesIgnoreRow(t *tableLayout, cells []event.Cell) bool {
 	defer d.finalRecord.Release()
 	outcome, _ := d.routes.Route(t.binding, cells, router.Meta{}, 0, &d.finalRecord)
@@ -122,6 +125,7 @@ func (d *Detector) rulesIgnoreRow(t *tableLayout, cells []event.Cell) bool {
 // isPending reports whether a row is not yet marked: its status is pending or, in a table without a status column, its
 // published_at is NULL. It returns false if the table has neither column.
 func (t *tableLayout) isPending(cells []event.Cell) bool {
+	// A column's index is -1 if the table does not use that column. At most one of these two columns is used.
 	if t.publishedAtColumn >= 0 {
 		return cells[t.publishedAtColumn].State == event.CellNull
 	}

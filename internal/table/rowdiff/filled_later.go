@@ -31,19 +31,23 @@ func (w *transactionWatch) filledLaterEntry(t *tableLayout, before, after []even
 		return nil
 	}
 
+	// Report nothing if the row's age is unknown, if the row is too old to be a placeholder, or if the old and the new
+	// values yield the same record. fillUnchanged completes after, in place, with the columns that the binlog left out.
 	written, known := w.detector.writtenAt(t, before)
 	if !known || w.statementTime.Sub(written) >= maxPlaceholderAge ||
 		w.detector.sameRecord(t, before, fillUnchanged(after, before)) {
 		return nil
 	}
 
-	// If the router rejects the old values, the row was a poison row. Kafka then has no placeholder, and this update is
-	// the correction that the operator was asked to make.
+	// route builds the record of the old values in the reusable buffer insertedRecord, and returns a reason if the router
+	// rejects them. The row was then a poison row, so Kafka has no placeholder, and this update is the correction that the
+	// operator was asked to make.
 	defer w.detector.insertedRecord.Release()
 	if w.detector.route(t, before, &w.detector.insertedRecord) != "" {
 		return nil
 	}
 
+	// entry is nil if the rules ignore the row or its updates.
 	entry := w.newEntry(t, rowlist.FilledLater, after)
 	if entry != nil {
 		entry.Topic = w.detector.insertedRecord.Topic

@@ -38,6 +38,7 @@ type Options struct {
 func (o *Options) Silences(table router.TableName, foldCase bool) bool {
 	silent := false
 	for i := range o.Rules {
+		// Skip the rules that cannot match any row of the table. LeavesOut tests a list, so it gets a list of one rule.
 		if o.Rules[i:i+1].LeavesOut(binlog.TableName(table), foldCase) {
 			continue
 		}
@@ -127,7 +128,8 @@ func (d *Detector) sameRecord(t *tableLayout, inserted, final []event.Cell) bool
 }
 
 // route fills rec with the record of a row. It returns the poison reason if the router rejects the row, and ""
-// otherwise.
+// otherwise. Every row is routed with the same empty position, commit time and row number, so two records can differ
+// only because of the rows' values.
 func (d *Detector) route(t *tableLayout, cells []event.Cell, rec *router.Record) router.Reason {
 	_, err := d.routes.Route(t.binding, cells, router.Meta{}, 0, rec)
 	if poison, ok := errors.AsType[*router.Poison](err); ok {

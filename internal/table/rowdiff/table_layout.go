@@ -90,7 +90,8 @@ func mayChange(before, after event.Cell) bool {
 	return after.State != event.CellAbsent && !before.SameBytes(after)
 }
 
-// changesKey reports whether an update changes a key column. A column that the before image omits does not count.
+// changesKey reports whether an update changes a key column. A column that the before image omits does not count. A
+// minimal before image has the whole primary key, so that affects only a table whose key is just the column named id.
 func (t *tableLayout) changesKey(before, after []event.Cell) bool {
 	return slices.ContainsFunc(t.keyColumns, func(i int) bool {
 		return before[i].State != event.CellAbsent && mayChange(before[i], after[i])

@@ -62,6 +62,7 @@ type rowChange struct {
 // saved changes have grown so large that the reader should call Compare now.
 func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, txHasInserted bool) (full bool) {
 	t := w.detector.layoutOf(source)
+	// Nothing is reported if the table's columns do not fit the rules, or if all of its rules have "on_update: ignore".
 	if t == nil || t.ignoresUpdates {
 		return false
 	}
@@ -73,7 +74,8 @@ func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, 
 	}
 
 	// Classify the update on the assumption that an earlier transaction has inserted the row. If this transaction has
-	// inserted nothing into the table, that assumption is certainly true.
+	// inserted nothing into the table, that assumption is certainly true. The update may set a marked row back to pending,
+	// or change the record of a recent row. If it does neither, the entry stays nil.
 	var entryIfOlder *rowlist.Entry
 	if t.returnsToPending(before, after) {
 		entryIfOlder = w.newEntry(t, rowlist.PendingAgain, fillUnchanged(after, before))
@@ -111,6 +113,7 @@ func (w *transactionWatch) keepsIDAndRecord(t *tableLayout, before, after []even
 // changeOf returns the saved change of the row with these cells, and adds an empty change if the row has none yet.
 func (w *transactionWatch) changeOf(t *tableLayout, cells []event.Cell) *rowChange {
 	w.identityBuffer = t.appendIdentity(w.identityBuffer[:0], cells)
+	// Cells are matched by their index, so a change that was saved for another number of columns cannot be used.
 	if c := w.changesByIdentity[string(w.identityBuffer)]; c != nil && len(c.cells) == len(cells) {
 		return c
 	}
@@ -168,6 +171,7 @@ func (w *transactionWatch) compareRow(row *binlog.Row) {
 	w.confirmDeletionOf(w.identityBuffer)
 
 	c := w.changesByIdentity[string(w.identityBuffer)]
+	// Stop if the row has no saved update, or if the update has another number of columns and so cannot be applied.
 	if c == nil || len(c.cells) != len(row.Cells) {
 		return
 	}
@@ -186,6 +190,7 @@ func (w *transactionWatch) newEntry(t *tableLayout, reason rowlist.Reason, cells
 		return nil
 	}
 
+	// If the cells do not identify the row, the entry has no id and only counts the row.
 	row, _ := rowid.Of(t.name, t.Columns, cells)
 	return &rowlist.Entry{Table: t.name, Reason: reason, Key: row.Key, ID: row.IDs.String(), Rows: 1}
 }
