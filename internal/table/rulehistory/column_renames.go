@@ -74,6 +74,7 @@ func (r Renames) Bind(rules *router.Router, t *event.Table) (*router.Binding, er
 //
 // The search follows the renames forwards and then backwards, but never mixes the two directions. For example, if a was
 // renamed to x, and much later b was renamed to x, a mixed search would get from a to b, which is a different column.
+// Only the renames whose table or pattern matches t are followed, which is what covers tests.
 func (r Renames) indexByOtherName(t *event.Table, column string) int {
 	table := router.TableName{Schema: t.Schema, Name: t.Name}
 	index := func(name string) int {

@@ -63,6 +63,7 @@ func Decode(text string) *History {
 
 	data, err := io.ReadAll(io.LimitReader(r, maxDecodedBytes))
 	var in storedHistory
+	// A valid history has at least the current period, and no more periods than a PeriodSet has bits for.
 	if err != nil || json.Unmarshal(data, &in) != nil || len(in.Periods) == 0 || len(in.Periods) > maxPeriods {
 		return nil
 	}

@@ -35,6 +35,7 @@ func FollowRenames(
 	// An earlier catch-up may be unfinished, and the position may now go back over transactions that it has already
 	// published. Remove these transactions from that catch-up, so that their rows are not published twice.
 	for i := range h.Renames.Tables {
+		// Unread is set only for a table with a catch-up, and CaughtUp once that catch-up has finished.
 		if t := &h.Renames.Tables[i]; t.Unread != nil && !t.CaughtUp {
 			t.Unread = gtid.Minus(t.Unread, c.GTIDSet)
 		}
@@ -56,7 +57,8 @@ func FollowRenames(
 			t.Layout = nil // the purged transactions may have changed the table's columns
 		}
 
-		// Set up a catch-up for the transactions that the binlog still has.
+		// Set up a catch-up for the transactions that the binlog still has. t.Resume is the relay's position before the
+		// rename, and t.Layout has the table's columns just after the rename, with which the reader decodes its rows.
 		if unread = gtid.Minus(unread, oldest); !unread.IsEmpty() {
 			t.Passed, t.Unread = gtid.Minus(gtid.Minus(c.GTIDSet, t.Resume), oldest), unread
 			position.Subtract(t.Passed)
@@ -68,7 +70,9 @@ func FollowRenames(
 		t.Read, t.Resume, t.Layout = nil, nil, nil
 		followed = append(followed, *t)
 
-		// List the new name in c.Tables, so that the next session does not treat the table as new.
+		// List the new name in c.Tables, so that the next session does not treat the table as new. c.Tables has the tables
+		// and patterns of the previous rules. If it lists the old name itself, and no new rule matches that name, the new
+		// name takes its place.
 		if slices.Contains(c.Tables, from.String()) && !router.Watches(watched, from.String()) {
 			c.Tables = replaceName(c.Tables, from.String(), to.String())
 			if !t.Replaced { // a different table that was created under the new name inherits no history

@@ -163,9 +163,11 @@ func (h *History) Since(t time.Time) *History {
 
 	oldest := t.Add(-clockSlack).UnixMilli()
 	recent := &History{Periods: h.Periods, Renames: h.Renames}
+	// Drop the periods that ended before t, allowing for clock differences. The current period has no End, and remains.
 	for recent.Periods[0].End != nil && recent.Periods[0].End.At < oldest {
 		recent.Periods = recent.Periods[1:]
 	}
+	// The periods that were dropped from h matter only if they lasted until t or later.
 	if h.ForgottenUntil != nil && h.ForgottenUntil.At >= t.UnixMilli() {
 		recent.ForgottenUntil = h.ForgottenUntil
 	}
@@ -210,6 +212,7 @@ func (h *History) RulesRemovedSince(t time.Time) (removed Rules) {
 	var seen []string // the tables and patterns that have rules in a later period
 	for _, p := range slices.Backward(h.Periods) {
 		for _, rule := range p.Rules {
+			// The rule's period ended at or after t, and no later period has a rule for its table.
 			if p.End != nil && p.End.At >= t.UnixMilli() && !slices.Contains(seen, rule.Table) {
 				removed = append(removed, rule)
 			}

@@ -150,6 +150,7 @@ func (s *Start) locate(table string, row *Row) (_ boundarySide, certain bool) {
 	}
 
 	rowSide := s.sideOf(row)
+	// In binlog mode, the side of an INSERT is final. It is certain if the start has a position to compare the GTID with.
 	if row.FromBinlog && !s.Polled {
 		return rowSide, s.Position != nil
 	}
@@ -170,7 +171,9 @@ func (s *Start) locate(table string, row *Row) (_ boundarySide, certain bool) {
 		rowSide = before
 	}
 
-	// A poller publishes the rows that are pending when it starts, however old they are.
+	// A poller publishes the rows that are pending when it starts, however old they are. The row may have been one of them
+	// if the table could not be read at the start (!known), or if the table had pending rows and the row's id does not
+	// rule it out. An autoIncrement of 0 means that the row has no such id.
 	amongPendingRows := content.Pending && (autoIncrement == 0 || autoIncrement >= content.FirstPending)
 	mayHaveWaited := s.Polled && (!known || amongPendingRows)
 	if !mayHaveWaited {
@@ -248,6 +251,7 @@ func (t *TableHistory) Locate(row *Row) (p RowLocation) {
 		if rowSide != after && !isBefore {
 			p.ExpectedPeriods |= 1 << i
 		}
+		// A period that ended before the row is still possible if a wrong time zone could explain the difference.
 		if rowSide != after || row.WrittenMillis <= period.End.At+maxZoneDiffMillis {
 			p.PossiblePeriods |= 1 << i
 		}
@@ -261,6 +265,7 @@ func (t *TableHistory) Locate(row *Row) (p RowLocation) {
 	// If the table had no rules at the time of the row, a snapshot may have read the row when the table next got rules.
 	// The expected period is then the first later period in which the table had rules.
 	if !watched {
+		// Subtracting 1 sets all bits below the first expected period, so the mask removes the periods before it.
 		later := t.watchedPeriods &^ (p.ExpectedPeriods - 1)
 		p.ExpectedPeriods = later & -later // keeps only the lowest bit
 	}
@@ -289,6 +294,7 @@ func (t *TableHistory) coverageOf(row *Row, watched bool) (_ Coverage, certain b
 		}
 	}
 
+	// Unless the row is certainly after the last dropped period, its rules may be among those that were dropped.
 	if forgottenUntil := t.history.ForgottenUntil; forgottenUntil != nil && forgottenUntil.sideOf(row) != after {
 		return RulesForgotten, row.FromBinlog
 	}
@@ -323,7 +329,8 @@ func (t *TableHistory) coverageByStarts(row *Row, watched bool) (_ Coverage, cer
 // that the rules yield for the row. position is the row's position header, without the "#" and the row number.
 func (t *TableHistory) Skipped(row *Row, position []byte, rec *router.Record) bool {
 	return slices.ContainsFunc(t.history.Skips, func(s Skip) bool {
-		// The skip of a topic lists transactions, so only an INSERT from the binlog can be matched with it.
+		// The skip of a topic lists transactions, so only an INSERT from the binlog can be matched with it. The time test
+		// rules out a later transaction that has reused one of the GTIDs.
 		if s.Transactions != nil {
 			return row.FromBinlog && s.Topic == rec.Topic && row.WrittenMillis <= s.At+commitSlackMillis &&
 				s.Transactions.Contains(row.Transaction)
@@ -333,11 +340,14 @@ func (t *TableHistory) Skipped(row *Row, position []byte, rec *router.Record) bo
 		name := s.Position[:max(strings.LastIndexByte(s.Position, '#'), 0)]
 		switch {
 		case row.WrittenMillis > s.At+maxZoneDiffMillis, !bytes.Equal(s.ID, rec.ID), !strings.EqualFold(s.Table, t.name):
+			// This is another row: it is newer than the skip in every time zone, or it has another id or table.
 			return false
 		case len(s.ID) > 0:
-			// The id identifies the row. Ignore the row number, which depends on which tables were watched.
+			// The id identifies a row from a table. An INSERT must also be in the skipped transaction. Ignore the row number,
+			// which depends on which tables were watched.
 			return !row.FromBinlog || name == string(position)
 		}
+		// The row has no id, so only its exact position identifies it.
 		return s.Position == string(position) || s.Position == fmt.Sprintf("%s#%d", position, row.Number)
 	})
 }

@@ -95,10 +95,13 @@ func (t *TableHistory) HasPermitForOversized(
 	row *Row, topic string, exceeds func(recordsize.Limit) bool, currentLimit func() recordsize.Limit,
 ) bool {
 	return slices.ContainsFunc(t.history.Permits, func(p Permit) bool {
+		// If the permit had no oversized rows in this topic, p.Limits[topic] is the zero Limit, which no record exceeds.
 		if !p.mayCover(row) || !exceeds(p.Limits[topic]) {
 			return false
 		}
 
+		// The range runs from the commit of the permit's first row to that of its last, widened because a row's time is not
+		// exactly its commit time.
 		isInPermitTime := row.WrittenMillis >= p.Since-clockSlack.Milliseconds() &&
 			row.WrittenMillis <= p.Until+transactionMillis
 		return isInPermitTime || exceeds(currentLimit())

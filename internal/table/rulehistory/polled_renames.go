@@ -28,6 +28,7 @@ func (r *Recorder) NotePolledRename(from, to router.TableName, watched []string,
 	}
 
 	// Remove any earlier rename to the same name. Polled renames have no GTID, so add would take t for a duplicate.
+	// dropUnfollowed removes the matching entries, except those whose rule has already been changed to the new name.
 	r.renames.dropUnfollowed(func(old TableRename) bool { return old.Polled && old.To == to })
 	r.renames.add(t)
 	r.renamesChanged = true
@@ -40,6 +41,8 @@ func (r *Recorder) NotePending(table router.TableName, pending bool, now time.Ti
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	// Find the entry in which the table waits for a rule. Its field Written makes the relay report the problem, so it
+	// follows pending. mutableRename also notes that the list must be saved.
 	i := slices.IndexFunc(r.renames.Tables, func(t TableRename) bool { return t.Polled && t.Read != nil && t.To == table })
 	switch {
 	case i >= 0 && r.renames.Tables[i].Written != pending:
@@ -62,7 +65,8 @@ func (r *Recorder) KeepPolled(exists func(router.TableName) bool) {
 			return false
 		}
 
-		// If LeftBehind is true, From and To are the same name, so the existence of From shows nothing.
+		// LeftBehind is true for a table of a vacated pattern (see NotePending). From and To are then the same name, so the
+		// existence of From does not show that another table has taken it.
 		return !exists(t.To) || !t.LeftBehind() && exists(t.From)
 	}) || r.renamesChanged
 }

@@ -67,7 +67,8 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 		return ""
 	}
 
-	// Separate the tables that the previous session already published from the tables that are new.
+	// Separate the tables that the previous session already published from the tables that are new. c.Time is the time of
+	// the last save, so it is zero on the first start, when all tables are new.
 	here := o.newBoundary(c, now)
 	firstStart := c.Time.IsZero()
 	var kept, added []string
@@ -106,6 +107,7 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 		h.Periods = append(h.Periods, Period{Rules: o.Rules})
 	}
 
+	// Remember the patterns that lost their rule while their tables were being renamed; see vacated_patterns.go.
 	h.Renames.Vacated = o.vacatedPatterns(ctx, c, h.Renames)
 	h.dropOldPeriods(o.Audited(c.Audit))
 	if !o.Polls { // a poller marks a skipped row as failed, so the table itself records the skip
@@ -360,6 +362,7 @@ func (h *History) rewind(position *gtid.Set) (changed bool) {
 // its time, because "checkpoint move" has checked the rows up to that time.
 func (h *History) backdateStarts(commit int64) (changed bool) {
 	for _, s := range h.allStarts() {
+		// commit is 0 if the session has not published anything yet.
 		if commit > 0 && commit < s.At && !s.Planned {
 			s.EarliestAt, s.At = commit-transactionMillis, commit
 			changed = true

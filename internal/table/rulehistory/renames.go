@@ -97,6 +97,7 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 			// A new table has taken the old name, so the rule applies to the new table.
 			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.From, table) }) || changed
 		case e.Kind == ddl.Drop:
+			// The renamed table is gone, so it no longer needs a rule. The same applies if its whole schema is dropped.
 			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.To, table) }) || changed
 		case e.Kind == ddl.DropSchema:
 			changed = r.dropUnfollowed(func(t TableRename) bool {
@@ -107,6 +108,7 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 			changed = r.dropUnfollowed(func(t TableRename) bool {
 				return t.sameName(t.From, table) || t.sameName(t.To, from)
 			}) || changed
+			// The rename of a table that had no rule is not recorded.
 			if firstCoveringRule(watched, from, s.FoldCase) == "" {
 				continue
 			}
@@ -137,6 +139,7 @@ func (r *Renames) NoteReplacements(
 			return e.Kind != ddl.Drop && e.Kind != ddl.Truncate && t.sameName(router.TableName(e.Table), to)
 		}
 
+		// No real rename from the old name is recorded, and yet the statement shows that a table has the new name.
 		if r.Waiting(from, to) < 0 && slices.ContainsFunc(s.Effects, appears) {
 			changed = r.add(t) || changed
 		}
@@ -204,6 +207,8 @@ func (t *TableRename) Within(position *gtid.Set) bool {
 // It applies the renames since that time in order, so after the renames a to b and b to c, it returns c for a.
 func (r Renames) NameNow(table router.TableName, micros int64) router.TableName {
 	for _, t := range r.Tables {
+		// Two kinds of entries are not real renames: a different table that appeared under the new name (Replaced), and a
+		// table that kept its name but lost the rule of its pattern (LeftBehind).
 		changedName := !t.Replaced && !t.LeftBehind()
 		if changedName && micros <= t.Micros && t.sameName(t.From, table) {
 			table, micros = t.To, t.Micros
@@ -221,6 +226,7 @@ func (r Renames) RenamedTo(table binlog.TableName) binlog.TableName {
 // the rows of these tables under the old names.
 func (r Renames) FormerNames() (names []binlog.TableName) {
 	for _, t := range r.Tables {
+		// As in NameNow, only real renames count.
 		if t.Followed && !t.Replaced && !t.LeftBehind() {
 			names = append(names, binlog.TableName(t.From))
 		}

@@ -23,6 +23,7 @@ type UnwatchedRenames []TableRename
 // was removed while the pattern's other tables were being renamed (see TableRename.LeftBehind).
 func (r Renames) Strays(watched []string) (unwatched UnwatchedRenames) {
 	for _, t := range r.Tables {
+		// A Replaced entry is left out, because its table was not renamed. It appeared under a name that a rule expects.
 		if t.Read != nil && !t.Replaced && t.hasLostRule(watched) { // Read is set only while a table waits for a rule
 			unwatched = append(unwatched, t)
 		}
@@ -71,6 +72,7 @@ func (r *Recorder) NoteInsert(table router.TableName) {
 	defer r.mu.Unlock()
 
 	for i, t := range r.renames.Tables {
+		// Only the table's first row changes its entry (Written), so later rows cause no further save of the checkpoint.
 		if t.Read != nil && !t.Written && t.To == table {
 			r.mutableRename(i).Written = true
 		}

@@ -42,7 +42,8 @@ func (o *Options) vacatedPatterns(ctx context.Context, c *checkpoint.Checkpoint,
 			continue
 		}
 
-		// The first rename may be in the part of the binlog that the relay has not read yet.
+		// The first rename may be in the part of the binlog that the relay has not read yet. o.Unread blocks while it reads
+		// that part, and returns the renames in it. Poll mode has no binlog to read.
 		canReadAhead := !o.Polls && o.Unread != nil
 		if known.hasRenameOutOf(pattern, rules) ||
 			canReadAhead && o.Unread(ctx, c.GTIDSet, c.Tables).hasRenameOutOf(pattern, rules) {
@@ -80,6 +81,7 @@ func (r *Recorder) NoteLeftBehind(table router.TableName, position *gtid.Set, mi
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	// An earlier call has already added the table, as a rename to its own name.
 	if r.renames.Waiting(table, table) >= 0 {
 		return
 	}
@@ -94,11 +96,13 @@ func (r *Recorder) NoteLeftBehind(table router.TableName, position *gtid.Set, mi
 	}
 
 	// position may have been moved back so that another table can catch up. This table still had its rule when those
-	// transactions were first read, so its rows in them are already published.
+	// transactions were first read, so its rows in them are already published. CatchUps(false) returns the unfinished
+	// catch-ups, and c.Passed has the transactions that one of them reads again.
 	for _, c := range r.renames.CatchUps(false) {
 		t.Read.AddSet(c.Passed)
 	}
 
+	// A catch-up for this table will start from Resume.
 	t.Resume = t.Read
 	r.renamesChanged = r.renames.add(t) || r.renamesChanged
 }
