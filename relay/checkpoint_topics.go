@@ -63,7 +63,8 @@ func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
 	}
 
 	// The publisher's offsets stay in memory between sessions. If another instance has been active since, that instance
-	// may already have reported a truncation, which these outdated offsets would reveal a second time.
+	// may already have reported a truncation, which these outdated offsets would reveal a second time. c.Instance is the
+	// instance that saved c, and ForgetEnds drops all offsets from memory.
 	if c.Instance != r.o.Instance {
 		topics.ForgetEnds()
 	}

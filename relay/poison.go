@@ -189,12 +189,15 @@ func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy,
 		policy = h.o.PoisonPolicy(int(rule))
 	}
 
+	// The skip of a topic is not in h.skips. It arrives in the row's error, and is treated like a skip of this row.
 	skip := h.skips.find(poison.Position, poison.Table, poison.ID)
 	if withTopic, ok := errors.AsType[topicSkippedError](poison.Err); ok {
 		skip = &checkpoint.Skip{DeadLetter: withTopic.deadLetter}
 	}
 
 	switch {
+	// A skip overrides the rule's policy. But if it asks for a dead letter and the rule has no dead-letter topic, the
+	// policy stays as it is.
 	case skip == nil:
 	case !skip.DeadLetter:
 		policy.Action = SkipPoison
@@ -218,6 +221,7 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 	if deadLettering && isDeadLetter(rec, policy.Topic) {
 		// rec is itself a dead letter, which the dead-letter topic has rejected. Its row has been reported already.
 		instead = fallbackDeadLetter(rec, poison, time.Now())
+		// fallbackDeadLetter returns a copy to try next, or nil to halt. Warn if it has removed the value from that copy.
 		if instead != nil && instead.Value == nil && rec.Value != nil {
 			h.warnValueLost(poison)
 		}
@@ -225,6 +229,7 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 	}
 
 	h.reportFailure(poison)
+	// The audit finds a dead letter that the policy made. It must be told about every other row; see onSkipped.
 	if byOperator || !deadLettering {
 		h.onSkipped(poison.Position)
 	}
@@ -239,6 +244,7 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 	}
 
 	if !deadLettering {
+		// Warn, unless the skip came from fix, which publishes the row from its table.
 		if !byOperator || !h.takeCorrected(poison) {
 			h.o.Logger.Warn("poison record skipped", attrs...)
 		}
@@ -273,6 +279,8 @@ func (h *poisonHandler) takeCorrected(poison *Poison) (found bool) {
 // reportFailure reports a failed row to onReproducibleFailure if possible, and otherwise to onFailed.
 func (h *poisonHandler) reportFailure(poison *Poison) {
 	failed := h.onFailed
+	// evident is true if the router has rejected the row, or a skip of its topic covers it. It is false for a rejection by
+	// Kafka or by the schema, which routing the row again would not reveal.
 	if h.onReproducibleFailure != nil && poison.evident() {
 		failed = h.onReproducibleFailure
 	}

@@ -16,6 +16,8 @@ import (
 // if the table has no id column. If neither is known, the row is only counted.
 func (s *saver) recordDroppedRow(poison *Poison) {
 	found := rowlist.Entry{Table: poison.Table, Reason: rowlist.Reason(poison.Reason), Rows: 1}
+	// loss.ID encodes a value in the format of --ids. rowName already has that format, with the names of all key columns
+	// in one string, which loss.SplitID turns into a list.
 	if poison.ID != "" {
 		found.ID = loss.ID(poison.idText())
 	} else if poison.rowName.Key != "" {

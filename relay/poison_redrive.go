@@ -90,6 +90,8 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 // If the result has a Subject, its value has not been encoded with its schema yet, and must go through the [Encoder].
 func Redrive(rec *router.Record) (*router.Record, error) {
 	d, ok := ReadDeadLetter(rec)
+	// If the partition or the timestamp was the fault and no header has its value, the router could not derive that value
+	// from the row. The record is then incomplete, although its reason is in redrivableReasons.
 	partitionUnknown := d.Reason == string(router.ReasonInvalidPartition) && d.Partition == router.AnyPartition
 	timestampUnknown := d.Reason == string(router.ReasonInvalidTimestamp) && d.Timestamp < 0
 	switch {

@@ -101,7 +101,8 @@ func (c *problemCollector) finish(st *Status) {
 		c.add(c.o.DeadLetters.Problems()...)
 	}
 	if c.o.PendingRows != nil && st.Role == RoleActive {
-		// The argument says whether the relay has caught up. Until then, it is normal that rows are pending.
+		// The argument says whether the relay has caught up: it is ready, runs no snapshot, and is less than a minute behind.
+		// Until then, it is normal that rows are pending.
 		c.add(c.o.PendingRows.Problems(st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds())...)
 	}
 
@@ -112,6 +113,7 @@ func (c *problemCollector) finish(st *Status) {
 	// List sorts the problems, gives them ids, and merges each problem into the problem that causes it.
 	st.Problems = problem.List(st.Name, c.problems)
 	for i, p := range st.Problems {
+		// WithFix adds the fix commands, which need the problem's id. c.o.advice adds the relay's flags to a command.
 		st.Problems[i] = p.WithFix(c.o.advice)
 		// WithAnswer suggests "fix --nothing-deleted", which would be wrong if rows are known to have been deleted.
 		if !c.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
@@ -123,6 +125,7 @@ func (c *problemCollector) finish(st *Status) {
 		c.addStallEffects(st.Stall, st.Problems)
 	}
 
+	// If the problems include rows that are not in Kafka, qualify rewrites the audit's summary to say so.
 	if st.Audit != nil {
 		st.Audit.qualify(st.Problems)
 	}
@@ -153,6 +156,8 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 	for i := range c.problems {
 		p := &c.problems[i]
 		t, waits := topics[p.Topic]
+		// Consider only the stalls of topics that have waiting rows. A stall that follows from a poison row is left out,
+		// because it is shown as an effect of that halt.
 		if p.Code != problem.TopicStalled || !waits || slices.Contains(p.Follows, problem.PoisonRow) {
 			continue
 		}
@@ -163,6 +168,8 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 			continue
 		}
 
+		// Countable lets WithFix offer to publish the corrected rows. That requires fix to count all waiting rows in advance,
+		// which it cannot do during a snapshot.
 		p.Steps, p.Countable = slices.Clip(p.Steps), st.Snapshot == nil
 		// Polling and snapshots read the rows from the table again after a restart, so they would see an UPDATE.
 		if st.Source.Mode == "poll" || st.Snapshot != nil {
@@ -180,6 +187,7 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Problem) {
 	for i := range list {
 		p := &list[i]
+		// RowsWait is true if the problem's rows are only delayed, as in a stall or an outage, and need no repair.
 		if p.RowsWait() && p.Rows.Count > 0 {
 			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, fmt.Sprintf("at least %s waiting, the oldest for %s",
 				quote.Counted(p.Rows.Count, "row is", "rows are"), quote.Span(p.Waited)))
@@ -199,6 +207,9 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 	}
 
 	p := &list[i]
+	// x.OthersFlow means that nothing blocks the other topics. If stallEffect is empty nevertheless, Kafka has
+	// acknowledged nothing since the newest stall began. The phrase for that case is left out if the cause is a poison
+	// row.
 	if c.stallEffect != "" {
 		p.Effects = append(p.Effects, c.stallEffect)
 	} else if p.Code == problem.TopicStalled && x.OthersFlow && p.Reason != "poison" {
@@ -212,6 +223,7 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 		p.Effects = append(p.Effects,
 			"the spool has room for another "+quote.Bytes(*x.RoomBytes)+" of waiting rows; after that, all topics wait")
 	}
+	// Show the remaining time only if it is known, and the binlog has not been purged already.
 	if x.HeadroomSeconds != nil && c.purgedRowsErr == nil {
 		p.Effects = append(p.Effects,
 			"MySQL keeps the binlog of the waiting rows for another "+quote.Span(wholeSeconds(*x.HeadroomSeconds)))

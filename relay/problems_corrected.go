@@ -26,6 +26,7 @@ func (o *Options) withoutCorrectedRows(c *checkpoint.Checkpoint, st *Status) *ch
 	shown.Filled = nil
 	for _, n := range c.Filled {
 		// n lists the updated rows of one table. Hide all of them if each of their topics is covered by another problem.
+		// n.Topics has the topics of those rows, or is nil if they are not known.
 		mayHaveRows := func(topic string) bool { return !o.topicRowsAlreadyListed(topic, n.Table, c, st) }
 		if n.Topics != nil && !slices.ContainsFunc(n.Topics, mayHaveRows) {
 			continue
@@ -55,11 +56,15 @@ func (st *Status) haltsAtLargeRowOf(table string) bool {
 // Kafka has never acknowledged a record for the topic, and its rows are either waiting or were skipped with the topic.
 // The check needs no row ids, so it works even if there are more rows than a row list can store.
 func (o *Options) topicRowsAlreadyListed(topic, table string, c *checkpoint.Checkpoint, st *Status) bool {
+	// written tracks the topics for which Kafka has acknowledged a record, and c.TopicIDs is its stored form. The topic is
+	// certainly unwritten only if c.TopicIDs is empty, or if Lacks reports that only other topics were written.
 	written := o.Wiring.Topics
 	if written == nil || c.TopicIDs != "" && !written.Lacks(topic) { // the topic may have been written
 		return false
 	}
 
+	// The rows are still waiting for the topic, or a skip of a topic has discarded them or made dead letters of them. For
+	// the last two, only the reason is checked, and not which topic was skipped.
 	if st.Stall != nil && slices.ContainsFunc(st.Stall.Topics, func(t StalledTopic) bool { return t.Topic == topic }) {
 		return true
 	}
@@ -85,8 +90,9 @@ func (o *Options) rowAlreadyListed(n *rowlist.TableRows, id string, c *checkpoin
 		return true
 	}
 
-	// MayWait is true for every id, even "", if the ids of some pending dead letters are unknown. Its answer for a real id
-	// then proves nothing.
+	// MayWait reports whether a row may have a pending dead letter. It is true for every id, even "", if the ids of some
+	// pending dead letters are unknown. Its answer for a real id then proves nothing. It takes the id's plain value, which
+	// SplitID decodes from the format of the row list.
 	deadLetters := o.Wiring.DeadLetters
 	allNamed := deadLetters != nil && !deadLetters.MayWait(n.Table, "")
 	return allNamed && deadLetters.MayWait(n.Table, loss.SplitID(id)[0])

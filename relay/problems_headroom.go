@@ -70,6 +70,7 @@ func (w *headroomWatch) lastServer(src binlog.Status) (login binlog.Login, uuid 
 // because a purge is most dangerous then. A metric is absent while its value is unknown, for example if the account may
 // not list the binlogs.
 func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
+	// Distance is the function that queries the source. Without it, the headroom is not monitored.
 	if w.o.Distance == nil {
 		return
 	}
@@ -107,6 +108,7 @@ func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 			wait = time.Second // no query was sent, so an early retry costs nothing
 		}
 
+		// A SourceError, such as a missing privilege, needs an operator, so it is logged once. Other errors are only retried.
 		var refused *binlog.SourceError
 		if errors.As(err, &refused) && !warned {
 			w.log.Warn("cannot read the binlog retention headroom", "err", err)
@@ -129,9 +131,9 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 	w.saved.mu.Unlock()
 	src := w.sourceStatus()
 
-	// The first checkpoint has no binlog file and offset, and a stall can keep that checkpoint for a long time. The
-	// tracker's position then serves to find out the retention. Its distance from the oldest binlog is not the
-	// checkpoint's distance, so that part of the result is set to 0 below.
+	// The first checkpoint has no binlog file and offset, and a stall can keep that checkpoint for a long time. So if rows
+	// are held, which Oldest reports, the tracker's position serves to find out the retention. Its distance from the
+	// oldest binlog is not the checkpoint's distance, so that part of the result is set to 0 below.
 	_, stalled := w.held.Oldest()
 	usesTrackerPosition := stalled && file == ""
 	if usesTrackerPosition {
@@ -176,7 +178,8 @@ func (w *headroomWatch) purgeNearProblem(lag time.Duration) (problem.Problem, bo
 			"so binlogs that it needs may be purged in %s",
 			quote.Span(kept.Retention), quote.Span(lag), quote.Span(kept.Retention-lag))
 	case kept.Oldest && kept.Purged && lag > 3*w.o.Heartbeat:
-		// The condition includes the lag, because a relay that keeps up may also be in the oldest binlog for a moment.
+		// The position is in the oldest of several binlogs, on a server that has purged binlogs before. A relay that keeps up
+		// may also be there for a moment, so the lag must be more than a few heartbeats too.
 		p.What = fmt.Sprintf("the relay's position is in the oldest binlog that the source keeps, %s from its beginning, "+
 			"so the next purge would remove it", quote.Bytes(kept.Before))
 	}

@@ -131,7 +131,9 @@ func (s *lossState) dismiss(id string) bool {
 		return true
 	}
 
-	// If an earlier call has removed the loss and the save is still outstanding, a repeated call succeeds too.
+	// If an earlier call has removed the loss and the save is still outstanding, a repeated call succeeds too. The stored
+	// checkpoint then still has the id. But with unsaved losses, the id may be gone from s.open because its loss was
+	// extended, which is no dismissal.
 	dismissalIsBeingStored := s.stored.Has(id) && s.unsaved == nil
 	found := s.open.Has(id) || dismissalIsBeingStored
 	s.open = s.open.Without(id)
@@ -166,6 +168,8 @@ func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 	}
 
 	audit := s.auditor.Status()
+	// Through is the commit time up to which the audit has checked the rows. It is zero until the first pass has ended,
+	// and Since is used instead. l.From is the beginning of the loss's time range.
 	if through := cmp.Or(audit.Through, audit.Since); !through.IsZero() && through.Before(l.From) {
 		l.From = through
 	}
@@ -178,6 +182,7 @@ func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 // The result goes into h.widened, and the binlog reader's error in h is not modified. A retry may return the same error
 // value, which the status may be reading concurrently through the previous halt.
 func (r *Relay) extendHaltLoss(h *HaltError) {
+	// unread is the binlog reader's description of the rows that a skip may discard, or nil if there is none.
 	unread := h.unread()
 	if s := r.currentSession(); unread != nil && s != nil {
 		h.widened = new(s.extendToUnauditedRows(*unread))
@@ -253,6 +258,8 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 
 	r.saveSoon()
 	for {
+		// The dismissal is durable once the stored list has caught up with the current list, and no longer has the id. An
+		// instance that stops being active clears its lists, which must not be mistaken for a save.
 		if open, stored := losses.openAndStored(); r.active() && open.Equal(stored) && !stored.Has(id) {
 			return "dismissed " + quote.Terminal(id), nil
 		}

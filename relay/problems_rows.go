@@ -73,7 +73,8 @@ type updatedRowRecorder struct {
 	lastWarnedAt   atomic.Int64 // the Unix time of the last warning in the log
 }
 
-// ignoresUpdates reports whether all rules of a table have on_update: ignore.
+// ignoresUpdates reports whether all rules of a table have on_update: ignore. It passes true to Silences, so that table
+// names are compared without regard to case.
 func (o *Options) ignoresUpdates(table string) bool {
 	name, err := router.ParseTableName(table)
 	return err == nil && o.Updates.Silences(name, true)
@@ -125,6 +126,7 @@ func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 
 	table := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()
 	named, _ := rowid.Of(table, row.Table.Columns, row.Cells)
+	// n is the table's row list of updated rows. n.IDs has a positive count for each id that it lists.
 	if n := u.problems.Updated().Of(table); n != nil && n.IDs[named.IDs.String()] > 0 {
 		halt.Poison.Advise(problem.Run(problem.Publish,
 			"an UPDATE has changed this row since its INSERT; to publish its final values, skip it and then run",
@@ -167,7 +169,9 @@ func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction,
 	}
 
 	// After a restart, MySQL 5.7 sets AUTO_INCREMENT from the rows that are still in the table, so it can reuse the ids of
-	// deleted rows. ReviewIDs returns a problem if a restart explains why an id went back.
+	// deleted rows. ReviewIDs returns a problem if a restart explains why an id went back. RecordHighestID updates the
+	// highest id that the checkpoint stores. wentBack is true if this is the table's first row in a later binlog file, as
+	// after a restart, and its id is not above that highest id. An id of 0 means that the row has no integer id.
 	if tx.FromMySQL57() && id > 0 && w.o.ReviewIDs != nil {
 		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
 		if before, wentBack := w.problems.RecordHighestID(table, row); wentBack {
@@ -209,6 +213,7 @@ func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, 
 	if highest > 0 && w.o.RaiseIDs != nil {
 		raise = w.o.RaiseIDs(table, highest+1)
 	}
+	// The problem's id is derived from its code and the date, so a dump that is read again is not stored twice.
 	w.storeProblem(stored.NewProblem(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
 		raise, problem.Do("tell the owners of the consumers that these rows are duplicates")))
 }

@@ -50,6 +50,7 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 		return
 	}
 
+	// withoutCorrectedRows hides the updated rows that a halt, a stall, a skip or a dead letter already reports.
 	found.add(stored.SessionProblems(r.o.withoutCorrectedRows(c, st))...)
 	for _, n := range c.Updated {
 		u := DescribeUpdated(&n, r.o.advice)
@@ -67,6 +68,7 @@ func (r *Relay) hasStoredProblem(id string) bool {
 	}
 
 	c := r.history.last.Load()
+	// stored.Has finds possible losses too, so they are excluded here.
 	return stored.Has(c, id) && !c.Losses.Has(id)
 }
 
@@ -76,6 +78,8 @@ func (r *Relay) dismissStoredProblem(ctx context.Context, id string) (string, er
 	// The dismissal is repeated in each round, because a new session may have loaded the problem again.
 	for r.hasStoredProblem(id) {
 		if s := r.currentSession(); s != nil {
+			// The saver builds the next checkpoint. The problem is either in its list of problems or, for renamed tables, in its
+			// rule history.
 			s.saver.problems.Dismiss(id)
 			if renamedTables := s.strays(); renamedTables.HaveID(id) {
 				s.saver.rules.Dismiss(renamedTables)

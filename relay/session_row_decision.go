@@ -91,6 +91,8 @@ func (r *rowDecider) wasReadDuringStall(id gtid.GTID) bool {
 
 // haltIfKnownPoison returns a *HaltError if Kafka rejected the current row in the previous session, and otherwise nil.
 func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
+	// reached is true for the rejected row and for any later row of its transaction, and false if knownPoison is nil.
+	// c.from.name is the text of the transaction's GTID.
 	if r.knownPoison.reached(c.from.name, c.row.Number) {
 		return &HaltError{Poison: r.knownPoison.poison, commitMicros: c.from.commitMicros}
 	}
@@ -100,12 +102,15 @@ func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 // decide applies steps 2 to 4 to the current row. outcome and routeErr are the results of routing the row. decide may
 // encode or replace c.rec, and may block for the network to do so.
 func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.Outcome, routeErr error) rowDecision {
+	// Look up the skip for step 3 first, because step 2 needs publishedBeforeSkip: the row's topic was skipped, but this
+	// row was no longer waiting by then. In poll mode, find also counts the row as skipped.
 	skip, publishedBeforeSkip := r.skips.find(&c.rec, &c.from, c.row.Number)
 	rereads := r.rereadFilter != nil && outcome != 0 // 0 means an error other than a poison row
 	if rereads && r.rereadFilter.alreadyPublished(c.rec.Topic, routeErr, publishedBeforeSkip, c.from.name, c.row.Number) {
 		return rowDecision{action: actionOmit}
 	}
 
+	// Step 3. Every outcome other than Ignored and Routed has an error, and leaves the row rejected.
 	d := rowDecision{action: actionReject, cause: routeErr, skip: skip}
 	switch outcome {
 	case router.Ignored:
@@ -114,6 +119,7 @@ func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.O
 		d = r.skipOrEncode(ctx, &c.rec, skip)
 	}
 
+	// Step 4. A row that is skipped with its topic cannot halt the relay, so it needs no permit.
 	if r.permit == nil || d.action == actionSkipTopic {
 		return d
 	}
@@ -180,6 +186,7 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 	if state == "" { // the permit does not allow this row, so the relay halts
 		return permitNotApplied
 	}
+	// After the permit's last row, later rows need not be looked up.
 	if r.permit.IsLast(insert) {
 		r.permit = nil
 	}
@@ -188,9 +195,11 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 	// therefore treat the row as skipped, even if its corrected version is published.
 	r.poison.reportFailure(poison)
 	r.poison.onSkipped(poison.Position)
+	// IsLost means that the row is still poison or has been deleted from its table, so no version of it can be published.
 	if state.IsLost() {
 		log.Warn("poison record discarded by the operator")
 	}
+	// ConsumeRow returns a record only for a corrected row that has yet to be published.
 	if rec == nil {
 		return permitOmitsRow
 	}

@@ -39,10 +39,12 @@ type Skipper interface {
 // Skip blocks until the skip is stored in the checkpoint. If ctx ends first, Skip returns an error, but the request
 // stays pending. It is safe for concurrent use.
 func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (string, error) {
+	// A skip starts a new session. That would lose the held rows of a stalled topic if MySQL has purged their binlog.
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
 
+	// Refuse the skip if the dead-letter topic does not exist or may not be written, because the relay would then stall.
 	var warning string
 	if h, _ := r.halts.get(); deadLetter && h != nil && h.Poison != nil {
 		var err error
@@ -135,6 +137,7 @@ func planSkip(h *HaltError) skipPlan {
 		// This instance took over without a checkpoint. The effect is that of "checkpoint set"; see commandToResolve.
 		return skipPlan{effect: "publish everything in the binlogs again, once this instance is stopped"}
 	case errors.As(h.Source, &source) && !h.atStart:
+		// The binlog reader failed during a session. An error from before the session began (atStart) cannot be skipped.
 		return planSourceSkip(source).withPossibleLoss(h.unread(), source.Reason)
 	}
 	return skipPlan{}
@@ -161,6 +164,8 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 			set = new(gtid.Set)
 			set.Add(one)
 		}
+		// Without a valid GTID, there is nothing to skip. ReasonDiverged means that the server is missing transactions that
+		// the relay has read. That takes the removal of GTIDs, as in the first case, and adding one would not help.
 		if err != nil || set.IsEmpty() || e.Reason == binlog.ReasonDiverged {
 			return skipPlan{}
 		}
@@ -179,6 +184,7 @@ func (p skipPlan) withPossibleLoss(unread *loss.Loss, cause binlog.Reason) skipP
 	p.possibleLoss = unread
 	switch {
 	case p.position == "", p.possibleLoss == nil && p.removeGTIDs != nil:
+		// The halt cannot be skipped, or this is the exception for GTIDs that were lost in a failover.
 		return p
 	case p.possibleLoss == nil:
 		detail := fmt.Sprintf("the relay skipped %s without reading it (%s)", p.position, cause)
@@ -204,6 +210,8 @@ func (o *Options) commandToResolve(h *HaltError) string {
 	if last := h.lastStored(); last != nil && o.exitsOn(h) {
 		return o.advice("outbox-relay checkpoint set " + quote.Shell(last.GTIDSet.String()))
 	}
+	// stoodBy means that this instance took over from another, and has never seen a checkpoint. It cannot know what was
+	// published, so the command sets the empty position, which publishes everything in the binlogs again.
 	if lost, ok := errors.AsType[*lostCheckpoint](h.Source); ok && lost.stoodBy {
 		return o.advice("outbox-relay checkpoint set ''")
 	}
@@ -296,6 +304,7 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 func (r *skipRequest) logAndCount(log *slog.Logger, m *metrics) {
 	h := r.halt.status()
 	if p := r.plan.permit; p != nil {
+		// Lost returns the rows that the permit discards, because they are still poison or have been deleted.
 		lost := len(p.Rows.Lost())
 		if lost > 0 {
 			m.skips.WithLabelValues(h.Reason).Inc()
@@ -329,6 +338,7 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 	h := s.current
 	switch {
 	case s.skip != nil && !s.skip.plan.isRetry && s.skip.plan.position == position && s.skip.deadLetter == deadLetter:
+		// The pending request is the same skip, and not a retry of the same row, so the caller can wait for that request.
 		return s.skip, nil
 	case s.skip != nil:
 		return nil, errors.New("nothing was skipped: another skip is being stored; see outbox-relay status")

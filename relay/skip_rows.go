@@ -49,6 +49,7 @@ func (s *rowSkips) dropStale(id []byte, commitMicros int64) {
 	if len(*s.list.Load()) > 0 {
 		s.remove(func(skip checkpoint.Skip) bool {
 			name, _ := cutPosition(skip.Position)
+			// A skip whose commit time is unknown (0) cannot be compared, and is kept.
 			return name == string(id) && skip.CommitMicros != 0 && skip.CommitMicros != commitMicros
 		})
 	}
@@ -70,6 +71,7 @@ func (s *rowSkips) remove(match func(checkpoint.Skip) bool) bool {
 func (s *rowSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.Skip) {
 	for _, skip := range *s.list.Load() {
 		name, _ := cutPosition(skip.Position)
+		// Reading is true while a snapshot has rows left to read. isPolled recognizes the position of a polled row.
 		stillNeeded := p.Snapshot.Reading() || isPolled(name)
 		if id, err := gtid.Parse(name); err == nil { // a row from the binlog
 			stillNeeded = !p.Set.Contains(id)

@@ -122,6 +122,8 @@ func (s *stalls) close() {
 // space. If a large transaction does not fit beside the held rows, the reader waits until their space is free.
 func (s *stalls) shareSpool(hooks SourceHooks) SourceHooks {
 	if h := s.holdingSink; h != nil {
+		// The reader may start to read the binlog only while Allowed is true. Refused is true from the moment that a
+		// transaction did not fit until the held rows use no more disk space.
 		allowed := hooks.Allowed
 		hooks.ReserveSpool = h.budget.Reserve
 		hooks.Allowed = func() bool { return allowed() && !h.budget.Refused() }
@@ -136,6 +138,7 @@ func (s *stalls) recordHeld(from, to uint64) {
 	if s.onRecordHeld != nil {
 		s.onRecordHeld(from, to)
 	}
+	// advanced wakes the pump if the acknowledgement has made room in the tracker.
 	s.progress.advanced(s.tracker.Acked([]uint64{from}))
 }
 

@@ -131,7 +131,9 @@ func (h *holdingSink) Publish(ctx context.Context, rec *router.Record, seq uint6
 }
 
 // Refuse implements Sink. With a nil poison, it also implements Publish. It blocks until the record is in the spool or
-// in the real sink, or until ctx ends.
+// in the real sink, or until ctx ends. A non-nil poison means that rec cannot be published. The record is queued
+// nevertheless, so that the poison policy applies to it after the earlier records of its key. If there are none, the
+// real sink returns poison as the error.
 func (h *holdingSink) Refuse(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) error {
 	// The first attempt does not block, and needs no timer.
 	err := h.holdOrEnqueue(h.canceledCtx, rec, seq, poison)
@@ -160,6 +162,8 @@ func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
+	// A record must wait if its partition is stalled or already has a queue (Holds). It must also wait if it has yet to be
+	// encoded with its schema, which a remaining Subject shows. A poison record is not encoded.
 	needsSchema := rec.Subject != "" && poison == nil && h.stalls.encoder != nil
 	if h.holder.Holds(rec) || needsSchema {
 		return h.hold(rec, seq, poison)
@@ -186,8 +190,8 @@ func (h *holdingSink) hold(rec *router.Record, seq uint64, poison *Poison) error
 	}
 
 	h.setLastEnqueue(resultAccepted)
-	// The sink wakes runReleaser when a topic stalls. A record that only waits for its schema never reached the sink, so
-	// runReleaser must be woken here.
+	// The sink wakes runReleaser when a topic stalls. A record that has yet to be encoded with its schema (Unframed) never
+	// reached the sink, so runReleaser must be woken here.
 	if r.Unframed() {
 		async.Notify(h.wakeReleaser)
 	}
@@ -291,6 +295,7 @@ func (h *holdingSink) releaseBatch() (released int) {
 	defer h.mu.Unlock()
 
 	for ; released < releaseBatchSize; released++ {
+		// false selects the queues that need no encoding, so there is no rejection by the encoder to pass to release.
 		next := h.nextToRelease(false)
 		if next == nil || !h.release(next, nil) {
 			break
@@ -314,6 +319,7 @@ func (h *holdingSink) runEncoder(ctx context.Context) {
 // if the caller should try the next record, which includes the case that this record's schema is still unavailable.
 func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) {
 	h.mu.Lock()
+	// true selects the queues that have records to encode. The first record of such a queue may be encoded already.
 	next := h.nextToRelease(true)
 	h.mu.Unlock()
 	if next == nil {
@@ -325,6 +331,7 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	if next.Unframed() {
 		err = h.stalls.o.Isolation.Encoder.Encode(ctx, next.Record.Record)
 	}
+	// retryEncoding is true for any error other than a poison row, such as a Schema Registry that does not respond.
 	if retryEncoding(err) {
 		if ctx.Err() == nil {
 			h.awaitSchema(next.Topic, err)
@@ -362,6 +369,8 @@ func (h *holdingSink) awaitsSchema(topic string) bool {
 // nextToRelease returns a record that can be released, or nil. If framing is set, it chooses among the queues of
 // runEncoder, and otherwise among the other queues. The caller must have locked mu.
 func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
+	// Release nothing after a halt or a spool error has stopped the releases, or while the operator has paused the relay.
+	// paused returns when the pause began, or the zero time.
 	if h.releaseState.isStopped() || !h.stalls.pausing.paused().IsZero() {
 		return nil
 	}
@@ -443,6 +452,7 @@ func (h *holdingSink) ackHeldRecords(seqs []uint64) []uint64 {
 func (h *holdingSink) drain(ctx context.Context, waitForStalled bool) error {
 	for began := time.Now(); ctx.Err() == nil; {
 		attempt, cancel := context.WithTimeout(ctx, stallCheckInterval)
+		// Drain is the real sink's method, and knows nothing of the spool. waiting is true if the attempt ran out of time.
 		err := h.Drain(attempt)
 		waiting := attempt.Err() != nil
 		cancel()
@@ -452,6 +462,7 @@ func (h *holdingSink) drain(ctx context.Context, waitForStalled bool) error {
 		case err != nil && !waiting:
 			return err
 		case err == nil && (!hasHeldRows || h.releaseState.hasPoisonHalt()):
+			// The real sink is empty, and either nothing is held or a halt at a poison row has ended the wait for held records.
 			return nil
 		case !waitForStalled && h.report.Load().Stalled() &&
 			(h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.o.DrainTimeout):
@@ -471,5 +482,7 @@ func (h *holdingSink) onlyStalledTopicsRemain() bool {
 			return false
 		}
 	}
+	// The tracker counts the unacknowledged records that were never held. Released is the size of the records that have
+	// left the spool, and are neither acknowledged nor stalled again.
 	return h.stalls.tracker.Position().Records == 0 && h.held.Released() == 0
 }

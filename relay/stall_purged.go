@@ -35,6 +35,7 @@ const purgedQueryTimeout = 10 * time.Second
 // that wait for stalled topics. It may block for the network. It is safe for concurrent use.
 func (r *Relay) CanRestart(ctx context.Context) error {
 	s := r.currentSession()
+	// Options.Purged queries the source. Without it, the waiting rows are assumed to be readable again.
 	if s == nil || s.o.Purged == nil {
 		return nil
 	}
@@ -91,6 +92,8 @@ func (s *stalls) restartPosition() *gtid.Set {
 // of the spool. That happens with exactly-once delivery, and while no broker responds.
 func (s *stalls) inFlightRowsStalled() bool {
 	p := s.tracker.Position()
+	// InFlight counts the transactions that are not fully acknowledged. While a snapshot is being read, they are batches
+	// of selected rows, which do not depend on the binlog.
 	binlogRowsInFlight := p.InFlight > 0 && !p.Snapshot.Reading()
 	return (s.exactlyOnce || binlogRowsInFlight) && len(s.waitingTopics()) > 0
 }
@@ -106,7 +109,9 @@ func (s *stalls) purgedRowsError() error {
 		return nil
 	}
 
-	// The tracker advances past held rows. If its position contains a part of the gap, this session has read that part.
+	// gap has the purged transactions that a new session would need. The tracker advances past held rows, so if its
+	// position contains a part of the gap, this session has read that part. Rows can be held only if there is a
+	// holdingSink.
 	gap := gtid.Minus(purged, s.restartPosition())
 	gapWasRead := !gtid.Minus(gap, s.tracker.Position().Set).Equal(gap)
 	heldRowsPurged := gapWasRead && s.holdingSink != nil
@@ -116,6 +121,7 @@ func (s *stalls) purgedRowsError() error {
 		// The halt has stopped the publishing of held rows, so ending the stall would not save them.
 		return errPurgedRowsHalted
 	case heldRowsPurged, !gap.IsEmpty() && s.inFlightRowsStalled():
+		// The only copy of the rows may be in the spool, or in the publisher's in-flight buffer.
 		return errWaitingRowsPurged
 	}
 	return nil

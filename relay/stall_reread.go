@@ -65,10 +65,15 @@ func (l *loader) dropOutdatedStall(c *checkpoint.Checkpoint) {
 // until then the relay would wrongly appear to be ready.
 func (s *stalls) addLoadedStallToStats(stats *SinkStats) {
 	stalled := s.loadedStall
+	// Waiting lists the topics that had waiting rows when the checkpoint was saved.
 	if stalled == nil || len(stalled.Waiting) == 0 {
 		return
 	}
 
+	// p is the position before the oldest unacknowledged row. Add the problem if the sink reports no stall of its own, and
+	// p does not yet contain all transactions that the earlier session published for the other topics (Through). The
+	// source may have lost some of those, and p would then never contain them. So the problem also ends once p's last
+	// commit is later than every commit that the earlier session read (LatestMicros).
 	p := s.held.Position()
 	if len(stats.Stalled) == 0 && !p.Set.ContainsSet(stalled.Through) && p.LastCommitMicros <= stalled.LatestMicros {
 		stats.stall(problem.New(problem.TopicStalled,
@@ -91,7 +96,9 @@ func newRereadFilter(s *stalls) *rereadFilter {
 }
 
 // beginTransaction must be called for each result of the binlog reader, before its rows. It returns r while rows may
-// have to be omitted, and nil once the filter has finished. The cases that do not return finish the filter.
+// have to be omitted, and nil once the filter has finished. The cases that do not return finish the filter. replay.Read
+// is more than a test: it records tx as read again, which replay.End relies on. It also returns false once all of the
+// earlier session's transactions have been read again.
 func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 	switch {
 	case tx.Lost != nil: // the source has lost transactions, and may use their GTIDs for other rows
@@ -137,6 +144,9 @@ func (r *rereadFilter) alreadyPublished(topic string, err error, publishedBefore
 		topic = validTopicOrEmpty(poison.Topic) // during the stall, the row's dead letter was counted under this topic
 	}
 
+	// Published is true if the earlier session published this transaction's rows for the topic. It covers only whole
+	// transactions and topics, while a skip also knows which single rows were no longer waiting. That knowledge is used
+	// only in the transactions that Checkpoint.Stalled covers (Seen), because the marker keeps no failures beyond those.
 	if r.replay.Published(r.currentGTID, topic) || publishedBeforeSkip && r.replay.Seen(r.currentGTID) {
 		r.omittedRows++
 		return true

@@ -54,6 +54,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	if reason := s.saved.status().Error; reason != "" {
 		return "", errors.New("nothing was skipped: the checkpoint cannot be saved: " + reason)
 	}
+	// The next session must read the waiting rows again, which is impossible if MySQL has purged their binlog.
 	if err := r.CanRestart(ctx); err != nil {
 		return "", fmt.Errorf("nothing was skipped: %w", err)
 	}
@@ -78,6 +79,8 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	select {
 	case <-req.done:
 	case <-ctx.Done():
+		// OpenPoller is set only in poll mode. In binlog mode, the request stays pending. In poll mode, the skip ends here,
+		// with the rows that have been marked so far.
 		if r.o.OpenPoller == nil {
 			return "", errors.New("the skip is accepted but not stored yet, so a restart would forget it: " +
 				cmp.Or(r.Status().Checkpoint.Error, "see outbox-relay status"))
@@ -102,6 +105,7 @@ func (s *stalls) rowsToSkip(topic string) (int, error) {
 // waitingRowRule returns the index of the rule of any row that is waiting for the topic or for its schema. It returns
 // router.NoRule if it finds no such row.
 func (s *stalls) waitingRowRule(topic string) int {
+	// The row may be in the pump, waiting for its schema, or in the spool for the same reason, or in the sink.
 	if w := s.encoder.waiting(); w != nil && w.topic == topic {
 		return int(w.rule)
 	}
@@ -128,6 +132,7 @@ func (s *stalls) checkSkippable(t hold.TopicReport) error {
 	case o != nil && slices.Contains(o.DeadLetterTopics, t.Name):
 		return fmt.Errorf("%s is a dead-letter topic; create it or grant its ACLs, or change poison.policy", t.Name)
 	case !t.Rejected:
+		// Rejected is set if no record of the topic can be expected to get through.
 		return fmt.Errorf("only some partitions of topic %s are stalled; restore their brokers", t.Name)
 	}
 	return nil
@@ -208,6 +213,7 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	if req == nil {
 		return err
 	}
+	// No new session follows at once if the relay is stopping, has halted, or has been replaced by another instance.
 	if ctx.Err() != nil || isHalt(err) || errors.Is(err, errTakenOver) {
 		req.finish(errors.New("nothing was skipped: the relay is stopping; run the command again"))
 		return err
@@ -223,6 +229,8 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		s.holdingSink.refreshStalls() // updates the counts of waiting rows
 	}
 	rows, refused := s.rowsToSkip(req.Topic)
+	// In binlog mode with isolated topics, record exactly where the waiting rows begin. Without isolation,
+	// extendSkipToDuplicates later makes the skip cover the topic's rows from the checkpoint's position on.
 	if refused == nil && s.holdingSink != nil && s.o.OpenPoller == nil {
 		refused = s.recordFirstWaitingRows(&req.TopicSkip, err)
 	}
@@ -236,7 +244,9 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		return again
 	}
 
-	// The skip covers the transactions that the session has read, including the unfinished transaction.
+	// The skip covers the transactions that the session has read, including the unfinished transaction. read is the
+	// position that the tracker would have if Kafka acknowledged everything. held.Latest is the latest commit time that
+	// was read, by which the skip recognizes a reused GTID.
 	_, read := s.tracker.Mark()
 	req.rows.Store(int64(rows))
 	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.held.Latest(), s.progress.inSnapshot.Load()
@@ -251,7 +261,8 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	req.Listed = req.Through
 	req.extendToPermit()
 
-	// The pump may have finished a snapshot while some of the snapshot's rows are still held.
+	// The pump may have finished a snapshot while some of the snapshot's rows are still held. Progress has the position
+	// before the oldest held row. Its argument names the server that is being read, which is not needed here.
 	if s.held.Progress("").Position.Snapshot.Reading() {
 		req.Snapshot = true
 	}
@@ -265,6 +276,8 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 // row. The marker must find such failures in the stored checkpoint. The skip is therefore refused unless the final save
 // succeeds.
 func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error) error {
+	// The session must have ended cleanly, and this instance must still be allowed to save. lastSaveError then makes the
+	// final save.
 	if ended != nil || !s.hooks.allowed() || s.hooks.lastSaveError() != nil {
 		return errors.New("the checkpoint could not be saved; see outbox-relay status, and run the command again")
 	}
@@ -289,7 +302,8 @@ func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
 		return stale
 	})
 
-	// An earlier attempt to start the session may have stored the skip already.
+	// An earlier attempt to start the session may have stored the skip already. A request without Through comes from poll
+	// mode, and is never stored.
 	if r := l.topicSkip; r.isPending() && r.Through != nil && !slices.ContainsFunc(c.TopicSkips, r.matches) {
 		c.TopicSkips = append(c.TopicSkips, r.TopicSkip)
 	}

@@ -56,7 +56,8 @@ func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoin
 				return skip, false
 			}
 		case !skip.Through.Contains(from.id) || from.readMicros > skip.LatestMicros:
-		// The row is within the skip's transactions. (The previous case excludes a reused GTID by its later commit time.)
+			// The relay had not read this transaction when the skip was made. Either its GTID is new, or its commit is later
+			// than any that the relay had read, which means that the source has reused the GTID.
 		case s.rowWasWaiting(skip, rec, from.id, n):
 			return skip, false
 		default:
@@ -69,6 +70,8 @@ func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoin
 // rowWasWaiting reports whether row n of the transaction id, which is in skip.Through, may have been waiting when the
 // skip was made. If the skip has no exact information, the result is true.
 func (s *topicSkips) rowWasWaiting(skip *checkpoint.TopicSkip, rec *router.Record, id gtid.GTID, n int) bool {
+	// Exact information needs a sink to compute the partition, and a transaction in Listed. The row was then waiting if it
+	// is at or after a first waiting row, either of an unknown partition or of its own, which hold.Lane returns.
 	return s.sink == nil || skip.Listed == nil || !skip.Listed.Contains(id) ||
 		isAtOrAfterAny(skip.First[unknownPartition], id, n) ||
 		isAtOrAfterAny(skip.First[hold.Lane(s.sink, rec, skip.Partitions)], id, n)
@@ -78,6 +81,8 @@ func (s *topicSkips) rowWasWaiting(skip *checkpoint.TopicSkip, rec *router.Recor
 func (s *topicSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.TopicSkip) {
 	for _, skip := range s.stored {
 		skip.Snapshot = skip.Snapshot && p.Snapshot.Reading()
+		// A skip is needed while its snapshot is being read, or while p does not contain all of its transactions. If the
+		// source has lost some of them, p never will, so the skip also ends once p's last commit is later than all of them.
 		coversLaterRows := skip.Snapshot || !p.Set.ContainsSet(skip.Through) && p.LastCommitMicros <= skip.LatestMicros
 		if coversLaterRows {
 			out = append(out, skip)
@@ -155,6 +160,8 @@ func extendSkipToDuplicates(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint
 	if c.Stalled != nil {
 		republished.Subtract(c.Stalled.Through)
 	}
+	// c.Begun has the partially published transactions. Their first rows are not published again, so such a transaction
+	// stays in Listed, and the skip is extended only to its remaining rows.
 	for _, b := range c.Begun {
 		if id, err := gtid.Parse(b.GTID); err == nil && republished.Contains(id) {
 			republished.Remove(id)

@@ -63,7 +63,8 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 		}
 	}
 
-	// The pump itself may be waiting for a schema. Its record is in neither the spool nor the sink.
+	// The pump itself may be waiting for a schema. Its record is in neither the spool nor the sink. The topic is reported
+	// like one that accepts no records (Rejected) for a cause of its own (Denied), so that the operator can skip it.
 	if w := s.encoder.waiting(); w != nil {
 		t := topics[w.topic]
 		t.Topic = stall.Topic{Name: w.topic, Rejected: true, Records: t.Records + 1, Oldest: cmp.Or(t.Oldest, w.since)}
@@ -71,7 +72,7 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 		topics[w.topic] = t
 	}
 
-	// In poll mode, most waiting rows stay in their tables.
+	// pendingRowCounts is set only in poll mode, where most waiting rows stay in their tables.
 	if s.pendingRowCounts != nil {
 		for name, rows := range s.pendingRowCounts() {
 			if t, ok := topics[name]; ok {
@@ -108,10 +109,14 @@ func (h *holdingSink) awaitsAnySchema() bool {
 // bufferFull reports whether the pump has been waiting a long time for room in the in-flight buffer, as opposed to room
 // in the spool. oldest is the age of the oldest unacknowledged record.
 func (s *stalls) bufferFull(oldest time.Duration) bool {
+	// blocked is true if the pump is enqueueing rows, and records have waited for some seconds without any
+	// acknowledgement.
 	if !s.progress.blocked(oldest) {
 		return false
 	}
 
+	// Without a holdingSink, the pump cannot be waiting for the spool. With one, the buffer is the cause if the real sink
+	// had no room for the latest record, or if the limit on unacknowledged transactions is reached.
 	return s.holdingSink == nil || s.holdingSink.lastEnqueueIs(enqueueSinkFull) || s.tracker.InFlight() >= s.o.MaxInFlight
 }
 
@@ -138,6 +143,8 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 			found.previouslyWrittenTopics = append(found.previouslyWrittenTopics, name)
 		}
 		x.Topics = append(x.Topics, one)
+		// Isolated is set if a broker has reported the stall or has responded since, so Kafka as a whole is not down. A topic
+		// that waits for its schema, or that has recovered, is no sign of an outage either.
 		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
 
@@ -145,12 +152,15 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
 
+	// The room in the spool matters only if rows can be held, and not in poll mode.
 	if h := s.holdingSink; h != nil && s.pendingRowCounts == nil {
 		x.RoomBytes = new(h.report.Load().Room)
 	}
 	if retention := s.binlogRetention.retention(); retention > 0 {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
+	// snapshotWaitsForMarker is set whenever the session has a marker. The marker reads only up to the stored checkpoint,
+	// which the stall keeps from advancing.
 	x.MarkingWaits = s.snapshotWaitsForMarker != nil
 
 	why := found.withoutUnsafeSteps(s.whyBlocked(st, isolated, blocked))
@@ -162,7 +172,9 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 	}
 	x.OthersFlow, st.Stall = x.Blocked == "", x
 
-	// Describe the effect on the other topics. A full or failing spool is also a warning.
+	// Describe the effect on the other topics. A full or failing spool is also a warning. Reading has stopped if the spool
+	// had no room for the pump's latest record, or for the binlog reader's next transaction (budget.Refused). An error in
+	// the report means that the spool has failed to take a record, although the pump is not waiting yet.
 	if h := s.holdingSink; h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused()) {
 		st.CaughtUp = false
 		found.addStallWarning(st, why.After("reading has stopped for all topics, because "))
