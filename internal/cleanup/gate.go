@@ -109,6 +109,7 @@ func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) D
 		return Decision{result: Delete}
 	}
 
+	// delayed is the marker's delayed delete. Like retention, it keeps each row for a configured time.
 	delayed := e == Stored && p.Delay > 0
 	hasRetention := delayed || e == Expired || e == Archived
 	needsSurvey := NeedsSurvey(e, p)
@@ -119,12 +120,17 @@ func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) D
 	case hasRetention && rows.Due == Unmet:
 		return Decision{Wait, NotDue}
 	case process.Losses.Hold(e, p, rows.Audited != DoesNotApply):
+		// The repair of an open possible loss may need these rows. For the marker and retention, the last argument says
+		// whether the audit is running, because further kinds of loss then block the DELETE.
 		return Decision{Wait, LossOpen}
 	case (e == Stored || e == Expired) && rows.Audited == Unmet:
+		// Only the marker and retention wait for the audit. Of the other rows, ReadBack rows were just compared with Kafka,
+		// Archived and GivenUp rows need no check, and Acknowledged is not accepted for a table with the audit.
 		return Decision{Wait, AwaitsAudit}
 	case e == Expired && rows.NotUpdated == Unmet: // other DELETEs detect an updated row by its checksum
 		return Decision{Wait, UnpublishedUpdate}
 	case (delayed || e == ReadBack) && process.CaughtUp == Unmet:
+		// These rows are deleted long after their INSERT, so newer rows may have taken their ids. See CaughtUp.
 		return Decision{Wait, BehindBinlog}
 	case needsSurvey && process.Surveyed == Unmet:
 		return Decision{Wait, AwaitsSurvey}

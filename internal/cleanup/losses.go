@@ -46,13 +46,16 @@ func (l Losses) Known() bool { return l.known }
 func (l Losses) Hold(e Evidence, p *outbox.Policy, audits bool) bool {
 	switch {
 	case e == ReadBack, e == GivenUp:
-		// These are leftover rows, and the repair of any kind of loss may need them.
+		// These are leftover rows that were found in Kafka (ReadBack) or that an operator discards (GivenUp). The repair of
+		// any kind of loss may need them.
 		return l.Any()
 	case audits && (e == Stored || e == Expired):
-		// These rows are deleted because the audit has checked them, so the audit's progress must be reliable.
+		// The marker (Stored) and retention (Expired) delete these rows because the audit has checked them, so the audit's
+		// progress must be reliable.
 		return l.mayInclude(LossesVoidingAudit)
 	case e == Expired, e == Archived, e == Stored && p.Delay > 0:
-		// These rows were acknowledged long ago, and Kafka may have lost their records since.
+		// Retention (Expired, Archived) and a delayed delete (Stored with a Delay) remove rows that were acknowledged long
+		// ago. Kafka may have lost their records since.
 		return l.mayInclude(kafkaLossReasons)
 	}
 
