@@ -61,6 +61,7 @@ type batchLoad struct {
 // and the server is not overloaded. Otherwise the factor returns to the default, or jumps to overloadPauseFactor for an
 // overload.
 func (p *retentionPace) adjust(b batchLoad) {
+	// A slow DELETE is a sign of load on the server. Until the usual time is measured, only the fixed limit applies.
 	slowerThanUsual := p.usualDeleteTime > 0 && b.longestDelete > max(slowFactor*p.usualDeleteTime, minSlowDelete)
 	slow := slowerThanUsual || b.longestDelete >= alwaysSlowDelete
 

@@ -106,6 +106,7 @@ func (s *retentionTurn) run(ctx context.Context) error {
 		if !more {
 			s.c.lastFullScan[s.t.Name] = time.Now()
 		}
+		// The scan is finished at the end of the table. A quick scan also finishes after a long run of unexpired rows.
 		if !more || s.isQuick && s.unexpiredStreak >= quickScanRows {
 			s.remainingSQL = ""
 			s.endedAt = time.Now()
@@ -123,7 +124,8 @@ func (s *retentionTurn) run(ctx context.Context) error {
 
 // recordScanEnd updates s.problems and s.oldestWaiting after a scan has finished. sawAllExpired says whether the scan
 // has covered all expired rows of the table. oldestWaiting advances only if no expired row is left that a later scan
-// may still delete, such as a row that MySQL refused to delete or whose topic is absent.
+// may still delete, such as a row that MySQL refused to delete or whose topic is absent. It stays markTimeTolerance
+// before dueBefore, because a row is marked a little after it is published, and clocks can differ.
 func (s *retentionTurn) recordScanEnd(sawAllExpired bool) {
 	s.problems = nil
 	if s.keptLastScan.absentTopic.rows > 0 {
@@ -135,7 +137,8 @@ func (s *retentionTurn) recordScanEnd(sawAllExpired bool) {
 
 // beginScan starts a new scan, and decides whether the scan is quick or full and where it begins.
 func (s *retentionTurn) beginScan(ctx context.Context) {
-	// A row is due once its retention is over and the audit, if there is one, has checked the row.
+	// A row is due once its retention is over and the audit, if there is one, has checked the row. ReleasedThrough is the
+	// time up to which the audit has checked the table's rows.
 	s.dueBefore = time.Now().Add(-s.t.Policy.Retention)
 	if audit := s.c.o.Audit; audit != nil && audit.ReleasedThrough(s.t.Name).Before(s.dueBefore) {
 		s.dueBefore = audit.ReleasedThrough(s.t.Name)
@@ -149,7 +152,8 @@ func (s *retentionTurn) beginScan(ctx context.Context) {
 	}
 	s.isQuick = time.Since(s.c.lastFullScan[name]) < fullScanInterval
 
-	// Start at the table's first row if this is a full scan, or if the rows at the head may have become deletable.
+	// Start at the table's first row if this is a full scan, or if the rows at the head may have become deletable: they
+	// were last read revisitInterval ago, or an operator seems to have resolved the absent topic for which some were kept.
 	if !s.isQuick || time.Since(s.quickStartSince) >= revisitInterval || s.absentTopicRowsChanged(ctx) {
 		s.quickStartSQL = ""
 		s.keptAtHead = keptRows{}
@@ -192,7 +196,8 @@ func (s *retentionTurn) cleanNextBatch(ctx context.Context) (more bool, err erro
 	}
 
 	// Drop the rows that no rule matches, because they may belong to another program. The filter also drops the rows that
-	// it cannot read, which are counted as refused instead of unmatched.
+	// it cannot read, which are counted as refused instead of unmatched. An archive has no filter, so all its expired rows
+	// are due.
 	due := b.expired
 	if s.filter != nil {
 		if due, err = s.filter.matchingRows(ctx, b.expired, s.recordRefused); err != nil {
@@ -202,6 +207,7 @@ func (s *retentionTurn) cleanNextBatch(ctx context.Context) (more bool, err erro
 		s.keptSoFar.unmatched += max(len(b.expired)-len(due)-unreadable, 0)
 	}
 
+	// Expired rows that must be kept do not mean that retention is behind.
 	if len(due) == 0 {
 		b.medianLag = 0
 	}
@@ -213,9 +219,9 @@ func (s *retentionTurn) cleanNextBatch(ctx context.Context) (more bool, err erro
 	}
 	s.deleted += deleted
 
-	// Adjust the pace. An expired row normally waits for up to one interval between scans, so only a longer lag is a
-	// backlog, and only if the batch has deleted more than a few rows. The replicas are watched only once a full batch has
-	// shown a backlog.
+	// Adjust the pace. An expired row normally waits for up to one interval between scans, so only a lag that exceeds the
+	// interval by a tenth is a backlog, and only if the batch has deleted at least 25 rows (maxScanRows is the size of a
+	// batch). The replicas are watched only once a full batch, in which b.last is set, has shown a backlog.
 	hasBacklog := b.medianLag > s.c.interval+s.c.interval/10 && deleted >= maxScanRows/20
 	if hasBacklog && b.last != nil {
 		s.c.replicas.start(ctx)
@@ -254,10 +260,13 @@ func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err erro
 	if err := s.w.readUTCOffset(ctx, s.t, maxScanRows); err != nil {
 		return b, err
 	}
+	// The two conditions leave out the rows that the audit has not read, and the rows with an unpublished UPDATE.
 	found, err := s.selectNext(ctx, s.w, s.t, s.t.publishedAgeQuery(s.exceptUnaudited()+s.exceptUpdated()))
 	if err != nil {
 		return b, err
 	}
+	// If the audit is further behind than the retention, it has checked only the rows that expired at least minExpired
+	// seconds ago. Otherwise minExpired is 0.
 	minExpired, err := s.minSecondsExpired(ctx)
 	if err != nil {
 		return b, err
@@ -308,6 +317,7 @@ func (s *retentionTurn) deleteRows(ctx context.Context, rows []*row) (deleted in
 			}
 		}
 
+		// Only the first attempt has all the rows.
 		statements, err := s.deleteStatements(ctx, part, len(part) == len(rows))
 		if statements == nil {
 			return err
@@ -344,7 +354,8 @@ func (s *retentionTurn) deleteStatements(ctx context.Context, rows []*row, isFir
 		b.absentTopicRows = &s.keptSoFar.absentTopic
 	}
 
-	// The time spent waiting for the gate is not work, and must not lengthen the next pause.
+	// deletableRows asks the gate, and adds any time that it waits to timeAtGate. That time is not work, and must not
+	// lengthen the next pause.
 	s.w.timeAtGate = 0
 	rows, decision, err := s.w.deletableRows(ctx, s.t, b, rows)
 	s.workingSince = s.workingSince.Add(s.w.timeAtGate)

@@ -25,7 +25,8 @@ import (
 // them. It examines only the first published rows of each table, because kept rows accumulate there as the rows around
 // them are deleted. It changes no row.
 func WarnOfUnmatchedRows(ctx context.Context, o *Options) (found []checks.Result, err error) {
-	// A rule without conditions matches every row of its table.
+	// Rows can be kept only under a rule that has both a retention and conditions (When or WhenNot). A rule without
+	// conditions matches every row of its table.
 	mayKeep := func(r outbox.Rule) bool { return r.Policy.Retention > 0 && len(r.When)+len(r.WhenNot) > 0 }
 	if !slices.ContainsFunc(o.Rules, mayKeep) {
 		return nil, nil
@@ -57,11 +58,13 @@ func WarnOfUnmatchedRows(ctx context.Context, o *Options) (found []checks.Result
 func (w *writer) countUnmatched(ctx context.Context, t *Table) (int, error) {
 	filter := newRuleFilter(w, t)
 	defer filter.close()
+	// No row is kept for this reason if the table has no retention, or if one of its rules has no conditions.
 	if t.Policy.Retention == 0 || filter.matchesAll {
 		return 0, nil
 	}
 
-	// Read only the first page that is not empty.
+	// Read only the first page that is not empty. The query selects the key and the age of the published rows, without a
+	// further condition.
 	var found [][]string
 	err := new(keyScan).eachPage(ctx, w, t, t.publishedAgeQuery(""), func(first [][]string) error {
 		found = first
@@ -79,7 +82,8 @@ func (w *writer) countUnmatched(ctx context.Context, t *Table) (int, error) {
 	}
 
 	// Use the filter's own count of the rows that it has read and rejected. The number of expired rows minus the number of
-	// matching rows would be too high, because retention may have deleted some of the rows in the meantime.
+	// matching rows would be too high, because retention may have deleted some of the rows in the meantime. The callback
+	// ignores the rows that cannot be decoded.
 	_, err = filter.matchingRows(ctx, expired, func(*row, error) error { return nil })
 	return filter.unmatched, err
 }

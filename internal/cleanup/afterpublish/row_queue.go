@@ -41,6 +41,7 @@ func NewMarkQueue(o *Options, foldCase bool) *RowQueue {
 	if o == nil {
 		return nil
 	}
+	// The argument false (not poll mode) affects only FailedRows.Each, which a queue never calls.
 	return &RowQueue{
 		finisher: NewFailedRows(o, false), foldCase: foldCase, action: outbox.Mark, batchTemplates: map[*event.Table]*batch{},
 	}

@@ -56,6 +56,7 @@ type periodSelector struct {
 // newRuleFilter returns the filter for table t. It reads from the server to which w is connected.
 func newRuleFilter(w *writer, t *Table) *ruleFilter {
 	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
+	// The current rules have no period. If one of them has no conditions (When and WhenNot), it matches every row.
 	f.addRules(w.o.Rules, time.Time{}, time.Time{})
 	f.matchesAll = slices.ContainsFunc(f.selectors, func(s periodSelector) bool { return len(s.When)+len(s.WhenNot) == 0 })
 	// Earlier rules can be used only if the table records when each row was marked.
@@ -74,6 +75,7 @@ func newRuleFilter(w *writer, t *Table) *ruleFilter {
 func (f *ruleFilter) addRules(rules outbox.Rules, since, until time.Time) {
 	t := f.t
 	for i, s := range rules.Selectors() {
+		// The rule's name or pattern must match the table, and no condition on @table or @database may rule the table out.
 		if r := &rules[i]; r.Covers(t.Name, f.w.session.FoldCase) && !r.Excludes(t.Name) {
 			s.Table = router.TableName(t.Name).String()
 			s.When, s.WhenNot = t.withoutMarkingConditions(s.When), t.withoutMarkingConditions(s.WhenNot)
@@ -82,7 +84,8 @@ func (f *ruleFilter) addRules(rules outbox.Rules, since, until time.Time) {
 	}
 }
 
-// markingColumns returns the indexes of the columns that marking writes.
+// markingColumns returns the indexes of the columns that marking writes. Those include t.Touched, the columns that
+// MySQL itself sets with ON UPDATE CURRENT_TIMESTAMP.
 func (t *Table) markingColumns() (indexes []int) {
 	written := append([]*event.Column{t.Status, t.PublishedAt, t.Attempts, t.LastError}, t.Touched...)
 	for i := range t.Columns {
@@ -155,6 +158,7 @@ func (f *ruleFilter) matchingRows(
 		for _, s := range f.selectors[len(tests):] {
 			test, err := bindSelector(s.Selector, r.Table)
 			if err != nil {
+				// Only a current rule has no end, and a current rule must fit the table.
 				if s.until.IsZero() {
 					return err
 				}
@@ -177,7 +181,8 @@ func (f *ruleFilter) matchingRows(
 }
 
 // appliesTo reports whether the current row of rows was marked while the selector's rule applied. The row's extra value
-// must be the seconds since it was marked, as selected by publishedAgeSQL.
+// must be the seconds since it was marked, as selected by publishedAgeSQL. A current rule, whose until is zero, applies
+// to every row. An earlier rule does not apply to a row of unknown age.
 func (s periodSelector) appliesTo(rows *rowscan.Rows) bool {
 	if s.until.IsZero() {
 		return true
@@ -223,6 +228,7 @@ func (f *rowReader) open(ctx context.Context) (err error) {
 		}
 	}
 
+	// The empty argument leaves the rows in the order of the primary key. The plan is nil if the table no longer exists.
 	if f.plan, err = rowscan.NewPlan(ctx, f.conn, f.t.Name, ""); err != nil {
 		return err
 	}

@@ -66,6 +66,9 @@ func (m *Marker) StageSnapshotRow(seq uint64, position []byte, r *binlog.Row) {
 	defer m.mu.Unlock()
 
 	s := &m.snapshot
+	// At the first row, and whenever the table or its columns change, describe the table again. With a nil key, newBatch
+	// uses the table's primary key. The checksums are then limited to the columns that the rules read, so that a change to
+	// another column does not keep a row from being marked.
 	if s.batchTemplate == nil || s.batchTemplate.source != r.Table {
 		policy, _ := m.o.Rules.PolicyOf(tableNameOf(r.Table), r.Table.FoldCase)
 		s.batchTemplate = newBatch(r.Table, nil)
@@ -75,6 +78,8 @@ func (m *Marker) StageSnapshotRow(seq uint64, position []byte, r *binlog.Row) {
 	}
 
 	s.staged = nil
+	// While the marker is overflowing, the row is not remembered, and reportAbandoned reports that it stays unmarked.
+	// Otherwise the row is staged. RecordFailure receives positions that end with a row number, which is 0 in a snapshot.
 	if s.hasAction && s.overflowing {
 		m.reportAbandoned(reasonOverflow, "position", string(position))
 	} else if s.hasAction {
@@ -109,6 +114,8 @@ func (m *Marker) SnapshotFull() bool {
 
 	s := &m.snapshot
 	full := s.storedSize() >= maxSnapshotBytes
+	// The wait is timed only while the list is full and marking is failing. errAfter(1) returns an error if the latest
+	// attempt of markSnapshotRows has failed. As long as marking works, it will make room, so the wait needs no limit.
 	if !full || m.snapshotTask.errAfter(1) == nil {
 		s.waitingSince = time.Time{}
 	} else if s.waitingSince.IsZero() {
@@ -174,6 +181,7 @@ func (s *snapshotRows) batchesForCheckpoint(acked func(seq uint64) bool) []*batc
 			continue
 		}
 
+		// A batch has a limited size, and its rows must all have the same table and columns (source).
 		if b == nil || b.source != r.batchTemplate.source || b.isFull() {
 			b = new(*r.batchTemplate)
 			s.beingSaved = append(s.beingSaved, b)
@@ -211,6 +219,7 @@ func (m *Marker) markSnapshotRows(ctx context.Context) error {
 				continue
 			}
 
+			// An error that concerns only this table postpones the table's remaining batches. Any other error ends the attempt.
 			if _, err := m.writeBatch(ctx, w, b); w.isTableError(ctx, err) {
 				firstErr, failed[b.Table] = cmp.Or(firstErr, err), true
 				continue
@@ -223,7 +232,8 @@ func (m *Marker) markSnapshotRows(ctx context.Context) error {
 
 			m.mu.Lock()
 			m.snapshot.stored = slices.DeleteFunc(m.snapshot.stored, func(other *batch) bool { return other == b })
-			// After the last batch, ask for a checkpoint, so that the finished batches do not stay in the stored one.
+			// After the last batch, ask for a checkpoint by setting dirty, so that the finished batches do not stay in the
+			// stored one.
 			m.dirty = m.dirty || len(m.snapshot.stored) == 0
 			m.mu.Unlock()
 		}

@@ -66,7 +66,8 @@ func (t *Table) dryRunDeleteSQL(where string) []string {
 // call it.
 func (t *Table) deleteSQL(where string) []string {
 	// If a statement mentions only key columns, the optimizer may scan the whole index, and then waits for the locks of
-	// uncommitted INSERTs. A condition on another column, which is always true, prevents that plan.
+	// uncommitted INSERTs. A condition on another column, which is always true, prevents that plan. t.Stored has all
+	// columns except the generated ones.
 	if i := slices.IndexFunc(t.Stored, func(c *event.Column) bool { return !c.PrimaryKey }); i >= 0 {
 		where += " AND ISNULL(" + outbox.Quoted(t.Stored[i]) + ") IN (0, 1)"
 	}
@@ -86,7 +87,8 @@ func (t *Table) deleteSQL(where string) []string {
 
 // archiveValueSQL returns the expression for the value that the archive stores in column c. Usually that is the row's
 // own value. With action: delete, however, the row was never marked in the outbox table, so the archived copy gets the
-// current time as published_at and the status of a published row.
+// current time as published_at and the status of a published row. If the status column cannot store that status
+// (Holds), the copy keeps the row's own status.
 func (t *Table) archiveValueSQL(c *event.Column) string {
 	switch {
 	case t.Policy.Action != outbox.Delete: // the row is already marked, so it is copied unchanged

@@ -56,6 +56,7 @@ func (m *Marker) leaveUnlisted(position string) bool {
 		return false
 	}
 
+	// The failure belongs to the newest segment. m.skips are the topic skips that this session applies.
 	s := m.progress.openSegment()
 	if s.Unlisted == nil {
 		s.Unlisted = &unlistedFailures{Transactions: &gtid.Set{}, Fingerprint: m.o.Fingerprint, Skips: m.skips}
@@ -72,6 +73,7 @@ func (m *Marker) leaveUnlisted(position string) bool {
 	}
 	s.Unlisted.Transactions.AddRange(all)
 
+	// The next checkpoint must store the extended range.
 	m.dirty = true
 	return true
 }
@@ -130,6 +132,7 @@ func (u *unlistedFailures) continueSkips(c *checkpoint.Checkpoint) {
 		return
 	}
 
+	// A skip's Through has the transactions that the skip applies to, and c.GTIDSet is the checkpoint's position.
 	skips := slices.Clone(c.TopicSkips)
 	for _, old := range u.Skips {
 		same := func(s checkpoint.TopicSkip) bool { return s.Topic == old.Topic && s.Through.Equal(old.Through) }

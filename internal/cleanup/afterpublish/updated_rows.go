@@ -27,7 +27,8 @@ func (o *Options) updatedRowList(t *Table) *rowlist.TableRows {
 }
 
 // exceptListed returns an SQL condition, starting with " AND", that excludes the rows whose ids are in n. An example is
-// " AND (`id` IN (7, 9)) IS NOT TRUE". It returns "" if n is nil or has no ids.
+// " AND (`id` IN (7, 9)) IS NOT TRUE". It returns "" if n is nil or has no ids. A list can also count rows without
+// storing their ids. The condition cannot exclude those rows, so the gate blocks retention while there are any.
 func (t *Table) exceptListed(n *rowlist.TableRows) string {
 	if n == nil || len(n.IDs) == 0 {
 		return ""
@@ -88,6 +89,7 @@ type RowVersions struct {
 
 // Add appends the version of r to Rows. r must have been selected with all its columns.
 func (v *RowVersions) Add(r *binlog.Row) {
+	// Start a new template when the table or its columns change. With a nil key, newBatch uses the table's primary key.
 	if v.batchTemplate == nil || v.batchTemplate.source != r.Table {
 		v.batchTemplate = newBatch(r.Table, nil)
 	}

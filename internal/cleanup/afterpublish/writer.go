@@ -119,6 +119,7 @@ func (w *writer) withConnection(ctx context.Context, work func() error) error {
 		w.close() // this also rolls back an open transaction
 		// An unknown column counts as a migration, because a column can be dropped just after its table was described.
 		conflict := mysqlconn.LockConflict(err) || outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeNoColumn)
+		// Another attempt cannot help if the connection and the table definition were new, and nothing conflicted.
 		if fresh && !conflict || attempt == lockAttempts {
 			return err
 		}
@@ -150,6 +151,7 @@ func (w *writer) withTable(ctx context.Context, name binlog.TableName, work func
 			w.tables[name] = t
 		}
 
+		// Tables share the connection, so set the session's binlog_row_image to what this table's policy asks for.
 		if err := w.session.UseImage(ctx, t.Policy.MinimalRowImage); err != nil {
 			return err
 		}
