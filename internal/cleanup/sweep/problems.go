@@ -79,6 +79,7 @@ func (s *Sweeper) Leftovers(name binlog.TableName) (rows int64, oldest time.Time
 	defer s.mu.Unlock()
 
 	t, known := s.tables[name]
+	// cleanedThrough is nil unless Run is running. The stored state is kept in between, but is not reported.
 	if known = known && s.cleanedThrough != nil; !known || t.leftovers.Count == 0 {
 		return 0, time.Time{}, known
 	}

@@ -156,7 +156,8 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		}
 
 		if !t.needsComparison(time.Now()) {
-			// If the probe found no new row, the table counts as compared up to this time.
+			// If the probe found no new row, the table counts as compared up to this time. The argument false leaves out the
+			// rows that were already compared.
 			if !t.hasRowsToCompare(false) {
 				t.comparedThrough = before
 			}
@@ -166,6 +167,7 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		began := time.Now()
 		n, err := s.sweepTable(ctx, marking, name, t, before)
 		done.comparisonTime += time.Since(began)
+		// resumeAfter is set if the comparison has stopped at its row limit, before the end of the table.
 		done.reachedRowLimit = done.reachedRowLimit || err == nil && t.scan.resumeAfter != nil
 		if err != nil { // start the scan again, because a changed primary key would make its position invalid
 			t.scan = tableScan{}
@@ -180,6 +182,7 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		if errors.Is(err, cleanup.ErrBlocked) || ctx.Err() != nil {
 			return err
 		}
+		// recordAttempt counts the consecutive failures, and returns true once, when the error starts to be reported.
 		if t.recordAttempt(err) {
 			s.o.Logger.Warn("cannot delete leftover rows; retrying",
 				"table", name.String(), "err", err.Error())
@@ -207,6 +210,7 @@ func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName
 		present[source.Name] = source.Policy.Swept
 		recounts := s.recounts.Load()
 		t, cleanedThrough := s.loadTable(source.Name)
+		// Swept is set for action: delete with the audit or a delay. A zero time means that the marker is not ready.
 		if !source.Policy.Swept || cleanedThrough.IsZero() {
 			continue
 		}
@@ -285,6 +289,9 @@ func (s *Sweeper) sweepTable(
 	defer context.AfterFunc(ctx, done)() // closing the connections interrupts a Kafka request that would delay a stop
 	v.Marking = marking
 
+	// round selects the rows to compare. It skips the rows that earlier scans could not delete, unless their retry is due,
+	// and the comparison fills skippedSeen with those that it comes across. Rows from before the relay's first start are
+	// kept, unless a snapshot has published them.
 	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
 		Table: router.TableName(name), Before: before, TimeSkew: t.timeSkew, KeepsRowsBeforeStart: true,
@@ -309,7 +316,8 @@ func (s *Sweeper) sweepTable(
 }
 
 // Recount probes the tables at once, so that the status no longer counts the rows that a command such as fix has just
-// deleted. It does not compare rows with Kafka, but it makes the next round compare the remaining rows again.
+// deleted. It does not compare rows with Kafka, but it makes the next round compare the remaining rows again. A zero
+// retryAt has that effect.
 func (s *Sweeper) Recount(ctx context.Context) {
 	s.recounts.Add(1)
 

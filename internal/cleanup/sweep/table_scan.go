@@ -51,7 +51,9 @@ type tableScan struct {
 // nextRound returns the selection of rows for the next round. While that round reads the table, it adds to skippedSeen
 // the hash of each row of skippedIDs that it finds.
 func (t *tableState) nextRound(now time.Time) (_ verify.LeftoverRound, skippedSeen map[uint64]bool) {
-	// If a new scan begins and a retry is due, forget the skipped rows, so that the scan compares all rows.
+	// If a new scan begins and a retry is due, forget the skipped rows, so that the scan compares all rows. Either of two
+	// times can make the retry due. t.retryAt is set after every finished scan, and is cleared to force a retry.
+	// scan.retryAt ensures that a steady supply of new rows cannot postpone the retry for ever.
 	if scan := &t.scan; scan.resumeAfter == nil && (now.After(t.retryAt) || now.After(scan.retryAt)) {
 		*scan = tableScan{retryDelay: scan.retryDelay}
 	}
@@ -81,6 +83,8 @@ func (t *tableState) isLeftToCommand(row *outboxread.Row) bool {
 		return false
 	}
 
+	// Micros is the row's time, or 0 if it has none. Rows from before comparedThrough have been compared, so a row that is
+	// older by the whole grace period has had its chance. timeSkew allows for rows that look older than they are.
 	old := row.Micros != 0 && time.UnixMicro(row.Micros).Before(t.comparedThrough.Add(-t.timeSkew-failedRowGracePeriod))
 	return old || t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
 }
@@ -113,6 +117,7 @@ func (t *tableState) recordRound(r roundResult, interval time.Duration, now time
 		return
 	}
 
+	// The scan has reached the end of the table. Store the rows to report, and schedule their retry.
 	t.recordComparison(r.leftovers, r.timeSkew, interval, now)
 
 	// If some skipped rows are no longer in the table, the reported count is outdated. Make the next scan compare all

@@ -95,7 +95,8 @@ func (t *tableState) probe(
 				c.firstSeen = now
 			}
 
-			// A row with a time (Micros) is due, because ReadLeftovers returns such a row only if it is old enough.
+			// A row with a time (Micros) is due, because ReadLeftovers returns such a row only if it is old enough. A row
+			// without a time was written before a probe first saw it, so it is due once firstSeen is old enough.
 			c.isDue = c.isDue || row.Micros != 0 || presumeDue || c.firstSeen.Before(before)
 			c.isPending, c.isMarkedSent = row.State != outboxread.Failed, row.LooksSent
 			c.isLeftToCommand = t.isLeftToCommand(row)
@@ -132,7 +133,9 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 	t.probedRows = found
 
 	// Estimate how many rows a comparison would report now. A comparison does not report the rows that were discarded on
-	// purpose, or that another publisher seems to have sent.
+	// purpose, or that another publisher seems to have sent. The probe cannot recognize the discarded rows, so their
+	// number comes from the last comparison. Rows that look sent are subtracted only up to the number that the comparison
+	// has found.
 	var due, pending, sent int64
 	for _, c := range found {
 		if c.isDue {
@@ -169,6 +172,7 @@ func (t *tableState) needsComparison(now time.Time) bool {
 
 	switch {
 	case t.scan.resumeAfter != nil:
+		// The previous round has stopped at its row limit, before the end of the table.
 		return true
 	case now.Before(t.nextScanAt) && !listMayBeStale:
 		// Rounds are more frequent while there is a problem, but new rows are still compared only at the usual interval.
@@ -194,8 +198,8 @@ func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
 }
 
 // recordComparison records that a comparison has reached the end of the table, and schedules the retry. left describes
-// the rows that remain, timeSkew is the value that the comparison has measured, and interval is the usual time between
-// two rounds.
+// the rows that remain, clockLead is the time skew that the comparison has measured (see tableState.timeSkew), and
+// interval is the usual time between two rounds.
 func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, interval time.Duration, now time.Time) {
 	// Mark the due rows as compared. If any of them is new, the retry delay starts again from the interval.
 	rows := make(map[uint64]probedRow, len(t.probedRows))
