@@ -106,6 +106,8 @@ func (c *setChecksum) verify(
 // AckedEarlier, and remembers the altered partitions for Warnings.
 func (q *Queue) verifyChecksums() {
 	for partition, p := range q.progress.partitions {
+		// entries are the partition's dead letters as Open has just read them, and stateOf decodes their stored states. The
+		// discarded set also includes the repaired dead letters, which are stored as discarded.
 		entries := q.summaries[partition]
 		verified, redrivenAltered := p.PublishedChecksum.verify(entries,
 			func(entry entrySummary) bool { return p.stateOf(entry) == Redriven })
@@ -143,6 +145,7 @@ func (q *Queue) StoreMatchedThrough(last Location) error {
 	p.PublishedChecksum.MatchedBefore = min(last.Offset+1, p.offset)
 	q.progress.partitions[last.Partition] = p
 
+	// No dead letter changes its state, so the map of changes is nil.
 	next, err := q.nextPartitionState(last.Partition, nil, maxMetadataBytes)
 	if err != nil {
 		return err

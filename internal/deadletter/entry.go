@@ -146,11 +146,13 @@ func (o *Options) parseEntry(message kafka.Letter) *Entry {
 		DeadLetterInfo: info, Location: Location{message.Partition, message.Offset}, Time: message.Time.UTC(),
 		Key: string(rec.Key), ValueKept: rec.Value != nil, IdempotencyKey: IdempotencyKey(rec),
 	}
+	// Redrive publishes nothing. It only tries to rebuild the original record.
 	_, e.Unpublishable = relay.Redrive(rec)
 	if e.ID == "" {
 		e.ID = o.rowIDOf(rec, e.Table)
 	}
 
+	// e.Topic is the original topic. It counts as unknown if it is not a valid name, or is the dead-letter topic itself.
 	hasTopic := e.Topic != o.Topic && router.CheckTopic([]byte(e.Topic)) == nil
 	if hasTopic && rec.OrderingKey() != nil {
 		e.orderKey = orderKey{e.Topic, string(rec.OrderingKey())}

@@ -80,7 +80,8 @@ func (p *Progress) Classify(message kafka.Letter) *Entry {
 	stored := p.partitions[message.Partition]
 	e.State = stored.stateOf(summaryOf(e))
 
-	// The relay reads only the committed offset, so a dead letter before that offset no longer parks its key.
+	// A pending dead letter parks its key if a rule has park_keys, and its original topic and key are known (orderKey).
+	// However, the relay reads only the committed offset, so a dead letter before that offset no longer parks its key.
 	keyCanBeParked := p.options.ParksKeys && e.orderKey != orderKey{}
 	e.ParksKey = keyCanBeParked && e.State.IsPending() && message.Offset >= stored.offset
 	return e
@@ -134,6 +135,8 @@ func (p *partitionState) withResolved(
 	discardedInBulk := true
 
 	for _, entry := range entries {
+		// A dead letter that is not in resolved keeps its stored state. next.offset starts at the end of the partition, so
+		// beforeOffset is true until a pending dead letter has stopped the offset.
 		state := cmp.Or(resolved[entry.offset], p.stateOf(entry))
 		beforeOffset := entry.offset < next.offset
 		overflows := false
@@ -146,6 +149,7 @@ func (p *partitionState) withResolved(
 				next.offset = min(next.offset, entry.offset)
 			}
 		case state == Redriven:
+			// If the committed offset has stopped earlier, only PublishedAhead can record this dead letter as redriven.
 			if !beforeOffset {
 				next.PublishedAhead[entry.topic] = entry.offset + 1
 			}
@@ -158,6 +162,7 @@ func (p *partitionState) withResolved(
 			next.DiscardedOffsets = append(next.DiscardedOffsets, entry.offset)
 		}
 
+		// add is called for the other dead letters too, because a non-member ends the current range.
 		if r := next.Overflow[entry.reason].add(entry.offset, overflows); len(r) > 0 {
 			next.Overflow[entry.reason] = r
 		}

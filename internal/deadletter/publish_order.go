@@ -95,7 +95,8 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 
 // trySend sends the attempt's records in order until Kafka accepts one. The results are those of process. With GiveUp,
 // the dead letter is discarded if no record can be published. A blocked dead letter is not tried, so it is discarded
-// only if it has no record to try.
+// only if it has no record to try. Nothing is sent if fix has found the row in Kafka (Delivered), or wants the dead
+// letter to stay pending in this run (Postponed).
 func (a *attempt) trySend(blocked bool, send func(*router.Record) error) (_ State, failure, err error) {
 	switch {
 	case a.Delivered:
@@ -113,6 +114,7 @@ func (a *attempt) trySend(blocked bool, send func(*router.Record) error) (_ Stat
 		case failure == nil:
 			return Redriven, nil, nil
 		case !isRefusal(failure):
+			// The error is not about this record, so the run must stop. After a refusal, the next record is tried.
 			return Pending, nil, failure
 		}
 	}

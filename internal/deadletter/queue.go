@@ -84,6 +84,7 @@ func (q *Queue) List(ctx context.Context, visit func(*Entry) error) error {
 }
 
 // Read is like List, but it reads only the part of the topic that what selects, and also passes each message to visit.
+// Both methods add each dead letter that they see for the first time to q.summaries, and advance q.endOffsets.
 func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry, kafka.Letter) error) error {
 	return q.topic.Read(ctx, what, func(message kafka.Letter) error {
 		p := message.Partition
@@ -158,9 +159,11 @@ func (q *Queue) selectEntries(ctx context.Context, s Selection, newState State) 
 	err := q.List(ctx, func(e *Entry) error {
 		byKind := s.Unpublishable && e.Unpublishable != nil
 		named := unseen[e.Location] || byKind
+		// ExplainsMissingRow is true for Pending and Discarded, the two states that are not final.
 		if named && e.State.ExplainsMissingRow() && e.State != newState {
 			selected[e.Location.Partition] = append(selected[e.Location.Partition], e)
 		}
+		// A redriven dead letter stays in unseen, so that selecting it by its location is an error.
 		if e.State != Redriven {
 			delete(unseen, e.Location)
 		}
@@ -215,6 +218,7 @@ func (q *Queue) saveProgress(partition int32, resolved map[int64]State) error {
 		return err
 	}
 
+	// The stored offset is negative if the group has committed nothing yet, which is equivalent to 0.
 	if len(resolved) == 0 && next.offset <= max(q.progress.partitions[partition].offset, 0) {
 		return nil
 	}

@@ -144,7 +144,7 @@ func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 	}
 
 	// Advance each offset past any messages at the end of the partition that were in no batch, such as the dead letters of
-	// another relay.
+	// another relay. The argument nil means that no dead letter changes its state.
 	for partition := range p.queue.endOffsets {
 		if err == nil && !p.plan.DryRun {
 			err = p.queue.saveProgress(partition, nil)
@@ -232,6 +232,7 @@ func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 		if !state.IsPending() {
 			resolved[a.Location.Offset] = state
 		}
+		// A Delivered row was in Kafka before the run, so this batch has not published it.
 		if state == Repaired && !a.Delivered {
 			repaired = append(repaired, a.Entry)
 		}
