@@ -208,6 +208,7 @@ func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration
 
 	for failing, wait := false, time.Duration(0); b.sleepUntilAdded(ctx, wait) == nil; {
 		started, added := time.Now(), b.lastAddedAt.Load()
+		// Look for the topics if they are still unknown, or if there were none but the relay has now written a dead letter.
 		if counts == nil || len(counts) == 0 && added != 0 {
 			counts = b.findTopics(ctx)
 		}
@@ -222,8 +223,9 @@ func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration
 			b.counted.Store(true)
 		}
 
-		// Added is called before Kafka has the dead letter, so a count of zero may simply be too early. If the count is still
-		// zero a whole interval later, assume that the dead letter has already been redriven.
+		// Clear lastAddedAt once the count has found dead letters, unless Added was called again during the count. Added is
+		// called before Kafka has the dead letter, so a count of zero may simply be too early. If the count is still zero a
+		// whole interval later, assume that the dead letter has already been redriven.
 		if count > 0 || countedAll && started.Sub(time.Unix(0, added)) > interval {
 			b.lastAddedAt.CompareAndSwap(added, 0)
 		}
@@ -300,7 +302,8 @@ func (b *Backlog) countAllTopics(
 	for topic, partitions := range counts {
 		total, err := b.countTopic(ctx, topic, partitions)
 		absent := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
-		// If the topic has been deleted, the pending dead letters of the previous count were deleted with it.
+		// If the topic has been deleted, the pending dead letters of the previous count were deleted with it. The empty
+		// argument says that none remains.
 		if absent {
 			for _, pc := range partitions {
 				b.reportExpired(pc.rows.expiredRows(pendingRows{}))
@@ -335,6 +338,8 @@ func (b *Backlog) countTopic(
 	}
 	defer client.Close()
 
+	// Places returns the group's committed offset and metadata for each partition. progress decodes them into the states
+	// of the dead letters.
 	offsets, err := client.Places(ctx)
 	if err != nil {
 		return total, err

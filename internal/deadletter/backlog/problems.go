@@ -23,7 +23,8 @@ const maxExamples = 5
 // Problems returns the current problems. It implements relay.DeadLetterBacklog.
 func (b *Backlog) Problems() []problem.Problem {
 	// Warn about denied access only if the configuration requires the ACL for the consumer group of redrive. A relay that
-	// writes no dead letters may still find a topic with the dead-letter topic's name, but does not need to read it.
+	// writes no dead letters may still find a topic with the dead-letter topic's name, but does not need to read it. An
+	// optional ACL on a group does not count, because it only lets commands describe the group.
 	isRedriveACL := func(a admin.ACL) bool { return a.Resource == admin.Group && !a.Optional() }
 	if !b.accessDenied.Load() || !slices.ContainsFunc(b.Commands.Needed(), isRedriveACL) {
 		return b.pendingProblems()
@@ -50,6 +51,7 @@ func (b *Backlog) pendingProblems() (problems []problem.Problem) {
 	}
 
 	// If the relay has written a dead letter that no count has found yet, report it without waiting for the count.
+	// lastAddedAt is nonzero from that write until a count is assumed to include it.
 	if topic := b.lastAddedTopic.Load(); len(problems) == 0 && topic != nil && b.lastAddedAt.Load() != 0 {
 		return []problem.Problem{{
 			Code:  problem.DeadLetters,

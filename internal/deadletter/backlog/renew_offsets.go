@@ -34,6 +34,7 @@ func (b *Backlog) renewOffsetIfDue(ctx context.Context, client *kafka.Letters, p
 		return
 	}
 
+	// Places reads each partition's offset and metadata (Note), and Annotate commits them.
 	offsets, err := client.Places(ctx)
 	if err == nil && offsets[partition] == pc.committed {
 		err = client.Annotate(partition, pc.committed.Offset, pc.committed.Note)
