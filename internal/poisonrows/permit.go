@@ -90,6 +90,7 @@ func ReadPermit(r io.Reader) (*Permit, error) {
 		return nil, fmt.Errorf("the permit is not JSON of at most %d MiB: %w", MaxPermitBytes>>20, err)
 	}
 
+	// These are all the states that a row can have, so any other row makes the permit invalid.
 	known := len(p.Rows.In(Corrected, AlreadyPublished, StillPoison, Gone))
 	rowsAreValid := known == len(p.Rows) && known > 0 && known <= MaxRows
 	if p.Through == nil || !rowsAreValid {

@@ -90,7 +90,9 @@ func (c *PermitCursor) ConsumeRow(ctx context.Context, insert Insert) (State, *r
 	row, current := &c.rows[i], c.versions[i-c.firstIndex]
 	c.firstIndex, c.versions = i+1, c.versions[i+1-c.firstIndex:]
 
-	// A corrected row that is unchanged can still have no record, if the reader's rules reject it.
+	// row.Sum is the checksum that fix has counted, and current.Sum is that of the table's row now. Both are 0 for a row
+	// that was gone and still is. A corrected row that is unchanged can still have no record, if the reader's rules reject
+	// it.
 	unroutable := row.State == Corrected && current.Record == nil
 	if current.Sum != row.Sum || unroutable {
 		return "", nil, ErrRowChanged
