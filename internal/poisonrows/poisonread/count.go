@@ -63,6 +63,7 @@ func (c *counter) run(
 	c.count = &poisonrows.Count{LargestRecord: map[string]int{}, Limits: map[string]recordsize.Limit{}}
 	c.newestByName, c.limits = map[poisonrows.Name]poisonrows.Insert{}, map[string]recordsize.Limit{}
 
+	// The empty Selection selects all rows.
 	err := c.Server.ReadAfter(ctx, c.from, outboxread.Selection{}, func(row *outboxread.Row) error {
 		reason, err := reasonOf(ctx, row)
 		c.addInsert(row, reason)
@@ -81,6 +82,7 @@ func (c *counter) run(
 // haltReason returns the reason why the relay would halt at an INSERT, or "" if it would not halt. It also records the
 // size of each topic's largest record.
 func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.Reason, error) {
+	// Record builds the row's record in c.rec, and encodes it with its schema.
 	routed, err := c.Rules.Record(ctx, row, &c.rec)
 	poison, rejected := errors.AsType[*router.Poison](err)
 	switch {
@@ -96,6 +98,7 @@ func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.R
 
 	topic := c.rec.Topic
 	c.count.LargestRecord[topic] = max(c.count.LargestRecord[topic], outboxread.BatchSize(&c.rec))
+	// A valid record halts the relay only if it is too large for its topic, and its rule's poison policy is to halt.
 	if !c.haltsOnPoison(int(c.rec.Rule)) || !c.isTooLarge(ctx, &c.rec) {
 		return "", nil
 	}
@@ -110,6 +113,7 @@ func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Re
 	case outcome == 0: // the rules could not be applied to the row's table
 		return "", err
 	case outcome != router.Routed, c.rec.Topic != c.stalledTopic, row.HandledDuringStall(c.from, c.stalledTopic):
+		// The row has no record, goes to another topic, or was handled although the checkpoint is still before it.
 		return "", nil
 	}
 	return poisonrows.Stalled, nil
@@ -152,6 +156,7 @@ func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 		c.count.Rows = append(c.count.Rows, poisonrows.Row{Insert: insert, State: poisonrows.StillPoison})
 	default:
 		counted := poisonrows.Row{Insert: insert, State: poisonrows.Gone}
+		// A Key is set if the primary key is not the column id. If the row has an id as well, a skip lists it under that id.
 		if name.Key != "" && len(row.ID) > 0 {
 			counted.ColumnID = loss.ID(string(row.ID))
 		}
@@ -169,6 +174,7 @@ func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *ou
 	}
 
 	outcome, err := c.Rules.Route(version, row.CommitMicros, &c.rec)
+	// Except in CountStalledRows, stalledTopic is empty and so excludes no topic.
 	hasRecord := outcome == router.Routed && c.rec.Topic != c.stalledTopic
 	if hasRecord {
 		err = c.Rules.Encode(ctx, &c.rec)
@@ -179,6 +185,7 @@ func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *ou
 	case hasRecord && err == nil && !c.isTooLarge(ctx, republish.Marked(&c.rec, time.Now())):
 		row.State = poisonrows.Corrected
 	case err == nil, errors.As(err, new(*router.Poison)):
+		// The table's version is ignored or rejected by the rules, is too large, or still goes to the stalled topic.
 		row.State = poisonrows.StillPoison
 	default:
 		return err

@@ -91,6 +91,8 @@ func (r Reader) correctedRecord(
 		return nil, err
 	}
 
+	// Marked returns a copy with the replay header. The copy omits Subject, which names the schema that the caller has yet
+	// to encode the value with.
 	marked := republish.Marked(&rec, now)
 	marked.Subject = rec.Subject
 	return marked, nil
@@ -160,7 +162,7 @@ func (r Reader) findTable(text string) (*outboxread.Table, error) {
 }
 
 // nameByKey returns the Name of a row that was read from a table. It uses the key columns in named, which are those
-// that identified the row in its INSERT, so that the two names can be compared.
+// that identified the row in its INSERT, so that the two names can be compared. A nil Key stands for the column id.
 func nameByKey(named loss.Rows, row *outboxread.Row) poisonrows.Name {
 	if named.Key == nil {
 		return poisonrows.Name{Table: named.Table, ID: loss.ID(string(row.ID))}
