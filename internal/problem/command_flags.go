@@ -80,6 +80,8 @@ func (f Flags) Complete(command string) string {
 	if f.Source != "" && accepts.Source {
 		flags += " --source " + quote.Shell(f.Source)
 	}
+	// A dry run also has Stdout set. But it stores no checkpoint, so other commands must not get --sink stdout, which
+	// selects the separate checkpoint of that sink.
 	switch {
 	case f.DryRun && name == "run":
 		flags += " --dry-run"

@@ -31,6 +31,7 @@ func TopicCanHelp(reason string) bool {
 func (p Problem) WithFix(complete func(command string) string) Problem {
 	command := "outbox-relay fix " + quote.Shell(p.ID)
 	traits := TraitsOf(p.Code)
+	// List gives the code's default step to a problem that was reported without steps. Any other steps are its own.
 	hasOwnSteps := len(p.Steps) > 0 && p.Steps[0] != traits.DefaultStep
 
 	// canDiscard is true if p already has a step that discards rows, such as a skip. For a halt or a stall, `fix` is
@@ -58,6 +59,7 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			p.Steps = p.Steps.insertBeforeGiveUp(step)
 		}
 	case p.Code == TopicStalled && canDiscard && p.Countable:
+		// `fix` can count the waiting rows in advance (Countable), so it can publish the corrected ones and discard the rest.
 		if !p.Steps.Has(Publish) { // in poll mode, the problem already has a step that publishes the rows
 			const correct = "if the rows name a wrong topic, correct them in their table, and run"
 			p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish, correct, complete(command)).Restarting())
@@ -69,26 +71,30 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			"if this server replaces the original, continue and publish the rows from their tables with",
 			complete(command)).Restarting())
 	case p.Restored && canDiscard:
-		// Keep only the first and the last step. The steps between them are for a relay that has exited.
+		// The relay has halted because the server was restored or its binlog was reset. Keep only the first and the last
+		// step. The steps between them are for a relay that has exited.
 		p.Steps = Steps{p.Steps[0], Run(Publish, "otherwise continue on this server, publish the missing rows "+
 			"and print the next safe id with", complete(command)).Restarting(), p.Steps[len(p.Steps)-1]}
 	case p.Code == DeadLetters && hasOwnSteps && p.Steps[0].Kind == Fix:
-		// The first step removes one cause of the dead letters, so it must stay before `fix`.
+		// The first step removes one cause of the dead letters, such as a topic's size limit, so it must stay before `fix`.
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(p.Steps.withByHand(traits.kindsDoneByFix...), 1, step)
 	case p.Code == RowsPending && canDiscard:
 		p.Steps = p.Steps.withByHand(traits.kindsDoneByFix...).insertBeforeGiveUp(Run(Fix, traits.fixText, complete(command)))
+		// The step that discards the rows has no command if they are too many to list in a DELETE statement.
 		if last := &p.Steps[len(p.Steps)-1]; last.Kind == GiveUp && last.Command == "" {
 			last.Command = complete(command + " --give-up")
 		}
 	case traits.fixText == "", p.Code == BinlogPurged && !canDiscard, p.Code == AuditUnknown && p.Reason != "":
-		// `fix` cannot resolve these problems, so their steps stay as they are. An AuditUnknown problem with a reason is
-		// about a table that the audit does not cover.
+		// `fix` cannot resolve these problems, so their steps stay as they are. A code without a fixText has no general `fix`
+		// step. `fix` gets past purged binlogs by skipping them, so it is not offered unless a skip is. An AuditUnknown
+		// problem with a reason is about a table that the audit does not cover.
 	case !hasOwnSteps:
 		// `fix` replaces the code's default step.
 		p.Steps = Steps{Run(Fix, traits.fixText, complete(command))}
 	default:
 		step := Run(Fix, traits.fixText, complete(command))
+		// For purged binlogs, `fix` sends a skip, which ends the session.
 		step.Restarts = p.Code == BinlogPurged
 		p.Steps = slices.Concat(Steps{step}, p.Steps.withByHand(traits.kindsDoneByFix...))
 	}
@@ -105,7 +111,9 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 func isPublishStep(s Step) bool { return s.Kind == Publish }
 
 // hasWrongValue reports whether a poison row has a value that the application has most likely written by mistake.
-// Correcting such a row is a better first step than changing the rules so that they accept it.
+// Correcting such a row is a better first step than changing the rules so that they accept it. The first step of p must
+// be such a change, which has the kind Fix. A step of the kind Publish means that only the row's copy in the binlog is
+// unusable, so there is nothing to correct.
 func (p Problem) hasWrongValue() bool {
 	reasons := []string{"null_key", "null_value", "null_topic", "null_in_template", "invalid_topic", "invalid_headers"}
 	return slices.Contains(reasons, p.Reason) && p.Steps[0].Kind == Fix && !p.Steps.Has(Publish)
@@ -157,6 +165,7 @@ var unreadReasons = []loss.Reason{loss.Purged, loss.BinlogReset, loss.OtherServe
 // rolled-back INSERT or a deleted row, so `fix` may ask whether anything deletes rows before they are published. The
 // flag answers that question in advance. For all other problems, WithAnswer returns p unchanged.
 func (p Problem) WithAnswer(complete func(command string) string) Problem {
+	// The relay has either halted at purged binlogs and offers to skip them, or has already moved past unread binlogs.
 	halted := p.Code == BinlogPurged && p.Steps.Has(GiveUp)
 	lostUnreadRows := p.Code == PossibleLoss && slices.Contains(unreadReasons, loss.Reason(p.Reason))
 	if !halted && !lostUnreadRows {

@@ -50,7 +50,8 @@ func List(relay string, found []Problem) []Problem {
 			// This is the first problem that a failed login of this user has caused.
 			at, list = len(list), append(list, p.asFailedLogin())
 		case listed && p.Code == TableFailing:
-			// When several kinds of work fail on one table, they usually have a single cause.
+			// The table, whose name is p.Subject, is already listed as failing or renamed. When several kinds of work fail on
+			// one table, they usually have a single cause.
 			at = same
 			list[at].Includes = append(slices.Clip(list[at].Includes), p.Code)
 			list[at].Blocks = list[at].Blocks || p.Blocks
@@ -66,6 +67,8 @@ func List(relay string, found []Problem) []Problem {
 			if p.stallsLike(list[at]) {
 				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
 			}
+			// If the entry now covers another topic, or a problem with a different first command, the entry's own command would
+			// resolve only a part of it. Put the step that resolves everything first.
 			if p.stallsLike(list[at]) || p.Steps[0].Command != list[at].Steps[0].Command {
 				list[at].Steps = list[at].Steps.broadFirst()
 			}
@@ -86,7 +89,8 @@ func List(relay string, found []Problem) []Problem {
 		list[at].What += "; the same applies to " + formatTopics(topics)
 	}
 
-	// addEffect has cleared Latent on every problem that has an effect, so this drops only the others.
+	// A latent problem may still turn out to be brief, and is shown only if it has caused another problem. addEffect has
+	// cleared Latent on those, so this drops only the others.
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
 	_, onlyCopy := firstByCode[OnlyCopy]
 	for i := range list {
@@ -136,7 +140,8 @@ func (p Problem) asFailedLogin() Problem {
 }
 
 // hasSameFix reports whether one action resolves both problems. That is the case if both have a Broad step, or if the
-// first step of both is the same command for a server, such as a GRANT statement.
+// first step of both is the same command for a server, such as a GRANT statement. A Broad step resolves every problem
+// that has it, as granting all missing ACLs does.
 func (p Problem) hasSameFix(other Problem) bool {
 	// A problem that already has an id, such as a stored problem, is resolved by that id, so it must stay visible.
 	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" {
@@ -227,7 +232,8 @@ func (p Problem) asEffectOfLock() Problem {
 }
 
 // addEffect merges another problem into p as an effect. A latent effect is dropped. Any other effect shows that p has
-// real consequences, so p stops being latent.
+// real consequences, so p stops being latent. The effect's text is left out if it is Implied, which means that p
+// already says it.
 func (p *Problem) addEffect(effect Problem) {
 	if effect.Latent {
 		return
