@@ -171,6 +171,7 @@ func (s IDs) union(other IDs) IDs {
 func joinRanges(ranges []IDRange, step uint64) (joined []IDRange) {
 	for _, next := range ranges {
 		i := len(joined) - 1
+		// Overlapping ranges are tested first, because the unsigned subtraction would wrap around for them.
 		if i >= 0 && (next.First <= joined[i].Last || next.First-joined[i].Last <= step) {
 			joined[i].Last = max(joined[i].Last, next.Last)
 		} else {

@@ -115,6 +115,8 @@ func (s List) Add(l Loss, now time.Time) List {
 // under the id of the halt. The loss that covers l, whether new or merged, has that id until it grows again.
 func (s List) AddAs(id string, l Loss, now time.Time) List {
 	out := s.Add(l, now)
+	// The loss that covers l has l's reason and an id that s did not have. There is none if s already covered l. The given
+	// id is used only if no loss has it yet, so that ids stay unique.
 	i := slices.IndexFunc(out, func(changed Loss) bool { return changed.Reason == l.Reason && !s.Has(changed.ID) })
 	if i >= 0 && id != "" && !out.Has(id) {
 		out[i].ID = id
@@ -184,6 +186,7 @@ func (s List) closestPair() (i, j int, gap time.Duration) {
 // a.
 func merge(a, b Loss) Loss {
 	const more = " (and similar events)"
+	// If b describes a different event, say so with a suffix, which is added only once.
 	if first := strings.TrimSuffix(a.Detail, more); first != b.Detail && a.Detail != b.Detail {
 		a.Detail = first + more
 	}
@@ -194,6 +197,7 @@ func merge(a, b Loss) Loss {
 	if b.To.After(a.To) {
 		a.To = b.To
 	}
+	// Keep the earlier of the two times. A zero Rewind is not set, and so does not count as earlier.
 	if a.Rewind.IsZero() || !b.Rewind.IsZero() && b.Rewind.Before(a.Rewind) {
 		a.Rewind = b.Rewind
 	}
@@ -260,7 +264,8 @@ func (l Loss) RewindCommand() string {
 
 // VerifyCommand returns the command that looks for the missing rows, without flags such as --config. If the loss has a
 // short and exact list of ids in one table, the command includes those ids. For any other list of ids, the command
-// refers to the loss by its id, and `verify` reads the ids from the checkpoint.
+// refers to the loss by its id, and `verify` reads the ids from the checkpoint. A list is not exact if it is Wide,
+// which means that it also covers other rows.
 func (l Loss) VerifyCommand() string {
 	command := "outbox-relay verify --since " + l.Since().Format(time.RFC3339)
 	switch {

@@ -59,7 +59,8 @@ func WithoutPart(s List, partID string) (List, bool) {
 }
 
 // CanDismissPart reports whether individual rows of l can be dismissed. That requires a loss from the audit that has
-// the exact ids of all its missing rows.
+// the exact ids of all its missing rows. The ids of a table are not exact if they were widened to include other rows
+// (Wide), or if there are none, which stands for all its rows.
 func CanDismissPart(l Loss) bool {
 	isInexact := func(r Rows) bool { return r.Wide || r.IDs.IsZero() }
 	return l.Reason == Audit && len(l.Rows) > 0 && !slices.ContainsFunc(l.Rows, isInexact)
