@@ -262,6 +262,7 @@ func (t *TableRows) add(e Entry, hasRoom bool) bool {
 	}
 
 	_, listed := t.IDs[e.ID]
+	// All ids of a list must come from the same key columns. A row that is already listed needs no further room.
 	hasUsableID := e.ID != "" && slices.Equal(e.Key, t.Key)
 	fits := listed || hasRoom
 	if !hasUsableID || !fits {
@@ -305,6 +306,7 @@ func (l List) Without(id string) (List, bool) {
 
 	remaining := l.clone()
 	t := &remaining[i]
+	// through is the entry number in id. Remove the row of that entry and, unless id is from RowID, all earlier rows.
 	maps.DeleteFunc(t.IDs, func(_ string, number int64) bool { return number == through || number < through && !onlyOne })
 	// The unlisted rows are only a count, so they can be removed only all together, and only if none is newer than id.
 	if !onlyListed && !onlyOne && t.LastUnlisted <= through {

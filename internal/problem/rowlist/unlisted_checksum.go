@@ -82,7 +82,8 @@ func (c UnlistedChecksum) Span() loss.IDs {
 }
 
 // MayBeUnlisted reports whether the row with the given id could be one of the unlisted rows. That is the case if the id
-// is not listed, and the bounds either include the id or are unknown.
+// is not listed, and the bounds either include the id or are unknown. t.IDs has a positive entry number for each listed
+// id.
 func (t *TableRows) MayBeUnlisted(id string) bool {
 	return t.IDs[id] == 0 && (t.Trail.Highest == 0 || t.Trail.Span().Has(id))
 }
