@@ -69,7 +69,8 @@ func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 	return append(steps, problem.Run(problem.Finish, "when you are done, clear this problem with", c.Dismiss))
 }
 
-// OfLoss converts a possible loss to a problem whose steps use the commands in c.
+// OfLoss converts a possible loss to a problem whose steps use the commands in c. The steps always include the repair
+// (see LossSteps).
 func OfLoss(l loss.Loss, c Commands) problem.Problem {
 	p := problem.Problem{
 		ID: l.ID, Code: problem.PossibleLoss, Reason: string(l.Reason), What: quote.Terminal(l.String()),
@@ -129,7 +130,9 @@ func ofUpdated(n *rowlist.TableRows) problem.Problem {
 	return ofTableRows(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
 }
 
-// OfSkipped converts one table's list in Checkpoint.Skipped to a problem.
+// OfSkipped converts one table's list in Checkpoint.Skipped to a problem. n.IDs has the rows whose ids are stored, and
+// n.Unlisted counts the others. n.Table is empty in the list that counts the rows of all further tables once too many
+// are listed, so the command then searches every table.
 func OfSkipped(n *rowlist.TableRows) problem.Problem {
 	reasons := make([]string, len(n.Reasons))
 	for i, reason := range n.Reasons {
@@ -159,6 +162,7 @@ func ofFilled(n *rowlist.TableRows) problem.Problem {
 		"only the inserted values are published, and they may be placeholders", n.Named()))
 
 	var steps problem.Steps
+	// The list without a name counts the rows of several tables, so there is no table to name in the command.
 	if n.Table != "" {
 		steps = append(steps, problem.Run(problem.Find, "to see the rows that differ, run",
 			"outbox-relay verify --from table --table "+quote.Shell(n.Table)))
@@ -190,8 +194,9 @@ func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) 
 		p.Effects = []string{"the rows of " + quote.Count(others, "other renamed table") + " are waiting too"}
 	}
 
-	// Choose the change to the rules that covers the table again. "from: latest" does not apply in poll mode. LeftBehind
-	// means that the table has not been renamed yet, but its pattern has already been replaced by a new one.
+	// Choose the change to the rules that covers the table again. Polled means poll mode, in which "from: latest" does not
+	// apply. LeftBehind means that the table has not been renamed yet, but its pattern has already been replaced by a new
+	// one. If watched contains the old name itself, the table has its own rule instead of a pattern.
 	change := "add a rule for the new name, or a pattern with from: latest"
 	switch {
 	case first.LeftBehind() && first.Polled:

@@ -24,7 +24,8 @@ const maxSkippedIDs = 100
 // Checkpoint.Incidents. It also holds the early deletions and the highest ids. It is safe for concurrent use.
 type Session struct {
 	mu sync.Mutex
-	// unsaved has the values for the next save. Only the fields that sessionKinds covers are used.
+	// unsaved has the values for the next save. Only the fields that sessionKinds (stored.go) covers are used. Each kind
+	// has the functions that copy, compare and dismiss the contents of one field.
 	unsaved checkpoint.Checkpoint
 	// These batches add to the lists Updated, Skipped and Filled of unsaved.
 	updated, skipped, filled entryBatch

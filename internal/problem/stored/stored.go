@@ -224,7 +224,8 @@ var renamedTables = kind{
 }
 
 // unwatchedRenamesOf returns the renames in c's rule history that have left a table without a rule. It includes only
-// tables that have received rows since, and whose problem has not been dismissed.
+// tables that have received rows since, and whose problem has not been dismissed. Strays selects the tables that the
+// rules (c.Tables) no longer cover, and WithRows applies the other two conditions.
 func unwatchedRenamesOf(c *checkpoint.Checkpoint) rulehistory.UnwatchedRenames {
 	return rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).Strays(c.Tables).WithRows()
 }
