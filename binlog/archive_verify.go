@@ -26,10 +26,17 @@ import (
 // server's file must agree with the server on the commit time of a transaction that both have, or extend to the time at
 // which the next file was created.
 //
-// The result is recorded in the archivedFile. A file that fails a check gets an error in its field foreign or problem,
-// and is no longer usable. A file that can be neither confirmed nor refuted is read, but with the possible loss in
-// unverifiedLoss. The field needs holds the purged transactions that precede a file, all of which must be read before
-// the file.
+// The checks compare these GTID sets. Each file's contents are known once the file has been scanned.
+//   - a.purged: the transactions that the server has purged.
+//   - a.logged: the transactions that the header of the server's oldest binlog lists as preceding it. The transactions
+//     of a restored data backup are in a.purged, but not in a.logged.
+//   - a.generated: all GTIDs that the server can generate itself.
+//   - f.needs: the purged transactions that precede the file f. All of them must be read before f.
+//
+// The checks leave an archivedFile in one of three states:
+//   - Rejected: foreign or problem has an error from foreignBecause, so usable returns false. The file is not read.
+//   - Unverified: the file was neither confirmed nor refuted. It is read, with the possible loss in unverifiedLoss.
+//   - Accepted: the file is usable, and unverifiedLoss is nil.
 
 // fileScan is the result of reading a file's GTID events, without its rows.
 type fileScan struct {
@@ -169,7 +176,12 @@ func (a *archive) nextVerifiedFile(ctx context.Context, g *gtidState, onlyOwn bo
 }
 
 // checkFile scans a file and verifies it, given that the Reader has read the transactions in read. It records the
-// result in f, and returns an error only if a check could not be run.
+// result in f, and returns an error only if a check could not be run. The steps are:
+//  1. A file that supplies no unread transaction of a.logged needs no check.
+//  2. A file that the server wrote must fit the server's next file (checkOwnFileChain). Any other file is accepted or
+//     rejected by a commit time, if the server still has one of its transactions (compareUnpurgedCommit).
+//  3. An own file that has passed step 2, or another file with no commit time to compare, must also lead to the latest
+//     file that could be read after it (checkLeadsTo). Otherwise a reset may lie between the two files.
 func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set) error {
 	// A file that is already known to be from before a reset needs no check. It is used only for the transactions of a
 	// data backup from which the server was restored.
@@ -188,9 +200,7 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 	}
 
 	// Two MySQL servers may share a server_id, so a file counts as the server's own only if it also supplies GTIDs that
-	// the server generated. MariaDB's GTIDs have no UUID, so that test would add nothing there (see checkLastOwnFile). For
-	// an own file, the check ends here if its chain of links was contradicted or incomplete. Any other file is verified by
-	// a commit time, if it has one to compare.
+	// the server generated. MariaDB's GTIDs have no UUID, so that test would add nothing there (see checkLastOwnFile).
 	own, generated := a.looksLikeOwnFile(f), len(a.server.newestOwnRanges(supplied, supplied)) > 0
 	if own && (f.MariaDB || generated) {
 		if err := a.checkOwnFileChain(ctx, f, read); err != nil || !f.usable() || f.unverifiedLoss != nil {
@@ -368,10 +378,9 @@ func (a *archive) precedesByNumber(f *archivedFile) bool {
 func (a *archive) findSuccessor(f *archivedFile) (next *archivedFile, mismatch error) {
 	later := []*archivedFile{a.serverOldestFile()}
 	for _, g := range a.files {
-		// If the file with the higher number is the older one, then that file is from before a reset, and f is not at fault.
-		// A slightly older file still counts if its creation fits the end of f (leadsTo), since the clock may have been
-		// corrected after a shutdown. The candidates are the other usable own files that are numbered between f and the
-		// server's oldest binlog.
+		// The candidates are the usable own files that are numbered between f and the server's oldest binlog. A candidate
+		// that is older than f despite its higher number is from before a reset, and is left out. The exception is a file
+		// whose creation fits the end of f (leadsTo), since the clock may have been corrected after a shutdown.
 		older := g.Created < f.Created && !leadsTo(f.contents.end, g.Created)
 		if a.looksLikeOwnFile(g) && g.usable() && a.precedesByNumber(g) && g.Number > f.Number && !older {
 			later = append(later, g)

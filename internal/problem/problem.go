@@ -51,7 +51,7 @@ type Problem struct {
 	// Latent is set for a condition that may still turn out to be brief, such as a connection that has just failed. [List]
 	// shows a latent problem only if it is the cause of a problem that is not latent.
 	Latent bool `json:"-"`
-	// Locked is set if the cause is [ErrLocked].
+	// Locked is set if the cause is a wait for a lock in MySQL ([ErrLocked]).
 	Locked bool `json:"-"`
 	// Login is set if the cause is a failed login to MySQL.
 	Login *FailedLogin `json:"-"`

@@ -34,6 +34,7 @@ type Fingerprint struct {
 
 // commonRules returns the stored fingerprints, with each part emptied that no longer matches today's rules. A table or
 // pattern that appears only in today is not added, so the result still shows which tables had rules at the last pass.
+// The result replaces the stored fingerprints, so a change remains visible even if the rules are then changed back.
 func commonRules(stored, today map[string]Fingerprint) map[string]Fingerprint {
 	common := map[string]Fingerprint{}
 	for name, f := range stored {

@@ -27,6 +27,14 @@ import (
 //
 // With a permit, the relay publishes the corrected row itself. That record has the position of the INSERT, which no
 // other row has.
+//
+// The joins match rows with records, and give each row a preliminary status. decideAndReport makes that status final.
+// An entry is one row, and entry.seq is its number in the comparison. j.poisonRows has these indexes:
+//   - deadLetters: the dead letters, by the table and id of their rows (a rowName).
+//   - idsInFlight: the hashed table and id of each INSERT that the relay has not reached yet.
+//   - insertPositions: the binlog position of each poison or skipped INSERT, by seq.
+//   - corrections: the search results, by seq. A row has no element before the search. Afterwards, its element is
+//     the location of the corrected row's record, or nil if no record was found.
 
 const (
 	detailCorrected = "the row was corrected and then published by a command; only the values of its original INSERT " +
@@ -44,10 +52,13 @@ type deletedPoisonRow struct {
 	deadLetterIsRepaired bool // the stored state of the row's dead letter shows that a command has published the row
 }
 
-// finishRow receives each row with the status that a join has found. Most rows go straight to decideAndReport. The
-// exceptions are rows that may have been corrected: they are looked up by id among the INSERTs in flight and the dead
-// letters, and the deleted ones are set aside for finishDeletedPoisonRows. The audit (j.window != nil) compares rows as
-// they were inserted, so it skips these steps.
+// finishRow receives each row with the status that a join has found. It reports the row at once if the row is
+// delivered, in flight or ignored. It does the same in the audit (j.window != nil), which compares rows as they were
+// inserted. Any other row may have been corrected, so finishRow tries these explanations in order:
+//  1. The relay has not reached the row's INSERT yet. The row is in flight.
+//  2. A pending or discarded dead letter has the row's id. The row is dead-lettered.
+//  3. Only the row's INSERT was read, and a corrected version may be in Kafka. The row is set aside for
+//     finishDeletedPoisonRows, even if step 2 has found a dead letter.
 func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 	if status == Delivered || status == InFlight || status == Ignored || j.window != nil {
 		return j.decideAndReport(e, status, detail)
@@ -69,10 +80,8 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 
 	l, hasDeadLetter := j.poisonRows.deadLetters[j.tables.rowNameOf(e)]
 	row := &deletedPoisonRow{deadLetterIsRepaired: l.state == deadletter.Repaired}
-	// Set the row aside only if there are signs that it was not published as inserted, and a record could identify it. Any
-	// one sign is enough: a dead letter, a poison row, an oversized record, a skip, or a record with other content. A
-	// record can identify the row by its table and id, or by the position of its INSERT, which insertPositions has for
-	// poison and skipped rows.
+	// mayBeCorrected means that there is a sign that the row was not published as inserted. findable means that a record
+	// could identify the row, by its table and id or by the position of its INSERT. The search needs both.
 	leftOut := hasDeadLetter || e.routing.has(isPoison|isOversized) || e.history.has(wasSkippedByOperator)
 	mayBeCorrected := leftOut || status == DeadLettered || status == Different
 	findable := j.noOtherSourceHasID(row) || j.poisonRows.insertPositions[e.seq] != ""
@@ -173,9 +182,9 @@ func (j *joiner) newCorrectionTargets() (correctionTargets, error) {
 // findCorrections reads the topics that match the rules, and stores the first record of each target in
 // poisonRows.corrections.
 //
-// A corrected row can be in any topic, but reading all topics is expensive. So only the topics that the comparison
-// already uses are read if every target is dead-lettered or skipped, none is known to be repaired, and the request does
-// not name its rows.
+// A corrected row can be in any topic, but reading all topics is expensive. So the search reads only the topics that
+// the comparison already uses, unless the request names its rows, a target's dead letter is repaired, or a target is
+// neither dead-lettered nor skipped.
 func (j *joiner) findCorrections(targets correctionTargets) error {
 	rows := slices.AppendSeq(slices.Collect(maps.Values(targets.byName)), maps.Values(targets.byPosition))
 	if len(rows) == 0 {
@@ -252,8 +261,8 @@ func findRowByTableAndID(
 	}
 
 	// The position of a row that was read from its table names the table and the primary key.
+	// transactionOf returns the position header without its row number, or nil if the record has no such header.
 	position := transactionOf(rec)
-	// transactionOf has returned the position header without its row number, or nil if the record has no such header.
 	if position != nil {
 		table, _ := splitTableAndKey(trimPositionPrefix(position))
 		tables = []string{string(table)}

@@ -8,6 +8,14 @@ package verify
 // with id 7 has the row's key and value, and only its headers differ, so the row is delivered. If the value differed
 // too, the row would be different. During a possible loss, the row is also different if it is unmarked and its id may
 // not be unique, because no marking explains the headers, and the record may be another row's.
+//
+// An entry is a row, a record, a dead letter or an INSERT in flight. A matchPool summarizes the entries of one group
+// that are not rows, and counts how many of them no row has used yet. The decision tests these flags of the row:
+//   - hasID: the row's expected record has an id. hasUniqueID: no row of another table or source has that id.
+//   - isUnmarked: the row is pending. awaitsPolling: the row is pending in poll mode, so the relay will publish it.
+//   - headersMayDiffer, valueMayDiffer, routeMayDiffer: the published record may have other headers, another value, or
+//     another topic or key than the expected record, usually because marking has changed a column that the rule reads.
+//   - mayShareIDAndKey: in the audit, the row may have changed, and another table or source may use its id and key.
 
 // idComparison has everything that decides the status of one row in this join, so that decide can be a pure function.
 // "The record" is the last record with the row's id or, if the row's expected record has no id, with its key. The zero
@@ -68,11 +76,20 @@ func (v idComparison) decide() idResult {
 	return r
 }
 
-// decideWithRecord returns the status of a row that has a record with its id.
+// decideWithRecord returns the status of a row that has a record with its id. The first case that applies decides:
+//  1. The record is Debezium's: different.
+//  2. The record is an earlier version of the row, and no other row has used it: delivered.
+//  3. The key differs without a known cause: different.
+//  4. The record may belong to another row (four cases): unknown, or different if the row was never marked.
+//  5. Every difference has a known cause: delivered.
+//  6. The value or the headers differ without a known cause: different.
+//
+// Step 4 must precede step 5, which would accept another row's record. For example, two marked rows have the id 7
+// during a possible loss, their headers may differ, and Kafka has one record with their key and value. The first row
+// is delivered in step 5 and uses up the record. The second row is then unknown in step 4.
 func (v idComparison) decideWithRecord() idResult {
-	// A row that is compared only in part would also accept the record of another row with the same id. Where that could
-	// hide a loss, each row must have a record of its own. A loss could be hidden if an open possible loss may include the
-	// row, the row's headers cannot be compared, and another table or source may use its id.
+	// Step 5 compares a row only in part. Where that could hide a loss, each row must use up a record of its own. That
+	// applies if an open possible loss may include a row with inexact headers and no unique id, or if the id is shared.
 	mayBeLost := v.isNearOpenLoss && v.inexact.has(headersMayDiffer) && !v.ids.has(hasUniqueID)
 	needsOwnRecord := mayBeLost || v.idIsShared
 	onlyHeadersMayDiffer := v.sameValue && v.inexact.has(headersMayDiffer)

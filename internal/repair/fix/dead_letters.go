@@ -18,9 +18,18 @@ import (
 // from the table instead, when its row turns out to be in Kafka already, or when the operator discards it.
 //
 // fix works in rounds, to limit its memory. Each round looks up the rows of a batch of dead letters, and makes a
-// deadLetterPlan (dead_letters_plan.go), which gives each dead letter a rowState that says how its row can help.
-// DeadLetters.Publish then applies the plan. That method keeps the dead letters in order and stores their new states.
-// problemRun is the state of the work on one problem.
+// deadLetterPlan (dead_letters_plan.go). DeadLetters.Publish then applies the plan: it handles the dead letters in
+// order, and stores their new states. problemRun is the state of the work on one problem.
+//
+// The plan gives each dead letter a rowState, which says how the dead letter's row can help. This file uses these:
+//   - rowDelivered: the row is already in Kafka, so nothing has to be sent.
+//   - rowMatchedByID: a row with the same id is in Kafka, but it may be a different row.
+//   - rowNeedsRepair: the row cannot be sent in its dead letter's place, and is published separately beforehand.
+//   - rowPostponed: like rowNeedsRepair, but older dead letters with the row's new key must be resolved first.
+//   - rowNeedsProblemID: Kafka has other values under the row's id, so the operator must give fix the problem's id.
+//   - rowUnread: the row's record was not built, because the row is left for the next round or has just changed.
+//
+// plan.mayDiscard reports whether fix has no other way left to publish the row of a dead letter that fails.
 
 // resolveDeadLetters resolves the pending dead letters of the problem's topic.
 func (pr *problemRun) resolveDeadLetters(ctx context.Context) error {
@@ -93,9 +102,10 @@ type deadLetterRound struct {
 	firstFailure error               // why failed[0] has failed
 }
 
-// planAndRepairRows makes the round's plan. Some rows cannot simply be sent in their dead letter's turn, for example
-// because a correction has changed their key (rowNeedsRepair). The function publishes those rows from their tables
-// first, and then plans again, so that the plan sees them as delivered.
+// planAndRepairRows makes the round's plan. Some rows cannot be sent in place of their dead letters (rowNeedsRepair).
+// For example, a correction has changed a row's key, and the dead letter's offset says nothing about the order within
+// the new key. The function publishes those rows from their tables first, and then plans again, so that the plan sees
+// them as delivered.
 func (r *deadLetterRound) planAndRepairRows(ctx context.Context) error {
 	if err := r.makePlan(ctx); err != nil {
 		return err
@@ -239,7 +249,8 @@ func (r *deadLetterRound) discardFailed(ctx context.Context) error {
 }
 
 // applyPlan tries to resolve each pending dead letter in order, and records the outcome in r. With dryRun, it only
-// predicts the outcome, and changes nothing.
+// predicts the outcome, and changes nothing. A round calls applyPlan up to three times: as a dry run, after the
+// operator has confirmed the plan, and after the operator has agreed to resolve or discard failed dead letters.
 func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	var discarded []*deadletter.Entry
 	r.failed, r.firstFailure = nil, nil
@@ -343,7 +354,7 @@ func (r *deadLetterRound) markPublishedRows(ctx context.Context, entries []*dead
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(markGracePeriod, cancel) })()
 
-	tables := r.plan.comparisons[0]
+	tables := r.plan.comparisons[0] // the comparison of the rows that are still in their tables
 	n, err := tables.MarkRepaired(markCtx, func(table, id string) bool { return acked[newRowID(table, id)] })
 	r.result.Marked += n
 	return err

@@ -12,9 +12,16 @@ import (
 // This file resolves the problems possible_loss and audit_unknown, which both mean that some committed rows may be
 // missing from Kafka. fix compares the rows with Kafka, publishes the missing rows, and closes the problem.
 //
-// The methods belong to problemRun, the state of the work on one problem. publishAndVerify (publish.go) returns a
-// lossRisk if rows could still be missing afterwards, and closeProblem (loss_risk.go) then closes the problem only if
-// the operator rules out or accepts that risk.
+// The methods belong to problemRun, the state of the work on one problem. The work has five steps. publishAndVerify
+// (publish.go) performs the first four: it plans by comparing the rows with Kafka, asks the operator to confirm,
+// publishes the missing rows, and verifies them by comparing again. Its result embeds a lossRisk, which says why rows
+// could still be missing, and is zero if none can be. The fifth step is closeProblem (loss_risk.go). It dismisses the
+// problem if the risk is zero, or if the operator rules out or accepts the risk. Otherwise it returns an error.
+//
+// The audit opens possible losses of its own, which can overlap the loss that fix is resolving:
+//   - loss.Audit has rows that the audit found missing or different. closeAuditLosses compares the rows of these losses
+//     again, and dismisses each loss whose rows are all in Kafka.
+//   - loss.Unaudited has rows that the audit could not check. closeUnauditedLosses handles these losses.
 
 // deliberateLossReasons are the reasons of the possible losses that an operator causes, for example by skipping
 // transactions. The operator may have meant to leave those rows out.
@@ -50,9 +57,9 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 	q := verify.RequestForLoss(l)
 	found, err := pr.publishAndVerify(ctx, q)
 
-	// found.isZero() means that no risk remains so far, and found.relayed has the delivered rows that the relay has
-	// published by itself. Such a row may be a newer row with the id of a lost row. In binlog mode, the comparison tells
-	// the two apart by their commit times. Poll mode has no commit times, so fix has to ask.
+	// found.relayed has the delivered rows that the relay, and not a command, has published. Such a row may be a newer
+	// row with the id of a lost row. In binlog mode, the comparison tells the two apart by their commit times. Poll mode
+	// has no commit times, so reused ids are a risk even if the comparison has found no other (isZero).
 	if err == nil && found.isZero() && len(found.relayed) > 0 && pr.Config.Source.Polls() {
 		found.lossRisk, err = pr.reusedIDRisk(ctx, found.relayed)
 	}

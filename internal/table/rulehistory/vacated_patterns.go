@@ -17,6 +17,13 @@ import (
 // session's list of renames. The Recorder adds such a table as a TableRename from its name to the same name. From then
 // on it is handled like any table that was renamed away from its rule: the relay reports a problem, and once the table
 // has a rule again, the relay reads the binlog again for the rows that it did not publish.
+//
+// Such a TableRename goes through three states:
+//  1. Waiting: the table has no rule. NoteLeftBehind sets Read, Resume and Written. Read != nil marks this state, and
+//     Written makes the relay report the problem.
+//  2. Catching up: the table has a rule again, and the relay has gone back to Resume. Read and Resume are nil, and
+//     Passed has the transactions that the relay reads a second time for this table's rows.
+//  3. Caught up: a checkpoint contains all of Passed, and CaughtUp is set.
 
 // keptVacated limits the length of Renames.Vacated.
 const keptVacated = 16
@@ -27,7 +34,9 @@ const keptVacated = 16
 // Otherwise the operator simply wants to stop publishing the pattern's tables.
 func (o *Options) vacatedPatterns(ctx context.Context, c *checkpoint.Checkpoint, known Renames) []router.TableName {
 	rules := o.Rules.tables()
-	for _, to := range o.Awaited { // until an expected rename happens, o.Rules has only the old name
+	// o.Awaited maps old table names to new names, for the rules that were changed before the relay has read the rename.
+	// o.Rules has only the old names of those tables, so add the new names.
+	for _, to := range o.Awaited {
 		rules = append(rules, to.String())
 	}
 	hasRule := func(pattern router.TableName) bool { return router.Watches(rules, pattern.String()) }
@@ -76,7 +85,7 @@ func (t *TableRename) LeftBehind() bool { return t.From == t.To }
 
 // NoteLeftBehind records that a row was inserted into a table of a vacated pattern, which has kept its old name and has
 // no rule (see LeftBehind). position must be before that row, and micros is the commit time of the last transaction in
-// position. Only the first call for a waiting table has an effect. Safe for concurrent use.
+// position. Further calls have no effect while the table waits for a rule. Safe for concurrent use.
 func (r *Recorder) NoteLeftBehind(table router.TableName, position *gtid.Set, micros int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
