@@ -24,7 +24,14 @@ import (
 //   - Gap: the server has purged transactions that were not read. If it has purged A:1-120, the gap is A:101-120.
 //
 // Either one halts the Reader, unless a policy (Options.ContinueDiverged or Options.SkipGap) lets it continue and
-// report a possible loss. Conn is a connection to the server, and Server holds the state that was read from it.
+// report a possible loss. Conn is a connection to the server. Server holds the state that was read from it: Executed
+// has all of its transactions, and Purged has those that are no longer in its binlogs.
+//
+// A halt is a *SourceError. This file uses four of its fields:
+//   - Lost has the transactions of a divergence, and Missing those of a gap.
+//   - Unread is the possible loss that is reported if the halt is skipped. A divergence has one only if the server may
+//     also have lost transactions that the Reader never read.
+//   - Retry says that connecting again is safe and may succeed.
 
 const (
 	// missingGTIDsWait is how long HasExecuted waits for missing transactions before it returns an error. It covers the
@@ -150,8 +157,15 @@ func (c *Conn) tryPosition(ctx context.Context, s *Server, o Options) (r *Reader
 // error if the Reader cannot continue there. The server's own check is not enough, because it covers only the GTIDs
 // with the server's UUID.
 //
-// A change that discards transactions is returned only after all other configured servers have been tried, because one
-// of them may still have those transactions.
+// The comparison has four steps. Steps 1 and 3 come before the checks that they would otherwise fail:
+//  1. Leave out the transactions that the server need not have: those of deleted MariaDB domains, and errant ones (see
+//     positionChange).
+//  2. Check for a divergence.
+//  3. Add back the errant transactions that an earlier connect removed, if this server has purged them.
+//  4. Check for a gap. If there is none, look for signs that the binlog was reset.
+//
+// A change that skips a divergence or a gap is returned only after all other configured servers have been tried,
+// because one of them may still have those transactions.
 func (r *Reader) comparePosition(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (change positionChange, err error) {
@@ -271,19 +285,22 @@ func (r *Reader) findDivergence(
 		return nil, err
 	}
 
-	// Reuse is detected by the commit time of the last transaction read, called the sample (see resume_reuse.go). The
-	// binlog dump normally checks the sample, but a divergence or a gap halts the Reader before any dump, and skipping
-	// that halt discards the sample. In those cases the sample must be checked now, with a separate dump. There is a gap
-	// if the server has purged something that is not in read. r.flavor.replaced returns the reused GTIDs, in the way that
-	// suits the kind of position.
+	// Look for reused GTIDs, which r.flavor.replaced returns. The Reader remembers the commit time of the last transaction
+	// that it read, called the sample (see resume_reuse.go). If the server has another time for that GTID, the server has
+	// reused the GTID.
+	//
+	// The binlog dump normally checks the sample. But a divergence or a gap (s.Purged is not within read) halts the Reader
+	// before any dump, and skipping that halt discards the sample. mustProbeReuse then has the sample checked now, with a
+	// separate dump.
 	r.gtids.mustProbeReuse = r.gtids.mustProbeReuse || diverged != nil || !read.ContainsSet(s.Purged)
 	reused, err := r.flavor.replaced(ctx, c, s, report)
 	if err != nil {
 		return nil, err
 	}
 
-	// lacked holds the GTIDs that were missing from this server at an earlier attempt. If the server has one of them now,
-	// it is taken to have assigned that GTID to a new transaction.
+	// lacked holds the GTIDs that were missing from this server at an earlier attempt. If one of them is no longer
+	// missing, the server is taken to have assigned it to a new transaction. The first case below handles reuse that
+	// either test has found. Its halt replaces that of HasExecuted, and covers the reused and the missing GTIDs together.
 	switch lacked := gtid.Intersect(read, r.retry.missingEarlier[serverAt{s.UUID, s.Address}]); {
 	case !reused.IsEmpty(), !missing.ContainsSet(lacked):
 		reused.AddSet(missing)

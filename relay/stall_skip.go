@@ -28,6 +28,19 @@ import (
 //
 // No row is discarded before the skip is stored, and a crash only repeats step 4. Poll mode has no position, so it
 // stores no skip. There the new session scans the tables once, and marks the topic's rows as failed.
+//
+// A topic's "waiting" rows are those that the relay has read but cannot publish. If topics are isolated,
+// stalls.holdingSink is set, and keeps those rows in the spool while the other topics continue. stalls.held counts
+// them. A TopicSkip describes the waiting rows with these fields:
+//   - Through has the transactions that had been read, and LatestMicros is their latest commit time.
+//   - First has the position of each partition's first waiting row.
+//   - Listed is the part of Through in which the skip covers only the rows from First on. In the rest of Through, the
+//     skip covers all rows of the topic.
+//   - Snapshot extends the skip to the topic's rows in the unfinished snapshot.
+//
+// For example, Through and Listed are the transactions 1 to 20, and partition 0 has waited since row 3 of transaction
+// 12. The new session discards that partition's rows from there through transaction 20. Rows of transaction 21 wait
+// again.
 
 // reasonTopicSkipped is the poison reason of a valid row that was waiting for a topic which the operator skipped.
 const reasonTopicSkipped = "topic_skipped"
@@ -272,9 +285,9 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 // recordFirstWaitingRows stores in skip the position of the first waiting row of each partition. The session must have
 // ended, with the error ended.
 //
-// The next session omits the topic's rows before those positions, so it will not notice if any of them was a poison
-// row. The marker must find such failures in the stored checkpoint. The skip is therefore refused unless the final save
-// succeeds.
+// The topic's rows before those positions were already handled, so the next session does not publish them again. If one
+// of them was a poison row, that session will not notice, and the marker can learn of the failure only from the stored
+// checkpoint. The skip is therefore refused unless the final save of the ended session succeeds.
 func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error) error {
 	// The session must have ended cleanly, and this instance must still be allowed to save. lastSaveError then makes the
 	// final save.

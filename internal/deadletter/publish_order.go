@@ -7,9 +7,14 @@ import "outbox-relay/router"
 // publishOrder therefore remembers the dead letters that have stayed pending, and blocks the later ones that depend on
 // them. For example, if Kafka refuses offset 3 with key A, then under park_keys offset 4 with key A is not sent.
 //
-// RedriveRun (redrive_run.go) calls process for each pending dead letter, in offset order. A dead letter is "complete"
-// if it contains its whole record. Publishing that record makes it Redriven, and publishing the corrected row from the
-// table instead makes it Repaired.
+// RedriveRun (redrive_run.go) calls process for each pending dead letter, in offset order. Publishing the dead letter's
+// own record makes it Redriven, and publishing its row from the table instead makes it Repaired. process decides by
+// these properties of a dead letter:
+//   - It is "complete" if it contains its whole record. Its Unpublishable is then nil.
+//   - Its orderKey is its original topic and its key, or zero if either is unknown. "Key" in this file means that pair.
+//   - It is "parked" (IsParked) if its row was valid, and became a dead letter only because park_keys kept the row
+//     behind an earlier dead letter with the same key.
+//   - Corrected is the record of its row as the row is in the table now. Only fix supplies it, and otherwise it is nil.
 
 // attempt is a pending dead letter (the Entry), together with the records that may be published for it. RepairOptions
 // has what fix adds: the corrected row's record, and whether to postpone or discard the dead letter.
@@ -49,6 +54,10 @@ type publishOrder struct {
 //
 // failure says why the dead letter could not be published. It is nil after a success, and also if nothing was tried.
 // err is an error that is not specific to the dead letter, such as an outage, and the caller must then stop.
+//
+// For example, offset 3 with key A stays pending, and offset 4 has key B. Both are complete and have the same
+// partitionTopic. A plain redrive leaves offset 4 pending. If fix supplies Corrected for offset 4, that dead letter is
+// published and stored as Repaired, even if its own record was the one that Kafka accepted.
 func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (state State, failure, err error) {
 	if o.sentCorrected[a.Corrected] {
 		return Repaired, nil, nil

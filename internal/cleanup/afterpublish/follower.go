@@ -22,11 +22,25 @@ import (
 // relay, and marks or deletes the rows that the stored checkpoint covers. That way the relay needs no queue of
 // published rows, which a crash would lose. Marker.Run calls runFollower in a loop.
 //
-// The marker's progress is a list of segments (binlogSegment). Each segment is a stretch of the binlog with a Published
-// and a Marked position, and a list of the rows that failed to publish. The last segment is open: it grows with each
-// checkpoint. The others are closed. A follower reads one segment, starting at Marked. For each transaction it waits
-// until the transaction is published and the gate allows deleting, and adds the rows to one batch per table. For
-// example, with Marked 1-100 and Published 1-120, it writes the rows of transactions 101 to 120, and then waits at 121.
+// The marker's progress is a list of segments (binlogSegment). A segment is a stretch of the binlog that the relay
+// published under the same rules, without a jump of its position. The last segment is open: it grows with each
+// checkpoint. The others are closed. The follower decides by these fields of a segment:
+//   - Published is the position of the segment's last stored checkpoint. isDoneAt reports whether a position includes
+//     it.
+//   - Marked is the part of Published that needs no more work.
+//   - LatestCommit is the latest commit time that the relay has read.
+//   - BegunAtEnd lists the transactions of which only the first rows were published when the segment ended.
+//
+// A follower reads one segment, starting at Marked. It waits until each transaction is published and the gate allows
+// it, and adds the rows to one batch per table. To "write" a batch is to mark or delete its rows. For example, with
+// Marked 1-100 and Published 1-120, the follower writes the rows of transactions 101 to 120, and then waits at 121. A
+// transaction thus enters f.read when its rows are in batches, f.done when those batches are written or postponed, and
+// Marked when recordFollowerProgress finds it done for all tables.
+//
+// A table is "failing" after an error that concerns only that table, such as a missing privilege. The follower then
+// postpones the table's batches, which retryFailingTables retries, and continues with the other tables. Marked stays
+// before the first postponed row. The segment's PartlyDone records how far the other tables have come, and its
+// WaitingTables names the failing ones.
 
 const (
 	// reconnectGracePeriod is how long the binlog reader may try to reconnect before the follower reports a failure.
@@ -202,7 +216,8 @@ func (m *Marker) followNextSegment(ctx context.Context, skipGap bool) error {
 	_, waiting := m.doneForAllTables()
 	m.restartFollower()
 
-	// If the server refused a file from before its switch to GTIDs, this call advances Marked past that file.
+	// If err says that the server refused a binlog file from before its switch to GTIDs, skipAnonymousFile advances Marked
+	// past that file.
 	if f.segment.skipAnonymousFile(err, m.progress.openSegment().Published) {
 		m.reportAbandoned(reasonPurged, "detail", "the server no longer sends the binlog from before gtid_mode=ON")
 		m.dirty = true
@@ -618,9 +633,9 @@ func (f *follower) detachBatches() func(context.Context) error {
 		f.m.mu.Lock()
 		defer f.m.mu.Unlock()
 		f.done = read
-		// If the follower has caught up with everything that the relay has read, no row is waiting. It has if it is in the
-		// open segment, has finished all published transactions, and has seen the latest commit with rows that the relay has
-		// read. The last test covers rows that no checkpoint includes yet.
+		// oldestUnmarked is the commit time of the oldest row that still has to be written. Clear it if no such row is left:
+		// the follower is in the open segment, and has finished all published transactions. The comparison with LatestCommit
+		// rules out rows that the relay has read but that no checkpoint includes yet.
 		if !f.segmentIsClosed && micros >= f.segment.LatestCommit && f.segment.isDoneAt(read) {
 			f.m.oldestUnmarked = time.Time{}
 		}

@@ -16,9 +16,15 @@ import (
 // again, but a snapshot cannot be repeated: a second SELECT may return rows that the first did not, and that were never
 // published. So the marker remembers each row's key and checksums, and stores them in the checkpoint.
 //
-// A row goes through four stages. It is staged while the pump routes it, and in flight until Kafka has acknowledged it.
-// It is then put into a batch of the checkpoint that is being saved. Once that checkpoint is stored, markSnapshotRows
-// writes the batch. To keep the checkpoint small, the snapshot waits whenever too many rows are in these stages.
+// A row goes through four stages, each of which is a field of snapshotRows:
+//  1. staged: the pump is routing the row (StageSnapshotRow).
+//  2. inFlight: the sink has accepted the row (SnapshotRowEnqueued), or routing has failed (recordFailure).
+//  3. beingSaved: the row is acknowledged, and is in a batch of the checkpoint that is being saved
+//     (batchesForCheckpoint).
+//  4. stored: that checkpoint is stored (checkpointStored). markSnapshotRows then writes the batch, which means that it
+//     marks or deletes the rows.
+//
+// To keep the checkpoint small, the snapshot waits whenever too many rows are in these stages.
 
 const (
 	// snapshotPrefix is the prefix of a snapshot row's position, which distinguishes it from a position in the binlog.

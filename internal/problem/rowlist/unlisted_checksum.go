@@ -15,7 +15,10 @@ import (
 //
 // For example, if the rows 1001, 1005 and 1009 are unlisted, the summary has the range 1001..1009 and the sum of the
 // three ids' hashes. `fix` searches that range, and checks that the hashes of the ids that it has found have the same
-// sum. Entry and TableRows keep the summary in a field named Trail.
+// sum.
+//
+// An Entry is what gets added to a row list: either one row with its ID, or several merged rows without ids. Entry and
+// TableRows keep the summary in a field named Trail.
 
 // UnlistedChecksum summarizes any number of row ids in a few bytes. The zero value means that nothing is known about
 // the ids.

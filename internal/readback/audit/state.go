@@ -14,10 +14,15 @@ import (
 // checked. This file defines its progress (state) and the JSON form that the relay stores as Checkpoint.Audit
 // (storedState). Auditor.State calls encodeState, and New calls decodeState.
 //
-// A checkpoint has limited room, so it may omit some id gaps (ids that a later pass must read again) and skipped rows.
-// It then records that something was omitted, and after a restart the affected rows are reported as unknown, meaning
-// that they could not be checked. The exception is the id gaps of a polled table, for which one wider range is read
-// again. The JSON keys cannot change, so some differ from the names of their fields.
+// The audit works in passes, each of which compares the rows that are new since the previous pass with Kafka. Two lists
+// carry over between passes. The id gaps are ranges of ids that a later pass must read again. The skipped rows are
+// those that the relay left out on purpose, and that must not count as missing.
+//
+// A checkpoint has limited room, so it may omit part of either list. It then records that something was omitted, and
+// after a restart the affected rows are reported as unknown, meaning that they could not be checked. The exception is
+// the id gaps of a polled table, for which one wider range (the cursor's Overflow) is read again.
+//
+// The JSON keys cannot change, so some differ from the names of their fields.
 
 const (
 	// These are the most id gaps and skipped rows that are kept in memory, and the most that a checkpoint stores.

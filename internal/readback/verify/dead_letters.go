@@ -14,14 +14,20 @@ import (
 	"outbox-relay/router"
 )
 
-// A comparison matches rows with records and dead letters by hashing their content. That fails for a poison row that
-// the operator has corrected, because the row no longer equals its dead letter or its INSERT. The row would look
-// missing, and a repair could publish it out of order. So the poisonRowIndex also remembers dead letters and INSERTs by
-// table and id. It is filled while the binlog and Kafka are read, and the joiner consults it for rows without a record.
+// A comparison reduces each row, record and dead letter to an entry, which holds hashes of its id and content. The
+// joiner then matches entries with equal hashes, in steps called joins. That fails for a poison row that the operator
+// has corrected, because the row no longer equals its dead letter or its INSERT. The row would look missing, and a
+// repair could publish it out of order. So the poisonRowIndex also remembers dead letters and INSERTs by table and id.
+// It is filled while the binlog and Kafka are read, and the joiner consults it for rows without a record.
 //
-// The index is for commands. The audit (window != nil) and the search for leftover rows (leftovers != nil) use little
-// of it except the states of the dead letters. A topic with Partitions == 0 does not exist. Request.Strict asks for
-// absent rows to be reported as missing, so that a repair publishes them.
+// A dead letter is Pending until its own record is published (Redriven), its row is published from the table
+// (Repaired), or the operator discards it (Discarded). ExplainsMissingRow is true for Pending and Discarded.
+//
+// The embedded runParams say what kind of comparison this is:
+//   - window is set only in the audit, and leftovers only in the search for leftover rows. Neither of the two indexes
+//     dead letters by id.
+//   - request.Strict asks for absent rows to be reported as missing, so that a repair publishes them.
+//   - selectsByID is set if the request lists the ids of its rows.
 
 // maxPoisonRows limits the size of each in-memory collection of dead letters, INSERTs or deleted poison rows.
 const maxPoisonRows = 100_000
@@ -70,9 +76,9 @@ func newPoisonRowIndex(q *runParams, c *caveats, tables *tableSet, topics *topic
 // called before the end offsets of the other topics are fetched. Otherwise a dead letter could be seen as redriven
 // while its new record lies beyond the offsets that are read.
 //
-// If the states cannot be read, all dead letters count as pending. The audit reads the states only while a possible
-// loss is open. The function starts from a Progress without stored states (the nil), in which all dead letters are
-// pending.
+// All dead letters count as pending unless their states are read. The states are not read if the topic does not exist
+// (Partitions is 0), or in the audit while no possible loss is open. A failure to read them only adds a note to the
+// report.
 func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 	t.deadLetterStates, _ = deadletter.NewProgress(deadletter.Options{Relay: r.Relay, Topic: t.name}, nil)
 	needed := r.window == nil || len(r.losses) > 0
@@ -148,6 +154,9 @@ func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetter
 // belongsToOtherRow reports whether a dead letter that a join has matched with a row is known to be another row's. This
 // matters if records have no id header: a dead letter that was too large to keep its value then matches every row with
 // its key. The dead letter's own headers name its row, so the index can tell those rows apart.
+//
+// offered is the dead letter that the join has found. If the result is false, the joiner may report row as
+// dead-lettered. If it is true, the joiner goes on as if there were no dead letter.
 func (r *poisonRowIndex) belongsToOtherRow(offered, row *entry) bool {
 	// The match stands if it was made by id, if the join has no dead letter to offer, or if that one is not in the index.
 	if row.ids.has(hasID) || offered.kind != kindDeadLetter || !r.indexedLocations[offered.at] {

@@ -2,8 +2,9 @@ package verify
 
 import "outbox-relay/internal/table/rulehistory"
 
-// This file decides whether a leftover row may be deleted, once the row has been compared with Kafka. A joiner (the
-// type that matches rows with records) gathers the facts about the row, and leftoverFacts.decide returns the action.
+// A leftover row is still in its table long after the relay should have deleted it. This file decides whether such a
+// row may be deleted, once the row has been compared with Kafka. A joiner (the type that matches rows with records)
+// gathers the facts about the row, and leftoverFacts.decide returns the action.
 //
 // A DELETE cannot be undone, so the status Delivered is not enough. For example, row 7 is published, its table is
 // truncated, and a new row 7 never reaches Kafka. The old record has the new row's id. If the rule puts no id into its
@@ -46,6 +47,9 @@ const (
 
 // decide returns the action for the row. If keepsRowsBeforeStart is set, a row from before the relay's first start is
 // kept even if it is in Kafka, unless the relay's snapshot published it.
+//
+// Only the second case deletes, and the first case overrides it. The remaining cases all keep the row, and differ only
+// in what the operator is told.
 func (f leftoverFacts) decide(keepsRowsBeforeStart bool) leftoverAction {
 	predatesRelay := keepsRowsBeforeStart && f.historyCoverage == rulehistory.BeforeStart && !f.record.isFromSnapshot
 

@@ -11,8 +11,18 @@ import (
 
 // Whether a row without a record matters often depends on its age: the row may be older than the selected range, than
 // the topic's retention, or than a possible loss. But a row may have no time column, or a time in an unknown zone. This
-// file answers such questions for the code that classifies rows. A row is an entry, whose seq numbers the rows in the
-// order of reading, and tableSet holds what is known about each table.
+// file answers such questions for the code that classifies rows. tableSet holds what is known about each table. A row
+// is an entry, with these fields:
+//   - kind is kindTableRow if the row was read from its table instead of the binlog.
+//   - seq numbers the rows in the order of reading.
+//   - millis is the timestamp of the row's expected record, and writtenMillis is when the row was written. The two
+//     differ if the rule sets the timestamp. Each is 0 if it is unknown.
+//   - historyCoverage is BeforeStart if the row was written while the relay was not publishing its table. The flag
+//     coverageIsCertain says that this is known from a binlog position or an AUTO_INCREMENT value, and not just from
+//     the time column.
+//
+// A possible loss covers the commits from its From to its To. EndedBefore is never true for a loss that has no end yet.
+// lookBackMargin, one hour, allows for the difference between a row's own time and its commit.
 //
 // A row without a usable time is compared like any other row, and its time does not matter if its record is found.
 // Otherwise a later row can date it. For example, if a table is read in AUTO_INCREMENT order and row 9 was published
@@ -98,7 +108,9 @@ func (j *joiner) warnIfBackdated(e *entry) {
 	}
 }
 
-// isNearOpenLoss reports whether any open possible loss may include the row e, as lossMayInclude defines it.
+// isNearOpenLoss reports whether any open possible loss may include the row e, as lossMayInclude defines it. For such a
+// row, the callers distrust harmless explanations of a missing record, such as compaction. A wrong "false" can
+// therefore hide a lost row, while a wrong "true" reports a row needlessly.
 func (ts *tableSet) isNearOpenLoss(e *entry) bool {
 	return slices.ContainsFunc(ts.losses, ts.lossMayInclude(e))
 }
@@ -123,6 +135,8 @@ func (ts *tableSet) lossMayInclude(e *entry) func(loss.Loss) bool {
 // isCoveredByLoss reports whether the row e falls within an open possible loss. If exact is set, the row's time is
 // trusted. Otherwise the time may be hours off, as in lossMayInclude. A loss that the audit has reported is always
 // tested exactly, because its start was taken from the times of its own rows.
+//
+// For a covered row, the callers do not accept the rule history as the reason why the record is absent or different.
 func (ts *tableSet) isCoveredByLoss(e *entry, exact bool) bool {
 	return slices.ContainsFunc(ts.losses, func(l loss.Loss) bool {
 		millis := cmp.Or(e.writtenMillis, e.millis)

@@ -14,7 +14,9 @@ import (
 // truncated, and the relay publishes a new row 7. Kafka then has a row 7, but not the dead letter's event.
 //
 // This file decides whether the row that has a dead letter's id today is the dead letter's own row.
-// dead_letters_lookup.go fills tableRows from a comparison with Kafka, and dead_letters_plan.go calls match.
+// dead_letters_lookup.go fills tableRows from a comparison with Kafka, and tableRow.classify calls match. Only the
+// result sameRow lets fix close the dead letter because the row is in Kafka, or send the row in the dead letter's
+// place. A wrong sameRow can therefore lose an event.
 
 // rowID identifies a row by its table and id. The table name is in lower case, because a dead letter spells the name as
 // its rule does, which may differ from MySQL's spelling.
@@ -81,6 +83,16 @@ const (
 
 // match decides whether r is the row of the dead letter e. latest is the newest dead letter with the same row id, which
 // may be e itself.
+//
+// The inputs are:
+//   - e.Position, e.Key, e.Hash and e.IdempotencyKey, which describe the row when it failed: its position, its record's
+//     key, the hash of its value, and its idempotency_key header.
+//   - r.finding.PublishedByRelay, which is set if the row is in Kafka and its first record came from the relay itself,
+//     not from a repair or a replay. Origin is then the hash of that record's binlog position.
+//
+// The first test that applies decides. Idempotency keys and positions come first, because they identify an event,
+// whereas two events can have equal values. For example, e is for row 7 at A:10#0, and the relay has published a row 7
+// from A:25#0. Without idempotency keys, the result is otherRow even if the values are equal.
 func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
 	_, logged := transactionOf(e)
 	hasKeys := r.idempotencyKey != "" && e.IdempotencyKey != ""
@@ -91,9 +103,8 @@ func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
 	case hasKeys:
 		return otherRow
 
-	// If the dead letter's row came from the binlog (logged), positions decide. Origin is a hash of the binlog position in
-	// the record that the relay has published. A record or a newer dead letter from another position belongs to a second
-	// INSERT with the same id.
+	// If the dead letter's row came from the binlog (logged), positions decide. A record or a newer dead letter from
+	// another position belongs to a second INSERT with the same id.
 	case logged && r.finding.PublishedByRelay && r.finding.Origin == verify.OriginOf(e.Position):
 		return sameRow
 	case logged && (r.finding.PublishedByRelay || latest.Position != e.Position):
@@ -104,8 +115,8 @@ func (r *tableRow) match(e, latest *deadletter.Entry) rowMatch {
 	case e.Hash != "" && r.valueHash == e.Hash && (r.key == e.Key || e.Key == ""):
 		return sameRow
 
-	// The relay has not published the row, and no newer dead letter has another value. A newer row would have led to one
-	// or the other, so this is the row that failed.
+	// A newer row with this id would have been published by the relay, or would have a newer dead letter with another
+	// value. Neither has happened, so this is the row that failed, although the operator may have corrected it since.
 	case !r.finding.PublishedByRelay && latest.Hash == e.Hash:
 		return sameRow
 	}

@@ -21,7 +21,9 @@ import (
 // cannot confirm is returned as a lossRisk, which is a reason why rows may still be missing.
 //
 // The methods belong to problemRun, the state of the work on one problem. A Comparison (ports.go) has one finding for
-// each row, and its Repair method publishes the missing rows.
+// each row, and its Repair method publishes the missing and different rows, which Totals().Repairable counts.
+// chosenByID reports whether the operator has named this problem, instead of running fix for all problems. The riskier
+// repairs require that.
 
 // maxShownRows is the number of rows that a message lists individually.
 const maxShownRows = 5
