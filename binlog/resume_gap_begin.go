@@ -70,6 +70,17 @@ func (m *serverMemory) replicatedTimeAt(p *gtid.Set) *replicatedTime {
 }
 
 // gapStartTime returns a time at or before the commits of the purged transactions in unread, or zero if none is known.
+// s is the server that has purged them, and seen is the Reader's position. A time that is too early only makes the
+// repair slower, but a time that is too late makes the repair miss rows. So a time is used only if the whole gap is
+// known to follow it. The candidates are tried in this order:
+//  1. The sample's time. The sample's GTID is r.gtids.location.Last.
+//  2. timed.Ended, a time on the clock of s at which s had executed nothing beyond the position. It is 0 if unknown.
+//  3. m.beforeReset, the time of the last commit that was read before the binlog was reset.
+//  4. The replicatedTime.
+//  5. The creation time of the binlog file, if the position is a file offset.
+//
+// For example, the position is A:1-100, and the gap is A:101-150. If transaction 100 is the sample and committed at
+// 12:00, the result is 12:00. Without a sample, the result is 12:05 if server A was seen at exactly A:1-100 at 12:05.
 func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *gtid.Set) time.Time {
 	seen, m := r.gtids.seen, &r.servers
 	// earliestCommit returns the sample's time if all unread transactions come after the sample, from the same server. If
@@ -82,8 +93,7 @@ func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *g
 	m.mu.Lock()
 	timed, replicated := m.Timed, m.Replicated
 	m.mu.Unlock()
-	// Use the first time that applies. timed is a reading of a server's clock, and is valid only for the position and the
-	// server for which it was taken.
+	// timed is valid only for the position (isFor) and the server (wasTakenOn) for which the clock was read.
 	switch id, read := replicated.gtidIn(seen); {
 	case r.gtids.hasSample() && allLaterInDomain(unread, r.gtids.location.Last):
 		// Another MariaDB server generated some of the transactions, but their numbers show that they follow the sample.

@@ -34,7 +34,9 @@ type problemCollector struct {
 	previouslyWrittenTopics []string
 }
 
-// withoutUnsafeSteps returns p without the steps that restart the session, if a restart would lose rows.
+// withoutUnsafeSteps returns p without the steps that restart the session, if a restart would lose rows. The other
+// value of purgedRowsErr, errPurgedRowsHalted, keeps those steps. The relay has then halted at a held row, so ending
+// the stall cannot save the rows, and the advice is to restart.
 func (c *problemCollector) withoutUnsafeSteps(p problem.Problem) problem.Problem {
 	if errors.Is(c.purgedRowsErr, errWaitingRowsPurged) {
 		p.Steps = p.Steps.WithoutRestarts()

@@ -23,6 +23,14 @@ import (
 // Its methods are on stalls, which manages the stalled topics of one session, and on holdingSink, which moves their
 // records to the spool. A stalled topic is "isolated" if its records wait in the spool, where they block no other
 // topic. That is not possible with exactly-once delivery, or while no broker responds.
+//
+// s.holdingSink is nil if the session cannot isolate topics. The stalled topics then come from s.sink, the real sink,
+// which is nil if it cannot report stalls. Each waiting topic is described by a hold.TopicReport, with these fields:
+//   - Records is the number of waiting rows, and Oldest is when the first of them was enqueued.
+//   - Stalled is false if the topic has recovered, and its held rows are still being published.
+//   - Denied means that the cause is the topic itself, such as a missing topic, and not a broker.
+//   - Accepted means that Kafka has acknowledged a record of the topic before.
+//   - SchemaErr is set while the topic waits for its schema.
 
 // StallStatus describes the topics whose rows are waiting.
 type StallStatus struct {
@@ -200,6 +208,15 @@ func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
 // whyBlocked returns the reason why the topics that are not stalled are not being published. The result's What is empty
 // if nothing blocks them. isolated is true if any waiting topic is isolated, and blocked is true if the pump is waiting
 // for room in the in-flight buffer.
+//
+// Several cases can apply at once, so each cause is tested before its symptoms:
+//  1. The spool has refused the pump's latest record (full), or the binlog reader's next transaction (budget.Refused).
+//  2. The relay is halted or paused.
+//  3. The other topics cannot go ahead: delivery is exactly-once, the pump waits for a schema, or no broker responds.
+//  4. The pump is waiting for the in-flight buffer, the source or the marker.
+//  5. There has been no progress for a long time, and the cause is unknown.
+//
+// For example, if Kafka is down, the in-flight buffer fills up too, but the reason is "no broker responds".
 func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem {
 	var full error
 	if s.holdingSink != nil {

@@ -16,9 +16,18 @@ import (
 // dead letter contains. If that fails and fix has supplied the corrected row, it sends the corrected row. A dead letter
 // that stays pending blocks the later ones with its key; publishOrder (publish_order.go) makes those decisions.
 //
-// For example, a parked key has the dead letters 1 (invalid headers), 2 (valid), 3 (too large) and 4 (valid), and the
-// operator has corrected only row 1. The run sends the corrected row 1 and the record of 2. Kafka refuses 3, which
-// blocks 4. With --give-up, 3 is discarded, but only after every record for it has failed, and 4 is then sent.
+// For example, one key has the dead letters 1 (invalid headers), 2 (valid), 3 (too large) and 4 (valid), and the
+// operator has corrected only row 1. The key is parked, so its rows must stay in order. The run sends the corrected row
+// 1 and the record of 2. Kafka refuses 3, which blocks 4. With --give-up, 3 is discarded, but only after every record
+// for it has failed, and 4 is then sent.
+//
+// The run moves a dead letter from the state Pending to one of three states:
+//   - Redriven: Kafka has acknowledged the dead letter's own record.
+//   - Repaired: the row has reached Kafka in another way, usually as the corrected row. An own record that goes ahead
+//     of an earlier pending dead letter is stored as Repaired too.
+//   - Discarded: no record could be published, and the operator has allowed the run to discard the row.
+//
+// The states are stored in a consumer group, as a committed offset and its metadata for each partition.
 
 // These constants limit a batch by its number of dead letters and by the size of their values. The states are saved
 // after each batch, so a crash duplicates at most one batch.
@@ -155,6 +164,10 @@ func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 
 // addToBatch prepares the records of a pending dead letter and adds it to the batch. It first flushes the batch if that
 // is full or belongs to another partition.
+//
+// The batch holds an attempt for each dead letter. An attempt has the Entry, its RepairOptions, and the records to try
+// in order: the dead letter's own record, then the corrected row. A record that is incomplete or that Prepare refuses
+// is left out, and prepareErr says why.
 func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Letter) error {
 	if !e.State.IsPending() {
 		return nil
@@ -194,6 +207,12 @@ func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Let
 
 // flush publishes the batch, and stores the new states of its dead letters. It also stores the states that were reached
 // before an error.
+//
+// For each dead letter, p.order.process decides whether it is blocked, and otherwise sends its records until Kafka
+// accepts one. process has three results:
+//   - state is the dead letter's next state.
+//   - failure says why this dead letter could not be published. It is nil after a success, and if nothing was tried.
+//   - err is an error that is not about this dead letter, such as an outage. It ends the run.
 func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 	batch := p.batch
 	p.batch, p.valueBytes = nil, 0
@@ -278,7 +297,9 @@ func (p *RedriveRun) send(ctx context.Context, records ...*router.Record) error 
 
 }
 
-// recordResult adds a processed dead letter to p.Result, and reports its failure, if any, to Plan.OnFailure.
+// recordResult adds a processed dead letter to p.Result, and reports its failure, if any, to Plan.OnFailure. The order
+// of the cases matters: a Delivered dead letter also has the state Repaired, and the last three cases apply only to
+// dead letters that are still pending.
 func (p *RedriveRun) recordResult(a *attempt, failure error) {
 	switch r := &p.Result; {
 	case a.State == Redriven:

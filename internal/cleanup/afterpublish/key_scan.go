@@ -15,7 +15,7 @@ import (
 //
 // A LIMIT alone does not bound a query's work: if few rows match, the server may read millions of rows to fill one
 // page. So each query is also restricted to a window, which is a range of keys that rowscan.Walk chooses. After a full
-// page, the scan continues behind the page's last row. After a shorter page, it continues with the next window.
+// page, the scan continues after the page's last row. After a shorter page, it continues with the next window.
 
 // maxScanRows is the number of rows in a full page.
 const maxScanRows = 500

@@ -110,8 +110,10 @@ func (s *binlogSegment) MarshalJSON() ([]byte, error) {
 	return json.Marshal(&out)
 }
 
-// loadUnlisted takes the unlisted transactions out of Excluded again after a segment was loaded, if the stored
-// fingerprint equals the given one. Otherwise the transactions stay excluded, and the result is true.
+// loadUnlisted undoes what MarshalJSON did to Excluded. Each session calls it for every segment, with the current
+// Options.Fingerprint. If the stored fingerprint is the same, the failures can be reproduced, so the unlisted
+// transactions are taken out of Excluded. Otherwise they stay excluded, their rows stay unmarked, and the result is
+// true.
 func (s *binlogSegment) loadUnlisted(fingerprint string) (abandoned bool) {
 	switch u := s.Unlisted; {
 	case u == nil:
@@ -124,9 +126,12 @@ func (s *binlogSegment) loadUnlisted(fingerprint string) (abandoned bool) {
 	return false
 }
 
-// continueSkips updates u.Skips for a session that starts from checkpoint c. The result contains all topic skips of c.
-// An earlier skip that c no longer has is kept too, but only for the transactions up to the position of c, because the
-// relay will process later transactions without that skip. u may be nil.
+// continueSkips updates u.Skips for a session that starts from checkpoint c. It is called for the newest segment, whose
+// failures may then come from both the earlier sessions and this one. The classifier needs the topic skips of all those
+// sessions. u may be nil.
+//
+// The result contains all topic skips of c. An earlier skip that c no longer has is kept too, but only for the
+// transactions up to the position of c, because the relay will process later transactions without that skip.
 func (u *unlistedFailures) continueSkips(c *checkpoint.Checkpoint) {
 	if u == nil {
 		return

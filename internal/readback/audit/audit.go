@@ -2,7 +2,11 @@
 // any error, for example if it bypasses the binlog, and the cleanup would then delete its only copy.
 //
 // The audit works in passes. Each pass reads the rows that were committed since the previous pass, has package verify
-// compare them with Kafka, reports missing rows as a possible loss, and advances the stored progress.
+// compare them with Kafka, reports missing rows as a possible loss, and advances the stored progress. A row is
+// "unknown" if the comparison cannot tell whether Kafka has it.
+//
+// A pass normally ends at the present. The audit also regularly records a "target", which is the ends of the binlog and
+// of the tables at one moment. After an outage, each pass ends at one of those targets, so that no pass is too long.
 //
 // This file has the Auditor. The relay creates one for each session, runs it, and stores its State in every checkpoint.
 // The cleanup calls Releases, ReleasedThrough and Unread, so that it deletes only rows that have been audited.
@@ -172,7 +176,8 @@ func mayBeSchemaChange(err error) bool {
 		mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)
 }
 
-// runPasses runs one pass after another until ctx ends, and backs off after a failure.
+// runPasses runs one pass after another until ctx ends, and backs off after a failure. runPass sets a.stage as it
+// connects, reads and compares. The stage in which a pass has failed limits the wait before the retry.
 func (a *Auditor) runPasses(ctx context.Context) {
 	// ShareMemory reserves this audit's part of the process's memory for comparisons, and async.Start starts a goroutine.
 	// Both act at once, and return a function that undoes their work.
@@ -308,7 +313,9 @@ func (a *Auditor) lastBinlogReplacement() time.Time {
 	return a.binlogReplacedAt
 }
 
-// Releases reports whether the rows of a transaction have been audited, so that the cleanup may delete them.
+// Releases reports whether the rows of a transaction have been audited, so that the cleanup may delete them. The
+// marker, which finds rows in the binlog, asks by transaction. Code that selects rows by their time asks
+// ReleasedThrough.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
 	position, through, catchUp := a.state.Position, a.state.Through, a.state.CatchUp

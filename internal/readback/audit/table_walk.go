@@ -96,7 +96,14 @@ func sqlLiteral(value string) string {
 	return value
 }
 
-// tableWalk reads the new rows of one table during one pass.
+// tableWalk reads the new rows of one table during one pass. The pass takes it through these steps:
+//  1. pass.planWalk sets the end (findEnd) and then the start (from). If column is empty, the table cannot be walked.
+//  2. readAndFindIDGaps reads the rows. A repair reads them again with eachNewRow.
+//  3. In a walk by id, findRowsInIDGaps looks for rows that have appeared in the id gaps meanwhile.
+//  4. The pass stores endCursor, with the remaining id gaps, as the start of the next walk.
+//
+// The embedded walkKey has the column's name, and isAutoIncrement, which is true in a walk by id and false in a walk by
+// time. reusesIDs, idBounds and unreadIDRanges require that from is not nil.
 type tableWalk struct {
 	walkKey // the column to walk along
 

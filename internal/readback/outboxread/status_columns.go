@@ -144,7 +144,8 @@ func (s *statusColumns) looksSent(row *Row) bool {
 }
 
 // state returns the row's State. It is the Go equivalent of the SQL conditions Published and Failed of outbox.Layout.
-// In the code, a non-empty s.claimed means poll mode.
+// Published is tested first, so a published row that still has an old error text does not count as failed. A non-empty
+// s.claimed means poll mode, which is the only mode in which the result can be UnknownStatus.
 func (s *statusColumns) state(row *Row) State {
 	isSet := func(i int) bool { return i >= 0 && len(row.Cells[i].Raw) > 0 }
 	s.text = s.text[:0]

@@ -14,6 +14,18 @@ import (
 //
 // The shortcut must never change a result. It takes a row only if the full comparison would call the row delivered, and
 // if no other row could use the row's records.
+//
+// The Window offers each row (offerRow), then each record (offerRecord), and then calls forwardUnmatched. "Taken" means
+// only that the prefilter stores the item. If the item's group does not match, forwardUnmatched hands its rows and
+// records to the full comparison after all.
+//
+// Both rows and records are of the type entry. The filter decides by these fields:
+//   - identity is the hash that forms the groups, and content is the hash of the topic, key, value and headers.
+//   - ids, routing and the other fields of facts are flags, which pack combines into one number. hasID means that the
+//     entry has an id to group by, and hasUniqueID that the id alone identifies the row.
+//   - packedAlternatives has a row's further expected records, and is empty if the row has only one.
+//   - owner is the hash of a table and a primary key, which ties a record to one row. A record gets its owner from its
+//     position header. owner is 0 if the entry is matched without it (see ownerOf).
 
 // harmlessFacts is the packed set of flags that cannot change the status of a row that has an equal record. A row with
 // any other flag needs the full comparison.
@@ -53,9 +65,10 @@ func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 		return false, nil
 	}
 
-	// In binlog mode the audit normally reads a row twice, from its table and as an INSERT, and the prefilter requires
-	// both. A row comes only once in poll mode (Rows.Binlog is nil). So does an INSERT if no row of its table was offered,
-	// or if the audit says that it does not add this row from the table (insertHasNoRow).
+	// side tells the prefilter whether the row comes once or twice. In binlog mode the audit normally reads a row twice,
+	// from its table (TableRow) and from the binlog (Insert), and the group matches only if it has both. A row comes only
+	// once (Row) in poll mode, where Rows.Binlog is nil. An INSERT also comes alone if no row of its table was offered, or
+	// if the audit does not add this row from the table (insertHasNoRow).
 	side := prefilter.Row
 	switch {
 	case d.Rows.Binlog == nil:
@@ -93,11 +106,11 @@ func (d *digestFilter) offerRecord(e *entry) (taken bool, err error) {
 		return false, nil
 	}
 
-	// grouped says whether the record's group is enough to decide which row may use the record. A record has an owner if
-	// its position header names a table and a primary key. In binlog mode, groups ignore the owner, so a record with an
-	// owner needs the full comparison. In poll mode, rows are grouped by owner where they have one. A record without an
-	// owner is then outside the row's group, although the row may use it. That cannot happen if the id is unique, or if
-	// positions do not identify rows in this pass, because the rows then have no owners either (see ownerOf).
+	// grouped is true if the record's group is enough to decide which row may use the record.
+	//   - In binlog mode, groups ignore the owner. So a record with an owner needs the full comparison.
+	//   - In poll mode, rows are grouped by owner where they have one. A record without an owner is then outside the group
+	//     of a row that may use it, and needs the full comparison. The exceptions are the two cases in which the rows have
+	//     no owners either: the id is unique, or position headers do not identify rows in this pass.
 	grouped := e.owner == 0
 	if d.Rows.Binlog == nil {
 		grouped = e.owner != 0 || e.ids.has(hasUniqueID) || d.window.positionsAreAmbiguous

@@ -17,6 +17,17 @@ import (
 // Any other status therefore sets topic.needsFullRead. The comparison then reads all of that topic back to a readDepth,
 // and classifies the rows again. The search in lookup_search.go only tries to find the records cheaply beforehand, so
 // its guesses affect the cost and never a status.
+//
+// The depth is depthRecent at first, which normally begins lookBackMargin (an hour) before the oldest row. If a row is
+// still absent, the comparison is repeated at depthAll. Two requests from fix have a lower bound for the time of their
+// records, and so need older records only from compacted topics: see haltLowerBound and auditLowerBound.
+//
+// The decisions use these inputs from other files:
+//   - An entry is one row. Its field millis is the timestamp of its expected record, or 0 if that is unknown.
+//     store.oldestMillis is the time of the oldest row.
+//   - selectsByID is true if the request lists the ids of its rows.
+//   - losses are the relay's open possible losses, and began is when the comparison started.
+//   - topic.hasOlderRecords is true if Kafka retains records from before the part that depthRecent covers.
 
 // readDepth is how far back a full read of a topic begins. The read always continues to the end of the topic.
 type readDepth uint8
@@ -167,9 +178,10 @@ func (rp *readPlanner) recentRanges(ctx context.Context, topics []*topic) rangeC
 func (rp *readPlanner) haltLowerBound() int64 {
 	since := rp.request.Halted.Since
 	hasOtherRows := rp.store.rowCount > rp.request.IDs.Count()
-	// The bound holds only for the listed rows, and only if their commit time is known. The comparison may have added
-	// other rows that equal them, and those can be older. The request must also be the kind that fix makes at a halt: it
-	// needs only one record per row, no possible loss is open, and any row without a record counts as missing.
+	// The bound holds only if the commit time is known, and only for the listed rows. The comparison may have added other
+	// rows that equal them, and those can be older. The request must also be the kind that fix makes at a halt:
+	//   - stopsAtFirstRecord: one record for each row is enough, and no possible loss is open.
+	//   - treatsAbsentAsMissing: a row without a record counts as missing, even if its record may have expired.
 	if since.IsZero() || hasOtherRows || !rp.stopsAtFirstRecord() || !rp.treatsAbsentAsMissing() {
 		return 0
 	}

@@ -108,8 +108,9 @@ func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight f
 		return nil, err
 	}
 
-	// A trace and a comparison of leftover rows need the rows in flight only if some row was not found. Other reports
-	// always need them, because they also warn if the relay is going to halt at one of those rows.
+	// A trace of one row (request.ID is set) and a comparison of leftover rows need the rows in flight only if some row
+	// was not found. Other reports always need them, because they also warn if the relay is going to halt at one of those
+	// rows.
 	onlyRows := r.leftovers != nil || r.request.ID != ""
 	for {
 		if err := r.planner.readFully(ctx, r.planner.topicsToRead(depth), depth); err != nil {
@@ -121,7 +122,8 @@ func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight f
 			}
 		}
 
-		// The join may flag further topics for a full read. Its report is then discarded, and the loop repeats.
+		// The join may flag further topics for a full read. Its report is then discarded, and the loop repeats. The loop
+		// ends, because topicsToRead never returns a topic that has already been read to this depth.
 		report, err := r.join(ctx)
 		if err != nil || len(r.planner.topicsToRead(depth)) == 0 {
 			return report, err

@@ -225,8 +225,9 @@ func findCurrentProblem(st *relay.Status, old problem.Problem) (problem.Problem,
 		return problem.Problem{}, false
 	}
 
-	// The id of a row list keeps its prefix when the list grows. The audit's unknown rows are a single problem, so the
-	// code and the empty reason are enough to identify it.
+	// The id of a row list keeps its prefix when the list grows, and SameTableRows compares that prefix. AuditUnknown
+	// without a reason stands for all rows that the audit could not check. There is only one such problem, so its id need
+	// not match.
 	return findProblem(st, func(p problem.Problem) bool {
 		unknown := old.Code == problem.AuditUnknown && old.Reason == ""
 		return p.Code == old.Code && p.Reason == old.Reason && (unknown || rowlist.SameTableRows(p.ID, old.ID))

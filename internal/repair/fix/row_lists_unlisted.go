@@ -25,6 +25,13 @@ import (
 // Kafka, and publishes the missing rows. If the ids of the repaired rows match the checksum, they are exactly the
 // unlisted rows. UUIDs have no range, so fix then searches the whole table. That search also finds rows which were
 // discarded earlier, and only the checksum tells the two groups apart.
+//
+// A list has either skipped rows, which the relay did not publish, or changed rows, whose table's version may differ
+// from their record. The code asks a list three things:
+//   - Trail.IsOf reports whether the given ids together are exactly the unlisted rows. It is always false if the list
+//     has no checksum (Trail.Sum is 0).
+//   - Trail.Span returns the range of the unlisted ids, which is zero if there is no range.
+//   - MayBeUnlisted reports whether an id is not stored in the list, and is within the range if there is one.
 
 // maxUnlisted limits the length of each slice of ids in unlistedCandidates, and so the memory of a search.
 const maxUnlisted = 100_000
@@ -46,7 +53,7 @@ type unlistedCandidates struct {
 }
 
 // publishUnlistedRows publishes the unlisted rows of a list of skipped or changed rows, and returns the risk that
-// remains.
+// remains. A zero lossRisk means that the unlisted rows do not keep the problem open.
 func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.TableRows) (lossRisk, error) {
 	// No search is possible for the list that collects the rows of many tables, which has no table name. Changed rows also
 	// need a checksum.
@@ -218,8 +225,9 @@ func (j *Job) searchUnlisted(
 	return s, err
 }
 
-// add files a row under repaired, missing or ambiguous. It ignores any other row whose state allows the problem to be
-// closed.
+// add files a row under repaired, missing or ambiguous. It ignores a row that needs no work here (allowsClosing),
+// because its delivery is complete or is tracked elsewhere. Once missing is full, further missing rows count as
+// ambiguous, so that they keep the problem open.
 func (s *unlistedCandidates) add(f *verify.Finding, state deliveryState) {
 	keep := func(ids *[]string) {
 		if len(*ids) < maxUnlisted {
