@@ -21,6 +21,13 @@ import (
 //
 // The halt covers only the transactions up to the next usable file. For example, if the Reader needs binlog.000005 to
 // binlog.000009 and only the first of them is missing, skipping the halt discards only the rows of binlog.000005.
+//
+// A position is always a gtid.Set. If the Reader uses file offsets instead of GTIDs (gtid.KindFile), the set stands for
+// the bytes of the binlog that were read. archive.files is sorted newest first, and these fields describe each file:
+//   - needs has the purged transactions that precede the file. With GTIDs, the Reader must read those first.
+//   - Err is set if the header could not be read, and foreign if the file does not fit the server's history. In both
+//     cases the file is not usable. Nor is a file that turned out to be foreign while it was read.
+//   - end is set once the file was read to its closing event, and problem if reading stopped before that event.
 
 // maxReportedFiles is the maximum number of unusable files that a halt lists.
 const maxReportedFiles = 4
@@ -115,8 +122,7 @@ func binlogName(base string, number uint64) string { return fmt.Sprintf("%s.%06d
 // firstFileAfterGap returns the oldest usable file that cannot be read yet, because transactions before it are missing
 // from read. It returns nil if there is no such file.
 func (a *archive) firstFileAfterGap(read *gtid.Set) *archivedFile {
-	// With file offsets, number is the file in which reading must continue. With GTIDs, f.needs holds the purged
-	// transactions that precede f. a.files is sorted newest first.
+	// With file offsets, number is the file in which reading must continue.
 	number := resumeNumber(read)
 	for _, f := range slices.Backward(a.files) {
 		hasLaterNumber := a.kind == gtid.KindFile && f.Number > number
@@ -130,9 +136,8 @@ func (a *archive) firstFileAfterGap(read *gtid.Set) *archivedFile {
 // describeMissingFiles returns the part of a halt's text that lists the missing and the unusable files. The gap lies
 // between the position g.seen and the file after. If after is nil, the gap ends at the server's oldest binlog.
 func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string {
-	// reached is the newest file in which the Reader has read or must continue, or nil. A file has end set if it was read
-	// completely, and problem set if reading it failed. So with GTIDs, the Reader has reached a file if it has read
-	// everything before the file (needs), and one of those two fields is set.
+	// reached is the newest file in which the Reader has read or must continue, or nil. With GTIDs, the Reader has reached
+	// a file if it has read everything before the file, and has then finished the file or failed in it.
 	reached := a.find(func(f *archivedFile) bool {
 		if a.kind == gtid.KindFile {
 			return f.usable() && f.Number == resumeNumber(g.seen)
@@ -140,9 +145,11 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 		return f.usable() && g.seen.ContainsSet(f.needs) && (f.end != nil || f.problem != nil)
 	})
 
-	// Find the base name and the number of the first file that is needed, from the best information available. The file in
-	// which the Reader stopped is overridden by the file of a position of offsets, and that in turn by reached. If reached
-	// was read to its end, the next file is needed. first is 0 if the number is unknown.
+	// Find the base name and the number of the first file that is needed. first is 0 if the number is unknown. There are
+	// three sources, and each overrides the previous one:
+	//  1. The file in which the Reader stopped.
+	//  2. With file offsets, the file that has the first unread byte.
+	//  3. reached, or the file after reached if reached was read to its end.
 	base, first := binlogfile.SplitName(g.location.File)
 	if at, ok := resumeOffset(g.seen); ok {
 		base, first = at.Tag, resumeNumber(g.seen)
@@ -194,8 +201,7 @@ func (a *archive) describeUnusableFiles(from uint64) (notes []string) {
 	slices.SortStableFunc(files, func(f, g *archivedFile) int { return cmp.Compare(f.Number-from, g.Number-from) })
 
 	for _, f := range files {
-		// Err means that the file's header could not be read, foreign that the file does not fit the server's history, and
-		// problem that the file could not be read to its end.
+		// A file can have several errors. Report the one that arises first when the file is opened and read.
 		err := cmp.Or(f.Err, f.foreign, f.problem)
 		if err == nil {
 			continue

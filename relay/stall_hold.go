@@ -22,6 +22,15 @@ import (
 // not empty, the partition's new records join the queue, so each key stays in order. To "release" a record is to move
 // it from the front of its queue to the sink. stalls.run starts the two goroutines that release records: runEncoder for
 // queues with records that have yet to be encoded with their schema, and runReleaser for all other queues.
+//
+// Each record has a sequence number (seq), with which the sink acknowledges the record. The number first belongs to the
+// session's checkpoint.Tracker. When the hold.Ledger takes over a held record, the record gets a new number, and the
+// tracker treats the old number as acknowledged. A long stall therefore cannot fill the tracker. The Ledger keeps the
+// checkpoint before the record until Kafka acknowledges the new number.
+//
+// Releases stop for the rest of the session if the spool fails (spoolFailed), or if the relay halts at a poison row
+// that held records must not overtake (haltedAtPoison). After a halt at a poison row of a topic without held records,
+// releases continue. drain does not wait for held records after either kind of halt (hasPoisonHalt).
 
 // Isolation holds the settings that let the relay publish other topics while some topics are stalled. The daemon builds
 // it from its configuration.
@@ -326,7 +335,8 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 		return false
 	}
 
-	// Encode without mu, so that a slow Schema Registry does not block the pump.
+	// Encode without mu, so that a slow Schema Registry does not block the pump. Meanwhile the partition may stall, or
+	// earlier records may return to the front of its queue. Holder.Release detects both, and then sends nothing.
 	var err error
 	if next.Unframed() {
 		err = h.stalls.o.Isolation.Encoder.Encode(ctx, next.Record.Record)
@@ -366,8 +376,9 @@ func (h *holdingSink) awaitsSchema(topic string) bool {
 	return h.holder.AwaitsSchema(topic)
 }
 
-// nextToRelease returns a record that can be released, or nil. If framing is set, it chooses among the queues of
-// runEncoder, and otherwise among the other queues. The caller must have locked mu.
+// nextToRelease returns a record that can be released, or nil. The record stays in its queue until release succeeds. If
+// framing (encoding with a schema) is set, nextToRelease chooses among the queues of runEncoder, and otherwise among
+// the other queues. The caller must have locked mu.
 func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
 	// Release nothing after a halt or a spool error has stopped the releases, or while the operator has paused the relay.
 	// paused returns when the pause began, or the zero time.

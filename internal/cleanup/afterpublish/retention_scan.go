@@ -21,6 +21,14 @@ import (
 // Old rows usually come first, so most scans are quick scans, which end after 10,000 consecutive rows that have not
 // expired. A full scan continues to the end of the table, and runs ten times per retention. For example, with a
 // retention of 10 days, a quick scan runs every minute and a full scan once a day.
+//
+// The same code cleans an archive, which is a table to which the cleanup moves published rows.
+//
+// A scan "keeps" a published row if it moves past the row and cannot delete it. keptRows counts four kinds:
+//   - refused: the row was locked, or could not be read, deleted or archived.
+//   - undated: the row has no valid published_at, so its age is unknown.
+//   - unmatched: the row has expired, but matches no rule and may belong to another program.
+//   - absentTopic: the row has expired, but its topic is absent from Kafka.
 
 const (
 	// quickScanRows is the number of consecutive unexpired rows after which a quick scan ends.
@@ -123,9 +131,12 @@ func (s *retentionTurn) run(ctx context.Context) error {
 }
 
 // recordScanEnd updates s.problems and s.oldestWaiting after a scan has finished. sawAllExpired says whether the scan
-// has covered all expired rows of the table. oldestWaiting advances only if no expired row is left that a later scan
-// may still delete, such as a row that MySQL refused to delete or whose topic is absent. It stays markTimeTolerance
-// before dueBefore, because a row is marked a little after it is published, and clocks can differ.
+// has covered all expired rows of the table.
+//
+// The relay uses oldestWaiting to decide when it can stop checking that the topics of earlier rules exist. So
+// oldestWaiting must not advance while a later scan may still delete an expired row, such as a refused row or a row
+// whose topic is absent. It stays markTimeTolerance before dueBefore, because a row is marked a little after it is
+// published, and clocks can differ.
 func (s *retentionTurn) recordScanEnd(sawAllExpired bool) {
 	s.problems = nil
 	if s.keptLastScan.absentTopic.rows > 0 {
@@ -260,7 +271,8 @@ func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err erro
 	if err := s.w.readUTCOffset(ctx, s.t, maxScanRows); err != nil {
 		return b, err
 	}
-	// The two conditions leave out the rows that the audit has not read, and the rows with an unpublished UPDATE.
+	// The two conditions leave out the rows that the audit has not read, and the rows on the table's row list of updated
+	// rows, whose current values may not be in Kafka.
 	found, err := s.selectNext(ctx, s.w, s.t, s.t.publishedAgeQuery(s.exceptUnaudited()+s.exceptUpdated()))
 	if err != nil {
 		return b, err

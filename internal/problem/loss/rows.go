@@ -90,6 +90,7 @@ func (r Rows) With(other Rows) Rows {
 
 // widenToFit widens r until the text of its ids has at most size bytes, or until the ids are a single range. Each round
 // joins ranges that are about twice as far apart as in the previous round, so the smallest gaps are filled first.
+// IDs.Spans has the numeric ids as sorted ranges, and IDs.Texts has all other ids.
 func (r Rows) widenToFit(size int) Rows {
 	for step := uint64(2); len(r.IDs.String()) > size; step = min(step, math.MaxUint64/2)*2 + 1 {
 		// Ids that are not numbers cannot be joined into ranges, so the result must cover all rows of the table.

@@ -18,11 +18,17 @@ import (
 // would never be audited. Package inspect calls Rename to do that in the checkpoint. In poll mode no binlog shows the
 // rename, so inspect uses WasRenamed to recognize the table.
 //
-// The last two functions let a running pass of the audit use the renames that the relay has read from the binlog.
+// The audit runs in passes, and each pass compares the rows written since the previous pass with Kafka. A pass calls
+// loadRenames before it reads rows and reloadRenames afterwards, to use the renames that the relay has read from the
+// binlog.
 
 // Rename returns text, a value of Checkpoint.Audit, with a table's progress moved from its old name to its new name.
 // unread has the transactions that the relay will read again to publish the rows inserted under the new name. It may be
 // nil.
+//
+// text is the JSON of a storedState. Its field Through is the time up to which rows have been audited. Three of its
+// maps are keyed by table name: the cursors, the id gaps that may still contain a row, and the fingerprints of the
+// rules under which the unaudited rows were published.
 func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) json.RawMessage {
 	var s storedState
 	if json.Unmarshal(text, &s) != nil || s.Through.IsZero() {
@@ -102,7 +108,8 @@ func (p *pass) loadRenames() {
 // If the pass saw such rows and the renamed columns have changed since, reloadRenames returns an error so that the pass
 // is repeated.
 func (p *pass) reloadRenames(ctx context.Context) error {
-	// A pass that is catching up has waited for the relay only up to an earlier point, which may be before the rename.
+	// If the audit is behind (isCatchingUp), the pass ends at an earlier target instead of the present. The pass has
+	// waited for the relay only up to that target, which may be before the rename.
 	if p.sawColumnMismatch && p.isCatchingUp {
 		if err := p.awaitRelayCaughtUp(ctx); err != nil {
 			return err

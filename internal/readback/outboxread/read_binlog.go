@@ -46,9 +46,9 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 		err = r.readAndAdvance(ctx, read, s, followDDL, visit)
 	}
 
-	// If the read has failed at a gap in the archived binlog files, report the gap and continue after it. A gap shows as a
-	// SourceError, and can be skipped only if the caller accepts reports of unreadable transactions. A position that the
-	// read has already reached is of no use, so the next one is tried.
+	// A missing file in source.binlog_dir makes the read fail with a SourceError. If the caller accepts reports of
+	// unreadable transactions, report the gap and continue after it. Each function in ResumeAfterGaps returns a position
+	// to continue from, and the oldest position comes first. A position is used only if it is ahead of read.
 	for _, find := range r.Binlog.ResumeAfterGaps {
 		halt, halted := errors.AsType[*binlog.SourceError](err)
 		if !halted || r.OnUnreadable == nil {

@@ -15,6 +15,22 @@ import (
 // The join by content, in this file, finds identical records. The rows that remain go to the join by id (join_id.go).
 // If their topic is compacted, they can go on to the join by key (compaction.go). Each classified row goes to
 // finishRow. In the code, j.window is set only in the audit.
+//
+// The joins decide by these fields of an entry:
+//   - kind is a record, a dead letter, a record of another source, an INSERT in flight, or a row. An INSERT is in
+//     flight if it is after the checkpoint, so that the relay may not have published it yet. A row, whether from the
+//     binlog or from a table, sorts after the entries that it may use.
+//   - content is the hash of the topic, key, value and headers. For a row, those are taken from its expected record.
+//   - origin tells entries with the same content apart. It is the hash of a record's position header (0 if there is
+//     none), or of a row's table and id.
+//   - seq numbers the rows in the order in which they were read.
+//   - millis is the timestamp of the record or expected record, and writtenMillis is when a row was written. Each is 0
+//     if unknown.
+//   - ids, routing, timing, record, state and joined are sets of flags (facts.go). For example, hasID means that the
+//     record or expected record carries an id, such as an id header.
+//
+// A row can be read twice: from its table, and as an INSERT from the binlog. The two entries are normally merged before
+// the joins, and the merged entry has the flag isPairedWithInsert.
 
 // joiner classifies the rows of a comparison. run.join creates a new joiner each time, because the joins are run again
 // when more of Kafka has been read.
@@ -167,8 +183,7 @@ func (j *joiner) joinByContent() error {
 			return j.addByKey(e)
 		}
 
-		// A record's origin is the hash of its position header, or 0 if it has none. Records without that header cannot be
-		// recognized as duplicates, so each of them counts.
+		// Records without a position header (origin 0) cannot be recognized as duplicates, so each of them counts.
 		isDuplicate := e.origin == g.previousOrigin && e.origin != 0
 		g.previousOrigin = e.origin
 		g.add(e)
@@ -189,9 +204,19 @@ func (j *joiner) joinByContent() error {
 
 // matchByContent classifies row e if its group has an identical record, dead letter or INSERT in flight left. Otherwise
 // it adds the row to the join by id.
+//
+// The first case that applies decides. Cases 1 and 2 come first because their rows must not use up a record.
+//  1. No rule matches the row. The row is ignored.
+//  2. In the audit, the row is the unmerged second entry of the row that has just used a record. The entry is dropped.
+//  3. No suitable record is left. The row uses a dead letter or an INSERT in flight, or goes to the join by id.
+//  4. The row uses up a record. The row is delivered, unless a comparison with Debezium finds the record in another
+//     partition (different), or the record may belong to an equal row (unknown).
+//
+// For example, three equal rows follow one record and one dead letter. The first row is delivered (case 4). The second
+// row uses the dead letter, and the third goes to the join by id (both case 3).
 func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
-	// A row's origin is the hash of its table and id. So e completes a pair if the row that was just delivered has the
-	// same table and id, and one of the two is from the table and the other from the binlog.
+	// e completes a pair if the row that has just used a record has the same table and id, and one of the two is from the
+	// table and the other from the binlog.
 	completesPair := g.unpairedOrigin != 0 && e.origin == g.unpairedOrigin && e.kind != g.unpairedKind
 	switch {
 	case e.routing.has(matchesNoRule) && e.routing.has(usesEarlierRules):

@@ -33,6 +33,8 @@ type recordReader struct {
 // readTopics reads the offsets that ranges chooses, in all topics of the comparison. Each step sends combined requests
 // for all of the topics. For compacted topics it then also reads the records that have arrived meanwhile, since those
 // may have replaced the records of the rows.
+//
+// The chooser sets two offsets for each partition: recentFrom, where this read begins, and end, before which it stops.
 func (r *recordReader) readTopics(ctx context.Context, ranges func([]*topic) rangeChooser) error {
 	topics, err := r.chooseRanges(ctx, ranges)
 	if err != nil || r.store.rowCount == 0 {
@@ -152,6 +154,14 @@ func (r *recordReader) markHiddenPartitions(t *topic, hidden []error) {
 }
 
 // recordAdder returns a function that adds a message of the topic with the given number to the comparison.
+// The function has three steps:
+//  1. It reduces the message to an entry. A message is left out if it is in a dead-letter topic but explains no row's
+//     absence, or if it is the relay's own record in a comparison with Debezium.
+//  2. It drops a record that no row can need. r.store.filter is a Bloom filter of the rows' hashes, so it may keep a
+//     useless record, but never drops a needed one. Dead letters are always kept.
+//  3. It stores the entry for the joins (join.go), unless the audit's prefilter takes the entry.
+//
+// Anything that must see every record, such as the partition's counts, has to come before step 2.
 func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.Visit {
 	t := r.topics.list[topic]
 	var rec router.Record
@@ -209,11 +219,12 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			return nil
 		}
 
-		// Tell the search, which stops once each row has a record, about this record.
+		// With StopsAtFirstRecord, reading ends once each row has a record, so note that this record was found.
 		if r.request.StopsAtFirstRecord && e.kind == kindRecord {
 			r.store.targets.markFound(&e)
 		}
-		// In a second comparison, a record with a row's id may also match by its value as a JSON column would format it.
+		// A change of a column from text to JSON reformats its values. So if a record has a row's id and key but another
+		// value, the whole comparison is repeated with normalizesJSON set, and then also compares normalized JSON.
 		if r.builder.normalizesJSON && e.ids.has(hasID) {
 			e.normalizedValue = r.normalizer.hash(rec.Value)
 		}
@@ -226,7 +237,8 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			e.millis = 0
 		}
 
-		// The audit first tries to match records by their digests, which avoids sorting them.
+		// r.store.digests is the prefilter, which matches identical rows and records without sorting their entries. Outside
+		// the audit it is nil, and takes nothing.
 		if taken, err := r.store.digests.offerRecord(&e); taken || err != nil {
 			return err
 		}

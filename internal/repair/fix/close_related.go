@@ -22,6 +22,13 @@ import (
 // one problem, and after replay, verify --repair and redrive. Job is one run of fix, and problemRun is its work on one
 // problem.
 //
+// A resolver is the code that resolves one kind of problem. The row lists in this file are the lists of skipped rows
+// and of changed rows, which the code also calls "filled".
+//
+// A row counts as repaired (isRepaired) if Kafka has its record, and that record was published by fix, replay, verify
+// --repair or under a permit. A record that the relay has published in the normal way does not count, because it may
+// belong to a newer row that has reused the id.
+//
 // Most errors are ignored here. The rows are already published, and a problem that cannot be closed simply stays listed
 // with its steps.
 
@@ -214,7 +221,8 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 	}
 	defer r.Close()
 
-	// Several rows may share an id. The id counts as published only if all of those rows are repaired.
+	// Several rows may share an id. The id counts as published only if all of those rows are repaired. all equals the
+	// number of compared rows exactly if every row is repaired.
 	published := map[string]bool{}
 	var all int
 	err = r.Each(ctx, func(f verify.Finding) error {
@@ -238,9 +246,9 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 		}
 	}
 
-	// If the list identifies its rows by a key other than their id column, the findings may match none of its ids. Such
-	// rows can only be closed together. whole says that they may be: the comparison has examined every requested row, and
-	// each of them is repaired.
+	// Return all ids if the comparison is complete and every row in it is repaired (whole). Otherwise return only the
+	// published ids. whole is needed for a list that identifies its rows by a key other than their id column, because the
+	// findings may then match none of the list's ids.
 	t := r.Totals()
 	whole := len(t.IncompleteReasons) == 0 && int64(all) == t.Rows
 	ids = slices.Sorted(maps.Keys(n.IDs))

@@ -39,6 +39,9 @@ func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *relay.HaltStatus)
 
 // retryHalt makes the relay retry the row of its halt, and waits for the outcome. advanced is false if the relay has
 // halted at the same row again.
+//
+// A rule can reject a row while earlier rows are still in flight. If Kafka then rejects one of those rows, the relay
+// moves its halt to that row. So retryHalt waits for the earlier rows too, before it compares the positions.
 func (pr *problemRun) retryHalt(ctx context.Context, halt *relay.HaltStatus) (advanced bool, _ error) {
 	if err := pr.Relay.Retry(halt.Position); err != nil {
 		return false, err
@@ -77,9 +80,12 @@ func (pr *problemRun) awaitRow(ctx context.Context, halt *relay.HaltStatus) erro
 	}
 }
 
-// blockedTimeout returns how long awaitRow tolerates a problem p that blocks publishing. It allows more time in three
-// cases that are a normal part of a retry: Kafka has rejected a row, which looks like a stall until the relay halts;
-// the new session is still starting; or the relay is catching up on the topics that are not stalled.
+// blockedTimeout returns how long awaitRow tolerates a problem p that blocks publishing. Normally that is
+// checkpointDelay, the time that the relay may need to save a checkpoint. Three situations are a normal part of a
+// retry, and get at least earlierRowsTimeout (30 seconds):
+//   - Kafka has rejected a row, which looks like a stall until the relay halts.
+//   - The new session is still starting.
+//   - The relay is catching up on the topics that are not stalled.
 func (pr *problemRun) blockedTimeout(p problem.Problem) time.Duration {
 	halting := p.Code == problem.TopicStalled && p.Reason == "poison"
 	if halting || pr.status.Cause == relay.CauseStarting || pr.otherTopicsAreBusy() {

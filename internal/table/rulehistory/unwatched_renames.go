@@ -13,17 +13,29 @@ import (
 // must add a rule or dismiss the problem. This file selects such tables from Renames, the list of renames that the
 // checkpoint stores, so that the relay and the status command can report them as one problem. It also has the methods
 // with which a session's Recorder, which owns that list, records the first INSERT and the dismissal.
+//
+// Each entry of the list is a TableRename, with the old name in From and the new name in To. The entry of an unwatched
+// table has these states:
+//  1. Waiting for a rule. The entry is created with Read set to the transactions up to and including the rename. Read
+//     is set only while the table waits, so Read != nil is the test for waiting.
+//  2. Waiting and reported. NoteInsert sets Written at the table's first new row.
+//  3. Waiting and dismissed. Dismiss sets Dismissed, and the table is no longer reported.
+//  4. Followed. A rule matches the new name, and follow_renames.go clears Read. This can happen in any earlier state.
+//
+// A waiting entry is removed if its table is dropped or renamed again, or if another table takes the old name.
 
 // UnwatchedRenames lists the renames that have left their tables without a rule.
 type UnwatchedRenames []TableRename
 
-// Strays returns the entries of the tables that have lost their rule and still wait for a new one. ("Stray" means such
-// an unwatched table.) watched are the tables and patterns of the rules. There are two cases. Usually watched matches
-// the old name of a renamed table, but not the new name. Or the table was never renamed, but the rule for its pattern
-// was removed while the pattern's other tables were being renamed (see TableRename.LeftBehind).
+// Strays returns the entries of the tables that have lost their rule and still wait for a new one. watched are the
+// tables and patterns of the rules. A table can lose its rule in two ways:
+//   - The table was renamed, and watched matches the old name but not the new name.
+//   - The table kept its name while the other tables of its pattern were renamed, and the pattern's rule was removed.
+//     Its entry has From equal to To, which is what LeftBehind tests.
 func (r Renames) Strays(watched []string) (unwatched UnwatchedRenames) {
 	for _, t := range r.Tables {
-		// A Replaced entry is left out, because its table was not renamed. It appeared under a name that a rule expects.
+		// Replaced means that the rules expected a rename, but a different table appeared under the name To. No table has
+		// lost its rule in that case.
 		if t.Read != nil && !t.Replaced && t.hasLostRule(watched) { // Read is set only while a table waits for a rule
 			unwatched = append(unwatched, t)
 		}
