@@ -25,6 +25,10 @@ import (
 // later file (checkFirstFile), the Reader requests it again from further back (positionForFile), and ignores the
 // transactions that it receives twice (skipResentEvent).
 //
+// Two fields of r.gtids connect these steps. startDump stores the result of firstUnreadFile in unreadFile. If the dump
+// starts too late, checkFirstFile moves that name to startFile. The next startDump passes startFile to positionForFile,
+// and clears both fields.
+//
 // The file also explains a server's refusal to send a binlog, and has the helpers that list binlogs and their events.
 // Throughout, r.gtids.seen is the Reader's position: the set of transactions that it has read.
 
@@ -370,10 +374,11 @@ func (r *Reader) skipResentEvent(ev *wire.Event) error {
 // endResentGroup ends a transaction that was received again. It does not reset the Reader's count of failures, because
 // every connection might fail right after the same resent transaction.
 func (r *Reader) endResentGroup() {
-	// Make sure that the position has the whole transaction. A wide transaction covers more numbers than its GTID: its
-	// other bytes in a position of file offsets, or the sequence numbers that MariaDB left out before it. If an operator
-	// skipped the transaction, only its GTID is in the position so far. r.flavor.rest returns those other numbers, and
-	// r.pass adds numbers to the position without any rows.
+	// Make sure that the position has the whole transaction, because a skip by an operator adds only its GTID. r.pass adds
+	// numbers to the position without any rows.
+	//
+	// A transaction is wide if it also covers other numbers, which r.flavor.rest returns. In a position of file offsets,
+	// those are the offsets of its other bytes. On MariaDB, they are the sequence numbers that were left out before it.
 	if g := &r.group; g.wide {
 		r.pass(setOf(single(g.gtid), r.flavor.rest()))
 	} else if !r.gtids.seen.Contains(g.gtid) {

@@ -25,6 +25,14 @@ import (
 //
 // For example, Through and Listed are the transactions 1 to 20, and First says that partition 0 waited from 12#3 (row 3
 // of transaction 12). In that partition, row 12#2 was published, 12#3 and 20#0 are skipped, and 21#0 waits again.
+//
+// The functions run at three times:
+//
+//  1. When the session with the stalled topic has ended, stall_skip.go builds the skip. It fills First by calling
+//     extendSkipToRecord for each unpublished record, and extendSkipToUnread for a partly read transaction.
+//  2. Before a session saves its first checkpoint, planTopicSkip calls extendSkipToDuplicates for each skip.
+//  3. During that session, the pump and the marker call find for the rows that they read. remainingAfter drops a skip
+//     from the checkpoint once no later row can need it.
 
 // topicSkips are the skips of topics that a session applies. The set of skips does not change while the session runs.
 type topicSkips struct {
@@ -35,8 +43,10 @@ type topicSkips struct {
 }
 
 // find returns the skip that covers the record rec, or nil. The record's row has the number n in the transaction or
-// batch from. If no skip covers the row, publishedBeforeSkip reports whether the row is in the transactions of a skip
-// of its topic, but was no longer waiting when the operator made that skip.
+// batch from.
+//
+// If no skip covers the row, publishedBeforeSkip reports whether the row is in the transactions of a skip of its topic,
+// but was no longer waiting when the operator made that skip. The pump can then omit the row as already published.
 func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, publishedBeforeSkip bool) {
 	if r := s.pollRequest; r.isPending() && r.Topic == rec.Topic {
 		// In poll mode, the mark in the table is the only record of the skip. If it cannot be written, the skip ends.
@@ -71,7 +81,8 @@ func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoin
 // skip was made. If the skip has no exact information, the result is true.
 func (s *topicSkips) rowWasWaiting(skip *checkpoint.TopicSkip, rec *router.Record, id gtid.GTID, n int) bool {
 	// Exact information needs a sink to compute the partition, and a transaction in Listed. The row was then waiting if it
-	// is at or after a first waiting row, either of an unknown partition or of its own, which hold.Lane returns.
+	// is at or after a position in First, either for unknownPartition or for its own partition. hold.Lane returns that
+	// partition, given the number of partitions that the topic had at the time of the skip.
 	return s.sink == nil || skip.Listed == nil || !skip.Listed.Contains(id) ||
 		isAtOrAfterAny(skip.First[unknownPartition], id, n) ||
 		isAtOrAfterAny(skip.First[hold.Lane(s.sink, rec, skip.Partitions)], id, n)
@@ -148,9 +159,13 @@ func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router
 
 // extendSkipToDuplicates makes a skip cover all rows of its topic that a session starting from c would publish again.
 //
-// A session omits the rows that were published before the skip only in the transactions of c.Stalled, because the
-// marker keeps no failures of rows beyond those. Elsewhere, such rows would be sent to the stalled topic again, and
-// would wait there. Removing their transactions from skip.Listed makes the skip cover them.
+// The session reads again from c.GTIDSet. c.Stalled.Through has the transactions whose rows are published, apart from
+// those of the stalled topics. Only in those transactions does the pump omit a row for which find reports
+// publishedBeforeSkip, because the marker remembers no failed rows beyond them. In any other transaction, such a row
+// would be sent to the stalled topic again, and would wait there. Removing the transaction from skip.Listed makes the
+// skip cover all of its rows for the topic.
+//
+// For example, Listed is 1 to 20, c.GTIDSet is 1 to 10, and c.Stalled.Through is 1 to 15. Listed becomes 1 to 15.
 func extendSkipToDuplicates(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
 	if skip.Listed == nil {
 		return

@@ -11,11 +11,24 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// This file has Queue, through which the dead-letter commands and fix read dead letters and change their states. The
-// states of each partition are stored in a consumer group, as one committed offset and a JSON note in that offset's
-// metadata (partitionState, in progress.go). A commit replaces the whole note. Queue therefore keeps a summary of every
-// dead letter that it has read, and rebuilds the note from those summaries for each change. Brokers limit the size of
-// the metadata, so a change that does not fit fails with ErrMetadataFull.
+// This file has Queue, through which the dead-letter commands and fix read dead letters and change their states. A dead
+// letter starts as Pending, and changes to one of these states:
+//
+//   - Redriven: Kafka has acknowledged the dead letter's own record. A redrive stores this with saveProgress. It is
+//     final.
+//   - Repaired: the row has reached Kafka in another way, usually from its table. This state is final too.
+//   - Discarded: an operator has decided not to publish the row. This state can still change to Repaired.
+//
+// The states of each partition are stored in a consumer group, as one committed offset and a JSON note in that offset's
+// metadata (partitionState, in progress.go). The offset stops at the first pending dead letter that has a complete
+// record or parks its key. A complete dead letter before the offset is redriven, unless the note lists it as discarded
+// or repaired. For example, if 0 and 2 are redriven, 1 is discarded and 3 is pending and complete, the offset is 3 and
+// the note lists 1.
+//
+// A commit replaces the whole note. Queue therefore keeps a summary of every dead letter that it has read, and rebuilds
+// the note from those summaries for each change. A dead letter without a summary would lose its state, so Open reads
+// the whole topic first. Brokers limit the size of the metadata, so a change that does not fit fails with
+// ErrMetadataFull.
 
 const (
 	// maxMetadataBytes limits the JSON note. Brokers accept 4,096 bytes of offset metadata by default, and the remaining
@@ -91,6 +104,7 @@ func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry,
 		isNew := message.Offset >= q.endOffsets[p]
 		q.endOffsets[p] = max(q.endOffsets[p], message.Offset+1)
 
+		// Classify looks up the stored state. It returns nil if the message is not a dead letter of this relay.
 		e := q.progress.Classify(message)
 		if e == nil {
 			return nil
@@ -212,6 +226,8 @@ func (q *Queue) commitState(partition int32, next partitionState) error {
 
 // saveProgress stores the new states of some dead letters of a partition, and advances the committed offset as far as
 // the pending dead letters allow. It commits nothing if there is no new state and the offset would not advance.
+//
+// A redrive calls saveProgress after each batch. It may pass the state Redriven only for acknowledged records.
 func (q *Queue) saveProgress(partition int32, resolved map[int64]State) error {
 	next, err := q.nextPartitionState(partition, resolved, maxMetadataBytes)
 	if err != nil {

@@ -17,6 +17,19 @@ import (
 // not over. For example, with a delay of one hour, a transaction committed at 10:00 waits until 11:00. The follower
 // reads the binlog in order, so all later rows wait too, including failed rows and the rows of other tables.
 //
+// The follower calls awaitGate for each transaction, once a stored checkpoint covers the transaction. That checkpoint
+// is the evidence cleanup.Stored. The follower is in one of three states:
+//
+//  1. Working. m.waitingAt is nil. The follower adds rows to batches, and its writer marks or deletes them. The writer
+//     asks the gate again before each DELETE. If the writer has to wait, only m.followerTask.wait is set, to the
+//     reason.
+//  2. Waiting before a transaction. awaitGate sets m.waitingAt and m.followerTask.wait, and clears both when it
+//     returns.
+//  3. Waiting disconnected, if more than maxConnectedWait of the delay remains. m.waitingAt is set, and m.binlogFile is
+//     empty. Afterwards, a new follower reads the same transaction again.
+//
+// m.delay is the delay that all tables share, or 0. m.deletePolicy is the policy of the first rule with action: delete.
+//
 // The methods at the end of the file tell the status, the topic survey and the sweeper how far the follower has come.
 
 // dueCheckInterval is how often the follower checks whether a delay is over. The rows that become due within one
@@ -46,8 +59,8 @@ func (waiting waitingTransaction) dueAt(delay time.Duration) time.Time {
 // isBlockedByGate reports whether the follower is waiting for the gate, for example for the audit or the delay. Such a
 // wait can be long, so neither a stopping relay nor the pump waits for the follower then. mu must be held.
 func (m *Marker) isBlockedByGate() bool {
-	// waitingAt is set while the follower waits before a transaction. Without a delay, ask the gate again, because the
-	// reason may have gone while the follower was sleeping. The zero time says that the rows' topics were never checked.
+	// Without a delay, ask the gate again, because the reason may have gone while the follower was sleeping. The last
+	// argument is when the rows' topics were last known to exist, and zero means that they were never checked.
 	if m.waitingAt != nil && m.delay == 0 {
 		return isLeftToNextSession(
 			m.o.askGate(cleanup.Stored, m.deletePolicy, m.transactionFacts(*m.waitingAt), time.Time{}).Reason())
@@ -85,6 +98,7 @@ func (f *follower) reasonToWait(waiting waitingTransaction) cleanup.Reason {
 	if rows == f.allowedFacts && time.Since(f.allowedAt) < watchInterval {
 		return ""
 	}
+	// The gate answers Delete, Wait or Keep. Keep leaves the rows in their table, and so does not stop the follower.
 	if d := m.o.askGate(cleanup.Stored, m.deletePolicy, rows, time.Time{}); d.Result() == cleanup.Wait {
 		return d.Reason()
 	}
@@ -200,8 +214,10 @@ func (m *Marker) OldestWaiting() time.Time {
 // followedThrough returns a time such that the follower has processed all earlier commits. That time advances to now if
 // the follower has caught up with the relay, and the relay with the binlog. mu must be held.
 func (m *Marker) followedThrough(now time.Time) time.Time {
-	// The follower has caught up if it is not waiting for the gate, the relay has connected (login), and the checkpoint
-	// covers nothing unprocessed. The fact CaughtUp says whether the relay has recently been at the end of the binlog.
+	// m.doneThrough is the last such time. awaitGate sets it to the commit time of the transaction at which it waits.
+	//
+	// The follower has caught up if it is not waiting before a transaction, the relay has connected (login), and the
+	// checkpoint covers nothing unprocessed. CaughtUp says whether the relay has recently been at the end of the binlog.
 	if m.waitingAt == nil && m.login != nil && !m.isBehind() && m.o.Process().CaughtUp != cleanup.Unmet {
 		m.doneThrough = now
 	}

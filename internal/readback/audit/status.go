@@ -31,14 +31,19 @@ const (
 // Status returns the audit's progress and its problems. It does no I/O.
 func (a *Auditor) Status() relay.AuditStatus {
 	a.mu.Lock()
-	// s.Through is the time up to which rows have been audited. through is earlier if some table cannot be read. repairing
-	// counts the missing rows that the current pass has reported, and that s does not include yet.
+	// s.Through is the time up to which rows have been audited. The variable through, which gives the lag, is earlier than
+	// that if some table cannot be read. repairing counts the missing rows that the current pass has reported, and that s
+	// does not include yet.
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waitingFor, a.err, a.missingInPass
 	through, sampling := a.auditedThrough(), a.sampling
 	a.mu.Unlock()
 
 	// Read the possible losses after the state. A pass reports missing rows before it advances the state, so in this order
 	// a period is never shown as audited without the loss that was found in it.
+	//
+	// hasOpenLoss is about the losses that the audit itself has reported for missing rows. blockingLosses has those and
+	// the other losses that make its progress unreliable: unchecked rows, a replaced binlog or server, and records that
+	// Kafka has lost.
 	hasOpenLoss, blockingLosses, now := len(a.missingRowLosses()) > 0, a.lossesBlockingCleanup(), time.Now()
 
 	unknown, lag := a.reportableUnknown(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)

@@ -36,7 +36,7 @@ func (v *Verifier) verifyDebezium(ctx context.Context, q Request) (*Report, erro
 	q.From = FromBinlog
 
 	r := own.newRun(q)
-	// Consumers can see Debezium's __debezium.context headers, so this comparison includes them. Others ignore them.
+	// Consumers can see Debezium's __debezium.context headers, so this comparison includes them, unlike other comparisons.
 	r.builder.hasher.includesContextHeaders = true
 	report, err := r.compare(ctx)
 

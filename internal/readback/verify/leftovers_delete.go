@@ -21,8 +21,8 @@ import (
 // deleted.
 
 // DeleteDelivered deletes the rows that CompareLeftovers found in Kafka, or archives them if their rule has an archive.
-// After GiveUp, it also deletes the rows that were not found. It keeps any row that has changed since the comparison.
-// It returns the number of deleted rows, even if it also returns an error.
+// If the caller has called Report.GiveUp on an operator's instruction, it also deletes the rows that were not found. It
+// keeps any row that has changed since the comparison. It returns the number of deleted rows, even with an error.
 func (r *Report) DeleteDelivered(ctx context.Context) (int64, error) {
 	if r.DeletableCount() == 0 {
 		return 0, nil

@@ -20,6 +20,16 @@ import (
 // The rows are read once for the comparison, and again for a repair, for marking or for deleting, because a Report does
 // not keep them. If some rows cannot be read, for example because the binlog was purged, the reason is added to the
 // caveats, so that the report does not claim to have checked those rows.
+//
+// The embedded runParams says what to read:
+//
+//   - request.From is FromTable, FromBinlog, FromBoth, or FromAuto for the tables and, if it can be used, the binlog.
+//     readsBinlog also requires that the binlog is available, and that the request has no SQL condition (--where).
+//   - request.ID is the one value that the trace command looks for. request.IDs lists rows by id, as with --ids.
+//   - selectsByID is set if the request has such a list. It stays set while withEqualRows clears request.IDs.
+//   - losses has the open possible losses that overlap the selection.
+//   - leftovers is set only for CompareLeftovers, which reads leftover rows instead of the selection.
+//   - pollingCheckpoint is set if the relay polls, although this comparison can read the binlog.
 
 // rowSource reads the selected rows from the tables and the binlog, and keeps track of what it could not read.
 type rowSource struct {
@@ -58,10 +68,12 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 // eachTableRow visits the selected rows of the tables.
 func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
 	q := &src.request
-	// A time range for a table without a time column is an error only with --from table, and only if the request lists no
-	// ids and no possible loss is open. During a loss, rows whose time is before the range are read too if they may have
-	// been written within it. To check a loss without ids, even a configured time zone is not trusted.
+	// A table without a time column cannot be limited to a time range, so all of its rows are read. That is an error only
+	// for a plain --from table: one that lists no ids, while no possible loss is open.
 	how.AllowNoTimeColumn = q.From != FromTable || src.selectsByID || len(src.losses) > 0
+	// A lost row may have a time that is earlier than its INSERT. During a possible loss, IncludeBackdated therefore also
+	// reads earlier rows that may have been written within the range. If the request checks a loss that lists no ids,
+	// AnyZone extends this to the rows that another time zone would put into the range, even if a zone is configured.
 	how.IncludeBackdated, how.AnyZone = len(src.losses) > 0, src.isForLossWithoutIDs()
 	how.Partition = q.Partition
 
@@ -200,6 +212,8 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 		known.wasRead, known.dueBeforeMillis = true, src.dueBefore(t.Policy).UnixMilli()
 
 		src.Progress.Begin("reading table " + t.Name.String())
+		// TimeSkew is how much older than their records the rows looked in an earlier comparison. Subtracting it leaves out
+		// the rows that merely look due.
 		before := src.dueBefore(t.Policy).Add(-src.leftovers.TimeSkew)
 		limit, how := cmp.Or(src.leftovers.Limit, maxRepairRows), outboxread.Scan{After: src.leftovers.AfterKey}
 		next, err := src.Rows.ReadLeftovers(ctx, t, before, limit, how, visitUnlessSkipped)
@@ -214,10 +228,10 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 // rememberSharedContent is called with the expected records of each row. If the request lists rows by id and another
 // row could have an equal record, it remembers the record's content hash for withEqualRows.
 func (src *rowSource) rememberSharedContent(d *expectedSet) {
+	// needsOwn means that the record has a position header, and counts for this row only if that header has the row's
+	// primary key. An equal row's record cannot then be mistaken for it. This applies to --ids --strict --from table.
 	needsOwn := d.positionHash != 0 && src.needsOwnPosition(&d.entry)
-	// There is nothing to look for if the request lists no ids, the record's id is unique, or the row has no record at
-	// all. Nor is there if the record has a position header and counts only with this row's primary key in it (needsOwn),
-	// because an equal row's record cannot then be mistaken for it.
+	// There is also nothing to look for if the request lists no ids, the record's id is unique, or the row has no record.
 	if src.request.IDs == nil || d.ids.has(hasUniqueID) || d.routing.has(matchesNoRule) || needsOwn {
 		return
 	}

@@ -14,6 +14,14 @@ import (
 // The input comes from dead_letters_lookup.go: a deadLetterBatch has the dead letters, and a rowLookup has a tableRow
 // for each row that was found, with the result of comparing that row with Kafka. dead_letters.go applies the plan in
 // one "round" for each batch.
+//
+// A round sends the dead letters in the order of their topic, and a dead letter's "turn" is its place in that order.
+// The table's version can be sent in that turn, which keeps the row's order. A "repair" instead publishes the row
+// separately, as verify --repair would. The decisions use these fields of a dead letter:
+//
+//   - Unpublishable is set if the dead letter does not contain the complete record, so that only its row can resolve
+//     it.
+//   - ParksKey is set while its key is "parked": the relay turns all later rows with that key into dead letters too.
 
 // rowState says how a dead letter's row can help to resolve the dead letter. The order of the constants matters to
 // mayDiscard.
@@ -49,6 +57,23 @@ const (
 // classify returns the state of the row r for the dead letter e. r is nil if the row was not found. latest is the
 // newest dead letter with the same row id. chosenByID is set if the operator has given the problem's id. premature is
 // set if the comparison could not classify some rows yet, for example because an open Kafka transaction hides records.
+//
+// The row was looked up by id, and ids can be reused. r.match therefore says whether r is the dead letter's own row
+// (sameRow), a newer row (otherRow), or possibly either (sameIDOnly). r.finding is the result of comparing r with
+// Kafka, and r.findingCount is the number of rows that were found with the id. The switch asks, in this order:
+//
+//  1. Is it a newer row? This comes first, because such a row says nothing about the dead letter, even if it is in
+//     Kafka.
+//  2. Is the row in Kafka already? That resolves the dead letter only for sameRow.
+//  3. Is it too early to tell? This precedes question 4, whose state would let --give-up discard the dead letter.
+//  4. May the row be published at all? If Kafka has other values for its id, that also needs the problem's id.
+//  5. Is it unsafe to send the row in the dead letter's turn? An Unpublishable dead letter then needs a repair. A
+//     complete dead letter is left to its own record if the row's identity is uncertain.
+//  6. Was the row's record built (r.tableVersion)? If so, the row is publishable.
+//
+// For example, a dead letter lacks its oversized value, and the operator has made the row smaller. The row is sameRow
+// and is missing from Kafka, so the result is rowPublishable. If the operator has also changed the row's key, the
+// result is rowNeedsRepair.
 func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature bool) rowState {
 	if r == nil || r.findingCount == 0 {
 		return rowGone
@@ -75,7 +100,7 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 		return rowUnpublishable
 	case f.Status == verify.Different && !chosenByID:
 		return rowNeedsProblemID
-	// Unpublishable is set if the dead letter's own record can never be sent, so that only the row can resolve it.
+	// Only the row can resolve this dead letter, but the row cannot be sent in the dead letter's turn.
 	case needsRepair && e.Unpublishable != nil:
 		return rowNeedsRepair
 	// The dead letter has a complete record, and the row may be a different row or is one of several with this id. Such a
@@ -177,8 +202,8 @@ func (p *deadLetterPlan) withState(entries []*deadletter.Entry, state rowState) 
 // false for a dead letter that has arrived since the plan was made.
 func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 	state := p.states[e.Location]
-	// A row that still needs a repair although one was tried cannot help either, nor can the states from rowMatchedByID
-	// on.
+	// The row cannot help if it still needs a repair after one was tried, or in any state from rowMatchedByID on. A dead
+	// letter that is not in the plan gets the zero state, rowUnread.
 	repairFailed := state == rowNeedsRepair && p.whyUnrepaired != ""
 	return state == rowPublishable || repairFailed || state >= rowMatchedByID
 }

@@ -16,13 +16,26 @@ import (
 )
 
 // This file resolves the three problems that the checkpoint stores as row lists. rows_skipped has rows that the relay
-// has dropped. rows_filled and rows_updated have rows that an UPDATE has changed, which the relay does not publish. fix
-// publishes the rows' current values, and closes the list. The methods belong to problemRun, the state of the work on
-// one problem. A lossRisk is a reason why rows may still be missing, and keeps the list open.
+// has dropped. rows_filled and rows_updated have "changed rows", whose UPDATE the relay does not publish. A list stores
+// the ids of some rows (IDs), and only counts the others (Unlisted).
+//
+// The methods belong to problemRun, the state of the work on one problem. They follow five steps: plan by comparing the
+// rows with Kafka, have the operator confirm, publish the rows' current values, verify them, and close the list.
+//
+// A lossRisk is a reason why rows may still be missing, and its zero value means that there is none. closeProblem
+// closes a list despite a risk only with --give-up, or if the risk has a question by which the operator rules it out.
 //
 // The hazard is that ids can be reused. If row 7 is skipped, the table is truncated, and the relay publishes a new row
 // 7, then the listed row seems to be in Kafka. So a delivered row counts as the listed row only if a repair has
 // published it, or if the binlog shows that the id was not reused. Otherwise fix asks the operator.
+//
+// The variable found is the summary of a comparison, and embeds the lossRisk that remains after publishing:
+//
+//   - found.totals.Rows is the number of rows that were compared.
+//   - found.relayed has the delivered rows that the relay, and not a repair, has published. Their ids may have been
+//     reused.
+//   - found.hasPoisonRows is set if some rows cannot be published until they are corrected.
+//   - found.binlogReaches(list.Since) says whether the binlog that was read goes back to the start of the list.
 
 // rowListKind describes one of the three kinds of row list.
 type rowListKind struct {
@@ -101,8 +114,8 @@ func (pr *problemRun) repairRowList(ctx context.Context, kind rowListKind) error
 	if list == nil {
 		return err
 	}
-	// For changed rows, two cases cannot be checked by the stored ids alone: a list that also counts rows without their
-	// ids, and a list of which the cleanup has deleted some rows.
+	// Two kinds of lists of changed rows need their own test of whether they are repaired: a list with Unlisted rows, and
+	// a list of which the cleanup has deleted some rows. Looking up the stored ids in the table cannot decide for them.
 	if !kind.insertIsMissing && (pr.isLongListRepaired(ctx, list, changedRow) || pr.wasRepairedAndDeleted(ctx, list)) {
 		return pr.closeProblem(ctx, lossRisk{})
 	}
@@ -139,6 +152,19 @@ func (pr *problemRun) discardRisk(kind rowListKind) lossRisk {
 }
 
 // publishListedRows publishes the rows whose ids the list stores, and returns the risk that remains.
+//
+// It first publishes from the table alone. The first of these cases that applies then gives the result:
+//
+//  1. Some rows are still poison rows, and none is deleted or may have a reused id. That is the risk. This case comes
+//     first to save the search in the binlog.
+//  2. In binlog mode, a skipped row is deleted or may have a reused id. The repair is repeated with the binlog. This
+//     precedes case 3, because the binlog can supply a deleted row and so remove the risk.
+//  3. There is a risk already, or there is no sign of a reused id. The result of the repair stands.
+//  4. All rows seem delivered, but the relay has published some of them. verifyUpdatedRows checks for reused ids. This
+//     is reached for filled rows, and for skipped rows in poll mode.
+//
+// In the example at the top of the file, the new row 7 is in found.relayed, so case 2 applies. If the binlog still has
+// the skipped row 7, the second repair covers that row. Otherwise fix asks the operator.
 func (pr *problemRun) publishListedRows(
 	ctx context.Context, kind rowListKind, list *rowlist.TableRows,
 ) (lossRisk, error) {
@@ -148,8 +174,7 @@ func (pr *problemRun) publishListedRows(
 	q.DetectsChangedRows = kind.insertIsMissing
 	found, err := pr.publishAndVerify(ctx, q)
 
-	// If the table has fewer rows than the list has ids, some rows were deleted. found.relayed has the rows that the relay
-	// has published by itself, whose ids may therefore have been reused.
+	// If the table has fewer rows than the list has ids, some rows were deleted.
 	gone := found.totals.Rows < int64(len(list.IDs))
 	goneOrReused := gone || len(found.relayed) > 0
 	switch {
