@@ -17,8 +17,16 @@ import (
 //   - After a restore from a data backup, the server's files do not list the backup's transactions as preceding them,
 //     so the Reader could read the files too early. accountForRestoredBackup corrects the order.
 //
-// Below, a.oldest is the oldest binlog that the server still has, a.newest is the number of its newest binlog, and
-// a.generated holds all GTIDs with its UUID.
+// By then, refresh has stored these facts about the server:
+//   - a.oldest is the oldest binlog that the server still has, and a.newest is the number of its newest binlog.
+//   - a.generated holds all GTIDs with the server's UUID, including those that the server has not used yet.
+//   - a.logged holds the transactions that precede a.oldest, so they were in binlogs that the server has purged.
+//   - a.unarchived holds the other purged transactions, which no binlog of the server accounts for.
+//
+// For an archived file f, Number is the number in its name, or 0 if there is none. Created is its creation time, and
+// Before holds the transactions that its header lists as preceding it. f.opening is the result of scanning f up to its
+// first transaction, and f.contents that of scanning all of f. Both are nil until the scan is needed. Setting f.foreign
+// rejects the file: f.usable() is then false.
 
 // errBeforeReset is the reason for rejecting a file whose GTIDs the server has reused.
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")
@@ -42,8 +50,12 @@ func (a *archive) startingGTIDs(ctx context.Context, f *archivedFile) (_ *gtid.S
 // binlog.000040 that is older than the server's binlog.000003 must be from before a reset, if the server has not
 // reached number 40.
 //
-// Such a file remains usable, because it may hold the transactions of a data backup that was restored after the reset.
-// It is rejected only if it comes after a GTID that the server has reused.
+// The function finds the newest file that must be from before a reset, and marks that file and the older ones. It also
+// stores in a.reissued the GTIDs that the server has used since the reset and has purged.
+//
+// A marked file remains usable, because it may hold the transactions of a data backup that was restored after the
+// reset. It is rejected here only if its header lists a GTID of a.reissued. Otherwise, reading the file fails with
+// errBeforeReset at the first such GTID (archive_read.go).
 func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
 
@@ -109,7 +121,8 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 
 // contradictsServer reports whether f, which was created before a.oldest, cannot be a predecessor of a.oldest. That is
 // so if f has the same number, or a number that the server has not reached. A file with a lower number is checked only
-// if it has been scanned: its end and its GTIDs must fit a.oldest.
+// if it has been scanned. checkPrecedes then tests that a.logged has the GTIDs that the server generated in f and, if
+// the numbers are consecutive, that the closing event of f fits the creation of a.oldest.
 func (a *archive) contradictsServer(f *archivedFile) bool {
 	if f.Number >= a.oldest.Number {
 		return f.Number == a.oldest.Number || f.Number > a.newest
@@ -121,6 +134,10 @@ func (a *archive) contradictsServer(f *archivedFile) bool {
 // purged, but were never in this server's binlogs. They may be in archived files of the server that the backup was
 // taken from, and must be read first. So they are added to the needs of each file that was written after the restore. A
 // file's needs are the transactions that the Reader must have before it reads the file.
+//
+// For example, server B was restored from a backup with the transactions A:1-100. An archived file of B that starts at
+// B:1 gets A:1-100 as its needs. An archived file of A that starts after A:50 keeps its needs, because that file holds
+// a part of the backup.
 func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error {
 	// a.unarchived starts as the purged transactions that the header of a.oldest does not list. On MariaDB, only ranges
 	// that start at 1 are from a backup. The others are sequence numbers that the server left out later.
@@ -135,7 +152,7 @@ func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error
 	}
 
 	// Find the servers whose files start among the backup's transactions. The archive can supply those ranges, so they are
-	// removed from a.unarchived.
+	// removed from a.unarchived. What remains there is in no known file, so a seek in the archive does not look for it.
 	starts := map[*archivedFile]*gtid.Set{}
 	backupOrigins := map[uint32]bool{} // by server_id
 	for _, f := range a.files {

@@ -210,6 +210,13 @@ func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy,
 // apply applies the policy to the poison record rec, and logs, counts and reports the result. It returns a dead letter
 // to publish instead of rec, or drop == true if rec is discarded. If it returns neither, the caller must halt the
 // relay. apply implements SinkHooks.Judge.
+//
+// There are four outcomes, which are tested in this order:
+//  1. The policy is to halt. Nothing is reported here.
+//  2. rec is itself a dead letter that was rejected. apply returns a fallback for it, or halts. This case precedes the
+//     reporting, so that no row is reported twice.
+//  3. The row is reported as failed, and is discarded.
+//  4. The row is reported as failed, and becomes a dead letter.
 func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *router.Record, drop bool) {
 	poison.fillGTID()
 	policy, byOperator := h.policy(poison, rec.Rule)

@@ -21,6 +21,15 @@ import (
 //
 // For example, the topic orders stalled after transaction 100, and the other topics were published through 500. From
 // the transactions 101 to 500, the new session publishes only the rows of orders. From 501 on, it publishes all rows.
+//
+// Checkpoint.Stalled has these fields, which the filter reads through hold.Replay:
+//   - Through holds the transactions that the earlier session published for the other topics, 1 to 500 in the example.
+//     replay.Seen tests whether a transaction is among them.
+//   - Waiting lists the stalled topics, with how far each was published. replay.Published uses that set for a stalled
+//     topic, and Through for any other topic.
+//   - LatestMicros is the latest commit time that the earlier session read, and Last is the last transaction of Through
+//     with its commit time. Both reveal a restored server that uses the same GTIDs for other rows.
+//   - Rules is a fingerprint of the rules that chose the rows' topics.
 
 // failedRowTracker is implemented by the marker. The marker remembers which rows were skipped or became dead letters,
 // so that it can mark them as failed once the checkpoint has advanced past them. If the pump processes such a row
@@ -96,9 +105,14 @@ func newRereadFilter(s *stalls) *rereadFilter {
 }
 
 // beginTransaction must be called for each result of the binlog reader, before its rows. It returns r while rows may
-// have to be omitted, and nil once the filter has finished. The cases that do not return finish the filter. replay.Read
-// is more than a test: it records tx as read again, which replay.End relies on. It also returns false once all of the
-// earlier session's transactions have been read again.
+// have to be omitted, and nil once the filter has finished. The first case that applies decides:
+//  1. The source has lost transactions. The filter finishes.
+//  2. tx has no transaction. Nothing changes.
+//  3. tx was committed after LatestMicros, or all of Through has been read again. The filter finishes. Otherwise
+//     replay.Read records tx as read again, which replay.End relies on. So this case must precede the next two.
+//  4. tx has the GTID of Stalled.Last, but another commit time. A possible loss is recorded, and no row of tx is
+//     omitted.
+//  5. Otherwise tx becomes the current transaction, and alreadyPublished decides about each of its rows.
 func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 	switch {
 	case tx.Lost != nil: // the source has lost transactions, and may use their GTIDs for other rows
@@ -119,12 +133,12 @@ func (r *rereadFilter) beginTransaction(tx *binlog.Transaction) *rereadFilter {
 		return r
 	}
 
-	// unread has the transactions that the earlier session read and this session has not found. Their GTIDs may be used
-	// for other rows, so their failures are removed.
+	// The filter finishes. unread has the transactions that the earlier session read and this session has not found. Their
+	// GTIDs may be used for other rows, so End removes them from Checkpoint.Stalled, and their failures are removed here.
 	if unread := r.replay.End(); r.failures != nil {
 		for _, skip := range r.skips {
-			// Keep the failures in the transactions that a skip lists. The next session may omit rows there without processing
-			// them, and a failed row whose failure is forgotten would be marked as published.
+			// Listed has the transactions in which a skip knows which single rows were no longer waiting. The next session may
+			// omit those rows without processing them. So keep the failures there, or a failed row would be marked as published.
 			if skip.Listed != nil {
 				unread.Subtract(skip.Listed)
 			}

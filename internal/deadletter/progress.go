@@ -120,10 +120,19 @@ func (p *partitionState) stateOf(entry entrySummary) State {
 
 // withResolved returns the state to store after the changes in resolved, which maps offsets to new states. It rebuilds
 // the state from entries, the dead letters that the partition retains, so expired dead letters no longer take space.
-// end is the offset after the partition's last message.
+// entries must be in offset order. end is the offset after the partition's last message.
 //
-// If overflow is set, discarded dead letters go into Overflow where that is safe. Older releases ignore Overflow, so a
-// complete dead letter after the committed offset stays in DiscardedOffsets: those releases would otherwise publish it.
+// Each dead letter is stored in the first of these ways that applies:
+//  1. A pending one is not listed. It stops the committed offset if it is complete or parks its key, and it stops
+//     UnpublishableBefore if it is unpublishable.
+//  2. A redriven one is covered by the committed offset or, once that offset has stopped, by PublishedAhead. This
+//     relies on the dead letters of one original topic being redriven in order.
+//  3. A discarded or repaired one that is unpublishable advances UnpublishableBefore, unless that has stopped.
+//  4. Any other discarded or repaired one goes into Overflow or DiscardedOffsets.
+//
+// The caller sets overflow only on a second attempt, after the metadata has turned out too large. Case 4 then uses
+// Overflow where that is safe. Older releases ignore Overflow, so a complete dead letter after the committed offset
+// stays in DiscardedOffsets: those releases would otherwise publish it.
 func (p *partitionState) withResolved(
 	resolved map[int64]State, entries []entrySummary, end int64, overflow bool,
 ) partitionState {
@@ -162,7 +171,8 @@ func (p *partitionState) withResolved(
 			next.DiscardedOffsets = append(next.DiscardedOffsets, entry.offset)
 		}
 
-		// add is called for the other dead letters too, because a non-member ends the current range.
+		// An offsetSet stores the offsets at which its ranges begin and end, and add(offset, member) appends one whenever
+		// member changes. So add is called for the dead letters outside the set too, to end the current range.
 		if r := next.Overflow[entry.reason].add(entry.offset, overflows); len(r) > 0 {
 			next.Overflow[entry.reason] = r
 		}

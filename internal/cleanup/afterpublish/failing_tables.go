@@ -28,10 +28,20 @@ import (
 // rows.
 const maxWaitingRows = 20_000
 
-// failingTable is the state of a table whose batches are being postponed. Marker.mu guards it.
+// failingTable is the state of a table whose batches are being postponed. Marker.mu guards it. A table goes through
+// these states:
+//  1. Keeping rows. postponeBatch adds the table to Marker.failingTables, and appends each of its batches.
+//  2. Rows dropped (needsReread). This state is reached only if the rows exceed maxWaitingRows, if the follower could
+//     not collect some rows, or if a follower is stopped or started.
+//  3. Working again. The retry has written every batch, and dropWrittenBatch removes the table from the map. After
+//     state 2, it also restarts the follower, which reads the dropped rows again.
+//
+// Only the retry goroutine removes a table or its first batch. So that goroutine can write the first batch without
+// holding mu, while the follower appends further batches.
 type failingTable struct {
 	// doneBefore contains the transactions that the current follower had finished when it first postponed a batch of this
-	// table. It is nil if the current follower has not postponed any.
+	// table. Marked cannot advance beyond them. Starting a new follower resets doneBefore to nil, until that follower
+	// postpones a batch of the table too.
 	doneBefore   *gtid.Set
 	oldestCommit time.Time // the commit time of the first postponed row
 	// batches are the postponed batches, oldest first. There is always at least one.
@@ -133,14 +143,18 @@ func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableNam
 	return done, postponed
 }
 
-// nextSegment returns the oldest segment (stretch of the binlog) in which a follower has work, or else the newest
-// segment. It skips a segment that was read to its end and only waits for tables that are still failing. mu must be
-// held.
+// nextSegment returns the segment that a new follower should read. mu must be held.
+//
+// A segment is a stretch of the binlog that the relay published under the same rules. Each has its own Marked position.
+// If tables were postponed in a segment, WaitingTables lists them, and PartlyDone says how far the segment is finished
+// for all other tables. Otherwise PartlyDone is nil.
+//
+// The result is the oldest segment with work to do, or else the newest segment. A segment has no work if it was read to
+// its end and only waits for tables that are still failing.
 func (m *Marker) nextSegment() *binlogSegment {
 	works := func(name binlog.TableName) bool { return m.failingTables[name] == nil }
 	for _, s := range m.progress.Segments {
-		// PartlyDone is how far the segment is finished for all tables except WaitingTables. There is work if no table was
-		// postponed, if PartlyDone has not reached the segment's end, or if a waiting table works again.
+		// There is work if no table was postponed, if the other tables are not finished, or if a waiting table works again.
 		if s.PartlyDone == nil || !s.isDoneAt(s.PartlyDone) || slices.ContainsFunc(s.WaitingTables, works) {
 			return s
 		}
@@ -151,12 +165,14 @@ func (m *Marker) nextSegment() *binlogSegment {
 // retryFailingTables retries each failing table whenever its backoff is over. It returns an error if the failure is not
 // specific to a table. Once no table is failing, it blocks until one fails, and returns nil to be called again.
 func (m *Marker) retryFailingTables(ctx context.Context) error {
+	// cleanup.Stored is the evidence for the gate: a stored checkpoint covers the rows.
 	w := m.retryTask.newWriter(cleanup.Stored)
 	defer w.close()
 
 	for {
 		m.mu.Lock()
 		names := slices.SortedFunc(maps.Keys(m.failingTables), binlog.TableName.Compare)
+		// Follow the relay to the server from which it reads. m.login is nil until the relay has connected.
 		if m.login != nil {
 			w.primary = m.o.Primary.ForRowsOf(*m.login)
 		}
@@ -200,8 +216,8 @@ func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binl
 		}
 
 		var err error
-		// If the rows will be read again, this write only tests the table. It bypasses writeBinlogBatch, which counts changed
-		// rows as abandoned, because the follower would count the same rows a second time.
+		// If the rows will be read again, this write only tests the table. writeBinlogBatch would report the rows that have
+		// changed since they were published, and the new follower would report the same rows a second time.
 		if reread {
 			_, _, err = w.markOrDelete(ctx, b)
 		} else {

@@ -135,8 +135,9 @@ func bindSelector(s outbox.Selector, t *event.Table) (func(*binlog.Row) bool, er
 	}, err
 }
 
-// matchingRows reads the given rows from the table, and returns those that a rule matches. rows must be in key order.
-// It calls unreadable for each row that cannot be decoded.
+// matchingRows reads the given rows from the table, and returns those that a rule matches. A row value identifies a
+// table row by its key, and rows must be in key order. matchingRows calls unreadable for each row that cannot be
+// decoded.
 func (f *ruleFilter) matchingRows(
 	ctx context.Context, rows []*row, unreadable func(*row, error) error,
 ) ([]*row, error) {

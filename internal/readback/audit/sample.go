@@ -24,10 +24,18 @@ import (
 // are rarely needed: the audit compares a row's INSERT with Kafka, and reads the table mainly to find rows without an
 // INSERT. So a pass of the audit reads only a sample of each table's new rows in full, and only the keys of the others.
 //
-// For example, a table has the new ids 1 to 5000. readSampled reads rows 1 to 100 in full, and lists the keys 101 to
-// 5000. While the pass reads the binlog, matchInsert pairs each INSERT with its key. If key 4000 is left without an
-// INSERT, completeSample reads that row in full. A tableWalk is the range of a table's new rows, along an id or time
-// column. It starts after the cursor w.from, which is nil if there is nothing to read, and ends at w.last.
+// A pass uses this file in three steps. For example, a table has the new ids 1 to 5000:
+//  1. readSampled reads rows 1 to 100 in full, and lists the keys 101 to 5000.
+//  2. While the pass reads the binlog, matchInsert records the key of each INSERT.
+//  3. completeSample pairs the keys with the INSERTs. If key 4000 has no INSERT, it reads that row in full.
+//
+// A tableWalk w reads the new rows of one table in the order of w.column, which is an AUTO_INCREMENT id or else the
+// creation time. The table's cursor w.from says how far earlier passes came: w.from.After is the greatest value that
+// the column had at the last pass. w.from is nil if there is nothing to read. The walk ends at the value w.last. A walk
+// by id first reads the id gaps of earlier passes again, because a row may have been committed there since.
+//
+// p.previous is the audit's progress at the start of the pass, and p.previous.Position is its place in the binlog.
+// p.window is the comparison with Kafka, to which p.addTableRow adds a row.
 
 const (
 	// sampledRows is how many new rows of each table a pass reads in full.
@@ -116,11 +124,12 @@ func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Sca
 			return p.addTableRow(row)
 		}
 
-		// The sample must not end between rows with the same time, because the key scan starts after that time. It must also
-		// include all rows behind the table's cursor. Those rows committed late, and an earlier pass may have read their
-		// INSERTs.
+		// The sample ends before this row only if both of these conditions hold:
+		//   - The row has another value than the previous row. The key scan starts after the previous row's value, so it
+		//     would miss a further row with the same time.
+		//   - The previous row is past the cursor, so all rows in earlier id gaps have been read in full. Those rows
+		//     committed late, and an earlier pass may have read their INSERTs.
 		at := string(s.appendValue(nil, row, row.Column(w.column)))
-		// So stop only at a row with a new value, and only once the previous row was past the cursor.
 		if last != "" && at != last && compareValues(last, w.from.After) > 0 {
 			return errSampleComplete
 		}
@@ -169,7 +178,9 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 		quoted[i] = sqlname.Quote(name)
 	}
 
-	// When the sample ended, all ids after it were recorded as id gaps. Subtract the listed ids from those ranges.
+	// An idGapFinder starts with the id ranges in remaining, and moves the ids for which it sees no row to found. The
+	// sample stopped early, so found also has all ids after the sample. Start again from those ranges, and let recordID
+	// remove each listed id.
 	w.idGaps = idGapFinder{remaining: w.idGaps.found}
 	defer w.idGaps.finish()
 
@@ -266,8 +277,10 @@ func (p *pass) completeSample(ctx context.Context) error {
 	if err := p.awaitRelay(ctx); err != nil {
 		return err
 	}
-	// A record without an id counts only if its transaction is in this set. awaitRelay may have advanced p.executed, the
-	// server's GTID set. earlierTransactions has those whose INSERTs an earlier pass read, and may have grown too.
+	// A record without an id may belong to an equal row of another pass, so the comparison accepts it only if its
+	// transaction is in window.Transactions. Two sources of that set may have grown. awaitRelay may have read p.executed,
+	// the server's GTID set, again. And the added rows may have extended earlierTransactions, the transactions whose
+	// INSERTs an earlier pass read but whose table rows this pass reads.
 	if transactions := p.window.Transactions; transactions != nil {
 		transactions.AddSet(gtid.Minus(p.executed, p.previous.Position))
 		transactions.AddSet(&p.earlierTransactions)
@@ -315,6 +328,7 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 		table.OrderBy = w.column
 		_, err := p.reader.ReadTable(ctx, &table, outboxread.Selection{}, how, func(row *outboxread.Row) error {
 			if w.isAutoIncrement {
+				// ReadTable leaves Serial, the row's AUTO_INCREMENT value, for the caller to set.
 				row.Serial, _ = strconv.ParseUint(string(row.AppendText(nil, row.Column(w.column))), 10, 64)
 			}
 			return p.addTableRow(row)

@@ -380,6 +380,8 @@ func (s *tableScan) read(ctx context.Context, bounds []string, until json.RawMes
 		if droppedLowerBound {
 			scan.After = rows.AppendKey(nil)
 			scan.Close()
+			// The first condition is the time range: mayDropLowerBound rules out a selection by id, and a row with a time
+			// implies a time column. visitChunk has set s.time.reachedRange, which removes the lower bound.
 			scan.Query.Conditions[0] = s.timeCondition()
 		}
 	}
@@ -412,7 +414,10 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 			continue
 		}
 
-		// A row that is selected by Selection.ID was read regardless of the time range, so it is not classified.
+		// TimeMatch tells the caller why the row is visited: it is in the range, has no time, may be in the range in another
+		// zone, or may be backdated. classify assumes that the row meets the SQL for the time range. With IncludeUnpublished
+		// that need not be so, and excludes detects the rows that are certainly outside. A row that is selected by
+		// Selection.ID was read regardless of the time range, so it is not classified.
 		if s.selection.HasTimeRange() && s.selection.ID == "" {
 			row.TimeMatch = s.time.classify(row.Micros)
 			if s.how.IncludeUnpublished && s.time.excludes(row.Micros) {

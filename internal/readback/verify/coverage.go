@@ -17,10 +17,16 @@ import (
 // records what was read, describes it for Report.Covered, and adds a warning wherever selected rows may have been
 // missed.
 //
-// The methods belong to rowSource (rows.go), which reads the rows from the tables and the binlog. Of its caveats
-// (caveats.go), addNote only informs the operator, while markIncomplete and markDeletedUnchecked also mark the report
-// as incomplete. A request with an ID comes from the trace command, and selectsByID means that the request lists its
-// rows. Rows.Binlog is nil in poll mode.
+// The methods belong to rowSource (rows.go), which reads the rows from the tables and the binlog. They add three kinds
+// of caveat to the report:
+//   - addNote only informs the operator.
+//   - markIncomplete also marks the report as incomplete, and stores the reason.
+//   - markDeletedUnchecked marks the report as incomplete too, but adds its text only as a note. It is for deleted rows
+//     that no readable binlog contains, because fix has another way to rule those out.
+//
+// In src.request, Since, Until, Where and From are the flags of the same names. From says where to read the rows. Its
+// default, FromAuto, reads the tables and, if possible, the binlog. A request with an ID comes from the trace command,
+// and selectsByID means that the request lists its rows. src.Rows.Binlog is nil in poll mode.
 
 // readCoverage records which tables and which part of the binlog a rowSource has read.
 type readCoverage struct {
@@ -83,6 +89,16 @@ func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 // warnAboutUnreadRows runs after all rows were read. It warns about an empty --where selection, about each open
 // possible loss, and about tables that the account may not read. A possible loss makes the report incomplete if some of
 // its rows may not have been read, because an operator could otherwise dismiss the loss on the strength of this report.
+//
+// src.losses has the open possible losses that overlap the selection, and the loss that the request is for. The rows of
+// a loss l were committed between l.From, which is zero if unknown, and l.To. The first case that applies decides:
+//  1. The loss has no id, so it cannot be dismissed and needs no warning.
+//  2. The request lists its rows. A note is enough, because each listed row is accounted for.
+//  3. No rule covers a table of the loss. The report is incomplete, wherever the rows were read from.
+//  4. In poll mode, the audit has reported the loss. A note is enough, so this case must precede the next.
+//  5. There is no binlog (poll mode), or some INSERTs of the loss were not read. Deleted rows are then unchecked,
+//     unless the operator has asked only about the tables.
+//  6. Otherwise, a note says that the loss is open.
 func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 	q := &src.request
 	if q.ID != "" {
@@ -101,12 +117,13 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 		src.caveats.markIncomplete("cannot read the relay's checkpoint, which lists its possible losses: %v", src.lossesErr)
 	}
 
-	// If this fails, the time is zero, and no loss counts as archived.
+	// archivedUntil is when the server's own binlog files begin. Earlier transactions are only in the copies in
+	// source.binlog_dir. Without that directory, or after an error, the time is zero and no loss counts as archived.
 	archivedUntil, _ := src.Rows.ArchivedUntil(ctx)
 	for _, l := range src.losses {
 		const dismissAdvice = `; once you have dealt with its rows, run "outbox-relay dismiss %[1]s"`
-		// MySQL's purged binlog files are still readable if source.binlog_dir has copies for the whole loss: the read began
-		// no later than the loss, and the loss ends where the server's own files begin. That time has whole seconds.
+		// The copies cover the whole loss if the read began no later than the loss, and the loss ends by archivedUntil. That
+		// time has whole seconds, so one second is added.
 		archived := !src.binlogReadFrom.After(l.From) && !l.To.After(archivedUntil.Add(time.Second))
 		begin := src.binlogOldest
 		// The binlog's start time has whole seconds, and the reset may have removed rows from that same second.

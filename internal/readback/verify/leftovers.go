@@ -21,9 +21,19 @@ import (
 // (leftovers_delete.go) to delete the rows that were found, and Report.Remaining to describe the other rows.
 //
 // The methods on joiner collect those results. A joiner matches rows with records, each reduced to hashes in an entry.
-// The rule for which rows may be deleted is in leftovers_decide.go.
+// For a row that has a record, the joiner calls setLeftoverMatch, which fills in e.match. If the row has equal records,
+// it calls dateByNewestRecord before that. Once the status of a row is final, it calls collectLeftover. The rule for
+// which rows may be deleted is in leftovers_decide.go.
+//
+// These methods use four values about a row's age. The times are Unix milliseconds.
+//   - e.writtenMillis is when the row was written, according to the row itself. It is 0 if unknown.
+//   - record.millis is the timestamp of the row's record.
+//   - dueBeforeMillis belongs to the row's table. A row that was written before that time is due to be deleted.
+//   - e.match.isTooRecent means that the record shows the row not to be due, so the row is kept.
 
-// LeftoverRequest selects the leftover rows that CompareLeftovers compares.
+// LeftoverRequest selects the leftover rows that CompareLeftovers compares. A caller can work through a large table in
+// several calls, or rounds. The embedded LeftoverRound (leftovers_round.go) limits a call to one round's rows, and
+// RoundResult tells the caller where to continue. The zero LeftoverRound compares all rows.
 type LeftoverRequest struct {
 	LeftoverRound
 
@@ -107,6 +117,7 @@ func (v *Verifier) CompareLeftovers(ctx context.Context, l LeftoverRequest) (*Re
 	}
 
 	own := &leftoverRun{LeftoverRequest: l, skippedRows: outboxread.NewIDSelection(skipped...)}
+	// compareNormalizing may repeat the comparison with normalized JSON, so it takes a function that sets up each run.
 	return compareNormalizing(ctx, func() *run {
 		r := v.newRun(Request{Selection: outboxread.Selection{Table: l.Table}, From: FromTable, StopsAtFirstRecord: true})
 		r.leftovers, r.store.entries = own, r.newSmallSorter()
@@ -140,6 +151,10 @@ func (j *joiner) dateByNewestRecord(e *entry, millis int64) {
 }
 
 // collectLeftover decides what happens to a leftover row whose final status is known, and adds the row to the results.
+//
+// A row that has reached Kafka may be deleted. Its hash includes its content, so that DeleteDelivered, which reads the
+// rows again, does not take a changed row for it. Three other actions keep the row and count it in RemainingRows. The
+// last action, actionKeep, has no case below: a row that is too recent, in flight or marked as failed is not counted.
 func (j *joiner) collectLeftover(e *entry, status Status) {
 	results, p := &j.report.leftovers, j.leftoverFactsOf(e, status)
 	hash := combineHashes(rowHash(e.table, e.id), e.content)

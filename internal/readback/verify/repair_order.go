@@ -20,6 +20,10 @@ import (
 // Rows whose INSERT is in the binlog are published in binlog order. Any other row follows the nearest preceding row of
 // its table that is in the binlog, or comes first if there is none. For example, a table has the rows 1 to 4, and the
 // binlog has the INSERT of 4 and then that of 2. The order is 1, 4, 2, 3.
+//
+// The comparison keeps no payloads, so a repair reads its rows a second time and recognizes them by a hash. An entry is
+// a row that is reduced to such hashes. Its kind says whether the row was read from its table or from the binlog. A row
+// from a table has an insertSeq too, if the comparison has also read the row's INSERT.
 
 // rowsToRepair is a multiset of the rows that a repair publishes. Call add for each row, then sort, and then take.
 type rowsToRepair struct {
@@ -88,8 +92,9 @@ func (w *rowsToRepair) insertSeqOf(e entry) uint32 {
 	return 0
 }
 
-// eachRowInRepairOrder reads the rows again, and calls visit for each row that is in wanted, oldest first. During each
-// call, d holds the expected records of the visited row.
+// eachRowInRepairOrder reads the rows again, and calls visit for each row that is in wanted, oldest first. d is a
+// buffer that is refilled for each row. During each call, it holds the expected records of the visited row, and d.entry
+// is the row's entry.
 func (r *run) eachRowInRepairOrder(
 	ctx context.Context, rows RowReaders, how outboxread.Scan, wanted *rowsToRepair, d *expectedSet,
 	visit func(*outboxread.Row) error,
@@ -131,8 +136,9 @@ func (r *run) eachRowInRepairOrder(
 	latestSeq := map[binlog.TableName]uint32{} // the highest insertSeq of each table so far
 	err := read(func(row *outboxread.Row) error {
 		insertSeq, ok := wanted.take(&d.entry)
-		// This applies only to a table that is read in the order of writing (Ordered). Otherwise the preceding row says
-		// nothing about this one, and a row without an INSERT keeps 0 and comes first.
+		// Only in a table that is read in the order of writing (Ordered) does the preceding row say anything about this one.
+		// In any other table, a row without an INSERT keeps 0 and comes first. A row that is published from the binlog is not
+		// taken here (ok is false), but insertSeqOf lets it advance latestSeq for the rows that follow it.
 		if table := r.Rows.TableOf(row); !row.FromBinlog && row.Ordered {
 			latestSeq[table] = max(latestSeq[table], cmp.Or(insertSeq, wanted.insertSeqOf(d.entry)))
 			insertSeq = cmp.Or(insertSeq, latestSeq[table])

@@ -71,8 +71,9 @@ func deadLetterRows(entries []*deadletter.Entry) (rows []loss.Rows) {
 	return rows
 }
 
-// tableRowsRequest returns a request that compares the table's versions of the dead letters' rows with Kafka. A row
-// counts as missing even though it has a dead letter.
+// tableRowsRequest returns a request that compares the table's versions of the dead letters' rows with Kafka. With
+// IgnoresDeadLetters, a row counts as missing even though it has a dead letter. With DetectsChangedRows, a row that has
+// changed since its INSERT counts as missing instead of in flight, even if the relay has not moved past that INSERT.
 func tableRowsRequest(entries []*deadletter.Entry) verify.Request {
 	q := requestByIDs(deadLetterRows(entries)...)
 	q.IgnoresDeadLetters, q.DetectsChangedRows = true, true
@@ -92,6 +93,9 @@ func deletedRowsRequest(entries []*deadletter.Entry) verify.Request {
 
 // rowLookup has what was found out about the rows of a batch of dead letters. Call close to release it.
 type rowLookup struct {
+	// rows maps a table and id to the row that has this id, and has no element if no row was found. An element has the
+	// row's finding, the parts of its record that are compared with a dead letter and, after addTableVersions, the whole
+	// record (tableVersion). The row need not be the dead letter's own, because ids can be reused.
 	rows tableRows
 	// comparisons has up to two elements: the comparison of the rows in the tables, and then the comparison of the deleted
 	// rows from the binlog, if that was needed.
@@ -104,14 +108,17 @@ func (l *rowLookup) close() {
 	}
 }
 
-// findRows looks up the rows of the dead letters and compares them with Kafka. It tries the tables first, and then the
-// binlog for the rows that it has not found. Poll mode has no binlog. If since is not zero, records from before that
-// time may be overlooked, which makes the comparison faster.
+// findRows looks up the rows of the dead letters and compares them with Kafka. The first round of its loop reads the
+// tables. The second round searches the binlog for the rows that were not found, and is left out in poll mode. l must
+// have no comparisons yet.
+//
+// If since is not zero, records from before that time may be overlooked, which makes the comparison faster. Only those
+// older records can show that an id was reused, so a caller that needs to know passes the zero time.
 func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.Entry, since time.Time) error {
 	l.rows = tableRows{}
 	for _, request := range []func([]*deadletter.Entry) verify.Request{tableRowsRequest, deletedRowsRequest} {
 		entries = slices.DeleteFunc(slices.Clone(entries), func(e *deadletter.Entry) bool {
-			// If a dead letter is discarded and its row is deleted too, the row is not worth a search of the binlog.
+			// In the second round, the remaining rows are deleted. Only a pending dead letter is worth a search of the binlog.
 			forgotten := len(l.comparisons) > 0 && !e.State.IsPending()
 			// Also leave out a dead letter that does not identify its row, or whose row was already found in its table.
 			return e.ID == "" || l.rows[rowIDOf(e)] != nil || forgotten
@@ -121,8 +128,9 @@ func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.
 		}
 
 		q := request(entries)
-		// The comparison fills l.rows in two ways. Visit receives the record of each row that is read from a table, and Each
-		// below delivers the finding of every row. PreparesMarking lets the caller mark the delivered rows later.
+		// The comparison fills l.rows in two ways. Visit receives the record of each row that is read from a table. Each,
+		// below, delivers the finding of every row, because ListedStatuses has all statuses. PreparesMarking lets the caller
+		// mark the delivered rows later. Halted.Since only says that older records need not be read.
 		q.ListedStatuses, q.PreparesMarking, q.Visit, q.Halted.Since = verify.Statuses(), true, l.rows.addRecord, since
 		c, err := j.Source.Compare(ctx, q)
 		if err != nil {
@@ -136,8 +144,9 @@ func (l *rowLookup) findRows(ctx context.Context, j *Job, entries []*deadletter.
 	return nil
 }
 
-// addTableVersions builds the record of each row that is missing from Kafka, so that the record can be sent in place of
-// the row's dead letter. Once the records reach maxTableVersionBytes, the remaining rows are left for a later batch.
+// addTableVersions runs after findRows. It builds the record of each row that is missing from Kafka, so that the record
+// can be sent in place of the row's dead letter. Once the records reach maxTableVersionBytes, the remaining rows are
+// left for a later batch.
 func (l *rowLookup) addTableVersions(ctx context.Context) error {
 	bytes := 0
 	for _, c := range l.comparisons {

@@ -108,6 +108,7 @@ func (pr *problemRun) execute(ctx context.Context) error {
 		pr.closeRelatedProblems(ctx, began)
 	}
 	if err == nil {
+		// The problem is resolved, so delete the rows that are in Kafka and due for deletion, if a plan was confirmed.
 		pr.cleanUp(ctx)
 		// The relay may still report the rows that were just marked or deleted as pending.
 		Recount(ctx, pr.Relay, problem.RowsPending)
@@ -166,6 +167,7 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 		pr.printf("Problem %s now covers more rows, so its id has changed to %s.", pr.problem.ID, grown.ID)
 		pr.problem = grown
 		switch {
+		// The operator's permission to discard rows (GiveUp) covers only the rows that the old id stood for.
 		case pr.GiveUp:
 			return staysOpen("no rows were discarded, because the problem now includes rows that you have not reviewed",
 				grown.Steps...)
@@ -212,7 +214,8 @@ func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) e
 	plan := fmt.Sprintf(format, args...)
 	pr.result.Plan = append(pr.result.Plan, plan)
 	pr.printf("Plan: %s.", plan)
-	// cleanUp deletes rows without asking again, so the first plan has to mention that.
+	// A resolver may show several plans for one problem. cleanUp later deletes rows without asking again, so the first of
+	// those plans has to mention that.
 	if len(pr.result.Plan) == 1 && pr.deletesRows() {
 		pr.printf("As part of the normal cleanup (after_publish), fix may also delete rows that are due for deletion, " +
 			"after verifying that they are in Kafka.")

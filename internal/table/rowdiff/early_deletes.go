@@ -52,8 +52,8 @@ func (w *transactionWatch) WantsDeletes(source *event.Table, txHasInserted bool)
 	return mayBeEarly && w.statementTime.Sub(t.lastEarlyDelete) >= loss.EarlyDeleteInterval
 }
 
-// Delete receives one deleted row, and records the deletion as a candidate if it may be early. txHasInserted has the
-// same meaning as in WantsDeletes.
+// Delete receives one deleted row, and records the deletion as a candidate if it may be early. It is called only after
+// WantsDeletes has returned true, so the table has a layout. txHasInserted has the same meaning as in WantsDeletes.
 //
 // The relay's own deletions are never early. Its transactions insert no rows, and in a table whose rows it marks, it
 // deletes only rows that are already marked.
