@@ -140,7 +140,8 @@ func (w *writer) markOrDeleteBisecting(ctx context.Context, t *Table, b *batch, 
 }
 
 // withoutChecksums returns a copy of r in which the checksum of each column selected by omit is unknown. Statements do
-// not compare a column whose checksum is unknown.
+// not compare a column whose checksum is unknown. The candidates are t.Stable, the columns that tell a row from a later
+// row with the same key.
 func withoutChecksums(t *Table, b *batch, r *row, omit func(c *event.Column, sum int64) bool) *row {
 	out := &row{Key: r.Key, Checksums: slices.Clone(r.Checksums), Failure: r.Failure}
 	for _, c := range t.Stable {

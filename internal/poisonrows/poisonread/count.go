@@ -24,7 +24,10 @@ import (
 // id 7, the table's row 7 is not a correction of the poison row. The poison row then counts as Gone.
 
 // CountPoisonRows returns the rows after a checkpoint at which the relay would halt, with their states. haltsOnPoison
-// reports whether the poison policy of a rule is to halt. The caller must set Through and ResumesPermit in the result.
+// reports whether the poison policy of a rule is to halt.
+//
+// The caller must set two fields of the result: Through, the server's GTID set at the end of the count, and
+// ResumesPermit, which says that an earlier permit covered transactions after the checkpoint.
 func (r Reader) CountPoisonRows(
 	ctx context.Context, from *checkpoint.Checkpoint, haltsOnPoison func(rule int) bool,
 ) (*poisonrows.Count, error) {

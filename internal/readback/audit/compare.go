@@ -132,7 +132,9 @@ func (c *passComparison) closeReport() {
 	}
 }
 
-// search reads the records within the given bounds, and replaces c.report and c.result.
+// search reads the records within the given bounds, and replaces c.report and c.result. A partition is read from its
+// offset in From or, if it has none, from the time Since. Wide reads from the earlier of the two, and also reads
+// compacted topics past Until.
 func (c *passComparison) search(ctx context.Context, search verify.ReadBounds) error {
 	report, err := c.window.Compare(ctx, search)
 	if err != nil {
@@ -213,8 +215,8 @@ func (c *passComparison) searchForOldRows(ctx context.Context) error {
 		return err
 	}
 
-	// A row in an overflow range may have been audited before a restart (see id_gaps_overflow.go). If its record has
-	// expired since, it does not count as absent.
+	// A row in an overflow range (ids that are read again after a restart; see id_gaps_overflow.go) may have been audited
+	// before. If its record has expired since, it does not count as absent.
 	absent := map[rowID]bool{}
 	err = c.report.Each(ctx, func(f verify.Finding) error {
 		if len(absent) <= maxRecheckedRows && (f.Status != verify.Expired || !c.isInOverflowRange(f)) {
@@ -280,7 +282,21 @@ func (p *pass) withFallbackTime(f verify.Finding) verify.Finding {
 }
 
 // classify adds the finding for a row that was not delivered to c.result. skipsIncomplete is set if the audit does not
-// have the full list of rows that the relay deliberately skipped.
+// have the full list of rows that the relay deliberately skipped. These fields of the finding matter besides Status:
+//   - HasNoInsert: the row was read from its table, and the pass has not read its INSERT from the binlog.
+//   - TopicOrKeyChanged: the pass has read the INSERT, but the INSERT has another topic or key than the row.
+//   - EqualRecordsAreTaken: Kafka has records equal to the row's, but all were matched with other, equal rows.
+//   - Written: when the row was written. If that is unknown, it is zero or the epoch from withFallbackTime.
+//
+// The first case that applies decides. The cases form these groups, so that a row is reported only as a last resort:
+//  1. The absence is explained, or the next pass checks the row. The row is not reported.
+//  2. Kafka has denied access to the topic, so Status is meaningless. The pass fails.
+//  3. The comparison is inconclusive, or a harmless explanation is possible. The row is unknown.
+//  4. Otherwise the row is missing.
+//
+// For example, row 7 commits just after the pass's end in the binlog, but before its table is read. The row has no
+// INSERT and no record, so it first counts as missing. readBinlogAhead then finds the INSERT, adds the row to
+// leftToNextPass and classifies again, which puts the row into group 1.
 func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error {
 	r, id := c.result, rowID{f.Table, f.ID}
 
@@ -307,9 +323,9 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		r.checked--
 		r.pending[f.Table] = addPendingID(r.pending[f.Table], f.Serial)
 		return nil
-	// These rows are not reported. The next pass checks the first kind through its INSERT. For the second, an UPDATE after
-	// the end of the pass can explain why the row has another topic or key than its INSERT. The relay already reports the
-	// third kind.
+	// The next pass checks a row in leftToNextPass through its INSERT, even if its id could not be remembered above. An
+	// UPDATE after the end of the pass can explain a changed topic or key. The relay itself reports a row that it lists as
+	// updated.
 	case isLeftToNextPass, f.TopicOrKeyChanged && c.sawLaterUpdate, c.isListedAsUpdated(f):
 		r.checked--
 		return nil
@@ -330,6 +346,8 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		f.Detail = "its table is new to the audit or reuses its ids, and Kafka has no recent record of the row"
 		r.unknown.addFinding(f)
 		r.hasNewTableRow = true
+	// An overflow range stands for the id gaps that did not fit into the checkpoint. After a restart the whole range is
+	// read again, including rows that were audited long ago.
 	case f.Written.Unix() <= 0 && c.isInOverflowRange(f):
 		f.Detail = "the row has no time of creation and no recent record in Kafka, so it may have been audited " +
 			"before a restart"

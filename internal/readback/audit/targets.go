@@ -129,7 +129,10 @@ func (a *Auditor) addTarget(p *pass) {
 }
 
 // chooseTarget decides where the pass ends. It always adds a target for the present, which a retry can reuse. The pass
-// ends there, unless there are more than p.targetsToSkip usable earlier targets.
+// ends there, unless there are more than p.targetsToSkip usable earlier targets. In that case it ends at the target
+// with that index. targetsToSkip is 0 after a failed pass, and grows to 1, 3, 7 and so on with each success.
+//
+// targetMu is held from reading the ends to adding the target, so that a later target never ends earlier.
 func (p *pass) chooseTarget(ctx context.Context) error {
 	p.targetMu.Lock()
 	defer p.targetMu.Unlock()

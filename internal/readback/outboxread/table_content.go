@@ -19,6 +19,7 @@ import (
 
 // Content returns a summary of the table's current rows: whether the table is empty, and its highest AUTO_INCREMENT
 // value. In poll mode, the summary also tells whether any rows are unpublished, and the lowest id among those rows.
+// After an error, including a search that takes too long, the caller stores no summary, unless the table is missing.
 func (t *Table) Content(ctx context.Context, c *mysqlconn.Conn) (content rulehistory.Content, err error) {
 	content.Column, err = c.Query(ctx, queryTimeout,
 		"SELECT IFNULL(MIN(COLUMN_NAME), '') FROM information_schema.COLUMNS "+

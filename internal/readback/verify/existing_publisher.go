@@ -10,9 +10,14 @@ import (
 // can have other headers, or no id at all, so a plain comparison would call those rows different or missing. A repair
 // would then publish them all a second time.
 //
-// This file has the tests by which the joiner (join.go) recognizes such rows. A record without the relay's position
-// header (origin == 0) is taken to be the existing publisher's. The rule history shows whether a row may be older than
-// the relay's first start. In the code, e is the entry of a row, and j.window is set only in the audit.
+// This file has the tests by which the joiner (join.go), which gives each row its status, recognizes such rows. An
+// entry holds the hashes of one row or record, and e is always the entry of a row. The tests use these inputs:
+//   - origin is 0 if a record has no position header. Such a record is taken to be the existing publisher's.
+//   - ids has flags for the kind of id in a record, or in a row's expected record. It is 0 if there is no id.
+//   - historyCoverage places the row in the rule history. BeforeStart: the row was written while the relay was not
+//     publishing its table. BeforeSnapshot: the same, but a snapshot followed. AroundStart: too close to tell.
+//   - j.window is set only in the audit. request.Debezium is set if the comparison checks that the relay would publish
+//     the same records as Debezium has.
 
 // trackOtherPublisher is called for each record that is read. If the record has no position header, the kind of id that
 // it carries is added to t.otherPublisherIDs.
@@ -36,8 +41,9 @@ func (e *entry) mayPrecedeStart() bool {
 }
 
 // isFromExistingPublisher takes a record that has the id of row e but differs from the expected record. It reports
-// whether the difference is explained by the existing publisher having published the row. The audit accepts no such
-// explanation, and the comparison with Debezium exists to show the differences.
+// whether the difference is explained by the existing publisher having published the row. If so, the row counts as
+// delivered instead of different. The audit accepts no such explanation, and the comparison with Debezium exists to
+// show the differences.
 func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 	sameKey, sameValue := record.key == e.key, record.value == e.value
 	byOtherPublisher := record.origin == 0
@@ -61,6 +67,8 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 // mayHaveRecordWithoutID reports whether the existing publisher may have published row e to topic t in a record that
 // cannot be found by the row's id. The row must be older than the relay, or the relay's progress must be unknown. As in
 // isFromExistingPublisher, neither the audit nor the comparison with Debezium makes this allowance.
+//
+// The result does not change the row's status. It selects the finding's detail, and adds a warning against a repair.
 func (j *joiner) mayHaveRecordWithoutID(e *entry, t *topic) bool {
 	return t.hasUnmatchableRecords(e) && e.ids.has(hasID) && j.window == nil && !j.request.Debezium &&
 		(e.mayPrecedeStart() || j.caveats.whyProgressUnknown != "")
@@ -70,6 +78,8 @@ func (j *joiner) mayHaveRecordWithoutID(e *entry, t *topic) bool {
 // cannot show that the existing publisher did not publish such a row: its record may look different, be in another
 // topic, or have expired. Unlike mayPrecedeStart, the flag mayPredateRelay also covers a row that was pending when the
 // relay began to poll, and that the relay therefore had to publish.
+//
+// A request that publishes pending rows (OnlyUnmarked) gives such a row the status BeforeStart, to avoid a duplicate.
 func (e *entry) mayBelongToExistingPublisher() bool {
 	return e.history.has(mayPredateRelay) || e.mayPrecedeStart()
 }

@@ -19,6 +19,11 @@ import (
 // not been found. Two go forward and backward from a hint, which is an offset where an earlier search found records.
 // One goes backward from the end, because a row that is marked as failed can only have been published later, by a
 // command. The search stays with a cursor for as long as that cursor finds rows. Otherwise the cursors take turns.
+//
+// A target is an expected record that the search looks for. rp.store.targets queues the targets by topic and partition,
+// or under router.AnyPartition if the record may be in any partition. Adding a fetched record to the comparison marks
+// the targets that it matches as found. A readDepth says how far back a full read begins: shortly before the oldest
+// row, or at Kafka's first record. A partition's depthStart is that offset.
 
 const (
 	// firstBackwardWidth is the number of offsets by which a backward cursor first moves back. Each further move is twice

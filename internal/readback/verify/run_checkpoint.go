@@ -27,6 +27,10 @@ import (
 //
 // If the relay's progress cannot be determined, caveats.whyProgressUnknown is set, and rows without a record are
 // reported as unknown instead of missing.
+//
+// r.Rows reads the tables and the binlog, and Rows.Binlog is nil if this command is configured for poll mode. The
+// "selected" rows are those that the request asks for, and r.store has them. r.caveats collects the qualifications of
+// the report: addNote only informs the operator, whereas markIncomplete makes verify exit with code 6.
 
 // replicaCatchUpTimeout is how long a comparison that reads from a replica waits for it to reach the checkpoint.
 const replicaCatchUpTimeout = 10 * time.Second
@@ -60,8 +64,7 @@ func (r *run) loadRelayState(ctx context.Context) error {
 		r.losses = append(r.losses, *q.Loss)
 	}
 
-	// The running relay may use another source.mode than this command does. c.Polling is the relay's mode, and Rows.Binlog
-	// is nil if this command is configured for poll mode.
+	// The running relay may use another source.mode than this command does. c.Polling is the relay's mode.
 	switch {
 	case c.Polling && r.Rows.Binlog != nil:
 		return r.assumePolling(ctx)
@@ -155,6 +158,9 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 // addInFlight reads the INSERTs after the checkpoint c, and adds them to the comparison, where they explain why their
 // rows have no record yet. It also warns if the relay is far behind, or is going to halt at one of them. scanned is
 // when the last selected row was read. c may be nil.
+//
+// run.compare calls it after Kafka was read, but with the checkpoint from before that read. So a row before c was
+// acknowledged before Kafka was read, and a row after c is found here. A row that is in neither place is missing.
 func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned time.Time) error {
 	if c == nil {
 		return nil
@@ -176,6 +182,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	}
 	defer func() { r.Rows.OnUnreadable = nil }()
 
+	// buildExpected fills d for each INSERT: d.rec is the expected record, and d.routing is the outcome of the rules.
 	var d expectedSet
 	oldest := scanned.UnixMicro() // the time of the oldest row in flight
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
@@ -204,8 +211,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			r.caveats.warnIfRelayHalts(&d)
 		}
 
-		// With Request.DetectsChangedRows, leave the INSERT out unless a selected row still equals it. A changed row is then
-		// not reported as in flight.
+		// At a halt, fix sets Request.DetectsChangedRows to learn whether a poison row was corrected. The INSERT is then
+		// left out unless a selected row still equals it, so that a changed row is reported as missing, not as in flight.
 		if !r.store.mayBeInFlight(row, &d.expectedRecord) {
 			return nil
 		}

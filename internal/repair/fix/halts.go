@@ -18,6 +18,10 @@ import (
 //
 // The methods belong to problemRun, the state of the work on one problem, whose field status is the relay's latest
 // status. leaveToOperator keeps the problem open and prints its steps. poison.go also uses the helpers for skipping.
+//
+// The work has five steps: plan the skip, have the operator confirm it, publish the missed rows, verify their delivery,
+// and close the possible loss. repairLoss performs the last three. A function that "requires the problem's id" acts
+// only if the operator has named this problem (chosenByID), instead of running fix for all problems.
 
 const waitingForRelay = "waiting for the relay to continue"
 

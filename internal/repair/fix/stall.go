@@ -27,6 +27,14 @@ import (
 // resolveStalledTopic resolves topic_stalled if all waiting rows have been corrected. With --give-up, it discards the
 // uncorrected rows. Often the topic's name is right and the topic only has to be created, in which case a skip would be
 // a mistake. So fix requires the problem's id, and examines the waiting rows before it skips them.
+//
+// In binlog mode it takes these steps:
+//  1. Plan. count.Rows has the waiting INSERTs, each with the state of its row in the table: Corrected if the row can
+//     be published to another topic, StillPoison if it cannot, and Gone if it was deleted or its key was reused.
+//  2. Confirm. before is the checkpoint from before the skip. Later steps use it to tell which row lists are new.
+//  3. Skip the topic. The relay drops the waiting INSERTs, and lists their rows as skipped.
+//  4. Publish the corrected rows from their tables, and verify that Kafka has them.
+//  5. Close the new lists of skipped rows, but only if step 4 has left no error and no lossRisk.
 func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	switch {
 	// During a snapshot, waiting rows may have been read from their tables, and fix would not find those in the binlog.
@@ -52,12 +60,14 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return err
 	}
 
-	// Confirm. deferred has the rows that an earlier fix of a halt has published, but could not mark or delete because of
-	// this stall. They must be found before the skip lets the checkpoint advance.
+	// Confirm.
 	before, err := pr.confirmTopicSkip(ctx, describeStallPlan(count))
 	if err != nil {
 		return err
 	}
+
+	// deferred has the corrected poison rows that an earlier fix of a halt has published, but could not mark or delete
+	// because the relay will read them again after this stall. They must be found before the skip advances the checkpoint.
 	deferred := pr.rowsWithDeferredCleanup(ctx)
 	if err := pr.includeNewlyCorrected(ctx, count.Rows); err != nil {
 		return err
@@ -70,6 +80,7 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
+	// Limit the cleanup that ends this run of fix to these rows.
 	pr.cleanupRows = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
 	risk, err := pr.publishStalledRows(ctx, corrected)
 
@@ -224,13 +235,15 @@ func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Ro
 			return risk, err
 		}
 
-		// If all of these rows were repaired, any risk in the result is about other rows, such as the row of a halt.
+		// repairedIDs has the delivered rows that a command such as fix has published. If it has all of these rows, any
+		// risk in the result is about other rows, such as the row of a halt.
 		if len(found.repairedIDs) == len(some) {
 			pr.rememberPublished(some)
 			continue
 		}
 
-		// The relay has skipped these rows. If it has published a row with one of their ids, that must be a different row.
+		// relayed has the delivered rows that the relay itself has published. The relay has skipped these rows, so a
+		// relayed row with one of their ids must be a different row.
 		if len(found.relayed) > 0 {
 			risk = risk.plus(lossRisk{why: "a newer row has reused the id " + found.relayed[0].ID})
 		}

@@ -21,6 +21,10 @@ import (
 // inserts row 7 with the payload {} and then updates the payload. Add cannot tell that row 7 is new, so it saves the
 // change. Compare finds row 7 among the inserted rows, applies the change, gets a different record, and reports the row
 // as a placeholder.
+//
+// The other reasons are NewKey (the primary key has changed), PendingAgain (a marked row was set back to pending) and
+// FilledLater (the record of a recent row from an earlier transaction has changed). The watch also reports "early"
+// deletions: of a row that was still waiting to be marked, or that the same transaction has inserted.
 
 const (
 	// maxChangeBytes is the size of the saved changes at which Add asks the reader to call Compare early.
