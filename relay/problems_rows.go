@@ -163,7 +163,8 @@ func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction,
 	}
 
 	// RowLoaded recognizes a dump by the session flags that dump tools set. If the id is above all ids seen so far, the
-	// rows are an import of new events, and no duplicates.
+	// rows are an import of new events, not duplicates. If this session has seen no id yet (highest is 0), it cannot tell,
+	// and reports the dump.
 	if tx.RowLoaded() && (highest == 0 || id <= highest) {
 		w.reportLoadedDump(table, tx, highest)
 	}

@@ -13,6 +13,10 @@ import (
 //
 // A manual step that `fix` replaces is usually not removed. It gets Step.ByHand, which hides the step on the screen but
 // keeps it in JSON. Each function's parameter complete adds the running relay's flags, such as --config, to a command.
+//
+// A step's Kind is Fix (removes the cause), Find (only reads), Publish, Finish (clears the problem) or GiveUp (discards
+// rows). GiveUp steps come last. Restarting marks a step that ends the relay's session, so that the relay can omit the
+// step while ending the session would lose rows.
 
 // Restart is the step that follows a change which the running relay does not detect.
 var Restart = Do("then restart").Restarting()
@@ -28,6 +32,20 @@ func TopicCanHelp(reason string) bool {
 
 // WithFix returns p with the `fix` commands that can resolve it among its steps. If `fix` cannot help, the steps are
 // unchanged. p must already have its id.
+//
+// The first case that applies decides:
+//  1. A halt at a poison row: `fix` publishes the row if it can, and "fix --give-up" discards the row.
+//  2. A stalled topic: the same for all waiting rows, but only if `fix` can count them in advance (Countable).
+//  3. A halt at a copied server, or at a restored server: `fix` continues there and publishes the missing rows.
+//  4. Dead letters whose first step removes a cause: `fix` becomes the second step.
+//  5. Leftover rows with a step that discards them: `fix` goes before that step.
+//  6. A problem that `fix` cannot resolve: nothing changes. This case must follow the halts and the stall, which have
+//     their own texts and so need no fixText, the code's general text for a `fix` step.
+//  7. Any other problem: `fix` becomes the first step. It replaces the code's default step, or hides the manual steps
+//     whose work it does (kindsDoneByFix).
+//
+// For example, a halt at a row that is too large has the steps "change the topic", "reload" and "skip the row". Case 1
+// turns them into "change the topic", "fix ID" and "fix ID --give-up", and hides the skip.
 func (p Problem) WithFix(complete func(command string) string) Problem {
 	command := "outbox-relay fix " + quote.Shell(p.ID)
 	traits := TraitsOf(p.Code)
@@ -59,7 +77,6 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			p.Steps = p.Steps.insertBeforeGiveUp(step)
 		}
 	case p.Code == TopicStalled && canDiscard && p.Countable:
-		// `fix` can count the waiting rows in advance (Countable), so it can publish the corrected ones and discard the rest.
 		if !p.Steps.Has(Publish) { // in poll mode, the problem already has a step that publishes the rows
 			const correct = "if the rows name a wrong topic, correct them in their table, and run"
 			p.Steps = p.Steps.insertBeforeGiveUp(Run(Publish, correct, complete(command)).Restarting())

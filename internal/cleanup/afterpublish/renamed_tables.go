@@ -133,8 +133,8 @@ func (m *Marker) writeBinlogBatch(ctx context.Context, w *writer, b *batch) erro
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// Batches are retried only once isMissingUnexplained is false. So if the table already has an entry here, the relay
-	// has read the reason.
+	// missingSince has the time at which each table was first found missing. Batches are retried only once
+	// isMissingUnexplained is false. So if the table already has an entry, the relay has read the reason.
 	switch _, explained := m.missingSince[b.Table]; {
 	case exists:
 		delete(m.missingSince, b.Table)

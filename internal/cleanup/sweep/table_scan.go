@@ -18,6 +18,16 @@ import (
 // not delete, until their retry is due. For example, with a one-hour interval, row 7 is found missing at 12:00. The
 // scans for new rows at 13:00 and 14:00 skip row 7. It is compared again 4 hours after the first attempt, then after 16
 // more hours, and then once a day.
+//
+// In each round, Sweeper.sweepTable calls nextRound, compares the selected rows, deletes the delivered rows, and calls
+// recordRound. If the round fails, recordRound is not called, so the scan does not advance.
+//
+// Besides t.scan, this file uses these fields of tableState:
+//   - comparedThrough: rows that are older than this time count as compared. When a scan ends, sweepTable sets it to
+//     the time before which a row had to be written to be due for deletion.
+//   - timeSkew: how much older the table's rows look than they are, for example because of a wrong time zone.
+//   - retryAt: when to compare the remaining rows again. The zero time means in the next round.
+//   - hints: where earlier comparisons found records in Kafka.
 
 const (
 	// maxRowsPerRound limits the rows of one table that a round compares, and so the memory that the round needs.
@@ -83,8 +93,8 @@ func (t *tableState) isLeftToCommand(row *outboxread.Row) bool {
 		return false
 	}
 
-	// Micros is the row's time, or 0 if it has none. Rows from before comparedThrough have been compared, so a row that is
-	// older by the whole grace period has had its chance. timeSkew allows for rows that look older than they are.
+	// Micros is the row's time, or 0 if it has none. A row from before comparedThrough was already due at an earlier
+	// comparison. If the row is older still by the whole grace period, even allowing for timeSkew, that period is over.
 	old := row.Micros != 0 && time.UnixMicro(row.Micros).Before(t.comparedThrough.Add(-t.timeSkew-failedRowGracePeriod))
 	return old || t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
 }

@@ -20,12 +20,17 @@ import (
 // other tables. A pass of the audit therefore excludes such a table and continues. In binlog mode it still compares the
 // table's INSERTs with Kafka.
 //
-// The table's cursor, which records how far the table has been read, stays where it is and is marked as suspended. The
-// cleanup goes by the time of the suspension. When the table can be read again, a pass resumes from that cursor, and
-// searches Kafka from that time. A tableWalk is the range of one table that a pass reads, and w.from is the cursor at
-// which it starts. p.previous is the progress that the previous pass stored: it had audited the rows up to the time
-// Through, and the binlog up to Position. p.failingTables keeps each table's error from one pass to the next, while
-// p.excludedTables is only for this pass.
+// A table's cursor records how far the table has been read. For a table that fails, the steps are:
+//  1. tryExcludeTable adds the table to p.excludedTables, which lasts for this pass. It also records the error in
+//     p.failingTables, which lasts from one pass to the next.
+//  2. At the end of the pass, keepExcludedCursors leaves the cursor where it was and suspends it. SuspendedAt and
+//     SuspendedPosition get the time and the binlog position up to which the table was audited. The cleanup treats
+//     rows that were published after SuspendedAt as unaudited.
+//  3. Each later pass tries the table again, after prepareResumedTables has run. The pass reads from the suspended
+//     cursor, and searches Kafka from SuspendedAt (firstSearch).
+//
+// p.previous is the progress that the previous pass stored. That pass had audited the rows up to the time Through, and
+// the binlog up to Position. A tableWalk is the range of one table that a pass reads, starting at the cursor w.from.
 
 // tableLockWait is how long a statement waits for a lock on a table, if the audit has other tables to read.
 const tableLockWait = 2 * time.Second
@@ -45,8 +50,8 @@ func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err 
 	// The error comes from the connection, the server or the comparison, or no other table is left to audit.
 	case !trouble.OfTable(err), errors.As(err, new(comparisonError)), len(p.excludedTables)+1 >= len(p.reader.Tables):
 		return err
-	// A migration is probably under way. Retry the pass a few times before the table is reported, unless an earlier pass
-	// has already excluded it.
+	// A migration is probably under way. Let the pass fail and be retried a few times before the table is reported, unless
+	// an earlier pass has already excluded the table. p.failures counts the consecutive failed passes.
 	case mayBeSchemaChange(err) && p.failures < maxQuietFailures && !p.failingTables.Has(table):
 		return err
 	}
@@ -57,8 +62,8 @@ func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err 
 	}
 
 	p.excludedTables[table] = true
-	// Failed records the error, and returns true only once, when the table becomes a problem. The helper that only records
-	// the ends of the tables leaves the warning to the passes.
+	// Failed records the error, and returns true only once, when the table becomes a problem. omitsTableWarnings is set
+	// only in the goroutine that runs beside the passes (addTargetsPeriodically), so that nothing is logged twice.
 	if p.failingTables.Failed(table, err) && !p.omitsTableWarnings {
 		p.opts.Logger.Warn("the audit cannot read a table; retrying, and auditing the others",
 			trouble.LogAttrs(table, err)...)
@@ -135,9 +140,9 @@ func (p *pass) prepareResumedTables() {
 	}
 
 	for _, w := range p.walks {
-		// The table is read from a suspended cursor, and the audit was in binlog mode both then and now. Its rows belong to
-		// the transactions since the suspension. A record without an id counts only if its transaction is listed for the
-		// pass, so list those transactions.
+		// The table is read from a suspended cursor, and the audit was in binlog mode both then and now. A record without an
+		// id could belong to an equal row of another pass, so it counts only if it is from a transaction of this pass or from
+		// p.earlierTransactions. Add the transactions since the suspension, because this table's rows belong to them.
 		if w.from != nil && w.from.SuspendedPosition != nil && p.position != nil {
 			p.resumedTables[w.table.Name] = true
 			p.earlierTransactions.AddSet(gtid.Minus(p.previous.Position, w.from.SuspendedPosition))

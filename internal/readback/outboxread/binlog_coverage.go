@@ -46,8 +46,8 @@ func (r *Reader) OldestBinlogTime(ctx context.Context) (time.Time, error) {
 func (r *Reader) HasRowOlderThanBinlog(ctx context.Context, s Selection, begin time.Time) (bool, error) {
 	const candidates = 1000
 	errEnough := errors.New("enough rows")
-	// key matches a row from a table with its INSERT. Rows without an id column share one key per table, so only their
-	// numbers are compared.
+	// key matches a row from a table with its INSERT. Rows without an id column (KeyAsID) share one key per table, so
+	// only their counts are compared.
 	key := func(row *Row) string {
 		if row.KeyAsID {
 			return row.Table.Schema + "." + row.Table.Name + ":"

@@ -19,6 +19,16 @@ import (
 // The entries do not fit in memory, so the lookup is done by sorting. Records and expected records each add one small
 // item, called a probe, for each level of similarity. Equal probes sort next to each other, and each match is then
 // sorted back to its row. joinByContent runs this step first if any row has alternatives.
+//
+// A row, a record and an expected record are all entry values. The row e also holds its primary expected record, which
+// is the one that a repair would publish, normally today's. The row's other expected records are its alternatives. The
+// choice depends on these fields, where f is any expected record of e:
+//   - f.periods has the rule periods whose rules yield f, and e.expectedPeriods has the periods in which the relay may
+//     have read the row. Both have one bit per period. If they share a bit, f is from "the row's time". The highest
+//     bit, configuredPeriod, stands for today's configuration file.
+//   - identity, key and content are hashes: of the topic and the id, of the topic and the key, and of the whole record.
+//     If there is no id, identity uses the key instead.
+//   - owner is the hash of the row's table and primary key, or 0 if it is not used.
 
 // similarity says how closely a record, a dead letter or an INSERT in flight matches an expected record. A higher value
 // is a closer match.
@@ -47,8 +57,12 @@ func (e *entry) similarityHash(l similarity) uint64 {
 }
 
 // acceptsSimilarity reports whether a record with the similarity l is enough reason to compare row e by its expected
-// record f. Any similarity is enough if f is from a period in which the relay may have read the row. For other periods,
-// the match must be stronger.
+// record f. The first case that applies decides:
+//  1. No rule of f's periods matches the row. No record can then come from those rules.
+//  2. The record is equal and names the row as its owner. That is enough in any period, if f has an owner.
+//  3. f is from the row's time. Any other similarity is then enough.
+//  4. f is from another time, and the record is equal. That is enough, unless the record must be another row's.
+//  5. f is from another time, and only the id or the id and the key match. That is rarely enough.
 func (e *entry) acceptsSimilarity(f *entry, l similarity) bool {
 	switch {
 	case f.routing.has(matchesNoRule):
@@ -109,8 +123,7 @@ func (e *entry) switchToAlternative(f *entry) {
 	if e.routing.has(isPoison) {
 		e.state &^= isFailedOrSkipped // it may have come from the poison policy of the rules that are being replaced
 	}
-	// An owner is the hash of the row's table and primary key (identity.go). If f has the row's id, its owner applies even
-	// if it is 0, which means that the id is used instead.
+	// If f has the row's id, f's owner applies even if it is 0, which means that the id is used instead.
 	if f.owner != 0 || f.ids.has(hasRowID) {
 		e.owner = f.owner
 	}
@@ -224,10 +237,11 @@ func (c *expectedChooser) matchProbes() error {
 func (c *expectedChooser) choose(e *entry, found []similarity) {
 	c.expected = e.appendAllExpected(c.expected[:0])
 
-	// Earlier rules may have ignored the row. A strict request does not accept that as a reason for its absence. Neither
-	// does an open possible loss in binlog mode, if the row's INSERT was not read, so that only its time column says that
-	// those rules applied. The false allows for that time to be hours off. In both cases the row is also expected under
-	// today's rules.
+	// Earlier rules may have ignored the row, which would explain its absence. In two cases that explanation is not
+	// accepted, so the row is also expected under today's rules:
+	//   - The request is strict.
+	//   - In binlog mode, an open possible loss may include the row, and only the row's time column says which rules
+	//     applied, because the INSERT was not read. The argument false (not exact) allows that time to be hours off.
 	if c.request.Strict || !e.hasBinlogInsert() && !c.isPolling() && c.tables.isCoveredByLoss(e, false) {
 		e.expectedPeriods |= configuredPeriod
 	}

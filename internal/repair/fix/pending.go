@@ -20,10 +20,12 @@ import (
 //
 // Job is one run of the fix command, and problemRun is its work on one problem. The deletion is in leftovers.go.
 
-// shouldFindLeftovers reports whether this run should search the tables for leftover rows. The relay must be active and
-// ready, and must not be taking a snapshot. There is no search if the operator's id matches a listed problem. There is
-// also none while the relay lists a problem with rows or with marking, because that already explains why rows are
-// pending.
+// shouldFindLeftovers reports whether this run should search the tables for leftover rows. selected has the problems
+// that the relay lists, or only the problem with the operator's id (j.ID) if an id was given.
+//
+// The relay must be active and ready, and must not be taking a snapshot. With an id, fix searches only if the relay
+// lists no such problem. Without an id, fix searches only if no listed problem could explain why rows are pending: a
+// problem that fix can work on, failing marking, or a failing table.
 func (j *Job) shouldFindLeftovers(st *relay.Status, selected []problem.Problem) bool {
 	explains := func(p problem.Problem) bool {
 		return j.ID != "" || isFixable(p) || p.Code == problem.MarkingFailing || p.Code == problem.TableFailing
@@ -51,9 +53,12 @@ func (j *Job) findLeftoverProblems(ctx context.Context) ([]problem.Problem, erro
 	return problem.List(j.Config.Name, found), nil
 }
 
-// resolvePendingRows resolves rows_pending by marking or deleting the pending rows that are in Kafka. With the
-// problem's id, it first publishes the missing rows. With --give-up and action: delete, it deletes the missing rows
-// instead.
+// resolvePendingRows resolves rows_pending by marking or deleting the pending rows that are in Kafka. What happens to
+// the rows that are missing from Kafka depends on the command:
+//   - "fix" leaves the rows pending, because they may have been left out on purpose.
+//   - "fix ID" publishes the rows. This is the only case in which isCleanupOnly is false.
+//   - "fix ID --give-up" deletes the rows if their rule has action: delete. pr.GiveUp is the flag, while
+//     pr.result.GaveUp means that this run has gone ahead with discarding rows.
 func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	table, err := router.ParseTableName(pr.problem.Rows.Table)
 	if err != nil {
@@ -75,8 +80,8 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	// found carries a lossRisk, which is not zero if some pending rows may be missing from Kafka. They keep the problem
-	// open, unless deleteLeftovers has just discarded them.
+	// found.isZero is false if some pending rows may still be missing from Kafka, and found.why gives the reason. Those
+	// rows keep the problem open, unless deleteLeftovers has just discarded them.
 	case !found.isZero() && !pr.result.GaveUp:
 		return staysOpen(found.why, pr.pendingSteps(&found.totals, left, "to publish them, run")...)
 	case pr.DryRun:

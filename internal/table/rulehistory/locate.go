@@ -18,6 +18,16 @@ import (
 // An INSERT from the binlog has a GTID, which gives an exact result. A row from a table has at most a time and an id,
 // so the result can be "either side". For example, if the rules changed at 12:00 while the relay had only published up
 // to 11:50, a row with the time 11:55 may belong to the old period or to the new period.
+//
+// The functions decide by these fields of a Boundary. All times are in Unix milliseconds.
+//   - Position has the transactions before the boundary. It may be nil, as in poll mode. Begun lists the transactions
+//     that were partly published, each with the number of its published rows.
+//   - EarliestAt and At are 11:50 and 12:00 in the example. A row that was written at or before EarliestAt is before
+//     the boundary, and a row that was written after At is after it. EarliestAt is 0 if it is unknown.
+//
+// A Start is a Boundary with more fields, and the Move is a Start too. Polled means that the relay ran in poll mode.
+// Contents has an entry for each table that could be read at the start: whether the table was Empty, the greatest
+// value (Last) of its AUTO_INCREMENT Column, and whether it had Pending rows, with the lowest such id (FirstPending).
 
 const (
 	// commitSlackMillis allows for the difference between the clocks of MySQL and the relay. If a transaction's GTID is
@@ -143,7 +153,12 @@ func (b *Boundary) sideAt(millis int64) boundarySide {
 
 // locate returns the side of a start on which a row is. Unlike sideOf, it also uses what the start has recorded about
 // the contents of the row's table. The result "after" means that publishing the row was the relay's job from this start
-// on. certain has the meaning of RowLocation.CoverageIsCertain.
+// on. certain is true if a binlog position or an AUTO_INCREMENT value supports the result. The callers ignore certain
+// if the result is "after".
+//
+// For example, a poller started when the table had the ids 1 to 100, of which 90 to 100 were pending. Row 101 is after
+// the start, and row 50 is before it unless its time is later than the start. Row 95 is after the start if the row is
+// still unmarked, or was marked after the start.
 func (s *Start) locate(table string, row *Row) (_ boundarySide, certain bool) {
 	if s.At == 0 { // History.Since clears the time of a start that is older than all rows of interest
 		return after, false
@@ -303,6 +318,10 @@ func (t *TableHistory) coverageOf(row *Row, watched bool) (_ Coverage, certain b
 
 // coverageByStarts returns the Coverage that follows from the table's starts alone. A table has several starts if its
 // rules were removed and later added again.
+//
+// The oldest start that applies to the row decides. Once the first two cases of the switch have taken the rows that are
+// after the start, the row is or may be older than the start. The result then depends on whether the relay published
+// older rows: with a snapshot, or before it kept a history (RanWithoutHistory).
 func (t *TableHistory) coverageByStarts(row *Row, watched bool) (_ Coverage, certain bool) {
 	for _, s := range t.starts {
 		rowSide, certain := s.locate(t.name, row)
