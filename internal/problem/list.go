@@ -22,6 +22,18 @@ import (
 //
 // Every problem in the result has an id and at least one step. Problems that block publishing come first. The result is
 // never nil.
+//
+// List visits the problems from the most urgent code to the least, and applies the first case that fits each problem:
+//  1. A code that can cause the problem (Follows) was seen earlier. The problem joins the entry of that code.
+//  2. A failed MySQL login (Login) has caused the problem, and that user has an entry. The problem joins that entry.
+//  3. The problem is the first with that user's failed login, and starts an entry for the login.
+//  4. The problem is a failing table that already has an entry. The two are combined.
+//  5. The problem waits for a MySQL lock (Locked), as an entry does. The problem joins that entry.
+//  6. One action resolves both the problem and an entry. The problem joins that entry.
+//  7. Otherwise the problem starts its own entry.
+//
+// So a known cause takes precedence over a shared table, lock or remedy. For example, if one failed login makes the
+// work on two tables fail, cases 3 and 2 give one entry for the login, instead of an entry for each table.
 func List(relay string, found []Problem) []Problem {
 	// A cause has a more urgent code than its effects, so this order puts each cause into the list before its effects.
 	found = slices.Clone(found)
@@ -231,9 +243,12 @@ func (p Problem) asEffectOfLock() Problem {
 	return p
 }
 
-// addEffect merges another problem into p as an effect. A latent effect is dropped. Any other effect shows that p has
-// real consequences, so p stops being latent. The effect's text is left out if it is Implied, which means that p
-// already says it.
+// addEffect merges another problem into p as an effect. A latent effect, which may still turn out to be brief, is
+// dropped. Any other effect shows that p has real consequences, so p stops being latent. p.Includes collects the codes
+// of the merged problems.
+//
+// The effect is shown with its text AsEffect, which omits the cause, or else with What. The special text Implied means
+// that p already describes the effect, and is not shown.
 func (p *Problem) addEffect(effect Problem) {
 	if effect.Latent {
 		return

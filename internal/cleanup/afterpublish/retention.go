@@ -219,6 +219,7 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 		if target.name == target.outbox && scan.oldestWaiting.Before(result.oldestWaiting) {
 			result.oldestWaiting = scan.oldestWaiting
 		}
+		// kept has the rows that the scan could not delete, for example because MySQL refused or published_at is invalid.
 		kept := scan.knownKeptRows()
 		c.o.Metrics.retention.setKept(target.name, kept)
 		unfinished = unfinished || scan.remainingSQL != ""

@@ -18,6 +18,13 @@ import (
 // For example, with a one-hour interval, a probe finds row 7, and the comparison shows that its record is missing.
 // Later probes find only row 7, so the next comparisons follow after 4, 16 and then every 24 hours. A new row 9 is
 // compared without waiting for that retry.
+//
+// In each round, Sweeper.runRound (sweeper.go) takes a table through these steps:
+//  1. probe reads the rows, and needsComparison decides whether the round continues with this table.
+//  2. The sweeper compares a limited number of rows with Kafka, and deletes the delivered rows. At the limit,
+//     scan.resumeAfter has the last key that it has read, and the next round continues there.
+//  3. If the comparison has reached the end of the table, recordComparison stores what remains, and when to retry.
+//  4. recordAttempt records whether step 2 has failed.
 
 const (
 	// maxProbedRows is the most rows that a probe reads. If that many rows cannot be deleted, they hide any later rows
@@ -53,7 +60,7 @@ type tableState struct {
 
 	scan            tableScan          // the progress of a comparison, which can take several rounds
 	nextScanAt      time.Time          // new rows do not start a comparison before this time
-	comparedThrough time.Time          // older rows were compared, or are assumed to have been before a restart
+	comparedThrough time.Time          // older rows count as compared; the first probe sets it, and rounds advance it
 	hints           verify.OffsetHints // where earlier comparisons found records in Kafka
 
 	hasDeadLetter func(id string) bool // reports whether a row may have a pending dead letter; may be nil
@@ -69,7 +76,7 @@ type probedRow struct {
 	isPending       bool      // the row is not marked as failed
 	isMarkedSent    bool      // a column suggests that another publisher has sent the row
 	wasCompared     bool      // a comparison has finished since the row became due
-	isLeftToCommand bool      // the row has failed, and the command that publishes it will delete it
+	isLeftToCommand bool      // the row has failed and is probably not in Kafka; fix or redrive will delete it
 	hasDeadLetter   bool      // the row may have a pending dead letter
 }
 
@@ -132,10 +139,13 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 
 	t.probedRows = found
 
-	// Estimate how many rows a comparison would report now. A comparison does not report the rows that were discarded on
-	// purpose, or that another publisher seems to have sent. The probe cannot recognize the discarded rows, so their
-	// number comes from the last comparison. Rows that look sent are subtracted only up to the number that the comparison
-	// has found.
+	// Estimate how many rows a comparison would report now. The last comparison has divided the pending rows that it could
+	// not delete into three counts in t.leftovers:
+	//   - Count has the rows that are reported as a problem.
+	//   - Discarded has the rows that the relay left unpublished on purpose. A probe cannot recognize these rows, so the
+	//     estimate assumes that all of them are still there.
+	//   - AlreadySent has the rows that another publisher seems to have sent. The estimate subtracts no more of these rows
+	//     than the probe still sees.
 	var due, pending, sent int64
 	for _, c := range found {
 		if c.isDue {
@@ -152,7 +162,7 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 
 	switch {
 	case due == 0:
-		// The table has no leftover rows, so clear the reported rows, the retries and the errors.
+		// The table has no leftover rows, so clear the reported rows, any unfinished scan, the retries and the errors.
 		*t = tableState{
 			probedRows: found, timeSkew: t.timeSkew, nextScanAt: t.nextScanAt, comparedThrough: t.comparedThrough,
 			hints: t.hints,

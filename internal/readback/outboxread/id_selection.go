@@ -129,7 +129,8 @@ func (t *tableIDs) has(row *Row) bool {
 	return row.FromBinlog && t.IDs.Has(loss.ID(string(row.Position)+"#"+strconv.Itoa(row.Number)))
 }
 
-// keyColumns returns the names of the columns that make up an id. The name "" stands for the table's default id column.
+// keyColumns returns the names of the columns that make up an id. The name "" stands for the default: the column named
+// id, or else a primary key of one column.
 func (t *tableIDs) keyColumns() []string {
 	if len(t.Key) == 0 {
 		return []string{""}

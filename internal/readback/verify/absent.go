@@ -17,6 +17,19 @@ import (
 // row, reduced to hashes and flags (entry.go, facts.go). t.candidatePartitions(e) is the partition in which the row's
 // record should be, or all partitions if that is not known. A partition with start > 0 has had its oldest records
 // deleted.
+//
+// The status decides what happens to the row. A repair can publish a Missing row, but not a row that is InFlight (the
+// relay will still publish it), Skipped (left unpublished on purpose), Expired or Unknown. These inputs recur below:
+//   - e.millis is the timestamp that the row's record should have, or 0 if unknown. e.commitMillis is the row's commit
+//     time, or 0 unless its INSERT was read from the binlog.
+//   - isFailedOrSkipped: the row is marked as failed, or is a poison row whose rule has the policy skip.
+//   - treatsAbsentAsMissing: the request lists rows by id, and is strict or overlaps a loss that the audit found.
+//   - isNearOpenLoss: an open possible loss may include the row, by a generous test of the row's table and time.
+//     lossMayInclude is the same test for one loss.
+//   - mayHaveRecordWithoutID: the topic has records of another publisher that cannot be matched by id, and that
+//     publisher may have sent this row.
+//   - absenceMayBeExpected is a flag that this file sets. When fix repairs a possible loss, it omits a row with the
+//     flag if the row is known to be outside that loss (loss_scope.go).
 
 // classifyAbsent gives a status to a row for which nothing was found in Kafka. A missing row of a compacted topic is
 // not finished here. It goes on to the join by key, which checks whether a newer record of its key has replaced it.
@@ -53,8 +66,17 @@ func (j *joiner) classifyAbsent(e *entry) error {
 	return j.addByKey(e)
 }
 
-// explainAbsence returns the status of a row that has no record in topic t, and the explanation for the operator. It
-// first checks the causes that have nothing to do with retention, and then whether the record may have expired.
+// explainAbsence returns the status of a row that has no record in topic t, and the explanation for the operator. The
+// first answer applies:
+//  1. The relay will still read the row, by polling or in a snapshot: InFlight.
+//  2. The row is failed or skipped: Skipped, unless there is a reason to distrust its failed status.
+//  3. The row has a status that the relay does not poll for, or the search may have missed its record: Unknown.
+//  4. Retention may have deleted the record: Expired or Unknown. But a request by id or a possible loss can make the
+//     row Missing, and the check of a table partition does not accept Expired for a poison or pending row.
+//  5. Nothing explains the absence: Missing. The last cases differ only in their explanation.
+//
+// Steps 1 to 3 come first, because retention explains an absence only if the row had a record and the search would have
+// found it. For example, an old row that is marked as failed is normally Skipped and not Expired.
 func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	switch {
 	case e.state.has(awaitsPolling):
@@ -62,12 +84,10 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of the row's table has not finished"
 	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.treatsAbsentAsMissing():
-		// The row is marked as failed, but is not poison, so it can be published. The request names this row, and is strict
-		// or follows an alarm of the audit. The row is then to be published whatever its status column says.
+		// The row is not poison, so it can be published, and the request asks for that whatever the status column says.
 		return Missing, "the row is not in Kafka, and is marked as failed"
 	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.appMayHaveMarkedFailed(e):
-		// The failed status explains the absence only if the relay has set it. The flag, here and below, lets fix omit a row
-		// that is known to be outside the possible loss that it is repairing (loss_scope.go).
+		// The failed status explains the absence only if the relay has set it.
 		e.joined |= absenceMayBeExpected
 		return Unknown, `the row is not in Kafka, and is marked as failed; unless the relay skipped it, ` +
 			`the row may be lost; to publish it, use "outbox-relay replay --where"`
@@ -97,6 +117,7 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 		return Unknown, "the row is not in Kafka, and " + j.caveats.whyProgressUnknown
 	}
 
+	// Steps 4 and 5. Below, status != Missing means that retention explains the absence, or may explain it.
 	mayIncludeRow := j.tables.lossMayInclude(e)
 	// Only a possible loss with a known start (From is after 1970) turns an expired row into a missing row. Otherwise a
 	// repair would publish every row that has ever expired.
@@ -169,8 +190,8 @@ func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
 	old := t.Retention > 0 && (oldByTime || oldByOrder)
 
 	// Retention deletes from the start of a partition. So it cannot have deleted the row's record if the partition still
-	// starts at offset 0, or still has a record that is older than the row. A time column without fractions can round the
-	// row's time up by 500 ms.
+	// starts at offset 0, or if its first record (firstMillis) is older than the row. A time column without fractions can
+	// round the row's time up by 500 ms.
 	const rounding = 500
 	hasOlder := func(p partition) bool { return p.recordCount > 0 && p.firstMillis+rounding < e.millis }
 	deletedPastRow := func(p partition) bool { return p.start > 0 && !hasOlder(p) }

@@ -40,8 +40,10 @@ func (s *statusInputs) decide() (_ statusResult, counted bool) {
 		return statusResult{Unknown, detailCorrectionLost}, true
 	}
 
-	// The request is for a possible loss. scope.decide omits an absent row that is known to be outside the loss. If the
-	// row may be part of the loss, it can undo the adjustments above, or turn an expired row into a missing row.
+	// The request is for a possible loss, so scope.decide (loss_scope.go) has the last word. It omits an absent row if
+	// the loss affects only other tables or topics, or if the row is outside the loss and has another explanation. For a
+	// row that may be part of the loss, it restores a Missing or Different that the rule history or the time range has
+	// replaced, and can turn an expired row into a missing row.
 	r.status, counted = s.scope.decide(s.fromJoins.status, r.status)
 	// If the loss has restored the status from the joins, restore its explanation too.
 	if r.status == s.fromJoins.status {
@@ -53,6 +55,15 @@ func (s *statusInputs) decide() (_ statusResult, counted bool) {
 // applyTimeRange adjusts the status of a row that was read although it may be outside the requested time range. If such
 // a row is missing or different, it usually becomes unknown, so that a repair does not publish rows that nobody asked
 // for. The results are as in decide.
+//
+// The range is that of --since and --until. A row has mayBeOutsideRange if it has any of these flags, all of which are
+// cleared if the row's INSERT was found in the binlog within the range:
+//   - hasNoTime: the row has no time at all.
+//   - isInRangeInOtherZone: the row is in the range only if its time is in another zone than was assumed.
+//   - mayBeBackdated: the row's time is before the range, but the row may have been inserted later.
+//   - timeIsOutsideRange: the row was read only to see whether it is still waiting to be polled.
+//
+// The separate flag timeZoneIsAssumed means that the time is a DATETIME, and that poll.time_zone is not set.
 func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 	r := s.afterHistory
 	switch {
@@ -130,12 +141,14 @@ func (j *joiner) reportRow(e *entry, status Status, detail string) error {
 	}
 
 	j.counts[status]++
+	// MayPredateRelay counts the undelivered rows that may have been in their table before the relay first started.
 	if status != Delivered && status != InFlight && e.mayBelongToExistingPublisher() {
 		j.report.MayPredateRelay++
 	}
 
 	e.status, e.detail = status, detail
-	// A row that still has an alternative was compared under earlier rules, but a repair publishes its primary record.
+	// A row can have an expected record for each rule period, and a repair publishes the primary one. If the row was
+	// compared with another one, packedAlternatives still has the primary record, and e must switch back to it.
 	if len(e.packedAlternatives) > 0 && status.needsRepair() {
 		j.switchToRepairRecord(e)
 	}
@@ -156,7 +169,8 @@ func (j *joiner) isPending(e *entry, status Status) bool {
 }
 
 // isRepairable reports whether a repair may publish the row: it is missing or different, its record can be built, and
-// its topic and key are certain. Each of the two routing flags rules out a repair.
+// its topic and key are certain (no routeMayDiffer). has(a|b) means a or b. mustNotBeRepaired is set if the record
+// could not be rebuilt exactly, or could overwrite a newer value in a compacted topic.
 func (e *entry) isRepairable() bool {
 	return e.status.needsRepair() && !e.routing.has(isPoison|mustNotBeRepaired) && !e.inexact.has(routeMayDiffer)
 }

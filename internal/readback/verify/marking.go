@@ -62,7 +62,8 @@ func (h *hashMultiset) take(x uint64) bool {
 	return true
 }
 
-// unmarkedRows holds the rowHash of each compared row that is not marked as published in its table.
+// unmarkedRows holds the rowHash of each compared row that is not marked as published in its table. The hash uses the
+// row's id in its table. Whether the row's record has an id too, such as an id header, depends on the rule.
 type unmarkedRows struct {
 	delivered          hashMultiset // delivered rows whose records have an id
 	deliveredWithoutID hashMultiset // delivered rows whose records have no id
@@ -93,6 +94,7 @@ func (j *joiner) collectForCleanup(e *entry, status Status) {
 	// Any row counts here, even one that needs no marking. A row that is in flight or ignored is not expected in Kafka.
 	u.hasUndeliveredWithoutID = u.hasUndeliveredWithoutID ||
 		!e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
+	// needsMarking is set for the rows that are to be marked as published if Kafka has them.
 	if !e.state.has(needsMarking) {
 		return
 	}

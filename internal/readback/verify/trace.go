@@ -100,6 +100,7 @@ func (v *Verifier) traceToKafka(ctx context.Context, s outboxread.Selection, cou
 		return nil
 	}
 
+	// compareNormalizing runs the comparison, and calls this function to set up each attempt.
 	report, err := compareNormalizing(ctx, func() *run {
 		trace.Rows, read, rules = []TracedRow{}, nil, nil // the comparison may be repeated, so start afresh
 		clear(inTable)

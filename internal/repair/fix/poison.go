@@ -24,7 +24,15 @@ import (
 //     the next run finds the record in Kafka and only skips.
 //  3. It makes the relay retry the INSERT, in case a rule or a topic has changed (poison_retry.go).
 //
-// problemRun is the state of the work on one problem. Its field status is the relay's latest status.
+// Afterwards, fix removes the published rows from the row lists in the checkpoint. Checkpoint.Skipped lists the rows
+// whose INSERT was skipped, and Checkpoint.Filled lists the changed rows, which an UPDATE has modified. A long list
+// stores only its first ids, and counts the other rows in Unlisted.
+//
+// problemRun is the state of the work on one problem. Its field status is the relay's status as of the last call of
+// refreshStatus, which also pauses briefly so that loops can poll with it. status.Halt is nil unless the relay is
+// halted. problem.TopicCanHelp is true if a change to the topic could make the row acceptable, as for a row that is too
+// large. This file takes that to mean that Kafka, and not a rule, has rejected the row. staysOpen returns an error
+// which tells the operator why the problem remains.
 
 // earlierRowsTimeout is how long fix waits for Kafka to acknowledge the rows that precede a halt. It also limits other
 // waits for the relay.
@@ -35,7 +43,7 @@ const earlierRowsTimeout = 30 * time.Second
 const duplicatesWarning = "later rows that already reached other partitions will be duplicated"
 
 // resolvePoisonRow resolves poison_row. It publishes the row if that has become possible, or discards the row with
-// --give-up. publishPoisonRows and giveUpRow each perform the five steps, from plan to close.
+// --give-up. Either way, it plans the work, asks the operator to confirm, acts, verifies and closes the problem.
 func (pr *problemRun) resolvePoisonRow(ctx context.Context) error {
 	if err := pr.checkHaltSkippable(); err != nil {
 		return err
@@ -85,6 +93,11 @@ func (c *poisonRun) publishPoisonRows(ctx context.Context) error {
 // publishHaltByHalt resolves one halt after another. It stops when the relay is no longer halted at a poison row, or is
 // halted at a row that cannot be published. That row causes an error if fix has retried it without success, or if it is
 // the first row and is still too large.
+//
+// Each iteration handles one halt, with the three methods at the top of this file. advanced is set once the first or
+// the second method has dealt with the row. For example, rows 1, 2 and 3 are poison, and the operator has corrected
+// rows 1 and 2. A permit covers those two, and the relay halts at row 3. The second iteration finds no correction and
+// returns nil, and the caller reports row 3 as a separate problem.
 func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 	start := c.status.Halt.Position
 	for halts := 0; ; halts++ {
@@ -182,6 +195,8 @@ func (pr *problemRun) earlierRowsError() error {
 // poisonRun is the state of the work on a halt at a poison row, and on the halts that follow it.
 type poisonRun struct {
 	*problemRun
+	// permitState records the work of permits (poison_permit.go). This file uses deliveredRows, the permits' rows that
+	// are in Kafka, and resumesEarlierPermit, which is set if a permit of an earlier run has covered some of the rows.
 	permitState
 
 	// correctedIDs has, for each table, the ids of the corrected rows that fix has published without a permit.
@@ -333,8 +348,8 @@ func (pr *problemRun) currentHalt() problem.Problem {
 // removes the published rows from both lists, and verifies their delivery. before is the checkpoint from before the
 // first skip.
 func (c *poisonRun) closeAndVerifyCorrected(ctx context.Context, before *checkpoint.Checkpoint) error {
-	// An earlier run has published some of the rows, and their ids and commit times are unknown here. So neither the
-	// comparisons nor the cleanup can be limited to this run's rows.
+	// c.halted limits how far back comparisons read Kafka, and c.cleanupRows limits which leftover rows fix may delete at
+	// the end. Remove both limits if an earlier run has published some of the rows, whose ids and times are unknown here.
 	if c.resumesEarlierPermit {
 		c.halted, c.cleanupRows = verify.HaltedAt{}, nil
 	}
@@ -398,6 +413,7 @@ func (c *poisonRun) dismissCorrectedRows(ctx context.Context, before, after *che
 			}
 		}
 
+		// ids has the rows of own whose current values fix or another repair has published. After an error, it is empty.
 		ids, _ := c.repairedListedIDs(ctx, &own, c.halted)
 		// Some rows were not found to be repaired. The cleanup may have deleted them since, so check with the binlog too.
 		if len(ids) < len(n.IDs) && c.wasRepairedAndDeleted(ctx, &n) {

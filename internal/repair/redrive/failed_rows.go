@@ -29,6 +29,14 @@ import (
 // This also shows that the row has not been changed since. The comparison first groups rows and dead letters by a
 // fingerprint, and then compares their headers. A wrong match could delete an unpublished row, so a row stays failed if
 // in doubt.
+//
+// markRowsOnce works in four steps:
+//  1. readDeadLetters indexes the dead letters by fingerprint.
+//  2. findCandidateRows rebuilds the record of each failed row, and keeps the rows whose fingerprint is in the index.
+//  3. matchRows decides, for each fingerprint, which of those rows were published.
+//  4. The published rows are marked or deleted, and storeMatchedOffsets records which dead letters are used up.
+//
+// A dead letter's position says where the relay read its row, so dead letters with one position are of the same row.
 
 // Outbox gives access to the tables whose rows have become dead letters, and to the rules that build their records.
 type Outbox struct {

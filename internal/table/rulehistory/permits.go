@@ -72,7 +72,8 @@ func (t *TableHistory) HasPermitFor(row *Row) bool {
 	return slices.ContainsFunc(t.history.Permits, func(p Permit) bool { return p.mayCover(row) })
 }
 
-// mayCover reports whether a row may be in the range of the permit.
+// mayCover reports whether a row may be in the range of the permit. row.WrittenMillis is the commit time of a row from
+// the binlog, and the value of the time column for a row from a table.
 func (p *Permit) mayCover(row *Row) bool {
 	if row.FromBinlog {
 		// The time rules out a later transaction that has reused the GTID, for example after a restore.
