@@ -23,9 +23,15 @@ import (
 // This file implements that command. planSkip derives from the halt (a HaltError) what a skip would change in the
 // checkpoint. The halt's message is written from the same plan, so a skip does exactly what the operator was told.
 //
-// Relay.Skip leaves a skipRequest in haltState, which holds the relay's current halt, and the halted session ends. The
-// next session applies the request to the checkpoint, and saves the checkpoint before it reads anything. So no row is
-// discarded before the operator's decision is durable.
+// A skip goes through these steps, so that no row is discarded before the operator's decision is durable:
+//  1. Relay.Skip leaves a skipRequest in haltState, which holds the relay's current halt. haltState.skip is then set,
+//     and the channel haltState.requested is closed.
+//  2. The halted session sees the closed channel. It fills in the request's fields published and readBeforeHalt where
+//     they apply, and ends.
+//  3. loader.claim, which starts the next session, applies the request to the checkpoint and saves the checkpoint
+//     before anything is read. If that fails, the request stays pending for the next attempt.
+//  4. finishSkip clears haltState.skip, and Relay.Skip returns. The request fails if another instance has changed the
+//     checkpoint, or if this instance stops being active before the save.
 
 // Skipper is a relay whose halts can be skipped. *Relay implements it.
 type Skipper interface {
@@ -112,7 +118,14 @@ func (p skipPlan) kind() problem.Kind {
 	return problem.Fix
 }
 
-// planSkip returns the plan for skipping h. The plan's position is empty if h cannot be skipped.
+// planSkip returns the plan for skipping h. The plan's position is empty if h cannot be skipped. A halt has either
+// h.Poison, a row that cannot be published, or h.Source, any other cause. The cases are:
+//  1. A poison row, or a row whose columns do not fit the rules. The skip discards that row. The position of a row from
+//     the binlog has the form GTID#n.
+//  2. A lost checkpoint of which this process has a copy. The skip continues from the copy, and discards nothing.
+//  3. A lost checkpoint without a copy, on an instance that took over from another. There is no position to skip. The
+//     plan has only an effect, which describes the command that the operator must run instead.
+//  4. An error of the binlog reader. The skip applies to whole transactions; see planSourceSkip.
 func planSkip(h *HaltError) skipPlan {
 	row := func(position, table, id string) skipPlan {
 		skip := &checkpoint.Skip{Position: position, Table: table, ID: []byte(id), CommitMicros: h.commitMicros}
@@ -143,7 +156,12 @@ func planSkip(h *HaltError) skipPlan {
 	return skipPlan{}
 }
 
-// planSourceSkip returns the plan for skipping an error of the binlog reader.
+// planSourceSkip returns the plan for skipping an error of the binlog reader. The relay reads the transactions that are
+// not in the checkpoint's GTID set. So adding GTIDs to that set discards their rows, and removing GTIDs makes the relay
+// read whatever the server has under them.
+//
+// For example, the checkpoint has uuid:1-100, and the server has purged its binlog through uuid:120. e.Missing is then
+// uuid:101-120. The operator passes that text as the position, and the checkpoint becomes uuid:1-120.
 func planSourceSkip(e *binlog.SourceError) skipPlan {
 	plan := skipPlan{forgetColumns: true, forgetCoordinates: true}
 	switch {
@@ -154,6 +172,7 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 		plan.position, plan.addGTIDs = e.Missing.String(), e.Missing
 		plan.effect = "discard the outbox rows of these transactions"
 	case e.At != "": // a transaction has no GTID, so a file and an offset identify it
+		// No GTIDs change. The reader skips such a transaction once the checkpoint has no binlog file (forgetCoordinates).
 		plan.position = e.At
 		plan.effect = "discard the outbox rows of the transactions that have no GTID"
 	default: // the reader cannot process one transaction
@@ -190,6 +209,7 @@ func (p skipPlan) withPossibleLoss(unread *loss.Loss, cause binlog.Reason) skipP
 		detail := fmt.Sprintf("the relay skipped %s without reading it (%s)", p.position, cause)
 		p.possibleLoss = &loss.Loss{Reason: loss.Skipped, Detail: detail}
 	case p.removeGTIDs != nil:
+		// The skip removes GTIDs, but the reader has also described rows that may be lost, so the effect must mention both.
 		p.effect += ", without any unread rows that its binlog lacks"
 	}
 	p.effect += " (recorded as a possible loss)"
@@ -278,6 +298,8 @@ func (r *skipRequest) apply(c *checkpoint.Checkpoint) {
 	if p.row == nil && !p.isRetry {
 		c.Stalled = nil
 	}
+	// c.GTIDSet is the position. c.Last is the last transaction that was read, by which a start detects that the server
+	// has reused a GTID. That transaction may be among the removed GTIDs, so c.Last is cleared with them.
 	if p.addGTIDs != nil {
 		c.GTIDSet.AddSet(p.addGTIDs)
 	}

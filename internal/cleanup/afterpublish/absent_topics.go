@@ -22,6 +22,9 @@ import (
 // Instead, while any topic is absent, writer.deletableRows calls rowsWithExistingTopics before each DELETE. That method
 // reads the rows from their table and routes them again to find their topics. The rules may have changed since a row
 // was published, so it tries the rules of every rule period in which the row could have been published.
+//
+// Options.Eras lists the rule periods, newest first. A period "covers" a row unless the period ended before the row was
+// written. The period's start does not matter, because an older row may have been published late.
 
 // Topics gives the results of the topic survey. Its methods do not block, and are safe for concurrent use.
 type Topics interface {
@@ -164,8 +167,11 @@ func (r *topicRules) findAbsentTopic(
 }
 
 // rowsWithExistingTopics reads the given rows of batch b from table t, and returns those whose possible topics all
-// exist. A row that cannot be read is not returned. Rows with an absent topic are counted in b.absentTopicRows, if the
-// batch has that counter.
+// exist. The caller may delete only the returned rows, so a row that cannot be read is left out. Rows with an absent
+// topic are counted in b.absentTopicRows, if the batch has that counter.
+//
+// A row (the type) has only a primary key and checksums, which is why the columns must be read again. b.Key has the
+// names of the key's columns, and row.Key has their values.
 func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch, rows []*row) ([]*row, error) {
 	// topicCheckReader selects whole rows by their keys. It also selects its extraSQL, whose value from.Extra returns.
 	w.topicCheckReader.switchTable(w, t)
@@ -184,11 +190,14 @@ func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch,
 			rules = w.o.newTopicRules(t, b.Table, r.Table)
 		}
 
+		// For a batch from the binlog, the commit time of the first row is used for all rows. Other batches have the zero
+		// time there, which every period covers. A time that is too early is safe, because it only adds topics to check.
 		written := b.firstCommit
 		if w.topicCheckReader.extraSQL != "" {
 			written = earliestPublishTime(from.Extra())
 		}
 
+		// own has the primary key of the row that was read, which links that row to an element of rows.
 		own := id.identify(r, b.Key)
 		if absence := rules.findAbsentTopic(r.Cells, written, w.o.Topics.Absent); absence == nil {
 			topicExists[keyOf(own)] = true
@@ -204,7 +213,8 @@ func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch,
 
 // earliestPublishTime returns the earliest time at which a row can have been published. age is the number of seconds
 // since the row was marked, as selected by publishedAgeSQL. If age is not a number, the result is the zero time, which
-// selects all rule periods.
+// selects all rule periods. markTimeTolerance is subtracted because a row is marked a little after it is published, and
+// the clocks of the relay and the server can differ.
 func earliestPublishTime(age string) time.Time {
 	seconds, err := strconv.Atoi(age)
 	if err != nil {

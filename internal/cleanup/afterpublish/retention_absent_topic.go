@@ -32,9 +32,10 @@ import (
 // maxPrintedValueLength is the length, in bytes, of the longest column value that may appear in the operator's DELETE.
 const maxPrintedValueLength = 256
 
-// absentTopicRows describes the expired rows that one scan of a table has kept because their topic is absent. The count
-// includes all those rows. The other fields are derived from the first row only, so if several topics are absent, the
-// operator deals with one topic at a time.
+// absentTopicRows describes the expired rows that one scan of a table has kept because their topic is absent. The
+// embedded rowCount has the number of all those rows (rows), and an SQL condition for the first row (firstKey), such as
+// "`id` = 7". The other fields also describe only the first row, so if several topics are absent, the operator deals
+// with one topic at a time.
 type absentTopicRows struct {
 	rowCount
 

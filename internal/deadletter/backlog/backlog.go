@@ -5,6 +5,9 @@
 // dead letters are resolved. It keeps a count for each partition, so that it usually reads only the new messages. The
 // counts become metrics (this file) and problems (problems.go). The package also reports pending dead letters that
 // Kafka's retention deletes (expired.go), and keeps the group's offsets from expiring (renew_offsets.go).
+//
+// A dead letter is pending until a command, such as redrive or fix, has redriven, repaired or discarded it. The metrics
+// and [Backlog.MayWait] say "waiting" for the same state.
 package backlog
 
 import (
@@ -43,7 +46,8 @@ var (
 		"Age of the oldest waiting dead letter by its record timestamp; 0 without one.", []string{"topic"}, nil)
 )
 
-// pendingSummary summarizes a set of pending dead letters, such as those of a partition or of a topic.
+// pendingSummary summarizes a set of pending dead letters, such as those of a partition or of a topic. A dead letter
+// "parks its key" if the relay sends later rows with that key to the dead-letter topic too (the option park_keys).
 type pendingSummary struct {
 	count         int
 	unpublishable int                // how many have no complete record, and so cannot be redriven
@@ -127,8 +131,9 @@ type Backlog struct {
 	forMetrics atomic.Pointer[map[string]pendingSummary]
 	// lastKnown is like forMetrics, but keeps the previous summary of a topic that could not be read.
 	lastKnown atomic.Pointer[map[string]pendingSummary]
-	// lastAddedAt is the time of the last call of Added, in Unix nanoseconds. It is reset to 0 once a count is assumed to
-	// include that dead letter.
+	// lastAddedAt is nonzero while a new dead letter may be missing from the count, and Run then counts more often. Added
+	// sets it to the current time, in Unix nanoseconds. Run and Recount reset it to 0 after a count, unless Added has been
+	// called again during that count.
 	lastAddedAt    atomic.Int64
 	lastAddedTopic atomic.Pointer[string] // the topic in the last call of Added
 
@@ -186,6 +191,7 @@ func (b *Backlog) MayWait(table, id string) bool {
 		return true
 	}
 
+	// lastKnown is not nil, because Run sets counted only after countAllTopics has stored lastKnown.
 	for _, topic := range *b.lastKnown.Load() {
 		if slices.ContainsFunc(topic.rows, func(p pendingRows) bool { return p.mayIncludeRow(table, id) }) {
 			return true
@@ -372,12 +378,20 @@ func (b *Backlog) countTopic(
 	return total, nil
 }
 
-// countPartition adds a partition's new dead letters to pc. If the stored states have changed or Kafka has deleted
-// messages, client.Follow restarts at the oldest message, and the result replaces pc. After an error, pc is unchanged.
+// countPartition brings the count pc of one partition up to date. committed is the group's current offset and metadata,
+// in which the commands store the states of the dead letters. client.Follow reads in one of two ways:
+//   - Normally it reads only the messages after pc.cursor, and their pending dead letters are added to pc.
+//   - If committed has changed or Kafka has deleted messages, it restarts at the oldest message. The result then
+//     replaces pc. If pc had rows that are gone although no command has resolved them, they are reported as expired.
+//
+// After an error, pc is unchanged.
 func (b *Backlog) countPartition(
 	ctx context.Context, client *kafka.Letters, progress *deadletter.Progress,
 	partition int32, committed kafka.Place, pc *partitionCount,
 ) error {
+	// found and rows describe the pending dead letters that this call reads. seenBefore is the part of rows that is not
+	// newer than the dead letters in pc. Expired rows are found by comparing pc with seenBefore, and not with rows,
+	// because rows beyond maxListedRows are only counted, so a new dead letter could hide an expired one.
 	var found pendingSummary
 	var rows, seenBefore pendingRows // seenBefore has those of rows that the previous count may have included
 	cursor := pc.cursor

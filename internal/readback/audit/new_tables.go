@@ -11,15 +11,16 @@ import (
 )
 
 // Each pass of the audit reads a table from its cursor, the greatest id or time that the previous pass reached. That
-// read is called a walk, and w.last is the greatest id or time at which it ends. This file decides where the walk
-// starts when a table has no usable cursor:
+// read is called a walk. A tableWalk w follows the column w.column, from the cursor w.from to the column's greatest
+// value, w.last. This file decides where the walk starts when a table has no usable cursor:
 //
 //   - A table that has just got its first rule starts at its end, because the audit checks only new rows.
 //   - A polled table that has appeared under an existing rule, or that reuses ids after a TRUNCATE, is read from its
 //     first row. All its rows may be new, and poll mode has no binlog that would show them.
 //
-// p.previous is the progress that the previous pass stored. runPass calls initNewTables, and planWalk calls
-// findWalkStart.
+// p.previous is the progress that the previous pass stored, including the cursors and the rules of that time.
+// p.hadRules reports whether one of those rules covered a table. runPass calls initNewTables, and planWalk calls
+// findWalkStart after it has set w.last.
 
 // initNewTables stores a cursor at the end of each table that has just got its first rule. It does so before the main
 // work of the pass, which can fail or take long. If the cursor were stored only after a successful pass, the rows
@@ -43,8 +44,11 @@ func (p *pass) isNewTable(t outboxread.Table) bool {
 	return p.previous.Cursors[t.Name.String()] == nil && !p.hadRules(t.Name)
 }
 
-// findWalkStart sets w.from to the cursor at which the walk starts, or leaves it nil if the table starts at its current
-// end.
+// findWalkStart sets w.from to one of these starts:
+//  1. The stored cursor, if it is usable. This is the normal case.
+//  2. A cursor without a value, which stands for the first row. This is for a polled table that has just appeared or
+//     that reuses ids. If the table is really an audited table under a new name, the old name's cursor is used.
+//  3. nil, in all other cases. The walk then reads no rows, and only yields a cursor at the table's current end.
 func (p *pass) findWalkStart(ctx context.Context, w *tableWalk) (err error) {
 	// A cursor is usable only if it is for the same column and data type as this walk.
 	if c := p.previous.Cursors[w.table.Name.String()]; c != nil && w.canResumeFrom(*c) {
@@ -72,8 +76,8 @@ func (p *pass) findWalkStart(ctx context.Context, w *tableWalk) (err error) {
 		return err
 	}
 
-	// Start at the first row, which a cursor without a value stands for, unless the table turns out to be an audited table
-	// under a new name.
+	// Start at the first row, unless resumeRenamedTable finds the cursor of an earlier name. The table may have rows that
+	// were published long ago, so p.readFromStart makes the pass count a row without a record as unknown, not as missing.
 	p.readFromStart[router.TableName(w.table.Name).String()] = true
 	w.from = &cursor{Column: w.column}
 	return p.resumeRenamedTable(ctx, w)
@@ -108,9 +112,10 @@ func (p *pass) storeNewCursors(walks []*tableWalk) {
 			continue
 		}
 
-		// If the rule history has the table's greatest id from when the rule took effect, start there instead of at the
-		// current end. The rows inserted since then are then audited too. That id must be of the walk's column. CreatedAt is
-		// cleared because it belongs to the row at the current end.
+		// Start at the current end, unless the rule history knows where the table ended when the rule took effect. Starting
+		// there also audits the rows that were inserted since. atRuleStart.Last is the greatest id at that time, and is
+		// usable only if the walk follows the same column. c.After is the cursor's id. c.CreatedAt is the created_at of the
+		// row with that id, so it is cleared when the id is replaced.
 		c := w.endCursor()
 		atRuleStart, known := p.relevantRuleHistory().ContentAtStart(router.TableName(w.table.Name))
 		if known && atRuleStart.Column == w.column {

@@ -171,7 +171,7 @@ func (f idField) isBinary(columns []event.Column) bool {
 var unescapedText = regexp.MustCompile(`^[\w.:-]+$`)
 
 // condition returns an SQL condition that is true for every row whose field equals id, and possibly for other rows. The
-// server can use an index only if the field is a whole column.
+// server can use an index only if the field is a whole column. The caller must have checked that f.column is not -1.
 func (f idField) condition(columns []event.Column, id string) string {
 	switch c := &columns[f.column]; {
 	case f.path == "":

@@ -26,8 +26,7 @@ import (
 // those come from the binlog, a snapshot or a replay.
 type fingerprint struct {
 	content uint64 // hash of the topic, key, value and headers; equal for identical records
-	// identity finds the record of a row whose content differs. It is the hash of the topic and the id. The key replaces
-	// the id if there is none, and is added to the id if other tables or sources may use the same id.
+	// identity finds the record of a row whose content differs. entryOf describes how it is computed.
 	identity uint64
 	key      uint64 // hash of the topic and the key
 	value    uint64 // hash of the value
@@ -118,6 +117,18 @@ func (h *recordHasher) cacheHeaderName(n *headerName, text string) *headerName {
 
 // entryOf returns an entry with the fingerprint of a record, and the flags that the record itself shows. For a dead
 // letter, the caller sets rec.Topic to the topic for which the row was meant, so that the hashes match the row's.
+//
+// The record's id is the combined hash of its id headers, its idempotency_key and ce_source headers, and the id and
+// source in a CloudEvent value. The identity is the hash of the topic together with:
+//  1. The Kafka key, if the record has no id.
+//  2. The Kafka key and the id, if another table or source may use the same id (sharedIDs). For example, two tables may
+//     both send a row 7 to one topic.
+//  3. The id alone, otherwise. This includes every id with an idempotency_key or a CloudEvents source.
+//
+// The flags in e.ids tell the comparison how much an equal identity proves:
+//   - hasID: the record has some id.
+//   - hasRowID: the id includes the row's own id. An idempotency_key alone is not enough, because rows may share one.
+//   - hasUniqueID: the row's id comes with an idempotency_key or a CloudEvents source, so no other table has that id.
 func (h *recordHasher) entryOf(rec *router.Record) entry {
 	var e entry
 	var headers, id uint64
@@ -163,8 +174,7 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 	// The router sets rec.Position only if the rule omits the position header.
 	e.routing |= factIf(hasNoPosition, rec.Position != nil)
 
-	// id is 0 if no header has contributed to it. The identity includes the Kafka key, unless there is an id that no other
-	// table or source can have in this topic.
+	// id is 0 if the record has no id. e.key includes the topic, so this identity is that of cases 1 and 2 above.
 	e.content, e.identity = combineHashes(combineHashes(e.key, e.value), headers), combineHashes(e.key, id)
 	if id != 0 {
 		e.ids |= hasID | factIf(hasUniqueID, unique && e.ids.has(hasRowID))

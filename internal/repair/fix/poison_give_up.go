@@ -21,7 +21,9 @@ import (
 // resolvePoisonRow (poison.go) calls giveUpRow. poisonRun and the problemRun that it embeds are the state of that work,
 // and their field status is the relay's latest status.
 
-// giveUpRow discards the row at which the relay is halted, unless the row has been corrected and can be published.
+// giveUpRow discards the row at which the relay is halted, unless the row has been corrected and can be published. plan
+// is the text that the operator must confirm before the skip. An openError, which staysOpen creates, is not a failure:
+// it says why the problem stays open, and which steps the operator can take.
 func (c *poisonRun) giveUpRow(ctx context.Context) error {
 	// Plan. Unlike the skip command, fix does not leave the row listed for a later repair, so the plan says "permanently".
 	halt := *c.status.Halt
@@ -39,7 +41,8 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 			halt.Table)
 		err = c.publishPoisonRows(ctx)
 
-		// Go on to discard the row only if its corrected version was rejected too.
+		// Go on to discard the row only if its corrected version was rejected too. rejectedPosition is then the position of
+		// this row, and not that of a later poison row.
 		open, _ := errors.AsType[*openError](err)
 		if open == nil || open.rejectedPosition != halt.Position {
 			return err
@@ -93,6 +96,15 @@ func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bo
 //
 // The relay lists the row only when its next session reads the row again, so the function polls the checkpoint until
 // then. If the row has become publishable in the meantime, the relay publishes the row and never lists it.
+//
+// The checkpoint has one list of skipped rows for each table. Each addition to a list is an entry, numbered from 1, and
+// list.IDs maps a row's id to the number of its entry. Dismissing list.RowID(id) removes one row. Dismissing list.ID()
+// removes all rows so far, which must not happen to rows that the operator may still want to repair. So the cases are:
+//  1. The list has the row's id. Only that row is dismissed.
+//  2. The list has a single row and began after the halt, so that row is the discarded one, whatever its id. The whole
+//     list is dismissed.
+//  3. The list has gained an entry that may be the row, but cannot be identified. The problem stays open.
+//  4. Otherwise the row is not listed, and the loop waits until the relay has moved past the row.
 func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Status) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	halt, id := before.Halt, loss.ID(before.Halt.ID)
@@ -108,9 +120,8 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 			return mayBeListed(err.Error())
 		}
 
-		// A list does not always have the row under the halt's id. It may only count the row (Unlisted), or identify its rows
-		// by other columns (Key). Such a list is closed only if it has a single row and began after the halt, so that no
-		// other skipped row is closed by mistake.
+		// A list does not always have the row under the halt's id. The list may only count the row (Unlisted), or identify
+		// its rows by other columns (Key).
 		if list := c.Skipped.Of(halt.Table); list != nil {
 			hasOneRowWithoutID := list.Count() == 1 && (list.Unlisted == 1 || list.Key != nil)
 			// Entries are numbered, so LastUnlisted == Last means that the newest entry was counted without its id.
@@ -138,6 +149,7 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 		if advanced || pr.status.Checkpoint.SavedAt.Sub(busy) > pr.checkpointDelay() {
 			return nil
 		}
+		// refreshStatus also makes the pause between two polls.
 		if err := pr.refreshStatus(ctx); err != nil {
 			return err
 		}

@@ -12,9 +12,16 @@ import (
 // pending without anyone noticing. The poller therefore reports what it observes to the Recorder, which keeps the list
 // of renames (TableRename) in the checkpoint, so that the relay can report a problem for such a table.
 //
-// A TableRename whose Read field is not nil stands for a table that waits for a rule. In binlog mode, Read is the
-// position from which to catch up. Polled rows stay in their table, so the methods here set Read to an empty set. All
-// of these methods are safe for concurrent use.
+// The entry of a polled table goes through these states:
+//  1. Waiting for a rule: no rule matches the new name, To. Read != nil marks this state. In binlog mode, Read is the
+//     position from which to catch up. Polled rows stay in their table, so here Read is just an empty set.
+//  2. Waiting with pending rows: NotePending has set Written, and the relay reports the problem unless the operator has
+//     dismissed it. NotePending clears Written again if the table no longer has pending rows.
+//  3. Followed: the table's rule has been changed to the new name. follow_renames.go sets Followed and clears Read.
+//
+// KeepPolled removes a waiting entry that has become pointless. Entries are removed here with dropUnfollowed, which
+// never removes a followed entry. renamesChanged means that the list must be saved. All methods in this file are safe
+// for concurrent use.
 
 // NotePolledRename records that a polled table was renamed. watched are the tables and patterns of the rules, and
 // foldCase says whether the server ignores the case of table names.
@@ -27,22 +34,23 @@ func (r *Recorder) NotePolledRename(from, to router.TableName, watched []string,
 		t.Read = new(gtid.Set) // no rule matches the new name, so the table waits for a rule
 	}
 
-	// Remove any earlier rename to the same name. Polled renames have no GTID, so add would take t for a duplicate.
-	// dropUnfollowed removes the matching entries, except those whose rule has already been changed to the new name.
+	// add ignores a rename if the list has an entry with the same GTID and the same new name. Polled renames all have an
+	// empty GTID, so first remove an earlier polled rename to this name.
 	r.renames.dropUnfollowed(func(old TableRename) bool { return old.Polled && old.To == to })
 	r.renames.add(t)
 	r.renamesChanged = true
 }
 
-// NotePending records whether a table without a rule has pending rows. Either the table was renamed, or it still has
-// its name and matches a vacated pattern, whose rule was removed before all of its tables had been renamed. A table of
-// the second kind gets its entry when it first has pending rows, as a rename to its own name.
+// NotePending records whether a table without a rule has pending rows. The poller calls it for two kinds of table:
+//   - A renamed table, which already has an entry.
+//   - A table of a vacated pattern. For example, an operator renames the tables outbox_* to events_* one by one, and
+//     changes the rule when only half are done. The pattern outbox_* is then "vacated", and its remaining tables have
+//     no rule. Such a table gets its entry when it first has pending rows, as a rename to its own name.
 func (r *Recorder) NotePending(table router.TableName, pending bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	// Find the entry in which the table waits for a rule. Its field Written makes the relay report the problem, so it
-	// follows pending. mutableRename also notes that the list must be saved.
+	// Find the entry in which the table waits for a rule. mutableRename sets renamesChanged itself.
 	i := slices.IndexFunc(r.renames.Tables, func(t TableRename) bool { return t.Polled && t.Read != nil && t.To == table })
 	switch {
 	case i >= 0 && r.renames.Tables[i].Written != pending:
