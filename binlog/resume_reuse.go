@@ -27,6 +27,13 @@ import (
 // that generated the sample, the Reader's main binlog dump simply requests the sample again (sampleToResend and
 // compareSample). Another server might not send the sample first, so there reusedGTIDs fetches it beforehand with a
 // separate dump, called a probe. After a mismatch, further probes find the first GTID that was reused.
+//
+// The functions decide by these values:
+//   - r.gtids.seen is the position, which contains every transaction that has been read.
+//   - s.Executed and s.Purged are the gtid_executed and gtid_purged of the server to which the Reader is connecting.
+//   - r.gtids.sample is set from the request of the main dump until that dump has resent the sample.
+//   - r.gtids.mustProbeReuse demands a probe even where the main dump could check the sample. It is set if the resent
+//     sample differed, or if no main dump will follow, for example because the Reader is about to halt at a gap.
 
 // errSampleDiffers ends the main dump, so that the next connect can find out which GTIDs were reused.
 var errSampleDiffers = errors.New("the last transaction read has another commit time on the server now")
@@ -63,24 +70,29 @@ func (r *Reader) compareSample() error {
 		return errSampleDiffers
 	}
 
-	// While the sample was unverified, announced was set so that the Reader would not report that it had caught up. From
-	// here on it may.
+	// The Reader reports that it has caught up only if announced is false. The connect has set announced to suppress that
+	// report until the sample is verified.
 	r.dump.announced = false
 	return nil
 }
 
-// reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions. If the sample is
-// unchanged, so is everything before it, and the result is empty. Otherwise reusedGTIDs searches the GTIDs of the
-// server that generated the sample, under every MySQL tag or MariaDB domain. A transaction that was read cannot have
-// committed after the sample, so any GTID with a later commit time was reused.
+// reusedGTIDs returns the GTIDs of the position that the server has assigned to other transactions. findDivergence
+// calls it through the flavor, before the main dump starts, and treats those GTIDs as lost.
+//
+// If the sample is unchanged, so is everything before it, and the result is empty. Otherwise reusedGTIDs searches the
+// GTIDs of the server that generated the sample. Each MySQL tag or MariaDB domain is a separate sequence of numbers,
+// and is searched separately. A transaction that was read cannot have committed after the sample, so any GTID with a
+// later commit time was reused. In the example above, A:100 has a new time, and a binary search finds that A:91 is the
+// first GTID with a later time than the sample. The result is A:91-100.
 func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) (*gtid.Set, error) {
 	reused, location := new(gtid.Set), r.gtids.location
 	last, purged := location.Last, s.Purged.Contains(location.Last)
 
-	// There are three reasons not to probe: MySQL has purged the sample, the main dump will check the sample, or the
-	// sample is from another Galera node, whose commit times may differ from those of this node. If MariaDB has purged the
-	// sample, the search below still runs, because other domains may have GTIDs in the binlog. Without a sample, a time
-	// from the server's clock is used instead.
+	// Without a sample, a time from the server's clock is used instead. With a sample, nothing is probed in three cases:
+	//  1. MySQL has purged the sample. On MariaDB the search still runs, because other domains may have GTIDs in the
+	//     binlog.
+	//  2. The main dump will check the sample.
+	//  3. The sample was read from another Galera node, whose commit times may differ from those of this node.
 	switch {
 	case !r.gtids.hasSample():
 		return r.reusedSincePositionTime(ctx, c, s, report)

@@ -120,8 +120,10 @@ func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) D
 	case hasRetention && rows.Due == Unmet:
 		return Decision{Wait, NotDue}
 	case process.Losses.Hold(e, p, rows.Audited != DoesNotApply):
-		// The repair of an open possible loss may need these rows. For the marker and retention, the last argument says
-		// whether the audit is running, because further kinds of loss then block the DELETE.
+		// The repair of an open possible loss may need these rows. Hold reports whether a loss blocks the DELETE:
+		//   - Every loss blocks ReadBack and GivenUp rows.
+		//   - If the audit is running (the last argument), the LossesVoidingAudit block Stored and Expired rows.
+		//   - Otherwise, a loss of records in Kafka blocks the rows with a retention. No loss blocks the remaining rows.
 		return Decision{Wait, LossOpen}
 	case (e == Stored || e == Expired) && rows.Audited == Unmet:
 		// Only the marker and retention wait for the audit. Of the other rows, ReadBack rows were just compared with Kafka,

@@ -32,8 +32,21 @@ import (
 // that checkpoint is durable. The follower, which is the marker's own binlog reader, then reads up to the stored
 // position and writes the rows.
 //
-// The marker's progress (markingProgress) is a list of segments. Each is a stretch of the binlog, with the positions up
-// to which it is Published and Marked, and with its failed rows. Only the last segment, called the open segment, grows.
+// A failed row is a row that the relay has skipped or sent to the dead-letter topic. A failing table is unrelated: the
+// marker cannot write to that table, so it postpones the table's rows and continues with the other tables.
+//
+// The marker's progress (markingProgress) is a list of segments, oldest first. A segment is a stretch of the binlog.
+// New adds a segment if the rules have changed or the checkpoint was moved. Only the last segment, called the open
+// segment, grows. The follower works through the segments in order, and nextSegment returns the oldest one that has
+// work. These are the main fields of a segment:
+//   - Published is the position of the segment's last stored checkpoint. The follower must not write rows beyond it.
+//     isDoneAt(position) reports whether position contains all of Published.
+//   - Marked is the part of Published that needs no more work. recordFollowerProgress advances it.
+//   - Failed lists the failed rows, and has a limited size.
+//   - Unlisted has the transactions of failed rows that were left out of Failed to save room. The follower recognizes
+//     those rows with the classifier from Options.Evident.
+//   - Excluded has the transactions in which it is unknown which rows were published. Their rows are left alone, except
+//     for those in Failed.
 
 // Options configure a Marker, a RetentionCleaner, and the commands that mark or delete rows.
 type Options struct {
@@ -135,9 +148,9 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 		m.deletePolicy = &o.Rules[i].Policy
 	}
 
-	// Failed rows that were not listed individually can be recognized only with the same fingerprint. Otherwise their
-	// transactions stay unmarked, and loadUnlisted returns true. Recognizing the rows also needs the topic skips, which
-	// continueSkips brings up to date.
+	// The classifier recognizes the Unlisted failures only under the fingerprint and the topic skips with which they
+	// failed. If the fingerprint has changed, loadUnlisted leaves their transactions in Excluded and returns true.
+	// continueSkips adds this session's topic skips to those that the open segment has stored.
 	for _, s := range l.Segments {
 		if s.loadUnlisted(o.Fingerprint) {
 			m.reportAbandoned(reasonOverflow, "through", s.Published.String())

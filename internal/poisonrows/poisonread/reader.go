@@ -50,8 +50,11 @@ type Reader struct {
 	TopicLimit func(ctx context.Context, topic string) recordsize.Limit
 }
 
-// ReadVersions returns the checksum of each row as it is in its table now, or 0 if the row is gone. For a row that was
-// counted as corrected and has not changed since, it also returns the record. It is a poisonrows.VersionReader.
+// ReadVersions returns the checksum of each row as it is in its table now, or 0 if the row is gone. It is a
+// poisonrows.VersionReader.
+//
+// Each of rows is a poison INSERT, with the State and the checksum (Sum) that the table's version had when the rows
+// were counted. If that State is Corrected and the checksum is still the same, the result also has the row's record.
 func (r Reader) ReadVersions(ctx context.Context, rows poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 	versions, now := make([]poisonrows.TableVersion, len(rows)), time.Now()
 	err := r.forEachTableVersion(ctx, rows, func(i int, row *outboxread.Row) error {

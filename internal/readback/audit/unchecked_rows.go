@@ -19,9 +19,17 @@ import (
 // reports the rows as "unknown". If deleting them would be unsafe, it also opens a possible loss, which blocks the
 // cleanup.
 //
-// p.previous is the progress that the previous pass stored. It has a cursor for each table that is read directly, which
-// records how far that table has been audited. p.previous.Through is the time up to which rows have been audited.
-// p.position and p.previous.Position are the pass's end and start in the binlog, and are nil in poll mode.
+// A pass is one round of the audit. It checks the rows that are new since the previous pass, and finds them in two
+// ways: in the binlog, and by reading each table from its cursor, which records how far that table has been audited.
+// p.position is the pass's end in the binlog, and is nil in poll mode. p.previous is the progress that the previous
+// pass stored:
+//   - Through is the time up to which rows have been audited.
+//   - Position is the start of this pass in the binlog, and is nil in poll mode.
+//   - Cursors has the cursor of each table that is read directly.
+//   - UncoveredTables lists the polled tables that the audit could not read in order, and so did not cover at all.
+//   - ModeSwitched is set if switch-mode has changed between binlog mode and poll mode since that pass.
+//
+// Two functions also set p.binlogIncomplete, which tells the comparison that it may have missed INSERTs and UPDATEs.
 
 // uncheckedRows counts the rows that a pass could not check.
 type uncheckedRows struct {
@@ -113,9 +121,16 @@ func (p *pass) recordLateStart() {
 	}
 }
 
-// recordUnreadTables handles the tables that could not be read from where the last pass ended. Their next cursor is at
-// their current end, so the rows in between are never read from the table. Those rows count as unchecked, unless the
-// binlog covers them.
+// recordUnreadTables counts the rows of the tables that this pass could not read from a cursor. Such a table's next
+// cursor is at its current end, so the rows before that end are never read from the table. It is called at the end of
+// the pass, before the progress advances. The first case that fits a table decides:
+//  1. The table was read from its cursor, or has action: delete. Nothing is counted.
+//  2. The table was not covered. Its rows count only if it is covered from this pass on and has a retention.
+//  3. The mode was switched. The rows count even if case 4 fits too.
+//  4. The table is absent or cannot be read at present. Nothing is counted, because a later pass can resume.
+//  5. The table is polled, and its cursor no longer fits. The rows count.
+//
+// If no case fits, nothing is counted. In binlog mode, for example, the pass has found the rows in the binlog.
 func (p *pass) recordUnreadTables() {
 	read := p.tablesReadFromCursor()
 	for i, t := range p.reader.Tables {

@@ -22,7 +22,14 @@ import (
 // The primary expected record is the one that a repair would publish, normally today's. The others are its
 // alternatives. After Kafka has been read, chooseExpectedRecords picks the expected record that the row is compared by.
 //
-// A PeriodSet has one bit for each rule period, so a&b != 0 means that two sets share a period.
+// A PeriodSet has one bit for each rule period, so a&b != 0 means that two sets share a period. The result for one row
+// is an expectedSet, called d, which embeds the primary expected record. These are the main fields of an expected
+// record:
+//   - periods are the periods whose rules yield this record. The set is empty if the record could not be built.
+//   - skipPolicyPeriods are those of periods in which the rule's poison policy was skip. buildWithRules sets either all
+//     bits or none, so its caller must narrow the set.
+//   - routing has flags for what the rules did with the row, such as matchesNoRule or isPoison.
+//   - history has flags for what the rule history says about the row, such as wasSkippedByOperator.
 
 // RuleSet builds records under the rules of one rule period.
 type RuleSet struct {
@@ -176,6 +183,13 @@ func (p *ruleHistoryState) toHistoryRow(row *outboxread.Row) rulehistory.Row {
 
 // buildExpected fills d with the expected records of a row, and with the flags that the rule history implies. The
 // primary expected record comes from the newest rules that apply to the row, and the others go into d.alternatives.
+//  1. Build the record under today's rules. Without a rule history, or for a row that waits to be polled, that is all.
+//  2. Find the row's periods in the history.
+//  3. Add the records under the earlier rules of those periods.
+//  4. Set the flags that can explain why Kafka has no record of the row.
+//
+// For Monday's row in the example above, step 1 builds the record for "orders.v2", which stays the primary one. Step 2
+// finds Monday's period, and step 3 adds the record for "orders" as an alternative.
 func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, d *expectedSet) error {
 	d.alternatives = d.alternatives[:0]
 	err := b.buildWithRules(ctx, b.Rows, b.SkipsPoison, row, &d.expectedRecord)
@@ -190,9 +204,12 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 		return err
 	}
 
-	// Find the periods in which the relay may have read the row (ExpectedPeriods). If the table had no rules in any of
-	// them, the configured rules are assumed. PossiblePeriods adds those in which a replay may have published the row.
-	// Coverage is Recorded if the history covers the row, and otherwise says why it does not.
+	// The location has three main parts:
+	//   - ExpectedPeriods are the periods in which the relay may have read the row, and in which the table had rules. If
+	//     there are none, the configured rules are assumed.
+	//   - PossiblePeriods also include the later periods, in which a replay may have published the row.
+	//   - Coverage is Recorded if the history covers the row, and otherwise says why it does not. BeforeStart and
+	//     BeforeSnapshot mean that the row was written while the relay was not publishing its table.
 	t, at := b.tableHistoryOf(row), b.ruleHistory.toHistoryRow(row)
 	location := t.Locate(&at)
 	if location.ExpectedPeriods == 0 {
@@ -228,9 +245,10 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	skippedExplicitly := t.Skipped(&at, row.Position, &d.rec) || b.wasSkippedWithTopic(ctx, t, &at, d)
 	skipped := permitted || skippedExplicitly
 
-	// If no record could be built under the rules of the row's own time, its absence from Kafka shows nothing. That does
-	// not matter if the history does not cover the row or the row was skipped, because either has its own status. err is
-	// still set if today's rules do not fit the row either.
+	// built has the periods for which d has a record. If none of them is a period in which the relay may have read the
+	// row, the published record is unknown, so the row is flagged as cannotBeRebuilt. If today's rules do not fit the row
+	// either, their error (err) is returned instead. A row that is skipped, or that the history does not cover, is exempt,
+	// because that fact already explains a missing record.
 	if built&location.ExpectedPeriods == 0 && location.Coverage == rulehistory.Recorded && !skipped {
 		if err != nil {
 			return err

@@ -24,6 +24,11 @@ import (
 // For example, if the rows 1 to 99 were read and the table's next id is 100, no row is unaccounted for. If 17 is
 // absent, that row may have been deleted unpublished. The table must also have a row from before the loss, because a
 // TRUNCATE during the loss would have removed rows and restarted the ids without leaving an id gap.
+//
+// There are two kinds of possible loss. If Loss.OfPublishedRows is true, the relay has published the rows, but Kafka
+// may not have kept them. Otherwise the relay may never have read the rows. A loss begins at Loss.From, and a From at
+// or before the Unix epoch means that the start is unknown. The comparison selects the rows since the start of the
+// loss, so older rows may be in their table although they were not read.
 
 const (
 	maxIDRanges    = 100_000 // limits the memory for the ids of one table
@@ -220,6 +225,18 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 // explainUnverified returns UnverifiedTable.Why for a table whose ids are s, or "" if the ids prove that all of its
 // rows from the time since onward were read. s is nil for a table without an AUTO_INCREMENT key. hasRow looks an id up
 // in the table. complete is set if it is certain that no id is absent.
+//
+// The result is "" under two conditions: the table has a row from before the loss, and every id from a starting id up
+// to the table's next id was read. The first case that fits chooses the starting id:
+//  1. A row was published more than an hour before the loss. The check starts at the highest such id.
+//  2. The lowest id that was read from the table is 1. The check starts there.
+//  3. The table has the row just before the lowest id that was read. That row is from before the loss, so the check
+//     starts after it.
+//  4. The table does not have that row. The check normally starts at that row's id, which is then an id gap unless the
+//     binlog had the row.
+//
+// For example, the rows 50 to 99 were read from the table, the next id is 100, and case 1 does not fit. If the table
+// has row 49, the result is "". If row 49 was deleted, it may have been part of the loss, so the table is reported.
 func explainUnverified(
 	s *autoIncrementIDs, l loss.Loss, since time.Time, hasRow func(id uint64) (bool, error),
 ) (why string, complete bool, err error) {
@@ -227,9 +244,7 @@ func explainUnverified(
 		return "has no AUTO_INCREMENT key that would reveal deleted rows", false, nil
 	}
 
-	// Choose from, the lowest id to check, and find out whether the table has a row from before the loss. first is the
-	// lowest id that was read from the table, or the next id if no row was read. By default the check starts one id before
-	// first, so that a deleted predecessor shows up as an id gap.
+	// from is the starting id. first is the lowest id that was read from the table, or the next id if no row was read.
 	first := cmp.Or(s.lowest, s.Next)
 	from, hasRowBeforeLoss := max(s.highestLongBeforeLoss, first-1, 1), s.highestBeforeLoss > 0
 	switch {
@@ -265,7 +280,7 @@ func explainUnverified(
 	return idGaps + ", and " + noEarlierRow, false, nil
 }
 
-// tablesNotFullyInBinlog removes from tables each table whose rows are all in the binlog, and returns the other tables.
+// tablesNotFullyInBinlog returns the tables that may have had rows which are not in the binlog. It modifies tables.
 // began is the time of the relay's first start, or zero if that is unknown.
 func (r *run) tablesNotFullyInBinlog(
 	ctx context.Context, tables []outboxread.Table, began time.Time,
@@ -279,9 +294,11 @@ func (r *run) tablesNotFullyInBinlog(
 	}
 
 	created, err := r.Rows.CreationTimes(ctx, tables)
-	// The binlog has all rows of a table that was created within the binlog, with two exceptions. A table that was created
-	// after the first start may be a copy of an older table. A table that had rows at the first start may only have been
-	// rebuilt at its creation time, unless the binlog has the INSERT of its id 1.
+	// A table is removed, because the binlog has all its rows, if three conditions hold:
+	//  1. The table was created after the binlog's oldest time.
+	//  2. The table was created no later than the first start. A later table may be a copy of an older table.
+	//  3. The table was empty at the first start, or the binlog has an INSERT of its id 1 from before that start.
+	//     Otherwise the creation time may only be the time of a rebuild.
 	return slices.DeleteFunc(tables, func(t outboxread.Table) bool {
 		content, _ := h.ContentAtStart(router.TableName(t.Name))
 		s := r.tables.list[r.tables.numberOf(t.Name)].autoIncrement

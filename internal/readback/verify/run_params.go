@@ -13,6 +13,10 @@ import (
 // A comparison of rows with Kafka serves several callers: verify, trace, fix, the audit and the sweeper. Their requests
 // differ in many small ways, and all components of the comparison must interpret a request alike. This file holds the
 // request, and the conditions that are derived from it. An entry is a row or a record in the comparison.
+//
+// Possible losses appear in two roles. request.Loss is the one loss whose rows the caller wants to compare, or nil.
+// losses are the open losses that overlap the selection, whatever the purpose of the request. request.Strict reports a
+// row without a record as missing even if the rule history explains its absence, for example by a skip.
 
 // runParams holds the request of one comparison, and what is known about the relay before the first row is read. All
 // components of the comparison embed a pointer to the same runParams. It holds none of their results.

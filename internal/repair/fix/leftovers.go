@@ -19,7 +19,9 @@ import (
 // whose records it finds, unless the operator discards the others with --give-up.
 //
 // The methods belong to problemRun, the state of the work on one problem. The resolver for rows_pending calls
-// deleteLeftovers, and cleanUp runs after any problem has been resolved.
+// deleteLeftovers, and cleanUp runs after any problem has been resolved. A plan is the description of an action that
+// fix prints and asks the operator to confirm. One problem can need several plans, and pr.confirmed is set once the
+// operator has agreed to any of them. The first plan of each problem also says that fix may delete delivered rows.
 
 // deleteLeftovers deletes the rows that are due for deletion and are in Kafka. It covers one table, or all tables if
 // table is the zero value. If giveUp is set, it also deletes the leftover rows that were not found in Kafka. The result
@@ -119,8 +121,8 @@ func (pr *problemRun) deleteLeftoverBatch(
 // cleanUp deletes the delivered rows that are due, after a problem has been resolved. An error is only a warning and
 // does not reopen the problem, because the relay will report the leftover rows later.
 func (pr *problemRun) cleanUp(ctx context.Context) {
-	// Deleting needs a confirmed plan, because the first plan announces this cleanup. If rows were deleted already, the
-	// resolver has called deleteLeftovers itself.
+	// Without a confirmed plan, the operator has not agreed to this cleanup. If rows were deleted already, the resolver
+	// has called deleteLeftovers itself.
 	if pr.DryRun || !pr.confirmed || pr.result.Deleted > 0 {
 		return
 	}

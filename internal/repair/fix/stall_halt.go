@@ -16,9 +16,18 @@ import (
 // The halt is normally resolved first, because a halted relay may not reach all rows of the stalled topic. The work on
 // the halt must therefore not wait for the held rows. A permit still keeps the order of the rows, because the relay
 // itself publishes them. With exactly-once delivery, the stall has to be resolved first (see haltAwaitsStall).
+//
+// In binlog mode, resolving the halt first can postpone the cleanup of the corrected rows:
+//  1. fix resolves the halt with a permit, and the relay publishes the corrected rows. The stall keeps the checkpoint's
+//     position before those rows.
+//  2. If the relay will have to read those rows again (skipRereadsPermitRows), fix does not mark or delete them.
+//  3. fix later resolves the stall by skipping the topic's held rows. It calls rowsWithDeferredCleanup before that
+//     skip, because the skip lets the checkpoint advance past the corrected rows.
+//  4. After the skip, markDeferred marks the corrected rows.
 
 // nonBlockingHeldRows returns the number of held rows that the work on a halt must not wait for, because they stay in
-// flight until an operator resolves their stall.
+// flight until an operator resolves their stall. A result above 0 therefore also means that a stall will outlast the
+// halt.
 func (pr *problemRun) nonBlockingHeldRows() int {
 	if pr.haltAwaitsStall() {
 		return 0
@@ -63,7 +72,7 @@ func (pr *problemRun) hasRecordsInFlight() bool {
 }
 
 // otherTopicsAreBusy reports whether, during a stall, the relay is still catching up on the topics that are not
-// stalled.
+// stalled. Stall.OthersFlow is false if the relay is not publishing those topics at all.
 func (pr *problemRun) otherTopicsAreBusy() bool {
 	othersFlow := pr.status.Stall != nil && pr.status.Stall.OthersFlow
 	return othersFlow && (!pr.status.CaughtUp || pr.hasRecordsInFlight())
@@ -83,9 +92,10 @@ func (pr *problemRun) stallDuplicatesWarning() string {
 // permit again. Those rows must then not be marked or deleted yet, because the relay would halt at a row that has
 // changed since the permit was made.
 //
-// A stall keeps the checkpoint's position from advancing, but Checkpoint.Stalled normally records what is published
-// beyond that position. The relay omits that record after a permit has sent a row to another topic (see Rerouted in
-// internal/kafka/hold). If the checkpoint cannot be read, the function assumes that the record is missing.
+// A stall keeps the checkpoint's position from advancing. Checkpoint.Stalled normally says which rows beyond that
+// position are published, so that a new session can omit them. The field is nil after a permit has sent a row to
+// another topic than that of its INSERT (see Rerouted in internal/kafka/hold). If the checkpoint cannot be read, the
+// function assumes that the field is nil.
 func (pr *problemRun) skipRereadsPermitRows(ctx context.Context) bool {
 	// Either no stall will outlast the halt, or the relay is in poll mode, which has no permits.
 	if pr.nonBlockingHeldRows() == 0 || pr.Config.Source.Polls() {

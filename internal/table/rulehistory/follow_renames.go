@@ -15,13 +15,20 @@ import (
 // the table had no rule, so the checkpoint has advanced past its new rows without publishing them. The functions in
 // this file edit the checkpoint before the next session starts (see Options.FollowRenames). They move the position
 // back, so that the relay reads these transactions again for the renamed table alone, which is called a catch-up. They
-// also rewrite the stored History to use the new name, so that the table does not count as a new table. The rename
-// itself was recorded earlier, as a TableRename in History.Renames.
+// also rewrite the stored History to use the new name, so that the table does not count as a new table.
+//
+// The rename itself was recorded earlier, as a TableRename in History.Renames. In binlog mode, that entry goes through
+// these states:
+//  1. Waiting for a rule. Read has the transactions up to and including the rename. Resume is a position before the
+//     rename, and Layout has the table's columns just after the rename, if they are known.
+//  2. Followed. FollowRenames sets Followed and clears those three fields. If a catch-up is needed, Passed has the
+//     transactions to read again, and Unread has the part of Passed in which the table's rows are still unpublished.
+//  3. Caught up. CaughtUp is set once a checkpoint contains all of Passed.
 
 // FollowRenames changes c so that renamed tables continue under their new names, and returns their renames. names maps
 // each old name to the new name. watched are the tables and patterns of the new rules. oldest is the position at which
-// the binlog begins, so it contains the purged transactions. For each pair of names, Renames.Waiting must find a rename
-// in the history of c, and c must be past that rename.
+// the binlog begins, so it contains the purged transactions. For each pair of names, the caller must ensure that the
+// history of c has a rename that is waiting for a rule, and that the position of c (c.GTIDSet) contains that rename.
 //
 // For example, transaction 100 renamed a table while the relay's position was 1-98, and c is at 1-150. The position
 // goes back to 1-98. The relay reads 99-150 again (TableRename.Passed), and publishes only the renamed table's rows in
@@ -57,8 +64,7 @@ func FollowRenames(
 			t.Layout = nil // the purged transactions may have changed the table's columns
 		}
 
-		// Set up a catch-up for the transactions that the binlog still has. t.Resume is the relay's position before the
-		// rename, and t.Layout has the table's columns just after the rename, with which the reader decodes its rows.
+		// Set up a catch-up for the transactions that the binlog still has. The reader needs t.Layout to decode their rows.
 		if unread = gtid.Minus(unread, oldest); !unread.IsEmpty() {
 			t.Passed, t.Unread = gtid.Minus(gtid.Minus(c.GTIDSet, t.Resume), oldest), unread
 			position.Subtract(t.Passed)
