@@ -19,16 +19,23 @@ import (
 //
 // That check fails if the Reader's position is empty, or if the server lists the sample as purged. Suppose that the
 // Reader stops at A:1-100, in binlog.000007. The server commits A:101-105 and is reset, and an operator sets
-// gtid_purged to A:1-100. The GTIDs fit the position, so reading can continue, but five transactions were never read.
-// Only the files reveal the reset: the newest one is now binlog.000001. At each connect, comparePosition calls
-// detectBinlogReset to look for such signs, so that the Reader reports a possible loss before it continues.
+// gtid_purged to A:1-100. The server then has exactly the GTIDs of the position, so reading can continue, but five
+// transactions were never read. Only the files reveal the reset: the newest one is now binlog.000001. At each connect,
+// comparePosition calls detectBinlogReset to look for such signs, so that the Reader reports a possible loss before it
+// continues.
 //
-// The file also has seemsResetOrRestored, for the different case that transactions which were read are missing from the
-// server. Throughout, r.gtids.seen is the position, and r.gtids.location holds the sample (Last and Micros) and the
-// server, file and offset at which the Reader stopped.
+// The file also has seemsResetOrRestored, for a divergence: transactions that were read are missing from the server.
+//
+// The functions decide by these inputs:
+//   - r.gtids.seen is the position.
+//   - r.gtids.location holds the sample, as a GTID (Last) and a commit time (Micros). It also holds the server's UUID,
+//     the file and the offset (Position) at which the Reader stopped.
+//   - s is the server to which c has just connected. s.Purged is its gtid_purged, and s.generates reports whether the
+//     server itself assigns the GTIDs of a UUID.
 
-// detectBinlogReset returns a possible loss if the server's binlog files show that it was reset, and otherwise nil. If
-// a query fails, the reset goes undetected; that is not an error.
+// detectBinlogReset returns a possible loss if the server's binlog files show that it was reset, and otherwise nil. It
+// is called only if the GTIDs show neither a gap nor a divergence. If a query fails, the reset goes undetected; that is
+// not an error.
 func (r *Reader) detectBinlogReset(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) *loss.Loss {
 	// timed is recorded when a position has no sample, as after a first start. It holds the time on the server's clock,
 	// and the binlog file that the server was writing at that time.
@@ -67,6 +74,7 @@ func (r *Reader) detectBinlogReset(ctx context.Context, c *Conn, s *Server, repo
 func (c *Conn) binlogFileWasReplaced(
 	ctx context.Context, s *Server, name string, offset uint64, existedAt time.Time,
 ) bool {
+	// listedBinlogs fails if the list is empty, so files has a last element.
 	files, err := c.listedBinlogs(ctx)
 	if err != nil || name == "" {
 		return false
@@ -128,8 +136,9 @@ func (r *Reader) fileStartsWithUnreadGTID(ctx context.Context, c *Conn) bool {
 // generated. read is the position, and missing is the part of it that the server does not have.
 //
 // It returns false if the server seems to be a replica that was promoted before those transactions reached it. Such a
-// server still has its whole binlog. It returns true if the server seems to have been reset or restored, in which case
-// it may also have lost transactions that the Reader never read.
+// server still has its whole binlog. It returns true if the server seems to have been reset or restored. Such a server
+// may also have lost transactions that the Reader never read, so the caller, findDivergence, adds a possible loss to
+// the divergence.
 func (r *Reader) seemsResetOrRestored(ctx context.Context, c *Conn, s *Server, read, missing *gtid.Set) bool {
 	// The Reader was last reading from this very server, so the server once had the transactions.
 	if location := r.gtids.location; location.Server == s.UUID && location.File != "" {
@@ -149,8 +158,9 @@ func (r *Reader) seemsResetOrRestored(ctx context.Context, c *Conn, s *Server, r
 // ownTransactionsAreIntact reports whether the transactions in read that s generated are still the original ones, as
 // when a former primary becomes the primary again. It returns true if read has none, and false if it cannot check them.
 //
-// It fetches the commit time of the newest such transaction in each GTID sequence. An original transaction committed
-// before the sample, or is the sample. A transaction that reuses the GTID committed after the sample.
+// It fetches the commit time of the newest such transaction for each combination of UUID and tag. An original
+// transaction committed before the sample, or is the sample. A transaction that reuses the GTID committed after the
+// sample.
 func (r *Reader) ownTransactionsAreIntact(ctx context.Context, c *Conn, s *Server, read *gtid.Set) bool {
 	sample := r.gtids.location
 	for _, gtids := range s.newestOwnRanges(read, read) {

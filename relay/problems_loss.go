@@ -75,6 +75,13 @@ func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
 }
 
 // lossState has the possible losses of one relay. It outlives sessions, and is safe for concurrent use.
+//
+// A loss moves through the lists as follows:
+//  1. add puts the loss in open and in unsaved.
+//  2. After a save, setSaved puts the loss in stored. It clears unsaved only if the checkpoint has all open losses.
+//  3. dismiss removes the loss from open, and the next save removes it from stored.
+//
+// Loading a checkpoint replaces open (setLoaded). That undoes a dismissal that was not saved, but keeps unsaved losses.
 type lossState struct {
 	mu      sync.Mutex
 	open    loss.List // the current losses, which the next checkpoint will contain
@@ -131,9 +138,9 @@ func (s *lossState) dismiss(id string) bool {
 		return true
 	}
 
-	// If an earlier call has removed the loss and the save is still outstanding, a repeated call succeeds too. The stored
-	// checkpoint then still has the id. But with unsaved losses, the id may be gone from s.open because its loss was
-	// extended, which is no dismissal.
+	// An id that is in s.stored but not in s.open has two possible causes. An earlier call may have dismissed the loss,
+	// and the save is still outstanding. A repeated call should then succeed. Or the loss was extended and has a new id,
+	// and the call must fail. An extension leaves an entry in s.unsaved, so the id is accepted only if there is none.
 	dismissalIsBeingStored := s.stored.Has(id) && s.unsaved == nil
 	found := s.open.Has(id) || dismissalIsBeingStored
 	s.open = s.open.Without(id)
@@ -179,8 +186,8 @@ func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 // extendHaltLoss applies extendToUnauditedRows to the loss that skipping the halt h would record. The id of a loss
 // depends on its time range, so the halt then shows the same range and id as the later loss.
 //
-// The result goes into h.widened, and the binlog reader's error in h is not modified. A retry may return the same error
-// value, which the status may be reading concurrently through the previous halt.
+// The result goes into h.widened, which h.unread returns from then on. The binlog reader's error in h is not modified,
+// because a retry may return the same error value, which the status may be reading through the previous halt.
 func (r *Relay) extendHaltLoss(h *HaltError) {
 	// unread is the binlog reader's description of the rows that a skip may discard, or nil if there is none.
 	unread := h.unread()
@@ -233,7 +240,8 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the active instance")
 	}
 
-	// The id may belong to another kind of problem than a possible loss.
+	// The id may belong to another kind of problem than a possible loss. In order, these are: another problem in the
+	// checkpoint, a count of dead letters or pending rows, and the audit's warning about rows that it could not check.
 	if r.hasStoredProblem(id) {
 		return r.dismissStoredProblem(ctx, id)
 	}

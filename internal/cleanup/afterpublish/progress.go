@@ -17,9 +17,10 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// This file defines the state that the marker stores in the checkpoint. The marker's follower finds published rows by
-// reading the binlog a second time, but the binlog does not show which rows failed, which were skipped, or which rules
-// applied. Without that information, the follower would mark or delete rows that are not in Kafka.
+// This file defines the state that the marker stores in the checkpoint. The follower, which is the marker's own binlog
+// reader, finds published rows by reading the binlog a second time. But the binlog does not show which rows failed,
+// which were skipped, or which rules applied. Without that information, the follower would mark or delete rows that are
+// not in Kafka.
 //
 // The state is a list of segments. For example, the relay has published transactions 1-100 and marked 1-90, when an
 // operator moves the checkpoint to 150. The first segment keeps Published 1-100, so the follower still finishes 91-100.
@@ -63,7 +64,8 @@ type binlogSegment struct {
 	// later commit time, a restored server has reused its GTID, and the transaction was not published.
 	LatestCommit int64 `json:"latest_micros"`
 	// BegunAtStart and BegunAtEnd are the transactions that were partially published at the start and at the end of the
-	// segment, each with the number of its rows that were published by then.
+	// segment, each with the number of its rows that were published by then. Such transactions are not in Published.
+	// BegunAtEnd is set only in a closed segment.
 	BegunAtStart []checkpoint.Begun `json:"before,omitempty"`
 	BegunAtEnd   []checkpoint.Begun `json:"begun,omitempty"`
 	// Failed maps the position of each row that was not published ("GTID#row number") to its failure message.
@@ -74,8 +76,9 @@ type binlogSegment struct {
 	// Unlisted describes failed rows that were left out of Failed to save room, because the follower can recognize them
 	// again. It is usually nil.
 	Unlisted *unlistedFailures `json:"unlisted,omitempty"`
-	// PartlyDone is set only while tables are failing, and is then ahead of Marked. Its transactions are finished, except
-	// for the rows of WaitingTables. A release that ignores both fields writes the finished rows again, which is harmless.
+	// PartlyDone lets the other tables make progress while marking or deleting fails in WaitingTables. Marked cannot
+	// advance then, so PartlyDone is ahead of it, and has the transactions that are finished for all other tables. It is
+	// nil otherwise. A release that ignores both fields writes the finished rows again, which is harmless.
 	PartlyDone    *gtid.Set          `json:"passed,omitempty"`
 	WaitingTables []binlog.TableName `json:"waiting,omitempty"`
 
@@ -87,9 +90,17 @@ type binlogSegment struct {
 	failedTransactions *gtid.Set
 }
 
-// loadProgress returns the progress that is stored in checkpoint c. If c was moved, or selectors differ from the stored
-// rules, it closes the open segment and starts a new one at the position of c. catchUps describe transactions that the
-// relay reads a second time for a renamed table.
+// loadProgress returns the progress that is stored in checkpoint c, for a new Marker. selectors are the current rules.
+// If c was moved, or selectors differ from the stored rules, it closes the open segment and starts a new one at the
+// position of c.
+//
+// The relay is about to read again from the position, c.GTIDSet. Three inputs name rows after that position which the
+// relay will not publish again, so what is recorded about these rows must be kept:
+//   - c.Begun lists the partially published transactions. The relay omits their leading rows.
+//   - c.Stalled is set if the position is waiting for a stalled topic. In the transactions c.Stalled.Through, the relay
+//     omits the rows of the topics that were not stalled.
+//   - catchUps describe a move of the position backwards, to read the rows of one renamed table. In the transactions
+//     Passed, the relay omits the rows of all other tables.
 func loadProgress(
 	c *checkpoint.Checkpoint, selectors []outbox.Selector, catchUps ...binlog.CatchUp,
 ) (*markingProgress, error) {
@@ -102,11 +113,11 @@ func loadProgress(
 
 	if len(p.Segments) > 0 {
 		s := p.openSegment()
-		// Treat the segment as ending at c, which lists its partially published transactions in Begun.
+		// coversRow needs BegunAtEnd, so set it as if the segment were closed at c. It is cleared if the segment stays open.
 		s.BegunAtEnd = c.Begun
-		// The relay will read the rows after the checkpoint again, and they may succeed this time, so forget their failures.
-		// The exception is the transactions that were read during a stall (c.Stalled.Through). The relay omits some of their
-		// rows when it reads them again, and calls Marker.ForgetFailure for each row that it does retry.
+		// The relay will read the rows after the checkpoint again, and they may succeed this time, so forget their failures
+		// and exclusions. The failures in c.Stalled.Through are kept, because the relay retries only some of those rows. It
+		// calls Marker.ForgetFailure for each row that it does retry.
 		s.dropFailures(func(id gtid.GTID, n int) bool {
 			return !s.coversRow(id, n) && (c.Stalled == nil || !c.Stalled.Through.Contains(id))
 		})
@@ -120,9 +131,8 @@ func loadProgress(
 			return p, nil
 		}
 
-		// If the checkpoint was moved back, the transactions after it no longer count as published. A catch-up also moves the
-		// position back, but only for one table, and the rows of the other tables stay published. Passed has the transactions
-		// that the catch-up reads again.
+		// If the checkpoint was moved back, the transactions after it no longer count as published. Those of a catch-up still
+		// do, because the rows of the other tables stay published.
 		lost := gtid.Minus(s.Published, c.GTIDSet)
 		for _, again := range catchUps {
 			lost.Subtract(again.Passed)
@@ -143,7 +153,7 @@ func loadProgress(
 }
 
 // LearnColumns stores the column layouts that the relay's reader has at start, the position at which the session
-// starts. It must be called before the first call of Connected.
+// starts. It must be called before the first call of Marker.Connected, which lets the follower start.
 //
 // A new segment copies its layouts from the checkpoint, but the checkpoint has none after a first start, after a move,
 // or for a new table. The follower would then have to ask the server. With a delayed delete it may do so a day later,

@@ -148,6 +148,14 @@ func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 }
 
 // runRound probes each table, and sweeps the tables that have new leftover rows or whose retry is due.
+//
+// It decides by the table's state t (table_state.go), which has:
+//   - The rows that the probe has found. needsComparison is true if a scan is unfinished, if the probe has found a new
+//     row, or if the time for comparing the known rows again (retryAt) has come.
+//   - leftovers, the rows that comparisons could not delete. They are reported as a problem.
+//   - scan, the progress of one comparison from the table's first key to its last, which can take several rounds.
+//   - comparedThrough, the time before which all rows count as compared. Comparisons leave out a row that is marked as
+//     failed once it is older than this time by a grace period. So the time must not advance past an uncompared row.
 func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
 	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, before time.Time) error {
 		// Keep the topic survey running while rows remain, so that the relay notices if their topic is created again.
@@ -156,8 +164,8 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		}
 
 		if !t.needsComparison(time.Now()) {
-			// If the probe found no new row, the table counts as compared up to this time. The argument false leaves out the
-			// rows that were already compared.
+			// If the probe has found only rows that were already compared, the table counts as compared up to this time. New
+			// rows may be waiting for the next comparison instead, and hasRowsToCompare(false) reports those.
 			if !t.hasRowsToCompare(false) {
 				t.comparedThrough = before
 			}
@@ -289,9 +297,10 @@ func (s *Sweeper) sweepTable(
 	defer context.AfterFunc(ctx, done)() // closing the connections interrupts a Kafka request that would delay a stop
 	v.Marking = marking
 
-	// round selects the rows to compare. It skips the rows that earlier scans could not delete, unless their retry is due,
-	// and the comparison fills skippedSeen with those that it comes across. Rows from before the relay's first start are
-	// kept, unless a snapshot has published them.
+	// round selects the rows to compare. It skips the rows that earlier scans could not delete, unless their retry is due.
+	// While the comparison runs, skippedSeen collects the skipped rows that are still in the table. timeSkew is how much
+	// older the table's rows look than they are, for example because of a time zone. Rows from before the relay's first
+	// start are kept, unless a snapshot has published them.
 	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
 		Table: router.TableName(name), Before: before, TimeSkew: t.timeSkew, KeepsRowsBeforeStart: true,

@@ -13,9 +13,10 @@ import (
 // directly (DismissUnknown), or dismiss a possible loss that is the cause of the unknown rows (LossDismissed).
 // Relay.Dismiss calls both methods on the Auditor.
 //
-// The audit runs behind the relay, so it may reach the affected rows only after the dismissal. A dismissal is therefore
-// stored as a period. For example, a binlog is purged at 10:00, and the operator dismisses that loss at 10:05. If the
-// audit then finds unknown rows in a pass that covers 10:00 to 10:02, it does not ask the operator about them again.
+// The audit runs behind the relay, and checks one period in each pass, so it may reach the affected rows only after the
+// dismissal. A dismissal is therefore stored as a period. For example, a binlog is purged at 10:00, and the operator
+// dismisses that loss at 10:05. If the audit then finds unknown rows in a pass that covers 10:00 to 10:02, it does not
+// ask the operator about them again.
 
 // dismissal is a period whose unknown rows are not reported, because an operator has already dealt with them.
 type dismissal struct {
@@ -46,6 +47,7 @@ func (u unknownRows) id() string {
 
 // unknownPeriodStart returns the earliest date that the unknown rows caused by a possible loss can have. Unknown rows
 // are dated by the start of the period that their pass covers, which can be up to twice audit.delay before the loss.
+// l.Since is the start of the loss, or the Unix epoch if the start is unknown.
 func (a *Auditor) unknownPeriodStart(l loss.Loss) time.Time {
 	return l.Since().Add(-2*a.opts.Delay - time.Second)
 }

@@ -24,6 +24,12 @@ import (
 //
 // For example, the range is 10:00 to 11:00 UTC, and created_at is a DATETIME on a server in UTC. A row with 10:30 is
 // TimeInRange. A row with 19:30 is also read, as TimeInOtherZone, because the application may write times in UTC+9.
+//
+// Two options of a scan add more rows:
+//   - Scan.IncludeBackdated adds the rows whose time is before the range, but that may have been written during it.
+//     Verify sets it during a possible loss. It takes effect through three flags of timeColumn.
+//   - Scan.IncludeUnpublished adds the rows of any time that are not marked as published. These rows bypass the SQL
+//     condition, so timeColumn.excludes is needed to tell whether they are outside the range.
 
 // ErrNoTimeColumn means that a time range was selected for a table that has no time column.
 var ErrNoTimeColumn = errors.New("the table has no time column created_at; specify one with --time-column")
@@ -70,18 +76,23 @@ type timeColumn struct {
 	usesServerZone bool
 	// zoneIsConfigured is set if the configuration specifies the zone in which the application writes.
 	zoneIsConfigured bool
-	// These two fields implement Scan.IncludeBackdated. With includesBackdated, all rows before the range are read too.
-	// With includesOtherZones, the rows up to maxZoneDifference before the range are read too.
+	// With Scan.IncludeBackdated, the scan sets these two flags after findTimeColumn. includesBackdated means that the
+	// column is the rule's timestamp. That is the time of an event, which may be long before the row was written, so all
+	// rows before the range are read too. includesOtherZones means that the application may write in another zone than the
+	// field zone says, so the rows up to maxZoneDifference before the range are read too. It is never set together with
+	// usesServerZone, which already allows for every zone.
 	includesBackdated, includesOtherZones bool
-	// reachedRange is set once a scan in AUTO_INCREMENT order has visited a row that may be in the range. The remaining
-	// rows were written after that row, so the lower bound of the range no longer applies to them.
+	// reachedRange is the third flag for Scan.IncludeBackdated. A scan in AUTO_INCREMENT order sets it at the first row
+	// that may be in the range. The remaining rows were written after that row, so the lower bound of the range no longer
+	// applies to them.
 	reachedRange bool
 	// from and to are the selected range. They can be compared directly with the results of the method micros.
 	from, to int64
 }
 
-// findTimeColumn returns the table's time column, set up for the time range of s. It uses s.TimeColumn if that is set.
-// Otherwise it tries t.CreatedAt and then t.Timestamp, and returns nil if neither is a column of a suitable type.
+// findTimeColumn returns the table's time column, set up for the time range of s. It uses s.TimeColumn (--time-column)
+// if that is set. Otherwise it tries t.CreatedAt and then t.Timestamp, the rule's timestamp column, and returns nil if
+// neither is a column of a suitable type.
 func findTimeColumn(
 	ctx context.Context, c *mysqlconn.Conn, t *Table, columns []event.Column, s *Selection,
 ) (*timeColumn, error) {
@@ -92,7 +103,8 @@ func findTimeColumn(
 		}
 
 		found := &timeColumn{Column: &columns[i], index: i, zone: time.UTC}
-		// Only a DATETIME needs a zone. A TIMESTAMP or an integer is read as UTC.
+		// A TIMESTAMP or an integer is read as UTC. Only a DATETIME needs a zone. The rule's timestamp column has its own
+		// setting for that. Any other column uses the zone of after_publish (t.Policy.Zone), or else the server's zone.
 		switch {
 		case found.Type == event.ColumnTimestamp, found.isInteger():
 		case found.Type != event.ColumnDatetime:

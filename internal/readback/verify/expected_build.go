@@ -60,6 +60,15 @@ func (f *expectedRecord) setRow(row *outboxread.Row) {
 
 // buildWithRules fills d with the expected record of a row under the given rules. A poison row is not an error: d then
 // has the flag isPoison, and as much of the record as could be built.
+//
+// skipsPoison reports whether the poison policy of a rule is skip. The steps are:
+//  1. Route the row. The outcome is Routed (the record is complete), Ignored (no rule matches, and such rows are
+//     ignored), Unmatched (no rule matches, which is poison) or Rejected (a rule matches, but the row is poison). It is
+//     0 if the rules could not be applied to the table at all.
+//  2. Find the inexact parts, if the rules read a column that marking may have changed (row.Mutable).
+//  3. Encode the value, if the rule has a schema. Encoding can also find the row to be poison.
+//  4. Hash the record into d.entry. This replaces the whole entry, so its other fields must be set afterwards.
+//  5. Set the entry's flags (facts.go), by which the comparison later explains an absent or different record.
 func (b *recordBuilder) buildWithRules(
 	ctx context.Context, rules *outboxread.Reader, skipsPoison func(rule int) bool, row *outboxread.Row, d *expectedRecord,
 ) error {
@@ -67,14 +76,15 @@ func (b *recordBuilder) buildWithRules(
 	outcome, err := rules.Route(row, row.Micros, &d.rec)
 
 	var inexact inexactFacts
-	// If marking may have changed a column that the rules read, find the parts of the record that depend on that column. A
-	// row that is ignored and has a status unknown to the relay is exempt, because marking did not set that status. The
-	// outcome is 0 if the rules could not be applied at all.
+	// UnknownStatus is a status that the relay neither writes nor polls for. Marking did not set that status, so an
+	// ignored row that has it is taken to be ignored for certain, and step 2 is left out.
 	leftOut := outcome == router.Ignored && row.State == outboxread.UnknownStatus
 	if outcome != 0 && !leftOut && rules.ReadsMutable(row) {
 		inexact = b.findInexactParts(row, d)
 		if inexact.has(routeMayDiffer) && outcome != router.Routed {
-			// A rule may have matched before the row was marked, so look for the record that the rule would have built.
+			// The row yields no record as it is, but a rule may have matched before the row was marked. For example, the rule
+			// requires status = 'new', and marking has set 'sent'. Treat the row as routed, and use the incomplete record that
+			// findInexactParts has left in d.maskedRec.
 			d.rec, d.maskedRec, outcome, err = d.maskedRec, d.rec, router.Routed, nil
 		}
 	}
@@ -95,16 +105,17 @@ func (b *recordBuilder) buildWithRules(
 	if b.normalizesJSON {
 		d.normalizedValue = hashWithoutPointZero(d.rec.Value)
 	}
-	// For a row, origin is the hash of its table and id. The hash of the position header is kept separately.
+	// origin tells apart entries with the same content. entryOf has set it to the hash of the position header, as for a
+	// record from Kafka. For a row it must be the hash of the table and id, so the first hash moves to positionHash.
 	d.positionHash, d.origin = d.origin, combineHashes(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
 	d.setRow(row)
 	d.millis = d.rec.TimestampMillis
 
-	// Rejected means that a rule matches, but that the row is poison.
 	d.matchesRule = outcome == router.Routed || outcome == router.Rejected
 	d.skipPolicyPeriods = 0
-	// The caller narrows this set to the periods of these rules. The audit (b.window != nil) does not need the set,
-	// because the relay tells the audit which rows it has skipped.
+	// skipPolicyPeriods has one bit for each rule period. All bits are set here, and the caller narrows the set to the
+	// periods of these rules. The audit (b.window != nil) does not need the set, because the relay tells the audit which
+	// rows it has skipped.
 	if b.window == nil && d.matchesRule && skipsPoison(int(d.rec.Rule)) {
 		d.skipPolicyPeriods = math.MaxUint64
 	}

@@ -16,8 +16,14 @@ import (
 // For example, the record of row 7 may have expired or may have been lost. If the relay marked row 7 as published
 // before the loss began, the row is left out. Otherwise it counts as missing, because a duplicate is better than a lost
 // row. The joiner, which matches rows with records, applies this as the last step in classifying a row (an entry).
+//
+// A row's entry e has up to three times, each in milliseconds and 0 if unknown. commitMillis is the commit time, which
+// is known only if the row's INSERT was read from the binlog. writtenMillis is when the row was written, which for a
+// row from a table is the value of its time column. millis is the timestamp of the row's expected record. A loss lasts
+// from l.From to l.To. A truncation is a loss in which Kafka has lost the newest records of its partitions.
 
-// lossScope holds the facts about how one row relates to the possible loss in Request.Loss.
+// lossScope holds the facts about how one row relates to the possible loss in Request.Loss. statusInputs.decide handles
+// the first two fields itself. It calls lossScope.decide only if isForLoss is set and correctionMayBeLost is not.
 type lossScope struct {
 	isForLoss           bool // the request has a loss; if not, the other fields are unset
 	correctionMayBeLost bool // the row was corrected and then deleted, and the record of its corrected version may be lost
@@ -36,6 +42,19 @@ type lossScope struct {
 //
 // found is the result of matching the row with the records in Kafka. status is that result after two adjustments: the
 // rule history may have explained why the record is absent, and an uncertain time may have made the row Unknown.
+//
+// A status needs repair if it is Missing or Different. The first case that applies decides:
+//  1. The loss lists its rows by id. Every listed row counts, but a later row that has reused an id does not.
+//  2. The row is accounted for, for example as delivered, in flight or ignored. It keeps its status.
+//  3. The loss cannot have affected the row's table or topic, or the row is not meant to be in Kafka. It is left out.
+//  4. The row needs repair, and nothing harmless explains that. It counts even if it is outside the loss, which is why
+//     this case comes before case 5.
+//  5. The row is known to be from before or after the loss. It is left out.
+//  6. The row needed repair before the adjustments. It may be part of the loss, so the adjustments are undone.
+//  7. The record may be absent for a harmless reason, or may be lost. The row becomes Missing if it can be published
+//     again, and otherwise keeps its status.
+//
+// Row 7 of the example above is Expired. It ends at case 5 if it was marked before the loss, and otherwise at case 7.
 func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
 	mayBeMissing := status.needsRepair() || status == Unknown || status == Expired || status == BeforeHistory
 

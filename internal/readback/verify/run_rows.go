@@ -17,6 +17,13 @@ import (
 //
 // If the rules have changed, a row has several expected records (an expectedSet). The entry describes the newest of
 // them, and carries the others as alternatives.
+//
+// A row can be read twice: from its table, and as an INSERT from the binlog. Pairing merges those two entries after all
+// rows have been read, so that the row counts once. Until then, the entries wait in r.store.unpaired.
+//
+// The run delegates to its components. r.source reads the rows, and r.builder builds their expected records. r.tables
+// and r.topics number the tables and topics, and an entry refers to them by these numbers. r.identifier ties records to
+// rows by their position header. r.caveats collects the warnings for the report.
 
 // readRows reads the selected rows, and adds them to the store.
 func (r *run) readRows(ctx context.Context) error {
@@ -24,8 +31,8 @@ func (r *run) readRows(ctx context.Context) error {
 		return err
 	}
 
-	// A row that is read both from its table and from the binlog yields two entries, which must be paired. A trace by id
-	// needs no pairing, because it reads the binlog only if no table has the row.
+	// Pairing is needed if both the tables and the binlog are read. A trace by id needs no pairing, because it reads the
+	// binlog only if no table has the row.
 	q := &r.request
 	readsBoth := r.readsBinlog() && q.From != FromBinlog
 	tracesID := q.ID != "" && q.IDColumn == ""
@@ -33,6 +40,8 @@ func (r *run) readRows(ctx context.Context) error {
 		r.store.unpaired = newSorter(r.TempDir)
 	}
 
+	// If the request lists rows by id, withEqualRows also adds the other rows that have an equal record. Records without
+	// an id can only be counted, so one record could otherwise make a lost row look delivered.
 	return r.source.withEqualRows(r.source.eachRow)(ctx, r.rowAdder(ctx))
 }
 
@@ -47,7 +56,8 @@ func (r *run) finishRows(ctx context.Context, scanned time.Time) error {
 	)
 }
 
-// rowAdder returns a function that adds one row to the comparison.
+// rowAdder returns a function that adds one row to the comparison. That function builds the row's expected records,
+// completes the entry, and stores it. The entry must be complete, including its alternatives, before addRow is called.
 func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 	var d expectedSet // reused for each row
 	var lastTable *event.Table
@@ -71,7 +81,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			named, _ := rowid.Of("", row.Table.Columns, row.Cells)
 			r.tables.list[number].key, e.keyID = named.Key, named.IDs.String()
 		}
-		// autoIncrement is set if the table's ids are collected, so that id gaps can reveal deleted rows.
+		// rowSerial is the row's AUTO_INCREMENT value. autoIncrement is set if the run collects these values for the table,
+		// so that id gaps can reveal deleted rows.
 		if s := r.tables.list[number].autoIncrement; s != nil {
 			e.rowSerial = s.add(row)
 		}
@@ -132,10 +143,12 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 // this row. It also makes sure that the comparison reads that topic, from a time early enough for the row.
 func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expectedRecord) (err error) {
 	e := &f.entry
-	// r.window is set only in the audit, which may know further reasons why the record need not be identical. The
-	// identifier ties a table's row to its primary key. positionHash is 0 if the rule omits the position header, in which
-	// case the record cannot be looked up by that key.
+	// r.window is set only in the audit, which may know further reasons why the record need not be identical.
 	e.inexact |= r.window.inexactFactsOf(f)
+	// identifyRow gives a table's row its owner, which is a hash of its table and primary key. In the audit of polled
+	// tables, identifyByOwner then makes the comparison look the record up by that owner, which works even if the row's
+	// Kafka key has changed. A record has its owner in the position header, so this needs a rule that writes the header
+	// (positionHash is not 0).
 	r.identifier.identifyRow(e, row.Position)
 	if f.positionHash != 0 {
 		r.identifier.identifyByOwner(e, f.rec.Topic)
@@ -148,8 +161,8 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expect
 		return err
 	}
 
-	// A record that is too large explains the row's absence only if the poison policy was skip in a rule period in which
-	// the relay may have read the row.
+	// A record that is too large explains the row's absence only if the poison policy was skip (skipPolicyPeriods) in a
+	// rule period in which the relay may have read the row (expectedPeriods). Both sets have one bit for each period.
 	e.routing |= factIf(isOversized, f.skipPolicyPeriods&e.expectedPeriods != 0 &&
 		r.exceedsSizeLimit(&f.rec, r.topics.list[e.topic]))
 	r.topics.setGTID(e, row.Position)

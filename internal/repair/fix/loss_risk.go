@@ -109,12 +109,22 @@ func (pr *problemRun) closeProblem(ctx context.Context, risk lossRisk) error {
 // confirmRisk decides whether an action may go ahead despite a risk, and asks the operator where necessary. action
 // describes the action for the plan, for example "resolve the problem". The error is nil if the action may go ahead.
 // gaveUp is set if the operator accepts a loss of rows, which requires --give-up.
+//
+// pr.confirm prints a plan, which is one sentence that says what fix will do, adds it to pr.result.Plan, and asks the
+// operator to agree. If the operator agrees, it sets pr.confirmed. In a dry run it returns errDryRun instead of asking.
+// staysOpen returns an error that leaves the problem open, with the steps that the operator can take.
+//
+// The cases form four groups, in this order:
+//  1. There is no risk. The operator must only have agreed to some plan for this problem.
+//  2. It is too early to check the rows. No flag or answer may override that.
+//  3. The operator rules the risk out or accepts it. If the risk has a question, --nothing-deleted comes before
+//     --give-up, so that no loss is reported when both are given.
+//  4. The risk remains, and the problem stays open.
 func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action string) (gaveUp bool, _ error) {
 	switch q := risk.question; {
-	// There is no risk, so the operator only has to have confirmed some plan. previewsAllSteps is true in a dry run for
-	// skipped rows, which continues as if each repair had succeeded. Such a run has not sent its rows, so it cannot state
-	// that they are in Kafka. With --give-up, it shows what would happen to rejected rows. Otherwise it just ends if it
-	// has already shown a plan.
+	// Group 1. A dry run for skipped rows (previewsAllSteps) gets here by assuming that each repair has succeeded. It has
+	// sent nothing, so its plan must not say that the rows are in Kafka. With --give-up, its plan says what would happen
+	// to rows that Kafka rejects. Without --give-up, it ends here if it has already shown a plan.
 	case risk.isZero() && pr.confirmed:
 		return false, nil
 	case risk.isZero() && pr.previewsAllSteps() && pr.GiveUp:
@@ -124,12 +134,12 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 	case risk.isZero():
 		return false, pr.confirm(ctx, "%s, because the rows are in Kafka", action)
 
-	// There is a risk. This case comes first, because no flag or answer may override it.
+	// Group 2.
 	case risk.whyTooEarly != "":
 		return false, staysOpen("the rows cannot be checked yet, because "+risk.whyTooEarly,
 			pr.rerunSteps("resolve that cause first")...)
 
-	// The operator rules the risk out with --nothing-deleted, accepts it with --give-up, or rules it out at the prompt.
+	// Group 3. The operator answers with a flag, or else at the prompt.
 	case q != nil && pr.NothingDeleted:
 		pr.printf("Note: %s.", risk.why)
 		err := pr.confirm(ctx, "%s, because you have confirmed that %s", action, q.meaningOfNo)
@@ -141,7 +151,7 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 		pr.result.NothingDeleted = true
 		return false, nil
 
-	// The risk remains, so the problem stays open.
+	// Group 4. The steps depend on what could still remove the risk.
 	case q != nil:
 		return false, staysOpen(risk.why,
 			pr.fixStep(problem.Finish, "if "+q.meaningOfNo+", resolve the problem with", " --nothing-deleted"),
@@ -155,8 +165,9 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 // verifyComparison returns the risk that remains after the comparison r, which was made for the request q. The risk is
 // zero if r accounts for every row that q selects.
 func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q verify.Request) (lossRisk, error) {
-	// Collect the rows whose status keeps the problem open. A dry run that previews all steps assumes that its planned
-	// rows were published.
+	// Collect the rows whose status keeps the problem open. allowsClosing is true if the row needs no more work, or is
+	// tracked elsewhere, as a pending row is in poll mode. A dry run that previews all steps assumes that its planned rows
+	// were published.
 	var open unverifiedRows
 	err := r.Each(ctx, func(f verify.Finding) error {
 		// A real run would have published the row if a repair can publish it and its topic exists.
@@ -170,9 +181,10 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 		return lossRisk{}, err
 	}
 
-	// Add the rows that could not be compared at all. If q is for a possible loss (q.Loss) that does not name its rows by
-	// id (q.IDs), that includes rows which may have been deleted without a trace. Deleted rows that the binlog does not
-	// have set Incomplete but add no IncompleteReasons, so they need a check of their own.
+	// Add the rows that could not be compared at all. t.Incomplete says that there may be such rows. t.IncompleteReasons
+	// describes them, except for deleted rows that the binlog no longer has. deletedRowsRisk covers those. It is needed
+	// only for a possible loss (q.Loss) whose rows are not selected by id (q.IDs), because a selected id that is not found
+	// is already among the reasons.
 	t := r.Totals()
 	risk := open.risk().plus(uncheckedRowsRisk(t))
 	if t.Incomplete && q.IDs == nil && q.Loss != nil {

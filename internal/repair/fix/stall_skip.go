@@ -20,7 +20,15 @@ import (
 // and closes them once fix has published or discarded their rows.
 //
 // Closing a list discards whatever is on it. So a list is closed only if it did not exist before the skip, and contains
-// only rows that fix has counted for its plan. The methods belong to problemRun, the state of the work on one problem.
+// only rows of the plan. Those are the waiting rows that fix has read from the binlog and counted for the operator.
+//
+// The methods belong to problemRun, the state of the work on one problem. resolveStalledTopic calls them in this order:
+//  1. confirmTopicSkip gets the operator's consent, and returns the checkpoint that the later steps receive as before.
+//  2. skipTopic sends the skip and waits. The caller then publishes the corrected rows from their tables.
+//  3. closeStallLists closes the lists. It is called only if all corrected rows are known to be in Kafka.
+//  4. reportStallRemainder reports what is still open, whether or not step 3 has run.
+//
+// In poll mode, giveUpPolledStall calls steps 1, 2 and 4, and closes the lists itself.
 
 // skippedCount returns the total number of rows in the checkpoint's lists of skipped rows.
 func skippedCount(c *checkpoint.Checkpoint) (rows int64) {
@@ -46,7 +54,8 @@ func (pr *problemRun) confirmTopicSkip(ctx context.Context, plan string) (*check
 }
 
 // skipTopic makes the relay skip the stalled topic. It returns once the relay has listed the rows as skipped, or has
-// stopped making progress. counted has the rows of the plan, and is nil in poll mode.
+// stopped making progress. A timeout is no error, because the later steps look at the lists that exist by then. counted
+// has the rows of the plan, which tell the relay how far to skip. It is nil in poll mode.
 func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoint, counted *poisonrows.Permit) error {
 	if err := pr.Relay.SkipTopic(pr.problem.Topic, counted); err != nil {
 		return err
@@ -61,6 +70,7 @@ func (pr *problemRun) skipTopic(ctx context.Context, before *checkpoint.Checkpoi
 	rows := skippedCount(before) + int64(len(counted.Rows))
 	ofTopic := func(s checkpoint.TopicSkip) bool { return s.Topic == pr.problem.Topic }
 
+	// busy is when the wait began, or when the relay was last seen catching up. refreshStatus pauses in each iteration.
 	for busy := time.Now(); time.Since(busy) < earlierRowsTimeout+pr.checkpointDelay(); {
 		c, err := pr.Source.Checkpoint(ctx)
 		if err = cmp.Or(err, pr.refreshStatus(ctx)); err != nil {
@@ -110,7 +120,8 @@ func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Ch
 		if err := pr.Relay.Dismiss(ctx, list.ID()); err != nil {
 			return err
 		}
-		// The list covers the first rows of own. Of those, the uncorrected and the deleted rows (Lost) are discarded.
+		// The checks above ensure that the list has the first list.Count() rows of own. Lost selects the uncorrected and the
+		// deleted rows among them, which are the ones that closing the list has discarded.
 		discarded = append(discarded, own[:list.Count()].Lost()...)
 	}
 
