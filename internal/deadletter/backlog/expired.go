@@ -66,6 +66,9 @@ func (p *pendingRows) merge(later pendingRows) {
 
 // mayHaveCounted reports whether p may already include a dead letter. It returns false if the dead letter is newer than
 // all of those in p. It compares the timestamp as well as the offset, because a re-created topic reuses offsets.
+//
+// The Backlog passes only such dead letters to expiredRows as remaining. Rows beyond maxListedRows are only counted, so
+// a new dead letter could otherwise hide an expired one.
 func (p *pendingRows) mayHaveCounted(e *deadletter.Entry) bool {
 	return e.Location.Offset <= p.lastOffset && !e.Time.After(p.newest)
 }

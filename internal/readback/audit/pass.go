@@ -29,7 +29,17 @@ import (
 // then looks for their records in Kafka. The progress advances last, so a failed pass is repeated.
 //
 // A tableWalk reads the new rows of one table, in the order of an AUTO_INCREMENT or time column, from the table's
-// stored cursor. A verify.Window collects the rows and compares them with Kafka. "Unknown" rows cannot be checked.
+// stored cursor. The cursor also lists ids that the next pass reads again: the id gaps, which an open transaction may
+// still fill, and in poll mode the failed rows. A verify.Window collects the rows and compares them with Kafka.
+//
+// A pass departs from this outline in three cases:
+//   - The audit is behind, for example after an outage. The Auditor keeps recording targets while it is behind, and
+//     the pass "catches up": it ends at one of those earlier targets, so that no pass is too long (targets.go).
+//   - A table cannot be read. The pass "excludes" the table, but still compares its INSERTs from the binlog. The first
+//     pass that can read the table again "resumes" it from its old cursor, and does not read those INSERTs again.
+//   - A row cannot be checked. The pass counts the row as "unknown" in p.unchecked, and advances past it. If the last
+//     argument of unchecked.add is true, commitProgress also opens a possible loss, which keeps the cleanup from
+//     deleting the row.
 
 const (
 	// walkKeyLifetime is how long a table's walk column is cached before its indexes are looked up again.
@@ -61,6 +71,8 @@ type pass struct {
 	resumedTables  map[binlog.TableName]bool      // tables that earlier passes excluded, and that this pass reads
 	overflowRanges map[binlog.TableName][]idRange // the parsed cursor.Overflow of each table
 
+	// The next fields describe the target. findCurrentEnds sets them to the present. If the pass is catching up,
+	// chooseTarget then replaces began, through, position and executed with the values of the earlier target.
 	isCatchingUp   bool            // the pass ends at a stored, earlier target instead of the present
 	tablesListedAt time.Time       // just before the tables were listed
 	began          time.Time       // when the ends of the binlog and the tables were read
@@ -182,6 +194,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 		}
 	}
 
+	// Wait for audit.delay, because a row counts as delivered only if Kafka still has its record after that time.
 	a.enterStage(stageCompare)
 	if err := p.awaitDelay(ctx); err != nil {
 		return err
@@ -333,7 +346,14 @@ func (p *pass) planWalk(ctx context.Context, t outboxread.Table) (w *tableWalk, 
 	return w, err
 }
 
-// addRow adds a row, from a table or from the binlog, to the comparison.
+// addRow adds a row, from a table or from the binlog, to the comparison. readTables runs before readBinlog, which adds
+// to p.skipped, so a row from a table may be skipped without being listed there yet. If the row's expected record
+// cannot be built, the first of these cases applies:
+//  1. The relay did not publish the row either, because the row is skipped or marked as failed. Nothing is reported.
+//  2. The columns do not fit the rules in poll mode. The error is returned, and a later pass reads the row again.
+//  3. The columns do not fit in binlog mode, or the list of skips is incomplete. The row is unknown.
+//  4. The schema cannot be loaded, but the relay may have skipped the row. runPass decides after reading the binlog.
+//  5. The schema cannot be loaded for more rows than the relay has skipped. The error is returned.
 func (p *pass) addRow(row *outboxread.Row) error {
 	// Leave out two kinds of rows that earlier passes have dealt with. The first was audited before a restart, and is only
 	// read again as part of a wider id range. The second is marked as failed in a table that those passes could not read.
@@ -365,8 +385,8 @@ func (p *pass) addRow(row *outboxread.Row) error {
 		return err
 	}
 
-	// The row's expected record cannot be built. That is harmless if the relay did not publish the row either. p.skips has
-	// the binlog positions of the rows that the relay deliberately skipped, and overflowedAt is set if some are omitted.
+	// The row's expected record cannot be built. p.skips has the binlog positions of the rows that the relay deliberately
+	// skipped, and overflowedAt is set if some are omitted.
 	var skips int
 	var skipsIncomplete bool
 	p.withLock(func() { skips, skipsIncomplete = len(p.skips.positions), !p.skips.overflowedAt.IsZero() })
@@ -628,8 +648,8 @@ func (p *pass) commitProgress(result *passResult) {
 	s.Columns = p.columns
 	s.ModeSwitched = false
 	s.CatchUp = nil
-	// If the target is from before this session, which began at p.created, the rows after it may have been published under
-	// earlier rules, so the earlier fingerprints are kept.
+	// s.Rules has fingerprints of the rules under which the unaudited rows were published. Keep the old fingerprints if
+	// the target is from before this session began (p.created), because an earlier session may have published later rows.
 	if !p.isCatchingUp || p.began.After(p.created) {
 		s.Rules = p.opts.Rules
 	}

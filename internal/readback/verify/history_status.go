@@ -13,12 +13,33 @@ import (
 // This file looks for those reasons in the rule history. For example, if the relay first started on Tuesday without a
 // snapshot, Monday's row gets the status BeforeStart instead of Missing.
 //
-// The joiner (join.go) calls these functions with e, the entry of a row. The row's historyCoverage and its history
-// flags (facts.go) were set from the rule history when the row was read. has(a|b) tests for either flag. j.window is
-// set only in the audit.
+// The joiner (join.go) matches rows with records, and calls these functions with e, the entry of a row. j.window is set
+// only in the audit. has(a|b) tests for either flag (facts.go). e.historyCoverage was set when the row was read, and
+// says where the row is in the rule history:
+//   - Recorded: the stored rules apply to the row.
+//   - BeforeStart: the row was written while the relay was not publishing its table.
+//   - BeforeSnapshot: the same, but a snapshot later published the row, unless the row had been deleted by then.
+//   - BeforeMove: the row's record is in the previous Kafka cluster.
+//   - AroundStart: the row may be on either side of a start or a move.
+//   - BeforeHistory and RulesForgotten: the rules of the row's time were never stored, or may have been dropped.
+//
+// The flag coverageIsCertain means that a binlog position or an AUTO_INCREMENT value confirms historyCoverage.
+// Otherwise it depends on the row's time column alone, which may be hours off.
 
 // applyHistory takes a row that is missing, different or unknown. It returns another status and detail if the rule
 // history explains the row's state, and otherwise returns them unchanged.
+//
+// The first switch handles the requests and rows for which the usual explanations do not count. The second switch tries
+// the explanations in four groups. An empty case keeps the status, and so excludes the row from all later cases.
+//  1. The row was left out on purpose (Skipped), or precedes the start or the move (BeforeStart).
+//  2. The row may precede the start or the move, or its rules are not stored or can no longer be applied. It becomes
+//     Unknown or BeforeHistory. A row that is already Unknown does not reach this group.
+//  3. Earlier rules may have left the row out (Unknown). A Different row has a record, so it does not reach this group
+//     or the next.
+//  4. The row's former topic was deleted. The row is Expired, or Unknown if it may have gone to another topic.
+//
+// For example, a row whose rules may have ignored it becomes Unknown if it is Missing, but stays Different if Kafka has
+// another record with its id.
 func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, string) {
 	switch {
 	case j.request.OnlyUnmarked && e.mayBelongToExistingPublisher():
@@ -26,10 +47,9 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 		return BeforeStart, "the previous publisher may have published the row"
 	case j.request.Strict,
 		j.tables.isCoveredByLoss(e, e.history.has(coverageIsCertain|wasSkippedByOperator) || e.hasBinlogInsert()):
-		// A strict request accepts no explanation, and neither does a row that an open possible loss covers. The second
-		// argument compares the row's time with the loss exactly, instead of allowing for it to be hours off. That is done if
-		// more than the time column is known about the row: its position or id relative to the relay's start, a skip or a
-		// permit that covers it, or its INSERT.
+		// A strict request accepts no explanation, and none is accepted for a row that an open possible loss covers. The
+		// second argument of isCoveredByLoss says whether to trust the row's time, or to allow for it to be hours off. The
+		// time is trusted if the row's coverage is certain, a skip or a permit covers the row, or its INSERT was read.
 		return status, detail
 	}
 
@@ -144,9 +164,13 @@ func (v *Verifier) exceedsSizeLimit(rec *router.Record, t *topic) bool {
 }
 
 // isEarlierVersion takes a record that has the id of row e but differs from the expected record. It reports whether the
-// record still counts as the row's, because forgotten rules, a schema migration or an update explain the difference. It
-// may also set j.report.valuesDiffer. No difference is accepted for a row that an open possible loss covers, and the
-// false in that test allows for the row's time to be hours off.
+// record still counts as the row's. The fields key and value of an entry are hashes. There are three explanations:
+//  1. The rules of the row's time are unknown, and may have built another record.
+//  2. Only the value differs, and both values are equal as normalized JSON. This case may set j.report.valuesDiffer.
+//  3. Only the key differs, and the row's key may have changed since the row was published.
+//
+// None is accepted for a row that an open possible loss covers. That test allows for the row's time to be
+// hours off.
 func (j *joiner) isEarlierVersion(e, record *entry) bool {
 	sameKey, sameValue := record.key == e.key, record.value == e.value
 	switch {

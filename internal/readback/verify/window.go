@@ -25,6 +25,15 @@ import (
 // A Window wraps a run, which is the state of one comparison. The run reduces each row and record to an entry of
 // hashes, and matches the entries by sorting them on disk. Nearly all rows are delivered, so the first Compare starts
 // with a cheaper check of digests (digests.go), and sorts only the rows that this check does not confirm.
+//
+// A Window goes through three stages:
+//  1. Until the first Compare, Add collects the rows. The run calls onRow (see NewWindow) and inexactFactsOf for them.
+//  2. The first Compare reads Kafka. finishFirstRead then sets hasCompared, and keeps only the unconfirmed rows.
+//  3. Each later Compare drops the records that were read before, and compares those rows with a new read.
+//
+// Entries and expected records carry flags (facts.go). The flags in ids say whether a record has an id (hasID), and
+// whether no other table or source uses that id (hasUniqueID). The flags in inexact say why a row cannot be compared
+// exactly, such as valueMayDiffer. factIf returns a flag if a condition is true, and otherwise 0.
 
 // Window.Add returns these errors if it cannot build a row's expected record.
 var (
@@ -128,8 +137,9 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	// Kafka is read by timestamp, so track the earliest timestamp that a record of the rows can have. The time of a row
 	// from a table is its record's timestamp only if a rule takes the timestamp from a column.
 	r.onRow = func(row *outboxread.Row, d *expectedSet) error {
-		// d.millis is the timestamp of the expected record, or 0 if that is unknown. A table's row that is marked as failed
-		// is ignored too, because the relay has normally not published it.
+		// d.millis is the timestamp of the expected record, and d.writtenMillis is when the row was written. Each is 0 if it
+		// is unknown. Ignore a row without a timestamp. Also ignore a row from a table if no rule takes timestamps from a
+		// column, or if the row is marked as failed, because the relay has then normally not published it.
 		if d.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
 			return nil
 		}
@@ -376,6 +386,12 @@ func (w *Window) rangesToRead(ctx context.Context, topics []*topic, bounds ReadB
 // narrow applies the offsets in bounds to parts, and returns parts. On entry, each element of parts ranges from the
 // start time of the read to the end of its partition. later has the same ranges from the time Until, or is nil if Until
 // does not apply.
+//
+// Compare reads a partition from recentFrom up to, but not including, end. narrow also sets three fields that keep the
+// classification from concluding too much from a partial read:
+//   - windowStart is where the read begins. Only offsets from there on are examined for signs of compaction.
+//   - endedEarly means that the read stops before the end of the partition.
+//   - startWasGuessed means that even a wide read may have begun after a row's record.
 func (bounds *ReadBounds) narrow(t *topic, parts, later []partition) []partition {
 	for n := range t.Partitions {
 		p, end := &parts[n], parts[n].end

@@ -16,8 +16,9 @@ import (
 // rows, the plan, and the steps that resolve many halts at once. It changes nothing.
 //
 // The input is a poisonrows.Count, called "the count". It lists the poison rows in the binlog after the checkpoint, and
-// says whether each row is corrected, still poison, or deleted from its table. The callers are the resolvers for poison
-// rows and stalled topics. problemRun and poisonRun are the state of their work.
+// gives the state of each row in its table: Corrected, AlreadyPublished (a command has published the corrected row),
+// StillPoison, or Gone (deleted). The callers are the resolvers for poison rows and stalled topics. problemRun and
+// poisonRun are the state of their work.
 
 // printCount summarizes the rows of a count, starting at the index first. description completes a heading such as "500
 // rows ...". Nothing is printed for a single row that still exists, because the problem already describes that row.

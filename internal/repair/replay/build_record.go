@@ -19,9 +19,14 @@ import (
 // row should not end the whole replay. So the code tries the corrected row from the table if there is one, then the row
 // as it was read with the current rules, and then the rules from the time of the INSERT.
 //
-// The Replayer (replay.go) calls buildOriginalOrCorrected for each row, and passes the results to its selector
-// (selector.go). The selector has the request and the result of the current read, and counts the rows that are left
-// out.
+// The Replayer (replay.go) reads the rows up to three times, and calls buildOriginalOrCorrected for each row each time:
+//  1. Replayer.Plan counts the rows without publishing. This read collects the unpublishable INSERTs in s.corrected.
+//  2. If there are any, Plan looks their rows up in the tables, and counts again. Only after that lookup can
+//     s.corrected return a corrected row, and it then collects no more INSERTs.
+//  3. Replayer.Run publishes the records. s.corrected is nil if Plan was not called first.
+//
+// s is the selector of the current read (selector.go). It has the request and the result, and caches the descriptions
+// of topics. It also receives the results of buildOriginalOrCorrected, and counts the rows that are left out.
 
 // unroutableError is the error of a row that is not a poison row, but whose columns do not fit the rules or whose topic
 // does not exist.

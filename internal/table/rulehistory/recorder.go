@@ -21,6 +21,16 @@ import (
 // if they differ. The session saves the result before it publishes anything, so no row is published under rules that
 // the history does not have. While the session runs, a Recorder collects renames and commit times, and Recorder.State
 // returns the updated history for each save of the checkpoint.
+//
+// The history (history.go) consists mostly of boundaries. A Boundary divides the rows into earlier and later rows:
+//   - An INSERT from the binlog is earlier if Position contains its transaction, or if it is among the published rows
+//     of a partly published transaction in Begun. Position is nil in poll mode.
+//   - Any other row is earlier if it was written by EarliestAt, and later if it was written after At. A row in between
+//     may be on either side. Both times are in milliseconds.
+//
+// Each Period except the current one ends at a boundary. A Start is the boundary at which the relay began to publish
+// some tables, and History.Move is the one at which it changed to another Kafka cluster. verify does not expect Kafka
+// to have the rows before these two, so a start or a move that is recorded too late can hide missing rows.
 
 const (
 	// keptChanges is the number of ended periods that are kept. More are kept while the audit still needs them.
@@ -294,8 +304,9 @@ func (r *Recorder) Renames() Renames {
 	return r.renames
 }
 
-// storeRenames copies the current renames into the history, for a checkpoint at the given position. It first marks the
-// catch-ups that this position completes. It reports whether the history has changed.
+// storeRenames copies the current renames into the history, for a checkpoint at the given position, and reports whether
+// the history has changed. It first marks the catch-ups that this position completes. In a catch-up, the relay reads
+// transactions again to publish the rows of a renamed table.
 func (r *Recorder) storeRenames(position *gtid.Set) (changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
