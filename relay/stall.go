@@ -158,8 +158,10 @@ func (s *stalls) notePoisonHalt(p *Poison) {
 		return
 	}
 
-	// A poison row in a topic without held rows does not affect the order of the held rows, so releases continue. They
-	// stop if the poison row's topic has held rows, or if the sink has failed as a whole (p.Table is then empty).
+	// enter adds bits to the state, and never removes any. After otherTopicHalted, a drain does not wait for held records,
+	// but releases continue, because a poison row in another topic does not affect their order. haltedAtPoison stops the
+	// releases too. It applies if the poison row's topic has held rows, or if the sink has failed as a whole (p.Table is
+	// then empty).
 	s.holdingSink.releaseState.enter(otherTopicHalted)
 	if p.Table == "" || s.held.Has(p.Topic) {
 		s.holdingSink.releaseState.enter(haltedAtPoison)

@@ -12,8 +12,15 @@ import (
 
 // This file connects the package to the gate, cleanup.Decide, which must allow every DELETE of outbox rows. The gate
 // does no I/O. The functions here collect the facts that it needs from the relay, the audit and the topic survey, and
-// act on its answer: delete the rows, wait, or keep them. A writer (a connection to the primary) calls deletableRows
-// just before each DELETE. The writer's evidence says why its rows count as delivered.
+// act on its answer: delete the rows, wait, or keep them. A fact is Met, Unmet or DoesNotApply. RowFacts are about the
+// rows, and Options.Process returns the facts about the relay, such as its open possible losses.
+//
+// A writer (a connection to the primary) calls deletableRows just before each DELETE. The writer's evidence says why
+// its rows may be deleted. This file distinguishes these kinds:
+//   - Stored: the marker has found the rows in the binlog, before the stored checkpoint.
+//   - Acknowledged: a snapshot, a redrive or a repair has published the rows, and Kafka has acknowledged them.
+//   - Expired: retention has found the rows in their table, where they are marked as published.
+//   - The others, such as ReadBack: a comparison has just found the rows' records in Kafka.
 
 const (
 	// minGateRetryDelay is the first wait before the gate is asked again. A topic survey usually finishes within it.
@@ -37,6 +44,8 @@ func (o *Options) askGate(
 		return cleanup.Decide(e, p, rows, o.Process())
 	}
 
+	// confirmed means that a survey has finished within the last few seconds. If none has, Surveyed requests one.
+	// topicIsAbsent means that some topic is absent, and was first found missing after topicsCheckedAt.
 	confirmed, topicIsAbsent := o.Topics.Surveyed(topicsCheckedAt)
 	// The process facts must be read after the survey's result, because a survey can open a possible loss.
 	process := o.Process()
@@ -84,8 +93,9 @@ func (w *writer) deletableRows(ctx context.Context, t *Table, b *batch, rows []*
 			// The table's policy never deletes rows on this kind of evidence.
 			return nil, d, nil
 		case d.Reason() == cleanup.TopicAbsent && w.comparedAt.IsZero():
-			// Some topic is absent. Drop the rows that may belong to it, and ask again for the rest. Rows that were compared
-			// with Kafka take the default case instead, because a topic has gone since their comparison.
+			// Some topic is absent. Leave out the rows that may belong to an absent topic, and ask again for the rest. With the
+			// new topicsCheckedAt, only a topic that is found missing later leads back to this case. Rows that were compared
+			// with Kafka do not take this case, because the topic has gone since their comparison.
 			topicsCheckedAt = time.Now()
 			rows, err = w.rowsWithExistingTopics(ctx, t, b, rows)
 		case mustBlock || d.Reason() == cleanup.AwaitsSurvey:
@@ -107,12 +117,14 @@ func (w *writer) deletableRows(ctx context.Context, t *Table, b *batch, rows []*
 func (w *writer) batchFacts(t *Table, b *batch) cleanup.RowFacts {
 	switch w.evidence {
 	case cleanup.Stored:
-		// The follower collected these facts when it read the rows from the binlog.
+		// The marker's binlog reader collected these facts when it read the rows.
 		return b.gateFacts
 	case cleanup.Expired:
-		// Retention's scan has already excluded the rows that have not expired or that the audit has not reached. Its DELETE
-		// excludes the updated rows by their ids, which is only possible if none is missing from the row list (Unlisted
-		// counts those). What remains to check about the audit is that it has released any rows of the table at all.
+		// Retention's scan has already excluded the rows that have not expired or that the audit has not reached. Audited
+		// therefore only requires that the audit has released some rows of the table for deletion.
+		//
+		// The DELETE excludes updated rows by the ids in the table's row list. NotUpdated therefore requires that the list
+		// has all those ids. Unlisted is the number of updated rows whose ids the list does not store.
 		updates := w.o.updatedRowList(t)
 		return cleanup.RowFacts{
 			Due:        cleanup.Met,

@@ -64,7 +64,8 @@ func (b *Backlog) pendingProblems() (problems []problem.Problem) {
 }
 
 // raiseSizeLimitSteps returns the step that raises the size limit of a dead letter's original topic far enough for the
-// dead letter to be redriven. It returns no step if e is nil.
+// dead letter to be redriven. e is the largest dead letter that was too large for its topic. If there is none, e is nil
+// and no step is returned.
 func (b *Backlog) raiseSizeLimitSteps(e *deadletter.Entry) problem.Steps {
 	const keyAndHeaders = 64 << 10 // an allowance in bytes, because e.Size covers only the value
 	if e == nil {

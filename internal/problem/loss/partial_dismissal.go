@@ -18,7 +18,8 @@ import (
 // shownItems is the largest number of ids or ranges that describeRemaining lists.
 const shownItems = 5
 
-// PartID returns the id that dismisses only the given rows of the loss with lossID.
+// PartID returns the id that dismisses only the given rows of the loss with lossID. The function ID percent-encodes the
+// table name, so a space in the name cannot be mistaken for a separator.
 func PartID(lossID string, rows Rows) string {
 	return lossID + " " + ID(rows.Table) + " " + rows.IDs.String()
 }
@@ -66,7 +67,8 @@ func CanDismissPart(l Loss) bool {
 	return l.Reason == Audit && len(l.Rows) > 0 && !slices.ContainsFunc(l.Rows, isInexact)
 }
 
-// without returns the ids of s that are not in other.
+// without returns the ids of s that are not in other. Spans has the numeric ids as ranges, and Texts has all other ids.
+// other.Absent returns the parts of a range that are not in other.
 func (s IDs) without(other IDs) IDs {
 	remaining := IDs{Texts: slices.DeleteFunc(slices.Clone(s.Texts), other.Has)}
 	for _, idRange := range s.Spans {

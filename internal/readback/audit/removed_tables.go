@@ -19,9 +19,13 @@ import (
 // so that the audit can continue from there if the table comes back, possibly under another name. In binlog mode, that
 // is done only for a renamed table.
 //
-// p.previous is the progress that the previous pass stored. Its field Through is the time up to which rows have been
-// audited, and is zero before the first pass. A tableWalk is the range of one table that a pass reads, starting at the
-// cursor w.from. A cursor's SuspendedAt is the time through which an absent or unreadable table was audited.
+// A pass audits the rows that were written since the previous pass. The code uses these parts of it:
+//   - p.previous is the progress that the previous pass stored. Its field Through is the time up to which rows have
+//     been audited, and is zero before the first pass. Its field Cursors has the cursors by table name.
+//   - A cursor's After is the greatest audited value. Its SuspendedAt is the time through which an absent or unreadable
+//     table was audited, and is zero for other tables. The function earliest ignores a zero time.
+//   - A tableWalk is the range of one table that the pass reads, starting at the cursor w.from.
+//   - p.isCatchingUp means that the audit is behind, so the pass ends at an earlier point instead of the present.
 
 // absentCursorLifetime is how long the cursor of a polled table is kept after the table has disappeared. A migration
 // may rename a table and later rename it back.
@@ -45,6 +49,8 @@ func (p *pass) hasNoRule(table string) bool {
 	return err == nil && !anyRuleCovers(p.opts.Rules, binlog.TableName(name))
 }
 
+// tableExists reports whether a table is among the tables of this pass, and is present. A table that the account may
+// not read counts as absent.
 func (p *pass) tableExists(table string) bool {
 	return slices.ContainsFunc(p.reader.Tables, func(t outboxread.Table) bool {
 		return t.Name.String() == table && !p.walkKeys[t.Name].tableIsAbsent
@@ -55,14 +61,18 @@ func (p *pass) tableExists(table string) bool {
 // is really a vanished table under a new name, which is assumed if it has the row at that table's cursor, with the same
 // id and created_at. The walk then starts at that cursor, because the earlier rows were audited under the old name. If
 // several cursors match, the one with the greatest id is used.
+//
+// The caller, findWalkStart, has set w.from to an empty cursor, which stands for the first row. Setting w.renamed tells
+// the pass that position headers may have the old name, and so do not identify the rows.
 func (p *pass) resumeRenamedTable(ctx context.Context, w *tableWalk) error {
 	for name, c := range p.previous.Cursors {
 		after, _ := strconv.ParseUint(c.After, 10, 64)
+		// reached is the id of w.from: 0 at first, and then that of the best cursor so far. last is this table's greatest id.
 		reached, last := w.idBounds()
 		hasSameKeys := c.PrimaryKey == w.primaryKey && w.canResumeFrom(*c)
 		isInUnreadRange := reached < after && after <= last
-		// A cursor qualifies only if it has a created_at to compare, and its table had the same keys and no longer exists.
-		// Its id must also be above the start that was chosen so far (reached), and not above this table's greatest id.
+		// A cursor qualifies only if it has a created_at to compare, and its table no longer exists. That table must have had
+		// the same primary key, and must have been read by the same column (canResumeFrom).
 		if c.CreatedAt == "" || !hasSameKeys || !isInUnreadRange || p.tableExists(name) {
 			continue
 		}

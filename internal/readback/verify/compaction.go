@@ -19,9 +19,17 @@ import (
 // can be repaired. Row 5 is Compacted if the partition has an offset gap, which is an offset whose record is gone.
 // Without an offset gap, compaction has removed nothing, so row 5 is Missing too, but must not be repaired.
 //
-// Each row and record is an entry (entry.go). A record that matches a row has taken on that row's seq, which numbers
-// the rows in the order of reading, and normally its time. partition.windowStart is the offset at which the audit began
-// to read, and is 0 in other comparisons.
+// Each row and record is an entry (entry.go). A record that matches a row has taken on that row's seq, and normally its
+// time. The code decides by these fields:
+//   - seq numbers the rows in the order of reading. The flag isInInsertOrder says that this is the order of the
+//     INSERTs.
+//   - millis is the record's timestamp, or 0 if that is unknown. numericID is the id, or 0 if the id is not a number.
+//   - gtidServer and gtidNumber are the two parts of the GTID. Only the audit sets them.
+//   - at is the location of a record. A row with the flag hasRecordLocation has the location of the record that
+//     explains its status. For a Different row, that is the record from which the row differs.
+//
+// Of a partition, start is the first offset that Kafka retains, and end is the offset before which reading stops.
+// windowStart is the offset at which the audit began to read, and is 0 in other comparisons.
 
 // maxZoneDifference is the greatest difference between two time zones.
 const maxZoneDifference = 26 * time.Hour
@@ -150,7 +158,8 @@ func compareTimes(a, b *entry) int {
 	return cmp.Compare(a.millis, b.millis)
 }
 
-// keyGroup is the state of the join for one key of a compacted topic. The embedded matchPool counts the key's records.
+// keyGroup is the state of the join for one key of a compacted topic. The embedded matchPool has recordCount, the
+// number of the key's records, and last, the record with the highest offset.
 type keyGroup struct {
 	matchPool
 
@@ -189,6 +198,9 @@ func (j *joiner) findNewerRecord(g *keyGroup, e *entry) *entry {
 }
 
 // joinByKey classifies the missing and different rows of compacted topics, one key at a time.
+//
+// A row with a null value and no record arrives twice: first as an entry of kindTombstone, and later as a row. The
+// order from addByKey ensures that g has all records and tombstones of a key before the key's first row is classified.
 func (j *joiner) joinByKey() error {
 	var g keyGroup
 	return j.byKey.each(j.ctx, func(e *entry) error {
@@ -214,6 +226,18 @@ func (j *joiner) joinByKey() error {
 
 // matchByKey classifies one missing or different row, given the records of its key in g. It finishes the row, unless
 // the row is the key's newest so far. That row waits in g.newest, because a newer row may follow.
+//
+// The first case that applies decides. Cases 1 to 4 rule out a repair, so only the remaining rows compete in case 5:
+//  1. The row is Missing, and its key has a newer record in a partition with an offset gap. The row is Compacted.
+//  2. The row is Different, and its key may have a newer value. The row stays Different.
+//  3. The row is Missing, and its key's record may be newer. The row stays Missing if there is no offset gap, and is
+//     Unknown otherwise.
+//  4. The row is Missing, its key has no record, and a tombstone may have removed the key. The row is Compacted if that
+//     tombstone is known, and is Unknown otherwise.
+//  5. The row is newer than the key's record, or that record is its own, or the key has none. The row keeps its status,
+//     and only the newest such row may be repaired.
+//
+// In the example at the top of the file, row 5 takes case 1 with an offset gap and case 3 without. Row 9 takes case 5.
 func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 	if newer := j.findNewerRecord(g, e); newer != nil && e.status == Missing {
 		e.setRecordLocation(newer)

@@ -18,8 +18,13 @@ import (
 //     show that the record belongs to another source or to an earlier row.
 //
 // The first half of the file sets entry.owner on rows and records. The second half lets the joiner (join.go) divide a
-// group of matching entries by owner. In the code, window is set only in the audit, and Rows.Binlog is nil in poll
-// mode.
+// group by owner. A group is the rows and records that have the same content, or in a later join the same id.
+//
+// The code decides by these inputs:
+//   - window is set only in the audit, and Rows.Binlog is nil in poll mode.
+//   - losses has the open possible losses that overlap the selected rows.
+//   - hasID means that the record has some id, which may be an idempotency_key that several rows share. hasRowID means
+//     that it has the id of the row itself. hasUniqueID means that no row of another table or source has that id.
 
 // recordIdentifier reads position headers to find out which row a record may count for.
 type recordIdentifier struct {
@@ -138,9 +143,9 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 		id.identifyByOwner(e, rec.Topic)
 	case !e.ids.has(hasUniqueID) && id.sourceGTIDs.isFromOtherSource(rec),
 		id.mayEqualOtherRow(e) && id.belongsToOtherRow(e, position):
-		// The record's id, if it has one, is not enough to tell whose record it is. Its transaction belongs to another
-		// source, or the record belongs to an equal row that is not being compared. The kind stands for both, and no row is
-		// matched with such a record.
+		// No row may use this record, for one of two reasons. Either it has no unique id, and its transaction is from another
+		// source. Or it belongs to an equal row that is not being compared. Such a row can exist (mayEqualOtherRow) if the
+		// record lacks the row's id, or if other tables or sources may use that id. kindOtherSource stands for both reasons.
 		e.kind = kindOtherSource
 	case len(id.losses) > 0 && !e.ids.has(hasID):
 		// During a possible loss, the old record of an equal row must not hide the loss. A row within the requested time
@@ -186,8 +191,9 @@ func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
 		return err == nil && !w.Transactions.Contains(g)
 	}
 
-	// With "--ids --strict --from table", which a halt advises, the relay has not published the requested rows from the
-	// binlog. So if a record without a row id has a position, it can be theirs only if it has an owner, which e does not.
+	// needsOwnPosition is true for a record with neither a row id nor a unique id, under "--ids --strict --from table". A
+	// halt advises these flags for rows that the relay has not published from the binlog. A record with a position can
+	// then belong to those rows only if it has an owner, and identifyRecord passes only records without one.
 	if len(position) > 0 && id.needsOwnPosition(e) {
 		return true
 	}
@@ -222,7 +228,9 @@ func (id *recordIdentifier) committedBeforeRange(e *entry, position []byte) bool
 //   - for each owner, its records and then its row;
 //   - the rows without an owner.
 //
-// The middle bits have the owner, or tie in the first and last part. The lowest three bits have the kind.
+// The middle bits have the owner, or tie in the first and last part. The join by content passes e.origin as tie, so
+// that records with the same position are adjacent. The lowest three bits have the kind, and the kinds of rows sort
+// last.
 func (e *entry) rank(tie uint64) uint64 {
 	switch {
 	case e.owner != 0:
@@ -265,8 +273,8 @@ func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error
 	case e.owner == 0, e.isRow() && o.own.isEmpty():
 		// Records without an owner go into the shared subgroup. A row whose owner has no records falls back on those.
 	case e.isRow():
-		// The row has a record of its own. If its INSERT was read too, equal records without an owner are counted as its
-		// duplicates.
+		// The row has a record of its own. If its INSERT was read too, set hasRowInRange, which makes the unused records of
+		// the shared subgroup count as duplicates.
 		o.ownerRowSeen, o.shared.hasRowInRange = true, o.shared.hasRowInRange || e.joined.has(isPairedWithInsert)
 		j.useOwnerAsID(e)
 		fallthrough

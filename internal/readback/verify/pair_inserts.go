@@ -14,6 +14,16 @@ import (
 // An id can be used again after its row was deleted. For example, the table has row 7 with payload C, and the binlog
 // has INSERTs of id 7 with the payloads A and B. No INSERT equals the row, so the row is paired with the newest INSERT,
 // B. The INSERT with A is compared separately, as a deleted row.
+//
+// The code decides by these fields of an entry:
+//   - content is the hash of the whole expected record, key that of its topic and key, and value that of its value.
+//   - periods are the rule periods whose rules yield that record. expectedPeriods are those in which the relay may have
+//     read the row. packedAlternatives has the row's other expected records.
+//   - historyCoverage says whether the row is from before the relay's first start or before its rule history.
+//   - The flag timeIsOutsideRange means that the row's time is outside the selected time range. mayBeOutsideRange
+//     includes that case, and also a time that is unknown or unreliable.
+//
+// p.window is set only in the audit.
 
 // insertPairing pairs rows with their INSERTs, one group at a time. A group is the entries with one table and id.
 // Within a group, entries are sorted by content, and a row from the table comes just before the INSERTs with equal
@@ -135,7 +145,12 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 	}
 }
 
-// merge combines insert into p.row, so that one entry stands for both.
+// merge combines insert into p.row, so that one entry stands for both. The first case that applies decides which
+// version is compared with Kafka:
+//  1. In the audit, the INSERT replaces the row.
+//  2. In binlog mode, the INSERT also replaces a row that an UPDATE has made match no rule.
+//  3. An unchanged row of a table with usesCommitOrder becomes a binlog row, with the order and time of its INSERT.
+//  4. Otherwise the table's version stays. It takes the time of its INSERT if its own time is unknown or uncertain.
 func (p *insertPairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
 	// owner ties a record to a row by the primary key in its position header, and only a table's row has one. The INSERT

@@ -63,11 +63,14 @@ func (pr *problemRun) closeLongChangedLists(ctx context.Context, c *checkpoint.C
 }
 
 // isLongListRepaired reports whether a list of changed rows has unlisted rows, and all of its rows are repaired. It
-// compares the whole table with Kafka. kind selects the column of deliveryStates, which says which statuses are
-// acceptable. Three conditions must hold:
+// compares the whole table with Kafka. Three conditions must hold:
 //   - Every row whose id the list stores has an acceptable status.
 //   - Every row that could be an unlisted row has an acceptable status, or the repaired rows match the checksum.
 //   - At least as many rows were repaired as the list counts. This covers deleted rows, which cannot be compared.
+//
+// A status is acceptable (allowsClosing) if the row needs no more work here: it is Delivered, Compacted, Ignored or
+// DeadLettered. kind is changedRow or correctedRow, and selects a column of the table deliveryStates. For correctedRow,
+// Skipped is acceptable too, because the operator has discarded that row or the list of skipped rows reports it.
 func (pr *problemRun) isLongListRepaired(ctx context.Context, list *rowlist.TableRows, kind rowKind) bool {
 	table, err := router.ParseTableName(list.Table)
 	if err != nil || list.Unlisted == 0 {
@@ -102,8 +105,9 @@ func (pr *problemRun) isLongListRepaired(ctx context.Context, list *rowlist.Tabl
 		return nil
 	})
 
-	// unlisted.add has filed each candidate without an acceptable status under missing or ambiguous. Such candidates do
-	// not matter if the ids of the repaired rows match the checksum, because those are then exactly the unlisted rows.
+	// unlisted.add has put the repaired candidates in repaired, and those without an acceptable status in missing or
+	// ambiguous. If the ids in repaired match the checksum (Trail.IsOf), they are exactly the unlisted rows, and the other
+	// candidates do not matter.
 	unlistedVerified := len(unlisted.missing)+len(unlisted.ambiguous) == 0 || list.Trail.IsOf(unlisted.repaired)
 	enough := max(repairedCount, pr.result.Published) >= list.Count() // the cleanup may have deleted this run's rows
 	// Besides the three conditions, the comparison must not report any rows that it was unable to examine.

@@ -22,6 +22,19 @@ import (
 //
 // This works for rows that are rejected by a rule, a schema or a size limit. poisonRun (poison.go) is the state of the
 // work on the halts. It calls publishWithPermit first at each halt, and handles the row individually if that fails.
+//
+// Each counted row has one of four states:
+//   - Corrected: the table's version can be published.
+//   - AlreadyPublished: the row is corrected, and a command such as replay has already published that version.
+//   - StillPoison: the table's version cannot be published either.
+//   - Gone: the row was deleted.
+//
+// Rows.Lost returns the rows in the last two states. A permit discards such rows, so it lists them only with --all
+// (c.All).
+//
+// A row is "waiting" if the relay has not moved past it. The first waiting row is normally the halt's row. However,
+// several partitions can each stop at an oversized row, and the halt need not report the earliest. If the halt's row is
+// oversized, FirstWaitingIndex therefore returns the first oversized row of the count.
 
 const (
 	// maxComparedIDs limits the number of ids in the SQL statement of one comparison.
@@ -77,8 +90,7 @@ func (c *poisonRun) indexOfHaltedRow(ctx context.Context, halt *relay.HaltStatus
 // waits until the relay has moved past the permit's rows or has halted again. Without --all, the permit ends before the
 // first row that is not corrected.
 func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
-	// Plan. If several partitions have rejected oversized rows, the first waiting row may precede the halt's row. Lost
-	// returns the rows that a permit would discard, because they are uncorrected or deleted.
+	// Plan. at is the index of the halt's row, and first is that of the first waiting row.
 	at := c.indexOfHaltedRow(ctx, halt)
 	if at < 0 {
 		return false, ctx.Err()
@@ -167,7 +179,9 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 // corrected rows, and records which rows were published and which were discarded. from is the halt at which the permit
 // was sent.
 func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, rows poisonrows.Rows) error {
-	// Wait for the transaction of the permit's last row. stopped is set if the wait ends without a result.
+	// Wait until the relay has published the transaction of the permit's last row, or has halted again. After a new halt,
+	// also wait for the records that are still in flight. stopped is the error of a wait that failed or timed out. It is
+	// returned only later, because the relay may have handled some of the rows, and those must still be recorded.
 	stopped := c.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID})
 	if stopped == nil {
 		stopped = c.awaitEarlierRows(ctx)
@@ -182,7 +196,8 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	c.trackEarliestCommit(time.UnixMicro(rows[0].CommitMicros))
 	c.resumesEarlierPermit = c.resumesEarlierPermit || c.count.ResumesPermit
 
-	// Compare and mark the corrected rows. Marking is postponed if the relay will have to read the rows again.
+	// Compare and mark the corrected rows. Marking is postponed if a later skip of a stalled topic would make the relay
+	// read the rows again, because the relay would halt at a row that has changed since the permit was made.
 	found, err := c.compareCorrectedRows(ctx, rows.In(poisonrows.Corrected, poisonrows.AlreadyPublished),
 		!c.skipRereadsPermitRows(ctx))
 	if err != nil && ctx.Err() == nil {

@@ -40,6 +40,14 @@ type Renames struct {
 
 // TableRename is the rename of a watched table. The entry is dropped if another table takes the old name before a rule
 // has followed the rename, as happens in a copy-and-swap migration.
+//
+// If no rule matches the new name, the entry goes through these states:
+//  1. Waiting for a rule: Read is set. Note creates the entry in this state. Written and Dismissed may be set later.
+//  2. Catching up: FollowRenames has set Followed, Passed and Unread, and has cleared Read, Resume and Layout. If there
+//     is nothing to read again, Passed and Unread stay nil, and this state is the last.
+//  3. Caught up: finishCatchUps has set CaughtUp. Passed and Unread remain set.
+//
+// If a rule already matches the new name, the entry only records the rename, and none of these fields is set.
 type TableRename struct {
 	From     router.TableName `json:"from"`
 	To       router.TableName `json:"to"`
@@ -66,7 +74,9 @@ type TableRename struct {
 	Dismissed bool `json:"dismissed,omitempty"`
 
 	// Passed and Unread describe the table's catch-up, and are nil if there is none. Passed has the transactions that are
-	// read again, and Unread has the part of Passed in which the table's rows are still to be published.
+	// read again, and Unread has the part of Passed in which the table's rows are still to be published. For example,
+	// Resume is 1-98, transaction 100 is the rename, and the rule follows at 1-150. Passed is 99-150, and Unread is
+	// 101-150.
 	Passed *gtid.Set `json:"passed,omitempty"`
 	Unread *gtid.Set `json:"unread,omitempty"`
 	// CaughtUp is set once a checkpoint contains all of Passed.
@@ -88,6 +98,7 @@ func RenamesOf(h *History) Renames {
 // patterns of the rules, and resume is a position before the statement.
 func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set) (changed bool) {
 	for _, e := range s.Effects {
+		// table is the table that the statement affects. For a rename, table is the new name and from is the old name.
 		table, from := router.TableName(e.Table), router.TableName(e.From)
 		switch {
 		case e.Kind == ddl.Alter:
