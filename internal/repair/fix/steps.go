@@ -31,10 +31,14 @@ func (pr *problemRun) nextSteps(open *openError) (steps problem.Steps) {
 	}
 
 	changed := false
-	for _, step := range open.steps {
+	for i, step := range open.steps {
 		flags, runsFix := pr.fixFlagsOf(step)
 		if runsFix && !changed && pr.hasTried(flags) {
-			continue
+			if i > 0 || pr.problem.Code != problem.PoisonRow || step.Kind != problem.Fix {
+				continue
+			}
+			// A poison row's steps start with fix only if that same step asks the operator to correct the row.
+			steps, step.Text = problem.Steps{problem.Do("correct the row in its table")}, "then run"
 		}
 		steps = append(steps, step)
 		// A step of the kind Fix removes a cause of the problem, unless it only runs the fix command.

@@ -150,3 +150,27 @@ func TestTheFixableCodesHaveFixers(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUncorrectedRowKeepsTheStepThatCorrectsIt(t *testing.T) {
+	for name, c := range map[string]struct {
+		reason string
+		want   []string // the first steps
+	}{
+		"a wrong value": {"null_key", []string{
+			"correct the row in its table", "then run", "or, if your application writes such rows on purpose, change the rule",
+		}},
+		"another reason": {"bad_value", []string{"change the rule", "or correct the row in its table, and run"}},
+	} {
+		p := problem.Problem{
+			ID: "a-1", Code: problem.PoisonRow, Reason: c.reason, Rows: problem.Rows{FirstIDs: []string{"7"}},
+			Steps: problem.Steps{problem.Do("change the rule"), problem.Run(problem.GiveUp, "run", "outbox-relay skip")},
+		}.WithFix(strings.Clone)
+		in := problemRun{Job: &Job{Request: Request{ID: p.ID}}, problem: p}
+
+		got := in.nextSteps(&openError{steps: p.Steps})
+		hasText := func(s problem.Step, text string) bool { return s.Text == text }
+		if !slices.EqualFunc(got[:min(len(got), len(c.want))], c.want, hasText) {
+			t.Errorf("%s: got %q, want %q first", name, got.Line(), c.want)
+		}
+	}
+}
