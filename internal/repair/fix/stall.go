@@ -128,8 +128,11 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 	planned := skippedCount(c)-skippedCount(before) <= waiting
 	for _, n := range newSkippedLists(before, c) {
 		if planned && slices.Equal(n.Reasons, []rowlist.Reason{"topic_skipped"}) {
-			err = errors.Join(err, pr.Relay.Dismiss(ctx, n.ID()))
-			pr.addDiscarded(n.Count())
+			dismissErr := pr.Relay.Dismiss(ctx, n.ID())
+			if dismissErr == nil {
+				pr.addDiscarded(n.Count())
+			}
+			err = errors.Join(err, dismissErr)
 		}
 	}
 	return cmp.Or(err, pr.reportStallRemainder(ctx, before, lossRisk{}))

@@ -94,3 +94,26 @@ func TestAStallThatChangesDuringItsFix(t *testing.T) {
 		"a new polled row":  {given{stalled("cb"), polling, grows}, givingUp, outcome{says: "more rows are now waiting"}},
 	})
 }
+
+func TestPolledRowsCountAsDiscardedOnlyOnceDismissed(t *testing.T) {
+	for name, c := range map[string]struct {
+		dismissFails bool
+		discarded    int64
+	}{
+		"dismissed":     {false, 2},
+		"not dismissed": {true, 0},
+	} {
+		given{stalled("bb"), polling}.try(t, givingUp, func(ctx context.Context, job *Job) {
+			st, _ := job.Relay.Status()
+			if c.dismissFails {
+				job.Relay = &unstored{world: job.Relay.(*trial).world}
+			}
+			pr := &problemRun{Job: job, status: st, problem: st.Problems[0]}
+
+			err := pr.giveUpPolledStall(ctx)
+			if (err != nil) != c.dismissFails || pr.discarded != c.discarded || pr.result.GaveUp == c.dismissFails {
+				t.Errorf("%s: discarded %d, gave up: %t, error: %v", name, pr.discarded, pr.result.GaveUp, err)
+			}
+		})
+	}
+}
