@@ -57,6 +57,9 @@ func (e *Error) Advice() Steps { return e.Steps }
 func From(code Code, err error) Problem {
 	p := Problem{Code: code, What: err.Error(), Locked: errors.Is(err, ErrLocked)}
 	p.Login, _ = errors.AsType[*FailedLogin](err)
+	if errors.As(err, new(interface{ Unwrap() []error })) {
+		p.What = strings.ReplaceAll(p.What, "\n", "; ") // errors.Join puts each error on a line of its own
+	}
 
 	for len(p.Steps) == 0 {
 		adviser, ok := errors.AsType[Adviser](err)
@@ -68,7 +71,7 @@ func From(code Code, err error) Problem {
 
 	// The Adviser's message may include the steps, and fmt.Errorf copies that message into every wrapping error. Remove
 	// the steps from What, so that they are not shown twice.
-	p.What = strings.Replace(p.What, "; "+p.Steps.Line(), "", 1)
+	p.What = strings.ReplaceAll(p.What, "; "+p.Steps.Line(), "")
 	return p
 }
 

@@ -120,3 +120,20 @@ func TestALockIsListedOnce(t *testing.T) {
 		t.Errorf("got %+v", list)
 	}
 }
+
+func TestJoinedErrorsBecomeOneLineWithOneCopyOfTheirSteps(t *testing.T) {
+	t.Parallel()
+	silent := func(broker string) error { return Wrap(errors.New(broker+" is silent"), Do("start it")) }
+	for _, c := range []struct {
+		err  error
+		want string
+	}{
+		{errors.Join(silent("a"), silent("b")), "a is silent; b is silent"},
+		{fmt.Errorf("loading: %w", errors.Join(silent("a"), errors.New("too late"))), "loading: a is silent; too late"},
+		{silent("a\nb"), "a\nb is silent"},
+	} {
+		if p := From(KafkaUnavailable, c.err); p.What != c.want || p.Steps.Line() != "start it" {
+			t.Errorf("got %q with the steps %q, want %q", p.What, p.Steps.Line(), c.want)
+		}
+	}
+}
