@@ -56,7 +56,7 @@ func (c *cluster) learn(meta *sarama.MetadataResponse) error {
 
 // replaced reports whether the bootstrap addresses all lead to another cluster now. It must follow disconnect.
 func (c *cluster) replaced(ctx context.Context) *conn.OtherClusterError {
-	err := c.at(ctx, c.o.Brokers[0], func(*sarama.Broker) error { return nil })
+	err := c.at(ctx, c.rotation.Current(c.o.Brokers), func(*sarama.Broker) error { return nil })
 	if err != nil {
 		c.rotation.Advance() // or the next request would wait for this address again
 	}

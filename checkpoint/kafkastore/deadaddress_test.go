@@ -40,7 +40,7 @@ func TestLoadDoesNotReturnToADeadBootstrapAddress(t *testing.T) {
 }
 
 // A standby's probe has 30 s for all of its steps, and each attempt at a frozen broker can take 10 s.
-func TestAProbeDoesNotReturnToAFrozenBootstrapAddress(t *testing.T) {
+func TestANewClientDoesNotReturnToAFrozenBootstrapAddress(t *testing.T) {
 	t.Parallel()
 	const frozen = "frozen.invalid:9092"
 	_, o := fake(t)
@@ -65,6 +65,14 @@ func TestAProbeDoesNotReturnToAFrozenBootstrapAddress(t *testing.T) {
 
 	for name, step := range map[string]func() bool{
 		"inspect": inspect,
+		"load": func() bool {
+			_, err := open(t, o).Load(t.Context())
+			return err == nil
+		},
+		"permissions": func() bool {
+			link, _ := conn.DialFirst(t.Context(), &o.Conn, time.Minute, nil)
+			return link != nil
+		},
 		"watch":   func() bool { return conn.StartWatch(t.Context(), o.Conn, []string{o.Topic}, time.Minute) != nil },
 	} {
 		dials.Store(0)

@@ -9,7 +9,6 @@ import (
 	"github.com/IBM/sarama"
 
 	"outbox-relay/checkpoint"
-	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/kafka/txn"
 )
 
@@ -34,7 +33,6 @@ func Inspect(ctx context.Context, o Options) (*Inspection, error) {
 	if err := o.complete(); err != nil {
 		return nil, err
 	}
-	o.Brokers = conn.ResponsiveFirst(o.Brokers)
 	c := newCluster(ctx, &o)
 	defer c.disconnect()
 	in := &Inspection{Exists: true}

@@ -17,7 +17,6 @@ var errNoBrokers = errors.New("the broker lists no brokers; it is probably still
 // write permission and connects to the topics' leaders, or to any advertised broker if none is known. It changes
 // nothing in the cluster and needs no callbacks. A missing topic is not an error. It blocks for the network.
 func Probe(ctx context.Context, o Options, topics []string) error {
-	o.Brokers = conn.ResponsiveFirst(o.Brokers)
 	s, err := o.clientSettings()
 	if err != nil {
 		return err

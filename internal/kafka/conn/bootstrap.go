@@ -9,7 +9,7 @@ import (
 // address does, it returns a nil link and the error of each address. ctx and read are as for Dial.
 func DialFirst(ctx context.Context, o *Options, read time.Duration, check func(*Link) error) (*Link, []error) {
 	var failures []error
-	for _, addr := range o.Bootstrap {
+	for _, addr := range ResponsiveFirst(o.Bootstrap) {
 		link, err := Dial(ctx, o, addr, read, nil)
 		if err != nil {
 			failures = append(failures, err)
