@@ -73,7 +73,7 @@ func TestANewClientDoesNotReturnToAFrozenBootstrapAddress(t *testing.T) {
 			link, _ := conn.DialFirst(t.Context(), &o.Conn, time.Minute, nil)
 			return link != nil
 		},
-		"watch":   func() bool { return conn.StartWatch(t.Context(), o.Conn, []string{o.Topic}, time.Minute) != nil },
+		"watch": func() bool { return conn.StartWatch(t.Context(), o.Conn, []string{o.Topic}, time.Minute) != nil },
 	} {
 		dials.Store(0)
 		if ok := step(); !ok || dials.Load() > 0 {
