@@ -22,16 +22,20 @@ import (
 // and commits 15 new transactions. Its GTID set looks right, but it would send only A:101-105, and never the new
 // A:91-100.
 //
-// So every connect checks the sample: the last transaction read, with its original commit time (r.gtids.location.Last
-// and Micros). Replication preserves that time, so a different time means that the GTID was reused. On the MySQL server
-// that generated the sample, the Reader's main binlog dump simply requests the sample again (sampleToResend and
-// compareSample). Another server might not send the sample first, so there reusedGTIDs fetches it beforehand with a
-// separate dump, called a probe. After a mismatch, further probes find the first GTID that was reused.
+// So every connect checks the sample, which is the last transaction read. Replication preserves a transaction's
+// original commit time, so a different time means that the GTID was reused. There are three kinds of check:
+//   - Resend: the Reader's main binlog dump requests the sample again (sampleToResend and compareSample). This requires
+//     the MySQL server that generated the sample, because another server might not send the sample first.
+//   - Probe: before the main dump, reusedGTIDs fetches the sample with a separate dump, called a probe. After a
+//     mismatch in either kind of check, further probes find the first GTID that was reused.
+//   - No sample (!hasSample()): reusedSincePositionTime probes for GTIDs of the position that committed after a
+//     recorded time of the server's clock. It finds nothing if no time was recorded for this position on this server.
 //
 // The functions decide by these values:
 //   - r.gtids.seen is the position, which contains every transaction that has been read.
 //   - s.Executed and s.Purged are the gtid_executed and gtid_purged of the server to which the Reader is connecting.
-//   - r.gtids.sample is set from the request of the main dump until that dump has resent the sample.
+//   - r.gtids.location is a Place, whose fields Last and Micros are the sample's GTID and commit time.
+//   - r.gtids.sample is a copy of that Place, which is set only while the main dump has yet to resend the sample.
 //   - r.gtids.mustProbeReuse demands a probe even where the main dump could check the sample. It is set if the resent
 //     sample differed, or if no main dump will follow, for example because the Reader is about to halt at a gap.
 
@@ -102,7 +106,8 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 		return reused, nil
 	}
 
-	// Check the sample itself. differs stays false if the server cannot supply a commit time for the sample.
+	// Probe the sample itself. If the server cannot supply the sample's commit time, differs stays false and the search
+	// below still runs, because a later time on any other GTID also shows reuse.
 	own, others := possiblyReusedRanges(s, r.gtids.seen, last)
 	probe := commitTimeProbe{ctx: ctx, login: c.login(), server: s, gtids: own}
 	differs := false
@@ -114,7 +119,8 @@ func (r *Reader) reusedGTIDs(ctx context.Context, c *Conn, s *Server, report *se
 		differs = micros != 0
 	}
 	// MySQL 5.7 and MariaDB log whole seconds, so a transaction in the same second as the sample may be a new one too. If
-	// the sample was replaced, move the limit back to include that second.
+	// the sample was replaced, move the limit back to include that second. location is a copy, so the Reader's sample
+	// keeps its time.
 	if differs && location.Micros%1e6 == 0 {
 		location.Micros--
 	}
@@ -188,12 +194,13 @@ type commitTimeProbe struct {
 	server *Server
 	gtids  gtid.Range // the transactions that may be probed, all of one sequence; zero for none
 	// If a number does not exist, MariaDB sends the next transaction instead. onlyInRange ignores that transaction if it
-	// lies beyond gtids.
+	// lies beyond gtids. reusedGTIDs leaves the field false, and so accepts the next transaction's time.
 	onlyInRange bool
 }
 
 // firstCommittedAfter returns the number of the first transaction in p.gtids that committed after micros, or 0 if there
-// is none. Its binary search starts with the last transaction, so it ends at once if that one is not later.
+// is none. The binary search assumes that commit times rise with the numbers, and treats an unknown time as not later.
+// It starts with the last transaction, so it ends at once if that one is not later.
 func (p *commitTimeProbe) firstCommittedAfter(micros int64) (int64, error) {
 	first := int64(0)
 	for low, high, n := max(p.gtids.First, 1), p.gtids.Last, p.gtids.Last; low <= high; n = low + (high-low)/2 {
@@ -225,6 +232,8 @@ func (p *commitTimeProbe) commitTimeNear(n int64) (micros int64, err error) {
 func (p *commitTimeProbe) commitTime(n int64) (int64, error) {
 	id := gtid.GTID{UUID: p.gtids.UUID, Tag: p.gtids.Tag, Number: n}
 	if id.UUID.Kind() == gtid.KindMariaDB {
+		// number is the transaction that the server sent. Both values are 0 unless this server generated id, because a
+		// MariaDB replica logs its own times.
 		number, micros, err := mariaDBCommitTime(p.ctx, p.login, p.server, id)
 		if p.onlyInRange && number > p.gtids.Last {
 			micros = 0
@@ -280,9 +289,10 @@ func (p *commitTimeProbe) padding(id gtid.GTID) *gtid.Set {
 // readCommitTime returns the commit time of id from a dump whose first transaction, apart from the padding, should be
 // id. It returns 0 if another transaction comes first, or if the time is not usable.
 //
-// origin is true if the dump is from the server that generated id, where the time is always usable. On any other
-// server, the transaction's body must be inspected too. Each server logs its own time for a view change of Group
-// Replication and for an injected empty transaction, so their times cannot be compared.
+// origin is true if the dump is from the server that generated id. The time is then always usable, and commitTimeOf
+// falls back to the event's timestamp if the server logs no commit time. Any other server must have logged the original
+// commit time, and the transaction's body must be inspected too. Each server logs its own time for a view change of
+// Group Replication and for an injected empty transaction, so their times cannot be compared.
 func readCommitTime(stream *wire.Packets, id gtid.GTID, padding *gtid.Set, origin bool) (micros int64, err error) {
 	var ev wire.Event
 	var head event.GTID

@@ -71,6 +71,7 @@ func (s *pendingSummary) merge(more pendingSummary) {
 	s.count += more.count
 	s.unpublishable += more.unpublishable
 	s.parksKeys = s.parksKeys || more.parksKeys
+	// Clip makes append copy the slice, because copies of a summary share its array.
 	s.examples = append(slices.Clip(s.examples), more.examples[:min(len(more.examples), maxExamples-len(s.examples))]...)
 
 	for _, reason := range more.reasons {
@@ -95,7 +96,11 @@ func summaryOf(e *deadletter.Entry) pendingSummary {
 	return s
 }
 
-// partitionCount summarizes the pending dead letters in the part of a partition that has been read.
+// partitionCount summarizes the pending dead letters in the part of a partition that has been read. Its field rows
+// hides the field of the same name in pendingSummary, which is unused here.
+//
+// A pendingRows lists the ids of the first maxListedRows rows, and counts all rows by table. Its method expiredRows
+// returns the rows that it has but that its argument lacks.
 type partitionCount struct {
 	pendingSummary
 
@@ -108,6 +113,12 @@ type partitionCount struct {
 
 // Backlog reports a relay's pending dead letters as problems, and exports their number and age as metrics. The metrics
 // of a topic are absent while the topic cannot be read. Backlog implements relay.DeadLetterBacklog.
+//
+// There are two ways to count. Both store their results in forMetrics and lastKnown, whose maps are replaced and never
+// modified, so readers need no lock.
+//   - Run keeps its partitionCounts in a local variable from one count to the next. So only Run can notice that dead
+//     letters have expired, and only Run sets counted.
+//   - Recount starts from empty partitionCounts and discards them afterwards. It does not affect those of Run.
 type Backlog struct {
 	Kafka kafka.Options
 	Relay string // the relay's name
@@ -174,7 +185,8 @@ func (b *Backlog) Added(topic string) {
 // that were written before Run began.
 func (b *Backlog) Counted() bool { return b.counted.Load() }
 
-// Reasons returns the reasons for which the rows in the last count became dead letters.
+// Reasons returns the reasons for which the rows in the last count became dead letters. A reason that occurs in several
+// topics is repeated.
 func (b *Backlog) Reasons() (reasons []string) {
 	if lastKnown := b.lastKnown.Load(); lastKnown != nil {
 		for _, topic := range *lastKnown {
@@ -219,6 +231,7 @@ func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration
 			counts = b.findTopics(ctx)
 		}
 
+		// If the topics are still unknown, counts is nil. The call then reads nothing and returns no error.
 		count, err := b.countAllTopics(ctx, counts)
 		if err != nil && !failing && ctx.Err() == nil {
 			b.Logger.Warn("cannot count the waiting dead letters; retrying", "err", err.Error())
@@ -241,8 +254,9 @@ func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration
 			wait = shortInterval
 		}
 
-		// Pause in proportion to the duration of the count; a new dead letter does not shorten this pause. The first count is
-		// exempt, because it has read the whole topics and later counts read only the new messages.
+		// The time until the next count has two parts. First comes a pause in proportion to the duration of the count, which
+		// a new dead letter does not shorten. sleepUntilAdded then sleeps for whatever remains of wait. The first count has
+		// no pause, because it has read the whole topics and later counts read only the new messages.
 		if first {
 			first = false
 			continue
@@ -389,13 +403,14 @@ func (b *Backlog) countPartition(
 	ctx context.Context, client *kafka.Letters, progress *deadletter.Progress,
 	partition int32, committed kafka.Place, pc *partitionCount,
 ) error {
-	// found and rows describe the pending dead letters that this call reads. seenBefore is the part of rows that is not
-	// newer than the dead letters in pc. Expired rows are found by comparing pc with seenBefore, and not with rows,
-	// because rows beyond maxListedRows are only counted, so a new dead letter could hide an expired one.
+	// found and rows describe the pending dead letters that this call reads. seenBefore is the part of rows whose offsets
+	// and timestamps are not later than those in pc. Expired rows are found by comparing pc with seenBefore, and not with
+	// rows, because rows beyond maxListedRows are only counted, so a new dead letter could hide an expired one.
 	var found pendingSummary
-	var rows, seenBefore pendingRows // seenBefore has those of rows that the previous count may have included
+	var rows, seenBefore pendingRows
 	cursor := pc.cursor
 	restarted, err := client.Follow(ctx, partition, committed, &cursor, func(message kafka.Letter) error {
+		// Classify returns nil if the message is not a dead letter of this relay.
 		if e := progress.Classify(message); e != nil && e.State.IsPending() {
 			found.merge(summaryOf(e))
 			rows.add(e)
@@ -411,7 +426,8 @@ func (b *Backlog) countPartition(
 
 	if restarted {
 		// If no command has stored new states, a pending dead letter can only have disappeared because Kafka deleted it. A
-		// negative offset means that the group has stored nothing.
+		// negative offset means that the group has stored nothing. After new states, nothing is reported, because this count
+		// does not tell an expired dead letter from a resolved one.
 		if committed == pc.committed || committed.Offset < 0 {
 			b.reportExpired(pc.rows.expiredRows(seenBefore))
 		}

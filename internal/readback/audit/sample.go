@@ -29,10 +29,15 @@ import (
 //  2. While the pass reads the binlog, matchInsert records the key of each INSERT.
 //  3. completeSample pairs the keys with the INSERTs. If key 4000 has no INSERT, it reads that row in full.
 //
-// A tableWalk w reads the new rows of one table in the order of w.column, which is an AUTO_INCREMENT id or else the
-// creation time. The table's cursor w.from says how far earlier passes came: w.from.After is the greatest value that
-// the column had at the last pass. w.from is nil if there is nothing to read. The walk ends at the value w.last. A walk
-// by id first reads the id gaps of earlier passes again, because a row may have been committed there since.
+// Sampling saves only reads of the table: a key-only row is still compared with Kafka, through its INSERT. A pass whose
+// p.sample is nil reads every row in full (see newSample).
+//
+// A tableWalk w reads the new rows of one table in the order of w.column, from the cursor w.from up to the value
+// w.last. w.from.After is the greatest value that the column had at the last pass. w.from is nil if there is nothing to
+// read. There are two kinds of walk:
+//   - A walk by id (w.isAutoIncrement) follows an AUTO_INCREMENT column. It first reads the id gaps of earlier passes
+//     again, because a row may have been committed there since. It collects the ids that have no row in w.idGaps.
+//   - A walk by time follows the creation time. Several rows can have the same time, so its keys need more columns.
 //
 // p.previous is the audit's progress at the start of the pass, and p.previous.Position is its place in the binlog.
 // p.window is the comparison with Kafka, to which p.addTableRow adds a row.
@@ -51,6 +56,9 @@ const (
 var errSampleComplete = errors.New("the sample is complete")
 
 // sample tracks the rows of a pass of which only the keys were read. It is nil if the pass reads all rows in full.
+//
+// Keys and INSERTs are paired by their 64-bit hashes alone. A key is matched if it was listed exactly once and has at
+// least one INSERT. Every other listed key is unmatched, and an INSERT whose key was not listed is ignored.
 type sample struct {
 	keyScans    []*keyScan        // one for each table that has rows beyond its sample
 	keys        *prefilter.Filter // pairs the listed keys (added as Row) with the INSERTs (added as Record)
@@ -103,10 +111,12 @@ func (s *sample) keyOnlyCount() int64 {
 	return s.keyOnlyRows
 }
 
-// compareValues orders two ids or two times that are in MySQL's text form. A shorter number is the smaller one.
+// compareValues orders two ids or two times that are in MySQL's text form. Ids are not negative, so the shorter one is
+// smaller. The times of one column have equal lengths, and sort as text.
 func compareValues(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
-// readSampled adds the first new rows of a table to the comparison, and lists the keys of the remaining rows.
+// readSampled adds the first new rows of a table to the comparison, and lists the keys of the remaining rows. If the
+// pass does not sample, or the walk ends within the sample, it adds all rows and lists no keys.
 func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Scan) error {
 	s := p.sample
 	if s == nil || w.from == nil {
@@ -205,6 +215,7 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 			}
 			data = append(data[:2], cells[0]...)
 			if err := s.keys.Add(prefilter.Row, k.digest(cells), data); err != nil {
+				// The table is not at fault, so fail the pass instead of excluding the table.
 				return comparisonError{err}
 			}
 		}
@@ -225,9 +236,9 @@ func (k *keyScan) digest(key [][]byte) (d prefilter.Digest) {
 	return d
 }
 
-// matchInsert records the key of an INSERT, to be paired with the listed keys. It reports whether the INSERT comes
-// after its table's sample, in which case the row was not read in full. It returns false for a row that is not from the
-// binlog.
+// matchInsert records the key of an INSERT, to be paired with the listed keys. isKeyOnly is true if the INSERT comes
+// after its table's sample. The caller then tells the comparison that the INSERT comes without its table's row. For an
+// INSERT that is not key-only, and for a row that is not from the binlog, matchInsert records nothing.
 func (p *pass) matchInsert(row *outboxread.Row) (isKeyOnly bool, _ error) {
 	s := p.sample
 	if s == nil || len(s.keyScans) == 0 || !row.FromBinlog {
@@ -315,6 +326,7 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 
 	var connCache outboxread.ConnCache
 	defer connCache.Close()
+	// If a table cannot be read, eachWalk may exclude that table from the pass and continue with the others.
 	err = p.eachWalk(ctx, func(w *tableWalk) error {
 		i := slices.IndexFunc(s.keyScans, func(k *keyScan) bool { return k.tableWalk == w })
 		if i < 0 || len(s.keyScans[i].unmatched) == 0 {
@@ -333,6 +345,7 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 			}
 			return p.addTableRow(row)
 		})
+		// A value that cannot be decoded would fail every retry, so the rows are reported as unknown instead.
 		return p.tolerateMalformed(w, err)
 	})
 	return found, err

@@ -12,12 +12,17 @@ import (
 // their content hashes. A group that has one row and only equal records counts as delivered. All other groups go on to
 // the full comparison in join.go.
 //
-// The shortcut must never change a result. It takes a row only if the full comparison would call the row delivered, and
-// if no other row could use the row's records.
+// The shortcut must never change a result. A row may count as delivered here only if the full comparison would agree,
+// and if no other row could use the row's records. So whenever the filter declines a row or a record, it also sends the
+// affected groups to the full comparison (forceFullComparison).
 //
-// The Window offers each row (offerRow), then each record (offerRecord), and then calls forwardUnmatched. "Taken" means
+// The Window offers all rows (offerRow), then all records (offerRecord), and then calls forwardUnmatched. "Taken" means
 // only that the prefilter stores the item. If the item's group does not match, forwardUnmatched hands its rows and
-// records to the full comparison after all.
+// records to the full comparison after all. A group of only taken records is dropped, because no row can use them.
+//
+// The filter works in two modes:
+//   - In binlog mode (d.Rows.Binlog != nil), the audit normally reads a row twice, from its table and as an INSERT.
+//   - In poll mode (d.Rows.Binlog == nil), the audit reads a row only from its table.
 //
 // Both rows and records are of the type entry. The filter decides by these fields:
 //   - identity is the hash that forms the groups, and content is the hash of the topic, key, value and headers.
@@ -25,7 +30,8 @@ import (
 //     entry has an id to group by, and hasUniqueID that the id alone identifies the row.
 //   - packedAlternatives has a row's further expected records, and is empty if the row has only one.
 //   - owner is the hash of a table and a primary key, which ties a record to one row. A record gets its owner from its
-//     position header. owner is 0 if the entry is matched without it (see ownerOf).
+//     position header. owner is 0 if the entry is matched by its id instead, for example if the id is unique or if the
+//     entry has the row's id in binlog mode (see ownerOf).
 
 // harmlessFacts is the packed set of flags that cannot change the status of a row that has an equal record. A row with
 // any other flag needs the full comparison.
@@ -59,16 +65,18 @@ func newDigestFilter(q *runParams, topics *topicSet) *digestFilter {
 }
 
 // offerRow reports whether the filter has taken a row. If not, the caller must add the row to the full comparison. pair
-// is the hash that a table's row shares with its INSERT. d may be nil.
+// is the hash that a table's row shares with its INSERT. It differs from e.identity, which a row shares with its
+// records. d may be nil.
 func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 	if d == nil {
 		return false, nil
 	}
 
-	// side tells the prefilter whether the row comes once or twice. In binlog mode the audit normally reads a row twice,
-	// from its table (TableRow) and from the binlog (Insert), and the group matches only if it has both. A row comes only
-	// once (Row) in poll mode, where Rows.Binlog is nil. An INSERT also comes alone if no row of its table was offered, or
-	// if the audit does not add this row from the table (insertHasNoRow).
+	// side tells the prefilter whether the row comes once or twice:
+	//   - TableRow and Insert are the two versions of a row in binlog mode. A group matches only if it has both, with the
+	//     same pair hash. A missing version therefore only costs a full comparison.
+	//   - Row is a row that comes once, as every row does in poll mode. An INSERT comes alone if no row of its table has
+	//     been offered, or if the audit has read only the key of this row from the table (insertHasNoRow).
 	side := prefilter.Row
 	switch {
 	case d.Rows.Binlog == nil:
@@ -101,6 +109,8 @@ func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 
 // offerRecord reports whether the filter has taken a record. If not, the caller must add the record to the full
 // comparison. The filter never takes a dead letter, which sends its whole group to the full comparison. d may be nil.
+//
+// If the filter has taken no row, no group can match, so it takes no records either.
 func (d *digestFilter) offerRecord(e *entry) (taken bool, err error) {
 	if d == nil || !d.hasRows {
 		return false, nil
@@ -125,7 +135,8 @@ func (d *digestFilter) offerRecord(e *entry) (taken bool, err error) {
 	return false, d.forceFullComparison(e)
 }
 
-// add stores an entry in the prefilter, and reports false if the entry is too large for that.
+// add stores an entry in the prefilter, and reports false if the entry is too large for that. The whole entry is
+// encoded, so that forwardUnmatched can restore it for the full comparison.
 func (d *digestFilter) add(side prefilter.Side, e *entry, pair uint64) (taken bool, err error) {
 	if d.buf = e.encode(d.buf[:0]); len(d.buf) > prefilter.MaxData {
 		return false, nil
@@ -148,6 +159,7 @@ func (d *digestFilter) forwardUnmatched(ctx context.Context, to *entryStore) (cl
 	var e entry
 	return d.prefilter.Match(ctx, func(digest prefilter.Digest, data []byte) error {
 		if e.decode(data); e.isRow() {
+			// digest.Row is the pair hash, by which the store merges a table's row with its INSERT.
 			return to.forwardRow(ctx, &e, digest.Row)
 		}
 		return to.add(ctx, &e)

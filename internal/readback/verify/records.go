@@ -16,6 +16,16 @@ import (
 // offsets. Each message that is read is reduced to an entry, which holds hashes of the record instead of its payload.
 // Entries that cannot match any selected row are dropped at once, because a topic may have far more records than there
 // are rows. The other entries go to the entryStore, where they are later matched with the rows.
+//
+// Three kinds of comparison change how a message is treated, compared with a plain verify:
+//   - The audit (r.window != nil) first offers each entry to its prefilter, which settles rows with identical records.
+//   - A comparison with Debezium (r.request.Debezium) ignores the relay's own records.
+//   - A search (r.request.StopsAtFirstRecord) ends once each row has a record, so it tracks which records were found.
+//
+// r.topics.list has the comparison's topics, and a topic's number is its index there. The topic with the empty name is
+// a placeholder for rows without a valid topic, and has no partitions. r.topics.eachAllowed runs a step for each topic,
+// and returns the topics for which the step succeeded. Any error ends the comparison, with one exception: if Kafka
+// denies access to a topic that the comparison can do without, the topic is left out and keeps the error in deniedErr.
 
 // recordReader reads ranges of offsets, and adds the records and dead letters that may match a row to the store.
 type recordReader struct {
@@ -34,7 +44,9 @@ type recordReader struct {
 // for all of the topics. For compacted topics it then also reads the records that have arrived meanwhile, since those
 // may have replaced the records of the rows.
 //
-// The chooser sets two offsets for each partition: recentFrom, where this read begins, and end, before which it stops.
+// ranges receives all readable topics, and returns a chooser, which gives the partitions of one topic. Each partition
+// has two offsets: recentFrom, where this read begins, and end, before which it stops. A comparison without rows reads
+// nothing.
 func (r *recordReader) readTopics(ctx context.Context, ranges func([]*topic) rangeChooser) error {
 	topics, err := r.chooseRanges(ctx, ranges)
 	if err != nil || r.store.rowCount == 0 {
@@ -90,6 +102,8 @@ func (r *recordReader) describeTopics(ctx context.Context) ([]*topic, error) {
 		t.deniedErr = nil
 		if t.holdsDeadLetters {
 			t.Partitions, err = r.Cluster.Partitions(ctx, t.name)
+			// The states must be read before any end offsets are chosen. Otherwise a dead letter could count as redriven while
+			// its new record lies beyond the offsets that are read.
 			r.poisonRows.loadDeadLetterStates(ctx, t)
 		} else if t.name != "" {
 			t.Topic, err = described(t.name)
@@ -98,7 +112,8 @@ func (r *recordReader) describeTopics(ctx context.Context) ([]*topic, error) {
 	})
 }
 
-// readRanges reads, from each partition of the topics, the offsets that part returns for that partition.
+// readRanges reads, from each partition of the topics, the offsets that part returns for that partition. It adds those
+// offsets to the partition's offsetsRead, including any that an open Kafka transaction has hidden.
 func (r *recordReader) readRanges(ctx context.Context, topics []*topic, part func(partition) kafkaread.Range) error {
 	r.Progress.Begin("reading " + quote.Count(len(topics), "topic"))
 
@@ -107,6 +122,7 @@ func (r *recordReader) readRanges(ctx context.Context, topics []*topic, part fun
 		adders[t.name] = r.recordAdder(ctx, r.topics.index[t.name])
 		for n, p := range t.partitions {
 			offsets := part(p)
+			// The read counts there the offsets that yield no message: transaction markers and aborted records.
 			offsets.Unseen = &t.partitions[n].markersAndAborted
 			ranges[t.name] = append(ranges[t.name], offsets)
 		}
@@ -204,8 +220,10 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		t.trackOtherPublisher(&e)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis,
 			recordLocation{topic, n, m.Offset}
-		// r.window is set only in the audit, which does not use this flag.
+		// wasPublishedByRelay means that the record is not from a replay or a repair. The audit does not use this flag.
 		e.record |= factIf(wasPublishedByRelay, r.window == nil && !isReplayed(&rec))
+		// This may set the entry's owner. It may also change e.kind to kindOtherSource, if the record belongs to another
+		// source or to a row that is not being compared. So the tests below use e.kind, and not what.
 		r.identifier.identifyRecord(&e, &rec)
 		// Some row seems older than the relay's first snapshot. An even older record from the binlog would show that a relay
 		// was already running then, so keep the time of the earliest such record.
@@ -213,13 +231,14 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			t.trackFirstBinlogRecord(&rec)
 		}
 
-		// Drop the record unless it may match a row or, in a compacted topic, may have replaced a row's record.
+		// Drop the record unless it may have a row's content or identity (mayMatch), or is in a compacted topic and may have
+		// a row's key (mayReplace). mayMatch must come first, because only mayMatch allows for a full filter.
 		needed := t.holdsDeadLetters || r.store.filter.mayMatch(&e) || t.Compacted && r.store.filter.mayReplace(&e)
 		if !needed {
 			return nil
 		}
 
-		// With StopsAtFirstRecord, reading ends once each row has a record, so note that this record was found.
+		// Tell a search that this record was found.
 		if r.request.StopsAtFirstRecord && e.kind == kindRecord {
 			r.store.targets.markFound(&e)
 		}
@@ -237,8 +256,8 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			e.millis = 0
 		}
 
-		// r.store.digests is the prefilter, which matches identical rows and records without sorting their entries. Outside
-		// the audit it is nil, and takes nothing.
+		// r.store.digests is the audit's prefilter. It exists only for a Window's first comparison, and is otherwise nil and
+		// takes nothing.
 		if taken, err := r.store.digests.offerRecord(&e); taken || err != nil {
 			return err
 		}

@@ -18,7 +18,14 @@ import (
 // compares the rows with Kafka, marks or deletes the delivered rows, and publishes the others only if it is given the
 // problem's id. The relay does not notice all leftover rows, so Job.Run also calls findLeftoverProblems.
 //
-// Job is one run of the fix command, and problemRun is its work on one problem. The deletion is in leftovers.go.
+// The command has three forms, which differ in what happens to the rows that are missing from Kafka:
+//   - Plain "fix" leaves the rows pending, because they may have been left out on purpose.
+//   - "fix ID" publishes the rows. This is the only form in which pr.isCleanupOnly() is false.
+//   - "fix ID --give-up" deletes the rows if their rule has action: delete. pr.GiveUp is the flag, while
+//     pr.result.GaveUp means that this run has gone ahead with discarding rows.
+//
+// Job is one run of the fix command, and problemRun is its work on one problem. pr.status is the relay's status as last
+// fetched. The deletion is in leftovers.go.
 
 // shouldFindLeftovers reports whether this run should search the tables for leftover rows. selected has the problems
 // that the relay lists, or only the problem with the operator's id (j.ID) if an id was given.
@@ -53,20 +60,18 @@ func (j *Job) findLeftoverProblems(ctx context.Context) ([]problem.Problem, erro
 	return problem.List(j.Config.Name, found), nil
 }
 
-// resolvePendingRows resolves rows_pending by marking or deleting the pending rows that are in Kafka. What happens to
-// the rows that are missing from Kafka depends on the command:
-//   - "fix" leaves the rows pending, because they may have been left out on purpose.
-//   - "fix ID" publishes the rows. This is the only case in which isCleanupOnly is false.
-//   - "fix ID --give-up" deletes the rows if their rule has action: delete. pr.GiveUp is the flag, while
-//     pr.result.GaveUp means that this run has gone ahead with discarding rows.
+// resolvePendingRows resolves rows_pending by marking or deleting the pending rows that are in Kafka. It returns nil if
+// the problem is resolved. The errors from staysOpen, including errDryRun, are not failures: they tell the operator why
+// the problem stays open and which steps remain.
 func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	table, err := router.ParseTableName(pr.problem.Rows.Table)
 	if err != nil {
 		return err
 	}
 
-	// Plan, confirm, publish and verify. This also marks the delivered rows. If isCleanupOnly is true, nothing is
-	// published. Otherwise, Strict makes a row count as missing even if the relay has left it out on purpose.
+	// publishAndVerify compares the unmarked rows with Kafka, and marks the delivered rows. For "fix ID" it first
+	// publishes the missing rows, once the operator has confirmed the plan. Strict then makes a row count as missing even
+	// if the relay has left it out on purpose.
 	q := verify.Request{Selection: outboxread.Selection{Table: table}, From: verify.FromTable}
 	q.OnlyUnmarked, q.Strict = true, !pr.isCleanupOnly()
 
@@ -75,7 +80,8 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 		return err
 	}
 
-	// Delete the delivered rows, or all leftover rows with --give-up.
+	// Delete the delivered rows, or all leftover rows with --give-up. left describes the rows that are due for deletion
+	// but remain. It is empty in poll mode and without a rule with action: delete, even if rows are still pending.
 	left, err := pr.deleteLeftovers(ctx, table, pr.GiveUp)
 	switch {
 	case err != nil:
@@ -88,7 +94,8 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 		return errDryRun
 	}
 
-	// Close. This problem cannot be dismissed. It disappears when the table has no leftover rows, so check that.
+	// Every row is accounted for, but that does not close the problem, and neither would a dismissal. The problem
+	// disappears only when the table has no leftover rows, so check that.
 	if stays, err := pr.verifyStillPending(ctx); err != nil || !stays {
 		return err
 	}
@@ -107,11 +114,11 @@ func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 func (pr *problemRun) pendingSteps(
 	found *verify.Report, left verify.RemainingRows, publish string,
 ) (steps problem.Steps) {
-	// fix never publishes rows that may be older than the relay's first start. If all absent rows are that old, running
-	// fix with the id would not help.
+	// absent counts the rows that are neither in Kafka nor on their way there. fix never publishes rows that may be older
+	// than the relay's first start (MayPredateRelay). If all absent rows are that old, "fix ID" would not help.
 	absent := found.Rows - found.Counts[verify.Delivered] - found.Counts[verify.InFlight]
 	onlyInherited := found.MayPredateRelay > 0 && found.MayPredateRelay == absent
-	// Offer to publish only if this run was not allowed to (isCleanupOnly), and the operator has not discarded the rows.
+	// Offer "fix ID" only if this run had another form, and the operator has not discarded the rows.
 	if pr.isCleanupOnly() && !pr.result.GaveUp && !onlyInherited {
 		steps = append(steps, pr.fixStep(problem.Publish, publish, ""))
 	}
@@ -133,7 +140,8 @@ func (pr *problemRun) pendingSteps(
 	return append(steps, problem.Do(unneeded+"mark or delete them; see docs/run/cleanup.md"))
 }
 
-// verifyStillPending reports whether the problem's table still has leftover rows.
+// verifyStillPending reports whether the problem's table still has leftover rows. The result means nothing if there is
+// an error. It may update pr.status, and set pr.followUp to another problem that the operator must be told about.
 func (pr *problemRun) verifyStillPending(ctx context.Context) (bool, error) {
 	same := func(p problem.Problem) bool { return p.ID == pr.problem.ID }
 	// If the relay does not list the problem, fix has found it by searching the tables, and has to search again.
@@ -142,7 +150,8 @@ func (pr *problemRun) verifyStillPending(ctx context.Context) (bool, error) {
 		return slices.ContainsFunc(left, same), err
 	}
 
-	// Make the relay count the pending rows again now, and see whether it still lists the problem.
+	// Make the relay count the pending rows again now, and see whether it still lists the problem. Recount ignores its
+	// errors, so after a failed count the problem simply stays listed.
 	Recount(ctx, pr.Relay, problem.RowsPending)
 	err := pr.refreshStatus(ctx)
 	_, listed := findProblem(pr.status, same)

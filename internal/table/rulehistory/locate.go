@@ -15,9 +15,13 @@ import (
 // file compares a row with the boundaries in a History: the end of each rule Period, each Start at which tables got
 // their rules, and the Move to another Kafka cluster. TableHistory.Locate is the entry point.
 //
-// An INSERT from the binlog has a GTID, which gives an exact result. A row from a table has at most a time and an id,
-// so the result can be "either side". For example, if the rules changed at 12:00 while the relay had only published up
-// to 11:50, a row with the time 11:55 may belong to the old period or to the new period.
+// There are two kinds of row. An INSERT from the binlog (row.FromBinlog) has a GTID, which gives an exact result. A row
+// from a table has at most a time and an id, so the result can be "either side". For example, if the rules changed at
+// 12:00 while the relay had only published up to 11:50, a row with the time 11:55 may belong to the old period or to
+// the new period.
+//
+// Three functions return the side of a boundary, and each builds on the previous one. sideAt uses only a time. sideOf
+// prefers the GTID. sideInTable, which applies only to a Start, also uses the contents of the row's table.
 //
 // The functions decide by these fields of a Boundary. All times are in Unix milliseconds.
 //   - Position has the transactions before the boundary. It may be nil, as in poll mode. Begun lists the transactions
@@ -61,7 +65,8 @@ type Row struct {
 	}
 }
 
-// PeriodSet is a set of rule periods. Bit i stands for History.Periods[i].
+// PeriodSet is a set of rule periods. Bit i stands for History.Periods[i]. A history has at most maxPeriods periods, so
+// all of them fit.
 type PeriodSet uint64
 
 // Coverage says whether the history shows how a row had to be published, and if not, why not.
@@ -89,14 +94,15 @@ const (
 type RowLocation struct {
 	Coverage Coverage
 	// CoverageIsCertain is set if Coverage is based on a binlog position or an AUTO_INCREMENT value, and not only on the
-	// row's time column.
+	// row's time column. It is never set for Recorded or AroundStart.
 	CoverageIsCertain bool
 	// MayPredateStart is set unless the row is certainly newer than the first start of its table. This differs from
 	// Coverage: a row that was pending when a poller started predates the start, but is Recorded, because the relay had to
 	// publish it.
 	MayPredateStart bool
-	// ExpectedPeriods are the periods in which the relay may have read the row, and in which the table had rules. The set
-	// may be empty.
+	// ExpectedPeriods are the periods in which the relay may have read the row, and in which the table had rules. If there
+	// is no such period, the set has the next period in which the table had rules, whose snapshot may have read the row.
+	// It is empty if there is none of those either.
 	ExpectedPeriods PeriodSet
 	// PossiblePeriods are the periods whose rules may explain a record of the row. They are the row's own periods, all
 	// later periods, in which a replay may have published the row again, and the earlier periods that would apply if the
@@ -151,10 +157,10 @@ func (b *Boundary) sideAt(millis int64) boundarySide {
 	return eitherSide
 }
 
-// locate returns the side of a start on which a row is. Unlike sideOf, it also uses what the start has recorded about
-// the contents of the row's table. The result "after" means that publishing the row was the relay's job from this start
-// on. certain is true if a binlog position or an AUTO_INCREMENT value supports the result. The callers ignore certain
-// if the result is "after".
+// sideInTable returns the side of a start on which a row is. Unlike sideOf, it also uses what the start has recorded
+// about the contents of the row's table. The result "after" means that publishing the row was the relay's job from this
+// start on, even if the row was written earlier. certain is true if a binlog position or an AUTO_INCREMENT value
+// supports the result. The callers ignore certain if the result is "after".
 //
 // For example, a poller started when the table had the ids 1 to 100, of which 90 to 100 were pending. Row 101 is after
 // the start, and row 50 is before it unless its time is later than the start. Row 95 is after the start if the row is
@@ -266,7 +272,8 @@ func (t *TableHistory) Locate(row *Row) (p RowLocation) {
 		if rowSide != after && !isBefore {
 			p.ExpectedPeriods |= 1 << i
 		}
-		// A period that ended before the row is still possible if a wrong time zone could explain the difference.
+		// A period that ended before the row is still possible if a wrong time zone could explain the difference. End is not
+		// nil if rowSide is after.
 		if rowSide != after || row.WrittenMillis <= period.End.At+maxZoneDiffMillis {
 			p.PossiblePeriods |= 1 << i
 		}
@@ -280,7 +287,9 @@ func (t *TableHistory) Locate(row *Row) (p RowLocation) {
 	// If the table had no rules at the time of the row, a snapshot may have read the row when the table next got rules.
 	// The expected period is then the first later period in which the table had rules.
 	if !watched {
-		// Subtracting 1 sets all bits below the first expected period, so the mask removes the periods before it.
+		// ExpectedPeriods is not empty here, because no row is after the current period. Subtracting 1 sets all bits below
+		// the first expected period, so the mask removes the periods before it. The mask also has the other expected periods,
+		// but none of those is watched.
 		later := t.watchedPeriods &^ (p.ExpectedPeriods - 1)
 		p.ExpectedPeriods = later & -later // keeps only the lowest bit
 	}
@@ -319,9 +328,10 @@ func (t *TableHistory) coverageOf(row *Row, watched bool) (_ Coverage, certain b
 // coverageByStarts returns the Coverage that follows from the table's starts alone. A table has several starts if its
 // rules were removed and later added again.
 //
-// The oldest start that applies to the row decides. Once the first two cases of the switch have taken the rows that are
-// after the start, the row is or may be older than the start. The result then depends on whether the relay published
-// older rows: with a snapshot, or before it kept a history (RanWithoutHistory).
+// The oldest start that applies to the row decides. A row that is after that start is Recorded. For a row that is or
+// may be older, the result depends on whether the relay published older rows: with a snapshot, or before it kept a
+// history (RanWithoutHistory). If no start applies, the result is also Recorded: the history shows that the table had
+// no rules for the row.
 func (t *TableHistory) coverageByStarts(row *Row, watched bool) (_ Coverage, certain bool) {
 	for _, s := range t.starts {
 		rowSide, certain := s.locate(t.name, row)
@@ -332,6 +342,7 @@ func (t *TableHistory) coverageByStarts(row *Row, watched bool) (_ Coverage, cer
 			// A row that is still in its table was also there when the snapshot ran, so the snapshot has published it.
 			return Recorded, false
 		case s.snapshot:
+			// This is an INSERT, whose row may have been deleted before the snapshot ran.
 			return BeforeSnapshot, certain
 		case s.RanWithoutHistory:
 			return BeforeHistory, certain
