@@ -20,13 +20,22 @@ import (
 // server has purged. Matching GTIDs do not prove that a backup has those transactions, because a server assigns GTIDs
 // again after a reset or a restore. A file from before the reset would supply old rows in place of the missing ones.
 //
-// So chooseNextFile verifies each file before the Reader takes its rows. A file that the server wrote must lead to the
-// next file: if binlog.000007 ends with a rotation at 12:00:00, then binlog.000008 must have been created at that time.
-// From the file that closes the gap, such links must continue up to the server's oldest binlog (a.oldest). Another
-// server's file must agree with the server on the commit time of a transaction that both have, or extend to the time at
-// which the next file was created.
+// So chooseNextFile verifies each file before the Reader takes its rows. The check depends on who wrote the file:
+//   - An own file (looksLikeOwnFile), which the server wrote, must be linked to the next file. If binlog.000007 ends
+//     with a rotation at 12:00:00, then binlog.000008 must have been created at that time. A file closes the gap if no
+//     purged transaction is unread after it. From that file, the links must continue up to the server's oldest binlog
+//     (a.oldest).
+//   - Another server's file must agree with the server on the commit time of a transaction that both have, or extend to
+//     the time at which the next file was created.
 //
-// The checks compare these GTID sets. Each file's contents are known once the file has been scanned.
+// a.kind is the kind of position. KindMySQL and KindMariaDB are checked here, and MariaDB also needs checkLastOwnFile.
+// With KindFile, which has no GTIDs, files are checked while they are read instead.
+//
+// Two functions test a link. follows(later, earlier) tests the numbers: the files have the same server_id and
+// consecutive numbers. leadsTo(end, created) tests the times: the later file was created at most a second after the
+// earlier file's rotation, or at any time from a minute before its shutdown, since the clock may have been corrected.
+//
+// The checks compare a file's own GTIDs (f.contents.gtids, which ensureScanned fills in) with these sets:
 //   - a.purged: the transactions that the server has purged.
 //   - a.logged: the transactions that the header of the server's oldest binlog lists as preceding it. The transactions
 //     of a restored data backup are in a.purged, but not in a.logged.
@@ -34,7 +43,9 @@ import (
 //   - f.needs: the purged transactions that precede the file f. All of them must be read before f.
 //
 // The checks leave an archivedFile in one of three states:
-//   - Rejected: foreign or problem has an error from foreignBecause, so usable returns false. The file is not read.
+//   - Rejected: usable returns false, and the file is not read. The reason, an error from foreignBecause, is in foreign
+//     if the file does not fit the server's other files, and in problem if a commit time differs. A file that cannot be
+//     read (Err) is not usable either.
 //   - Unverified: the file was neither confirmed nor refuted. It is read, with the possible loss in unverifiedLoss.
 //   - Accepted: the file is usable, and unverifiedLoss is nil.
 
@@ -200,7 +211,8 @@ func (a *archive) checkFile(ctx context.Context, f *archivedFile, read *gtid.Set
 	}
 
 	// Two MySQL servers may share a server_id, so a file counts as the server's own only if it also supplies GTIDs that
-	// the server generated. MariaDB's GTIDs have no UUID, so that test would add nothing there (see checkLastOwnFile).
+	// the server generated. newestOwnRanges serves only to test that. MariaDB's GTIDs have no UUID, so the test would add
+	// nothing there (see checkLastOwnFile).
 	own, generated := a.looksLikeOwnFile(f), len(a.server.newestOwnRanges(supplied, supplied)) > 0
 	if own && (f.MariaDB || generated) {
 		if err := a.checkOwnFileChain(ctx, f, read); err != nil || !f.usable() || f.unverifiedLoss != nil {
@@ -265,8 +277,8 @@ func (a *archive) checkLeadsTo(ctx context.Context, f, next *archivedFile, have 
 		}
 		have.AddSet(&at.contents.gtids)
 
-		// leads reports whether g directly follows the file at: g is readable and has the same server_id and the next number
-		// (follows), it was created when at ended (leadsTo), and nothing that precedes g is missing.
+		// leads reports whether g directly follows the file at: g is readable, its number and its creation time fit, and
+		// nothing that precedes g is missing.
 		leads := func(g *archivedFile) bool {
 			return g.Err == nil && follows(g.File, at.File) && leadsTo(at.contents.end, g.Created) &&
 				have.ContainsSet(g.needs)
@@ -304,9 +316,10 @@ func (a *archive) compareUnpurgedCommit(ctx context.Context, f *archivedFile) (b
 	return micros != 0, err
 }
 
-// checkOwnFileChain checks that f, which the server wrote, leads to the server's next file. If f closes the gap, it
-// follows the links all the way to the server's oldest binlog. It sets f.foreign if a link is contradicted. It sets
-// f.unverifiedLoss if a file number is missing although no GTID is, because the link then cannot be checked.
+// checkOwnFileChain checks that the own file f is linked to the server's next file. If f closes the gap, it follows the
+// links all the way to the server's oldest binlog. Unlike checkLeadsTo, it can reject f: it sets f.foreign if a link is
+// contradicted. It sets f.unverifiedLoss if a file number is missing although no GTID is, because the link then cannot
+// be checked. read is as in checkFile, and is not modified.
 func (a *archive) checkOwnFileChain(ctx context.Context, f *archivedFile, read *gtid.Set) error {
 	have := read.Clone()
 	for at := f; ; {
@@ -404,8 +417,9 @@ func (a *archive) findSuccessor(f *archivedFile) (next *archivedFile, mismatch e
 // can.
 func (a *archive) checkPrecedes(f *archivedFile, later *binlogfile.File) error {
 	end := f.contents.end
-	// If the numbers are consecutive, the event that closes f must fit the creation of the later file. end is zero if the
-	// scan found no such event.
+	// If the numbers are consecutive, the event that closes f must fit the creation of the later file. checkEnd tests that
+	// with leadsTo. It also rejects a shutdown before the server's oldest binlog if a rotation began that binlog. end is
+	// zero if the scan found no closing event.
 	if follows(later, f.File) && end != (binlogfile.End{}) {
 		if err := a.checkEnd(f, end, later); err != nil {
 			return err
@@ -439,7 +453,8 @@ func unverifiedFileLoss(f, last, next *archivedFile) *loss.Loss {
 }
 
 // unverifiedLossBefore returns the possible loss of an unverified file whose purged transactions are all in position,
-// or nil if there is no such file.
+// or nil if there is no such file. Callers that have scanned the archive to find a position use it to learn whether
+// that position relies on an unverified file.
 func (a *archive) unverifiedLossBefore(position *gtid.Set) *loss.Loss {
 	f := a.find(func(f *archivedFile) bool {
 		return f.unverifiedLoss != nil && position.ContainsSet(gtid.Intersect(&f.contents.gtids, a.purged))

@@ -23,7 +23,19 @@ import (
 // This file implements that command. planSkip derives from the halt (a HaltError) what a skip would change in the
 // checkpoint. The halt's message is written from the same plan, so a skip does exactly what the operator was told.
 //
-// A skip goes through these steps, so that no row is discarded before the operator's decision is durable:
+// A skipRequest is one of three kinds:
+//   - An operator's skip discards rows, sends a poison row to its dead-letter topic (deadLetter), or only corrects the
+//     checkpoint.
+//   - A repair (plan.isRepair) is a skip from fix, which publishes the skipped rows from their table. It changes the
+//     checkpoint in the same way, but is logged differently.
+//   - A retry (plan.isRetry) skips nothing, and tries the halted row again. requestRetry creates it without planSkip,
+//     so its plan has no position. A retry may carry a permit, under which the relay can replace or discard poison
+//     rows.
+//
+// "Position" has two meanings here. A plan's position is the text that identifies the halt on the command line. The
+// checkpoint's position is its GTID set.
+//
+// Every request goes through these steps, so that no row is discarded before the operator's decision is durable:
 //  1. Relay.Skip leaves a skipRequest in haltState, which holds the relay's current halt. haltState.skip is then set,
 //     and the channel haltState.requested is closed.
 //  2. The halted session sees the closed channel. It fills in the request's fields published and readBeforeHalt where
@@ -160,8 +172,13 @@ func planSkip(h *HaltError) skipPlan {
 // not in the checkpoint's GTID set. So adding GTIDs to that set discards their rows, and removing GTIDs makes the relay
 // read whatever the server has under them.
 //
-// For example, the checkpoint has uuid:1-100, and the server has purged its binlog through uuid:120. e.Missing is then
-// uuid:101-120. The operator passes that text as the position, and the checkpoint becomes uuid:1-120.
+// e.Missing has transactions that the relay has not read and that the server cannot deliver. For example, the
+// checkpoint has uuid:1-100, and the server has purged its binlog through uuid:120. e.Missing is then uuid:101-120. The
+// operator passes that text as the position, and the checkpoint becomes uuid:1-120.
+//
+// e.Lost is the opposite: the relay has read those transactions, but the server does not have them or has reused their
+// GTIDs. If a failover leads to a server with only uuid:1-90, e.Lost is uuid:91-100, and the checkpoint becomes
+// uuid:1-90.
 func planSourceSkip(e *binlog.SourceError) skipPlan {
 	plan := skipPlan{forgetColumns: true, forgetCoordinates: true}
 	switch {
@@ -196,14 +213,14 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 	return plan
 }
 
-// withPossibleLoss returns p with the possible loss that the skip must record. unread is the binlog reader's
-// description of the rows that may be lost. If unread is nil, a general description is used. The exception is a skip
-// that only removes GTIDs which were lost in a failover: that skip discards no rows, and records no loss.
+// withPossibleLoss returns p with the possible loss that the skip must record. unread describes the rows that the skip
+// may leave out, and comes from the binlog reader's error. If unread is nil, a general description is used. The
+// exception is a skip of SourceError.Lost, where nil means that no unread row is left out, so no loss is recorded.
 func (p skipPlan) withPossibleLoss(unread *loss.Loss, cause binlog.Reason) skipPlan {
 	p.possibleLoss = unread
 	switch {
 	case p.position == "", p.possibleLoss == nil && p.removeGTIDs != nil:
-		// The halt cannot be skipped, or this is the exception for GTIDs that were lost in a failover.
+		// The halt cannot be skipped, or this is the exception for SourceError.Lost.
 		return p
 	case p.possibleLoss == nil:
 		detail := fmt.Sprintf("the relay skipped %s without reading it (%s)", p.position, cause)
@@ -353,6 +370,7 @@ func (r *skipRequest) logAndCount(log *slog.Logger, m *metrics) {
 }
 
 // requestSkip accepts a skip of the current halt. If an identical skip is already pending, it returns that request.
+// With deadLetter, the halt must be at a poison row, for which planSkip sets plan.row.
 func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skipRequest, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -391,7 +409,8 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 	return s.setPendingSkip(plan, deadLetter), nil
 }
 
-// setPendingSkip creates the request for a plan, and wakes the halted session. The caller must have locked s.mu.
+// setPendingSkip creates the request for a plan, and wakes the halted session. The caller must have locked s.mu, and no
+// request may be pending, because s.requested stays closed until finishSkip replaces it.
 func (s *haltState) setPendingSkip(plan skipPlan, deadLetter bool) *skipRequest {
 	s.skip = &skipRequest{
 		halt: s.current, plan: plan, deadLetter: deadLetter, acceptedAt: time.Now(), done: make(chan struct{}),

@@ -18,11 +18,20 @@ import (
 // primary key, in batches of up to 500, and deletes the expired rows by their keys. The RetentionCleaner runs a scan in
 // turns of about 10 seconds, so that the tables can alternate.
 //
-// Old rows usually come first, so most scans are quick scans, which end after 10,000 consecutive rows that have not
-// expired. A full scan continues to the end of the table, and runs ten times per retention. For example, with a
-// retention of 10 days, a quick scan runs every minute and a full scan once a day.
+// One SELECT reads only within a window, which is a limited range of keys. A batch that is not full therefore ends its
+// window, and not necessarily the table.
 //
-// The same code cleans an archive, which is a table to which the cleanup moves published rows.
+// There are two kinds of scan:
+//   - A quick scan (isQuick) ends after 10,000 consecutive rows that have not expired. Old rows usually come first, so
+//     most scans are quick. With a retention of 10 days, for example, one runs every minute.
+//   - A full scan continues to the end of the table. It runs ten times per retention, which is once a day in the
+//     example.
+//
+// There are also two kinds of table:
+//   - In an outbox table (filter != nil), an expired row is deleted only if a rule matches the row, and the audit, if
+//     there is one, has checked the row.
+//   - An archive (filter == nil) is a table to which the cleanup moves published rows. Its rows need no matching rule,
+//     and minSecondsExpired does not delay them.
 //
 // A scan "keeps" a published row if it moves past the row and cannot delete it. keptRows counts four kinds:
 //   - refused: the row was locked, or could not be read, deleted or archived.
@@ -37,7 +46,8 @@ const (
 	// read it again. It is also the longest time from the relay's start to the first full scan.
 	revisitInterval = time.Hour
 	// maxLockWaits is how many lock wait timeouts one batch may have. The batch is halved after each timeout, so ten
-	// timeouts isolate one locked row among 500. At the limit, the batch's remaining rows are left for a later scan.
+	// timeouts isolate one locked row among 500. At the limit, the batch's remaining rows count as refused without being
+	// tried, and are left for a later scan.
 	maxLockWaits = 12
 )
 
@@ -62,7 +72,7 @@ type retentionScan struct {
 
 	deleted int // the number of rows that the latest turn has deleted
 
-	dueBefore     time.Time         // the current scan deletes the rows that were published before this time
+	dueBefore     time.Time         // the current scan covers the rows that were published before this time
 	oldestWaiting time.Time         // retention is done with the rows that were published before this time
 	problems      []problem.Problem // the problem about an absent topic, if the last finished scan found one
 
@@ -149,7 +159,8 @@ func (s *retentionTurn) recordScanEnd(sawAllExpired bool) {
 // beginScan starts a new scan, and decides whether the scan is quick or full and where it begins.
 func (s *retentionTurn) beginScan(ctx context.Context) {
 	// A row is due once its retention is over and the audit, if there is one, has checked the row. ReleasedThrough is the
-	// time up to which the audit has checked the table's rows.
+	// time up to which the audit has checked the table's rows. dueBefore serves only to compute oldestWaiting. readBatch
+	// selects the rows by their age on the server's clock instead.
 	s.dueBefore = time.Now().Add(-s.t.Policy.Retention)
 	if audit := s.c.o.Audit; audit != nil && audit.ReleasedThrough(s.t.Name).Before(s.dueBefore) {
 		s.dueBefore = audit.ReleasedThrough(s.t.Name)
@@ -185,13 +196,14 @@ type scannedBatch struct {
 	medianLag time.Duration
 	unexpired int
 	rowsRead  int
-	// last is the row after which the scan continues. It is nil if the batch has exhausted its window, which is the range
-	// of keys that one SELECT may read. The scan then continues with the next window.
+	// last is the row after which the scan continues, if the batch is full or has reached the rate limit. It is nil if the
+	// batch has exhausted its window. The scan then continues with the next window.
 	last *row
 }
 
 // cleanNextBatch reads the next batch, deletes its expired rows, pauses, and advances the scan. It reports whether the
-// table may have more rows.
+// table may have more rows. After an error the scan has not advanced, so the batch is read again unless run abandons
+// the scan.
 func (s *retentionTurn) cleanNextBatch(ctx context.Context) (more bool, err error) {
 	before := s.keptSoFar
 	s.workingSince = time.Now()
@@ -272,7 +284,8 @@ func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err erro
 		return b, err
 	}
 	// The two conditions leave out the rows that the audit has not read, and the rows on the table's row list of updated
-	// rows, whose current values may not be in Kafka.
+	// rows, whose current values may not be in Kafka. selectNext returns up to maxScanRows rows of the current window,
+	// each as the values of its key followed by its age.
 	found, err := s.selectNext(ctx, s.w, s.t, s.t.publishedAgeQuery(s.exceptUnaudited()+s.exceptUpdated()))
 	if err != nil {
 		return b, err
@@ -314,7 +327,8 @@ func (s *retentionTurn) readBatch(ctx context.Context) (b scannedBatch, err erro
 
 // deleteRows deletes the given rows. If a statement fails because a row is locked or MySQL refuses to delete a row,
 // bisect retries each half of the rows until that row is alone. The row is then counted as refused, and stays in the
-// table. took is the duration of the longest statement.
+// table. Any other error ends the call. took is the duration of the longest statement that did not wait for a lock in
+// vain.
 func (s *retentionTurn) deleteRows(ctx context.Context, rows []*row) (deleted int, took time.Duration, err error) {
 	locked := func(err error) bool { return mysqlconn.HasCode(err, mysqlconn.CodeLockWaitTimeout) }
 	var waits []error // the lock wait timeouts so far
@@ -366,8 +380,9 @@ func (s *retentionTurn) deleteStatements(ctx context.Context, rows []*row, isFir
 		b.absentTopicRows = &s.keptSoFar.absentTopic
 	}
 
-	// deletableRows asks the gate, and adds any time that it waits to timeAtGate. That time is not work, and must not
-	// lengthen the next pause.
+	// deletableRows asks the gate, and leaves out the rows whose topic may be absent. It waits only for a topic survey. If
+	// the gate says to wait for anything else, it returns no rows and an error that wraps cleanup.ErrBlocked. The wait is
+	// added to timeAtGate. That time is not work, and must not lengthen the next pause.
 	s.w.timeAtGate = 0
 	rows, decision, err := s.w.deletableRows(ctx, s.t, b, rows)
 	s.workingSince = s.workingSince.Add(s.w.timeAtGate)

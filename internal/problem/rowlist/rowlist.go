@@ -3,8 +3,15 @@
 // relay continues past those rows, so the checkpoint stores their ids until `fix` publishes them or an operator
 // dismisses them.
 //
+// A checkpoint has three values of the type List: Updated, Skipped and Filled (see FilledLater). Each has one TableRows
+// for each table, and each Entry adds rows to one TableRows.
+//
+// There are two kinds of id. A row id identifies a row in its table, as in Entry.ID and the keys of TableRows.IDs. A
+// problem id identifies rows of a TableRows, and is the result of TableRows.ID, ListedID or RowID.
+//
 // More rows may be added while an operator is looking at the problem, and a dismissal must not remove those unseen
-// rows. A table's entries are therefore numbered, and the problem's id ends with the latest number. For example,
+// rows. A table's entries are therefore numbered, and the problem id ends with the latest number. For example, `status`
+// shows the id 3ecad80a-2, and then a third row is added. Dismissing 3ecad80a-2 removes only the first two rows.
 // `status` shows the id 3ecad80a-2, and then a third row is added. Dismissing 3ecad80a-2 removes only the first two
 // rows.
 package rowlist
@@ -89,8 +96,8 @@ const (
 	rowSuffix    = "-row"    // remove only the row with exactly this entry number
 )
 
-// idPrefix returns the part that all ids of t have in common. It depends on Since, so an old id does not match a list
-// that is later created for the same table.
+// idPrefix returns the part that all problem ids of t have in common. It depends on Since, so an old id does not match
+// a list that is later created for the same table.
 func (t *TableRows) idPrefix() string {
 	return fmt.Sprintf("%08x-", crc32.ChecksumIEEE(fmt.Append(nil, t.Table, t.Since.UnixNano())))
 }
@@ -98,10 +105,11 @@ func (t *TableRows) idPrefix() string {
 // ID returns the id of the problem. Passing it to List.Without removes all rows that have been added so far.
 func (t *TableRows) ID() string { return t.idPrefix() + strconv.FormatInt(t.Last, 10) }
 
-// ListedID returns an id with which List.Without removes the listed rows so far, and keeps the unlisted rows.
+// ListedID returns a problem id with which List.Without removes the listed rows so far, and keeps the unlisted rows.
 func (t *TableRows) ListedID() string { return t.ID() + listedSuffix }
 
-// RowID returns an id with which List.Without removes only the listed row that has the given row id.
+// RowID returns a problem id with which List.Without removes only the row with the row id id. If that row is not
+// listed, the result has the entry number 0, and removes nothing.
 func (t *TableRows) RowID(id string) string {
 	return t.idPrefix() + strconv.FormatInt(t.IDs[id], 10) + rowSuffix
 }
@@ -112,7 +120,8 @@ func SameTableRows(a, b string) bool {
 	return strings.HasPrefix(b, prefix+"-")
 }
 
-// Count returns the number of rows. An unlisted row counts once for each of its updates.
+// Count returns the number of rows. An unlisted row counts once for each of its updates, because a repetition cannot be
+// recognized without the row's id.
 func (t *TableRows) Count() int64 { return int64(len(t.IDs)) + t.Unlisted }
 
 // Within reports whether every row of t is also listed in other. It returns false if t has unlisted rows.
@@ -184,7 +193,8 @@ func (t *TableRows) VerifyCommand() string {
 	return "outbox-relay verify --from table --table " + quote.Shell(t.Table)
 }
 
-// List has the row lists of all tables, with at most one element for each table. It is immutable.
+// List has the row lists of all tables, with at most one element for each table. It is immutable: With and Without
+// change a copy, and callers must not modify the result of Of.
 type List []TableRows
 
 // Of returns the element that may have rows of a table, or nil. It looks for the exact name first, and then ignores
@@ -208,7 +218,8 @@ func (l List) index(table string) int {
 	return slices.IndexFunc(l, func(t TableRows) bool { return t.Table == table })
 }
 
-// clone returns a copy of l in which the IDs and the Reasons can be modified.
+// clone returns a copy of l in which the IDs and the Reasons can be modified. Topics stays shared, which is safe
+// because addTopic clips the slice before it appends.
 func (l List) clone() List {
 	l = slices.Clone(l)
 	for i := range l {
@@ -252,8 +263,12 @@ func (l List) WithAtMost(maxIDs int, entries []Entry, now time.Time) List {
 	return l
 }
 
-// add adds an entry to t, and reports whether it has stored a new id. A new id is stored only if hasRoom is true.
-// Otherwise the entry's rows are counted as unlisted.
+// add adds an entry to t, and reports whether it has stored a new row id. A row that is already listed gets the new
+// entry number, so that an earlier problem id does not remove the row. Any other row is listed only if its id is usable
+// and hasRoom is true, and is otherwise counted as unlisted.
+//
+// The order of the statements matters. addTopic reads t.Last, and addToChecksum reads t.Unlisted, to recognize the
+// first entry, so each must run before that field grows.
 func (t *TableRows) add(e Entry, hasRoom bool) bool {
 	t.addTopic(e.Topic)
 	t.Last++
@@ -277,7 +292,7 @@ func (t *TableRows) add(e Entry, hasRoom bool) bool {
 }
 
 // addTopic adds an entry's topic to t.Topics. Once Topics has become nil because it would be incomplete, it stays nil.
-// addTopic must be called before t.Last is incremented, to distinguish that state from a new list.
+// Topics is also nil in a new list, which addTopic recognizes by t.Last == 0.
 func (t *TableRows) addTopic(topic string) {
 	unknown := t.Last > 0 && t.Topics == nil
 	switch {
@@ -289,8 +304,9 @@ func (t *TableRows) addTopic(topic string) {
 	}
 }
 
-// Without returns the list without the rows that id covers, and reports whether any rows were removed. id is a result
-// of TableRows.ID, ListedID or RowID. Rows that were added or updated again after the id was made stay in the list.
+// Without returns the list without the rows that the problem id covers, and reports whether any rows were removed. Rows
+// that were added or updated again after the id was made stay in the list. A table's element is removed with its last
+// row. Until then, its Reasons and Topics also describe the removed rows.
 func (l List) Without(id string) (List, bool) {
 	i := slices.IndexFunc(l, func(t TableRows) bool { return strings.HasPrefix(id, t.idPrefix()) })
 	if i < 0 {

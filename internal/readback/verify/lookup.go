@@ -18,13 +18,19 @@ import (
 // and classifies the rows again. The search in lookup_search.go only tries to find the records cheaply beforehand, so
 // its guesses affect the cost and never a status.
 //
-// The depth is depthRecent at first, which normally begins lookBackMargin (an hour) before the oldest row. If a row is
-// still absent, the comparison is repeated at depthAll. Two requests from fix have a lower bound for the time of their
-// records, and so need older records only from compacted topics: see haltLowerBound and auditLowerBound.
+// The depth is depthRecent at first. If a row is still absent, the comparison is repeated at depthAll. Where those
+// depths begin depends on the kind of request:
+//   - A halt request (haltLowerBound() > 0) comes from fix, for the rows at which the relay has halted. depthRecent
+//     begins clockSkewMargin before that bound.
+//   - An audit request (auditLowerBound() > 0) comes from fix, for the rows that the audit has reported as missing.
+//     depthRecent begins lookBackMargin (an hour) before that bound.
+//   - For any other request, depthRecent begins lookBackMargin before the oldest row.
+//
+// For a halt request or an audit request, depthAll adds older records only in compacted topics.
 //
 // The decisions use these inputs from other files:
 //   - An entry is one row. Its field millis is the timestamp of its expected record, or 0 if that is unknown.
-//     store.oldestMillis is the time of the oldest row.
+//     store.oldestMillis is the time of the oldest row, or 0 if some row has no time.
 //   - selectsByID is true if the request lists the ids of its rows.
 //   - losses are the relay's open possible losses, and began is when the comparison started.
 //   - topic.hasOlderRecords is true if Kafka retains records from before the part that depthRecent covers.
@@ -70,7 +76,8 @@ type readPlanner struct {
 func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 	t := j.topics.list[e.topic]
 	// The row is confirmed if it is delivered by an identical record, and one record is enough for it. A compacted topic
-	// is always read in full.
+	// is always read in full. e.joined says what the joiner has found for the row, and e.record describes the first record
+	// of a delivered row.
 	isConfirmed := status == Delivered && e.joined.has(hasEqualRecord) && e.isSearchable() && !t.Compacted
 	// For rows that are listed by id, fix also needs to know whether the relay published the row before a command did. If
 	// only the command's record has been found, the relay's record may be in the unread part.
@@ -160,7 +167,8 @@ func (rp *readPlanner) mayHaveOlderRecords(t *topic) bool {
 	return t.hasOlderRecords() && (t.Compacted || !bounded)
 }
 
-// recentRanges returns a function that gives, for each partition of a topic, the offsets that depthRecent covers.
+// recentRanges returns a function that gives, for each partition of a topic, the offsets that depthRecent covers. If
+// some row has no time and no bound applies, millis is negative, and offsetsSince begins at the oldest record.
 func (rp *readPlanner) recentRanges(ctx context.Context, topics []*topic) rangeChooser {
 	millis := rp.store.oldestMillis - lookBackMargin.Milliseconds()
 	if halt := rp.haltLowerBound(); halt > 0 {
@@ -181,7 +189,8 @@ func (rp *readPlanner) haltLowerBound() int64 {
 	// The bound holds only if the commit time is known, and only for the listed rows. The comparison may have added other
 	// rows that equal them, and those can be older. The request must also be the kind that fix makes at a halt:
 	//   - stopsAtFirstRecord: one record for each row is enough, and no possible loss is open.
-	//   - treatsAbsentAsMissing: a row without a record counts as missing, even if its record may have expired.
+	//   - treatsAbsentAsMissing: the request lists its rows by id and is strict, so a row without a record counts as
+	//     missing, even if its record may have expired.
 	if since.IsZero() || hasOtherRows || !rp.stopsAtFirstRecord() || !rp.treatsAbsentAsMissing() {
 		return 0
 	}

@@ -18,8 +18,19 @@ import (
 // from the table instead, when its row turns out to be in Kafka already, or when the operator discards it.
 //
 // fix works in rounds, to limit its memory. Each round looks up the rows of a batch of dead letters, and makes a
-// deadLetterPlan (dead_letters_plan.go). DeadLetters.Publish then applies the plan: it handles the dead letters in
-// order, and stores their new states. problemRun is the state of the work on one problem.
+// deadLetterPlan (dead_letters_plan.go). DeadLetters.Publish then applies the plan, and stores the new states. Publish
+// goes through all pending dead letters in order, including those beyond the batch. Its deadletter.Result counts them:
+//   - Resolved: Published with their own records, Repaired (usually replaced by their rows), Delivered (their rows were
+//     in Kafka already) or Discarded.
+//   - Remaining: Unpublishable (no complete record), Refused (rejected) or Blocked (not tried). The first two have
+//     "failed".
+//
+// problemRun is the state of the work on one problem. Three of the operator's choices matter here:
+//   - DryRun: confirm shows the plan and returns errDryRun, which ends the round before anything is changed. The
+//     parameter dryRun of applyPlan is different: every round uses it to count what the plan would do.
+//   - GiveUp (--give-up): the round offers to discard the failed dead letters. plan.giveUp is set only once the
+//     operator has agreed, and only that field lets Publish discard.
+//   - chosenByID: the operator has given fix the problem's id.
 //
 // The plan gives each dead letter a rowState, which says how the dead letter's row can help. This file uses these:
 //   - rowDelivered: the row is already in Kafka, so nothing has to be sent.
@@ -29,7 +40,8 @@ import (
 //   - rowNeedsProblemID: Kafka has other values under the row's id, so the operator must give fix the problem's id.
 //   - rowUnread: the row's record was not built, because the row is left for the next round or has just changed.
 //
-// plan.mayDiscard reports whether fix has no other way left to publish the row of a dead letter that fails.
+// plan.mayDiscard reports whether fix has no other way left to publish the row of a dead letter that fails. It is false
+// for a dead letter that is not in the plan.
 
 // resolveDeadLetters resolves the pending dead letters of the problem's topic.
 func (pr *problemRun) resolveDeadLetters(ctx context.Context) error {
@@ -41,6 +53,8 @@ func (pr *problemRun) resolveDeadLetters(ctx context.Context) error {
 			return err
 		}
 	}
+	// The UPDATEs with which the operator corrected rows may have put those rows on row lists. closeListsOfCorrected
+	// closes the long ones, if this run has published anything.
 	defer pr.closeListsOfCorrected(ctx)
 
 	// Plan, confirm, publish and verify. Each round of drainDeadLetterTopic performs these steps.
@@ -96,7 +110,8 @@ type deadLetterRound struct {
 	plan          deadLetterPlan
 	resolvedCount int // the number of dead letters that this round has resolved
 
-	// These fields describe the latest call of applyPlan.
+	// These fields describe the latest call of applyPlan, which may be a dry run. In contrast, problemRun.result has the
+	// totals for the whole problem.
 	lastResult   deadletter.Result
 	failed       []*deadletter.Entry // the dead letters that were tried and failed; at most maxBatchSize
 	firstFailure error               // why failed[0] has failed
@@ -168,7 +183,8 @@ func (r *deadLetterRound) publishAndClose(ctx context.Context) error {
 
 // confirmAndPublish shows what the plan would do, asks the operator to confirm, and applies the plan.
 func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
-	// A dry run provides the numbers for the plan.
+	// A dry run provides the numbers for the plan. If nothing can be resolved, there is nothing to confirm, and the caller
+	// continues with the failures that the dry run has predicted.
 	if err := r.applyPlan(ctx, true); err != nil || r.lastResult.Resolved() == 0 {
 		return err
 	}
@@ -191,6 +207,7 @@ func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 		}
 	}
 
+	// Rows that are in Kafka may still be pending or marked as failed in their tables, so mark them as published.
 	// comparisons[0] is the comparison of the rows that are still in their tables.
 	if r.lastResult.Delivered > 0 {
 		if err := r.confirmAndMark(ctx, r.plan.comparisons[0]); err != nil {

@@ -19,8 +19,13 @@ import (
 // rows in its checkpoint, in one list of skipped rows for each table. This file sends the skip, waits for those lists,
 // and closes them once fix has published or discarded their rows.
 //
+// The checkpoint has the instruction to skip a topic in TopicSkips, and the resulting lists in Skipped.
+// Skipped.Of(table) returns the list that may have the table's rows, or nil. That may be the list which is shared by
+// all tables for which there was no room.
+//
 // Closing a list discards whatever is on it. So a list is closed only if it did not exist before the skip, and contains
-// only rows of the plan. Those are the waiting rows that fix has read from the binlog and counted for the operator.
+// only rows of the plan. Those are the waiting rows that fix has read from the binlog and counted for the operator. The
+// plan has them in commit order, each as corrected, still poison or gone from its table.
 //
 // The methods belong to problemRun, the state of the work on one problem. resolveStalledTopic calls them in this order:
 //  1. confirmTopicSkip gets the operator's consent, and returns the checkpoint that the later steps receive as before.
@@ -28,7 +33,8 @@ import (
 //  3. closeStallLists closes the lists. It is called only if all corrected rows are known to be in Kafka.
 //  4. reportStallRemainder reports what is still open, whether or not step 3 has run.
 //
-// In poll mode, giveUpPolledStall calls steps 1, 2 and 4, and closes the lists itself.
+// That is the order in binlog mode. In poll mode, giveUpPolledStall calls steps 1, 2 and 4, and closes the lists
+// itself.
 
 // skippedCount returns the total number of rows in the checkpoint's lists of skipped rows.
 func skippedCount(c *checkpoint.Checkpoint) (rows int64) {
@@ -110,13 +116,14 @@ func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Ch
 			ids = append(ids, r.ListedID())
 		}
 
-		// Rows without a key have no id to match with the list, so only their number is compared. Such rows cannot be
-		// corrected, so they get here only with --give-up.
+		// Row.ListedID is the id under which the relay lists a skipped row. A row without a key has none, so if there is such
+		// a row, only the number of rows is compared. Such rows cannot be corrected, so they get here only with --give-up.
 		discardsAll := slices.Contains(ids, "") && list.Count() == int64(len(ids))
 		if !containsOnlyIDs(&list, ids) && !discardsAll {
 			continue
 		}
 
+		// The list's id covers only the rows that were checked above. Rows that the relay adds meanwhile stay on the list.
 		if err := pr.Relay.Dismiss(ctx, list.ID()); err != nil {
 			return err
 		}
@@ -134,8 +141,10 @@ func (pr *problemRun) closeStallLists(ctx context.Context, before *checkpoint.Ch
 // the order in which the relay has skipped the rows. The list may cover only the beginning of ids, because a relay of
 // release 0.8.0 skips only the rows that it has already read.
 //
-// A list stores only its first ids. For the other rows, it stores their number (Unlisted) and a checksum of their ids
-// (Trail). For example, with the ids 1 to 150 and a list that stores 1 to 100, the checksum must match 101 to 150.
+// A list stores only its first ids, in the map IDs, whose values are never 0. For the other rows, it stores their
+// number (Unlisted) and a checksum of their ids (Trail). Count is the sum of both kinds. For example, with the ids 1 to
+// 150 and a list that stores 1 to 100, the checksum must match 101 to 150. If exactly Unlisted of the first Count ids
+// are not stored, then the others account for every stored id, so the list stores no foreign id.
 func containsOnlyIDs(list *rowlist.TableRows, ids []string) bool {
 	if list.Count() > int64(len(ids)) {
 		return false
@@ -155,9 +164,13 @@ func containsOnlyIDs(list *rowlist.TableRows, ids []string) bool {
 	return len(unlisted) == 0 || list.Trail.IsOf(unlisted)
 }
 
-// reportStallRemainder checks what is still open after the skip. It returns an error if new rows are waiting for the
-// topic, or if risk says that corrected rows may not have reached Kafka. If the skip has left rows on a list of skipped
-// rows, that list is reported as a follow-up problem instead. A remaining halt is shown as a follow-up too.
+// reportStallRemainder checks what is still open after the skip. risk is zero unless corrected rows may not have
+// reached Kafka. The first of these cases that applies decides the result:
+//  1. New rows are waiting for the topic. The error keeps the problem open.
+//  2. A list of skipped rows is new or has grown. It becomes the follow-up problem, and counts as remaining work
+//     because the followUp has a reason.
+//  3. risk is not zero. The error keeps the problem open.
+//  4. The relay is halted. The halt becomes a follow-up without a reason, which is shown only for information.
 func (pr *problemRun) reportStallRemainder(ctx context.Context, before *checkpoint.Checkpoint, risk lossRisk) error {
 	// First remove the published rows from the lists that closeStallLists has not closed.
 	pr.dismissRepairedRows(ctx)
