@@ -17,22 +17,30 @@ import (
 //   - After a restore from a data backup, the server's files do not list the backup's transactions as preceding them,
 //     so the Reader could read the files too early. accountForRestoredBackup corrects the order.
 //
+// A Reader tracks its position with MySQL GTIDs, MariaDB GTIDs or file offsets (a.kind is KindMySQL, KindMariaDB or
+// KindFile). Resets are handled here only for MySQL GTIDs, and restores for both kinds of GTIDs.
+//
 // By then, refresh has stored these facts about the server:
 //   - a.oldest is the oldest binlog that the server still has, and a.newest is the number of its newest binlog.
 //   - a.generated holds all GTIDs with the server's UUID, including those that the server has not used yet.
 //   - a.logged holds the transactions that precede a.oldest, so they were in binlogs that the server has purged.
 //   - a.unarchived holds the other purged transactions, which no binlog of the server accounts for.
 //
-// For an archived file f, Number is the number in its name, or 0 if there is none. Created is its creation time, and
-// Before holds the transactions that its header lists as preceding it. f.opening is the result of scanning f up to its
-// first transaction, and f.contents that of scanning all of f. Both are nil until the scan is needed. Setting f.foreign
-// rejects the file: f.usable() is then false.
+// An archived file f has these fields. refresh computes needs, count and foreign anew before each call.
+//   - Number is the number in the file's name, or 0 if there is none, and Base is the rest of the name. Created is the
+//     file's creation time, and Before holds the transactions that its header lists as preceding it.
+//   - needs holds the transactions that the Reader must have before it reads f. It starts as the purged part of Before.
+//     count is the number of those transactions, by which refresh finally sorts the files.
+//   - opening is the result of scanning f up to its first transaction, and contents that of scanning all of f. Both are
+//     nil until the scan is needed. Damage in the file ends a scan without an error.
+//   - foreign rejects the whole file, so that f.usable() is false. beforeReset only forbids the file's reused GTIDs.
 
 // errBeforeReset is the reason for rejecting a file whose GTIDs the server has reused.
 var errBeforeReset = foreignBecause("it is from before a reset, after which the server used its GTIDs again")
 
 // startingGTIDs returns the GTIDs that show where in the history a file starts. Those are the transactions that its
-// header lists as preceding it (Before), or the file's first transaction if that list is empty.
+// header lists as preceding it (Before), or the file's first transaction if that list is empty. The result is empty if
+// the scan finds no transaction either. It belongs to f, so the caller must not change it.
 func (a *archive) startingGTIDs(ctx context.Context, f *archivedFile) (_ *gtid.Set, err error) {
 	if !f.Before.IsEmpty() {
 		return f.Before, nil
@@ -60,7 +68,8 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	base, _ := binlogfile.SplitName(a.oldest.Name)
 
 	// earlier collects the files that have the server's server_id and file name, and are older than a.oldest. Another
-	// server may have the same server_id, so own collects only those that start with GTIDs of this server.
+	// server may have the same server_id, so own collects only those that start with GTIDs of this server. Only a file in
+	// own can show that there was a reset, but any file in earlier can then be marked.
 	var earlier, own []*archivedFile
 	var last *archivedFile       // of the own files numbered below a.oldest, the one that most transactions precede
 	begun := map[uint64]uint32{} // for each file number, the creation time of the newest own file
@@ -77,7 +86,6 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 			continue
 		}
 		own, begun[f.Number] = append(own, f), max(begun[f.Number], f.Created)
-		// f.count is the number of purged transactions that precede f.
 		if f.Number < a.oldest.Number && (last == nil || f.count >= last.count) {
 			last = f
 		}
@@ -132,8 +140,7 @@ func (a *archive) contradictsServer(f *archivedFile) bool {
 
 // accountForRestoredBackup handles a server that was restored from a data backup. The backup's transactions count as
 // purged, but were never in this server's binlogs. They may be in archived files of the server that the backup was
-// taken from, and must be read first. So they are added to the needs of each file that was written after the restore. A
-// file's needs are the transactions that the Reader must have before it reads the file.
+// taken from, and must be read first. So they are added to the needs of each file that was written after the restore.
 //
 // For example, server B was restored from a backup with the transactions A:1-100. An archived file of B that starts at
 // B:1 gets A:1-100 as its needs. An archived file of A that starts after A:50 keeps its needs, because that file holds
@@ -153,6 +160,7 @@ func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error
 
 	// Find the servers whose files start among the backup's transactions. The archive can supply those ranges, so they are
 	// removed from a.unarchived. What remains there is in no known file, so a seek in the archive does not look for it.
+	// starts has each usable file's starting GTIDs, without those that the server s has not executed.
 	starts := map[*archivedFile]*gtid.Set{}
 	backupOrigins := map[uint32]bool{} // by server_id
 	for _, f := range a.files {
@@ -177,12 +185,14 @@ func (a *archive) accountForRestoredBackup(ctx context.Context, s *Server) error
 		listsBackup := !gtid.Intersect(start, restored).IsEmpty()
 		mayBeOtherServers := f.ServerID != a.oldest.ServerID || backupOrigins[f.ServerID]
 		// A file that starts among the backup's transactions needs no correction. Nor is a file corrected if its start is
-		// unknown and the server that the backup came from may have written it.
+		// unknown and the server that the backup came from may have written it. Such a file may hold a part of the backup,
+		// and would then have to be read before itself.
 		if listsBackup || start.IsEmpty() && mayBeOtherServers {
 			continue
 		}
 
-		// The file comes after a restored range, unless it starts at an earlier number of the same GTID sequence.
+		// The file comes after a restored range, unless it starts at an earlier number of the same GTID sequence. A sequence
+		// is the GTIDs with one UUID and tag. For example, a file that starts at A:20 does not need A:50-100.
 		newest := newestBySequence(start)
 		for g := range restored.Ranges() {
 			// n is the highest number of that sequence at the file's start.

@@ -23,6 +23,9 @@ import (
 // it from the front of its queue to the sink. stalls.run starts the two goroutines that release records: runEncoder for
 // queues with records that have yet to be encoded with their schema, and runReleaser for all other queues.
 //
+// The pump, runReleaser and runEncoder all pass records to the real sink under holdingSink.mu. Only the pump may block
+// there, for stallCheckInterval at a time. The spool and the real sink copy each record, so the pump can reuse its own.
+//
 // Each record has a sequence number (seq), with which the sink acknowledges the record. The number first belongs to the
 // session's checkpoint.Tracker. When the hold.Ledger takes over a held record, the record gets a new number, and the
 // tracker treats the old number as acknowledged. A long stall therefore cannot fill the tracker. The Ledger keeps the
@@ -76,8 +79,12 @@ var (
 	errReleasedPoison = errors.New("a released record is poison")
 )
 
-// holdingSink is the Sink that the pump uses if Options.Isolation is set. It passes each record to the embedded real
-// sink, unless the record must wait in the spool.
+// holdingSink is the Sink that the pump uses if Options.Isolation is set, unless delivery is exactly-once. It passes
+// each record to the embedded real sink, unless the record must wait in the spool. stalls.sink is a second view of that
+// real sink, which reports its stalled topics and hands back their records.
+//
+// holder has the records that are in the spool now. held is the Ledger, which also counts the released records until
+// Kafka acknowledges them.
 type holdingSink struct {
 	Sink
 
@@ -272,7 +279,8 @@ func (h *holdingSink) runReleaser(ctx context.Context) {
 }
 
 // refreshStalls brings the holder up to date with the sink's stalls, which moves stalled records from the sink to the
-// spool. It then updates h.report. idle is true if nothing is stalled or held.
+// spool. It then updates h.report, and wakes runEncoder, which has no timer of its own for retrying a schema. idle is
+// true if nothing is stalled or held.
 func (h *holdingSink) refreshStalls() (idle bool) {
 	h.mu.Lock()
 	h.holder.Tend(time.Now())
@@ -376,9 +384,10 @@ func (h *holdingSink) awaitsSchema(topic string) bool {
 	return h.holder.AwaitsSchema(topic)
 }
 
-// nextToRelease returns a record that can be released, or nil. The record stays in its queue until release succeeds. If
-// framing (encoding with a schema) is set, nextToRelease chooses among the queues of runEncoder, and otherwise among
-// the other queues. The caller must have locked mu.
+// nextToRelease returns a copy of a record that can be released, or nil. The record stays in its queue until release
+// succeeds. The result is also nil while too many bytes of released records are unacknowledged. If framing (encoding
+// with a schema) is set, nextToRelease chooses among the queues of runEncoder, and otherwise among the other queues.
+// The caller must have locked mu.
 func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
 	// Release nothing after a halt or a spool error has stopped the releases, or while the operator has paused the relay.
 	// paused returns when the pause began, or the zero time.
@@ -397,6 +406,10 @@ func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
 // release passes a held record to the real sink without blocking. If the record is poison, release applies the poison
 // policy, as the pump would. poison is the encoder's rejection of the record, or nil. release returns false if the sink
 // is full or the policy halts the relay. The caller must have locked mu.
+//
+// Holder.Release removes the record from its queue only if the callback returns nil. If the partition has stalled
+// again, or earlier records have returned to the queue, Holder.Release skips the callback. release then returns true
+// although the record is still held.
 func (h *holdingSink) release(next *hold.Next, poison *Poison) bool {
 	err := h.holder.Release(next, func(r hold.Record) error {
 		if r.Refusal != nil { // the record was already known to be poison when it was spooled
@@ -411,6 +424,8 @@ func (h *holdingSink) release(next *hold.Next, poison *Poison) bool {
 				return err
 			}
 
+			// apply returns a dead letter to send instead, or drop to discard the row, or neither to halt. Kafka will never
+			// acknowledge a discarded row, so its number is acknowledged here.
 			var drop bool
 			rec, drop = h.stalls.poison.apply(rejected, rec)
 			if drop {

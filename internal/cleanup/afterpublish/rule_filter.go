@@ -23,6 +23,10 @@ import (
 // Not every condition of a rule can be written in SQL, so ruleFilter reads the whole rows and tests them with a router.
 //
 // The file also has rowReader, which reads whole rows by their keys for the filter and for other parts of the package.
+//
+// Two types stand for a row. A *row has only the primary key and checksums of the values, and a *binlog.Row has the
+// values themselves. A rule's conditions are its maps When and WhenNot. w.o.Rules are the current rules, and
+// w.o.Earlier the earlier ones.
 
 // markTimeTolerance is added to both ends of the time in which earlier rules applied. A row is marked a little after it
 // is published, and the clocks of the relay and the server can differ.
@@ -41,7 +45,7 @@ type ruleFilter struct {
 	rowReader
 
 	selectors  []periodSelector // the current rules first, then the earlier ones
-	matchesAll bool             // a current rule has no conditions, so no row has to be read
+	matchesAll bool             // a current rule has no conditions left (see addRules), so no row has to be read
 	unmatched  int              // the number of rows that matchingRows has read and rejected
 }
 
@@ -56,10 +60,11 @@ type periodSelector struct {
 // newRuleFilter returns the filter for table t. It reads from the server to which w is connected.
 func newRuleFilter(w *writer, t *Table) *ruleFilter {
 	f := &ruleFilter{rowReader: rowReader{w: w, t: t}}
-	// The current rules have no period. If one of them has no conditions (When and WhenNot), it matches every row.
+	// The current rules have no period. If addRules leaves one of them without conditions, that rule matches every row.
 	f.addRules(w.o.Rules, time.Time{}, time.Time{})
 	f.matchesAll = slices.ContainsFunc(f.selectors, func(s periodSelector) bool { return len(s.When)+len(s.WhenNot) == 0 })
-	// Earlier rules can be used only if the table records when each row was marked.
+	// Earlier rules can be used only if the table records when each row was marked. In other tables, a row that only an
+	// earlier rule matches is kept. A zero Since needs no special case, because it is before any row's time.
 	if !f.matchesAll && t.PublishedAt != nil {
 		f.extraSQL = t.publishedAgeSQL()
 		for _, earlier := range w.o.Earlier {
@@ -71,7 +76,7 @@ func newRuleFilter(w *writer, t *Table) *ruleFilter {
 
 // addRules adds a selector for each of the rules that covers the filter's table. It drops conditions on columns that
 // marking changes. For example, status = 'PENDING' was true when a row was published, but is false for every marked
-// row.
+// row. A selector can therefore match more rows than its rule did.
 func (f *ruleFilter) addRules(rules outbox.Rules, since, until time.Time) {
 	t := f.t
 	for i, s := range rules.Selectors() {
@@ -98,7 +103,8 @@ func (t *Table) markingColumns() (indexes []int) {
 
 // withoutMarkingConditions returns a copy of a rule's conditions without those that read a column that marking writes.
 // A condition can be an expression, so its columns are found indirectly: the condition reads such a column if the
-// router can bind it to the whole table, but not to the table without those columns.
+// router can bind it to the whole table, but not to the table without those columns. A condition that cannot be bound
+// to the whole table either is kept, so that matchingRows notices the mismatch.
 func (t *Table) withoutMarkingConditions(conditions map[string][]string) map[string][]string {
 	others := slices.Clone(t.Columns)
 	for _, i := range slices.Backward(t.markingColumns()) {
@@ -135,9 +141,10 @@ func bindSelector(s outbox.Selector, t *event.Table) (func(*binlog.Row) bool, er
 	}, err
 }
 
-// matchingRows reads the given rows from the table, and returns those that a rule matches. A row value identifies a
-// table row by its key, and rows must be in key order. matchingRows calls unreadable for each row that cannot be
-// decoded.
+// matchingRows reads the given rows, which must be in key order, and returns those that a rule matches. The results are
+// new *row values with the checksums of what was just read. They omit the rows that no longer exist, and those that
+// cannot be decoded, for which unreadable is called as in read. With matchesAll, nothing is read and the result is rows
+// itself.
 func (f *ruleFilter) matchingRows(
 	ctx context.Context, rows []*row, unreadable func(*row, error) error,
 ) ([]*row, error) {
@@ -155,7 +162,8 @@ func (f *ruleFilter) matchingRows(
 
 	key := f.t.KeyNames()
 	err := f.read(ctx, rows, func(r *binlog.Row, from *rowscan.Rows) error {
-		// Bind the selectors when the first row arrives, because that row provides the columns.
+		// Bind the selectors when the first row arrives, because that row provides the columns. tests[i] belongs to
+		// f.selectors[i], so this loop does nothing for later rows.
 		for _, s := range f.selectors[len(tests):] {
 			test, err := bindSelector(s.Selector, r.Table)
 			if err != nil {
@@ -240,8 +248,14 @@ func (f *rowReader) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// read selects the given rows, which must be in key order, and calls visit for each row that still exists. If a row has
-// a value that cannot be decoded, read calls unreadable for that row and continues with the next.
+// read selects the given rows, which must be in key order, and calls visit for each row that still exists. visit also
+// gets the query's result, whose Extra method returns the value of extraSQL for that row. If a row has a value that
+// cannot be decoded, read calls unreadable and continues with the next row. An error from either function ends the
+// read.
+//
+// read tracks its progress by dropping one element of rows for each row that it receives. If some of the rows no longer
+// exist, rows[0] is therefore behind the result. After a timeout or a row that cannot be decoded, read can then visit a
+// row twice, or also pass an earlier row to unreadable.
 func (f *rowReader) read(
 	ctx context.Context, rows []*row, visit func(*binlog.Row, *rowscan.Rows) error, unreadable func(*row, error) error,
 ) error {

@@ -19,7 +19,22 @@ import (
 // rows. This file converts those facts to problem.Problem values, with a description and steps. A running relay and the
 // commands that read a checkpoint directly both use these functions, so they print the same text.
 //
-// The steps here are the manual ones. A running relay later adds the `fix` command with Problem.WithFix.
+// There are six kinds of stored problems:
+//   - A possible loss is a period in which rows may not have reached Kafka (OfLoss).
+//   - Skipped rows were not published at all (OfSkipped).
+//   - Updated rows got their event through an UPDATE, which was not published (ofUpdated).
+//   - Filled rows were published, but were changed soon after their INSERT, so Kafka may have a placeholder (ofFilled).
+//   - A lost checkpoint or a restored server is stored as a complete problem (withFinishStep).
+//   - An unwatched rename has left a table without a rule (OfUnwatchedRenames).
+//
+// Skipped, updated and filled rows are stored in one row list (rowlist.TableRows) for each table. A list's IDs are the
+// rows whose ids are stored, Unlisted counts the other rows, and Count is the total. Once too many tables are listed,
+// one list with an empty Table counts the rows of all further tables.
+//
+// The steps here are the manual ones. A running relay later adds the `fix` command with Problem.WithFix. A step's kind
+// says what the step does: Fix removes the cause, Find only reads, Publish publishes rows, Finish clears the problem
+// after the other steps, and GiveUp discards rows. So the same dismiss command is Finish in one problem and GiveUp in
+// another. Restarting marks a step that ends the relay's session, which the relay omits while that would lose rows.
 
 // Commands has the commands of a stored problem individually, because /status also reports them as separate fields.
 // Rewind sets the checkpoint back, Find looks for the affected rows, Publish publishes them, and Dismiss clears the
@@ -39,7 +54,8 @@ func (c Commands) Completed(complete func(command string) string) Commands {
 func dismissCommand(id string) string { return "outbox-relay dismiss " + quote.Shell(id) }
 
 // LossCommands returns the commands for a possible loss. Publish is set only if the audit has already found that the
-// rows are missing. For other losses, the operator must look for the missing rows first.
+// rows are missing. For other losses, the operator must look for the missing rows first. Rewind is set only if the loss
+// has a time to rewind to.
 func LossCommands(l loss.Loss) Commands {
 	c := Commands{Rewind: l.RewindCommand(), Find: l.VerifyCommand(), Dismiss: dismissCommand(l.ID)}
 	if l.Reason == loss.Audit {
@@ -49,7 +65,8 @@ func LossCommands(l loss.Loss) Commands {
 }
 
 // LossSteps returns the steps for a possible loss. If c has no Publish command, the steps tell the operator to look for
-// the missing rows. includeRepair then adds a further step that publishes the rows which that search finds.
+// the missing rows. includeRepair then adds a further step that publishes the rows which that search finds. Only the
+// one-line text in Status.Warnings omits that step.
 func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 	if c.Rewind != "" {
 		steps = append(steps, problem.Run(problem.Publish,
@@ -69,8 +86,8 @@ func (c Commands) LossSteps(includeRepair bool) (steps problem.Steps) {
 	return append(steps, problem.Run(problem.Finish, "when you are done, clear this problem with", c.Dismiss))
 }
 
-// OfLoss converts a possible loss to a problem whose steps use the commands in c. The steps always include the repair
-// (see LossSteps).
+// OfLoss converts a possible loss to a problem whose steps use the commands in c, and always include the repair. c
+// normally comes from LossCommands(l), and the caller may have added flags to it.
 func OfLoss(l loss.Loss, c Commands) problem.Problem {
 	p := problem.Problem{
 		ID: l.ID, Code: problem.PossibleLoss, Reason: string(l.Reason), What: quote.Terminal(l.String()),
@@ -94,9 +111,8 @@ func OfLoss(l loss.Loss, c Commands) problem.Problem {
 	return p
 }
 
-// UpdatedCommands returns the commands for one table's list in Checkpoint.Updated, which has the rows whose event was
-// written with an UPDATE. Publish covers the rows whose ids are stored, and Find covers the rows that were only
-// counted.
+// UpdatedCommands returns the commands for one table's list in Checkpoint.Updated. Publish covers the rows whose ids
+// are stored, and Find covers the rows that were only counted. Each is empty if the list has no such rows.
 func UpdatedCommands(n *rowlist.TableRows) Commands {
 	c := Commands{Find: n.VerifyCommand(), Dismiss: dismissCommand(n.ID())}
 	if len(n.IDs) > 0 {
@@ -130,9 +146,8 @@ func ofUpdated(n *rowlist.TableRows) problem.Problem {
 	return ofTableRows(n, problem.RowsUpdated, n.Message(), UpdatedCommands(n).UpdatedSteps())
 }
 
-// OfSkipped converts one table's list in Checkpoint.Skipped to a problem. n.IDs has the rows whose ids are stored, and
-// n.Unlisted counts the others. n.Table is empty in the list that counts the rows of all further tables once too many
-// are listed, so the command then searches every table.
+// OfSkipped converts one table's list in Checkpoint.Skipped to a problem. For the list without a table name, the
+// command that finds the rows uses the pattern %.%, which matches every table.
 func OfSkipped(n *rowlist.TableRows) problem.Problem {
 	reasons := make([]string, len(n.Reasons))
 	for i, reason := range n.Reasons {
@@ -155,8 +170,7 @@ func OfSkipped(n *rowlist.TableRows) problem.Problem {
 	return ofTableRows(n, problem.RowsSkipped, what, steps)
 }
 
-// ofFilled converts one table's list in Checkpoint.Filled to a problem. Those rows were updated soon after their
-// INSERT, by a later transaction.
+// ofFilled converts one table's list in Checkpoint.Filled to a problem.
 func ofFilled(n *rowlist.TableRows) problem.Problem {
 	what := quote.Terminal(fmt.Sprintf("a later transaction changed %s within a day of the INSERT; "+
 		"only the inserted values are published, and they may be placeholders", n.Named()))
@@ -172,7 +186,8 @@ func ofFilled(n *rowlist.TableRows) problem.Problem {
 	return ofTableRows(n, problem.RowsFilled, what, steps)
 }
 
-// withFinishStep returns a problem from Checkpoint.Incidents with a final step that clears the problem.
+// withFinishStep returns a problem from Checkpoint.Incidents with a final step that clears the problem. The steps are
+// clipped, so that append does not write to the slice that the checkpoint still has.
 func withFinishStep(p problem.Problem) problem.Problem {
 	p.Steps = append(slices.Clip(p.Steps),
 		problem.Run(problem.Finish, "when you are done, clear this problem with", "outbox-relay fix "+quote.Shell(p.ID)))
@@ -195,8 +210,8 @@ func OfUnwatchedRenames(renames rulehistory.UnwatchedRenames, watched []string) 
 	}
 
 	// Choose the change to the rules that covers the table again. Polled means poll mode, in which "from: latest" does not
-	// apply. LeftBehind means that the table has not been renamed yet, but its pattern has already been replaced by a new
-	// one. If watched contains the old name itself, the table has its own rule instead of a pattern.
+	// apply. LeftBehind means that the table has not been renamed yet, so From equals To, but its pattern has already been
+	// replaced by a new one. If watched contains the old name itself, the table has its own rule instead of a pattern.
 	change := "add a rule for the new name, or a pattern with from: latest"
 	switch {
 	case first.LeftBehind() && first.Polled:

@@ -19,13 +19,23 @@ import (
 // deleted.
 //
 // The status decides what happens to the row. A repair can publish a Missing row, but not a row that is InFlight (the
-// relay will still publish it), Skipped (left unpublished on purpose), Expired or Unknown. These inputs recur below:
+// relay will still publish it), Skipped (left unpublished on purpose), Expired or Unknown.
+//
+// Four kinds of comparison get special treatment:
+//   - The audit (j.window != nil) compares continuously, and reads only a part of each Kafka partition.
+//   - A request by id (j.treatsAbsentAsMissing()) lists its rows, and is strict or overlaps a loss that the audit
+//     found.
+//   - The check of a table partition (j.request.Partition != "") asks whether that MySQL partition can be dropped.
+//   - A comparison with Debezium (j.request.Debezium) looks for Debezium's records instead of the relay's.
+//
+// These inputs recur below:
 //   - e.millis is the timestamp that the row's record should have, or 0 if unknown. e.commitMillis is the row's commit
-//     time, or 0 unless its INSERT was read from the binlog.
+//     time, or 0 unless its INSERT was read from the binlog. For a poison row, e.detail already says why it is poison.
+//   - isUnmarked: the row is pending. awaitsPolling: the row is pending, and the relay is known to be in poll mode.
 //   - isFailedOrSkipped: the row is marked as failed, or is a poison row whose rule has the policy skip.
-//   - treatsAbsentAsMissing: the request lists rows by id, and is strict or overlaps a loss that the audit found.
-//   - isNearOpenLoss: an open possible loss may include the row, by a generous test of the row's table and time.
-//     lossMayInclude is the same test for one loss.
+//   - j.losses has the open possible losses that overlap the selected rows. lossMayInclude tests generously whether one
+//     loss may include the row, by the row's table and time. isNearOpenLoss is true if any of j.losses passes that
+//     test.
 //   - mayHaveRecordWithoutID: the topic has records of another publisher that cannot be matched by id, and that
 //     publisher may have sent this row.
 //   - absenceMayBeExpected is a flag that this file sets. When fix repairs a possible loss, it omits a row with the
@@ -77,6 +87,8 @@ func (j *joiner) classifyAbsent(e *entry) error {
 //
 // Steps 1 to 3 come first, because retention explains an absence only if the row had a record and the search would have
 // found it. For example, an old row that is marked as failed is normally Skipped and not Expired.
+//
+// The function also sets absenceMayBeExpected on e, and the report's PrematureReason if it is too early to tell.
 func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	switch {
 	case e.state.has(awaitsPolling):
@@ -169,9 +181,12 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 }
 
 // appMayHaveMarkedFailed reports whether the application, and not the relay, may have given a row its failed status.
-// Binlog mode publishes a row whatever its status is, so the row should then be in Kafka. The audit (j.window != nil)
-// always allows for this possibility in binlog mode (Rows.Binlog != nil), and just after a change of source.mode. Other
-// callers do so only in binlog mode, and only if an open possible loss may include the row.
+// Binlog mode publishes a row whatever its status is, so the row should then be in Kafka. The audit always allows for
+// this possibility in binlog mode, and just after a change of source.mode. Other comparisons do so only in binlog mode,
+// and only if an open possible loss may include the row.
+//
+// Rows.Binlog is nil if this process is configured for poll mode. isPolling is true then, and also if the checkpoint
+// shows that the relay polls although this process can read the binlog.
 func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 	if j.window != nil {
 		return j.Rows.Binlog != nil || j.window.ModeSwitched
@@ -218,6 +233,8 @@ func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
 		return Missing, ""
 	}
 
+	// Kafka has deleted records from a candidate partition, possibly up to the row's time. That counts as expiry only if a
+	// limit of the topic accounts for it: retention.ms, or retention.bytes (SizeLimit).
 	switch {
 	case old:
 		return Expired, "the row is older than the topic's retention.ms"

@@ -21,9 +21,19 @@ import (
 // command. The search stays with a cursor for as long as that cursor finds rows. Otherwise the cursors take turns.
 //
 // A target is an expected record that the search looks for. rp.store.targets queues the targets by topic and partition,
-// or under router.AnyPartition if the record may be in any partition. Adding a fetched record to the comparison marks
-// the targets that it matches as found. A readDepth says how far back a full read begins: shortly before the oldest
-// row, or at Kafka's first record. A partition's depthStart is that offset.
+// or under router.AnyPartition if the record may be in any partition. A fetched record that matches one target marks
+// all targets of that row as found, and increases targets.foundRows.
+//
+// A partition has these offsets:
+//   - start is the first offset that Kafka retains, and end is the offset before which reading stops.
+//   - depthStart is where a full read would begin, and no backward cursor goes below it. The readDepth puts it either
+//     shortly before the oldest row or at start.
+//   - offsetsRead has the offsets that were already read. All cursors share it, so none repeats the work of another.
+//
+// A topic is searched only if one equal record is enough to confirm each of its rows. That is not so in these cases:
+//   - stopsAtFirstRecord is false: the request needs all records, or a possible loss is open.
+//   - hasUnsearchableRow is set: for example, a row has no id or no certain time, or is a poison row.
+//   - The topic is compacted.
 
 const (
 	// firstBackwardWidth is the number of offsets by which a backward cursor first moves back. Each further move is twice
@@ -44,7 +54,8 @@ type hintKey struct {
 }
 
 // searchCursor reads the unread offsets in [from, end). A forward cursor is then finished. A backward cursor lowers
-// from and continues, until from has reached floor.
+// from and continues, until from has reached floor. The zero value is a finished cursor, so a cursor that was never
+// started is never chosen.
 type searchCursor struct {
 	from, end    int64
 	floor, width int64 // the lowest offset to read, and the length of the next move back; 0 for a forward cursor
@@ -58,7 +69,7 @@ func newBackwardCursor(offset, floor int64) searchCursor {
 }
 
 // nextRange returns the offsets that the cursor reads next, given the offsets that were already read. The range is
-// empty if the cursor is finished.
+// empty if the cursor is finished. A backward cursor may be moved back, but a second call returns the same range.
 func (c *searchCursor) nextRange(read offsetSet) kafkaread.Range {
 	// A backward cursor that has read all of its range moves back, until it has unread offsets or has reached floor.
 	for c.width > 0 && c.from > c.floor && isEmptyRange(read.firstMissingRange(c.from, c.end)) {
@@ -126,8 +137,7 @@ func (rp *readPlanner) search(ctx context.Context, depth readDepth) error {
 // newPartitionSearches returns a search for each partition of the topics in which one record can confirm a row.
 func (rp *readPlanner) newPartitionSearches(depth readDepth) (searches []*partitionSearch) {
 	for i, t := range rp.topics.list {
-		// A search is pointless if the topic is read in full anyway: the request needs all records, some row needs more than
-		// one equal record, or the topic is compacted. A dead-letter topic has none of the records that are looked for.
+		// Skip the topics that are read in full anyway. A dead-letter topic has none of the records that are looked for.
 		if !rp.stopsAtFirstRecord() || t.hasUnsearchableRow || t.Compacted || t.holdsDeadLetters {
 			continue
 		}
@@ -147,7 +157,8 @@ func (rp *readPlanner) newPartitionSearches(depth readDepth) (searches []*partit
 }
 
 // runSearches takes one step in each partition in turn. target returns the row to look for in a partition, or nil. A
-// partition drops out when it has no target or no unread offsets, or is blocked.
+// partition drops out when it has no target or no unread offsets, or is blocked. searches is used as a queue, so the
+// caller passes a copy. The cursors and isBlocked keep their state from one call to the next.
 func (rp *readPlanner) runSearches(ctx context.Context, searches []*partitionSearch,
 	target func(queueID) *searchTarget) error {
 	stepper := rp.Cluster.NewStepper()
@@ -172,19 +183,21 @@ func (rp *readPlanner) runSearches(ctx context.Context, searches []*partitionSea
 }
 
 // moveCursorsTo restarts the cursors afterRow and beforeRow at the time of row. It leaves them where they are if the
-// last step of afterRow found a row, because further rows are likely to follow.
+// last step of afterRow found a row, because further rows are likely to follow. If Kafka does not return the offset for
+// that time, the partition's search is blocked.
 func (rp *readPlanner) moveCursorsTo(ctx context.Context, t *partitionSearch, row *searchTarget) {
 	// Start the cursor at the end of the partition when the first failed row needs it. Its width is 0 until then.
 	if row.rowHasFailed && t.beforeEnd.width == 0 {
 		t.beforeEnd = newBackwardCursor(t.end, t.depthStart)
 	}
 
-	// Stay if the cursors have already started at this second, or if they have started elsewhere and afterRow has not
-	// missed since it last found a row.
+	// Stay if the cursors have already started at this second, or if they have started elsewhere and afterRow has no
+	// misses. targetSecond is 0 until the first start.
 	if t.targetSecond == row.second || t.targetSecond != 0 && t.afterRow.misses == 0 {
 		return
 	}
 
+	// Start a little early, because a column without fractional seconds may have rounded the row's time up.
 	millis := max(int64(row.second)*1000-roundingMillis, 0)
 	offset, err := rp.Cluster.Offset(ctx, rp.topics.list[t.queueID.topic].name, t.queueID.partition, millis)
 	t.isBlocked = t.isBlocked || err != nil // if the error persists, the full read reports it
@@ -222,12 +235,14 @@ func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper,
 		return err
 	})
 
-	// next is the offset at which reading would continue. If the step has not advanced, another step would not either.
+	// next is the offset at which reading would continue. Step does not return Kafka's errors, but only those of add and
+	// ctx. If its few attempts fetch nothing, it returns part.From, and the partition is left to the full read.
 	t.offsetsRead.add(part.From, next)
 	t.isBlocked = next == part.From
 
 	// Only the most successful cursor sets the hint. A cursor that has found a single repaired row, far from the other
-	// records, is a poor guide to where the next rows are.
+	// records, is a poor guide to where the next rows are. c.found can pass mostFound only in a step that has found a row,
+	// so lastFound is set.
 	if c.found > t.mostFound {
 		t.mostFound, rp.hints[at] = c.found, lastFound+1
 	}

@@ -17,11 +17,19 @@ import (
 //
 // A round sends the dead letters in the order of their topic, and a dead letter's "turn" is its place in that order.
 // The table's version can be sent in that turn, which keeps the row's order. A "repair" instead publishes the row
-// separately, as verify --repair would. The decisions use these fields of a dead letter:
+// separately, as verify --repair would. In its turn, a dead letter's own record is preferred to the table's version.
 //
+// The decisions use these fields of a dead letter:
+//   - Topic and Key are those of the row's record when the row failed.
 //   - Unpublishable is set if the dead letter does not contain the complete record, so that only its row can resolve
-//     it.
+//     it. Otherwise the dead letter is "complete".
 //   - ParksKey is set while its key is "parked": the relay turns all later rows with that key into dead letters too.
+//
+// They also use these fields of a tableRow:
+//   - topic and key are those of the record that the rules build for the row now.
+//   - finding is the result of comparing the row with Kafka, and findingCount is the number of rows with the id.
+//   - tableVersion is the whole record that a repair would publish. The lookup keeps these records only up to a total
+//     size, so tableVersion can be nil although the row can be published.
 
 // rowState says how a dead letter's row can help to resolve the dead letter. The order of the constants matters to
 // mayDiscard.
@@ -59,8 +67,7 @@ const (
 // set if the comparison could not classify some rows yet, for example because an open Kafka transaction hides records.
 //
 // The row was looked up by id, and ids can be reused. r.match therefore says whether r is the dead letter's own row
-// (sameRow), a newer row (otherRow), or possibly either (sameIDOnly). r.finding is the result of comparing r with
-// Kafka, and r.findingCount is the number of rows that were found with the id. The switch asks, in this order:
+// (sameRow), a newer row (otherRow), or possibly either (sameIDOnly). The switch asks, in this order:
 //
 //  1. Is it a newer row? This comes first, because such a row says nothing about the dead letter, even if it is in
 //     Kafka.
@@ -82,7 +89,8 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 	f, match := &r.finding, r.match(e, latest)
 	// Sending the row in the dead letter's turn is not always safe. In a compacted topic, the row could overwrite a newer
 	// value of its key, which only a full repair guards against. A parked key cannot have a newer value. A full repair is
-	// also needed if the row belongs elsewhere in the order, or may not be the dead letter's row.
+	// also needed if the row belongs elsewhere in the order, or may not be the dead letter's row. needsRepair applies only
+	// to an Unpublishable dead letter, so a complete one can get rowPublishable despite needsGuard.
 	needsGuard := f.TopicIsCompacted && !e.ParksKey
 	needsRepair := needsGuard || r.changedTopicOrKey(e) || match == sameIDOnly || r.findingCount > 1
 
@@ -136,11 +144,14 @@ type deadLetterPlan struct {
 	whyUnrepaired string
 	// postponesUnread is set if the dead letters beyond the batch must wait for a later round. Some rows of the batch are
 	// already in Kafka, so later rows may be too, and redriving their dead letters unchecked would duplicate them.
+	// "Unread" here means not in the batch, whereas the state rowUnread also occurs within the batch.
 	postponesUnread bool
 }
 
-// classifyRows fills p.states from the rows that were looked up.
+// classifyRows fills p.states from the rows that were looked up, and sets postponesUnread. p.entries is the batch, and
+// p.total also counts the dead letters beyond the batch.
 func (p *deadLetterPlan) classifyRows(chosenByID bool) {
+	// The first comparison is that of the rows in the tables. A second one, if any, is of deleted rows from the binlog.
 	premature := len(p.comparisons) > 0 && p.comparisons[0].Totals().PrematureReason != ""
 	p.states = map[deadletter.Location]rowState{}
 	for _, e := range p.entries {
@@ -157,8 +168,8 @@ func (p *deadLetterPlan) classifyRows(chosenByID bool) {
 func (p *deadLetterPlan) postponeBehindParkedKeys() {
 	parking := map[[2]string]*deadletter.Entry{} // the first dead letter of each topic and key
 	for _, e := range slices.Backward(p.entries) {
-		// ParksKey means that later rows with e's key become dead letters too. If e's row was itself corrected to another
-		// topic or key, it will not be published under this key, so no row has to wait for it.
+		// If e's row was itself corrected to another topic or key, it will not be published under this key, so no row has to
+		// wait for it. The loop runs backward, so the first dead letter of a key overwrites the later ones.
 		if e.ParksKey && !p.rows[rowIDOf(e)].changedTopicOrKey(e) {
 			parking[[2]string{e.Topic, e.Key}] = e
 		}
@@ -178,7 +189,8 @@ func (p *deadLetterPlan) postponeBehindParkedKeys() {
 func mayPrecede(a, b *deadletter.Entry) bool {
 	first, aLogged := transactionOf(a)
 	second, bLogged := transactionOf(b)
-	// If both rows came from the binlog and were committed on the same server, their GTIDs give the order.
+	// transactionOf returns false for a row that the relay read from its table. If both rows came from the binlog and were
+	// committed on the same server, their GTIDs give the order.
 	if aLogged && bLogged && first.UUID == second.UUID {
 		return first.Number <= second.Number
 	}
@@ -209,7 +221,9 @@ func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 }
 
 // repairOptionsFor tells the package deadletter what it may do for a dead letter besides sending the dead letter's own
-// record. It is used as deadletter.Plan.RepairOptions.
+// record. It is used as deadletter.Plan.RepairOptions. Delivered resolves the dead letter without sending anything, and
+// Postponed leaves it pending. Corrected is the record to send if the dead letter's own cannot be published. GiveUp
+// discards the dead letter if neither record can be published.
 func (p *deadLetterPlan) repairOptionsFor(e *deadletter.Entry) deadletter.RepairOptions {
 	state, planned := p.states[e.Location]
 	unknown := p.postponesUnread && !planned

@@ -37,6 +37,10 @@ import (
 //  4. The published rows are marked or deleted, and storeMatchedOffsets records which dead letters are used up.
 //
 // A dead letter's position says where the relay read its row, so dead letters with one position are of the same row.
+//
+// A dead letter must not confirm a second row after its own. Two things record that it is used up. The map matched has
+// the positions that the current call of MarkRows has used. The field alreadyMatched comes from the offsets that step 4
+// has stored, so it also covers earlier runs.
 
 // Outbox gives access to the tables whose rows have become dead letters, and to the rules that build their records.
 type Outbox struct {
@@ -153,7 +157,8 @@ func (c candidateRow) matches(l deadLetter) bool {
 		!slices.ContainsFunc(l.headerNames, isUnexpected)
 }
 
-// deadLetterIndex has the dead letters by fingerprint, in the order in which they were read.
+// deadLetterIndex has the dead letters by fingerprint, in the order in which they were read. The dead letter of a
+// structured CloudEvent is listed under two fingerprints.
 type deadLetterIndex map[fingerprint][]deadLetter
 
 // readDeadLetters reads and indexes all dead letters of the relay, in any state.
@@ -166,6 +171,7 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 		l.published, l.publishedNow = acked != deadletter.NotAcked, acked == deadletter.AckedNow
 
 		// relay.Redrive publishes nothing. It restores the original record, and fails if the dead letter is incomplete.
+		// l.headers then stays empty, so the dead letter lacks every header that a row requires.
 		if rec, err := relay.Redrive(message.Record); err == nil {
 			l.headers, l.headerNames = hashHeaders(rec), headerNames(rec)
 		}
@@ -180,7 +186,8 @@ func (q *Queue) readDeadLetters(ctx context.Context) (deadLetterIndex, error) {
 		}
 		l.hasNoRowID = identity == ""
 
-		// A CloudEvent may contain the commit time, which cannot be rebuilt from the row. So it is also indexed without its
+		// HashOf returns "" for a null value. If the relay has omitted the value, e.Hash still has that value's hash. A
+		// CloudEvent may contain the commit time, which cannot be rebuilt from the row. So it is also indexed without its
 		// time.
 		hashes := []string{cmp.Or(deadletter.HashOf(message.Record.Value), e.Hash)}
 		if isCloudEvent(message.Record.Value) {
@@ -217,8 +224,9 @@ func allRowsArePublished(equal []deadLetter, rows int) bool {
 }
 
 // matchRows takes the dead letters (equal) and the failed rows that share one fingerprint. It returns the rows that
-// have published dead letters with matching headers, and the dead letters that it has used for them. matched has the
-// positions of the dead letters that this call of MarkRows has already used.
+// have published dead letters with matching headers, and the dead letters that it has used for them. It applies
+// allRowsArePublished twice: to all the rows, and then to each group of identical rows with the dead letters that are
+// still available for that group.
 //
 // A dead letter without a row id would also match every later row with the same content. It is therefore used only in
 // the run that has published it, and only once.
@@ -307,7 +315,7 @@ func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]b
 		}
 	}
 
-	// Count by position, because the index can have several entries for one row.
+	// Count by position, because the index can have several entries for one row. Only the searched tables count.
 	unmatched := map[string]bool{}
 	for _, equal := range all {
 		for _, l := range equal {
@@ -318,6 +326,8 @@ func (q *Queue) markRowsOnce(ctx context.Context, o Outbox, matched map[string]b
 	}
 	result.Unmatched = len(unmatched)
 
+	// MarkOrDelete leaves a row alone if the row has changed since it was read, or if the gate refuses the DELETE. It
+	// returns how many of the rows are now marked as published or gone.
 	result.Rows, err = o.Rows.MarkOrDelete(ctx, confirmed)
 	// Store the progress only if every matched row was marked or deleted. Otherwise a later run needs the same dead
 	// letters again, and would not use them once they are stored as matched.
@@ -404,9 +414,10 @@ func (r *failedRowRouter) possibleFingerprints(
 		r.cells[i] = event.Cell{State: event.CellAbsent}
 	}
 
-	// If the rule uses an absent column, the router reports an error but still builds the rest of the record. The row can
-	// still be matched, unless the value itself needs the column. The value is then nil, and must not be mistaken for a
-	// tombstone. The commit time is made up, and 0 is the row's number within its transaction.
+	// If the rule uses an absent column, Route returns a *Poison, but still fills r.rec with the parts that it could
+	// build. A part that failed is null or omitted. The row can still be matched, unless the value itself needs the
+	// column. The value is then nil, and must not be mistaken for a tombstone. The commit time is made up, and 0 is the
+	// row's number within its transaction.
 	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
 	poison, _ := errors.AsType[*router.Poison](problem)
 	columnIsMissing := poison != nil && poison.Reason == router.ReasonMissingColumn
@@ -420,6 +431,8 @@ func (r *failedRowRouter) possibleFingerprints(
 	// Route the row with another commit time, to find out whether the value depends on that time.
 	_, _ = r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 2e9}, 0, &r.comparisonRec)
 
+	// It is not known how the relay read the row, so allow for both identities that readDeadLetters can choose: the
+	// primary key for a polled or snapshot row, and otherwise the id in the record.
 	hashes, identities := []string{deadletter.HashOf(r.rec.Value)},
 		[]string{"row " + string(row.Name), rowIdentityOf(&r.rec)}
 	switch {
@@ -430,7 +443,8 @@ func (r *failedRowRouter) possibleFingerprints(
 		}
 		hashes = []string{hashWithoutTime(r.rec.Value)}
 	case r.rec.Subject != "" && r.Encoder != nil:
-		// The dead letter has the value as encoded with its schema, unless the schema rejected it. Allow for both.
+		// The dead letter has the value as encoded with its schema, unless the schema rejected it. Allow for both. Encode
+		// replaces r.rec.Value, and leaves the record unchanged after an error.
 		err := r.Encoder.Encode(ctx, &r.rec)
 		if _, mismatch := errors.AsType[*router.Poison](err); err != nil && !mismatch {
 			return nil, err
@@ -441,8 +455,8 @@ func (r *failedRowRouter) possibleFingerprints(
 
 	for _, identity := range identities {
 		for _, hash := range hashes {
-			// If the table cannot record a failure, its pending rows are searched, and such a row may never have failed.
-			// Matching it by content alone would be unsafe, so it needs an identity.
+			// row.Pending is set if the table cannot record a failure. Its pending rows are then searched, and such a row may
+			// never have failed. Matching it by content alone would be unsafe, so it needs an identity.
 			if identity != "" || !row.Pending {
 				fingerprints = append(fingerprints, fingerprintOf(r.rec.Table, r.rec.Topic, r.rec.Key, identity, hash))
 			}
