@@ -19,18 +19,26 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// A binlog dump is the stream of events that a server sends to a replica. When a dump is requested by GTID, MySQL
-// chooses the file at which it starts, and can leave out unread transactions without any error. To notice that, the
-// Reader looks up the file of its first unread transaction before each dump (firstUnreadFile). If the dump starts in a
-// later file (checkFirstFile), the Reader requests it again from further back (positionForFile), and ignores the
-// transactions that it receives twice (skipResentEvent).
+// This file keeps the Reader from missing transactions when it resumes, and explains why a server refuses to send a
+// binlog. A dump is the stream of events that a server sends to a replica.
 //
-// Two fields of r.gtids connect these steps. startDump stores the result of firstUnreadFile in unreadFile. If the dump
-// starts too late, checkFirstFile moves that name to startFile. The next startDump passes startFile to positionForFile,
-// and clears both fields.
+// The Reader's position, r.gtids.seen, is the set of transactions that it has read. r.gtids.location is the file and
+// offset at which the last of them ended. The position has one of three forms, and r.flavor has the code for each:
+//   - MySQL GTIDs. MySQL chooses the file at which the dump starts.
+//   - MariaDB GTIDs. The Reader requests the dump by file and offset.
+//   - File offsets (seen.Kind() == gtid.KindFile), where the set's numbers are the bytes of the binlog that were read.
+//     The Reader requests the dump by file and offset.
 //
-// The file also explains a server's refusal to send a binlog, and has the helpers that list binlogs and their events.
-// Throughout, r.gtids.seen is the Reader's position: the set of transactions that it has read.
+// With MySQL GTIDs, the server can choose too late a file, and leave out unread transactions without any error. The
+// following steps prevent that. The rest of this file serves all three forms.
+//  1. Before each dump, startDump stores the result of firstUnreadFile in r.gtids.unreadFile.
+//  2. If the dump starts in a later file, checkFirstFile moves that name to r.gtids.startFile and ends the dump.
+//  3. The next startDump requests the dump with positionForFile(startFile), and clears both fields.
+//  4. That dump repeats transactions that were already read. skipResentEvent ignores their events.
+//
+// A halt is a *SourceError. Its Missing has the unread transactions that a skip by the operator would add to the
+// position, and is nil if they are unknown. At is the file and offset of a transaction without a GTID. Retry means that
+// the same call is safe to repeat, and may succeed once the server's state has changed.
 
 // Place holds a reader's coordinates in one server's binlog. The zero value means that they are unknown.
 type Place struct {
@@ -119,9 +127,10 @@ func (c *Conn) events(ctx context.Context, file string, from uint64) iter.Seq2[[
 	}
 }
 
-// unreadThroughFile returns all unread transactions up to the end of a file, or nil if there are none or they cannot be
-// determined. An operator must skip all of them to get past a file that the server refuses to send, such as a file with
-// a transaction that has no GTID. The dump avoids the file only if the Reader needs nothing from it.
+// unreadThroughFile returns all unread transactions up to the end of a file. An operator must skip all of them to get
+// past a file that the server refuses to send, because the dump avoids the file only if the Reader needs nothing from
+// it. The result is nil if there are none or they cannot be determined. They are derived from the position at the start
+// of the next file (positionBefore), so the result is also nil for the server's newest file.
 func (r *Reader) unreadThroughFile(ctx context.Context, c *Conn, file string) *gtid.Set {
 	next := c.fileAfter(ctx, file)
 	if next == "" {
@@ -141,9 +150,10 @@ var (
 	unreadableErrorPattern = regexp.MustCompile(`the last event read from '(?:[^']*[/\\])?([^'/\\]+)'`)
 )
 
-// explainRefusal takes the error with which a server refused to send the rest of a file. It returns a copy whose
-// Missing and At say what an operator would have to skip to continue. It recognizes two refusals: a transaction without
-// a GTID (an anonymous transaction), and an event that the server cannot read.
+// explainRefusal takes the error with which a server refused to send the rest of a file, and runs at the next connect
+// to that server. It returns a copy that says what an operator would have to skip to continue. It sets Missing and At
+// for a transaction without a GTID (an anonymous transaction), and only Missing for an event that the server cannot
+// read. Any other refusal is copied unchanged. refusal.Err must be the server's error.
 func (r *Reader) explainRefusal(ctx context.Context, c *Conn, refusal *SourceError) error {
 	e := *refusal
 	if at := anonymousErrorPattern.FindStringSubmatch(e.Err.Error()); at != nil {
@@ -256,8 +266,8 @@ func quoteFileName(file string) string { return "'" + strings.ReplaceAll(file, "
 // first unread transaction.
 var errDumpSkipped = errors.New("the dump skipped unread transactions; requesting it again from an earlier file")
 
-// checkFirstFile is called with the first file of a new dump. If that file comes after the one that firstUnreadFile
-// found, it sets the start of the next dump and returns errDumpSkipped.
+// checkFirstFile is called whenever a dump enters a file. It clears unreadFile, so only the dump's first file is
+// checked. If that file comes after unreadFile, it sets the start of the next dump and returns errDumpSkipped.
 func (r *Reader) checkFirstFile(file string) error {
 	unread := r.gtids.unreadFile
 	r.gtids.unreadFile = ""
@@ -306,7 +316,8 @@ func (r *Reader) positionForFile(ctx context.Context, c *Conn, s *Server, file s
 	return set, nil
 }
 
-// previousGTIDs returns the transactions that the header of a file lists as preceding the file.
+// previousGTIDs returns the transactions that the header of a file lists as preceding the file. MySQL lists them in a
+// Previous_gtids event, and MariaDB in a Gtid_list event. Without such an event, the set is empty.
 func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error) {
 	rows, err := c.Rows(ctx, lookupTimeout, "SHOW BINLOG EVENTS IN "+quoteFileName(file)+" LIMIT 3")
 	if err != nil {
@@ -324,9 +335,13 @@ func (c *Conn) previousGTIDs(ctx context.Context, file string) (*gtid.Set, error
 	return new(gtid.Set), nil
 }
 
-// skipResentEvent skips an event of a transaction that the Reader has already read and has received again. It inspects
-// the event only to find the end of the transaction. r.group is the open transaction, and its field begun is set after
-// BEGIN or XA START. Without either, the transaction consists of a single statement or incident.
+// skipResentEvent skips an event of a transaction that the Reader has already read and has received again. r.group is
+// the open transaction. The flavor sets r.group.known when such a transaction starts, and the transaction's events then
+// come here until endResentGroup clears the flag.
+//
+// The event is inspected only to find the end of the transaction. r.group.begun is set after BEGIN or XA START. Without
+// either, the transaction consists of a single statement or incident. A payload event contains a whole compressed
+// transaction, so it always ends the transaction.
 func (r *Reader) skipResentEvent(ev *wire.Event) error {
 	g := &r.group
 	switch ev.Type {

@@ -18,10 +18,16 @@ import (
 	"outbox-relay/router"
 )
 
-// When the operator skips a stalled topic, the checkpoint gets a checkpoint.TopicSkip, and the next session reads the
-// binlog again. This file decides which rows the skip covers. It must cover every row that was waiting, and should
-// cover no row that Kafka already had. The skip's field Through has the transactions that the relay had read. Listed is
-// the part of Through in which the waiting rows are known exactly: they begin at the positions in First, by partition.
+// This file decides which rows are covered when the operator skips a stalled topic. A skip must cover every row that
+// was waiting, and should cover no row that Kafka already had. The rule depends on where the row comes from:
+//   - A polled row is covered while the operator's request (pollRequest) is pending. The checkpoint stores no skip.
+//   - A snapshot's row (origin.batch != nil) is covered if a stored skip of its topic has Snapshot set.
+//   - A row from the binlog is covered according to its position, as follows.
+//
+// The checkpoint stores a checkpoint.TopicSkip, and the next session reads the binlog again. The skip's Through has the
+// transactions that the relay had read, and LatestMicros is their latest commit time. Listed is the part of Through in
+// which the waiting rows are known exactly: they begin at the positions in First, by partition. In the rest of Through,
+// the skip covers every row of its topic.
 //
 // For example, Through and Listed are the transactions 1 to 20, and First says that partition 0 waited from 12#3 (row 3
 // of transaction 12). In that partition, row 12#2 was published, 12#3 and 20#0 are skipped, and 21#0 waits again.
@@ -43,11 +49,13 @@ type topicSkips struct {
 }
 
 // find returns the skip that covers the record rec, or nil. The record's row has the number n in the transaction or
-// batch from.
+// batch from. In poll mode, find also counts the row as skipped or ends the request, so it must be called only once for
+// each row.
 //
 // If no skip covers the row, publishedBeforeSkip reports whether the row is in the transactions of a skip of its topic,
 // but was no longer waiting when the operator made that skip. The pump can then omit the row as already published.
 func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoint.TopicSkip, publishedBeforeSkip bool) {
+	// isPending is false for a nil request.
 	if r := s.pollRequest; r.isPending() && r.Topic == rec.Topic {
 		// In poll mode, the mark in the table is the only record of the skip. If it cannot be written, the skip ends.
 		if err := s.checkCanMarkFailed(); err != nil {
@@ -66,8 +74,8 @@ func (s *topicSkips) find(rec *router.Record, from *origin, n int) (_ *checkpoin
 				return skip, false
 			}
 		case !skip.Through.Contains(from.id) || from.readMicros > skip.LatestMicros:
-			// The relay had not read this transaction when the skip was made. Either its GTID is new, or its commit is later
-			// than any that the relay had read, which means that the source has reused the GTID.
+			// The relay had not read this transaction when the skip was made. Either its GTID is new, or its commit time
+			// (readMicros) is later than any that the relay had read, which means that the source has reused the GTID.
 		case s.rowWasWaiting(skip, rec, from.id, n):
 			return skip, false
 		default:
@@ -88,7 +96,8 @@ func (s *topicSkips) rowWasWaiting(skip *checkpoint.TopicSkip, rec *router.Recor
 		isAtOrAfterAny(skip.First[hold.Lane(s.sink, rec, skip.Partitions)], id, n)
 }
 
-// remainingAfter returns the skips that a checkpoint at p must keep, because they may cover rows after p.
+// remainingAfter returns the skips that a checkpoint at p must keep, because they may cover rows after p. They are
+// copies, in which Snapshot is cleared once p has no snapshot in progress, so that they do not cover a later snapshot.
 func (s *topicSkips) remainingAfter(p checkpoint.Position) (out []checkpoint.TopicSkip) {
 	for _, skip := range s.stored {
 		skip.Snapshot = skip.Snapshot && p.Snapshot.Reading()
@@ -117,7 +126,7 @@ func parseRowPosition(position string) (id gtid.GTID, n int, ok bool) {
 
 // isAtOrAfterAny reports whether row n of the transaction id is at or after any of the positions. It compares only
 // GTIDs with the same UUID and tag, because after a failover the new server may have transactions of different UUIDs in
-// another order.
+// another order. That is why First has a list of positions for each partition.
 func isAtOrAfterAny(positions []string, id gtid.GTID, n int) bool {
 	return slices.ContainsFunc(positions, func(position string) bool {
 		first, row, _ := parseRowPosition(position)
@@ -126,7 +135,8 @@ func isAtOrAfterAny(positions []string, id gtid.GTID, n int) bool {
 	})
 }
 
-// extendSkipFrom makes a skip cover the row at position, and the later rows of the same partition.
+// extendSkipFrom makes a skip cover the row at position, and the later rows of the same partition. It does nothing if
+// First already covers that row, or if the position has no GTID.
 func extendSkipFrom(skip *checkpoint.TopicSkip, partition int32, position string) {
 	if id, n, ok := parseRowPosition(position); ok && !isAtOrAfterAny(skip.First[partition], id, n) {
 		first := map[int32][]string{} // a copy, because earlier checkpoints share the old map
@@ -142,7 +152,8 @@ func extendSkipToUnread(skip *checkpoint.TopicSkip, b checkpoint.Begun) {
 }
 
 // extendSkipToRecord makes a skip cover the row of an unacknowledged record, if that row was routed to the skip's
-// topic. The record may be the row's dead letter.
+// topic. The record may be the row's dead letter. A dead letter's own partition is in another topic, so its row counts
+// under unknownPartition.
 func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router.Record) {
 	if info, ok := ReadDeadLetter(rec); ok && info.Topic == skip.Topic {
 		extendSkipFrom(skip, unknownPartition, info.Position)
@@ -159,11 +170,15 @@ func extendSkipToRecord(skip *checkpoint.TopicSkip, sink stall.Sink, rec *router
 
 // extendSkipToDuplicates makes a skip cover all rows of its topic that a session starting from c would publish again.
 //
-// The session reads again from c.GTIDSet. c.Stalled.Through has the transactions whose rows are published, apart from
-// those of the stalled topics. Only in those transactions does the pump omit a row for which find reports
-// publishedBeforeSkip, because the marker remembers no failed rows beyond them. In any other transaction, such a row
-// would be sent to the stalled topic again, and would wait there. Removing the transaction from skip.Listed makes the
-// skip cover all of its rows for the topic.
+// The session reads the transactions after c.GTIDSet again. The skip does not cover a row in them that Kafka already
+// has, and find reports publishedBeforeSkip for that row. What the pump does then depends on c.Stalled.Through, the
+// transactions whose rows are published apart from those of the stalled topics:
+//   - Within those transactions, the pump omits the row.
+//   - Beyond them, the marker remembers no failed rows, so the pump does not omit the row. The row would be sent to the
+//     stalled topic again, and would wait there.
+//
+// extendSkipToDuplicates therefore removes the transactions of the second kind from skip.Listed, which makes the skip
+// cover all of their rows for the topic.
 //
 // For example, Listed is 1 to 20, c.GTIDSet is 1 to 10, and c.Stalled.Through is 1 to 15. Listed becomes 1 to 15.
 func extendSkipToDuplicates(skip *checkpoint.TopicSkip, c *checkpoint.Checkpoint) {
@@ -208,6 +223,9 @@ func (s *stalls) newFailureClassifier(
 			return "", nil
 		}
 
+		// Route returns a *router.Poison if the rules reject the row. Any other outcome than Routed means that the rules
+		// ignore the row, with a nil error, or that the row does not fit the binding. The function reuses rec and binding, so
+		// it is not safe for concurrent use.
 		outcome, err := routes.Route(binding, row.Cells, metaOf(row, tx.GTIDText, tx.CommitMicros), row.Number, &rec)
 		if poison, ok := errors.AsType[*router.Poison](err); ok {
 			return string(poison.Reason), nil

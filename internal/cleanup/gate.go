@@ -56,7 +56,9 @@ func MetIf(met bool) Fact {
 	return Unmet
 }
 
-// RowFacts are the facts about the rows of one batch.
+// RowFacts are the facts about the rows of one batch. Decide reads each fact only for some kinds of evidence, so a
+// caller need not set the others. Audited also tells Decide whether the audit runs: it is DoesNotApply without the
+// audit.
 type RowFacts struct {
 	Due         Fact // the retention of the rows is over
 	Audited     Fact // the audit has checked the rows
@@ -73,9 +75,10 @@ type ProcessFacts struct {
 	CaughtUp Fact
 	// Surveyed means that a topic survey has finished within the last few seconds.
 	Surveyed Fact
-	// Losses are the open possible losses. The caller must read them after the results of the audit and the topic survey.
-	// Both record a loss before they report progress, so in this order the caller cannot see the progress but miss the
-	// loss.
+	// Losses are the open possible losses. The zero value means that they are unknown, and every kind then counts as open.
+	//
+	// The caller must read them after the results of the audit and the topic survey. Both record a loss before they report
+	// progress, so in this order the caller cannot see the progress but miss the loss.
 	Losses Losses
 }
 
@@ -87,13 +90,19 @@ func CommandFacts(losses Losses) ProcessFacts {
 
 // NeedsSurvey reports whether Decide requires a recent topic survey for this evidence and policy. A survey is required
 // when time has passed since the evidence was obtained, because a topic may have been deleted or re-created in that
-// time.
+// time. Archived rows are a known limit: their evidence is old too, but their topics are not checked.
 func NeedsSurvey(e Evidence, p *outbox.Policy) bool {
 	return e == Expired || e == ReadBack || e == Stored && p.Delay > 0
 }
 
-// Decide returns whether the rows of a batch may be deleted now, must wait, or must be kept. p is the cleanup policy of
-// their table.
+// Decide says what to do with the rows of a batch. p is the cleanup policy of their table. The result is one of these:
+//   - Delete: the caller may run the DELETE now.
+//   - Wait: the caller should ask again later.
+//   - Keep: the caller should leave these rows in their table, and continue with other rows.
+//
+// The marker deletes in two ways. A delayed delete (Stored with p.Delay > 0) keeps each row for a time after its
+// commit, and an immediate delete (Stored without a Delay) does not. p.Retention is a different time: it applies only
+// to Expired and Archived rows. All three kinds of rows that are kept for a time are said to have a retention.
 //
 // For example, a table has action: delete with a delay (p.Delay) of one day, and a row is committed on Monday. The row
 // waits until Tuesday, and until the audit has checked it. If its topic was re-created in the meantime, the topic
@@ -109,7 +118,6 @@ func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) D
 		return Decision{result: Delete}
 	}
 
-	// delayed is the marker's delayed delete. Like retention, it keeps each row for a configured time.
 	delayed := e == Stored && p.Delay > 0
 	hasRetention := delayed || e == Expired || e == Archived
 	needsSurvey := NeedsSurvey(e, p)
@@ -122,17 +130,21 @@ func Decide(e Evidence, p *outbox.Policy, rows RowFacts, process ProcessFacts) D
 	case process.Losses.Hold(e, p, rows.Audited != DoesNotApply):
 		// The repair of an open possible loss may need these rows. Hold reports whether a loss blocks the DELETE:
 		//   - Every loss blocks ReadBack and GivenUp rows.
-		//   - If the audit is running (the last argument), the LossesVoidingAudit block Stored and Expired rows.
-		//   - Otherwise, a loss of records in Kafka blocks the rows with a retention. No loss blocks the remaining rows.
+		//   - If the audit runs (the last argument), Stored and Expired rows rely on its progress. They are blocked by the
+		//     losses that make that progress unreliable (LossesVoidingAudit), which include losses of records in Kafka.
+		//   - Otherwise, only a loss of records in Kafka blocks the rows with a retention.
+		//   - No loss blocks Acknowledged rows, or an immediate delete without the audit. Users choose that policy because
+		//     their table must stay small.
 		return Decision{Wait, LossOpen}
 	case (e == Stored || e == Expired) && rows.Audited == Unmet:
 		// Only the marker and retention wait for the audit. Of the other rows, ReadBack rows were just compared with Kafka,
 		// Archived and GivenUp rows need no check, and Acknowledged is not accepted for a table with the audit.
 		return Decision{Wait, AwaitsAudit}
+	// Retention excludes updated rows by the ids in the table's row list, so it waits while that list is incomplete.
 	case e == Expired && rows.NotUpdated == Unmet: // other DELETEs detect an updated row by its checksum
 		return Decision{Wait, UnpublishedUpdate}
 	case (delayed || e == ReadBack) && process.CaughtUp == Unmet:
-		// These rows are deleted long after their INSERT, so newer rows may have taken their ids. See CaughtUp.
+		// These rows are deleted by id long after their INSERT, so newer rows may have taken their ids. See CaughtUp.
 		return Decision{Wait, BehindBinlog}
 	case needsSurvey && process.Surveyed == Unmet:
 		return Decision{Wait, AwaitsSurvey}

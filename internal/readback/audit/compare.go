@@ -24,8 +24,13 @@ import (
 //
 // After each search, classify sorts the rows that were not delivered into four kinds: absent for a good reason, to be
 // read again by the next pass, unknown (the audit cannot tell), and missing. Missing rows are reported as a possible
-// loss, and with on_missing: repair they are also published. A pass that is "catching up" ends at an earlier time, its
-// target.
+// loss, and with on_missing: repair they are also published.
+//
+// A pass covers the period from previous.Through to began. Passes differ in two independent ways:
+//   - In binlog mode (position != nil), the pass reads INSERTs up to position with tail, the audit's own binlog reader,
+//     and also reads new rows from the tables. In poll mode (position == nil), it reads only the tables.
+//   - A normal pass ends at the present. A pass that is catching up (isCatchingUp) ends at a stored, earlier time, its
+//     target. began and position are then those of the target.
 
 const (
 	// A search by time starts somewhat before the rows were written, because clocks differ and a row can reach Kafka
@@ -74,10 +79,16 @@ type missingRows struct {
 	allIDs     *missingIDCollector // for the command that repairs the rows
 }
 
-// passComparison has the working data of compareAndRepair. It also uses these fields of the pass: began is the time at
-// which the pass's period ends, and previous.Through is the time at which that period starts. position is the pass's
-// end in the binlog, and tail is the audit's own binlog reader. Both are nil in poll mode. startOffsets are Kafka
-// offsets before which the rows have no records, and walks are the ranges of the tables that were read.
+// passComparison has the working data of compareAndRepair. It also uses these fields of the pass:
+//   - startOffsets are Kafka offsets before which the rows have no records.
+//   - walks are the ranges of the tables that were read.
+//   - skipped has the rows that the relay deliberately did not publish.
+//   - readFromStart has the polled tables that are new or reuse ids, so that all their rows were read.
+//   - binlogIncomplete means that a part of the binlog was unreadable.
+//
+// A row can reach the next pass in two ways. If it is in leftToNextPass, that pass finds its INSERT in the binlog. If
+// it is in result.pending, that pass reads it from its table by id. A row can be in both. Every search replaces result,
+// but keeps leftToNextPass.
 type passComparison struct {
 	*pass
 
@@ -95,8 +106,8 @@ func (p *pass) compareAndRepair(ctx context.Context, ends verify.Offsets) (*pass
 	defer c.closeReport()
 
 	err := c.runFirstSearch(ctx, ends)
-	// A row may look missing only because it was inserted or updated after the end of the pass. If the binlog reader is
-	// open, look for such changes.
+	// A row may look missing only because it was inserted or updated after the end of the pass. readBinlogAhead looks for
+	// such changes, sets leftToNextPass and sawLaterUpdate, and classifies the same findings again.
 	if err == nil && p.tail != nil && c.result.needsReadAhead() {
 		err = c.readBinlogAhead(ctx)
 	}
@@ -115,6 +126,7 @@ func (p *pass) compareAndRepair(ctx context.Context, ends verify.Offsets) (*pass
 	// Look for an earlier possible loss before relay.Lost opens the one for this pass.
 	hasEarlierLoss := len(p.missingRowLosses()) > 0
 	if c.result.missing > 0 {
+		// The status shows these rows during the repair, before the audit's state counts them.
 		p.withLock(func() { p.missingInPass = c.result.missing })
 		p.relay.Lost(c.result.possibleLoss(p.previous.Through, p.began))
 		// After a repair has failed, which RepairStopped records, no other is attempted until the possible loss is resolved.
@@ -132,9 +144,12 @@ func (c *passComparison) closeReport() {
 	}
 }
 
-// search reads the records within the given bounds, and replaces c.report and c.result. A partition is read from its
-// offset in From or, if it has none, from the time Since. Wide reads from the earlier of the two, and also reads
-// compacted topics past Until.
+// search reads the records within the given bounds, and replaces c.report and c.result. The report lists only rows
+// whose delivery the search has not confirmed.
+//
+// A partition is read from its offset in From or, if it has none, from the time Since. The read stops at the offset in
+// To, at the time Until, or otherwise at the partition's end. Wide reads from the earlier of From and Since, and also
+// reads compacted topics past Until. Shared supplies records that were already fetched.
 func (c *passComparison) search(ctx context.Context, search verify.ReadBounds) error {
 	report, err := c.window.Compare(ctx, search)
 	if err != nil {
@@ -169,7 +184,9 @@ func (p *pass) quickSearches(ends verify.Offsets) []verify.ReadBounds {
 	return []verify.ReadBounds{search}
 }
 
-// runFirstSearch tries the quick searches. If none of them finds every row, it reads the topics up to ends.
+// runFirstSearch tries the quick searches. If none of them finds every row, it runs firstSearch. That search reads from
+// startOffsets, or from narrowSearchMargin before earliestPublishTime, up to ends. earliestPublishTime is the start of
+// the pass's period, or is earlier if the pass resumes a table that was absent or unreadable.
 func (c *passComparison) runFirstSearch(ctx context.Context, ends verify.Offsets) error {
 	for _, search := range c.quickSearches(ends) {
 		if err := c.search(ctx, search); err != nil || c.result.missing+c.result.unknown.rows == 0 {
@@ -215,8 +232,9 @@ func (c *passComparison) searchForOldRows(ctx context.Context) error {
 		return err
 	}
 
-	// A row in an overflow range (ids that are read again after a restart; see id_gaps_overflow.go) may have been audited
-	// before. If its record has expired since, it does not count as absent.
+	// Collect the rows that this search has not found either. A row in an overflow range (ids that are read again after a
+	// restart; see id_gaps_overflow.go) may have been audited before. If its record has expired since, it does not count
+	// as absent.
 	absent := map[rowID]bool{}
 	err = c.report.Each(ctx, func(f verify.Finding) error {
 		if len(absent) <= maxRecheckedRows && (f.Status != verify.Expired || !c.isInOverflowRange(f)) {
@@ -227,6 +245,7 @@ func (c *passComparison) searchForOldRows(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// isDeliveredOldRow takes every row that is not in the set as delivered, so an incomplete set must not be used.
 	if len(absent) <= maxRecheckedRows {
 		c.stillAbsent = absent
 	}
@@ -234,7 +253,8 @@ func (c *passComparison) searchForOldRows(ctx context.Context) error {
 	return c.runWideSearch(ctx, 0)
 }
 
-// isDeliveredOldRow reports whether searchForOldRows has found the record of a row.
+// isDeliveredOldRow reports whether searchForOldRows has accounted for a row: it has found the row's record, or the row
+// is in an overflow range and its record has expired.
 func (c *passComparison) isDeliveredOldRow(id rowID) bool {
 	return c.stillAbsent != nil && !c.stillAbsent[id]
 }
@@ -334,8 +354,8 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		r.checked--
 		return nil
 	case f.Denied != nil:
-		// The audit may not read the row's topic. That is harmless if the relay skipped the row, which only its INSERT can
-		// show. The INSERT may be after this target, so make the retry end later.
+		// The audit is not allowed to read the row's topic. That is harmless if the relay skipped the row, which only its
+		// INSERT can show. The INSERT may be after this pass's target, so drop that target to make the retry end later.
 		c.withLock(c.dropReachedTargets)
 		return f.Denied
 	// The comparison itself is inconclusive, for example because the record may have expired. In all the later cases, the
@@ -450,7 +470,8 @@ func (r *passResult) possibleLoss(from, to time.Time) loss.Loss {
 
 // repair publishes the missing rows, waits for audit.delay, and searches for them again. If all are found, it resolves
 // their possible loss, unless hasEarlierLoss is set: the loss may then also cover rows of an earlier pass. If rows are
-// still absent, it sets repairStopped. It returns an error only if ctx ends or the search fails.
+// still absent, it sets repairStopped, which is also where an error from publishing goes. It returns an error only if
+// ctx ends or the search fails.
 func (c *passComparison) repair(ctx context.Context, hasEarlierLoss bool) error {
 	unknown := c.result.unknown.rows
 	rows := verify.RowReaders{Binlog: c.readBinlogForRepair, Tables: c.readTablesForRepair}
@@ -491,8 +512,9 @@ func (c *passComparison) repair(ctx context.Context, hasEarlierLoss bool) error 
 	return nil
 }
 
-// onlyMissingRows wraps visit to leave out the rows that c.report lists but that classify did not count as missing, so
-// that a repair does not publish them.
+// onlyMissingRows wraps visit so that a repair does not publish three kinds of rows that c.report can list as missing:
+// rows that the relay skipped, rows that are left to the next pass, and delivered old rows. It does not filter out the
+// rows that classify counted as unknown.
 func (c *passComparison) onlyMissingRows(visit func(*outboxread.Row) error) func(*outboxread.Row) error {
 	return func(row *outboxread.Row) error {
 		if id := c.idOf(row); c.skipped[id] || c.leftToNextPass[id] || c.isDeliveredOldRow(id) {

@@ -15,26 +15,29 @@ import (
 	"outbox-relay/router"
 )
 
-// An operator can correct a poison row in its table, and a command then publishes the corrected row. Once the cleanup
-// has deleted the row, only its original INSERT remains in the binlog. That INSERT has other content than the record,
-// and perhaps another topic, so the row would look missing. The joiner (join.go) therefore sets such rows aside. After
-// the joins, it searches for a later record that has the replay header and identifies the row.
+// An operator can correct a poison row in its table and have the corrected row published. Once the cleanup has deleted
+// the row, only its original INSERT remains in the binlog. That INSERT has other content than the record, and perhaps
+// another topic, so the row would look missing.
 //
-// For example, row 7 has the invalid topic "a b". After it is corrected, fix publishes it to "orders" with the position
-// header snapshot:shop.outbox:7. That header shows the table and the id, so row 7 is delivered. The record's content
-// cannot be compared, so it never allows a DELETE. The table and id are not accepted if a second row 7 was read. If
-// another source may have a row 7, they are accepted only if this relay has stored the row's dead letter as repaired.
+// The joiner (join.go) matches rows with records in its joins, which give each row a preliminary status. finishRow sets
+// such deleted rows aside. After the joins, finishDeletedPoisonRows searches for a later record that has the replay
+// header and identifies the row. The record's content cannot be compared, so it never allows a DELETE. A record can
+// identify the row in two ways:
+//   - By position. With a permit, the relay publishes the corrected row itself. That record has the position of the
+//     INSERT, which no other row has.
+//   - By name, which is the row's table and id (a rowName). A command reads the corrected row from its table. For
+//     example, row 7 has the invalid topic "a b". After it is corrected, fix publishes it to "orders" with the position
+//     header snapshot:shop.outbox:7. The name is not accepted if a second row 7 was read. If another source may have a
+//     row 7, the name is accepted only if this relay has stored the row's dead letter as repaired.
 //
-// With a permit, the relay publishes the corrected row itself. That record has the position of the INSERT, which no
-// other row has.
-//
-// The joins match rows with records, and give each row a preliminary status. decideAndReport makes that status final.
-// An entry is one row, and entry.seq is its number in the comparison. j.poisonRows has these indexes:
-//   - deadLetters: the dead letters, by the table and id of their rows (a rowName).
+// An entry e is one row, and e.seq is its number in the comparison. e.commitMillis is the commit time of its INSERT.
+// e.millis is the timestamp that its record should have, which a rule can set to another time, or 0 if that is unknown.
+// decideAndReport makes a row's status final. j.poisonRows has these indexes:
+//   - deadLetters: the dead letters, by the names of their rows.
 //   - idsInFlight: the hashed table and id of each INSERT that the relay has not reached yet.
 //   - insertPositions: the binlog position of each poison or skipped INSERT, by seq.
-//   - corrections: the search results, by seq. A row has no element before the search. Afterwards, its element is
-//     the location of the corrected row's record, or nil if no record was found.
+//   - corrections: the search results, by seq. A row has no element before the search. Afterwards, its element is the
+//     location of the corrected row's record, or nil if no record was found.
 
 const (
 	detailCorrected = "the row was corrected and then published by a command; only the values of its original INSERT " +
@@ -68,6 +71,8 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 	if status == Missing && e.kind == kindTableRow && j.poisonRows.idsInFlight[rowHash(e.table, e.id)] {
 		return j.decideAndReport(e, InFlight, detailAfterCheckpoint)
 	}
+	// findDeadLetterByID explains only a Missing, Skipped or Unknown row that is not newer than its dead letter. It
+	// explains nothing in a strict request, whose purpose is to publish the corrected row.
 	if l, explained := j.poisonRows.findDeadLetterByID(e, status); explained {
 		e.setRecordLocation(&entry{at: l.at})
 		status, detail = DeadLettered, deadLetterDetail(l.reason)
@@ -91,7 +96,8 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 
 	row.copyFrom(e)
 	row.status, row.detail = status, detail
-	// A parked row was not poison itself, so it was published without being corrected.
+	// correctionWasPublished says more than deadLetterIsRepaired: the published version differs from the INSERT. That is
+	// not true of a parked row, which was not poison itself and so was published without being corrected.
 	row.joined |= factIf(correctionWasPublished, row.deadLetterIsRepaired && l.reason != kafka.ReasonParked)
 	j.deletedPoisonRows = append(j.deletedPoisonRows, row)
 	return nil
@@ -104,7 +110,8 @@ func (j *joiner) noOtherSourceHasID(row *deletedPoisonRow) bool {
 }
 
 // finishDeletedPoisonRows searches Kafka for the corrected versions of the rows that finishRow has set aside, and
-// reports those rows. It runs after the joins. A failed search only adds a note.
+// reports those rows. It runs after the joins. A failed search only adds a note to the report, and the rows that it has
+// not found by then are treated as having no record.
 func (j *joiner) finishDeletedPoisonRows() error {
 	if len(j.deletedPoisonRows) == 0 {
 		return nil
@@ -182,17 +189,19 @@ func (j *joiner) newCorrectionTargets() (correctionTargets, error) {
 // findCorrections reads the topics that match the rules, and stores the first record of each target in
 // poisonRows.corrections.
 //
-// A corrected row can be in any topic, but reading all topics is expensive. So the search reads only the topics that
-// the comparison already uses, unless the request names its rows, a target's dead letter is repaired, or a target is
-// neither dead-lettered nor skipped.
+// A corrected row can be in any topic, but reading all topics is expensive. So the search normally reads only the
+// topics that the comparison already uses. It reads all topics in these cases:
+//   - The request names its rows, by a list of ids (selectsByID) or by the one id of a trace (request.ID).
+//   - A target's dead letter is repaired, so a record should exist somewhere.
+//   - A target is neither dead-lettered nor skipped, so nothing else explains why it has no record.
 func (j *joiner) findCorrections(targets correctionTargets) error {
 	rows := slices.AppendSeq(slices.Collect(maps.Values(targets.byName)), maps.Values(targets.byPosition))
 	if len(rows) == 0 {
 		return nil
 	}
 
-	// The search starts from the earliest time or commit time of any row. A request names its rows by a list of ids
-	// (selectsByID), or by the one id of a trace.
+	// since becomes the earliest expected timestamp or commit time of any target, and is never later than j.began, the
+	// start of the comparison.
 	since, searchAllTopics := j.began.UnixMilli(), j.selectsByID || j.request.ID != ""
 	tables := map[string]bool{}
 	for _, row := range rows {
@@ -260,8 +269,9 @@ func findRowByTableAndID(
 		}
 	}
 
-	// The position of a row that was read from its table names the table and the primary key.
-	// transactionOf returns the position header without its row number, or nil if the record has no such header.
+	// transactionOf returns the position header without its row number, or nil if the record has no such header. For a row
+	// that was read from its table, that is a prefix, the table and the primary key, as in snapshot:shop.outbox:7. The
+	// record can then belong only to that table, and the key is one more candidate for the id.
 	position := transactionOf(rec)
 	if position != nil {
 		table, _ := splitTableAndKey(trimPositionPrefix(position))
@@ -292,6 +302,7 @@ func (j *joiner) correctionMayHaveExpired(e *entry) bool {
 	isPastRetention := func(t *topic) bool { return t.Retention > 0 && age > t.Retention }
 
 	own := j.topics.list[e.topic]
+	// A topic without partitions does not exist.
 	if own.Partitions == 0 {
 		return slices.ContainsFunc(j.topics.list, isPastRetention)
 	}

@@ -17,10 +17,19 @@ import (
 // before the loss began, the row is left out. Otherwise it counts as missing, because a duplicate is better than a lost
 // row. The joiner, which matches rows with records, applies this as the last step in classifying a row (an entry).
 //
-// A row's entry e has up to three times, each in milliseconds and 0 if unknown. commitMillis is the commit time, which
-// is known only if the row's INSERT was read from the binlog. writtenMillis is when the row was written, which for a
-// row from a table is the value of its time column. millis is the timestamp of the row's expected record. A loss lasts
-// from l.From to l.To. A truncation is a loss in which Kafka has lost the newest records of its partitions.
+// A row's entry e has up to three times, each in milliseconds and 0 if unknown:
+//   - commitMillis is the commit time. It is known only if the row's INSERT was read from the binlog.
+//   - writtenMillis is when the row was written. For a row from a table, that is the value of its time column.
+//   - millis is the timestamp of the row's expected record. It differs from writtenMillis if the rule sets a timestamp.
+//
+// e.routing, e.state, e.history, e.inexact and e.joined are sets of flags about the row, which facts.go defines.
+//
+// The loss l lasts from l.From to l.To. l.EndedBefore(t) compares t with l.To, but is false while the loss has no end
+// yet. These kinds of loss get special treatment:
+//   - A loss that lists its rows by id (j.selectsByID). Only those rows are compared.
+//   - A truncation (j.isForTruncation()), in which any partition of any topic may have lost its newest records.
+//   - An unaudited loss (l.Reason == loss.Unaudited), which consists of rows that the audit could not check.
+//   - A loss without a known start (l.From.Unix() <= 0).
 
 // lossScope holds the facts about how one row relates to the possible loss in Request.Loss. statusInputs.decide handles
 // the first two fields itself. It calls lossScope.decide only if isForLoss is set and correctionMayBeLost is not.
@@ -77,7 +86,9 @@ func (s lossScope) decide(found, status Status) (_ Status, counted bool) {
 	return status, true
 }
 
-// lossScopeOf gathers the lossScope of the row e. found is as in decide. The request must have a loss.
+// lossScopeOf gathers the lossScope of the row e. found is as in decide. The request must have a loss. The last five
+// fields stay unset for a loss that lists its rows and for a delivered row, because decide returns before it needs
+// them.
 func (j *joiner) lossScopeOf(e *entry, found Status) lossScope {
 	l := j.request.Loss
 	s := lossScope{isForLoss: true, correctionMayBeLost: j.correctionMayBeLost(e, found), lossListsRows: j.selectsByID}
@@ -122,9 +133,9 @@ func (j *joiner) isAbsentWithoutTruncation(e *entry) bool {
 	case e.history.has(wasSkippedByOperator), e.routing.has(isOversized): // never published, unless by a later repair
 		// A row that has changed since its INSERT, or is marked as published, has probably had such a repair.
 		return !e.history.has(mayHaveBeenRepaired) && !j.tables.isMarked(e)
-	// The row seems older than the relay's first start, which began with a snapshot. That snapshot did not publish the row
-	// if the row was already deleted. The row was published after all if an earlier relay was running, whose checkpoint
-	// was lost.
+	// The row is older than the first snapshot of its table. That snapshot did not publish the row if the row was already
+	// deleted, so the absence is expected. But a start after a lost checkpoint also looks like a first start.
+	// relayRanBeforeRow detects that an earlier relay was running then, which will have published the row.
 	case e.historyCoverage == rulehistory.BeforeSnapshot:
 		return !j.relayRanBeforeRow(e)
 	}
@@ -132,25 +143,30 @@ func (j *joiner) isAbsentWithoutTruncation(e *entry) bool {
 	return e.historyCoverage == rulehistory.BeforeStart || e.historyCoverage == rulehistory.BeforeMove
 }
 
-// isOutsideLoss reports whether the row e, which has no record, is known not to be part of the loss.
+// isOutsideLoss reports whether the row e, which has no record, is known not to be part of the loss. It must report
+// false if in doubt, because true can keep the repair from publishing the row.
 func (j *joiner) isOutsideLoss(e *entry) bool {
 	l := *j.request.Loss
 	unaudited := l.Reason == loss.Unaudited // the loss consists of rows that the audit could not check
 
 	switch {
 	case l.From.Unix() <= 0: // the loss has no known start
+		// No row is too old for such a loss. A row is ruled out only if its record would have expired by the loss's end.
 		return j.expiredBefore(e, l.To)
 	case e.commitMillis > 0: // the row is from the binlog, which is read from the start of the loss, so it is not too old
-		// Only for an unaudited loss does a commit after the end of the loss rule the row out.
+		// Only for an unaudited loss does a commit after the end of the loss rule the row out. roundingMillis allows for a
+		// time without fractional seconds.
 		return unaudited && l.EndedBefore(time.UnixMilli(e.commitMillis-roundingMillis))
-	// The row's table or time does not fit the loss, whatever the time zone, or the relay marked the row before the loss.
+	// lossMayInclude compares the row's table and time with the loss. It widens the loss by an hour on both sides, and
+	// allows for any time zone if the row is from a table. A row that was marked before the loss is outside it too.
 	case !j.tables.lossMayInclude(e)(l), e.state.has(wasMarkedBeforeLoss):
 		return true
 	}
 
-	// The row's INSERT was not read. If the binlog covers the whole period of an unaudited loss, the row is outside the
-	// loss, unless it was written with binary logging turned off. A row may have bypassed the binlog in that way if the
-	// relay has not marked it, or if its own time is within the loss.
+	// The row's INSERT was not read. hasWholeBinlog means that every INSERT from the start of the request until now was
+	// read, so the row was committed earlier, and is outside an unaudited loss. The exception is a row that was written
+	// with binary logging turned off. A row may have bypassed the binlog in that way if the relay marks the rows of its
+	// table but has not marked this one, or if the row's own time is within the loss.
 	written := time.UnixMilli(e.writtenMillis)
 	writtenDuringLoss := !written.Before(l.From) && !written.After(l.To)
 	bypassed := e.state.has(isUnmarked) && j.tables.marksRows(e) || writtenDuringLoss

@@ -12,16 +12,22 @@ import (
 	"outbox-relay/relay"
 )
 
-// This file resolves the halts that are not caused by a poison row: halted, binlog_purged and server_copied. fix can
-// only make the relay skip whatever caused such a halt. If the skip leaves transactions unread, the relay records a
-// possible loss. fix then continues with that loss, and publishes the missed rows from their tables.
+// This file resolves the halts that are not caused by a poison row. fix can only make the relay skip whatever caused
+// such a halt. If the skip leaves transactions unread, the relay records a possible loss. fix then continues with that
+// loss: repairLoss publishes the missed rows from their tables, verifies their delivery, and closes the loss.
 //
-// The methods belong to problemRun, the state of the work on one problem, whose field status is the relay's latest
-// status. leaveToOperator keeps the problem open and prints its steps. poison.go also uses the helpers for skipping.
+// The halts differ in what the operator must do, besides confirming the plan, before fix skips them:
+//   - binlog_purged (resolvePurgedBinlog) needs nothing more.
+//   - server_copied (resolveCopiedServer) requires the problem's id.
+//   - halted on a restored server (continueOnRestoredServer) requires the problem's id.
+//   - Any other problem with the code halted (resolveHalt) needs --give-up.
 //
-// The work has five steps: plan the skip, have the operator confirm it, publish the missed rows, verify their delivery,
-// and close the possible loss. repairLoss performs the last three. A function that "requires the problem's id" acts
-// only if the operator has named this problem (chosenByID), instead of running fix for all problems.
+// "Requires the problem's id" means that the operator has named this problem (chosenByID), instead of running fix for
+// all problems.
+//
+// The methods belong to problemRun, the state of the work on one problem. pr.status is the status that was last fetched
+// from the relay. refreshStatus replaces the pointer, so a status that was saved earlier does not change.
+// leaveToOperator and staysOpen return errors that keep the problem open and carry the steps for the operator.
 
 const waitingForRelay = "waiting for the relay to continue"
 
@@ -39,19 +45,19 @@ func (pr *problemRun) resolveHalt(ctx context.Context) error {
 		return pr.leaveToOperator()
 	}
 
-	// Plan and confirm. The plan is the relay's own description of what the skip does.
+	// Halt.Effect is the relay's own description of what the skip does, and serves as the plan.
 	before := pr.status
 	if err := pr.confirmAndSkipHalt(ctx, before.Halt.Effect); err != nil {
 		return err
 	}
 	pr.result.GaveUp = true
 
-	// Publish, verify and close, if the skip has opened a possible loss.
 	return pr.repairNewLoss(ctx, before)
 }
 
-// checkHaltSkippable returns nil if the relay's halt can be skipped now. Otherwise it returns an error that keeps the
-// problem open.
+// checkHaltSkippable returns nil if the relay's halt can be skipped now, so pr.status.Halt is then not nil. Otherwise
+// it returns an error that keeps the problem open. Unlike canSkipHalt, it also considers stalled topics. poison.go uses
+// it too.
 func (pr *problemRun) checkHaltSkippable() error {
 	switch {
 	case !pr.canSkipHalt():
@@ -65,6 +71,8 @@ func (pr *problemRun) checkHaltSkippable() error {
 	return nil
 }
 
+// confirmAndSkipHalt shows the plan, and skips the halt if the operator agrees. In a dry run, or if the operator
+// declines, confirm returns an error and nothing is skipped.
 func (pr *problemRun) confirmAndSkipHalt(ctx context.Context, plan string) error {
 	if err := pr.confirm(ctx, "%s", plan); err != nil {
 		return err
@@ -76,7 +84,7 @@ func (pr *problemRun) confirmAndSkipHalt(ctx context.Context, plan string) error
 func (j *Job) checkpointDelay() time.Duration { return 2*j.Config.Checkpoint.Interval + time.Second }
 
 // resolvePurgedBinlog resolves binlog_purged. It moves the relay past the gap, and publishes the gap's rows from their
-// tables. skipHaltAndRepair performs all five steps, from plan to close.
+// tables.
 func (pr *problemRun) resolvePurgedBinlog(ctx context.Context) error {
 	if !pr.canSkipHalt() {
 		return pr.leaveToOperator()
@@ -101,7 +109,6 @@ func (pr *problemRun) continueOnRestoredServer(ctx context.Context) error {
 // skipHaltAndRepair skips the halt, and then repairs the possible loss that the skip opens. plan describes both actions
 // to the operator.
 func (pr *problemRun) skipHaltAndRepair(ctx context.Context, plan string) error {
-	// Plan and confirm the skip.
 	before := pr.status
 	if err := pr.confirmAndSkipHalt(ctx, plan); err != nil {
 		return err
@@ -114,13 +121,13 @@ func (pr *problemRun) skipHaltAndRepair(ctx context.Context, plan string) error 
 		pr.followUp = &followUp{problem: p}
 	}
 
-	// Publish, verify and close.
 	return pr.repairNewLoss(ctx, before)
 }
 
 // resolveCopiedServer resolves server_copied, by accepting a different server as the replacement of the original. It
 // requires the problem's id, because only the operator can know that the server is not a copy which runs beside the
-// original. After a warning, the five steps are those of resolvePurgedBinlog.
+// original. To the relay, such a server is one that has purged unread transactions, so after a warning the work is that
+// of resolvePurgedBinlog.
 func (pr *problemRun) resolveCopiedServer(ctx context.Context) error {
 	if !pr.chosenByID() {
 		return pr.leaveToOperator()
@@ -145,8 +152,11 @@ func (pr *problemRun) holdsOnlyCopy() bool {
 	return listed
 }
 
-// skipHalt tells the relay to skip its halt. It returns once the relay has started its next session, or has met another
-// problem that stops it.
+// skipHalt tells the relay to skip its halt, and updates pr.status. The caller must have checked canSkipHalt.
+// Relay.Skip returns once the skip is stored in the checkpoint, so an error after that call does not undo the skip.
+//
+// skipHalt returns once the relay has started its next session, or has met another problem that stops it. The wait has
+// no time limit, but ends with an error if ctx ends or a request for the status fails.
 func (pr *problemRun) skipHalt(ctx context.Context) error {
 	position := pr.status.Halt.Position
 	if err := pr.Relay.Skip(position); err != nil {
@@ -181,8 +191,8 @@ func (pr *problemRun) refreshStatus(ctx context.Context) error {
 }
 
 // repairNewLoss repairs the possible loss that a skip has opened, if there is one. That loss becomes the problem of
-// this run. before is the status from before the skip. A new loss that the audit has opened is unrelated to the skip,
-// and is ignored.
+// this run. It is the first loss that is in pr.status but not in before, the status from before the skip. A new loss
+// that the audit has opened is unrelated to the skip, and is ignored.
 func (pr *problemRun) repairNewLoss(ctx context.Context, before *relay.Status) error {
 	for _, l := range pr.status.PossibleLosses {
 		known := slices.ContainsFunc(before.PossibleLosses, func(old relay.PossibleLoss) bool { return old.ID == l.ID })

@@ -7,6 +7,9 @@
 // Both use forEachRecord, which builds each row's record (build_record.go) and asks a selector (selector.go) whether to
 // publish it. If an INSERT cannot be published but the row was corrected in its table, the corrected row is published
 // instead (corrected_rows.go).
+//
+// Each reading of the rows has a new selector, which holds the Request and collects the Result. Request.From is what
+// the operator has asked for. newSelector turns it into the actual choice, Result.From, which is "binlog" or "table".
 package replay
 
 import (
@@ -61,7 +64,10 @@ type Request struct {
 	Rate      int    // records per second; 0 for no limit
 }
 
-// Replayer replays rows of one source.
+// Replayer replays rows of one source. It keeps state from Plan to Run, so it must not be used concurrently.
+//
+// Poll mode shows in two places. Rows.Binlog is nil if this command is configured for poll mode. Polls tells whether
+// the relay itself polls, which can differ if the operator runs the replay with --set source.mode=binlog.
 type Replayer struct {
 	Rows     *outboxread.Reader         // reads the rows and builds their records
 	Cluster  *kafkaread.Cluster         // describes the topics
@@ -113,8 +119,11 @@ func (r *Result) warnIncomplete(warning string) {
 	r.Incomplete = true
 }
 
-// Plan reads and counts the rows, and publishes nothing. It fails if an ACL is missing, or if a topic that the replay
-// requires does not exist. It also finds the corrected rows that a later Run publishes.
+// Plan reads and counts the rows, and publishes nothing. It also finds the corrected rows that a later Run publishes.
+//
+// Plan fails if an ACL is missing, or if a required topic does not exist and will not be created. A topic is required
+// if the request names it, and every topic is required if OnPublish is set. The rows of any other absent topic are only
+// counted as Unroutable.
 func (r *Replayer) Plan(ctx context.Context, q Request) (Result, error) {
 	q.Rate = 0
 	r.corrected = &correctedRows{
@@ -192,9 +201,11 @@ func (r *Replayer) checkTargetTopic(plan *Result, name string, t kafkaread.Topic
 // ErrRejected means that a replay has reached its end, but Kafka has rejected some of its records.
 var ErrRejected = errors.New("Kafka has rejected rows")
 
-// Run publishes the selected rows. It continues after a row that cannot be published, and lists that row in
-// Result.Unsent. If Plan has found a corrected row for an INSERT, Run publishes that row in place of the INSERT. The
-// result is valid even with an error.
+// Run publishes the selected rows. It does not repeat Plan's final checks of the ACLs and of the binlog's start. If the
+// last Plan has found a corrected row for an INSERT, Run publishes that row in place of the INSERT.
+//
+// Run continues after a row that cannot be published, and lists that row in Result.Unsent. If Kafka has rejected a
+// record and nothing else has failed, the error wraps ErrRejected. The result is valid even with an error.
 func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	r.Progress.Begin("publishing rows")
 	s, err := newSelector(q, r.Rows.Binlog == nil)
@@ -218,6 +229,7 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 			r.OnPublish(row)
 		}
 		if !limit.Allow() {
+			// Send the enqueued records now, so that they do not wait in a batch during the pause.
 			p.Flush()
 			if err := limit.Wait(ctx); err != nil {
 				return err
@@ -229,6 +241,7 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 		return p.Publish(rec)
 	})
 
+	// Drain waits for Kafka's acknowledgements. It runs after an error too, so that Published counts what was sent.
 	err = cmp.Or(err, p.Drain())
 	p.Close()
 
@@ -248,6 +261,9 @@ func (r *Replayer) forEachRecord(
 	var rec router.Record
 	err := r.readRows(ctx, s, func(row *outboxread.Row) error {
 		r.Progress.Count()
+		// routed is false without an error if the rules ignore the row. selectRow counts the row in the result, and redirects
+		// rec to Request.Topic. It absorbs the error of a poison or unroutable row, and returns an error only if the replay
+		// must stop.
 		routed, err := r.buildOriginalOrCorrected(ctx, s, row, &rec)
 		selected, err := s.selectRow(row, &rec, routed, err)
 		if !selected {
@@ -255,12 +271,15 @@ func (r *Replayer) forEachRecord(
 		}
 		return publish(row, &rec)
 	})
+	// finish adds the last warnings. It fails if the request is probably a mistake, such as a --topic that was meant as a
+	// filter.
 	return cmp.Or(err, s.finish())
 }
 
 // checkBinlogCoversRange handles a time range that starts before the oldest binlog file. Even if no binlog was purged,
 // the tables can have older rows, for example after a restore from a backup. The replay would miss those rows without
-// any sign. So checkBinlogCoversRange fails if the request has a start time and such rows exist, and otherwise warns.
+// any sign. So checkBinlogCoversRange fails if the request has a start time and the tables have selected rows that are
+// older than the binlog. For any other range that starts too early, it adds a warning to plan.
 func (r *Replayer) checkBinlogCoversRange(ctx context.Context, q Request, plan *Result) error {
 	begin, err := r.Rows.OldestBinlogTime(ctx)
 	// A request without a start time has a zero Since, which also counts as starting before the binlog.
@@ -315,6 +334,8 @@ func (r *Replayer) readRows(ctx context.Context, s *selector, visit func(*outbox
 }
 
 // readTable calls visit for each row of a table that matches the request and is certain to be in its time range.
+// beginTable warns or fails if the cleanup may have deleted selected rows. endTable warns about the rows that inRange
+// has left out because their time is missing or depends on the time zone. dating is the column and zone that were used.
 func (r *Replayer) readTable(
 	ctx context.Context, t *outboxread.Table, s *selector, visit func(*outboxread.Row) error,
 ) error {
