@@ -11,9 +11,10 @@ import (
 )
 
 // This file decides when the sweeper compares a table with Kafka. A comparison is expensive, so each of the sweeper's
-// rounds first runs a cheap probe, which reads up to 1,000 rows that are "due": old enough that they should have been
-// deleted. tableState remembers those rows from round to round. A comparison is needed only if the probe finds a row
-// that was not compared yet, or if it is time to retry the rows that could not be deleted.
+// rounds first runs a cheap probe, which reads up to 1,000 rows that may be "due": old enough that the marker should
+// have deleted them. tableState remembers those rows from round to round. A comparison is needed only if the probe
+// finds a due row that was not compared yet, or if it is time to retry the rows that could not be deleted. A probe
+// never allows a DELETE, so a wrong guess here only makes a comparison start earlier or later.
 //
 // For example, with a one-hour interval, a probe finds row 7, and the comparison shows that its record is missing.
 // Later probes find only row 7, so the next comparisons follow after 4, 16 and then every 24 hours. A new row 9 is
@@ -25,6 +26,9 @@ import (
 //     scan.resumeAfter has the last key that it has read, and the next round continues there.
 //  3. If the comparison has reached the end of the table, recordComparison stores what remains, and when to retry.
 //  4. recordAttempt records whether step 2 has failed.
+//
+// Two times limit the comparisons. nextScanAt is one interval after the last comparison, and delays new rows. retryAt
+// delays the rows that were already compared, by a growing time of at most maxPause (24 hours).
 
 const (
 	// maxProbedRows is the most rows that a probe reads. If that many rows cannot be deleted, they hide any later rows
@@ -80,8 +84,11 @@ type probedRow struct {
 	hasDeadLetter   bool      // the row may have a pending dead letter
 }
 
-// probe reads the first maxProbedRows rows of source that were written before the given time or that have no time, and
-// records them in t.
+// probe reads the first maxProbedRows leftover rows of source, and records them in t. After an error, the rows of the
+// previous probe stay. before is the time up to which the marker has cleaned the table, less a margin.
+//
+// ReadLeftovers reads in key order. It returns the rows that are not marked as published, are not ignored by the rules,
+// and either are older than the given time or have no time.
 func (t *tableState) probe(
 	ctx context.Context, rows *outboxread.Reader, source *outboxread.Table, before time.Time, s *outboxread.ConnCache,
 ) error {
@@ -92,6 +99,8 @@ func (t *tableState) probe(
 	// comparison still checks their age, by the timestamps of their records.
 	presumeDue := t.probedRows == nil && source.Policy.Delay > 0
 	scanOptions := outboxread.Scan{ConnCache: s, ChunkRows: probeChunk, OnlyNeededColumns: true}
+	// Only the first probe sets comparedThrough. isLeftToCommand uses that time to recognize a failed row that comparisons
+	// have already seen for a whole grace period.
 	t.comparedThrough = cmp.Or(t.comparedThrough, before)
 
 	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.timeSkew), maxProbedRows,
@@ -117,6 +126,8 @@ func (t *tableState) probe(
 	return err
 }
 
+// hashRowValues identifies a row from one probe to the next. If a column that the probe reads is updated, the row
+// counts as new. If two rows have the same hash, they count as one row.
 func hashRowValues(row *outboxread.Row) uint64 {
 	var h maphash.Hash
 	h.SetSeed(rowHashSeed)
@@ -139,8 +150,9 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 
 	t.probedRows = found
 
-	// Estimate how many rows a comparison would report now. The last comparison has divided the pending rows that it could
-	// not delete into three counts in t.leftovers:
+	// Estimate in pending how many rows a comparison would report now. The last comparison has divided the pending rows
+	// that it could not delete into three counts in t.leftovers. The estimate is for the first, so it subtracts the
+	// others:
 	//   - Count has the rows that are reported as a problem.
 	//   - Discarded has the rows that the relay left unpublished on purpose. A probe cannot recognize these rows, so the
 	//     estimate assumes that all of them are still there.
@@ -162,7 +174,8 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 
 	switch {
 	case due == 0:
-		// The table has no leftover rows, so clear the reported rows, any unfinished scan, the retries and the errors.
+		// The table has no leftover rows, so clear the reported rows, any unfinished scan, the retries and the errors. The
+		// function hasDeadLetter is cleared too, but the sweeper sets it again in each round.
 		*t = tableState{
 			probedRows: found, timeSkew: t.timeSkew, nextScanAt: t.nextScanAt, comparedThrough: t.comparedThrough,
 			hints: t.hints,
@@ -195,8 +208,8 @@ func (t *tableState) needsComparison(now time.Time) bool {
 // hasRowsToCompare reports whether the latest probe has found a due row that is worth comparing. Rows that were already
 // compared count only if includeCompared is set.
 func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
-	// A failed row that is left to a command is normally no reason for a comparison. But if the probe has reached its
-	// limit, such rows may hide other rows, which only a comparison would find.
+	// A failed row that is left to a command is normally no reason for a comparison, because it is unlikely to be in
+	// Kafka. But if the probe has reached its limit, such rows may hide other rows, which only a comparison would find.
 	hidesOthers := len(t.probedRows) >= maxProbedRows
 	for _, c := range t.probedRows {
 		isWorthComparing := c.isDue && (!c.isLeftToCommand || hidesOthers)
@@ -208,10 +221,11 @@ func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
 }
 
 // recordComparison records that a comparison has reached the end of the table, and schedules the retry. left describes
-// the rows that remain, clockLead is the time skew that the comparison has measured (see tableState.timeSkew), and
-// interval is the usual time between two rounds.
+// the rows that remain, and interval is the usual time between two rounds. skew is the time skew that the comparison
+// has measured. It can raise t.timeSkew, but never lowers it.
 func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, interval time.Duration, now time.Time) {
-	// Mark the due rows as compared. If any of them is new, the retry delay starts again from the interval.
+	// Mark the due rows as compared, in a new map because the old one is shared. If any of them is new, the retry delay
+	// starts again: it is reset here and multiplied below, so the first retry comes after retryGrowth intervals.
 	rows := make(map[uint64]probedRow, len(t.probedRows))
 	for hash, c := range t.probedRows {
 		if c.isDue && !c.wasCompared {

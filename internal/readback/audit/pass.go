@@ -30,13 +30,20 @@ import (
 //
 // A tableWalk reads the new rows of one table, in the order of an AUTO_INCREMENT or time column, from the table's
 // stored cursor. The cursor also lists ids that the next pass reads again: the id gaps, which an open transaction may
-// still fill, and in poll mode the failed rows. A verify.Window collects the rows and compares them with Kafka.
+// still fill, and in poll mode the failed rows. A verify.Window collects the rows and compares them with Kafka. If the
+// Window gets both a row and its INSERT, it compares the INSERT.
 //
-// A pass departs from this outline in three cases:
-//   - The audit is behind, for example after an outage. The Auditor keeps recording targets while it is behind, and
-//     the pass "catches up": it ends at one of those earlier targets, so that no pass is too long (targets.go).
+// The code distinguishes these kinds of passes, which can be combined:
+//   - The first pass (p.previous.Through is zero) checks nothing, and only stores where the next pass starts.
+//   - A pass in poll mode (p.reader.Binlog is nil, and so is p.position) reads only the tables.
+//   - In the pass after switch-mode (p.previous.ModeSwitched), a row may have been published in either mode.
+//   - A pass that is catching up (p.isCatchingUp) ends at an earlier target, so that no pass is too long. The Auditor
+//     keeps recording targets while it is behind, for example after an outage (targets.go).
+//
+// A pass can advance despite two kinds of failures:
 //   - A table cannot be read. The pass "excludes" the table, but still compares its INSERTs from the binlog. The first
-//     pass that can read the table again "resumes" it from its old cursor, and does not read those INSERTs again.
+//     pass that can read the table again "resumes" it from its old cursor, and does not read those INSERTs again. If a
+//     step of eachWalk fails, eachWalk excludes the table if it can, and otherwise returns the error.
 //   - A row cannot be checked. The pass counts the row as "unknown" in p.unchecked, and advances past it. If the last
 //     argument of unchecked.add is true, commitProgress also opens a possible loss, which keeps the cleanup from
 //     deleting the row.
@@ -50,9 +57,14 @@ const (
 	columnsTimeout = 15 * time.Second
 )
 
-// pass has the working data of one pass. Data that outlives the pass is in the embedded Auditor. The progress (state)
-// has three main parts: the time Through up to which committed rows have been audited, which is zero before the first
-// pass; the audited Position in the binlog, which is nil in poll mode; and the tables' Cursors.
+// pass has the working data of one pass, and only one goroutine uses it. Data that outlives the pass is in the embedded
+// Auditor. These parts of the Auditor matter here, and the first two need its lock (withLock):
+//   - state is the progress. It has the time Through up to which committed rows have been audited, the audited Position
+//     in the binlog, and the tables' Cursors. Its maps and sets are replaced instead of modified, so a copy is safe.
+//   - skips has the binlog positions of the rows that the relay deliberately did not publish. Its overflowedAt is set
+//     if the list is incomplete. pass.skipped has the ids of such rows, once readBinlog has found their INSERTs.
+//   - tail is the audit's own binlog reader, or nil if that is closed.
+//   - relay has callbacks into the session, none of which blocks. Lost opens a possible loss, and Settled resolves one.
 type pass struct {
 	*Auditor
 	insertPairing
@@ -79,8 +91,9 @@ type pass struct {
 	through        time.Time       // the next value of state.Through
 	position       *gtid.Set       // where this pass ends in the binlog; nil in poll mode
 	columns        json.RawMessage // the tables' column layouts at position
-	// executed is the server's GTID set, read after the ends of the tables. Once awaitRelayCaughtUp has returned, it
-	// contains the transaction of every row that was read.
+	// executed is the server's GTID set, like position, but it is read after the ends of the tables instead of before
+	// them. The pass reads the binlog up to position, but waits for the relay up to executed. Once awaitRelayCaughtUp has
+	// returned, executed contains the transaction of every row that was read.
 	executed *gtid.Set
 	// binlogIncomplete is set if part of the binlog could not be read. The pass may then have missed INSERTs and UPDATEs,
 	// and cannot tell which rows the relay skipped there.
@@ -115,7 +128,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 		return err
 	}
 
-	// The very first pass checks nothing and needs no Kafka. It only stores the current ends as the starting point.
+	// The first pass needs no Kafka, because it only stores the current ends as the starting point.
 	a.enterStage(stageInit)
 	if p.previous.Through.IsZero() {
 		if err := p.findCurrentEnds(ctx); err != nil {
@@ -158,7 +171,8 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	p.sample = p.newSample(v.TempDir)
 	defer p.sample.close()
 
-	// Read the tables, wait until the relay has published their rows, and then read the binlog.
+	// Read the tables, wait until the relay has published their rows, and then read the binlog. A large pass also waits
+	// before it reads the tables. reloadRenames fails the pass if a newly known rename may explain a column mismatch.
 	for _, step := range []func(context.Context) error{p.awaitLargeBacklog, p.readTables, p.awaitRelay} {
 		if err := step(ctx); err != nil {
 			return err
@@ -298,8 +312,8 @@ func (p *pass) findCurrentEnds(ctx context.Context) (err error) {
 	}
 
 	// In poll mode, nothing shows the rows of a table that was created after the tables were listed, so the pass is
-	// complete only up to that time. The very first pass is exempt, because it only sets the starting point. A replica
-	// does not have the rows that it has not applied yet.
+	// complete only up to that time. The first pass is exempt, because it only sets the starting point. A replica does not
+	// have the rows that it has not applied yet.
 	p.through = p.began
 	if p.position == nil && !p.previous.Through.IsZero() {
 		p.through = p.tablesListedAt
@@ -346,13 +360,15 @@ func (p *pass) planWalk(ctx context.Context, t outboxread.Table) (w *tableWalk, 
 	return w, err
 }
 
-// addRow adds a row, from a table or from the binlog, to the comparison. readTables runs before readBinlog, which adds
-// to p.skipped, so a row from a table may be skipped without being listed there yet. If the row's expected record
-// cannot be built, the first of these cases applies:
+// addRow adds a row, from a table or from the binlog, to the comparison.
+//
+// Window.Add leaves the row out if it cannot build the row's expected record. It then returns ErrColumnMismatch if the
+// row cannot be routed, and otherwise ErrNoSchema. The first of these cases applies to such a row:
 //  1. The relay did not publish the row either, because the row is skipped or marked as failed. Nothing is reported.
 //  2. The columns do not fit the rules in poll mode. The error is returned, and a later pass reads the row again.
 //  3. The columns do not fit in binlog mode, or the list of skips is incomplete. The row is unknown.
-//  4. The schema cannot be loaded, but the relay may have skipped the row. runPass decides after reading the binlog.
+//  4. The schema cannot be loaded, but the relay may have skipped the row. p.skipped cannot show that before readBinlog
+//     has run, so runPass decides later.
 //  5. The schema cannot be loaded for more rows than the relay has skipped. The error is returned.
 func (p *pass) addRow(row *outboxread.Row) error {
 	// Leave out two kinds of rows that earlier passes have dealt with. The first was audited before a restart, and is only
@@ -371,6 +387,7 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	maybeUpdated := mayHaveNoInsert && (len(p.readFromStart) == 0 || !p.readFromStart[router.TableName(name).String()])
 
 	if p.reader.Binlog != nil {
+		// Fill earlierTransactions, the transactions whose INSERTs an earlier pass has read and whose rows this pass reads.
 		p.trackInsertPairing(row)
 	}
 	// matchInsert records the INSERT for the sample. isKeyOnly is set if its row is not also read from the table.
@@ -385,8 +402,7 @@ func (p *pass) addRow(row *outboxread.Row) error {
 		return err
 	}
 
-	// The row's expected record cannot be built. p.skips has the binlog positions of the rows that the relay deliberately
-	// skipped, and overflowedAt is set if some are omitted.
+	// The row's expected record cannot be built, so apply the five cases above.
 	var skips int
 	var skipsIncomplete bool
 	p.withLock(func() { skips, skipsIncomplete = len(p.skips.positions), !p.skips.overflowedAt.IsZero() })
@@ -435,6 +451,7 @@ func (p *pass) readTables(ctx context.Context) error {
 	defer connCache.Close()
 
 	ended := time.Now()
+	// If every row is compared in the version of its INSERT, the SELECT does not need all columns.
 	narrow := p.comparesInserts()
 	return p.eachWalk(ctx, func(w *tableWalk) error {
 		// A walk by time ends at the newest time in the table, but more rows may get that same time. Wait until that second
@@ -493,7 +510,8 @@ func (p *pass) awaitCommits(ctx context.Context, w *tableWalk) (err error) {
 	return cmp.Or(ended, err)
 }
 
-// awaitRelay waits until the relay has published or skipped the rows of the pass.
+// awaitRelay waits until the relay has published or skipped the rows of the pass. A pass that is catching up waits only
+// up to its earlier target.
 func (p *pass) awaitRelay(ctx context.Context) error {
 	if p.isCatchingUp {
 		return p.awaitRelayAtTarget(ctx)
@@ -502,7 +520,8 @@ func (p *pass) awaitRelay(ctx context.Context) error {
 }
 
 // awaitRelayCaughtUp waits until the relay has published or skipped every row that was read, including rows that were
-// committed after the target. To include their transactions, it reads p.executed again.
+// committed after the target. To include their transactions, it reads p.executed again. It sleeps first, because MySQL
+// makes a row visible a moment before it lists the transaction as executed.
 func (p *pass) awaitRelayCaughtUp(ctx context.Context) (err error) {
 	if p.position != nil {
 		if err := backoff.Sleep(ctx, outboxread.CommitDelay); err != nil {
@@ -532,6 +551,7 @@ func (p *pass) awaitRelayAtTarget(ctx context.Context) error {
 	p.setWaiting("the relay to publish the rows")
 	defer p.setWaiting("")
 
+	// waitUntil polls, and fails only if ctx ends. During a long wait, check that the transactions still exist.
 	var lost error
 	asked := time.Now()
 	err := waitUntil(ctx, func() bool {
@@ -624,6 +644,7 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		p.window.Transactions = gtid.Minus(p.executed, p.previous.Position)
 		p.window.Transactions.AddSet(&p.earlierTransactions)
 	}
+	// Store the position at which the binlog reader now is, together with the column layouts that belong to it.
 	p.position, p.columns, err = p.tail.Position()
 	return err
 }
@@ -648,13 +669,14 @@ func (p *pass) commitProgress(result *passResult) {
 	s.Columns = p.columns
 	s.ModeSwitched = false
 	s.CatchUp = nil
-	// s.Rules has fingerprints of the rules under which the unaudited rows were published. Keep the old fingerprints if
+	// next.Rules has fingerprints of the rules under which the unaudited rows were published. Keep the old fingerprints if
 	// the target is from before this session began (p.created), because an earlier session may have published later rows.
 	if !p.isCatchingUp || p.began.After(p.created) {
 		s.Rules = p.opts.Rules
 	}
 
-	// Move each cursor to the end of its walk, and remember the ids before it that must be read again.
+	// Move each cursor to the end of its walk, and remember the ids before it that must be read again. All tables share
+	// the limits room and failedRoom. lost counts the id gaps that contain a row but did not fit.
 	s.Cursors = map[string]*cursor{}
 	room, failedRoom := maxIDGaps, uint64(maxFailedRows)
 	for _, w := range p.walks {
@@ -737,7 +759,7 @@ func (p *pass) resolveSkipLosses(s *state) {
 	}
 
 	for _, l := range p.relay.Losses() {
-		// No row between s.Since and s.Through was missing or unknown, so the loss's whole period must lie between them.
+		// No row between next.Since and next.Through was missing or unknown, so the loss's period must lie between them.
 		if l.Reason == loss.Skipped && !l.From.Before(s.Since) && l.EndedBefore(s.Through) {
 			p.opts.Logger.Info("the audit has found all rows of a possible loss", "id", l.ID)
 			p.relay.Settled(l.ID)

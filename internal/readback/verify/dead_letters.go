@@ -21,15 +21,19 @@ import (
 // It is filled while the binlog and Kafka are read, and the joiner consults it for rows without a record.
 //
 // A dead letter is Pending until its own record is published (Redriven), its row is published from the table
-// (Repaired), or the operator discards it (Discarded). ExplainsMissingRow is true for Pending and Discarded.
+// (Repaired), or the operator discards it (Discarded). ExplainsMissingRow is true for Pending and Discarded. A "parked"
+// row has a dead letter only because an earlier row with its key has one.
 //
-// The embedded runParams say what kind of comparison this is:
-//   - window is set only in the audit, and leftovers only in the search for leftover rows. Neither of the two indexes
-//     dead letters by id.
-//   - request.Strict asks for absent rows to be reported as missing, so that a repair publishes them.
-//   - selectsByID is set if the request lists the ids of its rows.
+// The embedded runParams say what kind of comparison this is. Any other than these is an ordinary comparison:
+//   - The audit (r.window is set) compares a row as it was inserted where it has the INSERT. Its joiner does not look
+//     for corrected rows, so the audit indexes neither dead letters nor the positions of INSERTs.
+//   - The search for leftover rows (r.leftovers is set) indexes neither dead letters nor the INSERTs in flight.
+//   - A strict request (r.request.Strict) asks for absent rows to be reported as missing, so that a repair publishes
+//     them. So an equal id alone never explains a row's absence. r.selectsByID is set if the request also lists the
+//     ids.
 
-// maxPoisonRows limits the size of each in-memory collection of dead letters, INSERTs or deleted poison rows.
+// maxPoisonRows limits the size of each in-memory collection of dead letters, INSERTs or deleted poison rows. A full
+// collection in this file ignores further items, so only the joins can match those.
 const maxPoisonRows = 100_000
 
 // rowName identifies a row by its table, in lower case, and its id.
@@ -77,9 +81,10 @@ func newPoisonRowIndex(q *runParams, c *caveats, tables *tableSet, topics *topic
 // while its new record lies beyond the offsets that are read.
 //
 // All dead letters count as pending unless their states are read. The states are not read if the topic does not exist
-// (Partitions is 0), or in the audit while no possible loss is open. A failure to read them only adds a note to the
-// report.
+// (Partitions is 0), or in the audit while no open possible loss overlaps its rows (r.losses). If they cannot be read,
+// the report gets a note, because a redriven row whose record is lost then looks dead-lettered instead of missing.
 func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
+	// Start with no stored states, so that every dead letter is pending. NewProgress cannot fail for nil.
 	t.deadLetterStates, _ = deadletter.NewProgress(deadletter.Options{Relay: r.Relay, Topic: t.name}, nil)
 	needed := r.window == nil || len(r.losses) > 0
 	if !needed || t.Partitions == 0 || r.DeadLetterProgress == nil {
@@ -95,8 +100,9 @@ func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 	t.deadLetterStates = progress
 }
 
-// addDeadLetter takes a message from a dead-letter topic, and indexes it by its row's table and id. It returns the
-// parsed dead letter if that explains why its row has no record, and otherwise nil.
+// addDeadLetter takes a message from a dead-letter topic, and has two independent effects. It indexes the dead letter
+// by its row's table and id, in any state. It also returns the parsed dead letter if that explains why its row has no
+// record. The caller passes only such a dead letter to the joins, and drops the message if the result is nil.
 func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *deadletter.Entry {
 	// Classify parses the message and looks up its state. It returns nil unless the message is this relay's dead letter.
 	d := r.topics.list[at.topic].deadLetterStates.Classify(
@@ -106,7 +112,7 @@ func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *d
 	}
 
 	byID := r.window == nil && r.leftovers == nil && d.ID != "" && len(r.indexedLocations) < maxPoisonRows
-	// A parked row was not poison itself. After a redrive its record equals the row, so the joins find that record.
+	// A parked row was not poison, so it needed no correction. After a redrive, the joins find its record.
 	wasOnlyParked := d.IsParked() && d.State == deadletter.Redriven
 	// If a row has several dead letters, the newest is kept.
 	if name := newRowName(d.Table, d.ID); byID && !wasOnlyParked && rec.TimestampMillis >= r.deadLetters[name].millis {
@@ -134,9 +140,11 @@ func (r *poisonRowIndex) stateExplainsAbsence(s deadletter.State) bool {
 	return s.ExplainsMissingRow()
 }
 
-// findDeadLetterByID returns the dead letter that explains why row e has no record, and whether there is one. It is for
-// a row that was corrected but not published yet. The joins miss that row's dead letter if the row's topic has changed,
-// or if its rule has no id header.
+// findDeadLetterByID returns the dead letter that explains why row e has no record. The dead letter must be ignored
+// unless the second result is true. status is the row's preliminary status from the joins.
+//
+// The method is for a row that was corrected but not published yet. The joins miss that row's dead letter if the row's
+// topic has changed, or if its rule has no id header.
 func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetterInfo, bool) {
 	absent := status == Missing || status == Skipped || status == Unknown
 	// A strict request does not accept a dead letter that has only the row's id: the corrected row is to be published.
@@ -145,7 +153,9 @@ func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetter
 	}
 
 	l, found := r.deadLetters[r.tables.rowNameOf(e)]
-	// A row that was written after the dead letter is another row, which has reused the id.
+	// A row that was written after the dead letter is another row, which has reused the id. A row of unknown age is not
+	// accepted either. commitMillis is the commit time of the row's INSERT, and writtenMillis is the row's own time. Each
+	// is 0 if unknown. roundingMillis allows for a time column without fractional seconds.
 	written := cmp.Or(e.commitMillis, e.writtenMillis)
 	older := written > 0 && written <= l.millis+roundingMillis
 	return l, found && older && l.state.ExplainsMissingRow()
@@ -173,8 +183,9 @@ func deadLetterDetail(reason string) string {
 	return reason + `; see "outbox-relay dead-letter list --all"`
 }
 
-// rememberInsertPosition stores the position of an INSERT that is poison or was skipped. If a permit let the relay
-// publish the corrected row instead, that record has this position; see findRowByPosition.
+// rememberInsertPosition stores the position of an INSERT that is poison or was skipped, in the format of a record's
+// position header. If a permit let the relay publish the corrected row instead, that record has this position.
+// findRowByPosition can then recognize the record, even if the row has been deleted since.
 func (r *poisonRowIndex) rememberInsertPosition(row *outboxread.Row, e *entry) {
 	mayBeSkipped := e.routing.has(isPoison) || e.history.has(wasSkippedByOperator)
 	if mayBeSkipped && r.window == nil && len(r.insertPositions) < maxPoisonRows {
@@ -190,6 +201,7 @@ func (r *poisonRowIndex) rememberIDInFlight(row *outboxread.Row) {
 		return
 	}
 
+	// Only a row of a table that this comparison reads can be looked up later, and only if the row has an id.
 	if table, read := r.tables.index[router.TableName(r.Rows.TableOf(row)).String()]; read && len(row.ID) > 0 {
 		r.idsInFlight[rowHash(table, row.ID)] = true
 	}

@@ -15,19 +15,27 @@ import (
 // has INSERTs of id 7 with the payloads A and B. No INSERT equals the row, so the row is paired with the newest INSERT,
 // B. The INSERT with A is compared separately, as a deleted row.
 //
-// The code decides by these fields of an entry:
+// Three kinds of comparisons are treated differently:
+//   - The audit (p.window is set) checks each row as it was inserted.
+//   - If the relay polls (p.isPolling()), it has published the table's version of a row, and not the INSERT.
+//   - Otherwise the relay is in binlog mode, and has published the INSERT.
+//
+// The code uses these fields of an entry:
 //   - content is the hash of the whole expected record, key that of its topic and key, and value that of its value.
-//   - periods are the rule periods whose rules yield that record. expectedPeriods are those in which the relay may have
-//     read the row. packedAlternatives has the row's other expected records.
+//   - seq numbers the entries from 1, in the order of reading, so a newer INSERT has a higher seq.
+//   - millis is the timestamp of the expected record. writtenMillis is when the row was written, which differs if the
+//     rule sets a timestamp. Both are 0 if unknown.
+//   - insertSeq and commitMillis are the seq and the commit time of the row's INSERT, or 0 if none was read.
+//   - periods are the rule periods whose rules yield the expected record. expectedPeriods are those in which the relay
+//     may have read the row. packedAlternatives has the row's other expected records.
 //   - historyCoverage says whether the row is from before the relay's first start or before its rule history.
+//   - facts embeds all groups of flags, such as routing, timing, state, history and joined.
 //   - The flag timeIsOutsideRange means that the row's time is outside the selected time range. mayBeOutsideRange
 //     includes that case, and also a time that is unknown or unreliable.
-//
-// p.window is set only in the audit.
 
 // insertPairing pairs rows with their INSERTs, one group at a time. A group is the entries with one table and id.
-// Within a group, entries are sorted by content, and a row from the table comes just before the INSERTs with equal
-// content.
+// pairRows calls visit for each entry of a group, and then endGroup. Within a group, entries are sorted by content, and
+// the rows from the table come just before the INSERTs with equal content.
 type insertPairing struct {
 	*runParams
 	tables      *tableSet
@@ -36,14 +44,16 @@ type insertPairing struct {
 
 	ctx context.Context
 	// row is the group's latest row from the table, and insert is its newest INSERT that equals no row. Both are kept back
-	// until they are replaced or the group ends. Their seq, which numbers entries in the order of reading, is 0 if there
-	// is no such entry.
+	// until they are replaced or the group ends. Their seq is 0 if there is no such entry.
 	row, insert       entry
 	paired            bool // an INSERT has been merged into row
 	unpairedEqualRows int  // the number of rows with the content of row that have no INSERT yet
 }
 
-// visit processes the next entry of the current group.
+// visit processes the next entry of the current group. The buffers of e are valid only during the call.
+//
+// A group can have several rows if ids are not unique. Only the last of several equal rows is merged with an INSERT.
+// The others are already in the store, so one further equal INSERT is dropped for each of them.
 func (p *insertPairing) visit(e *entry) error {
 	p.Progress.Count()
 	sameContent := p.row.seq != 0 && e.content == p.row.content
@@ -74,9 +84,8 @@ func (p *insertPairing) endGroup() error {
 	switch {
 	case p.row.seq == 0 || p.paired || p.insert.seq == 0: // there is nothing to pair
 	case p.window != nil && !p.window.HasUpdates && p.row.key != p.insert.key && p.row.periods == p.insert.periods:
-		// This is the audit (p.window is set), and it saw no UPDATE or DDL. The row and the INSERT have the same rule
-		// periods, but key, the hash of the topic and key, differs. Nothing explains that, so the two entries may be
-		// different rows, and both are compared.
+		// The audit saw no UPDATE or DDL, and the row and the INSERT have the same rule periods. Nothing then explains why
+		// their topic or key differs, so the two entries may be different rows, and both are compared.
 		p.row.joined |= topicOrKeyChanged
 	// Pair the two, unless the row may have been written after the end of the selected range. Such a row may only have
 	// reused the id of the INSERT.
@@ -91,8 +100,9 @@ func (p *insertPairing) endGroup() error {
 	return p.flushAndReplace(&p.insert, &entry{})
 }
 
-// flushAndReplace adds the kept entry current to the store, and replaces it with a copy of next. It drops a row whose
-// time is outside the selected range, since that row was read only in case it had an INSERT within the range.
+// flushAndReplace adds the kept entry current to the store, and replaces it with a copy of next. It drops a row that
+// still has timeIsOutsideRange, since that row was read only in case it had an INSERT within the range. In that case,
+// merge has cleared the flag.
 func (p *insertPairing) flushAndReplace(current, next *entry) (err error) {
 	if current.seq != 0 && !current.timing.has(timeIsOutsideRange) {
 		err = p.store.add(p.ctx, current)
@@ -145,8 +155,8 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 	}
 }
 
-// merge combines insert into p.row, so that one entry stands for both. The first case that applies decides which
-// version is compared with Kafka:
+// merge combines insert into p.row, so that one entry stands for both. It also modifies insert, which the caller must
+// not store afterwards. The first case that applies decides which version is compared with Kafka:
 //  1. In the audit, the INSERT replaces the row.
 //  2. In binlog mode, the INSERT also replaces a row that an UPDATE has made match no rule.
 //  3. An unchanged row of a table with usesCommitOrder becomes a binlog row, with the order and time of its INSERT.
@@ -167,7 +177,8 @@ func (p *insertPairing) merge(insert *entry) {
 	// Comparing contents does not detect every corrected row. The expected record of a poison INSERT leaves out the part
 	// that failed, so it can equal the complete record of the corrected row.
 	corrected := insert.routing.has(isPoison) && !row.routing.has(isPoison)
-	// A row that has changed or is marked as published may have been published by fix, even if its INSERT was skipped.
+	// A row that has changed or is marked as published may have been published by fix, even if its INSERT was skipped. The
+	// flag mayHaveBeenRepaired keeps the joiner from assuming that such a row was never published.
 	repaired := corrected || row.content != insert.content || p.tables.isMarked(row)
 
 	switch {
@@ -178,9 +189,9 @@ func (p *insertPairing) merge(insert *entry) {
 	// An UPDATE has made the row match no rule. Binlog mode publishes the INSERT regardless, so compare the INSERT.
 	case row.routing.has(matchesNoRule) && !insert.routing.has(matchesNoRule) && !p.isPolling():
 		row.copyFrom(insert)
-	// The row is unchanged. It takes the order and the time of its INSERT, so that it can be ordered among deleted rows,
-	// which only the binlog has. It keeps the state that only the table shows. usesCommitOrder is set if after_publish
-	// deletes the table's rows, with --from both, and in a trace.
+	// The row is unchanged. It takes the order, the times and the flags of its INSERT, so that it can be ordered among
+	// deleted rows, which only the binlog has. It keeps the flags that describe its status in the table. usesCommitOrder
+	// is set where deleted rows are likely: if after_publish deletes the table's rows, with --from both, and in a trace.
 	case t.usesCommitOrder && row.content == insert.content && !corrected:
 		row.kind = kindBinlogRow
 		row.seq = insert.seq

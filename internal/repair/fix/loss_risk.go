@@ -22,6 +22,15 @@ import (
 //
 // For example, a table has the ids 16 and 18, both rows are in Kafka, and the binlog of that time is gone. Row 17 was
 // either rolled back or deleted, so fix asks the operator whether anything could have deleted rows.
+//
+// There are three kinds of runs:
+//   - A real run shows each plan, which is one sentence that says what fix will do, and asks the operator to agree.
+//   - A dry run (pr.DryRun) normally stops at its first plan, with errDryRun.
+//   - A preview (pr.previewsAllSteps()) is a dry run for skipped rows. It sends nothing either, but continues as if
+//     each repair had succeeded, because only the last step shows which rows would be discarded.
+//
+// pr.GiveUp and pr.NothingDeleted are the flags --give-up and --nothing-deleted. The similar fields of pr.result say
+// whether fix has actually relied on such a statement from the operator.
 
 // lossRisk describes why rows may still be missing from Kafka after fix has done what it can. The zero value means that
 // there is no risk.
@@ -29,7 +38,7 @@ type lossRisk struct {
 	// why is the explanation for the operator.
 	why string
 	// question is set if a row can be missing only if it was deleted from its table. The operator can then rule out the
-	// risk by answering no.
+	// risk by answering no. It points to one of the two variables below, so questions are compared as pointers.
 	question *deletionQuestion
 	// hasPoisonRows is set if some rows are still in their tables, but cannot be published until they are corrected.
 	hasPoisonRows bool
@@ -38,6 +47,7 @@ type lossRisk struct {
 	whyTooEarly string
 }
 
+// isZero reports whether there is no risk. It tests only why, so every risk must have an explanation.
 func (risk lossRisk) isZero() bool { return risk.why == "" }
 
 // plus combines two risks. The result keeps a question only if both risks have the same question, so that an answer
@@ -62,6 +72,8 @@ type deletionQuestion struct {
 	meaningOfNo string // what the operator asserts by answering no
 }
 
+// The first question is for rows that the relay may never have read. The second is for rows that the relay has
+// published but that Kafka may have lost. Then the deletion of a published row matters too.
 var (
 	unpublishedDeletedQuestion = &deletionQuestion{
 		text: "Could anything have deleted outbox rows before they were published (with DELETE, " +
@@ -108,10 +120,10 @@ func (pr *problemRun) closeProblem(ctx context.Context, risk lossRisk) error {
 
 // confirmRisk decides whether an action may go ahead despite a risk, and asks the operator where necessary. action
 // describes the action for the plan, for example "resolve the problem". The error is nil if the action may go ahead.
-// gaveUp is set if the operator accepts a loss of rows, which requires --give-up.
+// gaveUp is set if the action relies on --give-up. It is set even if the plan is then declined, so check the error too.
 //
-// pr.confirm prints a plan, which is one sentence that says what fix will do, adds it to pr.result.Plan, and asks the
-// operator to agree. If the operator agrees, it sets pr.confirmed. In a dry run it returns errDryRun instead of asking.
+// pr.confirm prints a plan and adds it to pr.result.Plan. If the operator agrees, it sets pr.confirmed and returns nil.
+// It returns errDeclined after a refusal, and errDryRun in any dry run, where pr.confirmed is therefore never set.
 // staysOpen returns an error that leaves the problem open, with the steps that the operator can take.
 //
 // The cases form four groups, in this order:
@@ -122,9 +134,9 @@ func (pr *problemRun) closeProblem(ctx context.Context, risk lossRisk) error {
 //  4. The risk remains, and the problem stays open.
 func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action string) (gaveUp bool, _ error) {
 	switch q := risk.question; {
-	// Group 1. A dry run for skipped rows (previewsAllSteps) gets here by assuming that each repair has succeeded. It has
-	// sent nothing, so its plan must not say that the rows are in Kafka. With --give-up, its plan says what would happen
-	// to rows that Kafka rejects. Without --give-up, it ends here if it has already shown a plan.
+	// Group 1. A preview has only assumed that its repairs succeeded, so its plan must not say that the rows are in Kafka.
+	// With --give-up, its plan says what would happen to rows that Kafka rejects. Without --give-up, it ends here if it
+	// has already shown a plan. If it has shown none, there was nothing to repair, and the usual plan is true.
 	case risk.isZero() && pr.confirmed:
 		return false, nil
 	case risk.isZero() && pr.previewsAllSteps() && pr.GiveUp:
@@ -139,7 +151,8 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 		return false, staysOpen("the rows cannot be checked yet, because "+risk.whyTooEarly,
 			pr.rerunSteps("resolve that cause first")...)
 
-	// Group 3. The operator answers with a flag, or else at the prompt.
+	// Group 3. The operator answers with a flag, or else at the prompt. AnswersNo is true only if a person answers no, so
+	// never for a script. That answer needs no further confirmation.
 	case q != nil && pr.NothingDeleted:
 		pr.printf("Note: %s.", risk.why)
 		err := pr.confirm(ctx, "%s, because you have confirmed that %s", action, q.meaningOfNo)
@@ -163,14 +176,15 @@ func (pr *problemRun) confirmRisk(ctx context.Context, risk lossRisk, action str
 }
 
 // verifyComparison returns the risk that remains after the comparison r, which was made for the request q. The risk is
-// zero if r accounts for every row that q selects.
+// zero if r accounts for every row that q selects. Otherwise it combines up to three risks: rows whose status keeps the
+// problem open, rows that could not be compared, and rows that may have been deleted. Only the last can have a
+// question, so the result has a question only if that is the sole risk.
 func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q verify.Request) (lossRisk, error) {
 	// Collect the rows whose status keeps the problem open. allowsClosing is true if the row needs no more work, or is
-	// tracked elsewhere, as a pending row is in poll mode. A dry run that previews all steps assumes that its planned rows
-	// were published.
+	// tracked elsewhere, as a pending row is in poll mode.
 	var open unverifiedRows
 	err := r.Each(ctx, func(f verify.Finding) error {
-		// A real run would have published the row if a repair can publish it and its topic exists.
+		// A preview leaves out the rows that a real run would have published: a repair can send them, and their topic exists.
 		planned := pr.previewsAllSteps() && f.Repairable && !f.NoTopic
 		if !planned && !pr.deliveryStateOf(pr.problem.Code, f.Status).allowsClosing() {
 			open.add(&f)
@@ -181,10 +195,10 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 		return lossRisk{}, err
 	}
 
-	// Add the rows that could not be compared at all. t.Incomplete says that there may be such rows. t.IncompleteReasons
-	// describes them, except for deleted rows that the binlog no longer has. deletedRowsRisk covers those. It is needed
-	// only for a possible loss (q.Loss) whose rows are not selected by id (q.IDs), because a selected id that is not found
-	// is already among the reasons.
+	// Add the rows that could not be compared at all. totals.Incomplete says that there may be such rows.
+	// IncompleteReasons describes them, except for deleted rows that the binlog no longer has. deletedRowsRisk covers
+	// those. It is needed only for a possible loss (q.Loss) whose rows are not selected by id (q.IDs), because a selected
+	// id that is not found is already among the reasons.
 	t := r.Totals()
 	risk := open.risk().plus(uncheckedRowsRisk(t))
 	if t.Incomplete && q.IDs == nil && q.Loss != nil {
@@ -245,8 +259,8 @@ func uncheckedRowsRisk(t *verify.Report) lossRisk {
 const maxShownTables = 5
 
 // deletedRowsRisk returns the risk that the possible loss l includes rows which are no longer in a table or in the
-// binlog. The risk is zero if the comparison can rule that out for every table, for example because the AUTO_INCREMENT
-// ids are continuous.
+// binlog. UnverifiedTables lists the tables for which the comparison cannot rule that out, and the risk is zero if
+// there are none. Continuous AUTO_INCREMENT ids are one way to rule it out.
 func (pr *problemRun) deletedRowsRisk(ctx context.Context, r Comparison, l loss.Loss) (lossRisk, error) {
 	gaps, err := r.UnverifiedTables(ctx)
 	if err != nil || len(gaps) == 0 {

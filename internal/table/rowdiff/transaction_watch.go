@@ -13,18 +13,26 @@ import (
 	"outbox-relay/internal/table/rowid"
 )
 
-// This file classifies the updated rows of one transaction. The binlog reader calls Add for each updated row, Compare
-// with the rows that the transaction has inserted, and Commit if the transaction commits. Each update that looks like
-// an event becomes a rowlist.Entry, which has the row's id and the reason.
+// The relay publishes only INSERTs, so an application that writes an event with an UPDATE loses that event. This file
+// finds such updates in one transaction. The binlog reader calls Add for each updated row, Compare with the rows that
+// the transaction has inserted, and Commit if the transaction commits. Each suspicious update becomes a rowlist.Entry,
+// which has the row's id and one of these reasons:
+//   - NewKey: the primary key has changed.
+//   - Placeholder: the record of a row that this transaction has inserted has changed.
+//   - PendingAgain: a marked row from an earlier transaction was set back to pending.
+//   - FilledLater: the record of a recent row from an earlier transaction has changed.
 //
-// The meaning of an update depends on whether the same transaction has inserted the row. For example, a transaction
-// inserts row 7 with the payload {} and then updates the payload. Add cannot tell that row 7 is new, so it saves the
-// change. Compare finds row 7 among the inserted rows, applies the change, gets a different record, and reports the row
-// as a placeholder.
+// So the reason depends on whether the same transaction has inserted the row. For example, a transaction inserts row 7
+// with the payload {} and then updates the payload. Add cannot tell that row 7 is new, so it saves the change. Compare
+// finds row 7 among the inserted rows, applies the change, gets a different record, and reports a placeholder.
 //
-// The other reasons are NewKey (the primary key has changed), PendingAgain (a marked row was set back to pending) and
-// FilledLater (the record of a recent row from an earlier transaction has changed). The watch also reports "early"
-// deletions: of a row that was still waiting to be marked, or that the same transaction has inserted.
+// A row image has one cell for each column. A cell is "absent" if the binlog omits the column, and the zero Cell is
+// absent. mayChange is true if the after image has the column, and the before image has another value or omits it.
+// sameRecord routes two versions of a row, and compares the records. A poison row equals only a row that is poison for
+// the same reason.
+//
+// The watch also reports "early" deletions: of a row that was still waiting to be marked, or that the same transaction
+// has inserted. early_deletes.go collects the candidates, and Compare confirms those of the second kind.
 
 const (
 	// maxChangeBytes is the size of the saved changes at which Add asks the reader to call Compare early.
@@ -61,9 +69,9 @@ type rowChange struct {
 	entryIfOlder *rowlist.Entry
 }
 
-// Add classifies the update of one row, given the row's images before and after the update. It may overwrite cells of
-// after. txHasInserted is true if this transaction has already inserted rows into the table. Add returns true if the
-// saved changes have grown so large that the reader should call Compare now.
+// Add classifies the update of one row, given the row's images before and after the update. The images are valid only
+// during the call, and Add may overwrite cells of after. txHasInserted is true if this transaction has already inserted
+// rows into the table. Add returns true if the saved changes have grown so large that the reader should call Compare.
 func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, txHasInserted bool) (full bool) {
 	t := w.detector.layoutOf(source)
 	// Nothing is reported if the table's columns do not fit the rules, or if all of its rules have "on_update: ignore".
@@ -97,6 +105,7 @@ func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, 
 	if entryIfOlder != nil && (c.entryIfOlder == nil || entryIfOlder.Reason == rowlist.PendingAgain) {
 		c.entryIfOlder = entryIfOlder
 	}
+	// A later value of a column replaces an earlier one. Any cells that fillUnchanged has copied count as unchanged.
 	for i, cell := range after {
 		if mayChange(before[i], cell) {
 			c.cells[i] = event.Cell{Raw: bytes.Clone(cell.Raw), State: cell.State}
@@ -114,10 +123,13 @@ func (w *transactionWatch) keepsIDAndRecord(t *tableLayout, before, after []even
 		w.detector.sameRecord(t, before, fillUnchanged(after, before))
 }
 
-// changeOf returns the saved change of the row with these cells, and adds an empty change if the row has none yet.
+// changeOf returns the saved change of the row with these cells, and adds an empty change if the row has none yet. Add
+// passes the before image. So if a harmless update has changed the key, further updates of the row get a separate
+// change, which does not match the row's INSERT.
 func (w *transactionWatch) changeOf(t *tableLayout, cells []event.Cell) *rowChange {
 	w.identityBuffer = t.appendIdentity(w.identityBuffer[:0], cells)
-	// Cells are matched by their index, so a change that was saved for another number of columns cannot be used.
+	// Cells are matched by their index, so a change that was saved for another number of columns cannot be used. It stays
+	// in w.changes, and counts as the change of an older row.
 	if c := w.changesByIdentity[string(w.identityBuffer)]; c != nil && len(c.cells) == len(cells) {
 		return c
 	}
@@ -145,6 +157,9 @@ func fillUnchanged(after, before []event.Cell) []event.Cell {
 
 // Compare matches the saved changes and deletions with the rows that the transaction has inserted so far. It then drops
 // the saved changes to free their memory.
+//
+// The reader calls Compare after the last Add, and also earlier if Add asks for it. The updates before and after an
+// early call are classified separately, so a row that has both can be reported twice.
 func (w *transactionWatch) Compare(inserted iter.Seq[*binlog.Row]) {
 	if len(w.changes) == 0 && !w.hasUnconfirmedDeletions() {
 		return
@@ -181,6 +196,7 @@ func (w *transactionWatch) compareRow(row *binlog.Row) {
 	}
 
 	delete(w.changesByIdentity, string(w.identityBuffer))
+	// The saved cells serve as an after image, so this applies all updates to the inserted row.
 	final := fillUnchanged(c.cells, row.Cells)
 	*c = rowChange{} // the row is new, so its entryIfOlder does not apply
 	if !w.detector.sameRecord(t, row.Cells, final) {
@@ -203,6 +219,8 @@ func (w *transactionWatch) newEntry(t *tableLayout, reason rowlist.Reason, cells
 //
 // A row list stores at most rowlist.MaxRows ids, so further entries need not be kept individually. To bound the memory
 // of a large transaction, they are merged into one entry for each table, reason and topic, which counts their rows.
+// These merged entries follow the first MaxRows in w.entries. Only a FilledLater entry has a topic, and it loses that
+// topic once there are maxCountsByTopic merged entries.
 func (w *transactionWatch) addEntry(entry *rowlist.Entry) {
 	if entry == nil {
 		return
