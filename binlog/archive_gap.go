@@ -22,30 +22,43 @@ import (
 // The halt covers only the transactions up to the next usable file. For example, if the Reader needs binlog.000005 to
 // binlog.000009 and only the first of them is missing, skipping the halt discards only the rows of binlog.000005.
 //
-// A position is always a gtid.Set. If the Reader uses file offsets instead of GTIDs (gtid.KindFile), the set stands for
-// the bytes of the binlog that were read. archive.files is sorted newest first, and these fields describe each file:
+// The Reader has two modes, and its position is a gtid.Set in both:
+//   - With GTIDs (a.kind != gtid.KindFile), the set has the transactions that were read. Their GTIDs decide which file
+//     comes next, so the file can come from another server.
+//   - With file offsets (a.kind == gtid.KindFile), the set stands for the bytes that were read. resumeOffset returns
+//     the first unread byte as a gtid.GTID whose Tag is the binlog's base name, and resumeNumber returns the number of
+//     that byte's file. If the very first byte is unread, resumeOffset returns false and resumeNumber returns 1.
+//
+// archive.files is sorted newest first, and these fields describe each file:
 //   - needs has the purged transactions that precede the file. With GTIDs, the Reader must read those first.
-//   - Err is set if the header could not be read, and foreign if the file does not fit the server's history. In both
-//     cases the file is not usable. Nor is a file that turned out to be foreign while it was read.
+//   - Err is set if the header could not be read. Only the file's name can then be relied on, and needs may be nil.
+//   - foreign is set if the file does not fit the server's history.
 //   - end is set once the file was read to its closing event, and problem if reading stopped before that event.
+//
+// A file is usable unless it has Err or foreign, or its problem is that it turned out to be foreign while it was read.
+// A file with any other problem, such as a file that is cut off, is still usable.
 
 // maxReportedFiles is the maximum number of unusable files that a halt lists.
 const maxReportedFiles = 4
 
-// findGapOrArchivedFile checks whether the server has purged transactions that are not in read. If it has not, all
-// results are nil. If the archive has the next of those transactions, it returns their file. Otherwise it returns the
-// halt for the gap. The error result is set if the check itself failed.
+// findGapOrArchivedFile checks whether the server has purged transactions that are not in the position read. At most
+// one result is set:
+//   - None, if there is no gap.
+//   - The file, if the archive has the next of those transactions.
+//   - The halt, if no file has them or no archive is configured. Its field Missing has the transactions that a skip
+//     would discard. The halt has Retry set, so the operator only has to supply the files.
+//   - The error, if the check itself failed.
 func (r *Reader) findGapOrArchivedFile(
 	ctx context.Context, c *Conn, s *Server, read *gtid.Set,
 ) (*archivedFile, *SourceError, error) {
+	// purged is the halt for the whole gap, regardless of the archive, or nil if there is no gap.
 	purged, a := PurgedGap(s, read), &r.archive
 	if purged == nil || c.login().BinlogDir == "" {
 		return nil, purged, nil
 	}
 
-	// Bring the list of files up to date, and look for a file that continues from read. The archive must use the same kind
-	// of position as the Reader. KindFile means file offsets instead of GTIDs. noSample tells refresh that the commit time
-	// of the last transaction read is unknown, so that time cannot reveal a file from before a reset.
+	// Bring the list of files up to date, in the Reader's mode. noSample tells the archive that the commit time of the
+	// last transaction read is unknown, so that time cannot reveal a file from before a reset.
 	kind := c.positionKind(s)
 	if _, byOffset := r.flavor.(*fileFlavor); byOffset {
 		kind = gtid.KindFile
@@ -57,6 +70,7 @@ func (r *Reader) findGapOrArchivedFile(
 		return nil, nil, err
 	}
 
+	// Look for a file that continues from read. location has the server and the file in which the Reader stopped.
 	state := gtidState{seen: read, location: r.gtids.location}
 	if f, err := a.chooseNextFile(ctx, &state); binlogfile.Inaccessible(err) {
 		return nil, nil, inaccessibleArchiveError(purged, err)
@@ -71,7 +85,7 @@ func (r *Reader) findGapOrArchivedFile(
 		}
 	}
 
-	// Limit the gap to the transactions before the next usable file.
+	// Limit the gap to the transactions before the next usable file. Without such a file, the whole gap remains.
 	gap, after := purged.Missing, a.firstFileAfterGap(read)
 	if after != nil {
 		gap = gtid.Intersect(gap, a.positionBefore(after, s))
@@ -82,8 +96,8 @@ func (r *Reader) findGapOrArchivedFile(
 	}
 	e := purgedError(s, read, gap, a.describeMissingFiles(&state, after))
 
-	// The usual first step is to set up an archive. Replace that step, since there is an archive already, and keep the
-	// other steps.
+	// purgedError always begins with one step that tells the operator to set up an archive. There is an archive already,
+	// so replace that step and keep the others. advise changes e in place.
 	copyFiles := "copy intact binlog files into " + quote.Terminal(c.login().BinlogDir) +
 		"; the relay then continues by itself"
 	_ = e.advise(gapRemedy(copyFiles, gap), e.Advice()[1:])
@@ -100,14 +114,14 @@ func inaccessibleArchiveError(purged *SourceError, err error) *SourceError {
 	}
 }
 
-// positionBefore returns the purged transactions that precede a file. With GTIDs, the file's header lists them. With
-// file offsets, they are all bytes of the earlier binlogs.
+// positionBefore returns the transactions that precede a usable file. With GTIDs, those are the file's needs. With file
+// offsets, they are all bytes of the earlier binlogs, purged or not, so the caller intersects the result with the gap.
 func (a *archive) positionBefore(f *archivedFile, s *Server) *gtid.Set {
 	if a.kind != gtid.KindFile {
 		return f.needs.Clone()
 	}
 	at, err := offsetOf(serverBinlogName(s, f.Number), wire.FileStart)
-	if err != nil { // the file's number is too large for a position
+	if err != nil { // the file's number is too large for a position, so the gap cannot be narrowed
 		return s.Purged.Clone()
 	}
 	return wire.BytesBefore(at)
@@ -134,7 +148,8 @@ func (a *archive) firstFileAfterGap(read *gtid.Set) *archivedFile {
 }
 
 // describeMissingFiles returns the part of a halt's text that lists the missing and the unusable files. The gap lies
-// between the position g.seen and the file after. If after is nil, the gap ends at the server's oldest binlog.
+// between the position g.seen and the file after. If after is nil, the gap ends at the server's oldest binlog. The file
+// numbers that are worked out here affect only the text, and never what a skip discards.
 func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string {
 	// reached is the newest file in which the Reader has read or must continue, or nil. With GTIDs, the Reader has reached
 	// a file if it has read everything before the file, and has then finished the file or failed in it.
@@ -161,9 +176,9 @@ func (a *archive) describeMissingFiles(g *gtidState, after *archivedFile) string
 		}
 	}
 
-	// Find the number of the last file that is needed. That is the file just before after or, without after, just before
-	// the server's oldest binlog (a.oldest). File numbers of different servers cannot be compared, so last stays at first
-	// if another server wrote reached.
+	// Find the number of the last file that is needed. That is the file just before after or, if after is nil, just before
+	// the server's oldest binlog (a.oldest). If first is still unknown, only the file just before after is named. File
+	// numbers of different servers cannot be compared, so last stays at first if another server wrote reached.
 	last := first
 	sameServer := func(id uint32) bool { return reached == nil || id == reached.ServerID }
 	if after != nil && after.Number > 1 && sameServer(after.ServerID) {

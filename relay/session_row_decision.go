@@ -18,7 +18,16 @@ import (
 // and applying them in the wrong order would lose or duplicate the row. This file therefore decides them in one place.
 //
 // For each row, the pump calls haltIfKnownPoison, routes the row, calls decide, and carries out the returned action.
-// The argument currentRow holds the row (row), its transaction or batch (from) and its Kafka record (rec).
+// The argument currentRow holds the row (row), its origin (from) and its Kafka record (rec). There are two origins:
+//   - A transaction from the binlog (from.batch == nil). from.id is its GTID, and from.name is the text of that GTID.
+//   - A batch that a snapshot or the poller has selected. There is no GTID, and from.name is the row's position.
+//
+// Routing has one of these outcomes, which also says what is in rec:
+//   - Routed: the record is complete, except that its value is not yet encoded with a schema.
+//   - Ignored: there is no record and no error.
+//   - Unmatched or Rejected: the error is a *router.Poison. The record has the parts that could be rendered, for a dead
+//     letter, and its Topic is empty unless the topic is valid.
+//   - 0: the error is not about a poison row, and rec may still hold the previous row's record.
 
 // rowAction is what the pump does with a routed row.
 type rowAction uint8
@@ -31,7 +40,9 @@ const (
 	actionReject                     // the row has no complete record, so the poison policy applies
 )
 
-// rowDecision is an action, with the details that the pump needs to carry it out.
+// rowDecision is an action, with the details that the pump needs to carry it out. For actionReject, the pump applies
+// the poison policy only if cause is a *router.Poison, and otherwise fails with that error. The skip then only keeps
+// the row's dead letter from queuing behind the skipped topic.
 type rowDecision struct {
 	action rowAction
 	cause  error                 // for actionReject, the error of the router or the encoder
@@ -92,7 +103,7 @@ func (r *rowDecider) wasReadDuringStall(id gtid.GTID) bool {
 // haltIfKnownPoison returns a *HaltError if Kafka rejected the current row in the previous session, and otherwise nil.
 func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 	// reached is true for the rejected row and for any later row of its transaction, and false if knownPoison is nil.
-	// c.from.name is the text of the transaction's GTID.
+	// commitMicros is the original commit time, which tells transactions with the same GTID apart.
 	if r.knownPoison.reached(c.from.name, c.row.Number) {
 		return &HaltError{Poison: r.knownPoison.poison, commitMicros: c.from.commitMicros}
 	}
@@ -102,10 +113,11 @@ func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 // decide applies steps 2 to 4 to the current row. outcome and routeErr are the results of routing the row. decide may
 // encode or replace c.rec, and may block for the network to do so.
 func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.Outcome, routeErr error) rowDecision {
-	// Look up the skip for step 3 first, because step 2 needs publishedBeforeSkip: the row's topic was skipped, but this
-	// row was no longer waiting by then. In poll mode, find also counts the row as skipped.
+	// Step 2. Look up the skip for step 3 first, because step 2 needs publishedBeforeSkip: the row's topic was skipped,
+	// but this row was no longer waiting by then. In poll mode, find also counts the row as skipped. alreadyPublished has
+	// side effects too: it counts an omitted row, or forgets the earlier failure of a row that is processed again.
 	skip, publishedBeforeSkip := r.skips.find(&c.rec, &c.from, c.row.Number)
-	rereads := r.rereadFilter != nil && outcome != 0 // 0 means an error other than a poison row
+	rereads := r.rereadFilter != nil && outcome != 0 // an error other than a poison row must not be hidden
 	if rereads && r.rereadFilter.alreadyPublished(c.rec.Topic, routeErr, publishedBeforeSkip, c.from.name, c.row.Number) {
 		return rowDecision{action: actionOmit}
 	}
@@ -141,6 +153,7 @@ func (r *rowDecider) skipOrEncode(ctx context.Context, rec *router.Record, skip 
 		return rowDecision{action: actionSkipTopic, skip: skip}
 	}
 
+	// The encoder may wait for the Schema Registry. The pump sets the phase again for its next step.
 	if r.encoder != nil {
 		r.pulse.enter(phaseWaiting)
 		if err := r.encoder.encode(ctx, rec); err != nil {
@@ -171,6 +184,8 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 		return permitNotApplied
 	}
 
+	// The permit lists the row only if all these fields match, including the reason. readMicros is the commit time as read
+	// from this server, which on some servers differs from the original time in commitMicros.
 	insert := poisonrows.Insert{
 		Name: poisonrows.NameOf(&c.row), GTID: string(c.from.name), Number: c.row.Number,
 		CommitMicros: c.from.readMicros, Reason: router.Reason(poison.Reason),
@@ -178,6 +193,8 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 
 	log := r.log.With("reason", poison.Reason, "position", poison.Position, "table", poison.Table, "id", poison.idText())
 	r.pulse.enter(phaseWaiting)
+	// ConsumeRow may read the row from its table. The state is empty if the permit does not list the INSERT, and after any
+	// error, which includes a row that has changed since fix counted it.
 	state, rec, err := r.permit.ConsumeRow(ctx, insert)
 	if err != nil {
 		log.Warn("cannot read the corrected version of a poison row", "err", err)

@@ -22,9 +22,21 @@ import (
 // without limit. The RetentionCleaner deletes or archives those rows once after_publish.retention has passed, and
 // deletes the rows of an archive after archive_retention. Each session of the relay runs one cleaner.
 //
-// The cleaner works in rounds, and a round gives each table a turn of about 10 seconds at most. A turn continues the
-// table's scan (retentionScan), which reads the published rows in key order and deletes the expired rows. Rounds follow
-// each other until all scans have ended. The cleaner then sleeps for up to a minute, and starts new scans.
+// The cleaner works on two kinds of table (retentionTarget). The field name is always the table to clean:
+//   - An outbox table has name == outbox.
+//   - An archive has name != outbox, where outbox is a table whose rows are copied to the archive.
+//
+// The work has three levels:
+//   - A scan (retentionScan) reads one table's published rows in key order, and deletes the expired rows. A scan is in
+//     progress exactly while its remainingSQL, the condition for the keys that it has yet to read, is not empty.
+//   - A turn continues one scan for about 10 seconds at most. If the gate refuses a DELETE, the turn abandons the scan
+//     without an error, and the next scan finds the same rows.
+//   - A round gives each table a turn. Rounds follow each other until no scan is in progress. The cleaner then sleeps
+//     for up to a minute, and starts new scans.
+//
+// Failures are reported in two ways. An error that concerns only one table goes to c.tableErrors, and Problems reports
+// it. Any other error, such as a lost connection, is the error of the round, and Err reports it. So is MySQL's refusal
+// to delete particular rows.
 
 const (
 	// maxRunInterval is the longest time that the cleaner sleeps after all scans have ended.
@@ -44,7 +56,7 @@ type RetentionCleaner struct {
 	undatedWarning atomic.Pointer[string]      // describes rows without a valid published_at; nil if none
 
 	// Only the goroutine that calls Run uses these fields, except that Problems reads tableErrors.
-	lastFullScan map[binlog.TableName]time.Time // when a scan last reached the end of each table
+	lastFullScan map[binlog.TableName]time.Time // decides whether a table's next scan may stop early
 	scans        map[binlog.TableName]*retentionScan
 	idleTables   IdleTables     // the tables without expired rows, which are visited less often
 	tableErrors  trouble.Tables // the errors that concern only one table
@@ -83,7 +95,7 @@ func (c *RetentionCleaner) HasWork() bool {
 }
 
 // Run deletes expired rows until ctx ends, but only while allowed returns true. It returns at once if no table has a
-// retention.
+// retention. Failed work is tried again after c.interval.
 func (c *RetentionCleaner) Run(ctx context.Context, allowed func() bool) {
 	if !c.HasWork() {
 		return
@@ -165,8 +177,10 @@ func (c *RetentionCleaner) cleanUntilDone(ctx context.Context, rules outbox.Rule
 
 // runRound gives each table one turn, so that a table that fails or has many expired rows does not delay the others. If
 // first is set, new scans start at once. Otherwise, a table whose scan has ended waits for c.interval before its next
-// scan. unfinished reports whether any scan needs another turn.
+// scan. unfinished reports whether any scan is still in progress. err is the first error of the round, and does not
+// include c.tableErrors. If the tables cannot be listed or ctx ends, the previous roundResult stays in place.
 func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, first bool) (unfinished bool, err error) {
+	// All turns share the writer, which connects to the primary on demand. takeTurn sets its evidence for each table.
 	w := c.task.newWriter(cleanup.Expired)
 	defer w.close()
 
@@ -185,7 +199,8 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 	for i, target := range targets {
 		names[i] = target.name
 	}
-	// With many idle tables, a round visits only some of them and skips the rest.
+	// With many idle tables, a round visits only those that have waited longest. A table whose scan is in progress is
+	// never idle, so it is never skipped.
 	skipped := c.idleTables.TablesToSkip(names)
 
 	var undated string
@@ -198,8 +213,7 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 		}
 
 		// A table is due in the first round, while its scan is in progress, and once the interval since its last scan is
-		// over. A scan is in progress as long as remainingSQL, the condition for the keys that it has yet to read, is not
-		// empty.
+		// over.
 		isDue := first || scan.remainingSQL != "" || time.Since(scan.endedAt) >= c.interval
 		if isDue && !skipped[target.name] {
 			scan.deleted = 0
@@ -212,9 +226,9 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 			return false, ctx.Err()
 		}
 
-		// Collect the state of each table, even if the table had no turn in this round. Archives do not count for
-		// oldestWaiting, because their rows are deleted without a check of their topics. A target is an archive if its name
-		// differs from its outbox.
+		// Collect the state of each table, even if the table had no turn in this round, so that its problems and its error
+		// stay reported. A table's oldestWaiting is zero until a scan has set it, and that makes the result zero too.
+		// Archives do not count for oldestWaiting, because their rows are deleted without a check of their topics.
 		result.problems = append(result.problems, scan.problems...)
 		if target.name == target.outbox && scan.oldestWaiting.Before(result.oldestWaiting) {
 			result.oldestWaiting = scan.oldestWaiting
@@ -239,6 +253,9 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 // takeTurn continues the scan of one table, or starts a new scan, for about c.turnLength at most. It records an error
 // of that table in c.tableErrors, and any other error, such as a lost connection, in scan.err.
 func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target retentionTarget, scan *retentionScan) {
+	// withTable passes the definition of the outbox table, from which an archive's definition is derived. If the outbox
+	// table is gone, withTable does not call the function, and returns false without an error. The evidence tells the gate
+	// why the rows may be deleted.
 	exists, err := w.withTable(ctx, target.outbox, func(t *Table) (err error) {
 		s := retentionTurn{c: c, w: w, t: t, retentionScan: scan}
 		if target.name != target.outbox { // the target is an archive
@@ -255,7 +272,7 @@ func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target reten
 	})
 
 	// After an error, or if the table is gone, discard the scan. The table's primary key may have changed, which would
-	// make the scan's position invalid.
+	// make the scan's position invalid. Setting endedAt keeps the following rounds from retrying the table at once.
 	if ctx.Err() == nil && (err != nil || !exists) {
 		*scan = retentionScan{endedAt: time.Now(), pace: scan.pace}
 	}
@@ -267,6 +284,7 @@ func (c *RetentionCleaner) takeTurn(ctx context.Context, w *writer, target reten
 		if scan.remainingSQL == "" {
 			c.o.Metrics.retention.setLag(target.name, 0)
 		}
+	// isTableError also asks the primary whether it is still writable, to rule out a failure of the whole server.
 	case w.isTableError(ctx, err):
 		c.o.Metrics.Failures.Inc()
 		// Failed records the attempt, and returns true only once, when the table becomes a problem.

@@ -40,10 +40,12 @@ var Reasons = []Reason{
 	KafkaTruncated, KafkaCluster, KafkaMarker, Audit, Unaudited,
 }
 
-// Loss says which rows may be missing, and why.
+// Loss says which rows may be missing, and why. The period, Tables, Topics and Rows each narrow down those rows. An
+// empty list never means "none": it means that nothing is known, so that any table, topic or row may be affected.
 type Loss struct {
-	// ID is set by List.Add. It changes when the loss grows to cover more rows, so that an operator who dismisses an id
-	// cannot dismiss rows that were added after the operator last looked.
+	// ID is set by List.Add. It changes when a merge makes the loss cover more rows, so that an operator who dismisses an
+	// id cannot dismiss rows that were added after the operator last looked. The id is not recomputed when rows are
+	// removed from the loss, or when its Rows are widened to save space, so it cannot be derived from the other fields.
 	ID     string `json:"id"`
 	Reason Reason `json:"reason"`
 	// Detail says what happened, in one clause and without advice. It never contains a row's payload.
@@ -54,14 +56,15 @@ type Loss struct {
 	To   time.Time `json:"to"`
 	// Open is set if the cause still existed at To, so that rows committed later may be missing too.
 	Open bool `json:"open,omitempty"`
-	// Tables and Topics limit the loss to some tables and topics. An empty list means that any may be affected.
+	// Tables and Topics limit the loss to some tables and topics.
 	Tables []string `json:"tables,omitempty"`
 	Topics []string `json:"topics,omitempty"`
 	// Rewind, if set, is a commit time to which the checkpoint can be set back, so that the relay publishes the newest of
 	// the rows again, in order. It is set after a change to another Kafka cluster, which may be a lagging mirror.
 	Rewind time.Time `json:"rewind,omitzero"`
-	// Rows, if set, identifies all the affected rows by their ids. A checkpoint stores Rows separately from the loss, in a
-	// field that older relays ignore.
+	// Rows, if set, identifies all the affected rows by their ids, with one element for each table. An element is Wide if
+	// its exact ids could not be kept, so that it also covers other rows. A checkpoint stores Rows separately from the
+	// loss, in a field that older relays ignore.
 	Rows []Rows `json:"-"`
 }
 
@@ -82,7 +85,8 @@ const (
 )
 
 // Add returns the list with l added. Losses with the same reason are merged if they are at most mergeGap apart. If the
-// list is too long, the closest losses are merged even if they are further apart.
+// list is too long, the closest losses with the same reason are merged even if they are further apart. Only From and To
+// decide how far apart two losses are, even if one is Open. The merged loss takes the place of the older one.
 func (s List) Add(l Loss, now time.Time) List {
 	// Round the period outwards to whole seconds.
 	l.To = cmp.Or(l.To, now).UTC().Add(time.Second - 1).Truncate(time.Second)
@@ -102,6 +106,7 @@ func (s List) Add(l Loss, now time.Time) List {
 		i, j, gap := out.closestPair()
 		shouldMerge := i != j && (gap <= mergeGap || len(out) > maxLosses)
 		if !shouldMerge {
+			// If the row ids would not fit into a checkpoint, make some Rows Wide. Older losses get the space first.
 			out.widenRowsToFit()
 			return out
 		}
@@ -144,7 +149,7 @@ func (s List) Has(id string) bool {
 }
 
 // Select returns the loss that has the given id. If idOrReason is a reason instead, Select returns a single loss that
-// covers all losses with that reason.
+// covers all losses with that reason. If there are several, the result has a new id, which the list may not have.
 func (s List) Select(idOrReason string) (selected Loss, found bool) {
 	for _, l := range s {
 		switch {
@@ -183,7 +188,7 @@ func (s List) closestPair() (i, j int, gap time.Duration) {
 }
 
 // merge returns a loss that covers all rows of a and b, with a newly computed id. It keeps the reason and the detail of
-// a.
+// a. A zero From is earlier than any other time, so an unknown start stays unknown.
 func merge(a, b Loss) Loss {
 	const more = " (and similar events)"
 	// If b describes a different event, say so with a suffix, which is added only once.
@@ -209,9 +214,11 @@ func merge(a, b Loss) Loss {
 	if a.Open { // an open loss already covers later rows, so a later To must not change its id
 		end = 0
 	}
+	// Like union, mergeRows returns an empty list ("any row") if either list is empty or there are too many tables.
 	a.Rows = mergeRows(a.Rows, b.Rows)
 
-	// The id is a hash of the fields that determine which rows the loss covers.
+	// The id is a hash of the fields that determine which rows the loss covers. Detail is left out, so a repeated event
+	// that adds no rows keeps the id. verifyFlags is the text of a table's name, key columns and row ids.
 	text := fmt.Appendf(nil, "%s %d %d %q %q%s", a.Reason, a.From.Unix(), end, a.Tables, a.Topics, a.RewindCommand())
 	for _, rows := range a.Rows {
 		text = append(text, rows.verifyFlags()...)
@@ -262,10 +269,10 @@ func (l Loss) RewindCommand() string {
 	return "outbox-relay checkpoint set --time " + l.Rewind.Format(time.RFC3339)
 }
 
-// VerifyCommand returns the command that looks for the missing rows, without flags such as --config. If the loss has a
-// short and exact list of ids in one table, the command includes those ids. For any other list of ids, the command
-// refers to the loss by its id, and `verify` reads the ids from the checkpoint. A list is not exact if it is Wide,
-// which means that it also covers other rows.
+// VerifyCommand returns the command that looks for the missing rows, without flags such as --config. Without Rows, the
+// command selects the rows by time. If Rows has a short list of ids in one table and is not Wide, the command also
+// includes those ids. Otherwise the command refers to the loss by its id, and `verify` reads the ids from the
+// checkpoint.
 func (l Loss) VerifyCommand() string {
 	command := "outbox-relay verify --since " + l.Since().Format(time.RFC3339)
 	switch {
@@ -282,6 +289,10 @@ func (l Loss) Since() time.Time { return cmp.Or(l.From, time.Unix(0, 0)).UTC() }
 
 // Explains reports whether l is the cause of other, a loss that the audit has reported. For example, after binlogs were
 // purged, the audit finds that rows from the purged period are missing. The relay then shows other as an effect of l.
+// Only reasons and periods are compared, so other may also have rows that l does not cover.
+//
+// Lost binlogs explain both missing rows (Audit) and unchecked rows (Unaudited), because the audit cannot read those
+// binlogs either. Lost records explain only missing rows.
 func (l Loss) Explains(other Loss) bool {
 	beginsWithin := !other.From.Before(l.From) && !other.From.After(l.To)
 	if l.OfBinlogs() {
@@ -311,8 +322,9 @@ func (l Loss) OfPublishedRows() bool {
 	return slices.Contains([]Reason{KafkaTruncated, KafkaCluster, KafkaMarker, Audit, Unaudited}, l.Reason)
 }
 
-// Covers reports whether l has the same reason as other and includes its whole period. A loss gets a new id when it
-// grows, so callers use Covers to recognize a loss that they have seen earlier.
+// Covers reports whether l has the same reason as other and includes the period from other.From to other.To. A loss
+// gets a new id when it grows, so callers use Covers to recognize a loss that they have seen earlier. Covers ignores
+// tables, topics, rows and other.Open, so it does not prove that l has all the rows of other.
 func (l Loss) Covers(other Loss) bool {
 	return l.Reason == other.Reason && !l.From.After(other.From) && !l.EndedBefore(other.To)
 }

@@ -19,8 +19,19 @@ import (
 // failed. The other is which columns the relay may have changed, because a record that is rebuilt from those columns
 // can differ from the published record.
 //
-// A table scan calls findStatusColumns once, and then state and looksSent for each row. Package outbox defines the same
-// states as SQL conditions (outbox.Layout), and the two definitions must agree.
+// A table records the outcome in one of three ways:
+//   - With a status column (s.status >= 0), the status decides.
+//   - Without one, a row is published if published_at has a time (s.status < 0 && s.publishedAt >= 0).
+//   - With neither column, no row is ever Published.
+//
+// In all three, an error text in last_error marks a failure if there is no failed status. Independently of that, the
+// relay is in poll mode if Table.ClaimedStatus, which is copied to s.claimed, is not empty.
+//
+// "Published" always refers to the columns and values of the relay's policy. "Sent" is only a guess, from a column's
+// name and values, that an existing publisher has sent the row. A sent row is still Unmarked.
+//
+// A table scan calls findStatusColumns once. It then calls state for each row, and looksSent for each Unmarked row.
+// Package outbox defines the same states as SQL conditions (outbox.Layout), and the two definitions must agree.
 
 // State is the outcome of publishing that a row's status columns record.
 type State uint8
@@ -33,7 +44,8 @@ const (
 	UnknownStatus              // in poll mode, the row has a status that the relay neither writes nor polls for
 )
 
-// statusColumns describes the columns that the relay changes in one table, and the values that it writes.
+// statusColumns describes the columns that the relay changes in one table, and the values that it writes. A column's
+// index is the same in the table's definition and in a Row's Cells. Only one goroutine may use a statusColumns.
 type statusColumns struct {
 	status, publishedAt, lastError int                    // column indexes; -1 if the table has no such column
 	published, failed              []byte                 // values of the status column; empty if unused
@@ -60,12 +72,14 @@ func caseMatters(c *catalog.Column) bool {
 	return c.DataType != "enum" && (c.CollationName == "" || caseSensitive.MatchString(c.CollationName))
 }
 
-// findStatusColumns finds the status columns of t in the table's definition, described.
+// findStatusColumns finds the status columns of t in the table's definition, described. It does no I/O.
 func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, error) {
 	columns := described.EventColumns()
 	l, err := outbox.NewLayout(t.Policy, columns)
-	// The table may be missing a column that marking needs. The marker reports that problem, and rows can be compared
-	// without the column. So try again with a policy that deletes, which requires no status columns.
+	// NewLayout finds the policy's columns, and leaves nil for those that the table does not have. It fails if the table
+	// lacks a column that marking or retention needs. The marker reports that problem, and rows can be compared without
+	// the column. So try again with a policy that deletes, which requires no status columns. A configured column that is
+	// absent or has the wrong type fails the second attempt too.
 	if err != nil {
 		lenient := t.Policy
 		lenient.Action, lenient.Retention = outbox.Delete, 0
@@ -88,7 +102,7 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 		publishedCondition: l.Published(), sentColumn: -1,
 	}
 
-	// ClaimedStatus is empty in binlog mode.
+	// FindSentMark returns nil if the policy has a published status, or unless exactly one column is a likely candidate.
 	if sent := outbox.FindSentMark(t.Policy, described); sent != nil && t.ClaimedStatus == "" {
 		s.sentIndicator, s.sentColumn = sent, index(sent.Column)
 	}
@@ -99,7 +113,9 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 		}
 	}
 
-	// Besides the columns that the relay sets, the server changes every ON UPDATE column when the relay updates a row.
+	// Collect the columns that the relay may change: those that marking sets, every ON UPDATE column, which the server
+	// changes whenever the relay updates a row, and those that the poller sets when it claims a row. Absent columns have
+	// the index -1, and are removed.
 	s.mutable = []int{s.status, s.publishedAt, s.lastError, index(l.Attempts)}
 	for i, column := range described.Columns {
 		if column.OnUpdate {
@@ -111,8 +127,9 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 	}
 	s.mutable = slices.DeleteFunc(s.mutable, func(i int) bool { return i < 0 })
 
-	// A generated column changes if it depends on a column that changes. One loop finds indirect dependencies too, because
-	// a generated column can refer only to generated columns that are defined before it.
+	// A generated column changes if it depends on a column that changes, which shows as a quoted name in its expression.
+	// One loop finds indirect dependencies too, because a generated column can refer only to generated columns that are
+	// defined before it.
 	for i, column := range described.Columns {
 		expression := strings.ToLower(column.Expression)
 		reads := func(other int) bool {
@@ -143,10 +160,10 @@ func (s *statusColumns) looksSent(row *Row) bool {
 	return s.sentIndicator.Has(string(s.text))
 }
 
-// state returns the row's State. It is the Go equivalent of the SQL conditions Published and Failed of outbox.Layout.
-// Published is tested first, so a published row that still has an old error text does not count as failed. A non-empty
-// s.claimed means poll mode, which is the only mode in which the result can be UnknownStatus.
+// state returns the row's State. It is the Go counterpart of the SQL conditions Published and Failed of outbox.Layout.
+// Published is tested first, so a published row that still has an old error text does not count as failed.
 func (s *statusColumns) state(row *Row) State {
+	// A NULL has no bytes, so it is not set, and a NULL status equals none of the configured statuses.
 	isSet := func(i int) bool { return i >= 0 && len(row.Cells[i].Raw) > 0 }
 	s.text = s.text[:0]
 	if isSet(s.status) {
@@ -158,7 +175,8 @@ func (s *statusColumns) state(row *Row) State {
 	case hasStatus(s.published):
 		return Published
 	case s.status < 0 && isSet(s.publishedAt):
-		// Without a status column, a row is published if published_at has a real time.
+		// micros is 0 for a zero time, which applications write for "not yet". Such a row does not count as failed either,
+		// because the SQL condition Failed requires a NULL here. The zone hardly matters for this test.
 		at := timeColumn{Column: &row.Table.Columns[s.publishedAt], index: s.publishedAt, zone: time.UTC}
 		if at.micros(row.Cells) > 0 {
 			return Published

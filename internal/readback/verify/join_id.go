@@ -10,12 +10,22 @@ package verify
 // not be unique, because no marking explains the headers, and the record may be another row's.
 //
 // An entry is a row, a record, a dead letter or an INSERT in flight. A matchPool summarizes the entries of one group
-// that are not rows, and counts how many of them no row has used yet. The decision tests these flags of the row:
+// that are not rows, and counts how many of them no row has used yet. A record arrives here only if the join by content
+// matched no row with it. Identical records arrive as one entry, so only one row can use them up.
+//
+// The join runs in three modes:
+//   - The audit (j.window != nil). Only the audit sets mayShareIDAndKey and idIsShared.
+//   - The comparison with Debezium (j.request.Debezium), which exists to show differences and so accepts none.
+//   - Any other command, such as verify or fix. Only here can isFromExistingPublisher be set.
+//
+// The decision tests these flags of the row:
 //   - hasID: the row's expected record has an id. hasUniqueID: no row of another table or source has that id.
 //   - isUnmarked: the row is pending. awaitsPolling: the row is pending in poll mode, so the relay will publish it.
 //   - headersMayDiffer, valueMayDiffer, routeMayDiffer: the published record may have other headers, another value, or
 //     another topic or key than the expected record, usually because marking has changed a column that the rule reads.
-//   - mayShareIDAndKey: in the audit, the row may have changed, and another table or source may use its id and key.
+//   - mayShareIDAndKey: another table or source may use the row's id and key, and the only reason why the value may
+//     differ is that the row may have been updated. A record with another value is then ambiguous. The field idIsShared
+//     is wider: it is set for such an id whenever the value may differ, even if marking is the reason.
 
 // idComparison has everything that decides the status of one row in this join, so that decide can be a pure function.
 // "The record" is the last record with the row's id or, if the row's expected record has no id, with its key. The zero
@@ -47,8 +57,9 @@ type idResult struct {
 	partlyCompared bool // the row is delivered, but some parts of its record could not be compared
 }
 
-// hasRecord reports whether the record may belong to the row. A match by key alone does not count. Nor does a match for
-// a row that is still waiting to be polled, because that row may have reused the id of a deleted row.
+// hasRecord reports whether the record may belong to the row, whereas recordExists only says that the group has a
+// record. A match by key alone does not count. Nor does a match for a row that is still waiting to be polled, because
+// that row may have reused the id of a deleted row. Whether another row has used the record is not considered.
 func (v idComparison) hasRecord() bool {
 	return v.recordExists && v.ids.has(hasID) && !v.state.has(awaitsPolling)
 }
@@ -70,6 +81,8 @@ func (v idComparison) decide() idResult {
 	}
 
 	r := v.decideWithRecord()
+	// The existing publisher did not use the relay's rules, so its record may differ. isFromExistingPublisher is set only
+	// if the difference is acceptable, which normally means that only the headers differ.
 	if r.status == Different && v.isFromExistingPublisher {
 		r.status, r.detail = Delivered, "the row was published before this relay took over, and "+r.detail
 	}
@@ -88,8 +101,9 @@ func (v idComparison) decide() idResult {
 // during a possible loss, their headers may differ, and Kafka has one record with their key and value. The first row
 // is delivered in step 5 and uses up the record. The second row is then unknown in step 4.
 func (v idComparison) decideWithRecord() idResult {
-	// Step 5 compares a row only in part. Where that could hide a loss, each row must use up a record of its own. That
-	// applies if an open possible loss may include a row with inexact headers and no unique id, or if the id is shared.
+	// Step 5 compares a row only in part, and normally lets several rows count the same record. Where that could hide a
+	// loss, each row must use up a record of its own. That applies if an open possible loss may include a row with inexact
+	// headers and no unique id, or if the id is shared.
 	mayBeLost := v.isNearOpenLoss && v.inexact.has(headersMayDiffer) && !v.ids.has(hasUniqueID)
 	needsOwnRecord := mayBeLost || v.idIsShared
 	onlyHeadersMayDiffer := v.sameValue && v.inexact.has(headersMayDiffer)
@@ -127,7 +141,8 @@ func (v idComparison) decideWithRecord() idResult {
 	return idResult{status: Different, detail: "the headers differ", usesRecord: needsOwnRecord}
 }
 
-// compareByID gathers the inputs for the decision about row e. g summarizes the records with the row's id.
+// compareByID gathers the inputs for the decision about row e. g summarizes the records with the row's id, and g.last
+// is meaningless if there are none. An entry's key and value are hashes, and key includes the topic.
 func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	record := &g.last
 	bothHaveSchema := e.schemaID != 0 && record.schemaID != 0
@@ -151,8 +166,12 @@ func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	return v
 }
 
-// addByID adds an entry to the join by id. e.identity is the hash of the topic and the id, or of the topic and the key
-// if there is no id. rank sorts records before rows, and its argument 0 asks for no further order among them.
+// addByID adds an entry to the join by id. The groups are formed by e.identity, which is the hash of the topic and:
+//   - the key, if there is no id;
+//   - the key and the id, if another table or source may use the same id;
+//   - otherwise the id alone.
+//
+// rank sorts records before rows, and its argument 0 asks for no further order among them.
 func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, e.rank(0), e) }
 
 // joinByID classifies the rows that have no identical record. In each group, the records, dead letters and INSERTs in
@@ -189,8 +208,10 @@ func (j *joiner) matchByID(g *matchPool, e *entry) error {
 
 	switch r.status {
 	case Missing:
+		// A dead letter or an INSERT in flight may account for the row. Otherwise classifyAbsent looks for the reason.
 		return j.matchDeadLetterOrInFlight(g, e, j.classifyAbsent)
 	case Delivered:
+		// counted is false if the record's timestamp shows that the row is outside the requested range.
 		counted, err := j.finishDelivered(e, record, r.detail, r.partlyCompared)
 		if counted && r.partlyCompared {
 			j.partlyCompared++

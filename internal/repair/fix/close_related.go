@@ -18,16 +18,22 @@ import (
 
 // One row can be part of several problems. For example, a row can have a dead letter and also be on the list of changed
 // rows, because the operator has corrected it. This file closes the problems whose rows have reached Kafka through
-// other work, so that the operator does not have to run fix for each of them. It runs after fix has published rows for
-// one problem, and after replay, verify --repair and redrive. Job is one run of fix, and problemRun is its work on one
-// problem.
+// other work, so that the operator does not have to run fix for each of them. Job is one run of fix, problemRun is its
+// work on one problem, and a resolver is the code that resolves one kind of problem. The main callers are:
+//   - replay, verify --repair and redrive, which call FinishPublishing.
+//   - fix, which calls closeRelatedProblems after a resolver has published rows. The resolvers for poison rows and
+//     stalls instead call the functions for row lists themselves.
+//   - The resolver for possible losses, which calls closeAuditLosses.
 //
-// A resolver is the code that resolves one kind of problem. The row lists in this file are the lists of skipped rows
-// and of changed rows, which the code also calls "filled".
+// A row is delivered if Kafka has its record. A row is repaired (isRepaired) only if that record was published by fix,
+// replay, verify --repair or under a permit. A row list requires repaired rows, because a record that the relay has
+// published in the normal way may belong to a newer row that has reused the id. A dead letter requires a delivered row
+// that is known to be the dead letter's own row (rowDelivered).
 //
-// A row counts as repaired (isRepaired) if Kafka has its record, and that record was published by fix, replay, verify
-// --repair or under a permit. A record that the relay has published in the normal way does not count, because it may
-// belong to a newer row that has reused the id.
+// The row lists here are those of skipped rows and of changed rows, which the code also calls "filled". A list n stores
+// the ids of its listed rows in n.IDs. A long list also has unlisted rows, for which it stores no ids but a count and a
+// checksum. The id that is passed to Relay.Dismiss decides what is removed: n.ID() removes all rows that the list had
+// when it was read, n.ListedID() only the listed rows, and n.RowID(id) one row.
 //
 // Most errors are ignored here. The rows are already published, and a problem that cannot be closed simply stays listed
 // with its steps.
@@ -72,12 +78,14 @@ func (j *Job) FinishPublishing(ctx context.Context, p Published) (changed int64,
 	}
 	rows = append(rows, j.dismissRepairedRows(ctx)...)
 
+	// rows may include rows that are not in Kafka. That is safe, because marking and deleting both compare them first.
 	for _, some := range rows {
 		n, markErr := j.markDelivered(ctx, some)
 		changed, err = changed+n, cmp.Or(err, markErr)
 	}
 
-	// After a redrive, the published rows are unknown, so a nil selection considers all rows for deletion.
+	// DeleteVerified deletes the rows that are due under a delayed delete, among the named rows and those marked as
+	// failed. After a redrive, the published rows are unknown, so a nil selection makes it consider all rows.
 	named := outboxread.NewIDSelection(rows...)
 	if p.Redriven {
 		named = nil
@@ -111,7 +119,8 @@ func (j *Job) markDelivered(ctx context.Context, rows loss.Rows) (int64, error) 
 }
 
 // closeDeliveredDeadLetters finds the dead letters whose rows have been published since the given time, and stores
-// their state as repaired. It returns their rows.
+// their state as repaired. It returns their rows, even if storing the state has failed, because the rows are in Kafka
+// either way.
 func (j *Job) closeDeliveredDeadLetters(ctx context.Context, since time.Time) []loss.Rows {
 	var closed []*deadletter.Entry
 	topics, _ := j.Source.DeadLetterTopics(ctx)
@@ -160,8 +169,8 @@ func (j *Job) deliveredDeadLetters(ctx context.Context, q DeadLetters, since tim
 	return list.entries
 }
 
-// dismissRepairedRows removes the repaired rows from the lists of skipped and changed rows. It returns all the stored
-// rows of each list in which it has found a repaired row.
+// dismissRepairedRows removes the repaired rows from the lists of skipped and changed rows. It returns all the listed
+// rows, repaired or not, of each list in which it has found a repaired row.
 func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 	c, err := j.Source.Checkpoint(ctx)
 	if err != nil {
@@ -178,8 +187,9 @@ func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 			rows = append(rows, n.Rows())
 		}
 
-		// n.IDs has the ids that the list stores. A long list also counts rows whose ids it does not store, so the whole list
-		// is closed only if both groups are repaired. Otherwise only the repaired ids are removed.
+		// Close the whole list only if both the listed and the unlisted rows are repaired. Otherwise remove only the repaired
+		// ids. unlistedAreRepaired is false if the list has no id range for unlisted rows, and dismissRows then does the
+		// work.
 		if len(ids) == len(n.IDs) && j.unlistedAreRepaired(ctx, &n) {
 			_ = j.Relay.Dismiss(ctx, n.ID())
 		} else {
@@ -193,11 +203,10 @@ func skippedAndFilledLists(c *checkpoint.Checkpoint) []rowlist.TableRows {
 	return slices.Concat(skippedRows.listsIn(c), filledRows.listsIn(c))
 }
 
-// dismissRows removes the rows with the given ids from the row list n. If these are all the ids that n stores, a single
-// request is enough.
+// dismissRows removes the rows with the given ids from the row list n. ids must be distinct ids from n.IDs, so equal
+// lengths mean all listed rows, for which a single request is enough.
 func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []string) {
 	if len(ids) > 0 && len(ids) == len(n.IDs) {
-		// This id removes all rows with stored ids, and keeps the rows that the list only counts.
 		_ = r.Dismiss(ctx, n.ListedID())
 		return
 	}
@@ -206,14 +215,15 @@ func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []strin
 	}
 }
 
-// repairedListedIDs returns the ids in the row list n whose current values were published by fix, replay or verify
-// --repair. If h is not the zero value, Kafka is read only from the time that h gives.
+// repairedListedIDs returns the ids of the listed rows of n that are repaired, judged by the rows' current values in
+// their table. If h is not the zero value, Kafka is read only from the time that h gives.
 func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h verify.HaltedAt) (ids []string, _ error) {
 	if len(n.IDs) == 0 {
 		return nil, nil
 	}
 
 	q := requestByIDs(n.Rows())
+	// Listing all statuses makes Each deliver a finding for every row that the comparison reads.
 	q.ListedStatuses, q.Halted = verify.Statuses(), h
 	r, err := j.Source.Compare(ctx, q)
 	if err != nil {
@@ -221,8 +231,8 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 	}
 	defer r.Close()
 
-	// Several rows may share an id. The id counts as published only if all of those rows are repaired. all equals the
-	// number of compared rows exactly if every row is repaired.
+	// published says for each id whether the id is repaired. Several rows may share an id, and all of them must then be
+	// repaired. repairedCount equals the number of compared rows exactly if every row is repaired.
 	published := map[string]bool{}
 	var all int
 	err = r.Each(ctx, func(f verify.Finding) error {
@@ -246,9 +256,10 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 		}
 	}
 
-	// Return all ids if the comparison is complete and every row in it is repaired (whole). Otherwise return only the
-	// published ids. whole is needed for a list that identifies its rows by a key other than their id column, because the
-	// findings may then match none of the list's ids.
+	// Return all ids if the comparison is complete and every row in it is repaired. Otherwise return only the published
+	// ids. allRepaired is needed for a list that identifies its rows by a key other than their id column, because the
+	// findings may then match none of the list's ids. A comparison that finds fewer rows than it was given ids is
+	// incomplete, so deleted rows do not make allRepaired true.
 	t := r.Totals()
 	whole := len(t.IncompleteReasons) == 0 && int64(all) == t.Rows
 	ids = slices.Sorted(maps.Keys(n.IDs))
@@ -275,8 +286,9 @@ func (j *Job) closeAuditLosses(ctx context.Context) {
 		}
 		r.Close()
 
-		// If the loss does not name its rows by id (q.IDs is nil), the comparison must also be complete, or it could have
-		// missed deleted rows.
+		// allDelivered requires that every row is delivered and that there are no IncompleteReasons. Incomplete is stricter:
+		// it is also set if deleted rows may be absent from the binlog. That matters only if the loss does not name its rows
+		// by id (q.IDs is nil), because a named row that is not found is one of the IncompleteReasons.
 		t := r.Totals()
 		if (q.IDs != nil || !t.Incomplete) && allDelivered(t) {
 			_ = j.Relay.Dismiss(ctx, l.ID)

@@ -22,7 +22,15 @@ import (
 // is interrupted, that list still reports the rows. A permit is not used: it would need a halt, and it could not
 // restore the order, because later rows have already reached the right topic.
 //
-// problemRun is the state of the work on one problem. A lossRisk is a reason why rows may still be missing from Kafka.
+// What fix does depends on the mode:
+//   - In binlog mode, resolveStalledTopic takes the steps above.
+//   - In poll mode (pr.Config.Source.Polls()), the relay reads corrected rows by itself after a restart. So fix acts
+//     only with --give-up, in giveUpPolledStall.
+//
+// problemRun is the state of the work on one problem. A lossRisk is a reason why rows may still be missing from Kafka,
+// and is zero if there is none. staysOpen returns an error that leaves the problem open, with a reason and steps for
+// the operator. leaveToOperator does the same with the relay's own steps. confirmTopicSkip returns an error in a dry
+// run or if the operator declines, and nothing is changed before that call.
 
 // resolveStalledTopic resolves topic_stalled if all waiting rows have been corrected. With --give-up, it discards the
 // uncorrected rows. Often the topic's name is right and the topic only has to be created, in which case a skip would be
@@ -42,14 +50,13 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return pr.leaveToOperator()
 	case !pr.chosenByID():
 		return staysOpen("fix works on a stalled topic only if you give it the problem's id", pr.problem.Steps.Shown()...)
-	// A halt has to be resolved first, except with exactly-once delivery (haltAwaitsStall), where the halt cannot be
-	// resolved before the stall.
+	// A halt has to be resolved first. The exception is exactly-once delivery (haltAwaitsStall): the relay leaves a halt
+	// only after it has committed its Kafka transaction, and that commit needs the stalled topic.
 	case pr.status.Halt != nil && !pr.haltAwaitsStall(), !pr.status.PausedSince.IsZero():
 		return staysOpen("the relay cannot reread the waiting rows while it is halted or paused",
 			pr.rerunSteps("resolve the halt or resume the relay first")...)
 	case pr.Config.Source.Polls() && pr.GiveUp:
 		return pr.giveUpPolledStall(ctx)
-	// In poll mode, the relay reads the corrected rows by itself after a restart.
 	case pr.Config.Source.Polls():
 		return pr.leaveToOperator()
 	}
@@ -73,24 +80,28 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return err
 	}
 
-	// Publish and verify, after the relay has dropped the original INSERTs. The Permit value only tells the relay how far
-	// to skip.
+	// Skip. The Permit value only tells the relay how far to skip: Through has the server's transactions at the end of the
+	// count. skipTopic waits for the relay to list the rows, but a timeout is no error, so the lists may be incomplete.
 	if err := pr.skipTopic(ctx, before, &poisonrows.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
 		return err
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
-	// Limit the cleanup that ends this run of fix to these rows.
+	// Publish and verify. cleanupRows limits the cleanup that ends this run of fix to these rows.
 	pr.cleanupRows = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
 	risk, err := pr.publishStalledRows(ctx, corrected)
 
-	// Close the lists that the skip and the correcting UPDATEs have created, and report whatever remains.
+	// Close. closeStallLists closes a new list of skipped rows only if all its rows are in the plan, and thereby discards
+	// the uncorrected rows. Any other list stays open.
 	if err == nil && risk.isZero() {
 		err = pr.closeStallLists(ctx, before, count.Rows)
 	}
 	if err == nil && len(deferred) > 0 {
 		err = pr.markDeferred(ctx, deferred)
 	}
+	// The remaining calls run even after an error, because some rows may have been published. closeListsOfCorrected closes
+	// the long lists of changed rows that the correcting UPDATEs have created. reportStallRemainder removes the published
+	// rows from the remaining lists, and then reports a stall that continues, a list that has grown, or the risk.
 	pr.closeListsOfCorrected(ctx)
 	return cmp.Or(err, pr.reportStallRemainder(ctx, before, risk))
 }
@@ -119,8 +130,9 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 		return err
 	}
 
-	// Close the new lists of skipped rows, unless they have more rows than the plan or rows that were skipped for another
-	// reason.
+	// Close the new lists of skipped rows, which discards their rows. The plan has only a number of rows and no ids. So
+	// all lists stay open if more rows were skipped than that number, and a list stays open if it has rows that were
+	// skipped for another reason.
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
 		return err
@@ -177,7 +189,8 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
-	// This comparison marks nothing (false). It only looks for corrected rows whose new topic does not exist.
+	// This comparison marks nothing (false). It only looks for corrected rows whose new topic does not exist. Such a row
+	// is reported in preference to an error of the comparison.
 	found, err := pr.compareCorrectedRows(ctx, corrected, false)
 	for _, row := range corrected {
 		if f := found[row.Insert]; f.NoTopic {
@@ -187,9 +200,9 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	return count, err
 }
 
-// includeNewlyCorrected looks the waiting rows up again, and updates the elements of rows that have been corrected
-// since the plan was made. Otherwise --give-up would discard a row that was corrected while fix was waiting for
-// confirmation.
+// includeNewlyCorrected looks the waiting rows up again, and updates in place the elements of rows that have been
+// corrected since the plan was made. Otherwise --give-up would discard a row that was corrected while fix was waiting
+// for confirmation. It adds no rows, so the plan never discards more than the operator has confirmed.
 func (pr *problemRun) includeNewlyCorrected(ctx context.Context, rows poisonrows.Rows) error {
 	if len(rows.In(poisonrows.StillPoison)) == 0 {
 		return nil
@@ -229,8 +242,8 @@ func describeStallPlan(count *poisonrows.Count) string {
 	return strings.Join(parts, "; ")
 }
 
-// publishStalledRows publishes the corrected rows that are missing from Kafka, and verifies their delivery. The result
-// is zero if all of the rows have arrived.
+// publishStalledRows publishes the corrected rows that are missing from Kafka, verifies their delivery, and marks the
+// delivered rows. The risk is zero if all of the rows have arrived.
 func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Rows) (risk lossRisk, _ error) {
 	for some := range slices.Chunk(rows, maxComparedIDs) {
 		found, err := pr.publishAndVerify(ctx, correctedRowsRequest(some))
@@ -241,6 +254,7 @@ func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Ro
 		// repairedIDs has the delivered rows that a command such as fix has published. If it has all of these rows, any
 		// risk in the result is about other rows, such as the row of a halt.
 		if len(found.repairedIDs) == len(some) {
+			// The cleanup may delete these rows before they are removed from a row list, so note that they are published.
 			pr.rememberPublished(some)
 			continue
 		}
