@@ -11,9 +11,19 @@ import (
 // repair of that loss compares the outbox rows of a time range with Kafka. This file finds the start of that range,
 // because without a start the repair has to check all history. Reader.comparePosition calls gapStartTime.
 //
-// The best start is the commit time of the last transaction read, called the sample. A Reader does not always have a
-// sample, so gapStartTime also tries the times in serverMemory, which holds the facts about servers that are stored
-// with the checkpoint. The first half of this file maintains one of those times, replicatedTime.
+// The Reader's position, r.gtids.seen, is a gtid.Set of one of three kinds: MySQL GTIDs, MariaDB GTIDs
+// (gtid.KindMariaDB), or an offset in a binlog file (gtid.KindFile). The start comes from one of these times:
+//   - The sample is the last transaction read, r.gtids.location.Last, with its original commit time. lastCommit returns
+//     that time. There is no sample after a first start, a skip or "checkpoint set", or if the binlog has only a
+//     replica's time for the transaction.
+//   - r.servers.Timed is a reading of one server's clock for one position. Timed.Ended is a time at which that server
+//     had executed nothing beyond the position, or 0 if no such time is known.
+//   - r.servers.beforeReset is the time of the last commit that was read before the binlog was reset.
+//   - r.servers.Replicated is a replicatedTime. The first half of this file maintains it.
+//
+// r.servers is a serverMemory. Timed and Replicated are stored with the checkpoint, and the goroutine that saves the
+// checkpoint reads them under the lock mu. beforeReset and offeredMicros are not stored. Only the Reader's goroutine
+// uses those two, so they need no lock.
 
 // replicatedTime is a recent transaction that was read from a MariaDB replica, with the time in the replica's binlog.
 // That time is no later than the original commit, so it is a lower bound for the commits of later transactions. It is
@@ -36,9 +46,11 @@ func (t *replicatedTime) gtidIn(position *gtid.Set) (gtid.GTID, bool) {
 	return id, err == nil && position.Contains(id)
 }
 
-// offerReplicatedTime makes the last transaction read the candidate for the next replicatedTime. The checkpoint lags
-// behind the Reader, so the candidate waits in serverMemory.offered until a checkpoint includes the transaction. A
-// waiting candidate is not replaced, or a lagging checkpoint might never reach one.
+// offerReplicatedTime makes the last transaction read the candidate for the next replicatedTime. The Reader calls it
+// before each wait for the server, unless that transaction has its original commit time and so is the sample.
+//
+// The checkpoint lags behind the Reader, so the candidate waits in serverMemory.offered until a checkpoint includes the
+// transaction. A waiting candidate is not replaced, or a lagging checkpoint might never reach one.
 func (r *Reader) offerReplicatedTime() {
 	g, m := &r.group, &r.servers
 	// r.group is the latest transaction. It is a candidate only if it was read to its end (it is not open), has a MariaDB
@@ -70,12 +82,12 @@ func (m *serverMemory) replicatedTimeAt(p *gtid.Set) *replicatedTime {
 }
 
 // gapStartTime returns a time at or before the commits of the purged transactions in unread, or zero if none is known.
-// s is the server that has purged them, and seen is the Reader's position. A time that is too early only makes the
-// repair slower, but a time that is too late makes the repair miss rows. So a time is used only if the whole gap is
-// known to follow it. The candidates are tried in this order:
-//  1. The sample's time. The sample's GTID is r.gtids.location.Last.
-//  2. timed.Ended, a time on the clock of s at which s had executed nothing beyond the position. It is 0 if unknown.
-//  3. m.beforeReset, the time of the last commit that was read before the binlog was reset.
+// s is the server that has purged them, and c is a connection to s. A time that is too early only makes the repair
+// slower, but a time that is too late makes the repair miss rows. So a time is used only if the whole gap is known to
+// follow it. The first candidate that applies decides:
+//  1. The sample's time.
+//  2. Timed.Ended.
+//  3. beforeReset.
 //  4. The replicatedTime.
 //  5. The creation time of the binlog file, if the position is a file offset.
 //
@@ -83,9 +95,9 @@ func (m *serverMemory) replicatedTimeAt(p *gtid.Set) *replicatedTime {
 // 12:00, the result is 12:00. Without a sample, the result is 12:05 if server A was seen at exactly A:1-100 at 12:05.
 func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *gtid.Set) time.Time {
 	seen, m := r.gtids.seen, &r.servers
-	// earliestCommit returns the sample's time if all unread transactions come after the sample, from the same server. If
-	// some lie between transactions that were read, they may be older than any of the times below, so the result is then
-	// zero.
+	// earliestCommit returns the sample's time if all unread transactions come after the sample, from the same server, and
+	// otherwise zero. interiorGaps returns the unread transactions that precede one that was read, such as A:5 for the
+	// position A:1-4:6-9. Those may be older than every candidate. begin is zero if there are any, and so is the result.
 	if begin := r.earliestCommit(unread); !begin.IsZero() || !interiorGaps(seen, unread).IsEmpty() {
 		return begin
 	}
@@ -93,13 +105,14 @@ func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *g
 	m.mu.Lock()
 	timed, replicated := m.Timed, m.Replicated
 	m.mu.Unlock()
-	// timed is valid only for the position (isFor) and the server (wasTakenOn) for which the clock was read.
 	switch id, read := replicated.gtidIn(seen); {
 	case r.gtids.hasSample() && allLaterInDomain(unread, r.gtids.location.Last):
 		// Another MariaDB server generated some of the transactions, but their numbers show that they follow the sample.
 		return r.lastCommit()
 	case timed.isFor(seen) && timed.Ended != 0 && timed.wasTakenOn(s) && s.generatesAll(unread):
-		// At the time Ended, this server had executed nothing beyond the position, so it generated the gap later.
+		// The clock was read for this position and on this server. At the time Ended, the server had executed nothing beyond
+		// the position, so it generated the gap later. A replicated transaction could have committed earlier, on another
+		// server, which is why this case and the next require generatesAll.
 		return time.UnixMicro(timed.Ended)
 	case !m.beforeReset.IsZero() && s.generatesAll(unread):
 		// The server generated the gap after its binlog was reset, and so after the last commit read before the reset.
@@ -107,7 +120,7 @@ func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *g
 	case read && allLaterInDomain(unread, id):
 		// The position contains the replicated transaction, and the whole gap follows that transaction, so its time is a
 		// lower bound. But with secure_timestamp=YES, a replica logs its own time, which may be later than the original
-		// commits.
+		// commits. The result is zero with that setting, or if the setting cannot be read.
 		if mode, err := c.Query(ctx, queryTimeout, "SELECT @@global.secure_timestamp"); err == nil && mode != "YES" {
 			return time.UnixMicro(replicated.Micros)
 		}
@@ -124,8 +137,8 @@ func (r *Reader) gapStartTime(ctx context.Context, c *Conn, s *Server, unread *g
 // the sequence numbers of a domain, so it does not matter which server generated a transaction.
 func allLaterInDomain(unread *gtid.Set, id gtid.GTID) bool {
 	for g := range unread.Ranges() {
-		// Only the end of a range is compared. A set includes all lower numbers with each MariaDB GTID, so the first range of
-		// a new primary starts at 1.
+		// Only the end of a range is compared, because its start means nothing: a set includes all lower numbers with each
+		// MariaDB GTID. For example, if a new primary continues at 101 and has reached 150, its range is 1-150.
 		if g.UUID.Kind() != gtid.KindMariaDB || domainOf(g.UUID) != domainOf(id.UUID) || g.Last <= id.Number {
 			return false
 		}

@@ -22,15 +22,24 @@ import (
 //
 // Its methods are on stalls, which manages the stalled topics of one session, and on holdingSink, which moves their
 // records to the spool. A stalled topic is "isolated" if its records wait in the spool, where they block no other
-// topic. That is not possible with exactly-once delivery, or while no broker responds.
+// topic. That is not possible with exactly-once delivery, or while no broker responds. A session works in one of these
+// ways:
+//   - It cannot isolate topics (s.holdingSink == nil). The stalled topics then come from s.sink, the real sink, which
+//     is nil if it cannot report stalls.
+//   - It isolates topics in binlog mode (s.holdingSink != nil). The holdingSink's latest report lists the waiting
+//     topics.
+//   - It isolates topics in poll mode (s.pendingRowCounts != nil as well). Most waiting rows then stay in their tables,
+//     so the room in the spool does not matter.
 //
-// s.holdingSink is nil if the session cannot isolate topics. The stalled topics then come from s.sink, the real sink,
-// which is nil if it cannot report stalls. Each waiting topic is described by a hold.TopicReport, with these fields:
+// Each waiting topic is described by a hold.TopicReport, with these fields:
 //   - Records is the number of waiting rows, and Oldest is when the first of them was enqueued.
 //   - Stalled is false if the topic has recovered, and its held rows are still being published.
-//   - Denied means that the cause is the topic itself, such as a missing topic, and not a broker.
-//   - Accepted means that Kafka has acknowledged a record of the topic before.
-//   - SchemaErr is set while the topic waits for its schema.
+//   - Isolated means that a broker has reported the stall or has responded since, so Kafka as a whole is not down.
+//   - Rejected means that no record of the topic can get through, as opposed to the records of some partitions.
+//   - Denied means that the cause of the rejection is the topic itself, such as a missing topic, and not a broker.
+//   - Accepted means that Kafka has acknowledged a record of the topic before, so its name is not misspelled.
+//   - SchemaErr is set while the topic's held records wait for their schema. In contrast, s.encoder.waiting() is not
+//     nil if the pump itself waits for a schema, which stops all topics.
 
 // StallStatus describes the topics whose rows are waiting.
 type StallStatus struct {
@@ -71,8 +80,8 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 		}
 	}
 
-	// The pump itself may be waiting for a schema. Its record is in neither the spool nor the sink. The topic is reported
-	// like one that accepts no records (Rejected) for a cause of its own (Denied), so that the operator can skip it.
+	// If the pump waits for a schema, its record is in neither the spool nor the sink, so the record is added here. The
+	// topic is reported as Rejected and Denied, so that the operator can skip it.
 	if w := s.encoder.waiting(); w != nil {
 		t := topics[w.topic]
 		t.Topic = stall.Topic{Name: w.topic, Rejected: true, Records: t.Records + 1, Oldest: cmp.Or(t.Oldest, w.since)}
@@ -80,7 +89,7 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 		topics[w.topic] = t
 	}
 
-	// pendingRowCounts is set only in poll mode, where most waiting rows stay in their tables.
+	// In poll mode, add the rows that wait in their tables.
 	if s.pendingRowCounts != nil {
 		for name, rows := range s.pendingRowCounts() {
 			if t, ok := topics[name]; ok {
@@ -97,6 +106,8 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 func (h *holdingSink) addWaitsToStats(stats *SinkStats) {
 	report := h.report.Load()
 	stats.Records += report.Spooled
+	// The age of the oldest held record comes from h.held. While h.held has any record, stats counts at least one,
+	// whatever the report says.
 	if oldest, ok := h.held.Oldest(); ok {
 		stats.Records, stats.OldestAge = max(stats.Records, 1), max(stats.OldestAge, time.Since(oldest))
 	}
@@ -117,7 +128,7 @@ func (h *holdingSink) awaitsAnySchema() bool {
 // bufferFull reports whether the pump has been waiting a long time for room in the in-flight buffer, as opposed to room
 // in the spool. oldest is the age of the oldest unacknowledged record.
 func (s *stalls) bufferFull(oldest time.Duration) bool {
-	// blocked is true if the pump is enqueueing rows, and records have waited for some seconds without any
+	// progress.blocked is true if the pump is enqueueing rows, and records have waited for some seconds without any
 	// acknowledgement.
 	if !s.progress.blocked(oldest) {
 		return false
@@ -128,22 +139,25 @@ func (s *stalls) bufferFull(oldest time.Duration) bool {
 	return s.holdingSink == nil || s.holdingSink.lastEnqueueIs(enqueueSinkFull) || s.tracker.InFlight() >= s.o.MaxInFlight
 }
 
-// addToStatus sets st.Stall if any topic has waiting rows, and adds the related problems and warnings to found. blocked
-// is true if the pump is waiting for room in the in-flight buffer.
+// addToStatus sets st.Stall if any topic has waiting rows, and adds the related problems and warnings to found.
+// bufferIsFull is true if the pump is waiting for room in the in-flight buffer. The caller must already have filled in
+// the parts of st that describe the source, the lag, a halt, a pause and a snapshot.
 func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) {
 	topics := s.waitingTopics()
 	if len(topics) == 0 {
 		return
 	}
 
+	// purgedErr is set if MySQL has purged the binlog of waiting rows. The running session then has their only copy, and a
+	// restart of the session would lose them.
 	x, isolated, onlyCopy := &StallStatus{}, false, found.purgedRowsErr
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
 			one.OldestSeconds = max(time.Since(t.Oldest), 0).Seconds()
 		}
-		// Offer a skip only if the topic itself is the cause. If the binlog of waiting rows is purged (onlyCopy), the running
-		// session has their only copy, and a skip would lose them by restarting the session.
+		// Offer a skip only if the topic itself is the cause. checkSkippable also refuses a dead-letter topic and a topic
+		// that has recovered. A skip restarts the session, so it is not offered with purgedErr.
 		if t.Denied && s.checkSkippable(t) == nil && onlyCopy == nil {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
@@ -151,8 +165,8 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 			found.previouslyWrittenTopics = append(found.previouslyWrittenTopics, name)
 		}
 		x.Topics = append(x.Topics, one)
-		// Isolated is set if a broker has reported the stall or has responded since, so Kafka as a whole is not down. A topic
-		// that waits for its schema, or that has recovered, is no sign of an outage either.
+		// kafkaIsUp is set if any topic's wait has another explanation than an outage of all of Kafka: a broker has
+		// responded, the topic waits for its schema, or the topic has recovered.
 		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
 
@@ -160,10 +174,10 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
 
-	// The room in the spool matters only if rows can be held, and not in poll mode.
 	if h := s.holdingSink; h != nil && s.pendingRowCounts == nil {
 		x.RoomBytes = new(h.report.Load().Room)
 	}
+	// The oldest binlog that the relay still needs is as old as its lag. The retention is 0 if it is unknown.
 	if retention := s.binlogRetention.retention(); retention > 0 {
 		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
@@ -171,6 +185,7 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 	// which the stall keeps from advancing.
 	x.MarkingWaits = s.snapshotWaitsForMarker != nil
 
+	// withoutUnsafeSteps removes the steps that would lose rows by a restart. Line is empty if nothing blocks the topics.
 	why := found.withoutUnsafeSteps(s.whyBlocked(st, isolated, blocked))
 	x.Blocked = why.Line()
 	if onlyCopy != nil {
@@ -180,9 +195,11 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 	}
 	x.OthersFlow, st.Stall = x.Blocked == "", x
 
-	// Describe the effect on the other topics. A full or failing spool is also a warning. Reading has stopped if the spool
-	// had no room for the pump's latest record, or for the binlog reader's next transaction (budget.Refused). An error in
-	// the report means that the spool has failed to take a record, although the pump is not waiting yet.
+	// Set found.stallEffect, the phrase about the other topics. addStallWarning sets it too, and also adds a warning.
+	//  1. Reading has stopped, because the spool had no room for the pump's latest record, or for the binlog reader's next
+	//     transaction (budget.Refused).
+	//  2. The spool has failed to take a record (the report's Err), although the pump is not waiting yet.
+	//  3. The spool is no obstacle. There is then a phrase only if Kafka as a whole is not down.
 	if h := s.holdingSink; h != nil && (h.lastEnqueueIs(enqueueSpoolFull) || h.budget.Refused()) {
 		st.CaughtUp = false
 		found.addStallWarning(st, why.After("reading has stopped for all topics, because "))
@@ -195,6 +212,7 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 
 // describeOtherTopics returns a phrase about the topics that are not stalled. It says that they are being published
 // only if Kafka has acknowledged a record since the newest stall began. If they are merely idle, it returns "".
+// summary.Topics must be sorted and not empty, so that its last element is the newest stall.
 func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
 	switch {
 	case x.OthersFlow && time.Since(lastAck).Seconds() < x.Topics[len(x.Topics)-1].OldestSeconds:
@@ -206,11 +224,12 @@ func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
 }
 
 // whyBlocked returns the reason why the topics that are not stalled are not being published. The result's What is empty
-// if nothing blocks them. isolated is true if any waiting topic is isolated, and blocked is true if the pump is waiting
-// for room in the in-flight buffer.
+// if nothing blocks them. kafkaIsUp is false if all of Kafka may be down, and bufferIsFull is true if the pump is
+// waiting for room in the in-flight buffer.
 //
 // Several cases can apply at once, so each cause is tested before its symptoms:
-//  1. The spool has refused the pump's latest record (full), or the binlog reader's next transaction (budget.Refused).
+//  1. The spool has refused the pump's latest record (spoolErr), or the binlog reader's next transaction
+//     (budget.Refused).
 //  2. The relay is halted or paused.
 //  3. The other topics cannot go ahead: delivery is exactly-once, the pump waits for a schema, or no broker responds.
 //  4. The pump is waiting for the in-flight buffer, the source or the marker.

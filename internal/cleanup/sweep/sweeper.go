@@ -27,6 +27,17 @@ import (
 	"outbox-relay/router"
 )
 
+// Two callers work on the tables, possibly at the same time, and both use probeEachTable. Run runs the rounds. Recount
+// only probes, after a command has deleted rows. Each caller changes its own copy of a table's state and then stores
+// the copy, so the later store wins. storeOrProbeAgain keeps such a store from undoing a recount of the rows.
+//
+// Three times of a table look alike:
+//   - cleanedThrough comes from the marker, which has finished with the rows that were committed before that time.
+//   - dueBefore is cleanedThrough minus a margin. A row that was written before dueBefore is due: it should be gone.
+//   - tableState.comparedThrough is an earlier value of dueBefore, up to which all rows count as compared with Kafka.
+//     Comparisons leave out a row that is marked as failed once it is older than this time by a grace period. So the
+//     time must not advance past a row that was not compared.
+
 const (
 	// The interval between rounds is half of Options.UsualRowLifetime, but at least minInterval and at most maxInterval.
 	// While there is a problem, the interval is at most problemInterval, so that the status soon shows when the rows are
@@ -147,15 +158,14 @@ func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 	s.cleanedThrough = cleanedThrough
 }
 
-// runRound probes each table, and sweeps the tables that have new leftover rows or whose retry is due.
-//
-// It decides by the table's state t (table_state.go), which has:
+// runRound probes each table, and sweeps the tables that have new leftover rows or whose retry is due. It decides by
+// the table's state t (table_state.go), which has:
 //   - The rows that the probe has found. needsComparison is true if a scan is unfinished, if the probe has found a new
-//     row, or if the time for comparing the known rows again (retryAt) has come.
+//     row, or if the time for comparing the known rows again (retryAt) has come. However, a new row waits until the
+//     usual interval has passed since the last scan.
 //   - leftovers, the rows that comparisons could not delete. They are reported as a problem.
-//   - scan, the progress of one comparison from the table's first key to its last, which can take several rounds.
-//   - comparedThrough, the time before which all rows count as compared. Comparisons leave out a row that is marked as
-//     failed once it is older than this time by a grace period. So the time must not advance past an uncompared row.
+//   - scan, the progress of comparing the table from its first key to its last. Each round compares a limited number of
+//     rows, so a scan can take several rounds.
 func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
 	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, before time.Time) error {
 		// Keep the topic survey running while rows remain, so that the relay notices if their topic is created again.
@@ -164,8 +174,8 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		}
 
 		if !t.needsComparison(time.Now()) {
-			// If the probe has found only rows that were already compared, the table counts as compared up to this time. New
-			// rows may be waiting for the next comparison instead, and hasRowsToCompare(false) reports those.
+			// hasRowsToCompare(false) is true if the probe has found a new row that still waits for its first comparison.
+			// Without such a row, the table counts as compared up to dueBefore.
 			if !t.hasRowsToCompare(false) {
 				t.comparedThrough = before
 			}
@@ -186,7 +196,8 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 				"table", name.String(), "rows", n)
 		}
 
-		// A refusal by the gate and a stop of the relay do not count as failures of the table.
+		// ErrBlocked means that no rows may be deleted at present, for example while a possible loss is open. Neither that
+		// refusal nor a stop of the relay counts as a failure of the table.
 		if errors.Is(err, cleanup.ErrBlocked) || ctx.Err() != nil {
 			return err
 		}
@@ -200,9 +211,10 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 	return done, err
 }
 
-// probeEachTable probes each swept table for which the marker is ready, calls work, and stores the table's new state.
-// work receives a copy of the state, which it may change, and the time before which a row must have been written to
-// count as a leftover row. An error in one table does not stop the others, and the result joins all errors.
+// probeEachTable probes each swept table for which the marker is ready, calls work, and stores the table's new state,
+// even if work fails. work receives a copy of the state, which it may change, and the time dueBefore. If the probe
+// fails, work is not called and the stored state stays as it was. An error in one table does not stop the others, and
+// the result joins all errors.
 func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName, *tableState, time.Time) error) error {
 	rows, err := s.o.OpenRows(ctx)
 	if err != nil {
@@ -258,9 +270,9 @@ func (s *Sweeper) loadTable(name binlog.TableName) (tableState, time.Time) {
 	return t, cleanedThrough(name)
 }
 
-// storeOrProbeAgain stores t as the state of a table. recounts is the value that s.recounts had when t was loaded. If
-// Recount has been called since, a command has deleted rows that t may still count, and storing t would bring them back
-// into the status. In that case the method first calls probe, which updates t.
+// storeOrProbeAgain stores t as the state of a table. recounts is the value that s.recounts had just before t was
+// loaded. If Recount has been called since, a command has deleted rows that t may still count, and storing t would
+// bring them back into the status. In that case the method first calls probe, which updates t.
 func (s *Sweeper) storeOrProbeAgain(name binlog.TableName, t *tableState, recounts int64, probe func() error) {
 	for !s.storeUnlessRecounted(name, *t, recounts) {
 		recounts = s.recounts.Load()
@@ -283,9 +295,10 @@ func (s *Sweeper) storeUnlessRecounted(name binlog.TableName, t tableState, reco
 	return true
 }
 
-// sweepTable compares the rows of a table that were written before the given time with Kafka, and deletes the rows
-// whose records it finds. It records the remaining rows in t. If the table has more rows than one round may read, the
-// next call continues with the rest.
+// sweepTable compares the rows of a table that were written before dueBefore with Kafka, and deletes the rows whose
+// records it finds. A row that has changed since the comparison is kept. sweepTable records the remaining rows in t. If
+// the table has more rows than one round may read, the next call continues with the rest. After an error, t has no
+// result from this round, but deleted still counts the rows that were deleted.
 func (s *Sweeper) sweepTable(
 	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *tableState, before time.Time,
 ) (deleted int64, err error) {
@@ -298,9 +311,11 @@ func (s *Sweeper) sweepTable(
 	v.Marking = marking
 
 	// round selects the rows to compare. It skips the rows that earlier scans could not delete, unless their retry is due.
-	// While the comparison runs, skippedSeen collects the skipped rows that are still in the table. timeSkew is how much
-	// older the table's rows look than they are, for example because of a time zone. Rows from before the relay's first
-	// start are kept, unless a snapshot has published them.
+	// While the comparison runs, skippedSeen collects the skipped rows that are still in the table. If some are gone, the
+	// reported count is outdated, and recordRound makes the next scan compare all rows.
+	//
+	// timeSkew is how much older the table's rows look than they are, for example because of a time zone. Each comparison
+	// measures it for the next. Rows from before the relay's first start are kept, unless a snapshot has published them.
 	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
 		Table: router.TableName(name), Before: before, TimeSkew: t.timeSkew, KeepsRowsBeforeStart: true,
@@ -315,6 +330,7 @@ func (s *Sweeper) sweepTable(
 	if deleted, err = report.DeleteDelivered(ctx); err != nil {
 		return deleted, err
 	}
+	// Remaining must be called after DeleteDelivered, which adds the rows that it could not delete.
 	found.leftovers, found.someDeletesRefused = report.Remaining(), deleted < report.DeletableCount()
 
 	t.recordRound(found, s.interval, time.Now())
@@ -325,8 +341,8 @@ func (s *Sweeper) sweepTable(
 }
 
 // Recount probes the tables at once, so that the status no longer counts the rows that a command such as fix has just
-// deleted. It does not compare rows with Kafka, but it makes the next round compare the remaining rows again. A zero
-// retryAt has that effect.
+// deleted. It does not compare rows with Kafka, but it clears retryAt, which makes the next round compare the remaining
+// rows again. It changes no table's state unless Run is running.
 func (s *Sweeper) Recount(ctx context.Context) {
 	s.recounts.Add(1)
 

@@ -20,10 +20,16 @@ import (
 )
 
 // To find a table's new rows without scanning the whole table, the audit needs an indexed column whose values grow with
-// each INSERT. Reading a table along that column is called a walk. This file chooses the column: an AUTO_INCREMENT
-// column if possible, and otherwise the creation time. A table with neither is audited only through the binlog, so a
-// row that bypasses the binlog goes unnoticed. In poll mode, a table without an AUTO_INCREMENT column is not audited at
-// all.
+// each INSERT. Reading a table along that column is called a walk. This file chooses the column. The choice depends on
+// the source's mode, which the outboxread.Reader shows:
+//   - In binlog mode (rows.Binlog != nil), the column is an AUTO_INCREMENT column if possible, and otherwise the
+//     creation time. A table with neither is audited only through the binlog, so a row that bypasses the binlog goes
+//     unnoticed.
+//   - In poll mode (rows.Binlog == nil, passed on as polling), only an AUTO_INCREMENT column will do. A table without
+//     one is not audited at all. Nor is a table with action: delete, because its published rows are gone.
+//
+// The creation time is the column that poll.created_at names, or else created_at. Table.CreatedAt has that name in both
+// modes.
 //
 // pass.planWalk makes this choice for the running audit. Check makes the same choice for "outbox-relay check".
 
@@ -38,13 +44,14 @@ const (
 type walkKey struct {
 	column          string // empty if the table cannot be walked
 	isAutoIncrement bool   // column is AUTO_INCREMENT; otherwise it is the creation time
-	hasCreatedAt    bool   // the table has a created_at column without ON UPDATE
+	hasCreatedAt    bool   // the creation time is usable (isWalkable), although it may have no index
 	whyNoColumn     string // the reason why column is empty, for messages
 	tableIsAbsent   bool   // the table does not exist, or the account may not read it
-	// extraKeyColumns are the columns of the table's key other than "id". They are needed to identify a row, unless "id"
-	// is AUTO_INCREMENT, in which case the list is empty.
+	// extraKeyColumns are the columns of the table's key other than "id". The audit appends their values to a row's id, so
+	// that the id identifies one row. Rows from the binlog need that too, so chooseWalkKey sets the list even if column is
+	// empty. The list is empty if "id" is AUTO_INCREMENT.
 	extraKeyColumns []string
-	lookedUpAt      time.Time // when this choice was made, so that a cached choice can expire
+	lookedUpAt      time.Time // set by pass.planWalk, so that a cached choice can expire
 }
 
 // findWalkKey looks up a table's indexes and chooses its walkKey. walked is the number of tables that already have a
@@ -59,6 +66,7 @@ func findWalkKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table,
 	}
 
 	// The plan describes the table's columns and its key. The empty argument asks for no other order than the key's.
+	// NewPlan returns nil without an error if the account cannot see the table.
 	plan, err := rowscan.NewPlan(ctx, c, t.Name, "")
 
 	switch {
@@ -87,6 +95,8 @@ func chooseWalkKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 		extraColumns = slices.DeleteFunc(plan.KeyNames(), func(name string) bool { return strings.EqualFold(name, "id") })
 	}
 
+	// created is nil if the table has no such column. A walk by AUTO_INCREMENT also needs hasCreatedAt, because the walk
+	// looks up the creation time of the row with a given id (tableWalk.createdAtOf).
 	created := t.Column(createdAt)
 	hasCreatedAt := isWalkable(created)
 	for _, c := range t.Columns {
@@ -110,12 +120,15 @@ func chooseWalkKey(plan *rowscan.Plan, createdAt string, polling bool) walkKey {
 
 var walkableTypes = []string{"tinyint", "smallint", "mediumint", "int", "bigint", "datetime", "timestamp"}
 
-// isWalkable reports whether a column exists, contains integers or times, and has no ON UPDATE clause.
+// isWalkable reports whether a column exists, contains integers or times, and has no ON UPDATE clause. With that
+// clause, an UPDATE would move a row to another point of the walk. The caller must still check that the column has an
+// index.
 func isWalkable(c *catalog.Column) bool {
 	return c != nil && !c.OnUpdate && slices.Contains(walkableTypes, c.DataType)
 }
 
-// coverage describes, for "status" and "check", how the audit covers a table. rows.Binlog is nil in poll mode.
+// coverage describes, for "status" and "check", how the audit covers a table: by a walk and the binlog, by only one of
+// the two, or not at all.
 func (k walkKey) coverage(table binlog.TableName, rows *outboxread.Reader) relay.AuditTable {
 	t := relay.AuditTable{Table: table.String(), Covered: true}
 	switch {

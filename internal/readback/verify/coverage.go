@@ -25,21 +25,27 @@ import (
 //     that no readable binlog contains, because fix has another way to rule those out.
 //
 // In src.request, Since, Until, Where and From are the flags of the same names. From says where to read the rows. Its
-// default, FromAuto, reads the tables and, if possible, the binlog. A request with an ID comes from the trace command,
-// and selectsByID means that the request lists its rows. src.Rows.Binlog is nil in poll mode.
+// default, FromAuto, reads the tables and, if possible, the binlog. The binlog is not read (readsBinlog is false) in
+// poll mode, where src.Rows.Binlog is nil, with --from table, or with --where, which only a table can evaluate.
+//
+// Besides the ordinary comparison, there are three kinds of request:
+//   - A trace (request.ID != "") comes from the trace command, and looks for the rows that have one value.
+//   - A request with listed rows (src.selectsByID) names each of its rows by id.
+//   - A partition check (request.Partition != "") asks whether a partition of a MySQL table can be dropped.
 
-// readCoverage records which tables and which part of the binlog a rowSource has read.
+// readCoverage records which tables and which part of the binlog a rowSource has read. rowSource embeds it.
 type readCoverage struct {
 	tableGroups         []tablesWithSameDating
 	binlogOldest        time.Time // when the server's binlog begins; zero unless the binlog was read
 	binlogReadFrom      time.Time // the later of binlogOldest and --since
 	hasUnreadableBinlog bool      // the rows of some transactions in the binlog could not be read
 
-	floors          outboxread.MinIDs // for each table, the id below which it is not read
-	readsBinlogOnce bool              // see outboxread.Reader.ReadBinlogOnce
+	floors          outboxread.MinIDs // each table's floor: the id below which it is not read, or 0
+	readsBinlogOnce bool              // read with the faster ReadBinlogOnce; the coverage is the same
 }
 
-// tablesWithSameDating lists tables that were read in the same way, and that share one line of Report.Covered.
+// tableGroup lists tables that were read in the same way, and that share one line of Report.Covered. The TimeSource
+// names the column that gives their rows a time, and the time zone that was assumed for that column.
 type tablesWithSameDating struct {
 	outboxread.TimeSource
 
@@ -47,7 +53,8 @@ type tablesWithSameDating struct {
 	readFromFloor bool // each table was read from its id in readCoverage.floors, and not from its start
 }
 
-// addTable records that a table was read. d says how its rows are dated, and floor is the id at which the read began.
+// addTable records that a table was read. dating says where its rows' times come from, and floor is the id at which the
+// read began.
 func (c *readCoverage) addTable(name string, d outboxread.TimeSource, floor outboxread.MinID) {
 	narrowed := floor.ID > 0
 	i := slices.IndexFunc(c.tableGroups,
@@ -62,10 +69,12 @@ func (c *readCoverage) addTable(name string, d outboxread.TimeSource, floor outb
 	}
 }
 
-// warnAboutDeletedRows warns if after_publish may have deleted selected rows of table t and the binlog is not read.
+// warnAboutDeletedRows runs after table t was read. It warns if after_publish may have deleted selected rows of t and
+// the binlog is not read. MayHaveDeleted is true if the table's policy deletes rows at once, or keeps them for less
+// time than has passed since --since.
 func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
-	// Listed rows that are not found get their own warning (warnAboutUnmatchedIDs). A check of a table partition is only
-	// about the rows that the partition still has.
+	// Listed rows that are not found get their own warning (warnAboutUnmatchedIDs). A partition check is only about the
+	// rows that the partition still has.
 	if src.readsBinlog() || src.selectsByID || !t.MayHaveDeleted(src.request.Since) || src.request.Partition != "" {
 		return
 	}
@@ -101,6 +110,7 @@ func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 //  6. Otherwise, a note says that the loss is open.
 func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 	q := &src.request
+	// A trace makes no statement about other rows.
 	if q.ID != "" {
 		return nil
 	}
@@ -122,8 +132,9 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 	archivedUntil, _ := src.Rows.ArchivedUntil(ctx)
 	for _, l := range src.losses {
 		const dismissAdvice = `; once you have dealt with its rows, run "outbox-relay dismiss %[1]s"`
-		// The copies cover the whole loss if the read began no later than the loss, and the loss ends by archivedUntil. That
-		// time has whole seconds, so one second is added.
+		// The server has purged the binlog of a Purged loss, but the copies may still have it. They cover the whole loss if
+		// the read began no later than the loss, and the loss ends by archivedUntil. That time has whole seconds, so one
+		// second is added.
 		archived := !src.binlogReadFrom.After(l.From) && !l.To.After(archivedUntil.Add(time.Second))
 		begin := src.binlogOldest
 		// The binlog's start time has whole seconds, and the reset may have removed rows from that same second.
@@ -162,7 +173,8 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 		}
 	}
 
-	// A table that the account may not SELECT from has been checked only through the binlog.
+	// A table that was not read has been checked only through the binlog. That is intended with --from binlog. Otherwise,
+	// ask MySQL whether the cause is a missing SELECT privilege.
 	for _, t := range src.tables.list {
 		if t.wasRead || q.From == FromBinlog {
 			continue
@@ -181,9 +193,12 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 }
 
 // warnIfOlderThanBinlog detects a restored server, whose binlog starts late although MySQL reports nothing as purged.
-// It takes a delivered row and the timestamp of its record. If the row's INSERT was not read, and both the record and
-// --since are older than the binlog, it warns that the binlog does not cover the time range. A timestamp that the rule
-// sets is no such sign, because it need not be the time of the commit.
+// It takes a delivered row and the timestamp of its record. If the row was found only in its table, and its record is
+// older than the binlog, then rows were written before the binlog begins. If --since asks for that time, the method
+// warns that the binlog does not cover the time range.
+//
+// A timestamp that the rule sets (ruleSetsTime) is no such sign, because it need not be the time of the commit. If the
+// binlog was not read, binlogOldest is zero and there is no warning.
 func (src *rowSource) warnIfOlderThanBinlog(row *entry, recordMillis int64) {
 	since, begin := src.request.Since, src.binlogOldest
 	onlyInTable := row.kind == kindTableRow && !row.joined.has(isPairedWithInsert)
@@ -252,7 +267,7 @@ func (src *rowSource) describeSelection(d outboxread.TimeSource) string {
 	switch {
 	case src.selectsByID:
 		return "the rows with the given ids"
-	case !s.HasTimeRange():
+	case !s.HasTimeRange(): // there is no time to describe
 	case d.Column == "":
 		parts = append(parts, "of any age, because the table has no time column")
 	default:
@@ -270,8 +285,9 @@ func (src *rowSource) describeSelection(d outboxread.TimeSource) string {
 	return strings.TrimSpace("all rows " + strings.Join(parts, " "))
 }
 
-// warnIfPartitionOpen applies when the request checks whether a MySQL table partition can be dropped. It marks the
-// report as incomplete if that partition of table t may still receive rows. Each table is checked only once.
+// warnIfPartitionOpen runs before table t is read, and applies only to a partition check. It marks the report as
+// incomplete if the partition may still receive rows, or if a replica is read, which cannot show that. Each table is
+// checked only once.
 func (src *rowSource) warnIfPartitionOpen(ctx context.Context, t *outboxread.Table) error {
 	name := src.request.Partition
 	if src.partitionChecked[t] || name == "" {
@@ -295,7 +311,9 @@ func (src *rowSource) warnIfPartitionOpen(ctx context.Context, t *outboxread.Tab
 	return nil
 }
 
-// hasWholeBinlog reports whether every INSERT that was logged from --since until now was read.
+// hasWholeBinlog reports whether every INSERT that was logged from --since until now was read. If so, a row whose
+// INSERT was not read is older than --since, or has bypassed the binlog. The result is false without --since, and with
+// --until.
 func (src *rowSource) hasWholeBinlog() bool {
 	reachesBack := !src.binlogOldest.IsZero() && src.request.Since.After(src.binlogOldest)
 	return reachesBack && !src.hasUnreadableBinlog && src.request.Until.IsZero()

@@ -10,11 +10,19 @@ import (
 )
 
 // A row can be in Kafka although its table still shows it as pending or failed, for example after a replay. verify
-// --repair and fix mark such rows as published, so that they are not reported again as leftover rows.
+// --repair and fix mark such rows as published, so that they are not reported again as leftover rows. With
+// Request.PreparesMarking, that takes two steps:
+//  1. During the comparison, the joiner (which matches rows with records) calls collectForCleanup for each row. That
+//     method keeps a hash of the table and id of each row that needs marking.
+//  2. Report.MarkDelivered reads the tables again, and marks the rows that have the hashes of delivered rows.
 //
-// With Request.PreparesMarking, the joiner (which matches rows with records) keeps a hash of the table and id of each
-// such row. Report.MarkDelivered then reads the tables again, and marks the rows that have those hashes. Keeping only
-// hashes lets a report cover millions of rows in little memory.
+// Keeping only hashes lets a report cover millions of rows in little memory. The hash does not cover a row's other
+// columns, and ids need not be unique. So each hash of a delivered row marks at most one row, and the hash of an
+// undelivered row protects all rows with that id.
+//
+// The method needsMark says which rows need marking: failed rows and, unless the relay polls, all other rows that are
+// not marked as published. A relay that polls marks its pending rows itself. The flag needsMarking of an entry, which
+// is the joiner's summary of a row, stores the result of needsMark from step 1.
 
 // cleanupBatchSize is the number of rows that are collected in memory before they are marked or deleted.
 const cleanupBatchSize = 10_000
@@ -62,8 +70,9 @@ func (h *hashMultiset) take(x uint64) bool {
 	return true
 }
 
-// unmarkedRows holds the rowHash of each compared row that is not marked as published in its table. The hash uses the
-// row's id in its table. Whether the row's record has an id too, such as an id header, depends on the rule.
+// unmarkedRows holds the rowHash of each compared row that needs marking. Two ids matter here. The hash always uses the
+// row's id in its table (entry.id). The row's record has an id (the flag hasID) only if the rule adds one, such as an
+// id header. Without that id, the records of equal rows cannot be told apart.
 type unmarkedRows struct {
 	delivered          hashMultiset // delivered rows whose records have an id
 	deliveredWithoutID hashMultiset // delivered rows whose records have no id
@@ -80,26 +89,27 @@ func rowHash(table int32, id []byte) uint64 {
 
 // collectForCleanup remembers the row e, whose final status is known, for DeleteDelivered or MarkDelivered.
 func (j *joiner) collectForCleanup(e *entry, status Status) {
-	// j.leftovers is set only in CompareLeftovers, which prepares deletions. The rest of this method prepares marking, and
-	// needs the after_publish settings in j.Marking.
+	// j.leftovers is set only in CompareLeftovers, which prepares deletions.
 	if j.leftovers != nil {
 		j.collectLeftover(e, status)
 	}
 
+	// The rest of this method prepares marking, which needs the after_publish settings in j.Marking.
 	u := &j.report.unmarked
 	if !j.request.PreparesMarking || j.Marking == nil {
 		return
 	}
 
-	// Any row counts here, even one that needs no marking. A row that is in flight or ignored is not expected in Kafka.
+	// Even a row that needs no marking sets this flag, because it may be equal to a row that does, and either of the two
+	// may be the missing one. A row that is in flight or ignored is not expected in Kafka, so it does not set the flag.
 	u.hasUndeliveredWithoutID = u.hasUndeliveredWithoutID ||
 		!e.ids.has(hasID) && status != Delivered && status != InFlight && status != Ignored
-	// needsMarking is set for the rows that are to be marked as published if Kafka has them.
 	if !e.state.has(needsMarking) {
 		return
 	}
 
-	// The limit applies only to delivered rows. Forgetting an undelivered row could cause that row to be marked.
+	// maxRepairRows limits the memory. A delivered row beyond that limit just stays unmarked. Undelivered rows have no
+	// limit, because forgetting one could cause that row to be marked.
 	atLimit := len(u.delivered.list)+len(u.deliveredWithoutID.list) >= maxRepairRows
 
 	switch hash := rowHash(e.table, e.id); {
@@ -114,7 +124,8 @@ func (j *joiner) collectForCleanup(e *entry, status Status) {
 	}
 }
 
-// MarkableCount returns the number of rows that MarkDelivered would mark. It is 0 without Request.PreparesMarking.
+// MarkableCount returns the most rows that MarkDelivered would mark. MarkDelivered marks fewer if a row shares its id
+// with an undelivered row, or has been marked or deleted since. The result is 0 without Request.PreparesMarking.
 func (r *Report) MarkableCount() int64 {
 	if r.unmarked.hasUndeliveredWithoutID {
 		return int64(len(r.unmarked.delivered.list))
@@ -122,13 +133,15 @@ func (r *Report) MarkableCount() int64 {
 	return int64(len(r.unmarked.delivered.list) + len(r.unmarked.deliveredWithoutID.list))
 }
 
-// MarkDelivered marks the delivered rows that are still pending or failed as published. It returns the number of marked
-// rows, even if it also returns an error.
+// MarkDelivered marks the delivered rows that still need marking as published. It returns the number of marked rows,
+// even if it also returns an error. It uses up the hashes of the rows that it finds, so a second call does not retry
+// them.
 func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 	if r.MarkableCount() == 0 {
 		return 0, nil
 	}
 
+	// r.run is the comparison that has produced the report. The queue collects rows, and each Flush marks them.
 	run, u := r.run, &r.unmarked
 	rows := afterpublish.NewMarkQueue(run.Marking, run.Rows.FoldCase)
 	defer rows.Close()
@@ -162,8 +175,9 @@ func (r *Report) MarkDelivered(ctx context.Context) (int64, error) {
 	return rows.Written(), err
 }
 
-// CountRepairKeys returns the number of distinct pairs of topic and key for which Repair would publish a record.
-// Request.ListedStatuses must include Missing and Different.
+// CountRepairKeys returns the number of distinct pairs of topic and key for which Repair would publish a record. fix
+// calls it before it asks the operator to confirm a repair. r.findings has only the rows with the statuses in
+// Request.ListedStatuses, so that list must include Missing and Different.
 func (r *Report) CountRepairKeys(ctx context.Context) (int, error) {
 	var keys []uint64
 	err := r.findings.each(ctx, func(e *entry) error {

@@ -15,17 +15,26 @@ import (
 )
 
 // With action: delete, rows that were part of a problem can stay in their table after they have reached Kafka. This
-// file deletes such leftover rows. It compares the rows that are due for deletion with Kafka, and deletes only those
-// whose records it finds, unless the operator discards the others with --give-up.
+// file deletes such leftover rows. It compares the rows that are due, which means that the relay should have deleted
+// them by now, with Kafka. The comparison divides those rows into two groups:
+//   - Deletable rows (DeletableCount) were found in Kafka. DeleteDelivered deletes them, unless they have changed
+//     since.
+//   - Remaining rows (Remaining) are the pending rows that cannot be deleted, for example because their records are
+//     missing. They are deleted only if the operator discards them with --give-up.
 //
-// The methods belong to problemRun, the state of the work on one problem. The resolver for rows_pending calls
-// deleteLeftovers, and cleanUp runs after any problem has been resolved. A plan is the description of an action that
-// fix prints and asks the operator to confirm. One problem can need several plans, and pr.confirmed is set once the
-// operator has agreed to any of them. The first plan of each problem also says that fix may delete delivered rows.
+// The methods belong to problemRun, the state of the work on one problem. deleteLeftovers has two callers. The resolver
+// for rows_pending passes the flag --give-up as giveUp. cleanUp runs after any problem has been resolved, and never
+// discards rows. pr.result.GaveUp is not the flag: it records that this or an earlier step has gone ahead with
+// discarding rows.
+//
+// A plan is the description of an action that fix prints and asks the operator to confirm. pr.confirm does that, and
+// returns an error if the operator declines or if this is a dry run. One problem can need several plans, and
+// pr.confirmed is set once the operator has agreed to any of them. The first plan of each problem also says that fix
+// may delete delivered rows.
 
-// deleteLeftovers deletes the rows that are due for deletion and are in Kafka. It covers one table, or all tables if
-// table is the zero value. If giveUp is set, it also deletes the leftover rows that were not found in Kafka. The result
-// describes the leftover rows that remain.
+// deleteLeftovers deletes the deletable rows and, if giveUp is set, the remaining rows too. It covers one table, or all
+// tables if table is the zero value. The result describes the rows that remain after the last comparison. An empty
+// result does not prove that there are none, because nothing is compared in poll mode or while a possible loss is open.
 func (pr *problemRun) deleteLeftovers(
 	ctx context.Context, table router.TableName, giveUp bool,
 ) (verify.RemainingRows, error) {
@@ -61,6 +70,8 @@ func (pr *problemRun) deleteLeftoverBatch(
 	// A resolver can set cleanupRows to limit the deletion to the rows that it has published. nil means all rows.
 	r, err := pr.Source.CompareLeftovers(ctx, table, pr.cleanupRows)
 	done()
+	// CompareLeftovers returns ErrBlocked while a possible loss is open. The normal cleanup is then skipped silently. But
+	// an operator who has asked to discard rows is told why that is refused: staysOpen leaves the problem open.
 	switch lossOpen := errors.Is(err, cleanup.ErrBlocked); {
 	case lossOpen && giveUp:
 		return verify.RemainingRows{}, staysOpen("no rows are deleted while a possible loss is open",
@@ -79,13 +90,15 @@ func (pr *problemRun) deleteLeftoverBatch(
 	switch {
 	case giveUp:
 		noun = "row"
+		// confirmRisk shows a plan that names the risk. If PrematureReason says that the rows cannot be checked yet, it
+		// refuses despite --give-up, because a later run might still publish them.
 		risk := lossRisk{
 			why: "these rows may be missing from Kafka, for example " + left.Example, whyTooEarly: r.Totals().PrematureReason,
 		}
 		_, err = pr.confirmRisk(ctx, risk, "permanently delete "+quote.Count(left.Count, noun))
 	case r.DeletableCount() == 0:
 		return left, nil
-	// In a dry run, confirm only shows the plan and returns an error, so nothing is deleted.
+	// A dry run must always reach confirm, whose error keeps the rows from being deleted.
 	case !pr.confirmed || pr.DryRun:
 		err = pr.confirm(ctx, "delete %s", quote.Count(r.DeletableCount(), noun))
 	}
@@ -93,7 +106,7 @@ func (pr *problemRun) deleteLeftoverBatch(
 		return left, err
 	}
 	if giveUp {
-		// This makes DeleteDelivered also delete the rows that were not found in Kafka.
+		// GiveUp makes the remaining rows deletable.
 		r.GiveUp()
 		pr.result.GaveUp = true
 	}
@@ -110,11 +123,13 @@ func (pr *problemRun) deleteLeftoverBatch(
 	case n == 0: // the relay has deleted the rows first
 	case giveUp:
 		pr.printf("Deleted %s.", quote.Count(n, noun))
+	// An earlier step has discarded rows, and the operator might think that these are the same rows.
 	case pr.result.GaveUp:
 		pr.printf("Deleted %s as part of the normal cleanup. No discarded row was deleted.", quote.Count(n, noun))
 	default:
 		pr.printf("Deleted %s as part of the normal cleanup.", quote.Count(n, noun))
 	}
+	// left is outdated. GiveUp has emptied the remaining rows, and DeleteDelivered has added those that MySQL refused.
 	return r.Remaining(), nil
 }
 
@@ -127,12 +142,13 @@ func (pr *problemRun) cleanUp(ctx context.Context) {
 		return
 	}
 
-	// While the relay is halted, it has not read all the UPDATEs that corrected the poison rows. It may still list those
-	// rows as changed, and fix needs the rows in their tables to close that list.
+	// pr.status.Halt is set if the relay is halted. It has then not read all the UPDATEs that corrected the poison rows.
+	// It may still list those rows as changed, and fix needs the rows in their tables to close that list.
 	if pr.problem.Code == problem.PoisonRow && pr.status.Halt != nil {
 		return
 	}
-	// During a stall, the relay may have to read the corrected rows from their tables again.
+	// If a topic is stalled, a later skip of that topic may make the relay read the corrected rows from their tables
+	// again. The relay would halt at a row that has been deleted.
 	if pr.problem.Code == problem.PoisonRow && pr.skipRereadsPermitRows(ctx) {
 		return
 	}

@@ -16,12 +16,22 @@ import (
 )
 
 // This file decides where a replay reads its rows, and which of them it publishes. An operator who asks for a replay
-// assumes that it is complete, so rows must not be left out silently. They can be missing because they are poison rows,
-// because the cleanup has deleted them from their table, or because their time is unknown. The selector counts such
-// rows, and adds a warning to the Result or fails the replay.
+// assumes that it is complete, so rows must not be left out silently. They can be missing because they cannot be
+// published, because the cleanup has deleted them from their table, or because their time is unknown. The selector
+// counts such rows, and reacts in one of three ways. Result.warn adds a warning, unless the Result has the same text
+// already. Result.warnIncomplete also sets Result.Incomplete. An error fails the replay.
 //
-// The Replayer (replay.go) creates a selector for each read of the rows, from the Request that has the command's flags.
-// It calls selectRow for each row and finish at the end. For a table, it also calls beginTable, inRange and endTable.
+// The selector embeds the Request, which has the command's flags. Some of its fields look alike:
+//   - s.From is the flag --from, and is FromAuto if the operator has left the choice to the replay. s.result.From is
+//     what is really read, "binlog" or "table". FromAuto reads the binlog only with --since, without --where, and not
+//     in poll mode.
+//   - s.OnlyTopic is a filter: only the rows that their rule sends to that topic are replayed. s.Topic is a
+//     destination: all records go there instead of to the topics of their rules.
+//   - s.IDs lists rows by id. s.IDColumn and s.ID are the two sides of a --where of the form column = 'value'. The
+//     server cannot evaluate SQL on the binlog, so the replay compares that column itself.
+//
+// The Replayer (replay.go) creates a selector for each read of the rows. It calls selectRow for each row and finish at
+// the end. For a table, it also calls beginTable, inRange and endTable.
 
 const (
 	maxTopics       = 10_000 // a replay fails if its rows have more topics
@@ -65,9 +75,13 @@ func newSelector(q Request, polls bool) (*selector, error) {
 	return s, nil
 }
 
-// selectRow reports whether a row is to be published, and counts the row in the result. routed and err are the results
-// of building rec; routed is false without an error if the rules ignore the row. If the request has a Topic, selectRow
-// redirects rec to that topic. It returns an error only if the replay must stop.
+// selectRow reports whether a row is to be published, and counts the row in the result. If the request has a Topic,
+// selectRow redirects rec to that topic. It returns an error only if the replay must stop.
+//
+// routed and err are the results of building rec. routed is false without an error if the rules ignore the row. Two
+// errors affect only this row: a router.Poison, and an unroutableError, which means that the row's columns do not fit
+// the rules or that its topic does not exist. After either error, rec.Table is set, and rec.Topic is empty if the topic
+// could not be determined. Any other error stops the replay.
 func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed bool, err error) (bool, error) {
 	s.rowsFound++
 	result := &s.result
@@ -92,7 +106,7 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 		result.Ignored++
 		return false, nil
 	// In poll mode, the status column shows whether the relay has handled a row. This row is still pending, or has a
-	// status that the relay neither writes nor polls for.
+	// status that the relay neither writes nor polls for. The application may have delayed or withdrawn it.
 	case s.isPollMode && (row.State == outboxread.Unmarked || row.State == outboxread.UnknownStatus):
 		result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
 		return false, nil
@@ -100,12 +114,14 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 		s.unsent.add(rec.Table, s.nameOf(row), unroutable.reason, err)
 		result.Unroutable++
 		return false, nil
-	// This is the only case that just warns. The row is still published.
+	// The row comes from a table that is read in key order. Unlike in the other cases, the row is still published.
 	case !row.Ordered:
 		result.warn("table " + rec.Table + " is read in key order, which is not commit order; set snapshot.order_by")
 	}
 
-	// If the request has no Topic, rec keeps its topic. targetHasOwnRows then stays false, so finish ignores both flags.
+	// The two flags let finish detect a --topic that would mix rows. If the request has no Topic, rec keeps its topic.
+	// hasRedirectedRows is then set although nothing is redirected, which is harmless because targetHasOwnRows stays
+	// false.
 	s.targetHasOwnRows = s.targetHasOwnRows || rec.Topic == s.Topic
 	if rec.Topic != s.Topic {
 		rec.Topic, s.hasRedirectedRows = cmp.Or(s.Topic, rec.Topic), true
@@ -119,8 +135,9 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 	return true, nil
 }
 
-// nameOf returns the name under which a row is listed if it cannot be published. The name shows whether the row is
-// known to be deleted, because no command can then publish it from its table.
+// listedName returns the name under which a row is listed if it cannot be published. That is nameOf(row), which has the
+// row's id or else its binlog position. A prefix is added if the row is known to be deleted, because no command can
+// then publish it from its table.
 func (s *selector) nameOf(row *outboxread.Row) rowName {
 	if s.corrected.hasState(row, poisonrows.Gone) {
 		return deletedPrefix + nameOf(row)
@@ -164,7 +181,8 @@ func (s *selector) warnUnreadBinlog(l loss.Loss) {
 }
 
 // beginTable is called before a table is read. If the cleanup may have deleted selected rows from the table, it adds a
-// warning, or returns an error if the replay must not go ahead.
+// warning, or returns an error if the replay must not go ahead. MayHaveDeleted is true if the table's policy deletes
+// rows at once, or keeps them for less time than has passed since --since.
 func (s *selector) beginTable(t *outboxread.Table) error {
 	const deleted = "rows that after_publish has deleted are not replayed from the table"
 	s.rowsByTimeCertainty = map[outboxread.TimeMatch]int64{}
@@ -180,7 +198,8 @@ func (s *selector) beginTable(t *outboxread.Table) error {
 	case s.From == FromTable:
 		// The operator has chosen the table, and so has accepted that deleted rows are left out.
 		s.result.warn(deleted)
-	// A table is read without a condition only because FromAuto could not use the binlog, as in poll mode.
+	// From here on, the operator has not chosen the table. Without a condition, FromAuto reads a table only because it
+	// cannot use the binlog, as in poll mode.
 	case s.Where == "":
 		s.result.warnIncomplete(deleted + "; read them with --set source.mode=binlog, or add --from table to accept that")
 	case t.Policy.Action == outbox.Delete:
@@ -210,11 +229,12 @@ func (s *selector) deletedRowsAdvice() string {
 	return advice
 }
 
-// inRange reports whether a row of a table is certain to be in the requested time range. It counts the rows for
-// endTable.
+// inRange reports whether a row of a table is certain to be in the requested time range, and counts the rows for
+// endTable. The reader also returns rows whose time is uncertain. Their TimeMatch is TimeMissing if they have no time,
+// and TimeInOtherZone if they are outside the range in the assumed time zone, but may be inside it in another.
 func (s *selector) inRange(t *outboxread.Table, row *outboxread.Row) bool {
-	// If the range applies to the time of publication (MarksTimeIn), a row that the poller has not published yet has no
-	// time. Such a row is in no range, so it needs no warning.
+	// MarksTimeIn is true if the range applies to the column in which the relay writes the time of publication. A row that
+	// the poller has not published yet has no such time. The row is in no range, so it needs no warning.
 	isUndatedAndUnpublished := row.TimeMatch == outboxread.TimeMissing && row.State != outboxread.Published
 	if s.isPollMode && isUndatedAndUnpublished && t.MarksTimeIn(s.TimeColumn) {
 		return false
