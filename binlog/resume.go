@@ -15,23 +15,33 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// This file decides whether a Reader can continue on a server from its position, which is the set of transactions that
-// it has read. Reader.accept calls comparePosition at every connect, and then applyPositionChange if it chooses that
-// server. Without the comparison, rows could be skipped unnoticed in two situations. In the examples, the position is
-// A:1-100.
+// This file decides whether a Reader can continue on a server from its position (r.gtids.seen), which is the set of
+// transactions that it has read. Rows could otherwise be skipped unnoticed in two situations. In the examples, the
+// position is A:1-100.
 //
-//   - Divergence: the server has lost transactions that were read. After a failover, it may have only A:1-97.
-//   - Gap: the server has purged transactions that were not read. If it has purged A:1-120, the gap is A:101-120.
+//   - Divergence: the server has lost transactions that were read. After a failover, it may have only A:1-97. The
+//     Reader halts with a *SourceError whose field Lost has those transactions.
+//   - Gap: the server has purged transactions that were not read. If it has purged A:1-120, the gap is A:101-120. The
+//     Reader halts with a *SourceError whose field Missing has those transactions.
 //
-// Either one halts the Reader, unless a policy (Options.ContinueDiverged or Options.SkipGap) lets it continue and
-// report a possible loss. Conn is a connection to the server. Server holds the state that was read from it: Executed
-// has all of its transactions, and Purged has those that are no longer in its binlogs.
+// A policy (Options.ContinueDiverged or Options.SkipGap) lets the Reader continue instead. The Reader then passes the
+// halt's Unread, a possible loss, to the callback Options.Lost. A gap always has an Unread. A divergence has one only
+// if the server may also have lost transactions that the Reader never read. A halt's Retry says that connecting again
+// is safe and may succeed. An error that is not a *SourceError is called transient.
 //
-// A halt is a *SourceError. This file uses four of its fields:
-//   - Lost has the transactions of a divergence, and Missing those of a gap.
-//   - Unread is the possible loss that is reported if the halt is skipped. A divergence has one only if the server may
-//     also have lost transactions that the Reader never read.
-//   - Retry says that connecting again is safe and may succeed.
+// comparePosition makes the decision, for two kinds of caller:
+//   - Reader.accept calls it at every connect, and then calls applyPositionChange if it chooses that server.
+//   - CanResume and LostHistory only ask what would happen. They use a temporary Reader without policies (tryPosition).
+//
+// A position consists of MySQL GTIDs, MariaDB GTIDs or file offsets (gtid.KindMySQL, KindMariaDB and KindFile). All
+// three are held in a gtid.Set, and r.flavor has the code that differs between them.
+//
+// A server can lose a transaction and then reuse its GTID for another, which a comparison of sets cannot reveal. So the
+// Reader keeps a "sample": the GTID and commit time of the last transaction read (r.gtids.location.Last and Micros). If
+// the server has another time for that GTID, the server has reused the GTID. See resume_reuse.go.
+//
+// Conn is a connection to the server. Server holds the state that was read from the server: Executed has all of its
+// transactions, and Purged has those that are no longer in its binlogs.
 
 const (
 	// missingGTIDsWait is how long HasExecuted waits for missing transactions before it returns an error. It covers the
@@ -70,7 +80,8 @@ type positionChange struct {
 // the Reader would return. The Reader is described by the options Start, Place, Servers, Tables and Primary. If o.Lost
 // is set, it receives the possible losses that the Reader would report. Other options are ignored.
 //
-// CanResume may block for seconds. It also reads every backup in Login.BinlogDir that the Reader would need.
+// CanResume may block for seconds, and may add to s.Executed and s.Purged. It also reads every backup in
+// Login.BinlogDir that the Reader would need.
 func (c *Conn) CanResume(ctx context.Context, s *Server, o Options) error {
 	// A MariaDB server can have transactions that are in none of its binlogs, such as those of a restored backup. A Reader
 	// would notice that gap only once it reads, so look for it now and count it as purged.
@@ -157,15 +168,16 @@ func (c *Conn) tryPosition(ctx context.Context, s *Server, o Options) (r *Reader
 // error if the Reader cannot continue there. The server's own check is not enough, because it covers only the GTIDs
 // with the server's UUID.
 //
-// The comparison has four steps. Steps 1 and 3 come before the checks that they would otherwise fail:
+// The comparison has four steps. Steps 1 and 3 prevent false alarms in steps 2 and 4:
 //  1. Leave out the transactions that the server need not have: those of deleted MariaDB domains, and errant ones (see
 //     positionChange).
 //  2. Check for a divergence.
 //  3. Add back the errant transactions that an earlier connect removed, if this server has purged them.
 //  4. Check for a gap. If there is none, look for signs that the binlog was reset.
 //
-// A change that skips a divergence or a gap is returned only after all other configured servers have been tried,
-// because one of them may still have those transactions.
+// A change that skips a divergence or a gap is returned only after every configured server has been tried
+// (r.retry.rotation.All), because another server may still have those transactions. Until then, the result is the
+// transient error of tryOthersFirst, which makes the Reader connect to the next server.
 func (r *Reader) comparePosition(
 	ctx context.Context, c *Conn, s *Server, report *servercheck.Report,
 ) (change positionChange, err error) {
@@ -176,11 +188,13 @@ func (r *Reader) comparePosition(
 		}
 	}()
 
+	// Set r.flavor for this server. The call halts if the server cannot use this kind of position.
 	if err := r.chooseFlavor(ctx, c, s); err != nil {
 		return change, err
 	}
 
-	// read is the position with the adjustments that have been found so far. r.gtids.seen itself is not adjusted here.
+	// read is the position with the adjustments of steps 1 and 3. It starts as r.gtids.seen itself, which must not change
+	// here, so each adjustment makes a new set. gtid.Minus always returns a new set.
 	read := r.gtids.seen
 	if f, ok := r.flavor.(*mariaDBFlavor); ok {
 		if change.deleted, err = f.deletedPart(ctx, c, s); err != nil {
@@ -190,6 +204,7 @@ func (r *Reader) comparePosition(
 	}
 
 	// A replica that had a replication filter earlier may have logged unread transactions without their outbox rows.
+	// r.servers is what the Reader remembers about servers from earlier connects.
 	if suspect := r.servers.filteredEarlier(s, read); !suspect.IsEmpty() {
 		return change, &SourceError{
 			Reason: ReasonFiltered, Missing: suspect, Retry: true,
@@ -205,15 +220,14 @@ func (r *Reader) comparePosition(
 		change.errant, read = errant, gtid.Minus(read, errant)
 	}
 
-	// Check for a divergence. r.retry.rotation.All reports whether every configured server has been tried. Until then,
-	// tryOthersFirst returns a transient error, so that the Reader connects to the next server.
+	// Step 2: check for a divergence.
 	switch diverged, err := r.findDivergence(ctx, c, s, report, read); {
 	case err != nil:
 		return change, err
 	case diverged == nil:
 		// The server has everything that was read.
 	case r.rowless.coversDivergence(s, diverged):
-		// None of the lost transactions had outbox rows (see rowlessTail), so they are treated like errant ones.
+		// The Reader saw no outbox rows in the lost transactions, so they are treated like errant ones and need no policy.
 		if !r.retry.rotation.All() {
 			return change, tryOthersFirst(diverged.Detail)
 		}
@@ -229,13 +243,14 @@ func (r *Reader) comparePosition(
 		change.lost, change.divergenceLoss = diverged.Lost, diverged.Unread
 	}
 
-	// Errant transactions that were removed from the position earlier must not count as a gap.
+	// Step 3: errant transactions that an earlier connect removed ("forgotten" ones) were read, so they are not a gap.
 	if regained := r.servers.forgottenIn(gtid.Minus(s.Purged, read)); !regained.IsEmpty() {
 		change.errantToRestore, read = regained, read.Clone()
 		read.AddSet(regained)
 	}
 
-	// Check for a gap. purged is nil if there is none, or if a backup file has the next transactions.
+	// Step 4: purged is the halt for a gap. It is nil if there is no gap, if a backup file has the next transactions, or
+	// if the check has failed with err.
 	file, purged, err := r.findGapOrArchivedFile(ctx, c, s, read)
 	change.readsArchive = file != nil
 	if purged == nil {
@@ -285,22 +300,23 @@ func (r *Reader) findDivergence(
 		return nil, err
 	}
 
-	// Look for reused GTIDs, which r.flavor.replaced returns. The Reader remembers the commit time of the last transaction
-	// that it read, called the sample (see resume_reuse.go). If the server has another time for that GTID, the server has
-	// reused the GTID.
+	// r.flavor.replaced returns the reused GTIDs, in a set that may be modified. For file offsets, the set is always
+	// empty, and a wrong sample is returned as an error.
 	//
-	// The binlog dump normally checks the sample. But a divergence or a gap (s.Purged is not within read) halts the Reader
-	// before any dump, and skipping that halt discards the sample. mustProbeReuse then has the sample checked now, with a
-	// separate dump.
+	// The Reader's binlog dump normally checks the sample. But a divergence or a gap (s.Purged is not within read) halts
+	// the Reader before any dump, and skipping that halt discards the sample. mustProbeReuse then has the sample checked
+	// now, with a separate dump.
 	r.gtids.mustProbeReuse = r.gtids.mustProbeReuse || diverged != nil || !read.ContainsSet(s.Purged)
 	reused, err := r.flavor.replaced(ctx, c, s, report)
 	if err != nil {
 		return nil, err
 	}
 
-	// lacked holds the GTIDs that were missing from this server at an earlier attempt. If one of them is no longer
-	// missing, the server is taken to have assigned it to a new transaction. The first case below handles reuse that
-	// either test has found. Its halt replaces that of HasExecuted, and covers the reused and the missing GTIDs together.
+	// missing has the GTIDs that the server does not have now, and lacked has those that it did not have at an earlier
+	// attempt. If a lacked GTID is no longer missing, the server is taken to have assigned it to a new transaction.
+	//
+	// The first case handles reuse that the sample or lacked has revealed. Its halt replaces that of HasExecuted, and
+	// covers the reused and the missing GTIDs together.
 	switch lacked := gtid.Intersect(read, r.retry.missingEarlier[serverAt{s.UUID, s.Address}]); {
 	case !reused.IsEmpty(), !missing.ContainsSet(lacked):
 		reused.AddSet(missing)
@@ -310,7 +326,7 @@ func (r *Reader) findDivergence(
 	case diverged == nil:
 		return nil, nil
 	case r.gtids.hasSample() && missing.Contains(r.gtids.location.Last):
-		// Retrying is safe. If the server reuses these GTIDs meanwhile, the sample's commit time will reveal it.
+		// The sample is among the missing GTIDs. Retrying is then safe, because the sample would reveal their reuse.
 		diverged.Retry = true
 	}
 
@@ -332,8 +348,9 @@ func (r *Reader) findDivergence(
 }
 
 // HasExecuted returns nil if the server has executed every transaction of set. If some are missing, it waits briefly
-// for them and refreshes s.Executed. It returns a *SourceError if the server has diverged, and a transient error if the
-// transactions may still arrive.
+// for them and refreshes s.Executed. It returns a transient error if the transactions may still arrive, and a halt with
+// ReasonDiverged if they will not. It returns a halt with another reason if set is of the wrong kind for the server, or
+// has file offsets of another server or of a binlog that was reset.
 func (c *Conn) HasExecuted(ctx context.Context, s *Server, set *gtid.Set) error {
 	if err := c.checkKind(s, set); err != nil {
 		return err
@@ -434,10 +451,11 @@ func mayReuseGTIDs(s *Server, report *servercheck.Report, set *gtid.Set) bool {
 
 // applyPositionChange adjusts the position as comparePosition has decided, and reports the possible losses.
 func (r *Reader) applyPositionChange(s *Server, change positionChange) {
-	// Remember which errant transactions leave the position, so that a later connect can restore them. r.lose, below,
-	// reports a possible loss to Options.Lost.
+	// Remember which errant transactions leave the position, so that a later connect can restore them. moveTo needs the
+	// position from before the change.
 	r.servers.moveTo(s, r.gtids.seen, change)
 	if change.resetLoss != nil {
+		// Report the possible loss, and forget the file, the offset and the sample of the old binlog.
 		r.continueAfterReset(change.resetLoss)
 	}
 
@@ -454,6 +472,7 @@ func (r *Reader) applyPositionChange(s *Server, change positionChange) {
 	}
 
 	if lost := change.lost; lost != nil {
+		// lose passes a possible loss to Options.Lost, and ignores nil.
 		r.lose(change.divergenceLoss)
 		r.log.Warn("the source lacks transactions that were read and published; continuing without them "+
 			"(source.on_divergence: continue)", "address", s.Address, "transactions", lost.String(), "count", lost.Count())

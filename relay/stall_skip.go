@@ -20,20 +20,25 @@ import (
 // If a stalled topic will never work, for example because its name is misspelled, the operator can discard its waiting
 // rows with "outbox-relay skip --topic". This file carries out that request:
 //
-//  1. Relay.SkipTopic checks the request and stops the session.
-//  2. stalls.restartForTopicSkip describes the waiting rows in a checkpoint.TopicSkip. (stalls manages the stalled
-//     topics of one session.)
+//  1. Relay.SkipTopic checks the request, leaves it in stalls.skipRequest and stops the session. (stalls manages the
+//     stalled topics of one session.)
+//  2. stalls.restartForTopicSkip describes the waiting rows in a checkpoint.TopicSkip.
 //  3. The loader, which starts each session, stores the skip in the checkpoint: planTopicSkip, completeTopicSkip.
-//  4. The new session reads the rows again, and discards each row that the skip covers.
+//  4. The new session reads the rows again, and discards each row that the skip covers (stall_skip_rows.go).
 //
-// No row is discarded before the skip is stored, and a crash only repeats step 4. Poll mode has no position, so it
-// stores no skip. There the new session scans the tables once, and marks the topic's rows as failed.
+// No row is discarded before the skip is stored, and a crash only repeats step 4.
 //
-// A topic's "waiting" rows are those that the relay has read but cannot publish. If topics are isolated,
-// stalls.holdingSink is set, and keeps those rows in the spool while the other topics continue. stalls.held counts
-// them. A TopicSkip describes the waiting rows with these fields:
+// A topic's "waiting" rows are those that the relay has read but cannot publish. There are three modes:
+//   - Isolated (stalls.holdingSink is set, in binlog mode): the other topics continue, and waiting rows are held in the
+//     spool. stalls.held tracks the held rows. The skip records where each partition's waiting rows begin.
+//   - Not isolated (no holdingSink, in binlog mode): the waiting rows are in the sink or the pump. The skip covers the
+//     topic's rows from the checkpoint's position on.
+//   - Poll mode (Options.OpenPoller is set): there is no position, so no skip is stored, and the request's Through
+//     stays nil. The new session scans the tables once, and marks the topic's rows as failed.
+//
+// A TopicSkip describes the waiting rows with these fields:
 //   - Through has the transactions that had been read, and LatestMicros is their latest commit time.
-//   - First has the position of each partition's first waiting row.
+//   - First has the position of each partition's first waiting row, and Partitions is the number of partitions.
 //   - Listed is the part of Through in which the skip covers only the rows from First on. In the rest of Through, the
 //     skip covers all rows of the topic.
 //   - Snapshot extends the skip to the topic's rows in the unfinished snapshot.
@@ -92,8 +97,8 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	select {
 	case <-req.done:
 	case <-ctx.Done():
-		// OpenPoller is set only in poll mode. In binlog mode, the request stays pending. In poll mode, the skip ends here,
-		// with the rows that have been marked so far.
+		// In binlog mode, the request stays pending. In poll mode, the skip ends here, with the rows that have been marked so
+		// far. finish does nothing if the request has just been finished, so req.err may still be nil.
 		if r.o.OpenPoller == nil {
 			return "", errors.New("the skip is accepted but not stored yet, so a restart would forget it: " +
 				cmp.Or(r.Status().Checkpoint.Error, "see outbox-relay status"))
@@ -109,6 +114,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 }
 
 // rowsToSkip returns the number of rows that are waiting for a topic, and an error if they cannot be skipped.
+// A topic that is neither stalled nor held has the zero report, which checkSkippable refuses.
 func (s *stalls) rowsToSkip(topic string) (int, error) {
 	t := s.waitingTopics()[topic]
 	t.Name = topic
@@ -145,13 +151,16 @@ func (s *stalls) checkSkippable(t hold.TopicReport) error {
 	case o != nil && slices.Contains(o.DeadLetterTopics, t.Name):
 		return fmt.Errorf("%s is a dead-letter topic; create it or grant its ACLs, or change poison.policy", t.Name)
 	case !t.Rejected:
-		// Rejected is set if no record of the topic can be expected to get through.
+		// Stalled is also set if only some partitions are stuck. Rejected means that no record can be expected to get
+		// through.
 		return fmt.Errorf("only some partitions of topic %s are stalled; restore their brokers", t.Name)
 	}
 	return nil
 }
 
-// topicSkipRequest carries one call of SkipTopic from the session that stops to the next session.
+// topicSkipRequest carries one call of SkipTopic from the session that stops to the next session. SkipTopic waits until
+// finish is called. If the next session fails to start, the loader keeps the request for the next attempt. The request
+// fails if the relay stops being active, or if another instance has changed the checkpoint.
 type topicSkipRequest struct {
 	checkpoint.TopicSkip // Through stays nil in poll mode
 
@@ -189,6 +198,7 @@ func (r *topicSkipRequest) isPending() bool {
 
 // extendToPermit extends the skip to the rows that fix has counted but the relay has not read yet. Such rows exist with
 // exactly-once delivery or a full spool, because the relay then stops reading soon after a stall begins.
+// poisonrows.ReadPermit has checked that the permit has a Through and at least one row.
 func (r *topicSkipRequest) extendToPermit() {
 	if r.permit == nil {
 		return
@@ -221,7 +231,7 @@ func (r *topicSkipRequest) resultMessage() string {
 // relay start the next session, and that carries the request there. If the skip has become impossible, the request
 // fails. unfinished is the transaction that the pump had read only in part, if any.
 func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished checkpoint.Begun) error {
-	// The empty request makes later calls of SkipTopic on this session fail.
+	// skipRequest is nil until SkipTopic sets it. The empty request makes later calls of SkipTopic on this session fail.
 	req := s.skipRequest.Swap(&topicSkipRequest{})
 	if req == nil {
 		return err
@@ -232,6 +242,8 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		return err
 	}
 
+	// The session may have ended with a restart of its own, which then carries the request too. Any other error is
+	// replaced.
 	again, ok := errors.AsType[*restart](err)
 	if !ok {
 		again = &restart{cause: errSkipRequested}
@@ -242,8 +254,8 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		s.holdingSink.refreshStalls() // updates the counts of waiting rows
 	}
 	rows, refused := s.rowsToSkip(req.Topic)
-	// In binlog mode with isolated topics, record exactly where the waiting rows begin. Without isolation,
-	// extendSkipToDuplicates later makes the skip cover the topic's rows from the checkpoint's position on.
+	// Only the isolated mode records where the waiting rows begin. In the mode that is not isolated, planTopicSkip later
+	// makes the skip cover the topic's rows from the checkpoint's position on.
 	if refused == nil && s.holdingSink != nil && s.o.OpenPoller == nil {
 		refused = s.recordFirstWaitingRows(&req.TopicSkip, err)
 	}
@@ -257,12 +269,14 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 		return again
 	}
 
-	// The skip covers the transactions that the session has read, including the unfinished transaction. read is the
-	// position that the tracker would have if Kafka acknowledged everything. held.Latest is the latest commit time that
-	// was read, by which the skip recognizes a reused GTID.
+	// The skip covers the transactions that the session has read. read is the position that the tracker would have if
+	// Kafka acknowledged everything, and its Set is a copy. held.Latest is the latest commit time that was read, by which
+	// the skip recognizes a reused GTID.
 	_, read := s.tracker.Mark()
 	req.rows.Store(int64(rows))
 	req.Through, req.LatestMicros, req.Snapshot = read.Set, s.held.Latest(), s.progress.inSnapshot.Load()
+	// Parse fails if there is no unfinished transaction. Otherwise extendSkipToUnread adds that transaction's first unread
+	// row to First, for all partitions.
 	if id, err := gtid.Parse(unfinished.GTID); err == nil {
 		req.unfinishedGTID = unfinished.GTID
 		req.Through.Add(id)
@@ -270,7 +284,8 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	}
 
 	// In the Listed transactions, the skip applies only from each partition's first waiting row. The transactions that the
-	// permit adds were never read, so there the skip applies to all rows of the topic.
+	// permit adds were never read, so there the skip applies to all rows of the topic. extendToPermit copies Through
+	// before it adds them, so Listed does not grow.
 	req.Listed = req.Through
 	req.extendToPermit()
 
@@ -295,6 +310,7 @@ func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error)
 		return errors.New("the checkpoint could not be saved; see outbox-relay status, and run the command again")
 	}
 
+	// Unpublished visits the topic's unpublished records, and extendSkipToRecord makes First cover each of them.
 	skip.Partitions = s.waitingTopics()[skip.Topic].Count
 	err := s.holdingSink.holder.Unpublished(skip.Topic, func(rec *router.Record) { extendSkipToRecord(skip, s.sink, rec) })
 	if err != nil {
@@ -305,7 +321,12 @@ func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error)
 
 // planTopicSkip adds the pending skip to c, the checkpoint that the new session is about to save. It also removes the
 // skips that were made under other rules, because the present rules may route rows to the topic that were never
-// waiting. It must run after dropOutdatedStall, because extendSkipToDuplicates depends on c.Stalled.
+// waiting.
+//
+// The new session would publish some rows before First again, and those rows would wait again. extendSkipToDuplicates
+// makes each skip cover them, by removing their transactions from Listed. It consults c.Stalled, which has the
+// transactions that need not be published again. So planTopicSkip must run after dropOutdatedStall, which may clear
+// c.Stalled.
 func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
 	c.TopicSkips = slices.DeleteFunc(slices.Clone(c.TopicSkips), func(s checkpoint.TopicSkip) bool {
 		stale := s.Rules != l.relay.o.rulesFingerprint()
@@ -353,6 +374,7 @@ func (l *loader) completeTopicSkip(s *session) {
 		s.log.Warn("the operator skipped the waiting rows of a topic", "topic", r.Topic, "dead_letter", r.DeadLetter)
 	}
 
+	// Only a request in poll mode has no Through.
 	if r.Through == nil {
 		s.stalls.skips.pollRequest = r
 	} else {

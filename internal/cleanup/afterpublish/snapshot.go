@@ -14,17 +14,27 @@ import (
 
 // This file marks or deletes the rows that a snapshot publishes. The marker finds other rows by reading the binlog
 // again, but a snapshot cannot be repeated: a second SELECT may return rows that the first did not, and that were never
-// published. So the marker remembers each row's key and checksums, and stores them in the checkpoint.
+// published. So the marker remembers each row's key and checksums (a row), and stores them in the checkpoint, in lists
+// of one table's rows (a batch). The checksums let the marker leave a row alone if it has changed since it was
+// published.
 //
 // A row goes through four stages, each of which is a field of snapshotRows:
 //  1. staged: the pump is routing the row (StageSnapshotRow).
 //  2. inFlight: the sink has accepted the row (SnapshotRowEnqueued), or routing has failed (recordFailure).
-//  3. beingSaved: the row is acknowledged, and is in a batch of the checkpoint that is being saved
-//     (batchesForCheckpoint).
-//  4. stored: that checkpoint is stored (checkpointStored). markSnapshotRows then writes the batch, which means that it
-//     marks or deletes the rows.
+//  3. beingSaved: the row is acknowledged, and is in a batch of the checkpoint that is being saved. Marker.State, which
+//     encodes the marker's part of a checkpoint, calls batchesForCheckpoint.
+//  4. stored: that checkpoint is durable, and Marker.Stored has called checkpointStored. markSnapshotRows then "writes"
+//     the batch, which means that it marks or deletes the rows. A new Marker starts with the batches of the loaded
+//     checkpoint in this stage.
 //
-// To keep the checkpoint small, the snapshot waits whenever too many rows are in these stages.
+// A row that was skipped or dead-lettered also counts as acknowledged, but only after its Failure has been set. Such a
+// row goes through the same stages, and is marked as failed.
+//
+// Two kinds of row never reach a batch. If the table has no after_publish action (!hasAction), its rows are not even
+// staged. If the table deletes rows only after the audit or a delay (isSwept), Kafka's acknowledgement is not enough
+// for a DELETE. Its published rows are forgotten after stage 2, and the sweeper deletes them later.
+//
+// To keep the checkpoint small, the snapshot waits whenever too many rows are in these stages (SnapshotFull).
 
 const (
 	// snapshotPrefix is the prefix of a snapshot row's position, which distinguishes it from a position in the binlog.
@@ -66,7 +76,8 @@ type snapshotRow struct {
 func (r *snapshotRow) isLeftToSweeper() bool { return r.isSwept && r.Failure == "" }
 
 // StageSnapshotRow must be called for each snapshot row before the row is routed. The marker keeps the row only if
-// SnapshotRowEnqueued or RecordFailure follows. Otherwise the rules have ignored the row, and it must not be marked.
+// SnapshotRowEnqueued or RecordFailure follows. Otherwise the rules have ignored the row, which must not be marked, and
+// the next call drops it.
 func (m *Marker) StageSnapshotRow(seq uint64, position []byte, r *binlog.Row) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -85,7 +96,8 @@ func (m *Marker) StageSnapshotRow(seq uint64, position []byte, r *binlog.Row) {
 
 	s.staged = nil
 	// While the marker is overflowing, the row is not remembered, and reportAbandoned reports that it stays unmarked.
-	// Otherwise the row is staged. RecordFailure receives positions that end with a row number, which is 0 in a snapshot.
+	// Otherwise identify copies the key and the checksums out of r. The position gets the suffix "#0", because
+	// RecordFailure receives positions that end with a row number, which is 0 in a snapshot.
 	if s.hasAction && s.overflowing {
 		m.reportAbandoned(reasonOverflow, "position", string(position))
 	} else if s.hasAction {
@@ -111,9 +123,11 @@ func (m *Marker) ForgetDelivered(acked func(seq uint64) bool) {
 	})
 }
 
-// SnapshotFull reports whether the snapshot must wait until a checkpoint is saved and its rows are marked. If marking
-// keeps failing, SnapshotFull returns false after maxSnapshotWait. The snapshot then continues, and its further rows
-// stay unmarked.
+// SnapshotFull reports whether the snapshot must wait until a checkpoint is saved and its rows are marked. The pump
+// asks before each group of rows that it reads, so the limit can be exceeded by one such group.
+//
+// If marking keeps failing, SnapshotFull sets overflowing after maxSnapshotWait and returns false. The snapshot then
+// continues, and its further rows stay unmarked. A later call clears overflowing once there is room or marking works.
 func (m *Marker) SnapshotFull() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -178,6 +192,9 @@ func (s *snapshotRows) recordFailure(position, message string) {
 // batchesForCheckpoint returns all batches that the next checkpoint must contain. It first moves the rows in flight
 // into new batches, up to the first row that is not acknowledged. Rows that are left to the sweeper are dropped
 // instead.
+//
+// If a save fails, checkpointStored is not called. The batches then stay in beingSaved, and the next call returns them
+// again.
 func (s *snapshotRows) batchesForCheckpoint(acked func(seq uint64) bool) []*batch {
 	var b *batch
 	n := 0
@@ -187,7 +204,8 @@ func (s *snapshotRows) batchesForCheckpoint(acked func(seq uint64) bool) []*batc
 			continue
 		}
 
-		// A batch has a limited size, and its rows must all have the same table and columns (source).
+		// A batch has a limited size, and its rows must all have the same table and columns (source). The template has no
+		// rows, so its copies do not share any.
 		if b == nil || b.source != r.batchTemplate.source || b.isFull() {
 			b = new(*r.batchTemplate)
 			s.beingSaved = append(s.beingSaved, b)
@@ -204,9 +222,14 @@ func (s *snapshotRows) checkpointStored() {
 	s.stored, s.beingSaved = append(s.stored, s.beingSaved...), nil
 }
 
-// markSnapshotRows writes the batches of each stored checkpoint, and returns only with an error. If one table fails, it
-// still writes the batches of the other tables before it returns that table's error.
+// markSnapshotRows writes the batches of each stored checkpoint, and returns only with an error. It runs concurrently
+// with the pump and the saves. If one table fails, it still writes the batches of the other tables before it returns
+// that table's error.
+//
+// A batch leaves the list only after it was written without an error, so the next attempt repeats a failed batch.
+// Stored batches do not change, so they are written without holding mu.
 func (m *Marker) markSnapshotRows(ctx context.Context) error {
+	// The evidence for the gate is Kafka's acknowledgement. The writer can be used again after close.
 	w := m.snapshotTask.newWriter(cleanup.Acknowledged)
 	defer w.close()
 
@@ -225,13 +248,15 @@ func (m *Marker) markSnapshotRows(ctx context.Context) error {
 				continue
 			}
 
-			// An error that concerns only this table postpones the table's remaining batches. Any other error ends the attempt.
+			// writeBatch does not fail for rows that have changed, but reports them as abandoned. An error that concerns only
+			// this table postpones the table's remaining batches. Any other error ends the attempt.
 			if _, err := m.writeBatch(ctx, w, b); w.isTableError(ctx, err) {
 				firstErr, failed[b.Table] = cmp.Or(firstErr, err), true
 				continue
 			} else if err != nil {
 				return err
 			}
+			// After one table has failed, SnapshotFull must keep seeing that marking fails.
 			if firstErr == nil {
 				m.snapshotTask.recordSuccess()
 			}

@@ -8,8 +8,13 @@
 // A pass normally ends at the present. The audit also regularly records a "target", which is the ends of the binlog and
 // of the tables at one moment. After an outage, each pass ends at one of those targets, so that no pass is too long.
 //
+// In binlog mode, a pass reads new rows from the binlog, and also with SELECT from the tables that have a cursor. In
+// poll mode (state.Position is nil), a pass has only the cursors. A cursor is a table's greatest audited id or time.
+//
 // This file has the Auditor. The relay creates one for each session, runs it, and stores its State in every checkpoint.
-// The cleanup calls Releases, ReleasedThrough and Unread, so that it deletes only rows that have been audited.
+// The cleanup calls Releases, ReleasedThrough and Unread, so that it deletes only rows that have been audited. These
+// methods report only how far the audit has come, and the audit also moves past missing rows. Those rows are safe
+// because the gate blocks the DELETE while their possible loss is open (cleanup.LossesVoidingAudit).
 package audit
 
 import (
@@ -78,9 +83,14 @@ type Options struct {
 }
 
 // Auditor is the audit of one session. It implements relay.Auditor, and its exported methods are safe for concurrent
-// use. Its progress is in the field state, which has three main parts. Through is the time up to which committed rows
-// have been audited, and is zero until the first pass has succeeded. Position is the audited part of the binlog, and is
-// nil in poll mode. Cursors has the greatest audited id or time of each table that the audit reads with SELECT.
+// use. Its progress is in the field state, which has three main parts:
+//   - Through is the time up to which committed rows have been audited. It is zero until the first pass has succeeded.
+//     That pass checks nothing, and only stores the starting point.
+//   - Position is the audited part of the binlog. Columns describes the tables' columns at that position.
+//   - Cursors has the cursors by table name.
+//
+// A pass replaces the position and the maps of state instead of modifying them. So a position or a cursor that was
+// obtained under mu may still be read after mu is released.
 type Auditor struct {
 	opts        *Options
 	relay       relay.AuditHooks // callbacks into the session
@@ -100,6 +110,7 @@ type Auditor struct {
 	stage         stage                        // the stage of the current pass, or of the pass that has just ended
 	failedStage   stage                        // the stage in which err occurred
 
+	// failingTables has its own lock, so any goroutine may use it.
 	failingTables      trouble.Tables // the tables that the last pass could not read
 	omitsTableWarnings bool           // set in the helper that collects targets, so that nothing is logged twice
 
@@ -133,7 +144,8 @@ func New(o *Options, stored json.RawMessage, hooks relay.AuditHooks) *Auditor {
 	a.state, a.skips = decodeState(stored, o.Rules, a.created)
 
 	// A skip can remove GTIDs from the relay's position, because the server may reuse them for new transactions. Remove
-	// them from the audit's position too, or the audit would treat those new transactions as already audited.
+	// them from the audit's position too, or the audit would treat those new transactions as already audited. Columns is
+	// cleared because it describes the old position.
 	if hooks.Forgotten != nil && a.state.Position != nil {
 		a.state.Position, a.state.Columns = gtid.Minus(a.state.Position, hooks.Forgotten), nil
 	}
@@ -176,8 +188,11 @@ func mayBeSchemaChange(err error) bool {
 		mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)
 }
 
-// runPasses runs one pass after another until ctx ends, and backs off after a failure. runPass sets a.stage as it
-// connects, reads and compares. The stage in which a pass has failed limits the wait before the retry.
+// runPasses runs one pass after another until ctx ends. A successful pass needs no pause after it, because runPass
+// itself waits for Options.Delay. runPass leaves the tail and the Kafka connections open for the next pass.
+//
+// runPass sets a.stage as it connects, reads and compares. After a failure, runPasses backs off, up to a limit that
+// depends on that stage.
 func (a *Auditor) runPasses(ctx context.Context) {
 	// ShareMemory reserves this audit's part of the process's memory for comparisons, and async.Start starts a goroutine.
 	// Both act at once, and return a function that undoes their work.
@@ -313,16 +328,15 @@ func (a *Auditor) lastBinlogReplacement() time.Time {
 	return a.binlogReplacedAt
 }
 
-// Releases reports whether the rows of a transaction have been audited, so that the cleanup may delete them. The
-// marker, which finds rows in the binlog, asks by transaction. Code that selects rows by their time asks
-// ReleasedThrough.
+// Releases reports whether the rows of a transaction have been audited. It is always false in poll mode. The marker,
+// which finds rows in the binlog, asks by transaction. Code that selects rows by their time asks ReleasedThrough.
 func (a *Auditor) Releases(id gtid.GTID) bool {
 	a.mu.Lock()
 	position, through, catchUp := a.state.Position, a.state.Through, a.state.CatchUp
 	a.mu.Unlock()
 
-	// The relay reads these transactions again for a renamed table. The position can include them although the rows of
-	// that table have not been audited yet.
+	// CatchUp has the transactions that the relay reads again to publish the rows of a renamed table. The position can
+	// include those transactions although that table's rows have not been audited yet.
 	if catchUp != nil && catchUp.Contains(id) {
 		return false
 	}
@@ -337,12 +351,16 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	a.mu.Lock()
 	through := a.state.Through
 	c := a.cursorOf(table)
-	// A table without a cursor is audited only through the binlog. That is not enough in poll mode, which has no Position.
-	// Nor is it enough just after switch-mode, when the last rows may have been polled, or if the cursor is absent only
-	// because the table cannot be read.
+	// A table without a cursor is audited only through the binlog. That is not enough in three cases:
+	//   - In poll mode, the audit does not read the binlog.
+	//   - From switch-mode until the next pass ends (ModeSwitched), the last rows may have been polled.
+	//   - The cursor may be absent only because the table cannot be read.
+	//
+	// A cursor's SuspendedAt is zero, which earliest ignores, unless the table is unreadable or absent. It is then the
+	// time through which that table was audited.
 	isUnaudited := c == nil && (a.state.Position == nil || a.state.ModeSwitched || a.failingTables.Has(table))
 	if c != nil {
-		through = earliest(through, c.SuspendedAt) // earlier if recent passes could not read the table
+		through = earliest(through, c.SuspendedAt)
 	}
 	a.mu.Unlock()
 

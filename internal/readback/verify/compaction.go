@@ -14,22 +14,29 @@ import (
 // In a compacted topic, Kafka removes a record once its key has a newer record. That has two consequences. A row
 // without a record need not be lost, and a repair that publishes an old row would overwrite the key's current value.
 //
-// So the joiner (join.go) groups the missing and different rows of such topics by key, together with each key's
-// records. For example, rows 5, 8 and 9 have the key "A", and Kafka has only the record of row 8. Row 9 is Missing, and
-// can be repaired. Row 5 is Compacted if the partition has an offset gap, which is an offset whose record is gone.
-// Without an offset gap, compaction has removed nothing, so row 5 is Missing too, but must not be repaired.
+// Earlier joins (join.go) have found a row to be Missing if it has no record, or Different if its record has other
+// content. For a compacted topic, they pass these rows and the topic's records to addByKey. joinByKey then decides the
+// status of each row, and whether a repair may publish the row. Before the joins, readReplacements makes sure that the
+// newer records have been read.
+//
+// For example, rows 5, 8 and 9 have the key "A", and Kafka has only the record of row 8. Row 9 is Missing, and can be
+// repaired. Row 5 is Compacted if the partition has an offset gap, which is an offset whose record is gone. Without an
+// offset gap, compaction has removed nothing, so row 5 is Missing too, but must not be repaired.
 //
 // Each row and record is an entry (entry.go). A record that matches a row has taken on that row's seq, and normally its
 // time. The code decides by these fields:
 //   - seq numbers the rows in the order of reading. The flag isInInsertOrder says that this is the order of the
 //     INSERTs.
-//   - millis is the record's timestamp, or 0 if that is unknown. numericID is the id, or 0 if the id is not a number.
+//   - millis is the timestamp of the record, or of the row's expected record. It is 0 if that is unknown.
+//   - numericID is the id, or 0 if the id is not a number.
 //   - gtidServer and gtidNumber are the two parts of the GTID. Only the audit sets them.
 //   - at is the location of a record. A row with the flag hasRecordLocation has the location of the record that
 //     explains its status. For a Different row, that is the record from which the row differs.
+//   - record, timing, routing and joined are sets of flags (facts.go). Thus e.record is not a Kafka record.
 //
-// Of a partition, start is the first offset that Kafka retains, and end is the offset before which reading stops.
-// windowStart is the offset at which the audit began to read, and is 0 in other comparisons.
+// The code serves two kinds of comparison. The audit reads only a part of each partition, from the offset windowStart
+// on. In every other comparison, windowStart is 0. In both, a partition's start is the first offset that Kafka retains,
+// and its end is the offset before which reading stops.
 
 // maxZoneDifference is the greatest difference between two time zones.
 const maxZoneDifference = 26 * time.Hour
@@ -50,8 +57,9 @@ func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (e
 			return nil
 		}
 
-		// Remember each topic's number of empty offsets, and move its ends. eachAllowed drops a topic to which Kafka denies
-		// access, if the comparison can do without that topic.
+		// Remember each topic's number of empty offsets in emptyBefore, and then move its ends. If that number is the same
+		// after the read, the added offsets had no gap, and the topic is done. eachAllowed drops a topic to which Kafka
+		// denies access, if the comparison can do without that topic.
 		endsOf, gaps := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetNewest), map[*topic]int64{}
 		topics, err = r.topics.eachAllowed(topics, func(t *topic) error {
 			ends, err := endsOf(t.name)
@@ -112,7 +120,11 @@ func (e *entry) rowSourceFacts() recordFacts {
 }
 
 // compareAge returns a positive number if a was written after b, a negative number if a was written before b, and 0 if
-// the order is not known. Each entry is a row or a record.
+// the order is not known. Each entry is a row or a record. Callers treat 0 as "either may be newer", which prevents a
+// repair.
+//
+// It goes by the first of these that applies: the order of reading, the GTIDs, and then the times and ids. Only a's
+// flag isInInsertOrder is consulted, so a should be a row.
 func (j *joiner) compareAge(a, b *entry) int {
 	// Two rows from the binlog, or from one table that is read in insertion order, were read in the order of their age.
 	readInOneSequence := a.rowSourceFacts() == b.rowSourceFacts() &&
@@ -224,12 +236,13 @@ func (j *joiner) joinByKey() error {
 	})
 }
 
-// matchByKey classifies one missing or different row, given the records of its key in g. It finishes the row, unless
-// the row is the key's newest so far. That row waits in g.newest, because a newer row may follow.
+// matchByKey classifies one missing or different row, given the records of its key in g. Each row must be passed to
+// finishRow exactly once, which reports the row, and may still find another explanation such as a dead letter. The
+// key's newest row so far waits in g.newest, because a newer row may follow, and joinByKey finishes that row.
 //
 // The first case that applies decides. Cases 1 to 4 rule out a repair, so only the remaining rows compete in case 5:
 //  1. The row is Missing, and its key has a newer record in a partition with an offset gap. The row is Compacted.
-//  2. The row is Different, and its key may have a newer value. The row stays Different.
+//  2. The row is Different, and its key may have a newer value, perhaps in an open transaction. It stays Different.
 //  3. The row is Missing, and its key's record may be newer. The row stays Missing if there is no offset gap, and is
 //     Unknown otherwise.
 //  4. The row is Missing, its key has no record, and a tombstone may have removed the key. The row is Compacted if that
@@ -245,8 +258,11 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 	}
 
 	t := j.topics.list[e.topic]
-	// age compares the row with the key's last record, as compareAge does. It stays positive if the key has no record, or
-	// if the last record is the row's own. Records in several partitions have no common order.
+	// age is positive if the row is newer than the key's last record, negative if it is older, and 0 if that is unknown.
+	// It stays positive if the key has no record, or if the last record is the row's own. Records in several partitions
+	// have no common order.
+	//
+	// The first two branches of the switch take every Different row with age <= 0, so the others see only Missing rows.
 	age := 1
 	if len(g.lastRecords) > 1 {
 		age = 0
@@ -280,6 +296,7 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 		return j.finishRow(e, Unknown, "the topic is compacted, and a tombstone may have removed the row's key")
 	}
 
+	// Case 5. A row that only seems newer because of an assumed time zone still competes, but must not be repaired.
 	if e.status == Missing && g.recordCount > 0 && j.orderDependsOnZone(e, &g.last) {
 		e.routing |= mustNotBeRepaired
 		e.detail += "; to repair this row, set poll.time_zone, so that verify can tell whether the key's value in Kafka " +
@@ -287,7 +304,8 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 	}
 
 	// Keep the newer of this row and g.newest, and finish the other as not repairable. If their order is not known,
-	// neither may be repaired. The row is copied because the sorter reuses its memory.
+	// neither may be repaired. older starts as a copy of this row, and is swapped with g.newest if this row is newer. The
+	// copy is needed because j.byKey reuses the memory of e.
 	older := new(*e)
 	older.id, older.packedAlternatives = slices.Clone(e.id), slices.Clone(e.packedAlternatives)
 	if g.newest == nil {
@@ -315,7 +333,7 @@ func (j *joiner) orderDependsOnZone(row, record *entry) bool {
 }
 
 // hasNoOffsetGap reports whether the row's partition is occupied at every offset, which shows that compaction has
-// removed nothing.
+// removed nothing. If the row's partition is not known, candidatePartitions returns all partitions.
 func (t *topic) hasNoOffsetGap(e *entry) bool {
 	return !slices.ContainsFunc(t.candidatePartitions(e), partition.hasOffsetGap)
 }
@@ -336,7 +354,8 @@ func (p partition) occupiedOffsets() int64 {
 func (p partition) hasOffsetGap() bool { return p.occupiedOffsets() < p.end-p.windowStart }
 
 // mayHaveLostKey reports whether compaction may have removed both a row's record and a later tombstone of its key. For
-// that, the row must be older than the topic's delete.retention.ms, and the offsets that Kafka retains must have a gap.
+// that, the row must be older than the topic's delete.retention.ms, or have no known time. The partition must also have
+// an offset gap from its start on. Unlike hasOffsetGap, this test does not count the offsets before start.
 func (t *topic) mayHaveLostKey(e *entry, now time.Time) bool {
 	return now.Sub(time.UnixMilli(e.millis)) > t.TombstoneRetention &&
 		slices.ContainsFunc(t.candidatePartitions(e),

@@ -18,17 +18,24 @@ import (
 
 // Before fix resolves a possible loss, it must know that every row of the loss was compared with Kafka. A row that was
 // deleted from its table, and that the binlog no longer has, cannot be compared or even seen. Only the AUTO_INCREMENT
-// ids can show that there is no such row. This file collects the ids while the rows are read, and fix then calls
-// Report.UnverifiedTables to check them.
+// ids can show that there is no such row. This file collects and checks the ids in four steps:
+//  1. loadCounters reads each table's next id, before any row is read.
+//  2. autoIncrementIDs.add receives each row that is read, from a table or from the binlog.
+//  3. trackPublishedBeforeLoss receives the rows for which a record was found, and notes those from before the loss.
+//  4. After the comparison, fix calls Report.UnverifiedTables.
 //
 // For example, if the rows 1 to 99 were read and the table's next id is 100, no row is unaccounted for. If 17 is
 // absent, that row may have been deleted unpublished. The table must also have a row from before the loss, because a
 // TRUNCATE during the loss would have removed rows and restarted the ids without leaving an id gap.
 //
-// There are two kinds of possible loss. If Loss.OfPublishedRows is true, the relay has published the rows, but Kafka
-// may not have kept them. Otherwise the relay may never have read the rows. A loss begins at Loss.From, and a From at
-// or before the Unix epoch means that the start is unknown. The comparison selects the rows since the start of the
-// loss, so older rows may be in their table although they were not read.
+// There are two kinds of possible loss:
+//   - A loss of published rows (Loss.OfPublishedRows): the relay has published the rows, but Kafka may not have kept
+//     them.
+//   - A loss of unread rows (mayIncludeUnreadRows): the relay may never have read the rows.
+//
+// "The loss" is Request.Loss, whereas run.losses has all open losses that overlap the selected rows. A loss begins at
+// Loss.From, and a From at or before the Unix epoch means that the start is unknown. The comparison selects the rows
+// since the start of the loss, so older rows may be in their table although they were not read.
 
 const (
 	maxIDRanges    = 100_000 // limits the memory for the ids of one table
@@ -124,6 +131,7 @@ func (ts *tableSet) trackPublishedBeforeLoss(e, record *entry) {
 		return
 	}
 
+	// The margins are a second (roundingMillis) for a time without fractions, and an hour (lookBackMargin).
 	s, began := t.autoIncrement, ts.request.Loss.From
 	if record.millis > 0 && record.millis < began.UnixMilli()+roundingMillis {
 		s.highestBeforeLoss = max(s.highestBeforeLoss, e.rowSerial)
@@ -133,13 +141,14 @@ func (ts *tableSet) trackPublishedBeforeLoss(e, record *entry) {
 	}
 }
 
-// describeIDGaps describes the ids between from and the table's next id that no row has. It returns "" if there are
-// none. Ids below highestBeforeLoss are only counted, and the higher ids are listed.
+// describeIDGaps describes the ids that no row has, starting at from and ending before the table's next id. It returns
+// "" if there are none. Ids below highestBeforeLoss are only counted, and the higher ids are listed.
 func (s *autoIncrementIDs) describeIDGaps(from uint64) string {
 	if s.tooManyRanges {
 		return "is missing too many ids to list"
 	}
 
+	// Absent returns the ids of a range that were not read. The range includes both ends, and is empty if First > Last.
 	read := loss.NewIDRanges(s.ranges)
 	earlier := read.Absent(loss.IDRange{First: from, Last: s.highestBeforeLoss}).Count()
 	gaps := read.Absent(loss.IDRange{First: max(from, s.highestBeforeLoss), Last: s.Next - 1})
@@ -164,8 +173,8 @@ func (s *autoIncrementIDs) describeIDGaps(from uint64) string {
 }
 
 // UnverifiedTables returns the tables of Request.Loss that may have had rows which are now in neither the table nor the
-// binlog. Call it only if the report is Incomplete. It does not consider Report.IncompleteReasons, which the caller
-// must check separately.
+// binlog. Call it only if the report is Incomplete, which means that some selected rows could not be examined. It
+// examines only one cause of that, deleted rows. The caller must check Report.IncompleteReasons for the other causes.
 func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, _ error) {
 	run, l := r.run, *r.run.request.Loss
 
@@ -191,10 +200,11 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 		return !lossIncludesTable(l, router.TableName(t.Name))
 	})
 
-	// A loss of published rows may have no known start, as when a topic was re-created. It then includes every row since
-	// the relay's first start.
+	// since is the time from which every row must be accounted for. It is l.From, except for a loss of published rows
+	// without a known start, as when a topic was re-created. Such a loss includes every row since the relay's first start.
+	// firstStart returns zero if that time is unknown too.
 	since := l.From
-	if since.Unix() <= 0 && l.OfPublishedRows() { // such as that of a re-created topic
+	if since.Unix() <= 0 && l.OfPublishedRows() {
 		since = run.builder.firstStart()
 		var err error
 		if tables, err = run.tablesNotFullyInBinlog(ctx, tables, since); err != nil {
@@ -211,8 +221,8 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 			return nil, err
 		}
 
-		// If the loss is about rows that were never published, or that the audit has yet to check, after_publish cannot be
-		// the cause of an id gap, because it does not delete those rows.
+		// after_publish does not delete rows that were never published, or that the audit has yet to check (loss.Unaudited).
+		// So it cannot have deleted the rows of such a loss. Nor has it deleted any row if no id is absent (complete).
 		deletes := l.OfPublishedRows() && l.Reason != loss.Unaudited && t.MayHaveDeleted(since)
 		if why != "" {
 			gaps = append(gaps, UnverifiedTable{Table: router.TableName(t.Name).String(), Why: why,
@@ -224,7 +234,8 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 
 // explainUnverified returns UnverifiedTable.Why for a table whose ids are s, or "" if the ids prove that all of its
 // rows from the time since onward were read. s is nil for a table without an AUTO_INCREMENT key. hasRow looks an id up
-// in the table. complete is set if it is certain that no id is absent.
+// in the table. complete is set if it is certain that no id is absent. It can be set although why is not empty: all ids
+// from 1 on were read, but no row from before the loss rules out a TRUNCATE.
 //
 // The result is "" under two conditions: the table has a row from before the loss, and every id from a starting id up
 // to the table's next id was read. The first case that fits chooses the starting id:
@@ -244,7 +255,8 @@ func explainUnverified(
 		return "has no AUTO_INCREMENT key that would reveal deleted rows", false, nil
 	}
 
-	// from is the starting id. first is the lowest id that was read from the table, or the next id if no row was read.
+	// first is the lowest id that was read from the table, or the next id if no row was read. from is the starting id, and
+	// its initial value is that of cases 1, 2 and 4. In case 1, it is first-1 if that is the higher id.
 	first := cmp.Or(s.lowest, s.Next)
 	from, hasRowBeforeLoss := max(s.highestLongBeforeLoss, first-1, 1), s.highestBeforeLoss > 0
 	switch {
@@ -287,7 +299,7 @@ func (r *run) tablesNotFullyInBinlog(
 ) ([]outboxread.Table, error) {
 	h := r.builder.ruleHistory.history
 	// No table can be removed if the first start is unknown, if the binlog was not read, or if the first start has no
-	// position in this binlog, as in poll mode. The same goes for a loss that may include rows which the relay never read.
+	// position in this binlog, as in poll mode. The same goes for a loss of unread rows. h is nil only if began is zero.
 	if began.IsZero() || r.source.binlogOldest.IsZero() || h.Starts[0].Position == nil ||
 		slices.ContainsFunc(r.losses, mayIncludeUnreadRows) {
 		return tables, nil
@@ -314,6 +326,7 @@ func (r *run) tablesNotFullyInBinlog(
 // would still retain. For example, with 30 days of binlog and a retention of 7 days, a row that is too old for the
 // binlog would have expired from Kafka 23 days ago, so the loss cannot have affected it.
 func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
+	// binlogOldest is when the server's binlog begins. binlogReadFrom is later than that if the request has a later start.
 	h, from := r.builder.ruleHistory.history, r.source.binlogReadFrom
 	// The argument applies only to records that Kafka has lost. It needs the rule history, which lists the snapshots, and
 	// the time from which the binlog was read.

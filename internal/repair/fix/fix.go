@@ -106,7 +106,17 @@ type Outcome struct {
 }
 
 // Run works on each problem that the request selects, in the order of the relay's list. If the work on one problem
-// fails, Run continues with the next, and returns all the errors together.
+// fails, Run continues with the next, and returns all the errors together. A problem that merely stays open is not an
+// error, but sets Outcome.Remains.
+//
+// Run selects problems in one of two ways:
+//   - Without an ID, it takes every listed problem, and refuses to run on a standby. A problem that is not fixable is
+//     left to the operator.
+//   - With an ID, it takes only the problem with exactly that id, on any instance.
+//
+// In both, Run may also search the tables for leftover rows, which the relay has not reported. It does so only if the
+// relay is active, ready and not taking a snapshot, and no selected problem could explain those rows
+// (shouldFindLeftovers).
 func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	j.publishedFromTable = map[rowID]bool{}
 
@@ -122,7 +132,7 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 		return o, fmt.Errorf("this instance of %s is a standby; run fix on the active instance", j.Config.Name)
 	}
 
-	// Select from the relay's list, and add the tables with leftover rows that the relay has not reported.
+	// Select from the relay's list, and add unlisted, the problems that the search for leftover rows finds.
 	unwanted := func(p problem.Problem) bool { return j.ID != "" && p.ID != j.ID }
 	selected := slices.DeleteFunc(slices.Clone(report.List(st)), unwanted)
 	var unlisted []problem.Problem
@@ -135,7 +145,9 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	selected = append(selected, unlisted...)
 	o.Found = len(selected) > 0
 
-	// The lock keeps two runs of fix from publishing the same rows. A run that changes nothing needs no lock.
+	// The lock keeps two runs of fix from publishing the same rows. WithLock fails instead of waiting if another run has
+	// the lock. A run that changes nothing needs no lock. The selection above may be out of date by now, but runEach looks
+	// each problem up again.
 	work := func() (err error) {
 		o.Remains, err = j.runEach(ctx, selected, unlisted)
 		return err
@@ -150,7 +162,8 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 
 // awaitCountedStatus returns the relay's status. A relay that has just started cannot tell whether it has problems
 // until it has counted its dead letters, and its Status.Problems is nil until then. The function waits for that count,
-// unless the relay already reports some problem.
+// unless the relay already reports some problem. report.List can show such a problem, because it builds a list from the
+// other fields of the status while Problems is nil.
 func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
 	for deadline := time.Now().Add(deadLetterCountTimeout); time.Now().Before(deadline); {
 		st, err := j.Relay.Status()
@@ -186,10 +199,11 @@ func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem)
 
 		if open {
 			// A problem that has gained rows has a new id. --give-up keeps the old id, so that it cannot discard rows which the
-			// operator has not seen.
+			// operator has not seen. When that id turns out to be out of date, runResolver leaves the problem open.
 			if j.GiveUp {
 				p.ID = listed.ID
 			}
+			// execute calls the resolver, and shows the result to the operator. It returns nil if the problem merely stays open.
 			pr := &problemRun{Job: j, status: now, problem: p}
 			errs = append(errs, pr.execute(ctx))
 			remains = remains || pr.needsMoreWork()
@@ -207,7 +221,8 @@ func findProblem(st *relay.Status, match func(problem.Problem) bool) (problem.Pr
 }
 
 // findCurrentProblem looks up a problem from an earlier status in the status st. If the problem has gained rows in the
-// meantime, the result has a different id. The second result is false if the problem is no longer open.
+// meantime, the result has a different id. Only possible losses, row lists (of skipped or updated rows) and the audit's
+// unknown rows are followed to a new id. The second result is false if the problem is no longer open.
 func findCurrentProblem(st *relay.Status, old problem.Problem) (problem.Problem, bool) {
 	if p, found := findProblem(st, func(p problem.Problem) bool { return p.ID == old.ID }); found {
 		return p, true

@@ -14,10 +14,12 @@ import (
 	"outbox-relay/router"
 )
 
-// This file builds the record that a replay publishes for one row. An old INSERT may not be publishable as it is: it
-// may be a poison row, predate a column that the current rules use, or go to a topic that no longer exists. One such
-// row should not end the whole replay. So the code tries the corrected row from the table if there is one, then the row
-// as it was read with the current rules, and then the rules from the time of the INSERT.
+// This file builds the record that a replay publishes for one row. The row is either an INSERT from the binlog
+// (row.FromBinlog) or a row that was read from its table. An old INSERT may not be publishable as it is, and one such
+// row should not end the whole replay. So the code tries three versions of an INSERT, in this order:
+//  1. The corrected row, which is the row as the operator has since updated it in its table.
+//  2. The INSERT under the current rules.
+//  3. The INSERT under the rules of its time, if it predates a column that the current rules use.
 //
 // The Replayer (replay.go) reads the rows up to three times, and calls buildOriginalOrCorrected for each row each time:
 //  1. Replayer.Plan counts the rows without publishing. This read collects the unpublishable INSERTs in s.corrected.
@@ -26,7 +28,14 @@ import (
 //  3. Replayer.Run publishes the records. s.corrected is nil if Plan was not called first.
 //
 // s is the selector of the current read (selector.go). It has the request and the result, and caches the descriptions
-// of topics. It also receives the results of buildOriginalOrCorrected, and counts the rows that are left out.
+// of topics. Two fields of the request name a topic: s.OnlyTopic selects the rows that the rules send to that topic,
+// and s.Topic redirects all selected records to another topic.
+//
+// s.selectRow receives the results of buildOriginalOrCorrected, and looks at the error before routed:
+//   - A *router.Poison or an unroutableError leaves the row out. The row is counted under rec.Table, unless OnlyTopic
+//     excludes rec.Topic. An empty rec.Topic means that the topic is unknown, so OnlyTopic does not exclude the row.
+//   - Any other error ends the replay.
+//   - Without an error, rec can be published if routed is true. Otherwise the rules ignore the row.
 
 // unroutableError is the error of a row that is not a poison row, but whose columns do not fit the rules or whose topic
 // does not exist.
@@ -45,6 +54,9 @@ type unroutableError struct {
 func (r *Replayer) buildRecord(
 	ctx context.Context, s *selector, row *outboxread.Row, rec *router.Record,
 ) (bool, error) {
+	// Record routes the row, and encodes the record with its schema. For a poison row, rec still has the table, and the
+	// topic if that is valid. A *router.ColumnError means that a rule needs a column which the row does not have. A
+	// *router.KindError means that a column's type does not suit its rule.
 	routed, err := r.Rows.Record(ctx, row, rec)
 	if err == nil || !row.FromBinlog {
 		return routed, err
@@ -59,6 +71,7 @@ func (r *Replayer) buildRecord(
 		}
 	}
 
+	// rec is not reliable after these errors, so set the two fields that selectRow needs.
 	if errors.As(err, new(*router.ColumnError)) || errors.As(err, new(*router.KindError)) {
 		rec.Table, rec.Topic = router.TableName(r.Rows.TableOf(row)).String(), ""
 		err = unroutableError{fmt.Errorf("as of the INSERT, %w", err), "columns"}
@@ -68,11 +81,12 @@ func (r *Replayer) buildRecord(
 
 // buildOriginalOrCorrected is like buildRecord, but it also checks the record against its topic, and prefers the
 // corrected row if Plan has found one for the INSERT. It collects the INSERTs that cannot be published in s.corrected,
-// so that Plan can look for their corrected rows.
+// so that Plan can look for their corrected rows. If checkTopic fails, routed is true despite the error.
 func (r *Replayer) buildOriginalOrCorrected(
 	ctx context.Context, s *selector, row *outboxread.Row, rec *router.Record,
 ) (routed bool, _ error) {
-	// corrected is nil unless Plan has found a corrected row for this INSERT. The call may read from the table.
+	// corrected is nil unless Plan has found a corrected row for this INSERT, and that row has not changed since. The
+	// record is routed but not yet encoded. The call may read from the table, and accepts a nil s.corrected.
 	corrected, err := s.corrected.correctedRecord(ctx, row)
 	if corrected != nil {
 		if err = r.Rows.Encode(ctx, corrected); err == nil {
@@ -89,17 +103,20 @@ func (r *Replayer) buildOriginalOrCorrected(
 		return false, err
 	}
 
-	// There is no corrected row that can be published, so use the row as it was read.
+	// There is no corrected row that can be published, so use the row as it was read. The error of an unpublishable
+	// corrected row is dropped in favor of this result.
 	routed, err = r.buildRecord(ctx, s, row, rec)
 	if routed {
 		err = r.checkTopic(ctx, s, rec)
 	}
 
+	// Only an INSERT can have a corrected row. Despite its name, addPoisonRow takes every kind of unpublishable INSERT.
 	if row.FromBinlog && s.corrected != nil && isUnpublishable(err) {
 		s.corrected.addPoisonRow(row)
 	}
 
-	// A record that seems too large is sent anyway, because only Kafka can tell for certain.
+	// A record that seems too large is sent anyway, because only Kafka can tell for certain. So errTooLarge never leaves
+	// this function. It serves only to prefer a corrected row that fits.
 	if errors.Is(err, errTooLarge) {
 		err = nil
 	}
@@ -114,10 +131,11 @@ func isUnpublishable(err error) bool {
 }
 
 // checkTopic checks a record against the topic to which it would be sent. It returns an unroutableError if the topic
-// does not exist and would not be created, and errTooLarge if the record exceeds the topic's size limit.
+// does not exist and would not be created, unless the replay requires that topic. It returns errTooLarge if the record
+// exceeds the topic's size limit. Any other error means that Kafka could not describe the topic.
 func (r *Replayer) checkTopic(ctx context.Context, s *selector, rec *router.Record) error {
-	// s.Topic is set if the operator redirects all records to one topic. Below, zero partitions without an error mean that
-	// the topic does not exist. An error with partitions means that only the topic's configuration could not be read.
+	// Describe returns zero partitions without an error if the topic does not exist. An error with partitions means that
+	// only the topic's configuration could not be read, which does not stop the replay.
 	name := cmp.Or(s.Topic, rec.Topic)
 	t, cached := s.topics[name]
 	if !cached {
