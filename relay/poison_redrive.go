@@ -10,10 +10,20 @@ import (
 )
 
 // A dead letter is a poison row's record with extra dead-letter-* headers, which say why the record failed and where it
-// was meant to go. This file reads those headers, and restores the original record so that "outbox-relay redrive" can
-// publish it. A dead letter may be incomplete, for example if its value was too large for the dead-letter topic.
-// Redrive refuses such a dead letter, because consumers would get a wrong event. poison_deadletter.go writes the
-// headers.
+// was meant to go. poison_deadletter.go writes those headers. This file reads them, and restores the original record so
+// that "outbox-relay redrive" can publish it.
+//
+// A dead letter may be incomplete, in two ways: the router could not build a part of the record, or the dead-letter
+// topic rejected the dead letter and the relay removed its value. Redrive refuses an incomplete dead letter, because
+// consumers would get a wrong event. Such a row can be published only from its table.
+//
+// Every dead letter has the headers for the reason, error, topic, table, size and hash, and one of two headers for the
+// row's position. That is router.PositionHeader if the original record had it, and otherwise headerPosition. The
+// following headers are present only if they are needed:
+//   - headerTimestamp, if Kafka rejected the record's timestamp. The dead letter itself then has a newer timestamp.
+//   - headerPartition and router.PartitionKeyHeader, if the record had an explicit partition or a partition key.
+//   - headerSubject and headerRule (the rule's index), if the value has not been encoded with its schema.
+//   - headerID, if the dead letter is incomplete and no header named id has the row's id.
 
 // DeadLetterInfo holds the values of a dead letter's headers.
 type DeadLetterInfo struct {
@@ -34,7 +44,8 @@ type DeadLetterInfo struct {
 }
 
 // redrivableReasons are the poison reasons for which a dead letter can contain the complete record. Either Kafka or the
-// schema rejected the record, or the record was valid and was set aside because of its key or its topic.
+// schema rejected the record, or the record was valid and was set aside: behind an earlier dead letter of its key
+// (reasonParked), or because the operator skipped its topic (reasonTopicSkipped).
 //
 // Changing this set changes the meaning of stored data. A redrive stores the offset that it has reached in the
 // dead-letter topic, and a dead letter before that offset counts as published if [Redrive] accepts it.
@@ -44,10 +55,13 @@ var redrivableReasons = map[string]bool{
 	string(router.ReasonSchemaMismatch): true, reasonTopicSkipped: true,
 }
 
-// maxTimestamp is the latest timestamp that can be published, in milliseconds. It is in the year 2262.
+// maxTimestamp is the latest timestamp that can be published, in milliseconds. It is in the year 2262, after which a
+// time in nanoseconds overflows an int64.
 const maxTimestamp = math.MaxInt64 / int64(time.Millisecond)
 
-// ReadDeadLetter returns the values of the dead-letter headers of rec. It returns false if rec is not a dead letter.
+// ReadDeadLetter returns the values of the dead-letter headers of rec. It returns false if rec is not a dead letter,
+// which needs a reason and a topic header, although the topic may be empty. If a header occurs twice, the last one
+// counts, because the relay adds its headers after those of the original record.
 func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 	d := DeadLetterInfo{Partition: router.AnyPartition, Timestamp: -1, ID: string(rec.ID)}
 	hasTopicHeader := false
@@ -85,13 +99,15 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 }
 
 // Redrive restores the original record from a dead letter: its topic, partition, key, value, headers and timestamp. It
-// publishes nothing. It returns an error if the dead letter does not contain the complete record.
+// publishes nothing. It returns an error if the dead letter does not contain the complete record. rec is not modified,
+// but the result shares its bytes.
 //
 // If the result has a Subject, its value has not been encoded with its schema yet, and must go through the [Encoder].
 func Redrive(rec *router.Record) (*router.Record, error) {
 	d, ok := ReadDeadLetter(rec)
-	// If the partition or the timestamp was the fault and no header has its value, the router could not derive that value
-	// from the row. The record is then incomplete, although its reason is in redrivableReasons.
+	// Both Kafka and the router can reject a partition or a timestamp, with the same reason. If Kafka did, a header has
+	// the rejected value. If no header has it, the router could not derive the value from the row. The record is then
+	// incomplete, although its reason is in redrivableReasons.
 	partitionUnknown := d.Reason == string(router.ReasonInvalidPartition) && d.Partition == router.AnyPartition
 	timestampUnknown := d.Reason == string(router.ReasonInvalidTimestamp) && d.Timestamp < 0
 	switch {
@@ -115,7 +131,8 @@ func Redrive(rec *router.Record) (*router.Record, error) {
 		out.TimestampMillis = d.Timestamp
 	}
 
-	// Keep the original headers, and remove the headers that were added for the dead letter.
+	// Keep the original headers, including router.PositionHeader, and remove those that were added for the dead letter.
+	// headerID is not listed, because only a dead letter that was refused above has it.
 	for _, h := range rec.Headers {
 		switch h.Key {
 		case headerReason, headerError, headerTopic, headerTable, headerSize, headerHash, headerRelay, headerTimestamp,

@@ -11,23 +11,31 @@ import (
 	"outbox-relay/router"
 )
 
-// This file publishes the pending dead letters of a Queue (queue.go), for the commands redrive and fix. A run takes
-// them in offset order, which is the order in which their rows were committed. For each, it sends the record that the
-// dead letter contains. If that fails and fix has supplied the corrected row, it sends the corrected row. A dead letter
-// that stays pending blocks the later ones with its key; publishOrder (publish_order.go) makes those decisions.
-//
-// For example, one key has the dead letters 1 (invalid headers), 2 (valid), 3 (too large) and 4 (valid), and the
-// operator has corrected only row 1. The key is parked, so its rows must stay in order. The run sends the corrected row
-// 1 and the record of 2. Kafka refuses 3, which blocks 4. With --give-up, 3 is discarded, but only after every record
-// for it has failed, and 4 is then sent.
+// This file publishes the pending dead letters of a Queue (queue.go). A run takes them in offset order, which is the
+// order in which their rows were committed. There are three kinds of run:
+//   - A plain redrive (Plan.RepairOptions is nil) sends only each dead letter's "own record", which is the record that
+//     the dead letter contains.
+//   - A repair, which fix runs, sets Plan.RepairOptions. If the own record fails, a repair can send the corrected row
+//     instead, or discard the dead letter.
+//   - A dry run (Plan.DryRun) simulates either of those.
 //
 // The run moves a dead letter from the state Pending to one of three states:
-//   - Redriven: Kafka has acknowledged the dead letter's own record.
-//   - Repaired: the row has reached Kafka in another way, usually as the corrected row. An own record that goes ahead
-//     of an earlier pending dead letter is stored as Repaired too.
+//   - Redriven: Kafka has acknowledged the own record.
+//   - Repaired: the row has reached Kafka in another way, usually as the corrected row.
 //   - Discarded: no record could be published, and the operator has allowed the run to discard the row.
 //
-// The states are stored in a consumer group, as a committed offset and its metadata for each partition.
+// The states are stored in a consumer group, as a committed offset and its metadata for each partition. Redriven is
+// stored as one offset for all dead letters of a partition that have the same original topic, whereas Repaired is
+// stored for each dead letter. So an own record that goes ahead of a pending one of its topic is stored as Repaired.
+//
+// A dead letter that stays pending can block later ones, and publishOrder (publish_order.go) decides which:
+//   - Under park_keys, it blocks those with its key, so that the key's rows stay in order.
+//   - If it has a complete own record, it blocks the complete ones of its partition and original topic, because of that
+//     single offset. A repair that has their corrected rows can let up to maxOutOfOrder of them go ahead.
+//
+// For example, under park_keys one key has the dead letters 1 (invalid headers), 2 (valid), 3 (too large) and 4
+// (valid), and the operator has corrected only row 1. A repair sends the corrected row 1 and the own record of 2. Kafka
+// refuses 3, which blocks 4. With --give-up, 3 is discarded after every record for it has failed, and 4 is then sent.
 
 // These constants limit a batch by its number of dead letters and by the size of their values. The states are saved
 // after each batch, so a crash duplicates at most one batch.
@@ -118,6 +126,7 @@ type RedriveRun struct {
 // NewRedriveRun returns a run that publishes through sender. Nothing is sent until Run is called.
 func (q *Queue) NewRedriveRun(sender Sender, plan Plan) *RedriveRun {
 	// The discarded offsets after the committed offset already use a part of the space for out-of-order states.
+	// DiscardedOffsets is sorted.
 	budget := maxOutOfOrder
 	for _, p := range q.progress.partitions {
 		beforeOffset, _ := slices.BinarySearch(p.DiscardedOffsets, p.offset)
@@ -145,15 +154,17 @@ func (q *Queue) ReachedEnd() bool {
 }
 
 // Run processes the pending dead letters in the part of the topic that what selects. It does not wait for new dead
-// letters, but can be called again. If it fails, the progress up to the error is saved.
+// letters, but can be called again. If it fails, the states that flush has reached are saved. If reading or preparing
+// fails, the unfinished batch is not sent, and its dead letters stay pending.
 func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 	err := p.queue.Read(ctx, what, func(e *Entry, message kafka.Letter) error { return p.addToBatch(ctx, e, message) })
 	if err == nil {
 		err = p.flush(ctx)
 	}
 
-	// Advance each offset past any messages at the end of the partition that were in no batch, such as the dead letters of
-	// another relay. The argument nil means that no dead letter changes its state.
+	// saveProgress advances a partition's offset as far as the pending dead letters allow. Here, that moves it past any
+	// messages at the end that were in no batch, such as the dead letters of another relay. The argument nil means that no
+	// dead letter changes its state.
 	for partition := range p.queue.endOffsets {
 		if err == nil && !p.plan.DryRun {
 			err = p.queue.saveProgress(partition, nil)
@@ -209,7 +220,8 @@ func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Let
 // before an error.
 //
 // For each dead letter, p.order.process decides whether it is blocked, and otherwise sends its records until Kafka
-// accepts one. process has three results:
+// accepts one. A Delivered dead letter becomes Repaired even if it is blocked. process remembers what a pending dead
+// letter blocks, so it must be called once for each dead letter, in offset order. It has three results:
 //   - state is the dead letter's next state.
 //   - failure says why this dead letter could not be published. It is nil after a success, and if nothing was tried.
 //   - err is an error that is not about this dead letter, such as an outage. It ends the run.
@@ -222,7 +234,8 @@ func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 
 	defer clear(p.sent)
 	// A bulk send only publishes the records ahead of time. The loop below still decides each state, and sends any record
-	// that was not acknowledged. So a refusal can be ignored here: the loop will get it again.
+	// that was not acknowledged. So a refusal can be ignored here: the loop will get it again. p.sendsInBulk is set for
+	// the next batch, and p.send clears it at the first error.
 	inBulk := p.sendsInBulk
 	p.sendsInBulk = true
 	if inBulk {
@@ -281,7 +294,8 @@ func (p *RedriveRun) predictRecords(batch []*attempt) (records []*router.Record)
 	return records
 }
 
-// send publishes the given records, except for those that Kafka has already acknowledged in this batch.
+// send publishes the given records, except for those that Kafka has already acknowledged in this batch. It may modify
+// the slice. In a dry run, it sends nothing and returns nil, as if Kafka had accepted every record.
 func (p *RedriveRun) send(ctx context.Context, records ...*router.Record) error {
 	records = slices.DeleteFunc(records, func(rec *router.Record) bool { return p.sent[rec] })
 	if len(records) == 0 || p.plan.DryRun {
@@ -294,7 +308,6 @@ func (p *RedriveRun) send(ctx context.Context, records ...*router.Record) error 
 	}
 	p.sendsInBulk = p.sendsInBulk && err == nil
 	return err
-
 }
 
 // recordResult adds a processed dead letter to p.Result, and reports its failure, if any, to Plan.OnFailure. The order

@@ -23,24 +23,31 @@ import (
 // published rows, which a crash would lose. Marker.Run calls runFollower in a loop.
 //
 // The marker's progress is a list of segments (binlogSegment). A segment is a stretch of the binlog that the relay
-// published under the same rules, without a jump of its position. The last segment is open: it grows with each
-// checkpoint. The others are closed. The follower decides by these fields of a segment:
-//   - Published is the position of the segment's last stored checkpoint. isDoneAt reports whether a position includes
-//     it.
-//   - Marked is the part of Published that needs no more work.
+// published under the same rules, without a jump of its position. A follower reads one segment, of either kind:
+//   - The open segment is the last one, and grows with each checkpoint. The follower waits at an unpublished
+//     transaction.
+//   - A closed segment (f.segmentIsClosed) cannot grow. The follower ignores unpublished transactions, and returns at
+//     the segment's end.
+//
+// The follower decides by these fields of its segment:
+//   - Published is the position of the segment's last stored checkpoint. isDoneAt(set) reports whether set includes all
+//     of Published, and has nothing to do with f.done.
+//   - Marked is the part of Published that needs no more work. Each follower starts there.
 //   - LatestCommit is the latest commit time that the relay has read.
 //   - BegunAtEnd lists the transactions of which only the first rows were published when the segment ended.
 //
-// A follower reads one segment, starting at Marked. It waits until each transaction is published and the gate allows
-// it, and adds the rows to one batch per table. To "write" a batch is to mark or delete its rows. For example, with
-// Marked 1-100 and Published 1-120, the follower writes the rows of transactions 101 to 120, and then waits at 121. A
-// transaction thus enters f.read when its rows are in batches, f.done when those batches are written or postponed, and
-// Marked when recordFollowerProgress finds it done for all tables.
+// The follower waits until each transaction is published and the gate allows it, and adds the rows to one batch per
+// table. To "write" a batch is to mark or delete its rows. For example, with Marked 1-100 and Published 1-120, the
+// follower writes the rows of transactions 101 to 120, and then waits at 121. A transaction enters three sets in turn:
+//   - f.read, when its rows are in batches.
+//   - f.done, when those batches are written or postponed.
+//   - Marked, when recordFollowerProgress finds that none of its rows is postponed.
 //
 // A table is "failing" after an error that concerns only that table, such as a missing privilege. The follower then
-// postpones the table's batches, which retryFailingTables retries, and continues with the other tables. Marked stays
+// postpones the table's batches and continues with the other tables. retryFailingTables retries those batches. If too
+// many rows are postponed, they are dropped from memory, and a later follower reads them again. Marked therefore stays
 // before the first postponed row. The segment's PartlyDone records how far the other tables have come, and its
-// WaitingTables names the failing ones.
+// WaitingTables names the failing ones. A "failed row" is something else: a row that the relay did not publish.
 
 const (
 	// reconnectGracePeriod is how long the binlog reader may try to reconnect before the follower reports a failure.
@@ -120,7 +127,9 @@ func (m *Marker) recordFollowerProgress(position *gtid.Set) {
 		position = c.segment.Published
 	}
 
-	// Marked advances only over transactions that are done for all tables, including the failing ones.
+	// doneForAllTables returns the part of c.done that precedes every postponed row, and the tables that have such rows
+	// (waiting). partCoveredBy intersects two sets, except that a GTID position also covers all file offsets from before
+	// the switch to GTIDs.
 	done, waiting := m.doneForAllTables()
 	marked := partCoveredBy(position, done)
 	if !c.segment.Marked.ContainsSet(marked) {
@@ -132,12 +141,13 @@ func (m *Marker) recordFollowerProgress(position *gtid.Set) {
 		}
 
 		c.segment.advanceMarked(marked, columns)
+		// Emptied remembers each TRUNCATE or DROP until all transactions before it are marked.
 		m.progress.Emptied.dropFinished(m.progress.Segments[0].Marked)
 		m.dirty = true
 	}
 
-	// While tables are failing, also record how far the follower has come for the other tables. waiting lists the failing
-	// tables. If there are none but PartlyDone is still set, recordPartlyDone can clear it.
+	// While tables are failing, also record how far the follower has come for the other tables. If waiting is empty,
+	// recordPartlyDone clears PartlyDone. It changes nothing until this follower has caught up with the old PartlyDone.
 	if (c.segment.PartlyDone != nil || waiting != nil) &&
 		c.segment.recordPartlyDone(partCoveredBy(position, c.done), waiting) {
 		m.dirty = true
@@ -160,9 +170,9 @@ func (m *Marker) restartFollower() {
 	async.Notify(m.wakeFollower)
 }
 
-// runFollower runs one follower on the oldest segment that has work. It returns nil if it should be called again at
-// once. If the server has purged binlog files that the follower needs, their rows are abandoned (they stay unmarked),
-// and the follower continues after them.
+// runFollower runs one follower on the oldest segment that has work. A segment that only waits for tables which are
+// still failing has none. runFollower returns nil if it should be called again at once. If the server has purged binlog
+// files that the follower needs, their rows are abandoned (they stay unmarked), and the follower continues after them.
 func (m *Marker) runFollower(ctx context.Context) error {
 	err := m.followNextSegment(ctx, false)
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok && halt.Reason == binlog.ReasonPurged {
@@ -212,7 +222,8 @@ func (m *Marker) followNextSegment(ctx context.Context, skipGap bool) error {
 		return nil
 	}
 
-	// waiting lists the failing tables for which this follower has postponed rows.
+	// The follower has ended by itself. restartFollower records its progress and clears m.cursor, which doneForAllTables
+	// needs. So first get the tables for which this follower has postponed rows (waiting).
 	_, waiting := m.doneForAllTables()
 	m.restartFollower()
 
@@ -245,13 +256,15 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 		return nil, nil
 	}
 
-	// The new follower starts at Marked, so it reads the postponed rows of failing tables again.
+	// The new follower starts at Marked, so it reads the postponed rows of failing tables again. doneBefore is the value
+	// of f.done when a follower first postponed rows of the table. While it is nil, the table does not keep Marked back.
 	for _, t := range m.failingTables {
 		t.doneBefore = nil
 		t.dropRows()
 	}
 
 	s := m.nextSegment()
+	// Selectors are the tables and conditions of the segment's rules, which may differ from today's rules.
 	rules, err := outbox.SelectingRouter(s.Selectors)
 	if err != nil {
 		return nil, err
@@ -449,8 +462,9 @@ func (f *follower) processTransaction(ctx context.Context, tx *binlog.Transactio
 	}
 }
 
-// rowOutcome reports whether the current row has to be marked or deleted (due), and returns the failure message if the
-// row was not published. A row is not due if a later TRUNCATE or DROP has already removed it.
+// rowOutcome reports whether the current row has to be marked or deleted (due). For a failed row, it also returns the
+// failure message. A row is not due if it is unknown whether the relay published it, or if a later TRUNCATE or DROP has
+// already removed it.
 func (f *follower) rowOutcome(tx *binlog.Transaction) (failure string, due bool, err error) {
 	f.m.mu.Lock()
 	failure, due = f.segment.rowOutcome(tx.GTID, f.row.Number)
@@ -531,11 +545,13 @@ func (f *follower) lookUpTable(ctx context.Context, source *event.Table) (*follo
 		if err := f.awaitPendingWrite(); err != nil {
 			return nil, err
 		}
-		// If the table is already failing, the empty batch records that its rows must be read again.
+		// With a nil error, postponeBatch takes the batch only if the table is already failing. With an error, as below, it
+		// makes the table a failing one. In both cases the empty batch records that the table's rows must be read again.
 		if f.postponeBatch(f.newBatch(source, nil), nil) {
 			return nil, nil
 		}
 
+		// This batch is never written. It only supplies the columns to compare, and a key that the server's key replaces.
 		all := newBatch(source, nil)
 		// Compare only the columns that the current rules read. In a closed segment all columns are compared, because the
 		// rules of that segment may have read other columns.
@@ -611,8 +627,9 @@ func (f *follower) awaitPendingWrite() error {
 	return <-f.pendingWrite
 }
 
-// detachBatches takes the batches away from the follower. It returns a function that writes them, and then records the
-// transactions that had been read before the detaching as done.
+// detachBatches takes the batches away from the follower. It returns a function that writes or postpones them, and then
+// records the transactions that had been read before the detaching as done. If addRow starts a write in the middle of a
+// transaction, that transaction is not in f.read yet, and so does not become done.
 func (f *follower) detachBatches() func(context.Context) error {
 	batches, read, micros := f.batches, f.read.Clone(), f.lastCommitMicros
 	f.batches, f.batchedRows = nil, 0

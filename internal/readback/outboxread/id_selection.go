@@ -19,11 +19,19 @@ import (
 // rows by index, but that may match too many. MatchesIDs then tests each row exactly, and is the only test for a row
 // from the binlog.
 //
-// The ids of one table arrive as a loss.Rows. It keeps numeric ids as ranges (IDs.Spans) and all other ids as text
-// (IDs.Texts). An id of several columns joins their values with slashes: eu/17 for the key (region, seq).
+// The ids of one table arrive as a loss.Rows, which is called the table's entry. The entry keeps numeric ids as ranges
+// (IDs.Spans) and all other ids as text (IDs.Texts). An id of several columns joins their values with slashes, such as
+// eu/17 for the key (region, seq), and is always a text. There are three kinds of entry:
+//   - An exact entry (Wide is false) has only the wanted ids.
+//   - A widened entry (Wide, with IDs) also has ids that lie between the wanted ones, because those were too many to
+//     store.
+//   - An entry without ids (IDs.IsZero()) selects by time instead. It stands for all rows since the problem began.
+//
+// findIDField locates one part of an id in a table's columns. In its result, column is the column's index, or -1 if the
+// table has no such column. path is empty unless the part is a member of a JSON document in that column.
 
 // IDSelection selects rows by their ids. When a table is read, the rows with these ids are selected even if they are
-// outside the Selection's time range.
+// outside the Selection's time range. The range still applies to an entry without ids.
 type IDSelection struct {
 	tables []tableIDs
 }
@@ -88,16 +96,16 @@ func (n *IDSelection) forTable(table binlog.TableName) (found *tableIDs) {
 
 // MatchesIDs reports whether s.IDs selects the row. It returns true for every row if s.IDs is nil.
 //
-// A table's entry may have no ids, because there were too many to store. The entry then selects all rows since s.Since.
-// If its field Undated is set, it also selects the rows that have no time.
+// An entry without ids selects all rows since s.Since. It also selects the rows that have no time if its field Undated
+// is set, which means that at least one of the wanted rows had no known time.
 func (s *Selection) MatchesIDs(row *Row) bool {
 	if s.IDs == nil {
 		return true
 	}
 
 	table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
-	// Covers is false for a table without an entry, so t is not nil in the later cases. row.Micros is the row's time, or 0
-	// if it has none.
+	// Covers is false for a table that s.Table excludes or that has no entry, so t is not nil in the later cases.
+	// row.Micros is the row's time, or 0 if it has none.
 	switch t := s.IDs.forTable(table); {
 	case !s.Covers(table):
 		return false
@@ -120,6 +128,7 @@ func (t *tableIDs) has(row *Row) bool {
 	}
 
 	id := loss.ID(values...)
+	// Other spellings match only if every part of the id is binary. In a text, case and dashes can distinguish two ids.
 	if t.IDs.Has(id) || binary && t.hexIDs[hexDigits(id)] {
 		return true
 	}
@@ -139,7 +148,8 @@ func (t *tableIDs) keyColumns() []string {
 }
 
 // conditions returns SQL conditions that all selected rows meet, at most one for each column of the id. Other rows may
-// meet the conditions too.
+// meet the conditions too: for the ids eu/17 and us/18, the row eu/18 does. An empty result means that every row must
+// be read. The table scan does not call conditions for an entry without ids.
 func (t *tableIDs) conditions(columns []event.Column) (all []string, err error) {
 	isPosition := func(id string) bool { return strings.Contains(id, "#") }
 	for n, name := range t.keyColumns() {
@@ -179,9 +189,12 @@ func (t *tableIDs) columnConditions(columns []event.Column, field idField, n int
 		return nil
 	}
 
+	// After the switch, there are ranges only if the id is a single integer column.
 	for _, idRange := range t.IDs.Spans {
 		terms = append(terms, fmt.Sprintf("%s BETWEEN %d AND %d", sqlname.Quote(c.Name), idRange.First, idRange.Last))
 	}
+	// Column returns the distinct nth parts of IDs.Texts. field.condition returns SQL that is true for every row with that
+	// value, and possibly for others. For a JSON member, that is a LIKE, or TRUE if the document may escape the value.
 	for _, value := range t.IDs.Column(n) {
 		terms = append(terms, field.condition(columns, value))
 	}

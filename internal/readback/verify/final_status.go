@@ -2,14 +2,24 @@ package verify
 
 import "slices"
 
-// The joins (join.go) find out what Kafka has for a row. This file decides whether Kafka should have the row, and then
-// counts the row in the report. Three things can change the status, in this order: the rule history, uncertainty about
-// whether the row is in the requested time range, and the possible loss that the request is for.
+// The joins (join.go) find out what Kafka has for a row, which they pass here as an entry with a status. This file
+// decides whether Kafka should have the row, and then counts the row in the report. Only the statuses Missing (no
+// record) and Different (a record with the row's id, but other content) lead to a repair. Unknown means that the
+// comparison cannot tell. Every other status says that the row is delivered, or explains why it has no record.
+//
+// decideAndReport is the entry point. Three steps can change the status, in this order:
+//   - The rule history (applyHistory) may explain a missing, different or unknown row, for example as Skipped or
+//     BeforeStart. It accepts no explanation in a strict request, or for a row that an open possible loss covers.
+//   - The time range (applyTimeRange) matters if it is uncertain whether the row is in the requested range.
+//   - The requested loss (scope.decide) matters if fix is checking one possible loss, which is then in Request.Loss. In
+//     contrast, isNearOpenLoss is about any open possible loss, and applies to every request.
 //
 // For example, row 7 has no record, and the rule history does not explain that, so the row is missing. But its DATETIME
-// is in the range only if it is in another time zone, so verify calls the row unknown. If fix is checking a possible
-// loss that may include the row, the row is missing after all, because a duplicate is better than a lost row. If the
-// row was marked as published before that loss began, fix omits it.
+// is in the range only if it is in another time zone, so verify calls the row unknown. If the requested loss may
+// include the row, the row is missing after all, because a duplicate is better than a lost row. If the row was marked
+// as published before that loss began, fix omits it.
+//
+// An entry has groups of flags, such as timing, state and routing. For each group, has(a|b) means a or b.
 
 // statusResult is a status with its explanation for the operator.
 type statusResult struct {
@@ -61,7 +71,8 @@ func (s *statusInputs) decide() (_ statusResult, counted bool) {
 //   - hasNoTime: the row has no time at all.
 //   - isInRangeInOtherZone: the row is in the range only if its time is in another zone than was assumed.
 //   - mayBeBackdated: the row's time is before the range, but the row may have been inserted later.
-//   - timeIsOutsideRange: the row was read only to see whether it is still waiting to be polled.
+//   - timeIsOutsideRange: the row was read only to see whether it is still waiting to be polled. A row that still has
+//     this flag is dropped before the joins, so no case below handles it.
 //
 // The separate flag timeZoneIsAssumed means that the time is a DATETIME, and that poll.time_zone is not set.
 func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
@@ -76,6 +87,7 @@ func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 		return r, s.timing.has(hasNoTime)
 	}
 
+	// The row is missing or different. Each explanation below says how the operator can get a definite result.
 	itIs, orFix := "the row is "+r.status.String(), ""
 	if s.isNearOpenLoss {
 		orFix = `; the row may be part of a possible loss, so "outbox-relay fix" publishes it`
@@ -87,8 +99,8 @@ func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 			", and falls within the range if its DATETIME is not in the server's time zone; " +
 			"set poll.time_zone" + orFix}, true
 	case s.timing.has(mayBeBackdated | isInRangeInOtherZone):
-		// Either flag is enough. The server's zone was not assumed for a row that is in range in another zone, or the case
-		// above would apply, so this text does not advise poll.time_zone.
+		// If the row is in range in another zone, the server's zone was not assumed, or the case above would apply. So this
+		// text does not advise poll.time_zone.
 		return statusResult{Unknown, itIs +
 			", and may have been written within the range if its time column holds an event " +
 			"time or uses another time zone; select it with an earlier --since" + orFix}, true
@@ -136,6 +148,7 @@ func (j *joiner) decideAndReport(e *entry, status Status, detail string) error {
 func (j *joiner) reportRow(e *entry, status Status, detail string) error {
 	// Remember the row if the caller will mark or delete the rows that Kafka has. That includes rows that are not counted.
 	j.collectForCleanup(e, status)
+	// OnlyUnmarked asks only for the pending rows, so the report omits all others.
 	if j.request.OnlyUnmarked && !j.isPending(e, status) {
 		return nil
 	}
@@ -152,6 +165,7 @@ func (j *joiner) reportRow(e *entry, status Status, detail string) error {
 	if len(e.packedAlternatives) > 0 && status.needsRepair() {
 		j.switchToRepairRecord(e)
 	}
+	// A comparison with Debezium's records only checks that the relay would publish the same, so it offers no repair.
 	if e.isRepairable() && !j.request.Debezium {
 		j.report.Repairable++
 	}
@@ -162,15 +176,18 @@ func (j *joiner) reportRow(e *entry, status Status, detail string) error {
 	return j.report.findings.add(j.ctx, uint64(e.seq), 0, e)
 }
 
-// isPending reports whether a row is unmarked and still needs attention. That excludes a row that was discarded on
-// purpose, and a row that the existing publisher seems to have published.
+// isPending reports whether a row is unmarked and still needs attention. Two kinds of unmarked row need none:
+//   - A row that was discarded on purpose, if the sweeper handles its table (isDiscardedLeftover).
+//   - A row that the existing publisher seems to have published, judging by a column such as state = 'SENT'
+//     (trustsSentColumn). That column is not trusted if the relay had to publish the row and the row is certainly
+//     missing.
 func (j *joiner) isPending(e *entry, status Status) bool {
 	return e.state.has(isUnmarked) && !j.isDiscardedLeftover(e, status) && !j.trustsSentColumn(e, status)
 }
 
-// isRepairable reports whether a repair may publish the row: it is missing or different, its record can be built, and
-// its topic and key are certain (no routeMayDiffer). has(a|b) means a or b. mustNotBeRepaired is set if the record
-// could not be rebuilt exactly, or could overwrite a newer value in a compacted topic.
+// isRepairable reports whether a repair may publish the row: it is missing or different, its record can be built (no
+// isPoison), and its topic and key are certain (no routeMayDiffer). mustNotBeRepaired is set if the record could not be
+// rebuilt exactly, or could overwrite a newer value in a compacted topic.
 func (e *entry) isRepairable() bool {
 	return e.status.needsRepair() && !e.routing.has(isPoison|mustNotBeRepaired) && !e.inexact.has(routeMayDiffer)
 }

@@ -25,18 +25,26 @@ import (
 //   - After it has read the rows, loadCheckpoint gets the relay's position. addInFlight later reads the binlog from
 //     that position, and the rows that it finds there count as in flight.
 //
-// If the relay's progress cannot be determined, caveats.whyProgressUnknown is set, and rows without a record are
-// reported as unknown instead of missing.
+// The running relay may use another source.mode than this command. The checkpoint's Polling is the relay's mode, and
+// r.Rows.Binlog is nil if the command is configured for poll mode. That makes four cases:
+//   - Both use the binlog. The rows after the checkpoint are in flight.
+//   - Both poll. There is no position, and the unmarked rows are in flight.
+//   - Only the relay polls. assumePolling sets r.pollingCheckpoint, which takes the place of the relay's position.
+//   - Only the command polls. The relay's progress is unknown.
 //
-// r.Rows reads the tables and the binlog, and Rows.Binlog is nil if this command is configured for poll mode. The
-// "selected" rows are those that the request asks for, and r.store has them. r.caveats collects the qualifications of
-// the report: addNote only informs the operator, whereas markIncomplete makes verify exit with code 6.
+// If the progress is unknown, caveats.whyProgressUnknown is set, and rows without a record are reported as unknown
+// instead of missing. r.caveats also collects the other qualifications of the report: addNote only informs the
+// operator, whereas markIncomplete makes verify exit with code 6.
+//
+// r.Rows reads the tables and the binlog. The "selected" rows are those that the request asks for, and r.store has
+// them. r.builder builds their expected records.
 
 // replicaCatchUpTimeout is how long a comparison that reads from a replica waits for it to reach the checkpoint.
 const replicaCatchUpTimeout = 10 * time.Second
 
 // loadRelayState reads from the checkpoint the rule history, the open possible losses that overlap the selection, and
-// whether the relay polls. An unreadable checkpoint is not an error here: it is stored in lossesErr and reported later.
+// whether the relay polls. A missing or unreadable checkpoint is not an error here. The error of an unreadable one is
+// stored in lossesErr, and later marks the report as incomplete, unless the request is only for the rows in the tables.
 func (r *run) loadRelayState(ctx context.Context) error {
 	c, err := r.Checkpoint(ctx)
 	if err != nil {
@@ -64,7 +72,7 @@ func (r *run) loadRelayState(ctx context.Context) error {
 		r.losses = append(r.losses, *q.Loss)
 	}
 
-	// The running relay may use another source.mode than this command does. c.Polling is the relay's mode.
+	// Handle the two cases in which the modes differ. A relay that polls has no position for a replica to reach.
 	switch {
 	case c.Polling && r.Rows.Binlog != nil:
 		return r.assumePolling(ctx)
@@ -114,10 +122,11 @@ func (r *run) assumePolling(ctx context.Context) error {
 }
 
 // loadCheckpoint returns the checkpoint after which rows are in flight. It returns nil if the comparison needs no
-// checkpoint, or if the checkpoint cannot be read, in which case it adds a warning to the report.
+// checkpoint. It also returns nil if the checkpoint is missing or unusable, and the relay's progress is then unknown.
 func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
-	// The checkpoint is not needed in poll mode, which has no position, or for Debezium's records. Without rows, it is
-	// still needed if the binlog is read and this is not a trace (request.ID), because addInFlight also warns about halts.
+	// The checkpoint is not needed if the command polls, or if the records in Kafka are Debezium's and not the relay's.
+	// Without selected rows, it is still needed if the binlog is read, because addInFlight also warns about halts. That
+	// exception does not apply to a trace of one row (request.ID).
 	nothingToCheck := r.store.rowCount == 0 && (!r.readsBinlog() || r.request.ID != "")
 	if r.Rows.Binlog == nil || r.request.Debezium || nothingToCheck {
 		return nil
@@ -173,6 +182,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		return err
 	}
 
+	// The reader calls OnUnreadable for rows that the relay cannot read either. relayHalts, which warnIfRelayHalts sets
+	// too, limits the report to the first such warning.
 	r.Rows.OnUnreadable = func(l loss.Loss) {
 		if !r.caveats.relayHalts {
 			r.caveats.relayHalts = true
@@ -182,7 +193,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	}
 	defer func() { r.Rows.OnUnreadable = nil }()
 
-	// buildExpected fills d for each INSERT: d.rec is the expected record, and d.routing is the outcome of the rules.
+	// buildExpected fills want for each INSERT: want.rec is the expected record, and want.routing is the outcome of the
+	// rules. A poison row is not an error. It has the flag isPoison, and as much of its record as could be built.
 	var d expectedSet
 	oldest := scanned.UnixMicro() // the time of the oldest row in flight
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
@@ -196,7 +208,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			return err
 		}
 
-		// If the row was corrected after this INSERT, only its id shows that it is in flight.
+		// If the row was corrected after this INSERT, only its id shows that it is in flight. Otherwise it would look
+		// missing, and a repair would publish it ahead of the earlier rows of its key.
 		r.poisonRows.rememberIDInFlight(row)
 		if d.routing.has(matchesNoRule) {
 			return nil
@@ -217,7 +230,8 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			return nil
 		}
 
-		// Add the INSERT like a record that is yet to come, which is identified by its position.
+		// Add the INSERT like a record that is yet to come. origin tells apart entries with the same content. For a row it is
+		// the hash of the table and id, but for a record it is the hash of the position header.
 		d.kind = kindInFlight
 		d.origin = d.positionHash
 		d.id = nil
@@ -227,6 +241,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	if lag := scanned.Sub(time.UnixMicro(oldest)); lag > time.Minute {
 		r.caveats.addNote(`the relay's checkpoint is at least %s behind; see "outbox-relay status"`, quote.Span(lag))
 	}
+	// The relay would halt where this reader has halted. The later rows were not read, so any of them may be in flight.
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok {
 		r.caveats.whyProgressUnknown = "the relay halts before it can read further (" + string(halt.Reason) + ")"
 		err = nil

@@ -21,7 +21,9 @@ import (
 // publishes each corrected row in place of its INSERT. Finally, fix verifies how far the relay has got.
 //
 // This works for rows that are rejected by a rule, a schema or a size limit. poisonRun (poison.go) is the state of the
-// work on the halts. It calls publishWithPermit first at each halt, and handles the row individually if that fails.
+// work on the halts. publishWithPermit has two callers:
+//   - publishHaltByHalt (poison.go) calls it first at each halt, and handles the row individually if no permit is sent.
+//   - giveUpAll calls it once, for --give-up --all (c.All).
 //
 // Each counted row has one of four states:
 //   - Corrected: the table's version can be published.
@@ -29,12 +31,15 @@ import (
 //   - StillPoison: the table's version cannot be published either.
 //   - Gone: the row was deleted.
 //
-// Rows.Lost returns the rows in the last two states. A permit discards such rows, so it lists them only with --all
-// (c.All).
+// Rows.Lost returns the rows in the last two states. A permit discards such rows, so it lists them only with --all. A
+// row's Insert identifies its INSERT in the binlog, and is the key of the maps in this file.
 //
 // A row is "waiting" if the relay has not moved past it. The first waiting row is normally the halt's row. However,
 // several partitions can each stop at an oversized row, and the halt need not report the earliest. If the halt's row is
 // oversized, FirstWaitingIndex therefore returns the first oversized row of the count.
+//
+// c.status is the relay's status as last fetched. refreshStatus pauses briefly and fetches it again, and the await
+// methods update it too. staysOpen returns an openError, which ends the work and leaves the problem open.
 
 const (
 	// maxComparedIDs limits the number of ids in the SQL statement of one comparison.
@@ -54,7 +59,8 @@ type permitState struct {
 
 	// published has the corrected rows that the relay has published during this run, so that none is counted twice.
 	published map[poisonrows.Insert]bool
-	// deliveredRows has the permits' rows that are in Kafka, and discardedRows has those that the relay has discarded.
+	// deliveredRows has the rows in published, and also the permits' AlreadyPublished rows. discardedRows has the rows
+	// that the relay has discarded.
 	deliveredRows, discardedRows poisonrows.Rows
 }
 
@@ -106,7 +112,10 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 		return false, err
 	}
 
-	// Confirm. ahead has the permit's rows that the relay has yet to handle.
+	// Confirm. ahead has the permit's rows from first on. It is never empty, because the check above ensures that it
+	// includes the halt's row. The permit also lists the corrected rows before first, which the relay reads again if a
+	// stall has kept its checkpoint back. correctionsConfirmed means that the operator has agreed at an earlier halt to
+	// publish all later corrected rows.
 	permit, ahead := c.count.BuildPermit(first, c.All)
 	if !c.correctionsConfirmed {
 		plan := describePermitPlan(ahead, c.count.Rows[first+len(ahead):]) + c.stallDuplicatesWarning()
@@ -133,7 +142,7 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 
 // firstOversizedRow applies to a halt at a row that is too large. It returns the first waiting row, up to the halt's
 // row, that is uncorrected or deleted and therefore prevents a permit. It returns nil if there is no such row, or if
-// the halt has another cause.
+// the halt has another cause. It also returns nil after a permit was sent, because that clears the count.
 func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *poisonrows.Row {
 	if c.count == nil {
 		return nil
@@ -166,8 +175,9 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 		switch f, compared := found[rows[i].Insert]; {
 		case f.NoTopic:
 			return missingTopicError(&rows[i], &f, c.currentHalt().Steps)
-		// ResumesPermit means that an earlier permit covered transactions after the checkpoint, so the record may be from
-		// that permit.
+		// isRepaired accepts a record from fix, replay, verify --repair or a permit. It rejects a record that the relay
+		// published normally, which may belong to a newer row with the same id. ResumesPermit means that an earlier permit
+		// covered transactions after the checkpoint, so the record may be from that permit.
 		case compared && isRepaired(&f) && !c.count.ResumesPermit:
 			rows[i].State = poisonrows.AlreadyPublished
 		}
@@ -177,7 +187,8 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 
 // verifyPermit waits until the relay has handled the rows of a permit, or has stopped. It then verifies and marks the
 // corrected rows, and records which rows were published and which were discarded. from is the halt at which the permit
-// was sent.
+// was sent. rows must be a contiguous part of c.count.Rows, and must not be empty. A nil result does not mean that all
+// rows were handled, because a new halt is not an error.
 func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, rows poisonrows.Rows) error {
 	// Wait until the relay has published the transaction of the permit's last row, or has halted again. After a new halt,
 	// also wait for the records that are still in flight. stopped is the error of a wait that failed or timed out. It is
@@ -227,6 +238,7 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	c.result.Published += int64(len(published))
 	c.addDiscarded(int64(len(rows[:processed].Lost())))
 	c.deliveredRows = slices.Concat(c.deliveredRows, published, rows.In(poisonrows.AlreadyPublished))
+	// cleanupRows limits the leftover rows that fix may delete at the end of its run.
 	c.cleanupRows = outboxread.NewIDSelection(c.deliveredRows.ByTable()...)
 
 	// An openError in stopped means that a wait has timed out. If every corrected row has arrived nevertheless, the wait
@@ -252,7 +264,8 @@ func (c *poisonRun) permitWasUnused(from *relay.HaltStatus, rows poisonrows.Rows
 
 // awaitOtherPartitions waits briefly for the checkpoint to include a transaction, if the relay has halted because Kafka
 // rejected a row. The relay reports such a halt while earlier rows are still in flight to other partitions. The wait is
-// limited, because the checkpoint will never include the transaction if the rejected row is part of it.
+// limited, because the checkpoint will never include the transaction if the rejected row is part of it. An error only
+// ends the wait: verifyPermit fetches the status again, and counts only the rows that are known to be handled.
 func (c *poisonRun) awaitOtherPartitions(ctx context.Context, transaction string) {
 	id, _ := gtid.Parse(transaction)
 	for deadline := time.Now().Add(c.checkpointDelay()); time.Now().Before(deadline); {
