@@ -29,7 +29,11 @@ import (
 // The functions decide by these inputs:
 //   - r.gtids.seen is the position.
 //   - r.gtids.location holds the sample, as a GTID (Last) and a commit time (Micros). It also holds the server's UUID,
-//     the file and the offset (Position) at which the Reader stopped.
+//     the file and the offset (Position) at which the Reader stopped. hasSample is true if the commit time is known and
+//     the position contains Last.
+//   - r.servers.Timed stands in for the sample when there is none, as after a first start. It holds a position, a time
+//     at which a server had executed that position, and the binlog file that the server was then writing. It may be
+//     nil, and isFor is then false. Only this goroutine changes Timed, so only a change needs r.servers.mu.
 //   - s is the server to which c has just connected. s.Purged is its gtid_purged, and s.generates reports whether the
 //     server itself assigns the GTIDs of a UUID.
 
@@ -37,8 +41,6 @@ import (
 // is called only if the GTIDs show neither a gap nor a divergence. If a query fails, the reset goes undetected; that is
 // not an error.
 func (r *Reader) detectBinlogReset(ctx context.Context, c *Conn, s *Server, report *servercheck.Report) *loss.Loss {
-	// timed is recorded when a position has no sample, as after a first start. It holds the time on the server's clock,
-	// and the binlog file that the server was writing at that time.
 	location, timed := r.gtids.location, r.servers.Timed
 	var wasReset bool
 	switch {
@@ -107,6 +109,7 @@ func (c *Conn) isInsideTransaction(ctx context.Context, s *Server, name string, 
 	if offset <= wire.FileStart || offset > math.MaxUint32 {
 		return false
 	}
+	// between is also false for an offset in the middle of an event. An error means that the answer is unknown.
 	between, _, err := c.inspectOffset(ctx, s, name, offset)
 	return err == nil && !between
 }
@@ -138,7 +141,8 @@ func (r *Reader) fileStartsWithUnreadGTID(ctx context.Context, c *Conn) bool {
 // It returns false if the server seems to be a replica that was promoted before those transactions reached it. Such a
 // server still has its whole binlog. It returns true if the server seems to have been reset or restored. Such a server
 // may also have lost transactions that the Reader never read, so the caller, findDivergence, adds a possible loss to
-// the divergence.
+// the divergence. If the check of the server's own transactions fails, the result is true as well. In contrast,
+// detectBinlogReset reports nothing when it is in doubt.
 func (r *Reader) seemsResetOrRestored(ctx context.Context, c *Conn, s *Server, read, missing *gtid.Set) bool {
 	// The Reader was last reading from this very server, so the server once had the transactions.
 	if location := r.gtids.location; location.Server == s.UUID && location.File != "" {
@@ -158,11 +162,12 @@ func (r *Reader) seemsResetOrRestored(ctx context.Context, c *Conn, s *Server, r
 // ownTransactionsAreIntact reports whether the transactions in read that s generated are still the original ones, as
 // when a former primary becomes the primary again. It returns true if read has none, and false if it cannot check them.
 //
-// It fetches the commit time of the newest such transaction for each combination of UUID and tag. An original
-// transaction committed before the sample, or is the sample. A transaction that reuses the GTID committed after the
-// sample.
+// It fetches the commit time of the newest such transaction for each combination of UUID and tag. The sample is the
+// last transaction that was read, so an original transaction committed before the sample, or is the sample. A
+// transaction that reuses the GTID committed after the sample.
 func (r *Reader) ownTransactionsAreIntact(ctx context.Context, c *Conn, s *Server, read *gtid.Set) bool {
 	sample := r.gtids.location
+	// newestOwnRanges examines the intersection of two sets, so passing read twice examines all of read.
 	for _, gtids := range s.newestOwnRanges(read, read) {
 		last := gtid.GTID{UUID: gtids.UUID, Tag: gtids.Tag, Number: gtids.Last}
 		// The comparison needs both commit times: that of the sample, and that of last in the server's binlog.

@@ -9,10 +9,18 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// This file defines how the states of dead letters are stored. A consumer group offers only one committed offset and
-// about 4 KB of metadata for each partition. So the offset says how far the dead letters are redriven, and JSON in the
-// metadata lists the exceptions. A dead letter is "complete" if it contains its whole record. Otherwise it is
-// "unpublishable", and the offset does not affect its state, because it cannot be redriven.
+// This file defines how the states of dead letters are stored. A dead letter is pending until it is resolved in one of
+// three ways. It is redriven if Kafka has acknowledged its record in the original topic, repaired if its row has
+// reached Kafka in another way, and discarded if an operator has decided not to publish it. In the names of the stored
+// fields, "Published" means redriven.
+//
+// A consumer group offers only one committed offset and about 4 KB of metadata for each partition. So the offset says
+// how far the dead letters are redriven, and JSON in the metadata lists the exceptions. A dead letter is "complete" if
+// it contains its whole record. Otherwise it is "unpublishable", and the offset does not affect its state, because it
+// cannot be redriven.
+//
+// The committed offset has a second use. With park_keys, a pending dead letter of either kind parks its key, and the
+// relay reads only the committed offset to learn when to release the key.
 //
 // For example, a partition has complete dead letters at the offsets 0 to 4. With the committed offset 3 and the
 // metadata {"discarded":[1,4]}, 0 and 2 are redriven, 1 and 4 are discarded, and 3 is pending. stateOf decodes the
@@ -42,7 +50,8 @@ type partitionState struct {
 	// DiscardedOffsets lists the other discarded dead letters, in ascending order.
 	DiscardedOffsets []int64 `json:"discarded,omitempty"`
 	// Overflow has further discarded dead letters as compact ranges, when listing them all in DiscardedOffsets would take
-	// too much space. Its key is the reason for the dead letter.
+	// too much space. Its key is the reason for the dead letter. A range applies only to the dead letters with that
+	// reason, so other messages between them do not split the range.
 	Overflow map[string]offsetSet `json:"discarded_runs,omitempty"`
 	// Repaired says which of the dead letters that the three fields above mark as discarded are in fact repaired. Storing
 	// them as discarded keeps older releases from redriving them.
@@ -101,7 +110,8 @@ func summaryOf(e *Entry) entrySummary {
 	}
 }
 
-// stateOf returns the stored state of a dead letter.
+// stateOf returns the stored state of a dead letter. The discards are tested first, because the committed offset also
+// moves past discarded dead letters.
 func (p *partitionState) stateOf(entry entrySummary) State {
 	_, listed := slices.BinarySearch(p.DiscardedOffsets, entry.offset)
 	discardedInBulk := !entry.complete && entry.offset < p.UnpublishableBefore
@@ -140,12 +150,13 @@ func (p *partitionState) withResolved(
 		offset: end, PublishedAhead: map[string]int64{}, Overflow: map[string]offsetSet{},
 		PublishedChecksum: p.PublishedChecksum,
 	}
-	// UnpublishableBefore can advance only until the first unpublishable dead letter that is pending.
+	// Here discardedInBulk describes all the entries so far: no unpublishable one is pending, so UnpublishableBefore can
+	// still advance.
 	discardedInBulk := true
 
 	for _, entry := range entries {
-		// A dead letter that is not in resolved keeps its stored state. next.offset starts at the end of the partition, so
-		// beforeOffset is true until a pending dead letter has stopped the offset.
+		// Pending is the zero State, so a dead letter that is not in resolved keeps its stored state. next.offset starts at
+		// the end of the partition, so beforeOffset is true until a pending dead letter has stopped the offset.
 		state := cmp.Or(resolved[entry.offset], p.stateOf(entry))
 		beforeOffset := entry.offset < next.offset
 		overflows := false
@@ -180,8 +191,8 @@ func (p *partitionState) withResolved(
 			next.DiscardedChecksum.add(entry.offset, entry.digest)
 			next.Repaired = next.Repaired.add(entry.offset, state == Repaired)
 		}
-		// This checksum is carried over and only extended, so that it covers just the records that Kafka has acknowledged,
-		// and not every dead letter that the offset has moved past.
+		// DiscardedChecksum is rebuilt from entries, but PublishedChecksum is carried over and only extended. It must cover
+		// just the records that Kafka has acknowledged, and not every dead letter that the offset has moved past.
 		if resolved[entry.offset] == Redriven {
 			next.PublishedChecksum.add(entry.offset, entry.digest)
 		}

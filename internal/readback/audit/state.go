@@ -14,13 +14,20 @@ import (
 // checked. This file defines its progress (state) and the JSON form that the relay stores as Checkpoint.Audit
 // (storedState). Auditor.State calls encodeState, and New calls decodeState.
 //
-// The audit works in passes, each of which compares the rows that are new since the previous pass with Kafka. Two lists
-// carry over between passes. The id gaps are ranges of ids that a later pass must read again. The skipped rows are
-// those that the relay left out on purpose, and that must not count as missing.
+// The audit works in passes, each of which compares the rows that are new since the previous pass with Kafka. In binlog
+// mode (state.Position != nil), a pass reads the INSERTs in the binlog as well as the tables. In poll mode
+// (state.Position == nil), a pass reads only the tables. Before the first pass, the audit's "first start" finds the
+// ends of the tables.
+//
+// Two lists carry over between passes:
+//   - The id gaps (cursor.idGaps) are ranges of ids that a later pass must read again. An id gap with hasRow contains
+//     an uncommitted or pending row. The other id gaps were found empty, and are never stored.
+//   - The skipped rows are those that the relay left out on purpose, and that must not count as missing.
 //
 // A checkpoint has limited room, so it may omit part of either list. It then records that something was omitted, and
 // after a restart the affected rows are reported as unknown, meaning that they could not be checked. The exception is
-// the id gaps of a polled table, for which one wider range (the cursor's Overflow) is read again.
+// the id gaps in poll mode, for which one wider range (cursor.Overflow) is read again. The similar name
+// skippedRows.overflowedAt is unrelated to that range, and marks the list of skipped rows as incomplete.
 //
 // The JSON keys cannot change, so some differ from the names of their fields.
 
@@ -56,8 +63,9 @@ type state struct {
 	CatchUp *gtid.Set `json:"catch_up,omitempty"`
 	// UncoveredTables lists the polled tables that exist but that the audit cannot cover, so they have no cursor.
 	UncoveredTables []string `json:"unwalked,omitempty"`
-	// Rules has the fingerprints of the rules under which the unaudited rows were published, by table or pattern. A part
-	// of a fingerprint is empty if that part has changed since the last pass.
+	// Rules has the fingerprints of the rules under which the unaudited rows were published, by table or pattern. A
+	// Fingerprint has three parts, which are hashes of the routing, of all settings, and of the rules' conditions. A part
+	// is empty if its settings have changed since the last pass.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
 	// Targets, BinlogReplacedAt and Dismissed are set only for encoding and decoding. While the audit runs, the Auditor
 	// keeps them in fields of its own.
@@ -99,6 +107,8 @@ func (u unknownRows) unlessExpired(now time.Time) unknownRows {
 	return u
 }
 
+// add counts more rows, which were written after from and could not be checked for the reason why. An expired count
+// starts again.
 func (u *unknownRows) add(rows int64, why string, from, now time.Time) {
 	*u = u.unlessExpired(now)
 	if u.Rows == 0 {
@@ -125,12 +135,13 @@ type storedState struct {
 	SkipsIncomplete bool   `json:"skips_are_cut,omitempty"`
 }
 
-// encodeState returns the value of Checkpoint.Audit for a state and its skipped rows.
+// encodeState returns the value of Checkpoint.Audit for a state and its skipped rows. It modifies neither: the map of
+// cursors is cloned, and withOverflow returns a copy of its cursor.
 func encodeState(s state, skips *skippedRows) json.RawMessage {
 	out := storedState{state: s, IDGaps: map[string]string{}, SkipsIncomplete: !skips.overflowedAt.IsZero()}
 	out.Cursors = maps.Clone(s.Cursors)
 
-	// Store the id gaps that contain a row, as far as they fit. Empty id gaps are not stored.
+	// Store the id gaps that contain a row, as far as they fit. All tables share the room.
 	room := maxStoredIDGaps
 	for _, table := range slices.Sorted(maps.Keys(s.Cursors)) {
 		withRows := slices.DeleteFunc(slices.Clone(s.Cursors[table].idGaps), func(gap idRange) bool { return !gap.hasRow })
@@ -160,7 +171,8 @@ func encodeState(s state, skips *skippedRows) json.RawMessage {
 }
 
 // decodeState parses a value of Checkpoint.Audit, which may be empty. rules are the fingerprints of the current rules.
-// If the value is damaged, the audit starts afresh and reports the earlier rows as unknown.
+// If the value is damaged, the audit starts afresh and reports the earlier rows as unknown. Their number is lost too,
+// so they count as one row.
 func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Time) (state, skippedRows) {
 	var in storedState
 	var skips skippedRows
@@ -191,10 +203,13 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 		skips.add(position, now)
 	}
 
+	// commonRules empties the parts of the stored fingerprints that differ from the current rules. It neither adds nor
+	// removes a table, so the keys of in.Rules are still the tables that were watched at the last pass.
+	//
 	// A change in the set of watched tables invalidates two things. A skipped row is identified by its number among the
-	// watched rows of its transaction, so the stored numbers may now mean other rows. And a pass assumes that all current
-	// tables were already watched at its target, so the stored targets are dropped. A target that is dated in the future
-	// is dropped in any case.
+	// watched rows of its transaction, so the stored numbers may now mean other rows, and the list counts as incomplete.
+	// And a pass assumes that all current tables were already watched at its target, so the stored targets are dropped. A
+	// target that is dated in the future is dropped in any case.
 	in.Rules = commonRules(in.Rules, rules)
 	tablesChanged := !slices.Equal(slices.Sorted(maps.Keys(in.Rules)), slices.Sorted(maps.Keys(rules)))
 	if in.SkipsIncomplete || tablesChanged && in.Skips != "" {
@@ -255,6 +270,7 @@ func transactionOf(position string) (gtid.GTID, error) {
 	return gtid.Parse(name)
 }
 
+// add records that the relay has skipped the row at position. If the list is full, add marks it as incomplete instead.
 func (skips *skippedRows) add(position string, now time.Time) {
 	switch _, err := transactionOf(position); {
 	// The row is not from the binlog and needs no entry. A skipped polled row is marked as failed in its table, and the
@@ -277,6 +293,7 @@ func (skips *skippedRows) dropAudited(position *gtid.Set, began time.Time) {
 		id, _ := transactionOf(text)
 		return position == nil || position.Contains(id)
 	})
+	// The omitted rows were all skipped before the pass began, so the pass has audited them too.
 	if skips.overflowedAt.Before(began) {
 		skips.overflowedAt = time.Time{}
 	}

@@ -22,14 +22,26 @@ import (
 // The primary expected record is the one that a repair would publish, normally today's. The others are its
 // alternatives. After Kafka has been read, chooseExpectedRecords picks the expected record that the row is compared by.
 //
-// A PeriodSet has one bit for each rule period, so a&b != 0 means that two sets share a period. The result for one row
-// is an expectedSet, called d, which embeds the primary expected record. These are the main fields of an expected
-// record:
-//   - periods are the periods whose rules yield this record. The set is empty if the record could not be built.
-//   - skipPolicyPeriods are those of periods in which the rule's poison policy was skip. buildWithRules sets either all
-//     bits or none, so its caller must narrow the set.
+// The builder has these modes, of which the last two can be combined with the others:
+//   - Without a rule history (b.ruleHistory.history == nil), today's rules apply to all rows. Today's rules are those
+//     of the configuration file: b.Rules describes them, and b.Rows builds their records.
+//   - In the audit (b.window != nil), the rows are those that are new since the audit's previous pass.
+//   - In poll mode (b.isPolling()), a row's mark, and not a position, shows whether the relay has published the row.
+//
+// The result for one row is an expectedSet, called d, which embeds the primary expected record. A single expected
+// record is called f. A PeriodSet has one bit for each rule period, so a&b != 0 means that two sets share a period.
+// These are the main fields of an expected record:
+//   - periods are the periods whose rules yield this record. The set is empty if the record could not be built. In
+//     contrast, expectedPeriods describes the row, and has the periods in which the relay may have read it.
+//   - skipPolicyPeriods are those of periods in which the rule's poison policy was skip.
 //   - routing has flags for what the rules did with the row, such as matchesNoRule or isPoison.
+//   - inexact has flags for the parts in which the published record may differ from this one.
 //   - history has flags for what the rule history says about the row, such as wasSkippedByOperator.
+//
+// buildWithRules (expected_build.go) builds one expected record. A row that is poison or matches no rule is not an
+// error, and only gets a routing flag. An error means that the rules could not be applied, as when a column or a schema
+// is missing, and the expected record is then unusable. On success, periods is empty and skipPolicyPeriods has either
+// all bits or none, so the caller must set the former and narrow the latter.
 
 // RuleSet builds records under the rules of one rule period.
 type RuleSet struct {
@@ -47,7 +59,8 @@ type RuleSet struct {
 // may not have run yet.
 const configuredPeriod rulehistory.PeriodSet = 1 << 63
 
-// rulesVersion is one version of a table's rules, with the set of periods in which it applied.
+// rulesVersion is one version of a table's rules, with the set of periods in which it applied. RuleSet is empty in
+// today's version, whose records b.Rows builds.
 type rulesVersion struct {
 	RuleSet
 
@@ -138,7 +151,7 @@ func (b *recordBuilder) warnIfRulesChanged(now *rulehistory.History) {
 	}
 }
 
-// tableHistoryOf returns the rule history of a row's table.
+// tableHistoryOf returns the rule history of a row's table. The builder must have a rule history.
 func (b *recordBuilder) tableHistoryOf(row *outboxread.Row) *tableRuleHistory {
 	p := &b.ruleHistory
 	if row.Table != p.lastLayout {
@@ -152,7 +165,8 @@ func (b *recordBuilder) tableHistoryOf(row *outboxread.Row) *tableRuleHistory {
 }
 
 // versionsOf returns the distinct versions of a table's rules, starting with today's. Periods with equal rules share
-// one version.
+// one version, so a period whose element of ruleSets is nil always joins today's version. A period in which the table
+// had no rules adds no version.
 func (b *recordBuilder) versionsOf(table router.TableName) []*rulesVersion {
 	versions := []*rulesVersion{{rules: b.Rules.Of(table), periods: configuredPeriod}}
 	for i, p := range slices.Backward(b.ruleHistory.history.Periods) {
@@ -204,20 +218,22 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 		return err
 	}
 
-	// The location has three main parts:
+	// The location has these parts:
 	//   - ExpectedPeriods are the periods in which the relay may have read the row, and in which the table had rules. If
-	//     there are none, the configured rules are assumed.
+	//     there are none, today's rules are assumed.
 	//   - PossiblePeriods also include the later periods, in which a replay may have published the row.
 	//   - Coverage is Recorded if the history covers the row, and otherwise says why it does not. BeforeStart and
 	//     BeforeSnapshot mean that the row was written while the relay was not publishing its table.
+	//   - CoverageIsCertain means that Coverage rests on a position or an AUTO_INCREMENT value, and not only on a time.
+	//   - MayPredateStart means that the row may have been in its table when the relay began to publish that table.
 	t, at := b.tableHistoryOf(row), b.ruleHistory.toHistoryRow(row)
 	location := t.Locate(&at)
 	if location.ExpectedPeriods == 0 {
 		location.ExpectedPeriods = configuredPeriod
 	}
 
-	// The audit (b.window != nil) ignores an INSERT from before the relay began to publish its table. The rows that the
-	// audit reads from a table are always new, whatever their time column says.
+	// The audit ignores an INSERT from before the relay began to publish its table. The rows that the audit reads from a
+	// table are always new, whatever their time column says.
 	unwatched := location.Coverage == rulehistory.BeforeStart || location.Coverage == rulehistory.BeforeSnapshot
 	if b.window != nil && unwatched {
 		if row.FromBinlog {
@@ -240,7 +256,9 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	}
 
 	built := b.addEarlierRecords(ctx, t, location.PossiblePeriods|location.ExpectedPeriods, row, d)
-	// An operator may have discarded the row with a permit, with a skip of the row, or with a skip of its topic.
+	// An operator may have discarded the row with a permit, with a skip of the row, or with a skip of its topic. A permit
+	// also lets the relay publish the corrected row, so it explains a missing record only while the row is still poison.
+	// wasSkippedByPermit is therefore set in addition to wasSkippedByOperator if only a permit covers the row.
 	permitted := b.wasCoveredByPermit(ctx, t, &at, d, location.ExpectedPeriods)
 	skippedExplicitly := t.Skipped(&at, row.Position, &d.rec) || b.wasSkippedWithTopic(ctx, t, &at, d)
 	skipped := permitted || skippedExplicitly
@@ -317,7 +335,8 @@ func (b *recordBuilder) addEarlierRecords(
 	return built
 }
 
-// findEqual returns the expected record in d that has the same content, timestamp and flags as f, or nil.
+// findEqual returns the expected record in d that has the same content, timestamp and flags as f, or nil. It ignores
+// usesEarlierRules, which addEarlierRecords has not yet set on f.
 func (d *expectedSet) findEqual(f *expectedRecord) *expectedRecord {
 	same := func(g *expectedRecord) bool {
 		known := g.facts
@@ -337,7 +356,9 @@ func (d *expectedSet) findEqual(f *expectedRecord) *expectedRecord {
 }
 
 // buildEarlier fills f with the row's expected record under the earlier rules v, and reports whether that succeeded. If
-// a column or a schema that those rules need no longer exists, it builds as much of the record as it can.
+// a column or a schema that those rules need no longer exists, it builds as much of the record as it can, by trying
+// Whole, Values and Routing in that order. Setting one of them to nil affects only v, which has its own copy of the
+// RuleSet.
 func (b *recordBuilder) buildEarlier(
 	ctx context.Context, v *rulesVersion, row *outboxread.Row, f *expectedRecord,
 ) bool {

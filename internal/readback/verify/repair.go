@@ -72,7 +72,10 @@ type RowReaders struct {
 }
 
 // RepairFrom is like Repair, but reads the rows with the given readers, and publishes at most perSecond records per
-// second.
+// second. It works in three steps:
+//  1. Collect the rowVersion of each repairable finding in wanted.
+//  2. Read the rows again. eachRowInRepairOrder visits only those whose version is in wanted, oldest first.
+//  3. Publish each visited row, through the guard if its topic is compacted, and mark the rows in batches.
 //
 // When ctx ends, no further row is published, but RepairFrom waits for the records already sent until drainCtx ends.
 // Otherwise it could stop after overwriting a newer value in a compacted topic and before restoring that value.
@@ -113,6 +116,8 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 		return 0, err
 	}
 	defer p.Close()
+	// With SkipsRejected, a record that Kafka rejects causes no error in Publish or Drain. Such a record counts in Sent
+	// but not in Acked, and Rejected returns the first rejection from then on.
 	guard.publisher, p.SkipsRejected = p, true
 
 	// A row may be marked only after Kafka has acknowledged its record. markSent therefore waits for all sent records. If
@@ -129,7 +134,7 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 		return err
 	}
 
-	// eachRowInRepairOrder fills d with the expected record of a row before it calls publish for that row.
+	// eachRowInRepairOrder fills expected with the expected records of a row before it calls publish for that row.
 	var d expectedSet
 	publish := func(row *outboxread.Row) (err error) {
 		if err := limit.Wait(ctx); err != nil {
@@ -182,7 +187,8 @@ type compactedKeyGuard struct {
 		Mark() []byte // returns the value of the replay header in this repair's records
 	}
 	// hasNewRecord has an element for each key to repair, by the hash of its topic and key. The element is true once the
-	// key has received a record since the comparison.
+	// key has received a record since the comparison. This repair's own records count too, so the guard publishes at most
+	// one row of each key.
 	hasNewRecord map[uint64]bool
 	restored     int64 // the number of newer records that the guard has published again
 }
@@ -222,9 +228,13 @@ func (g *compactedKeyGuard) publish(ctx context.Context, rec *router.Record, key
 	return nil
 }
 
-// readTail reads the records that partition n has received since it was last read, and updates hasNewRecord. If this
-// repair has overwritten another producer's latest record for key, readTail returns that record. Otherwise it returns
-// nil.
+// readTail reads the records that partition n has received since it was last read, and updates hasNewRecord. It starts
+// at t.partitions[n].end, where the comparison or the previous call stopped, and advances that offset. Each record is
+// therefore read only once, and must update hasNewRecord for whichever key it has, not only for key.
+//
+// If this repair has overwritten another producer's latest record for key, readTail returns that record. Otherwise it
+// returns nil. A record is this repair's own if its replay header has the value of publisher.Mark, which has nothing to
+// do with marking rows.
 func (g *compactedKeyGuard) readTail(
 	ctx context.Context, t *topic, n int32, key uint64,
 ) (overwritten *router.Record, err error) {

@@ -28,11 +28,18 @@ import (
 // whose INSERT was skipped, and Checkpoint.Filled lists the changed rows, which an UPDATE has modified. A long list
 // stores only its first ids, and counts the other rows in Unlisted.
 //
-// problemRun is the state of the work on one problem. Its field status is the relay's status as of the last call of
-// refreshStatus, which also pauses briefly so that loops can poll with it. status.Halt is nil unless the relay is
-// halted. problem.TopicCanHelp is true if a change to the topic could make the row acceptable, as for a row that is too
-// large. This file takes that to mean that Kafka, and not a rule, has rejected the row. staysOpen returns an error
-// which tells the operator why the problem remains.
+// The flags select one of three modes:
+//   - By default, publishHaltByHalt uses the three methods, and nothing is discarded.
+//   - With --give-up (GiveUp && !All), giveUpRow discards the row of the halt.
+//   - With --give-up --all (All), giveUpAll replaces publishHaltByHalt, and also discards the uncorrected rows.
+//
+// problem.TopicCanHelp is true if a change to the topic could make the row acceptable, as for a row that is too large.
+// This file takes that to mean that Kafka, and not a rule, has rejected the row.
+//
+// A problemRun (pr) is the state of the work on any one problem, and a poisonRun (c) embeds it. The field status is the
+// relay's status as of the last call of refreshStatus, which also pauses briefly so that loops can poll with it.
+// status.Halt is nil unless the relay is halted. staysOpen returns an error which tells the operator why the problem
+// remains.
 
 // earlierRowsTimeout is how long fix waits for Kafka to acknowledge the rows that precede a halt. It also limits other
 // waits for the relay.
@@ -109,9 +116,13 @@ func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 			return nil
 		}
 
-		// First try a permit. If a row is known to be still too large, stop: a retry would fail again, and would only
-		// duplicate the rows in other partitions. That is an error only at the halt at which this run began (start). The
-		// caller reports a later halt as a separate problem.
+		// First try a permit. publishWithPermit reports whether it has sent one, and waits until the relay has moved past the
+		// permit's rows or has halted again. It sends none if the halt's row, or a waiting row before it, is uncorrected or
+		// deleted. firstOversizedRow returns that row if the halt's row is too large, and nil after a permit.
+		//
+		// If there is such a row, stop: a retry would fail again, and would only duplicate the rows in other partitions. That
+		// is an error only at the halt at which this run began (start). The caller reports a later halt as a separate
+		// problem.
 		halt := *c.status.Halt
 		advanced, err := c.publishWithPermit(ctx, &halt)
 		if row := c.firstOversizedRow(&halt); err == nil && row != nil {
@@ -127,8 +138,9 @@ func (c *poisonRun) publishHaltByHalt(ctx context.Context) error {
 			advanced, err = c.publishCorrectedRow(ctx, &halt)
 		}
 
-		// Finally, retry the INSERT. That is pointless at a halt which arose from an earlier iteration, because the relay has
-		// just tried the row. In the first iteration, the row is retried even if the halt has moved to an earlier row while
+		// Finally, retry the INSERT. confirmAndRetry returns an error if the relay halts at the same row again, which ends
+		// the loop. A retry is pointless at a halt which arose from an earlier iteration, because the relay has just tried
+		// the row. In the first iteration, the row is retried even if the halt has moved to an earlier row while
 		// awaitEarlierRows was waiting.
 		if err == nil && !advanced {
 			if halts > 0 && halt.Position != start {
@@ -260,8 +272,8 @@ func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus
 }
 
 // publishCorrectedRow publishes the corrected version of a halt's row from its table, and makes the relay skip the
-// INSERT. It reports whether the relay has moved past the row. It returns false and no error if the row is not
-// corrected, or if that cannot be checked.
+// INSERT. It reports whether the relay has moved past the row, which means nothing if there is an error. It returns
+// false and no error if the row is not corrected, or if that cannot be checked.
 func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
 	r, sent, err := c.findCorrectedRow(ctx, halt)
 	c.compareErr = err
@@ -291,7 +303,8 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 
 		// Kafka has rejected the row, and the operator may have changed the topic as well as the row. A skip applies only if
 		// the INSERT fails again, so the relay would then publish the inserted values after the corrected ones. Retry the
-		// INSERT first to find out.
+		// INSERT first to find out. advanced is false if the relay halts at the same row again. This retry is made at most
+		// once in a run, together with the confirmation.
 		if problem.TopicCanHelp(halt.PoisonReason) {
 			advanced, err := c.retryHalt(ctx, halt)
 			if err == nil && advanced {
@@ -416,6 +429,7 @@ func (c *poisonRun) dismissCorrectedRows(ctx context.Context, before, after *che
 		// ids has the rows of own whose current values fix or another repair has published. After an error, it is empty.
 		ids, _ := c.repairedListedIDs(ctx, &own, c.halted)
 		// Some rows were not found to be repaired. The cleanup may have deleted them since, so check with the binlog too.
+		// wasRepairedAndDeleted is true only if every row of n was repaired, so the rows that own omits can be removed too.
 		if len(ids) < len(n.IDs) && c.wasRepairedAndDeleted(ctx, &n) {
 			ids = slices.Collect(maps.Keys(n.IDs))
 		}

@@ -30,7 +30,11 @@ import (
 //
 // Each Period except the current one ends at a boundary. A Start is the boundary at which the relay began to publish
 // some tables, and History.Move is the one at which it changed to another Kafka cluster. verify does not expect Kafka
-// to have the rows before these two, so a start or a move that is recorded too late can hide missing rows.
+// to have the rows before these two, so a start or a move that is recorded too late can hide missing rows. A move is
+// planned if "checkpoint move" has recorded it (Options.Moved), and unplanned if Recorder.State has noticed it.
+//
+// In poll mode (Options.Polls, Recorder.polls), boundaries have only times, and the history gets no skips. Rewinding,
+// backdating and catch-ups need positions or commit times, so they happen only in binlog mode.
 
 const (
 	// keptChanges is the number of ended periods that are kept. More are kept while the audit still needs them.
@@ -72,6 +76,9 @@ type Options struct {
 
 // Continue returns the RuleHistory for the first save of a new session. c is the checkpoint from which the session
 // continues, and c.Tables must still list the tables of the previous session. If o is nil, Continue returns "".
+//
+// Continue adds a start for the tables that are new, and a period if the rules have changed. It queries MySQL only
+// through the callbacks in o, and never fails.
 func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now time.Time) string {
 	if o == nil {
 		return ""
@@ -90,7 +97,9 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 		}
 	}
 
-	// If the relay has run before but left no readable history, the rules for its earlier rows are unknown.
+	// Decode returns nil if the history is absent or damaged, and otherwise a history with at least one period. If the
+	// relay has run before but left no readable history, the rules for its earlier rows are unknown. RanWithoutHistory
+	// then says that only the history begins at this start, and not the publishing.
 	h := Decode(c.RuleHistory)
 	if h == nil {
 		h = &History{Periods: []Period{{Rules: o.Rules}}}
@@ -126,7 +135,8 @@ func (o *Options) Continue(ctx context.Context, c *checkpoint.Checkpoint, now ti
 	return h.encode()
 }
 
-// Moved returns the RuleHistory of c with a planned move to another Kafka cluster, for "checkpoint move".
+// Moved returns the RuleHistory of c with a planned move to another Kafka cluster, for "checkpoint move". The history
+// keeps only one move, so this replaces any earlier one. o must not be nil.
 func (o *Options) Moved(ctx context.Context, c *checkpoint.Checkpoint, now time.Time) string {
 	h := Decode(c.RuleHistory)
 	if h == nil {
@@ -170,7 +180,7 @@ func (h *History) dropOldPeriods(audited time.Time) {
 	}
 
 	// Keep the starts after the dropped periods, and the very first start. Also keep the first start of each table that
-	// has rules in a remaining period, because that start shows which rows the relay never had to publish.
+	// has rules in a remaining period (LastRules), because that start shows which rows the relay never had to publish.
 	var begun []string // the tables of the starts that are kept so far
 	isFirst := func(table string) bool {
 		name, _ := router.ParseTableName(table) // the name comes from a rule, so it is valid
@@ -187,8 +197,9 @@ func (h *History) dropOldPeriods(audited time.Time) {
 }
 
 // addSkips copies the skips of c into the history. The checkpoint removes a skip as soon as its position is past the
-// skipped rows, but verify needs the skip later to explain why the rows are not in Kafka. Skips that send their rows to
-// the dead-letter topic discard nothing, and are not copied.
+// skipped rows, but verify needs the skip later to explain why the rows are not in Kafka. Until then, each new session
+// sees the skip again, so a skip that the history already covers is not copied twice. Skips that send their rows to the
+// dead-letter topic discard nothing, and are not copied.
 func (h *History) addSkips(c *checkpoint.Checkpoint, now int64) {
 	for _, s := range c.Skips {
 		same := func(old Skip) bool { return old.Position == s.Position }
@@ -283,7 +294,8 @@ func (r *Recorder) Note(s binlog.SchemaChange, watched []string, resume *gtid.Se
 }
 
 // Foresee records renames of columns that Options.Unread has found ahead of the relay's position. A rule that already
-// uses the new name of a column can then be applied to the rows before the rename. Safe for concurrent use.
+// uses the new name of a column can then be applied to the rows before the rename. r must not be nil. Safe for
+// concurrent use.
 func (r *Recorder) Foresee(columns []ColumnRename) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -316,7 +328,8 @@ func (r *Recorder) storeRenames(position *gtid.Set) (changed bool) {
 	return changed
 }
 
-// State returns the RuleHistory for c, the checkpoint that is about to be saved. Calls must not overlap.
+// State returns the RuleHistory for c, the checkpoint that is about to be saved. It records an unplanned move, corrects
+// the boundaries, and adds the renames since the previous call. Calls must not overlap.
 func (r *Recorder) State(c *checkpoint.Checkpoint) string {
 	if r == nil {
 		return ""
@@ -369,8 +382,9 @@ func (h *History) rewind(position *gtid.Set) (changed bool) {
 // backdateStarts moves the times of the starts back to a commit that the relay has published, given in milliseconds.
 //
 // A start first gets the time at which its session began, but the session's position can be much older. If a relay
-// starts on Friday from Monday's position, the rows since Monday must count as after the start. A planned move keeps
-// its time, because "checkpoint move" has checked the rows up to that time.
+// starts on Friday from Monday's position, the rows since Monday must count as after the start. allStarts includes the
+// move, so an unplanned move is backdated too. A planned move keeps its time, because "checkpoint move" has checked the
+// rows up to that time.
 func (h *History) backdateStarts(commit int64) (changed bool) {
 	for _, s := range h.allStarts() {
 		// commit is 0 if the session has not published anything yet.
