@@ -2,22 +2,27 @@ package deadletter
 
 import "outbox-relay/router"
 
-// This file decides, for one pending dead letter at a time, whether it may be published yet. If a dead letter stays
-// pending and a later one with the same key were published, consumers would get the key's events out of order.
-// publishOrder therefore remembers the dead letters that have stayed pending, and blocks the later ones that depend on
-// them. For example, if Kafka refuses offset 3 with key A, then under park_keys offset 4 with key A is not sent.
+// This file decides, for one pending dead letter at a time, whether it may be published yet. RedriveRun
+// (redrive_run.go) calls process for each pending dead letter, in offset order, on behalf of one of two commands:
+//   - A plain redrive can send only the dead letter's own record. Its RepairOptions are zero.
+//   - fix can also supply Corrected, which is the record of the row as the row is in its table now. It can also ask to
+//     send nothing (Delivered, Postponed), or to discard a dead letter that cannot be published (GiveUp).
 //
-// RedriveRun (redrive_run.go) calls process for each pending dead letter, in offset order. Publishing the dead letter's
-// own record makes it Redriven, and publishing its row from the table instead makes it Repaired. process decides by
-// these properties of a dead letter:
+// A dead letter leaves the state Pending as Redriven (its own record was published), Repaired (the row has reached
+// Kafka in another way) or Discarded. One that stays pending blocks later dead letters, for two separate reasons:
+//   - By key, so that consumers get a key's events in order. For example, if Kafka refuses offset 3 with key A, then
+//     offset 4 with key A is not sent. This applies only under park_keys, the poison policy that keeps a key's rows in
+//     order. Without that policy, the relay has not kept the key's later rows back either.
+//   - By topic, because of the way in which progress is stored. See partitionTopic.
+//
+// The decisions use these properties of a dead letter:
 //   - It is "complete" if it contains its whole record. Its Unpublishable is then nil.
 //   - Its orderKey is its original topic and its key, or zero if either is unknown. "Key" in this file means that pair.
 //   - It is "parked" (IsParked) if its row was valid, and became a dead letter only because park_keys kept the row
-//     behind an earlier dead letter with the same key.
-//   - Corrected is the record of its row as the row is in the table now. Only fix supplies it, and otherwise it is nil.
+//     behind an earlier dead letter with the same key. IsParked tells what happened when the dead letter was written,
+//     whereas publishOrder.parksKeys describes the current rules.
 
-// attempt is a pending dead letter (the Entry), together with the records that may be published for it. RepairOptions
-// has what fix adds: the corrected row's record, and whether to postpone or discard the dead letter.
+// attempt is a pending dead letter (the Entry), together with the records that may be published for it.
 type attempt struct {
 	*Entry
 	RepairOptions
@@ -50,7 +55,9 @@ type publishOrder struct {
 	outOfOrderBudget int
 }
 
-// process publishes a dead letter with send unless the dead letter is blocked, and returns its next state.
+// process publishes a dead letter with send unless the dead letter is blocked, and returns its next state. send returns
+// nil once Kafka has acknowledged the record, and a RefusedError (isRefusal) if no retry can publish the record.
+// process must change nothing but o, because RedriveRun also calls it on a copy of o to predict what a batch will send.
 //
 // failure says why the dead letter could not be published. It is nil after a success, and also if nothing was tried.
 // err is an error that is not specific to the dead letter, such as an outage, and the caller must then stop.
@@ -59,6 +66,7 @@ type publishOrder struct {
 // partitionTopic. A plain redrive leaves offset 4 pending. If fix supplies Corrected for offset 4, that dead letter is
 // published and stored as Repaired, even if its own record was the one that Kafka accepted.
 func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (state State, failure, err error) {
+	// An earlier dead letter of the same row has published the corrected row. The map never contains nil.
 	if o.sentCorrected[a.Corrected] {
 		return Repaired, nil, nil
 	}
@@ -73,8 +81,9 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 	blockedByNewKey := o.parksKeys && a.Corrected != nil &&
 		o.blockedKeys[orderKey{a.Corrected.Topic, string(a.Corrected.OrderingKey())}]
 
-	// In a blocked partitionTopic, a dead letter may go ahead only if fix has supplied its row's record from the table,
-	// its key is not blocked, and there is space left to store its state.
+	// outOfOrder means that resolving this dead letter would overtake a pending one of its partitionTopic. It may then be
+	// sent only if fix has supplied Corrected, its key is not blocked (with or without park_keys), and there is space left
+	// to store its state.
 	outOfOrder := o.blockedTopics[topic] && complete
 	mayGoAhead := a.Corrected != nil && !o.blockedKeys[a.orderKey] && o.outOfOrderBudget > 0
 	blockedByTopic := outOfOrder && !mayGoAhead
@@ -85,6 +94,7 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 		o.sentCorrected[a.Corrected] = true
 	}
 
+	// trySend can resolve even a blocked dead letter, as Delivered or Discarded, so the budget can fall below zero.
 	if outOfOrder && !state.IsPending() {
 		o.outOfOrderBudget--
 	}
@@ -102,10 +112,11 @@ func (o *publishOrder) process(a *attempt, send func(*router.Record) error) (sta
 	return state, failure, err
 }
 
-// trySend sends the attempt's records in order until Kafka accepts one. The results are those of process. With GiveUp,
-// the dead letter is discarded if no record can be published. A blocked dead letter is not tried, so it is discarded
-// only if it has no record to try. Nothing is sent if fix has found the row in Kafka (Delivered), or wants the dead
-// letter to stay pending in this run (Postponed).
+// trySend sends the attempt's records in order until Kafka accepts one. The results are those of process.
+//
+// Nothing is sent if fix has found the row in Kafka (Delivered), if fix wants the dead letter to stay pending in this
+// run (Postponed), or if the dead letter is blocked. With GiveUp, a dead letter is discarded if none of its records can
+// be published. A blocked dead letter may still be publishable, so it is discarded only if it has no record to try.
 func (a *attempt) trySend(blocked bool, send func(*router.Record) error) (_ State, failure, err error) {
 	switch {
 	case a.Delivered:

@@ -25,7 +25,17 @@ import (
 //
 // So the relay computes a CRC-32 of each column's value, in the text form that the server prints, and the statement has
 // the server compute the same checksums. For example: DELETE ... WHERE id IN (7, 8) AND <weighted sum of the columns'
-// CRC32> IN (<sum for row 7>, <sum for row 8>). writer.markOrDelete runs these statements.
+// CRC32> IN (<sum for row 7>, <sum for row 8>). writer.markOrDelete builds one such statement for each of
+// statementGroups, from keyIn and unchangedSQL. A row that no longer matches is left as it is.
+//
+// Two types describe a table, and an ALTER TABLE can make them disagree:
+//   - An event.Table has the columns as they were when the rows were read. The checksums are computed from these.
+//   - A Table has the cleanup policy, and the columns as the server describes them when the statement is built.
+//
+// A batch compares one of two sets of columns:
+//   - All columns that have a textFormat. newBatch returns such a batch.
+//   - Only the record's columns, after limitToRecordColumns. The marker uses this set, both to mark and to delete, for
+//     the rows of a snapshot and for the binlog rows that were published under the current rules.
 
 // A batch is full once it has maxBatchRows rows, or once the total size of its rows reaches maxBatchBytes.
 const (
@@ -33,8 +43,8 @@ const (
 	maxBatchBytes = 1 << 20
 )
 
-// batch lists rows of one table whose outcome has yet to be written. The batches of a snapshot are stored in the
-// checkpoint, which keeps only the exported fields.
+// batch lists rows of one table that have yet to be marked as published, marked as failed, or deleted. The batches of a
+// snapshot are stored in the checkpoint, which keeps only the exported fields.
 type batch struct {
 	Table   binlog.TableName `json:"table"`
 	Key     []string         `json:"key"` // the names of the primary key's columns
@@ -70,7 +80,8 @@ const (
 	checksumUnknown = -2 // the value is not available, so its column is not compared
 )
 
-// newBatch returns an empty batch for rows with the columns of t. If key is nil, the batch uses the primary key of t.
+// newBatch returns an empty batch for rows with the columns of t. key has the names of the primary key's columns, for a
+// caller that has asked the server for them. If key is nil, the batch uses the primary key of t.
 func newBatch(t *event.Table, key []string) *batch {
 	b := &batch{Table: tableNameOf(t), Key: key, source: t}
 	for i := range t.Columns {
@@ -134,9 +145,11 @@ func tableNameOf(t *event.Table) binlog.TableName {
 
 func (b *batch) isFull() bool { return len(b.Rows) >= maxBatchRows || b.bytes >= maxBatchBytes }
 
-// textFormat returns a name for the way in which the server prints a column's values, or "" for a type that is not
-// compared. A checksum stays valid after an ALTER TABLE if this name stays the same. For example, INT and BIGINT are
-// both "integer", but DATETIME(0) and DATETIME(6) differ.
+// textFormat returns a name for the way in which the server prints a column's values. A checksum stays valid after an
+// ALTER TABLE if this name stays the same. For example, INT and BIGINT are both "integer", but DATETIME(0) and
+// DATETIME(6) differ. c.Meta has the parameters of the type, such as its length or precision.
+//
+// The result is "" for a type that is not compared, such as BIT or FLOAT. A change to such a column goes unnoticed.
 func textFormat(c *event.Column) string {
 	switch {
 	case c.Type == event.ColumnBit:
@@ -161,7 +174,8 @@ func textFormat(c *event.Column) string {
 type rowIdentifier struct {
 	printer value.Printer
 	text    []byte // a reused buffer for the text of one value
-	// columns is optional. If it is set, identify saves the work for columns that are not compared (empty Format).
+	// columns is optional, and is the batch.Columns of the rows' batch. If it is set, identify saves the work for columns
+	// that are not compared (empty Format).
 	columns []checksumColumn
 }
 
@@ -228,15 +242,21 @@ func (b *batch) statementGroups() (groups [][]*row) {
 	return groups
 }
 
-// unchangedSQL returns the SQL condition that a row of t still has the values of one of the group's rows. It compares a
-// weighted sum of the columns' checksums, because the server handles integers much faster than text. A column is left
-// out if it was added, or its text format has changed, since the rows were read.
+// unchangedSQL returns the SQL condition that a row of t still has the values of one of the group's rows. group is one
+// of statementGroups. The condition compares a weighted sum of the columns' checksums, because the server handles
+// integers much faster than text.
+//
+// The condition does not select rows, so the caller must combine it with keyIn. A row may match any sum in the list,
+// but the sums cover the key's columns like any others. If no column can be compared, the condition is TRUE, and the
+// key alone decides.
 func (b *batch) unchangedSQL(t *Table, group []*row) string {
 	var terms []string
 	totals, weight := make([]int64, len(group)), int64(1)
-	// t.Stable leaves out the columns that change without a new event, such as those that marking writes. Of the others,
-	// skip a column that the batch does not have in this format, that is not compared, or whose checksum is unknown. The
-	// rows of a group all have the same unknown columns, so the first row is enough.
+	// t.Stable leaves out the columns that change without a new event, such as those that marking writes. Of the others, a
+	// column is skipped if:
+	//   - It was added, or its text format has changed, since the rows were read (i < 0).
+	//   - The batch does not compare it.
+	//   - Its checksum is unknown. The rows of a group all have the same unknown columns, so the first row is enough.
 	for _, c := range t.Stable {
 		i := slices.Index(b.Columns, checksumColumn{c.Name, textFormat(c)})
 		if i < 0 || b.Columns[i].Format == "" || group[0].Checksums[i] == checksumUnknown {

@@ -20,6 +20,18 @@ import (
 // Prometheus. Neither changes anything.
 //
 // A row is "missing" if it is absent from Kafka or its record differs, and "unknown" if the audit could not check it.
+// The audit reports missing rows as a possible loss, which stays open until it is resolved or dismissed.
+//
+// The audit treats each table (relay.AuditTable) in one of three ways:
+//   - Read (Covered && !BinlogOnly): the audit reads the new rows from the table itself.
+//   - Binlog only (BinlogOnly): the audit sees only the INSERTs, so a row that bypasses the binlog goes unnoticed.
+//   - Uncovered (!Covered): the audit cannot check the table's rows. Coverage says why.
+//
+// Apart from that, a table is "failing" (a.failingTables) if the last pass could not read it. The audit of the other
+// tables continues.
+//
+// opts.Deletes is set if after_publish deletes rows. The cleanup then waits for the audit, so the audit's problems also
+// say that rows are not being deleted.
 
 const (
 	maxShownTables = 100
@@ -31,9 +43,13 @@ const (
 // Status returns the audit's progress and its problems. It does no I/O.
 func (a *Auditor) Status() relay.AuditStatus {
 	a.mu.Lock()
-	// s.Through is the time up to which rows have been audited. The variable through, which gives the lag, is earlier than
-	// that if some table cannot be read. repairing counts the missing rows that the current pass has reported, and that s
-	// does not include yet.
+	// s is the progress as of the last completed pass, so it does not count the missing rows that the current pass has
+	// reported (newlyMissing). There are two times up to which rows have been audited:
+	//   - s.Through advances with each pass, even if a table is failing. It is shown as the progress, and decides
+	//     whether the audit is reported as behind. A failing table has a problem of its own.
+	//   - through stays at the point where a failing table was left. It gives LagSeconds.
+	//
+	// Both are zero until the audit's first start has succeeded. A lag then counts from the creation of the Auditor.
 	s, tables, waiting, err, repairing := a.state, a.tables, a.waitingFor, a.err, a.missingInPass
 	through, sampling := a.auditedThrough(), a.sampling
 	a.mu.Unlock()
@@ -42,10 +58,11 @@ func (a *Auditor) Status() relay.AuditStatus {
 	// a period is never shown as audited without the loss that was found in it.
 	//
 	// hasOpenLoss is about the losses that the audit itself has reported for missing rows. blockingLosses has those and
-	// the other losses that make its progress unreliable: unchecked rows, a replaced binlog or server, and records that
-	// Kafka has lost.
+	// the other losses that keep the cleanup from relying on the audit: unchecked rows, a replaced binlog or server, and
+	// records that Kafka has lost.
 	hasOpenLoss, blockingLosses, now := len(a.missingRowLosses()) > 0, a.lossesBlockingCleanup(), time.Now()
 
+	// unknown counts no rows if an operator has dismissed them, or if a day has passed without a new unknown row.
 	unknown, lag := a.reportableUnknown(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
 	st := relay.AuditStatus{
 		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired, Unknown: unknown.Rows,
@@ -55,6 +72,8 @@ func (a *Auditor) Status() relay.AuditStatus {
 	if s.Passes > 0 {
 		st.Through = s.Through.UTC()
 	}
+	// Only a later pass resets s.Missing, so the count is shown only while a loss is open. An open loss is never shown
+	// as "0 missing", even if the state has not counted its rows.
 	if hasOpenLoss {
 		st.Missing = max(s.Missing+repairing, 1)
 	}
@@ -70,14 +89,15 @@ func (a *Auditor) Status() relay.AuditStatus {
 	coversAllTables := len(tables) > 0 && len(uncovered) == 0 && a.failingTables.Len() == 0
 	st.Clean = s.Passes > 0 && coversAllTables && st.Unknown == 0 && len(blockingLosses) == 0
 	st.Verified = st.Clean && len(binlogOnly) == 0
-	// The last argument includes the count of missing rows. It leaves out "0 missing" until a pass has been completed.
+	// "0 missing" is left out until a pass has been completed.
 	st.Summary = formatSummary(&st, st.Verified, len(uncovered), len(binlogOnly), now,
 		!st.Through.IsZero() || st.Missing > 0)
 	// Qualified is an alternative summary that never says "verified". The relay shows it while other problems keep rows
 	// from Kafka.
 	st.Qualified = formatSummary(&st, false, len(uncovered), len(binlogOnly), now, st.Missing > 0)
 
-	// Collect the problems. Following marks a problem as an effect, to be listed under its cause if that is open too.
+	// Collect the problems. p.Following(codes, text) marks p as an effect: if a problem with one of the codes is open too,
+	// p is listed under that problem, and otherwise on its own. text is the wording for the effect, and may be empty.
 	cleanupNote := ""
 	if a.opts.Deletes {
 		cleanupNote = "; published rows are not deleted in the meantime"
@@ -152,8 +172,9 @@ func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
 	}
 }
 
-// formatSummary returns a line such as "verified through 09:59:39 UTC, 0 missing". uncovered and binlogOnly are numbers
-// of tables. The count of missing rows is included only if withMissing is set.
+// formatSummary returns a line such as "verified through 09:59:39 UTC, 0 missing". The line says "checked" instead
+// unless verified is set. uncovered and binlogOnly are numbers of tables. The count of missing rows is included only if
+// withMissing is set.
 func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly int, now time.Time,
 	withMissing bool) string {
 	layout := time.TimeOnly

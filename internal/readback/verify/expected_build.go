@@ -19,9 +19,17 @@ import (
 // entry (entry.go). This file does so for one version of the rules. buildExpected in expected.go calls it for each
 // version.
 //
-// The record cannot always be rebuilt exactly, because marking a row as published changes some of its columns. For
-// example, if a header contains updated_at, the row in the table yields another header than its INSERT did. The
-// affected parts are flagged as inexact, so that the comparison does not report the row as different.
+// The record cannot always be rebuilt exactly, because marking a row as published changes some of its columns
+// (row.Mutable). For example, if a header contains updated_at, the row in the table yields another header than its
+// INSERT did. The affected parts are flagged as inexact, so that the comparison does not report the row as different.
+//
+// A row comes from its table, or from its INSERT in the binlog (row.FromBinlog). row.Micros is the value of the time
+// column in the first case, and the commit time in the second. These modes, which can be combined, change the result:
+//   - The audit (b.window != nil) is the running relay's continuous check, as opposed to a command such as verify.
+//   - In poll mode (b.isPolling()), the rows' marks show the relay's progress, instead of a binlog position.
+//   - A Debezium comparison (b.request.Debezium) compares the rows with records that Debezium has published.
+//   - A second comparison (b.normalizesJSON) also accepts values that differ only in how their JSON is printed.
+//   - A caller that will mark the delivered rows as published sets b.request.PreparesMarking.
 
 // expectedSet has all expected records of one row. Callers reuse one set for many rows, to keep its buffers.
 type expectedSet struct {
@@ -58,17 +66,24 @@ func (f *expectedRecord) setRow(row *outboxread.Row) {
 	}
 }
 
-// buildWithRules fills d with the expected record of a row under the given rules. A poison row is not an error: d then
-// has the flag isPoison, and as much of the record as could be built.
+// buildWithRules fills d with the expected record of a row under the given rules. skipsPoison reports whether the
+// poison policy of one of those rules is skip. A poison row is not an error: d then has the flag isPoison, and as
+// much of the record as could be built. After an error, d must not be used.
 //
-// skipsPoison reports whether the poison policy of a rule is skip. The steps are:
-//  1. Route the row. The outcome is Routed (the record is complete), Ignored (no rule matches, and such rows are
-//     ignored), Unmatched (no rule matches, which is poison) or Rejected (a rule matches, but the row is poison). It is
-//     0 if the rules could not be applied to the table at all.
-//  2. Find the inexact parts, if the rules read a column that marking may have changed (row.Mutable).
-//  3. Encode the value, if the rule has a schema. Encoding can also find the row to be poison.
+// The steps are:
+//  1. Route the row.
+//  2. Find the inexact parts, if the rules read a column that marking may have changed.
+//  3. Encode the value, if the rule has a schema (rec.Subject). Encoding can also find the row to be poison.
 //  4. Hash the record into d.entry. This replaces the whole entry, so its other fields must be set afterwards.
 //  5. Set the entry's flags (facts.go), by which the comparison later explains an absent or different record.
+//
+// Route has one of these outcomes:
+//   - Routed: the record is complete.
+//   - Ignored: no rule matches, and such rows are ignored. The record is empty, and the error is nil.
+//   - Rejected (a rule matches, but the row is poison) or Unmatched (no rule matches, which is poison). The error is a
+//     *router.Poison. The record has the parts that could be built, and a part that failed is null or omitted. An
+//     unmatched row is built by its table's last rule, and its rec.Rule may be router.NoRule.
+//   - 0: the rules could not be applied to the table at all. The error says why.
 func (b *recordBuilder) buildWithRules(
 	ctx context.Context, rules *outboxread.Reader, skipsPoison func(rule int) bool, row *outboxread.Row, d *expectedRecord,
 ) error {
@@ -109,13 +124,14 @@ func (b *recordBuilder) buildWithRules(
 	// record from Kafka. For a row it must be the hash of the table and id, so the first hash moves to positionHash.
 	d.positionHash, d.origin = d.origin, combineHashes(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
 	d.setRow(row)
+	// millis is the record's timestamp. It differs from the row's own time (writtenMillis) if the rule sets the timestamp.
 	d.millis = d.rec.TimestampMillis
 
 	d.matchesRule = outcome == router.Routed || outcome == router.Rejected
 	d.skipPolicyPeriods = 0
 	// skipPolicyPeriods has one bit for each rule period. All bits are set here, and the caller narrows the set to the
-	// periods of these rules. The audit (b.window != nil) does not need the set, because the relay tells the audit which
-	// rows it has skipped.
+	// periods of these rules. The audit does not need the set, because the relay tells the audit which rows it has
+	// skipped.
 	if b.window == nil && d.matchesRule && skipsPoison(int(d.rec.Rule)) {
 		d.skipPolicyPeriods = math.MaxUint64
 	}
@@ -147,9 +163,9 @@ func timingOf(row *outboxread.Row) timeFacts {
 		factIf(timeIsOutsideRange, row.TimeMatch == outboxread.TimeOutOfRange)
 }
 
-// stateOf returns the flags that follow from a row's status in its table. A pending row counts as waiting for the
-// poller only if nothing casts doubt on the relay's progress (whyProgressUnknown), such as a checkpoint from binlog
-// mode.
+// stateOf returns the flags that follow from a row's status in its table. A pending row is always isUnmarked. It also
+// awaitsPolling in poll mode, unless something casts doubt on the relay's progress (whyProgressUnknown), such as a
+// checkpoint from binlog mode.
 func (b *recordBuilder) stateOf(row *outboxread.Row) stateFacts {
 	pending := !row.FromBinlog && row.State == outboxread.Unmarked
 
@@ -162,9 +178,11 @@ func (b *recordBuilder) stateOf(row *outboxread.Row) stateFacts {
 }
 
 // findInexactParts returns the parts of d.rec that depend on columns which marking changes. It routes the row again
-// without those columns, and sees which parts of the record fail or change. The headers are not examined: they count as
-// inexact whenever the rule needs one of the columns.
+// without those columns, into d.maskedRec, and sees which parts of the record fail or change. routeMayDiffer stands
+// for the choice of the rule, the topic and the key. The headers are not examined: they count as inexact whenever the
+// rule needs one of the columns.
 func (b *recordBuilder) findInexactParts(row *outboxread.Row, d *expectedRecord) inexactFacts {
+	// Copy the row, but give the copy its own cells, in the buffer of the previous call.
 	d.maskedRow.Cells = append(d.maskedRow.Cells[:0], row.Cells...)
 	cells := d.maskedRow.Cells
 	for _, i := range row.Mutable {
@@ -173,8 +191,8 @@ func (b *recordBuilder) findInexactParts(row *outboxread.Row, d *expectedRecord)
 	d.maskedRow = *row
 	d.maskedRow.Cells = cells
 
-	// If the rule needs a masked column, the router reports the row as poison, and names that column and the field of the
-	// rule that reads it. Any other result means that the record does not depend on the masked columns.
+	// If the rule needs a masked column, the router reports the row as poison, and names one such column and the field of
+	// the rule that reads it. Any other result is taken to mean that the record does not depend on the masked columns.
 	_, err := d.rules.Route(&d.maskedRow, row.Micros, &d.maskedRec)
 	poisonErr, ok := errors.AsType[*router.Poison](err)
 	if !ok || poisonErr.Reason != router.ReasonMissingColumn {

@@ -21,20 +21,31 @@ import (
 //     coverageIsCertain says that this is known from a binlog position or an AUTO_INCREMENT value, and not just from
 //     the time column.
 //
-// A possible loss covers the commits from its From to its To. EndedBefore is never true for a loss that has no end yet.
-// lookBackMargin, one hour, allows for the difference between a row's own time and its commit.
-//
 // A row without a usable time is compared like any other row, and its time does not matter if its record is found.
 // Otherwise a later row can date it. For example, if a table is read in AUTO_INCREMENT order and row 9 was published
-// before --since, then row 7 is also older than --since. If no later row helps, the row is reported.
+// before --since, then row 7 is also older than --since. If no later row helps, the row is reported. This takes three
+// steps: setCutoffTimes runs once all rows are read, observeWrittenBy runs when a row is matched with its INSERT or its
+// record, and isKnownOlderThan gives the answer.
+//
+// ts.losses and j.losses are the open possible losses that overlap the selection. A loss covers the commits from its
+// From to its To. From is zero if the start is unknown, and EndedBefore is never true for a loss that has no end yet.
+// The Reason is loss.Audit if the audit has found rows missing, and loss.Skipped if the relay has skipped rows. Two
+// tests relate a row to these losses:
+//   - isNearOpenLoss always allows for an inexact time. It applies lossMayInclude, the test for one loss, to each loss.
+//   - isCoveredByLoss trusts the row's time where it can, and also uses the rule history to rule a loss out.
+//
+// The inexact test allows lookBackMargin, one hour, for the difference between a row's own time and its commit. For a
+// row from a table, it adds maxZoneDifference, 26 hours.
 
 // roundingMillis is the most by which a time can be wrong if its column has no fractional seconds.
 const roundingMillis = 1000
 
-// setCutoffTimes chooses the cutoff times for each table that has undated rows: the start of the selected range, the
-// start of each possible loss, and the retention limit of each topic. For each cutoff, table.lastSeqBefore then tracks
-// the last row that is known to be older. Tables whose rule sets the timestamp are left out, because their records do
-// not show when a row was written.
+// setCutoffTimes chooses the cutoff times for each table that has a row with an unknown or uncertain time. The cutoffs
+// are the start of the selected range, the start of each possible loss less lookBackMargin, and the retention limit of
+// each topic. table.lastSeqBefore maps each cutoff, in Unix milliseconds, to the seq of the last row that is known to
+// be older. That seq is 0 until observeWrittenBy finds such a row.
+//
+// Tables whose rule sets the timestamp are left out, because their records do not show when a row was written.
 func (ts *tableSet) setCutoffTimes(topics []*topic) {
 	for _, t := range ts.list {
 		if !t.hasUndatedRow || t.ruleSetsTime {
@@ -56,10 +67,10 @@ func (ts *tableSet) setCutoffTimes(topics []*topic) {
 	}
 }
 
-// observeWrittenBy notes that the row e already existed at the time millis. If the table is read in the order of its
-// inserts, all earlier rows existed at that time too.
+// observeWrittenBy notes that the row e already existed at the time millis, which is the timestamp of its INSERT or its
+// record, or 0 if unknown. If the table is read in the order of its inserts, all earlier rows existed at that time too.
+// Any other row says nothing about its neighbors.
 func (t *table) observeWrittenBy(e *entry, millis int64) {
-	// Only a row from a table that is read in that order says anything about other rows. millis is 0 if it is unknown.
 	if e.kind != kindTableRow || !e.timing.has(isInInsertOrder) || millis == 0 {
 		return
 	}
@@ -71,8 +82,8 @@ func (t *table) observeWrittenBy(e *entry, millis int64) {
 	}
 }
 
-// isKnownOlderThan reports whether a later row of the same table shows that the row e is older than cutoff. It is
-// always false for a cutoff that setCutoffTimes has not chosen.
+// isKnownOlderThan reports whether a later row of the same table shows that the row e is older than cutoff. The caller
+// must compute cutoff exactly as setCutoffTimes does, because the result is false for any other time.
 func (ts *tableSet) isKnownOlderThan(e *entry, cutoff time.Time) bool {
 	return e.kind == kindTableRow && e.seq < ts.list[e.table].lastSeqBefore[cutoff.UnixMilli()]
 }
@@ -100,7 +111,8 @@ func (j *joiner) warnAboutOlderEqualRecord(e *entry) {
 // time may be that of an earlier event. The row may then have been written recently, and be missing instead of expired.
 func (j *joiner) warnIfBackdated(e *entry) {
 	t := j.tables.list[e.table]
-	// The doubt can apply to this row, or to the table's time column. In the second case, the row's INSERT removes it.
+	// The flag mayBeBackdated is about this row: its time is before the selected range, but it may have been inserted
+	// later. The field of that name is about the table's time column, and does not matter if the row's INSERT was read.
 	tableMayBeBackdated := t.mayBeBackdated && !e.hasBinlogInsert()
 	if e.timing.has(mayBeBackdated) || tableMayBeBackdated {
 		j.caveats.markIncomplete("rows of table %s whose timestamp is older than the records in Kafka are not checked, "+
@@ -133,8 +145,8 @@ func (ts *tableSet) lossMayInclude(e *entry) func(loss.Loss) bool {
 }
 
 // isCoveredByLoss reports whether the row e falls within an open possible loss. If exact is set, the row's time is
-// trusted. Otherwise the time may be hours off, as in lossMayInclude. A loss that the audit has reported is always
-// tested exactly, because its start was taken from the times of its own rows.
+// trusted, for example because its INSERT was read. Otherwise the time may be hours off, as in lossMayInclude. A loss
+// that the audit has reported is always tested exactly, because its start was taken from the times of its own rows.
 //
 // For a covered row, the callers do not accept the rule history as the reason why the record is absent or different.
 func (ts *tableSet) isCoveredByLoss(e *entry, exact bool) bool {
@@ -148,7 +160,7 @@ func (ts *tableSet) isCoveredByLoss(e *entry, exact bool) bool {
 			return false // the relay cannot have skipped a row from before its first start
 		case millis == 0:
 			// A row without a time may be in any loss. The exception is a loss from the audit and a row from before the relay
-			// began to publish its table.
+			// began to publish its table, because the audit checks only new rows.
 			return l.Reason != loss.Audit || e.historyCoverage != rulehistory.BeforeStart
 		case exact || l.Reason == loss.Audit:
 			return !time.UnixMilli(millis).Before(l.From) && !l.EndedBefore(time.UnixMilli(millis-roundingMillis))

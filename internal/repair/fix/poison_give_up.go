@@ -18,12 +18,19 @@ import (
 // then puts the row on its list of skipped rows, which would be a new problem, so fix also removes the row from that
 // list. A row that the operator has corrected is published instead of being discarded.
 //
-// resolvePoisonRow (poison.go) calls giveUpRow. poisonRun and the problemRun that it embeds are the state of that work,
-// and their field status is the relay's latest status.
+// resolvePoisonRow (poison.go) calls giveUpRow. poisonRun and the problemRun that it embeds are the state of that work.
+// Their field status is the relay's status as it was last fetched, and refreshStatus replaces it after a short pause.
+// An openError, which staysOpen creates, is not a failure: it says why the problem stays open, and which steps the
+// operator can take.
+//
+// A halt (relay.HaltStatus) identifies its row by three fields:
+//   - Position is what a skip refers to. Two halts with the same Position are at the same row.
+//   - GTID is the row's transaction. It is empty if the relay has read the row from its table instead of the binlog.
+//   - ID is the row's own id, and may be empty. It is not the id of a problem, which is what Relay.Dismiss takes.
 
-// giveUpRow discards the row at which the relay is halted, unless the row has been corrected and can be published. plan
-// is the text that the operator must confirm before the skip. An openError, which staysOpen creates, is not a failure:
-// it says why the problem stays open, and which steps the operator can take.
+// giveUpRow discards the row at which the relay is halted, unless the row has been corrected and can be published. The
+// relay must be halted at a poison row. Nothing is discarded until the operator has confirmed the text in plan, so that
+// text must name every consequence.
 func (c *poisonRun) giveUpRow(ctx context.Context) error {
 	// Plan. Unlike the skip command, fix does not leave the row listed for a later repair, so the plan says "permanently".
 	halt := *c.status.Halt
@@ -39,6 +46,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 	case corrected:
 		c.printf("Row %s of %s has been corrected, so fix will try to publish it instead of discarding it.", halt.ID,
 			halt.Table)
+		// This call also publishes the poison rows that follow, for as long as they can be published.
 		err = c.publishPoisonRows(ctx)
 
 		// Go on to discard the row only if its corrected version was rejected too. rejectedPosition is then the position of
@@ -49,12 +57,15 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 		}
 		plan += ", because " + open.why
 	}
-	// TopicCanHelp is true if Kafka, and not a rule, has rejected the row.
+	// TopicCanHelp is true if Kafka, and not a rule, has rejected the row. Other partitions may have accepted later rows
+	// by then, and the relay's next session publishes those rows again.
 	if problem.TopicCanHelp(halt.PoisonReason) {
 		plan += "; " + duplicatesWarning
 	}
 
 	// Confirm and skip. The attempt to publish may have moved the relay to another halt, which the operator has not seen.
+	// canSkipHalt is false if the relay is no longer halted, or if a skip would lose rows that only the spool has.
+	// confirmAndSkipHalt returns an error, and skips nothing, in a dry run or if the operator declines.
 	before := c.status
 	if !c.canSkipHalt() || before.Halt.Position != halt.Position {
 		return staysOpen("no rows were discarded, because the halt has changed",
@@ -68,7 +79,8 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 		c.printf("Discarded row %s of %s.", halt.ID, halt.Table)
 	}
 
-	// Close. If the relay has halted at the next poison row, show that halt too.
+	// Take the row off the list of skipped rows. If the relay has halted at the next poison row, show that halt too, for
+	// information only.
 	err = c.dismissDiscardedRow(ctx, before)
 	if err == nil && c.refreshStatus(ctx) == nil && c.currentHalt().Code == problem.PoisonRow {
 		c.followUp = &followUp{problem: c.currentHalt()}
@@ -77,8 +89,10 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 	return err
 }
 
-// isCorrected reports whether the table has a version of a halt's row that can be published. It uses the count of the
-// poison rows in the binlog if that includes the row, and otherwise looks the row up individually.
+// isCorrected reports whether the table has a version of a halt's row that can be published. indexOfHaltedRow searches
+// the binlog for poison rows, and stores them with their states in c.count. If that search fails or does not predict
+// this halt, findCorrectedRow looks the row up individually, and returns an open comparison only if the row is
+// corrected. The result is false for a row without a GTID, and for a row that needs the lookup but has no id.
 func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
 	if at := c.indexOfHaltedRow(ctx, halt); at >= 0 {
 		// A row is "lost" if it is still a poison row in its table, or has been deleted.
@@ -97,14 +111,20 @@ func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bo
 // The relay lists the row only when its next session reads the row again, so the function polls the checkpoint until
 // then. If the row has become publishable in the meantime, the relay publishes the row and never lists it.
 //
-// The checkpoint has one list of skipped rows for each table. Each addition to a list is an entry, numbered from 1, and
-// list.IDs maps a row's id to the number of its entry. Dismissing list.RowID(id) removes one row. Dismissing list.ID()
-// removes all rows so far, which must not happen to rows that the operator may still want to repair. So the cases are:
+// The checkpoint has one list of skipped rows for each table:
+//   - Each addition is an entry, numbered from 1. list.Last is the newest entry.
+//   - list.IDs maps a row's id, as encoded by loss.ID, to the number of its entry. If list.Key is set, the list
+//     identifies its rows by those columns, so it may not have the row under the halt's id.
+//   - list.Unlisted rows are only counted, without their ids. list.LastUnlisted is the newest entry of that kind.
+//
+// Dismissing list.RowID(id) removes one row. Dismissing list.ID() removes all rows so far, which must not happen to
+// rows that the operator may still want to repair. So the cases are:
 //  1. The list has the row's id. Only that row is dismissed.
 //  2. The list has a single row and began after the halt, so that row is the discarded one, whatever its id. The whole
 //     list is dismissed.
 //  3. The list has gained an entry that may be the row, but cannot be identified. The problem stays open.
-//  4. Otherwise the row is not listed, and the loop waits until the relay has moved past the row.
+//  4. Otherwise the row is not listed, and the loop waits until the relay has moved past the row. If the deadline comes
+//     first, the problem stays open.
 func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Status) error {
 	defer pr.Operator.ShowProgress(waitingForRelay)()
 	halt, id := before.Halt, loss.ID(before.Halt.ID)
@@ -120,11 +140,9 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 			return mayBeListed(err.Error())
 		}
 
-		// A list does not always have the row under the halt's id. The list may only count the row (Unlisted), or identify
-		// its rows by other columns (Key).
 		if list := c.Skipped.Of(halt.Table); list != nil {
 			hasOneRowWithoutID := list.Count() == 1 && (list.Unlisted == 1 || list.Key != nil)
-			// Entries are numbered, so LastUnlisted == Last means that the newest entry was counted without its id.
+			// The newest entry was counted without its id, or the list uses other ids than the halt.
 			mayHideRow := list.LastUnlisted == list.Last || list.Key != nil
 			switch {
 			case list.IDs[id] > 0:
@@ -138,9 +156,11 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 			}
 		}
 
-		// The row is not listed. Stop waiting once the relay has used up the skip, or has saved a checkpoint well after it
-		// became idle. A skip is used up when it is gone from the checkpoint. That test applies only to a row from the
-		// binlog, which has a GTID.
+		// The row is not listed. Either of two signs shows that it never will be:
+		//   - The relay has used up the skip, which is then gone from the checkpoint. This test applies only to a row from
+		//     the binlog.
+		//   - The relay has saved a checkpoint well after it became idle. checkpointDelay is how long the relay may take to
+		//     save what it has just done.
 		if !pr.status.CaughtUp || pr.status.Sink.InFlightRecords > 0 {
 			busy = time.Now()
 		}
@@ -149,7 +169,6 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 		if advanced || pr.status.Checkpoint.SavedAt.Sub(busy) > pr.checkpointDelay() {
 			return nil
 		}
-		// refreshStatus also makes the pause between two polls.
 		if err := pr.refreshStatus(ctx); err != nil {
 			return err
 		}

@@ -38,16 +38,22 @@ type Renames struct {
 	Vacated []router.TableName `json:"vacated,omitempty"`
 }
 
-// TableRename is the rename of a watched table. The entry is dropped if another table takes the old name before a rule
-// has followed the rename, as happens in a copy-and-swap migration.
+// TableRename is an entry in the list of table renames. There are four kinds:
+//   - A real rename from the binlog, which Note records.
+//   - A real rename in poll mode (Polled). Polled rows stay in their table, so the table needs no catch-up.
+//   - A replacement (Replaced), which NoteReplacements records. No table has changed its name.
+//   - A table that kept its name but lost its rule, because it matches a vacated pattern (LeftBehind, From == To).
 //
-// If no rule matches the new name, the entry goes through these states:
-//  1. Waiting for a rule: Read is set. Note creates the entry in this state. Written and Dismissed may be set later.
-//  2. Catching up: FollowRenames has set Followed, Passed and Unread, and has cleared Read, Resume and Layout. If there
-//     is nothing to read again, Passed and Unread stay nil, and this state is the last.
-//  3. Caught up: finishCatchUps has set CaughtUp. Passed and Unread remain set.
+// The last two kinds are listed because their tables, too, have rows that no rule has published. An entry is dropped if
+// another table takes the old name before a rule has followed the rename, as happens in a copy-and-swap migration.
 //
-// If a rule already matches the new name, the entry only records the rename, and none of these fields is set.
+// If a rule already matches the new name of a real rename, the entry only records the rename, and none of the fields
+// from Read on is set. Any other entry goes through these states:
+//  1. Waiting for a rule (Read != nil). The entry is created in this state. Written and Dismissed may be set later.
+//  2. Catching up (Passed != nil && !CaughtUp). FollowRenames has set Followed, Passed and Unread, and has cleared
+//     Read, Resume and Layout. If there is nothing to read again, Passed and Unread stay nil, and the entry is
+//     finished.
+//  3. Caught up (CaughtUp). finishCatchUps sets this state. Passed and Unread remain set.
 type TableRename struct {
 	From     router.TableName `json:"from"`
 	To       router.TableName `json:"to"`
@@ -62,7 +68,7 @@ type TableRename struct {
 	Polled bool `json:"polled,omitempty"`
 
 	// Read has the transactions up to and including the rename. Resume is a position before the rename, from which a
-	// catch-up can start. Both are nil unless the table waits for a rule, so Read != nil is the test for that state.
+	// catch-up can start. Both are nil unless the table waits for a rule.
 	Read   *gtid.Set `json:"read,omitempty"`
 	Resume *gtid.Set `json:"resume,omitempty"`
 	// Layout has the table's columns just after the rename, which a catch-up needs to decode the rows. It is set only
@@ -95,7 +101,10 @@ func RenamesOf(h *History) Renames {
 
 // Note updates r for a DDL statement, and reports whether r has changed. It adds the statement's renames of watched
 // tables and columns, and drops the earlier renames that the statement makes obsolete. watched are the tables and
-// patterns of the rules, and resume is a position before the statement.
+// patterns of the rules. resume is a position before the statement. r keeps resume, so the caller must not modify it.
+//
+// A statement has one effect for each step. So "RENAME TABLE outbox TO old, copy TO outbox" first adds an entry for
+// outbox, and then drops that entry again, because the name is back in use.
 func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set) (changed bool) {
 	for _, e := range s.Effects {
 		// table is the table that the statement affects. For a rename, table is the new name and from is the old name.
@@ -105,7 +114,7 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 			rule := firstCoveringRule(watched, table, s.FoldCase)
 			changed = rule != "" && r.addColumns(rule, e.Changes.Renamed()) || changed
 		case e.Kind == ddl.Create, e.Kind == ddl.Copy:
-			// A new table has taken the old name, so the rule applies to the new table.
+			// A new table has taken the old name, so the rule applies to the new table. Copy is CREATE TABLE ... LIKE.
 			changed = r.dropUnfollowed(func(t TableRename) bool { return t.sameName(t.From, table) }) || changed
 		case e.Kind == ddl.Drop:
 			// The renamed table is gone, so it no longer needs a rule. The same applies if its whole schema is dropped.
@@ -119,7 +128,8 @@ func (r *Renames) Note(s binlog.SchemaChange, watched []string, resume *gtid.Set
 			changed = r.dropUnfollowed(func(t TableRename) bool {
 				return t.sameName(t.From, table) || t.sameName(t.To, from)
 			}) || changed
-			// The rename of a table that had no rule is not recorded.
+			// The rename of a table that had no rule is not recorded. So a waiting table that is renamed a second time is left
+			// without an entry.
 			if firstCoveringRule(watched, from, s.FoldCase) == "" {
 				continue
 			}
@@ -150,7 +160,8 @@ func (r *Renames) NoteReplacements(
 			return e.Kind != ddl.Drop && e.Kind != ddl.Truncate && t.sameName(router.TableName(e.Table), to)
 		}
 
-		// No real rename from the old name is recorded, and yet the statement shows that a table has the new name.
+		// The statement shows that a table has the new name, and yet no entry for these names is waiting. Any effect other
+		// than DROP and TRUNCATE counts as such a sign.
 		if r.Waiting(from, to) < 0 && slices.ContainsFunc(s.Effects, appears) {
 			changed = r.add(t) || changed
 		}
@@ -173,8 +184,9 @@ func (t *TableRename) sameName(a, b router.TableName) bool {
 	return a == b || t.FoldCase && strings.EqualFold(a.Schema, b.Schema) && strings.EqualFold(a.Name, b.Name)
 }
 
-// add appends a rename, and drops old entries to keep the list short. It ignores a rename that is already in the list,
-// because the relay can read the same statement again after a restart or a rewind.
+// add appends a rename, and drops old entries to keep the list short. It ignores an entry with the GTID and the new
+// name of an earlier one, because the relay can read the same statement again after a restart or a rewind. Polled
+// entries have no GTID, so for them the new name alone decides.
 func (r *Renames) add(t TableRename) (added bool) {
 	if slices.ContainsFunc(r.Tables, func(old TableRename) bool { return old.GTID == t.GTID && old.To == t.To }) {
 		return false
@@ -218,8 +230,7 @@ func (t *TableRename) Within(position *gtid.Set) bool {
 // It applies the renames since that time in order, so after the renames a to b and b to c, it returns c for a.
 func (r Renames) NameNow(table router.TableName, micros int64) router.TableName {
 	for _, t := range r.Tables {
-		// Two kinds of entries are not real renames: a different table that appeared under the new name (Replaced), and a
-		// table that kept its name but lost the rule of its pattern (LeftBehind).
+		// Only the first two kinds of TableRename change a table's name.
 		changedName := !t.Replaced && !t.LeftBehind()
 		if changedName && micros <= t.Micros && t.sameName(t.From, table) {
 			table, micros = t.To, t.Micros
