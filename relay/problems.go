@@ -13,15 +13,27 @@ import (
 
 // Relay.Status reports what is wrong as one list of problems. Many components contribute to that list, and some advice
 // is safe only in view of the whole: for example, "restart" must not be suggested while a restart would lose rows. Each
-// call of Status therefore creates a problemCollector, lets every component add its problems, and then calls finish.
-// The collector removes unsafe steps, adds the relay's flags (such as --config) to each command, and adds the details
-// of a stall to the problem that causes it.
+// call of Status therefore creates a problemCollector, which works in three phases:
+//  1. The components add their problems. The collector removes unsafe steps, and adds the relay's flags (such as
+//     --config) to each command with c.o.advice. st.Warnings, the text field of earlier releases, gets some of the
+//     problems too.
+//  2. finish calls problem.List, which sorts the problems and gives them ids. List merges a problem into the problem
+//     that causes it, or that has the same remedy. The merged problem becomes a line in the other's Effects, and its
+//     rows are counted there.
+//  3. finish adds what depends on the merged list, such as the fix commands, which contain the ids.
+//
+// During a stall (st.Stall != nil), addWaitingRows completes the problem of each topic before the merge, and
+// addStallEffects describes the totals after it.
+//
+// A step's Kind says what it does: Fix removes a cause, Publish gets rows into Kafka, and GiveUp discards rows.
 
 // problemCollector collects the problems for one call of Relay.Status.
 type problemCollector struct {
 	o *Options
-	// purgedRowsErr is set if MySQL has purged the binlog of rows that wait for a stalled topic, so that a restart would
-	// lose them. It is read once, so that all parts of the Status agree.
+	// purgedRowsErr is set if MySQL has purged the binlog of rows that wait for a stalled topic, so that the running
+	// session has their only copy. It is read once, so that all parts of the Status agree. It has two values:
+	//   - errWaitingRowsPurged: ending the stall would save the rows, and a restart would lose them.
+	//   - errPurgedRowsHalted: the relay has also halted at a held row, so ending the stall cannot save the rows.
 	purgedRowsErr error
 	problems      []problem.Problem
 	// earlyDeletes has the tables in which someone has deleted rows that may have been unpublished. It comes from the
@@ -34,9 +46,8 @@ type problemCollector struct {
 	previouslyWrittenTopics []string
 }
 
-// withoutUnsafeSteps returns p without the steps that restart the session, if a restart would lose rows. The other
-// value of purgedRowsErr, errPurgedRowsHalted, keeps those steps. The relay has then halted at a held row, so ending
-// the stall cannot save the rows, and the advice is to restart.
+// withoutUnsafeSteps returns p without the steps that restart the session, while the waiting rows can still be saved.
+// With errPurgedRowsHalted it keeps those steps, because the advice is then to restart.
 func (c *problemCollector) withoutUnsafeSteps(p problem.Problem) problem.Problem {
 	if errors.Is(c.purgedRowsErr, errWaitingRowsPurged) {
 		p.Steps = p.Steps.WithoutRestarts()
@@ -63,15 +74,16 @@ func (c *problemCollector) addWithWarning(st *Status, problems ...problem.Proble
 	st.Warnings = append(st.Warnings, problem.Lines(c.problems[before:])...)
 }
 
-// addStallWarning appends p to st.Warnings. In the list of problems, p gets no entry of its own: addStallEffects shows
-// it as an effect of the stall.
+// addStallWarning takes a problem p which says that the spool is full or failing, and appends p to st.Warnings. In the
+// list of problems, p gets no entry of its own: addStallEffects shows its text and steps as part of the stall.
 func (c *problemCollector) addStallWarning(st *Status, p problem.Problem) {
 	p = c.withoutUnsafeSteps(p)
 	st.Warnings = append(st.Warnings, quote.Terminal(p.Line()))
 	c.stallEffect, c.stallSteps = p.What, p.Steps
 }
 
-// setReadiness takes the reasons why the instance is not ready, and sets st.Cause and st.Reason from the first. It also
+// setReadiness takes the reasons why the instance is not ready. It sets st.Cause and st.Reason from the halt, if there
+// is one, and otherwise from the first reason that is not Latent (one that may still turn out to be brief). It also
 // adds the reasons as problems, ahead of those collected so far, so that they come first among problems of the same
 // code.
 func (c *problemCollector) setReadiness(st *Status, reasons []blocker) {
@@ -112,10 +124,10 @@ func (c *problemCollector) finish(st *Status) {
 		c.addWaitingRows(st)
 	}
 
-	// List sorts the problems, gives them ids, and merges each problem into the problem that causes it.
+	// List never returns nil, and gives every problem at least one step.
 	st.Problems = problem.List(st.Name, c.problems)
 	for i, p := range st.Problems {
-		// WithFix adds the fix commands, which need the problem's id. c.o.advice adds the relay's flags to a command.
+		// WithFix adds the fix commands that can resolve the problem, and hides the manual steps that they replace.
 		st.Problems[i] = p.WithFix(c.o.advice)
 		// WithAnswer suggests "fix --nothing-deleted", which would be wrong if rows are known to have been deleted.
 		if !c.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
@@ -140,7 +152,8 @@ func (c *problemCollector) finish(st *Status) {
 }
 
 // deadLettersUncounted reports whether the list may be incomplete, because the dead letters from before the relay's
-// start have not been counted yet. It is false for a standby, which never lists dead letters.
+// start have not been counted yet. It is false for a standby, which never lists dead letters. Wiring.DeadLetters is the
+// backlog whose problems Options.DeadLetters lists.
 func (c *problemCollector) deadLettersUncounted(st *Status) bool {
 	backlog := c.o.Wiring.DeadLetters
 	return backlog != nil && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
@@ -158,14 +171,17 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 	for i := range c.problems {
 		p := &c.problems[i]
 		t, waits := topics[p.Topic]
-		// Consider only the stalls of topics that have waiting rows. A stall that follows from a poison row is left out,
-		// because it is shown as an effect of that halt.
+		// Consider only the stalls of topics that have waiting rows. p.Follows has the codes that can cause p. A stall that
+		// follows from a poison row is left out, because List shows it as an effect of that halt.
 		if p.Code != problem.TopicStalled || !waits || slices.Contains(p.Follows, problem.PoisonRow) {
 			continue
 		}
 
 		delete(topics, p.Topic) // count the rows once, even if the topic has a second problem for its schema
 		p.Rows.Count, p.Waited = int64(t.Rows), wholeSeconds(t.OldestSeconds)
+		// SkipCommand is empty unless the topic itself is the cause and may be skipped. It is always empty if purgedRowsErr
+		// is set, so the steps below can restart the session without passing through withoutUnsafeSteps. It already has the
+		// relay's flags.
 		if t.SkipCommand == "" {
 			continue
 		}
@@ -195,7 +211,7 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 				quote.Counted(p.Rows.Count, "row is", "rows are"), quote.Span(p.Waited)))
 		}
 		// A topic that has accepted records before is not misspelled. Its ACLs are the cause, so the steps that change or
-		// discard rows are not shown.
+		// discard rows are hidden. They still appear in JSON.
 		if p.Reason == "not_authorized" && slices.Contains(c.previouslyWrittenTopics, p.Topic) {
 			p.Steps = p.Steps.OnlyFixesShown()
 		}
@@ -209,9 +225,8 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 	}
 
 	p := &list[i]
-	// x.OthersFlow means that nothing blocks the other topics. If stallEffect is empty nevertheless, Kafka has
-	// acknowledged nothing since the newest stall began. The phrase for that case is left out if the cause is a poison
-	// row.
+	// OthersFlow means that nothing blocks the other topics. If stallEffect is empty nevertheless, Kafka has acknowledged
+	// nothing since the newest stall began. The phrase for that case is left out if the cause is a poison row.
 	if c.stallEffect != "" {
 		p.Effects = append(p.Effects, c.stallEffect)
 	} else if p.Code == problem.TopicStalled && x.OthersFlow && p.Reason != "poison" {

@@ -28,9 +28,11 @@ import (
 //  3. Waiting disconnected, if more than maxConnectedWait of the delay remains. m.waitingAt is set, and m.binlogFile is
 //     empty. Afterwards, a new follower reads the same transaction again.
 //
-// m.delay is the delay that all tables share, or 0. m.deletePolicy is the policy of the first rule with action: delete.
+// m.delay is the delay that all tables share, or 0. m.deletePolicy is the policy of the first rule with action: delete,
+// and stands for all tables here. If there is no such rule, the follower never waits before a transaction.
 //
-// The methods at the end of the file tell the status, the topic survey and the sweeper how far the follower has come.
+// The methods at the end of the file say how far the follower has come. Describe serves the status, OldestWaiting the
+// topic survey, and CleanedThrough the sweeper.
 
 // dueCheckInterval is how often the follower checks whether a delay is over. The rows that become due within one
 // interval are deleted together.
@@ -57,16 +59,16 @@ func (waiting waitingTransaction) dueAt(delay time.Duration) time.Time {
 }
 
 // isBlockedByGate reports whether the follower is waiting for the gate, for example for the audit or the delay. Such a
-// wait can be long, so neither a stopping relay nor the pump waits for the follower then. mu must be held.
+// wait can be long, so neither a stopping relay nor the pump waits for the follower then. mu must be held, which is
+// safe because askGate does not block.
 func (m *Marker) isBlockedByGate() bool {
-	// Without a delay, ask the gate again, because the reason may have gone while the follower was sleeping. The last
-	// argument is when the rows' topics were last known to exist, and zero means that they were never checked.
+	// Waiting before a transaction, without a delay: ask the gate again, because the reason may have gone while the
+	// follower was sleeping. The arguments are the same as in reasonToWait.
 	if m.waitingAt != nil && m.delay == 0 {
 		return isLeftToNextSession(
 			m.o.askGate(cleanup.Stored, m.deletePolicy, m.transactionFacts(*m.waitingAt), time.Time{}).Reason())
 	}
-	// With a delay, any wait before a transaction counts. The follower's writer can also be waiting for the gate just
-	// before a DELETE, and records its reason in followerTask.wait.
+	// With a delay, any wait before a transaction counts. A working follower is blocked only if its writer is waiting.
 	return m.waitingAt != nil || isLeftToNextSession(m.followerTask.wait.get())
 }
 
@@ -98,7 +100,9 @@ func (f *follower) reasonToWait(waiting waitingTransaction) cleanup.Reason {
 	if rows == f.allowedFacts && time.Since(f.allowedAt) < watchInterval {
 		return ""
 	}
-	// The gate answers Delete, Wait or Keep. Keep leaves the rows in their table, and so does not stop the follower.
+	// The gate answers Delete, Wait or Keep. Keep leaves the rows in their table, and so does not stop the follower. The
+	// zero time says that the rows' topics were never checked. That argument only decides between Delete and Keep, so it
+	// makes no difference here.
 	if d := m.o.askGate(cleanup.Stored, m.deletePolicy, rows, time.Time{}); d.Result() == cleanup.Wait {
 		return d.Reason()
 	}
@@ -107,7 +111,8 @@ func (f *follower) reasonToWait(waiting waitingTransaction) cleanup.Reason {
 	return ""
 }
 
-// awaitGate blocks until the rows of tx may be written. Before it waits, it writes the rows of earlier transactions.
+// awaitGate blocks until the rows of tx may be added to a batch. Before it waits, it marks or deletes the batched rows
+// of earlier transactions. After an error, the follower must stop without processing tx.
 func (f *follower) awaitGate(ctx context.Context, tx *binlog.Transaction) error {
 	m, waiting := f.m, waitingTransaction{tx.GTID, time.UnixMicro(tx.CommitMicros)}
 	reason := f.reasonToWait(waiting)
@@ -118,8 +123,9 @@ func (f *follower) awaitGate(ctx context.Context, tx *binlog.Transaction) error 
 		return err
 	}
 
-	// Waiting is not a failure, so clear any earlier error. All earlier transactions are processed, which makes this one
-	// the oldest that is unmarked.
+	// Waiting is not a failure, so clear any earlier error. flush has finished all earlier transactions. The commit time
+	// of tx is therefore both the oldest that may have unmarked rows (oldestUnmarked), and the time before which all
+	// commits are processed (doneThrough).
 	m.followerTask.recordSuccess()
 	m.mu.Lock()
 	m.waitingAt, m.oldestUnmarked, m.doneThrough, m.binlogFile =
@@ -178,6 +184,8 @@ func (f *follower) waitDisconnected(ctx context.Context, until time.Time) error 
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// restartFollower records the progress, cancels this follower's context, and wakes the task that starts the next
+	// follower. The error below reports that cancellation.
 	m.restartFollower()
 	return context.Canceled
 }
@@ -185,6 +193,7 @@ func (f *follower) waitDisconnected(ctx context.Context, until time.Time) error 
 // Describe adds to st what the marker has been waiting for, if the wait is long. With a delayed delete, it also adds
 // the binlog file that the follower's connection keeps the server from purging.
 func (m *Marker) Describe(st *cleanup.Status) {
+	// retryTask writes the rows that the follower has postponed because their table is failing. It asks the gate too.
 	m.retryTask.wait.addToStatus(st)
 	m.followerTask.wait.addToStatus(st)
 
@@ -196,9 +205,9 @@ func (m *Marker) Describe(st *cleanup.Status) {
 	}
 }
 
-// OldestWaiting tells how far back the marker's unfinished work reaches. The follower has finished all rows that were
-// committed before the returned time, including those of failing tables. The relay uses the time to decide when the
-// topic survey can forget a topic that the rules no longer name.
+// OldestWaiting returns a time such that the marker has finished all rows that were committed earlier, in all tables.
+// The follower postpones the rows of a failing table and continues, so the time can be earlier than followedThrough.
+// The relay uses the time to decide when the topic survey can forget a topic that the rules no longer name.
 func (m *Marker) OldestWaiting() time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -211,13 +220,15 @@ func (m *Marker) OldestWaiting() time.Time {
 	return oldest
 }
 
-// followedThrough returns a time such that the follower has processed all earlier commits. That time advances to now if
-// the follower has caught up with the relay, and the relay with the binlog. mu must be held.
+// followedThrough returns a time such that the follower has processed all earlier commits, although it may have
+// postponed the rows of failing tables. mu must be held.
+//
+// The time is kept in m.doneThrough. awaitGate advances it to the commit time of the transaction at which it waits.
+// This function advances it to now if the follower has caught up with the relay, and the relay with the binlog.
 func (m *Marker) followedThrough(now time.Time) time.Time {
-	// m.doneThrough is the last such time. awaitGate sets it to the commit time of the transaction at which it waits.
-	//
 	// The follower has caught up if it is not waiting before a transaction, the relay has connected (login), and the
-	// checkpoint covers nothing unprocessed. CaughtUp says whether the relay has recently been at the end of the binlog.
+	// stored checkpoint covers nothing unprocessed. CaughtUp is Unmet unless the relay has recently been at the end of the
+	// binlog.
 	if m.waitingAt == nil && m.login != nil && !m.isBehind() && m.o.Process().CaughtUp != cleanup.Unmet {
 		m.doneThrough = now
 	}
@@ -225,11 +236,15 @@ func (m *Marker) followedThrough(now time.Time) time.Time {
 }
 
 // CleanedThrough returns a time such that the follower has finished with all rows of the table that were committed
-// earlier. The sweeper treats older rows that are still in the table as leftover rows.
+// earlier. The sweeper treats older rows that are still in the table as leftover rows. The time is the earliest of
+// three limits: the follower's progress, now minus the delay, and the audit's progress in the table.
 //
-// It returns the zero time while no such time is known: while the relay is behind the binlog, a possible loss blocks
-// deleting, or the table is failing. With the audit, it also returns zero until the audit has advanced past the moment
-// at which this session first caught up, which is after any snapshot.
+// It returns the zero time while no such time is known:
+//   - The relay is behind the binlog.
+//   - A possible loss blocks deleting (LossHolds).
+//   - The audit has not advanced past m.caughtUpAt, the moment at which this function first found the session caught
+//     up. That moment is after any snapshot.
+//   - The table is failing, so the follower has postponed its rows.
 func (m *Marker) CleanedThrough(table binlog.TableName) time.Time {
 	if m.o.Process().CaughtUp == cleanup.Unmet || m.o.LossHolds() {
 		return time.Time{}

@@ -15,10 +15,14 @@ import (
 	"outbox-relay/router"
 )
 
-// This file counts the poison rows that lie ahead of a halted relay, so that fix can show them all and resolve them
-// with one permit. It has two steps. First it reads the binlog after the checkpoint, and collects each INSERT that the
-// relay could not publish. Then the Reader (reader.go) looks those rows up in their tables, and each gets a state:
-// Corrected, StillPoison or Gone.
+// This file counts the rows that block a relay, so that fix can show them all and resolve them with one permit. There
+// are two kinds of count:
+//   - A poison count (CountPoisonRows) collects the INSERTs at which the relay would halt. counter.stalledTopic is "".
+//   - A stall count (CountStalledRows) collects the INSERTs that wait for counter.stalledTopic.
+//
+// Both have two steps. The first reads the binlog after the checkpoint, and collects the INSERTs. The second looks up
+// the table's version of each, which is the row that the table has under the same primary key. That gives each INSERT a
+// state: Corrected if the version can be published, StillPoison if it cannot, and Gone if there is no version.
 //
 // A primary key can be used again, for example after a TRUNCATE. If a poison row has id 7 and a later INSERT also has
 // id 7, the table's row 7 is not a correction of the poison row. The poison row then counts as Gone.
@@ -52,6 +56,7 @@ type counter struct {
 	haltsOnPoison func(rule int) bool // set only by CountPoisonRows
 	stalledTopic  string              // set only by CountStalledRows
 
+	// count is the result. count.Limits has only the limits that a record has exceeded, whereas limits is a cache of all.
 	count        *poisonrows.Count
 	newestByName map[poisonrows.Name]poisonrows.Insert // the counted rows whose keys no later INSERT has reused
 	limits       map[string]recordsize.Limit           // the size limits that were read so far, by topic
@@ -66,7 +71,8 @@ func (c *counter) run(
 	c.count = &poisonrows.Count{LargestRecord: map[string]int{}, Limits: map[string]recordsize.Limit{}}
 	c.newestByName, c.limits = map[poisonrows.Name]poisonrows.Insert{}, map[string]recordsize.Limit{}
 
-	// The empty Selection selects all rows.
+	// The empty Selection selects all rows. An error discards the whole count, so it does not matter that addInsert runs
+	// before the error is returned.
 	err := c.Server.ReadAfter(ctx, c.from, outboxread.Selection{}, func(row *outboxread.Row) error {
 		reason, err := reasonOf(ctx, row)
 		c.addInsert(row, reason)
@@ -76,6 +82,7 @@ func (c *counter) run(
 		return nil, err
 	}
 
+	// classifyInBatches calls classify only for the rows that have a version in their table. The others keep their state.
 	if err := c.classifyInBatches(ctx, c.count.Rows, c.classify); err != nil {
 		return nil, err
 	}
@@ -85,7 +92,9 @@ func (c *counter) run(
 // haltReason returns the reason why the relay would halt at an INSERT, or "" if it would not halt. It also records the
 // size of each topic's largest record.
 func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.Reason, error) {
-	// Record builds the row's record in c.rec, and encodes it with its schema.
+	// Record builds the row's record in c.rec, and encodes it with its schema. c.rec is valid only if routed is true.
+	// Otherwise err is nil if the rules ignore the row, a *router.Poison if they reject it, and any other error if the
+	// record could not be built.
 	routed, err := c.Rules.Record(ctx, row, &c.rec)
 	poison, rejected := errors.AsType[*router.Poison](err)
 	switch {
@@ -94,8 +103,8 @@ func (c *counter) haltReason(ctx context.Context, row *outboxread.Row) (router.R
 	case rejected: // the rule's poison policy handles the row without a halt
 		return "", nil
 	case !routed, row.HandledDuringStall(c.from, c.rec.Topic):
-		// The rules ignore the row, or building its record failed with err, or the relay has already handled the row
-		// while another topic's stall kept the checkpoint back.
+		// The row has no record, or the relay has already finished with the row while another topic's stall kept the
+		// checkpoint back. The relay does not publish such a row again.
 		return "", err
 	}
 
@@ -123,7 +132,8 @@ func (c *counter) stallReason(_ context.Context, row *outboxread.Row) (router.Re
 }
 
 // isTooLarge reports whether a record exceeds the size limit of its topic, and if so adds that limit to the count. The
-// record must already be encoded with its schema.
+// record must already be encoded with its schema. If the limit is unknown or c.TopicLimit is nil, the zero Limit
+// applies, which no record exceeds.
 func (c *counter) isTooLarge(ctx context.Context, rec *router.Record) bool {
 	limit, known := c.limits[rec.Topic]
 	if !known && c.TopicLimit != nil {
@@ -138,9 +148,11 @@ func (c *counter) isTooLarge(ctx context.Context, rec *router.Record) bool {
 	return exceeds
 }
 
-// addInsert is called for every INSERT, so that it can detect reused keys. If reason is not empty, it adds the row to
-// the count. The row starts as Gone, and classify changes the state if the row is found in its table.
+// addInsert adds a row to the count if reason is not empty. It must be called for every INSERT, even after the count is
+// full, so that it can detect reused keys.
 func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
+	// A Name is the row's table and primary key. name.ID has the key's values. name.Key has the names of the key's
+	// columns, and is empty if the key is the column id. row.ID, in contrast, is the value of the id column.
 	name := poisonrows.NameOf(&row.Row)
 	delete(c.newestByName, name)
 	if reason == "" {
@@ -158,8 +170,9 @@ func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 	case name.ID == "": // a row without a key cannot be looked up, so it can never count as corrected
 		c.count.Rows = append(c.count.Rows, poisonrows.Row{Insert: insert, State: poisonrows.StillPoison})
 	default:
+		// The row stays Gone unless classify finds its version.
 		counted := poisonrows.Row{Insert: insert, State: poisonrows.Gone}
-		// A Key is set if the primary key is not the column id. If the row has an id as well, a skip lists it under that id.
+		// A skip lists a row under its id column, even if the primary key is something else.
 		if name.Key != "" && len(row.ID) > 0 {
 			counted.ColumnID = loss.ID(string(row.ID))
 		}
@@ -168,16 +181,18 @@ func (c *counter) addInsert(row *outboxread.Row, reason router.Reason) {
 	}
 }
 
-// classify sets the state of a counted row from version, the row that the table has under the same key. The row is
-// Corrected if that version has a valid record which fits its topic and does not go to the stalled topic.
+// classify sets the state of a counted row from the table's version. The row is Corrected if that version has a valid
+// record which fits its topic and does not go to the stalled topic. An error means that the state could not be
+// determined, and ends the count.
 func (c *counter) classify(ctx context.Context, row *poisonrows.Row, version *outboxread.Row) error {
 	// If a later INSERT has reused the key, version is a different row, and the counted row stays Gone.
 	if c.newestByName[row.Name] != row.Insert {
 		return nil
 	}
 
+	// A row from a table has no commit time, so the version is routed with the commit time of the INSERT.
 	outcome, err := c.Rules.Route(version, row.CommitMicros, &c.rec)
-	// Except in CountStalledRows, stalledTopic is empty and so excludes no topic.
+	// In a poison count, stalledTopic is empty and so excludes no topic.
 	hasRecord := outcome == router.Routed && c.rec.Topic != c.stalledTopic
 	if hasRecord {
 		err = c.Rules.Encode(ctx, &c.rec)

@@ -21,9 +21,15 @@ import (
 // that Kafka has all of the partition's rows. That check is incomplete if the partition can still get rows that SELECT
 // does not show yet. This file finds out whether that is possible. If it is, the partition is called open.
 //
-// For example, a partition has the ids below 1000. It is open until a row with an id of 1000 or more exists. Even then,
-// a running INSERT may have been assigned id 999 without having written its row, or may have written the row without
-// having committed. Reader.Partition checks these three cases in this order.
+// For example, a partition has the ids below 1000. Reader.Partition checks three cases, in this order:
+//  1. checkUpperBound: a new row may get an id below 1000, until a row with an id of 1000 or more exists.
+//  2. awaitStatements: a running INSERT may have been assigned id 999 without having written its row.
+//  3. checkCommitted: a transaction may have written row 999 without having committed.
+//
+// Only the values of two kinds of column are known to grow, so the table must be partitioned by one of them:
+//   - An AUTO_INCREMENT column.
+//   - A time column, which is a TIMESTAMP, a DATETIME, a DATE, or an integer with a Unix time (isUnixTime). Case 1 then
+//     lasts until closingDelay after the upper bound.
 
 const (
 	// closingDelay is how long a partition by time counts as open after its upper bound. Rows may still arrive from a
@@ -55,7 +61,8 @@ type Partition struct {
 }
 
 // Partition looks up the named partition of t, and finds out whether it is open. It returns an error unless the table
-// is partitioned by RANGE of an AUTO_INCREMENT column or a time column.
+// is partitioned by RANGE of an AUTO_INCREMENT column or a time column. It can block for statementWait, and then reads
+// the whole partition twice.
 func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partition, error) {
 	c, err := mysqlconn.Dial(ctx, r.Login)
 	if err != nil {
@@ -66,7 +73,7 @@ func (r *Reader) Partition(ctx context.Context, t *Table, name string) (*Partiti
 	p := &Partition{table: t, name: name}
 	err = p.loadDefinition(ctx, c)
 
-	// The order of the checks matters. A row that is being inserted during one check is caught by the next check.
+	// The checks follow the stages of an INSERT, so a row that moves on during one check is caught by the next check.
 	if err == nil {
 		p.OpenReason, err = p.checkUpperBound(ctx, c)
 	}
@@ -106,8 +113,9 @@ func (p *Partition) loadDefinition(ctx context.Context, c *mysqlconn.Conn) error
 		return fmt.Errorf("the table has no partition %.64q; correct --partition or --table", p.name)
 	}
 
-	// The partition must have a supported expression and the method RANGE or RANGE COLUMNS, and every partition of the
-	// table must have a supported bound.
+	// The partition must have a supported expression (row[3]) and the method RANGE or RANGE COLUMNS (row[2]), and every
+	// partition of the table must have a supported bound (row[4]). The patterns also make it safe for checkUpperBound to
+	// put p.function and p.end into SQL without quoting.
 	m := partitionExpression.FindStringSubmatch(rows[i][3])
 	unusual := func(row []string) bool { return !partitionBound.MatchString(row[4]) }
 	if m == nil || !strings.HasPrefix(rows[i][2], "RANGE") || slices.ContainsFunc(rows, unusual) {
@@ -134,8 +142,9 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 		return "", errUnsupportedPartitioning
 	}
 
-	// Check that the column's type is supported, and find the UTC offset of its values. If the zone of a DATETIME or DATE
-	// is not configured, assume the westernmost zone, whose clocks reach the upper bound last.
+	// Check that the column's type is supported, and find the UTC offset of its values. A TIMESTAMP needs no offset,
+	// because every connection has the time zone UTC. A DATETIME or DATE is in the zone of poll.time_zone (Policy.Zone).
+	// If that is not set, assume the westernmost zone, whose clocks reach the upper bound last.
 	offset := time.Duration(0)
 	unix := !column.AutoIncrement && p.isUnixTime(column)
 	switch {
@@ -153,7 +162,9 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 		return "it has no upper bound, so new rows can always be added to it", nil
 	}
 
-	// pastEndQuery returns a row if new rows are certain to fall into a later partition.
+	// pastEndQuery returns a row if new rows are certain to fall into a later partition. This first form is for a
+	// TIMESTAMP, DATETIME or DATE. It applies the partitioning function, if any, to the value that a row would have had
+	// closingDelay ago. The switch replaces the query for the other columns.
 	pastEndQuery := fmt.Sprintf("SELECT 1 FROM DUAL WHERE %s(UTC_TIMESTAMP() + INTERVAL %d SECOND) >= %s",
 		p.function, (offset-closingDelay)/time.Second, p.end)
 	openReason = "new rows can be added to it until an hour after its upper bound"
@@ -163,6 +174,7 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
 		openReason = "new rows can still be added to it, because no later partition has a row yet"
 	case unix:
+		// The bound of an integer column is an integer, because MAXVALUE was handled above.
 		end, _ := strconv.ParseInt(p.end, 10, 64)
 		pastEndQuery = fmt.Sprintf("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() - %d > %d",
 			closingDelay/time.Second, unixMicros(max(end, 0))/1e6)
@@ -178,7 +190,8 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 }
 
 // isUnixTime reports whether the table is partitioned directly by an integer column that is also the table's time
-// column. The values are then Unix times, in any of the units that unixMicros accepts.
+// column. The values are then Unix times in seconds, milliseconds, microseconds or nanoseconds. unixMicros infers the
+// unit from the size of a value.
 func (p *Partition) isUnixTime(c *catalog.Column) bool {
 	isTime := strings.EqualFold(c.Name, p.table.CreatedAt) || strings.EqualFold(c.Name, p.table.Timestamp)
 	return isTime && p.function == "" && (c.DataType == "int" || c.DataType == "bigint")
@@ -187,6 +200,9 @@ func (p *Partition) isUnixTime(c *catalog.Column) bool {
 // awaitStatements waits until the writing statements that are currently running have ended. Such a statement may
 // already have been assigned an id or a time in the partition, without having inserted its row. The result is a reason
 // if a statement is still running after statementWait, or if the account is not allowed to see the statements.
+//
+// INNODB_TRX does not name tables, so the function waits for every transaction on the server that runs a statement
+// (trx_query) and has locks in some table (trx_tables_locked).
 func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string, err error) {
 	// InnoDB refreshes INNODB_TRX only if the table has not been read for 100 ms, so faster polling would see old data.
 	const refresh = 250 * time.Millisecond
@@ -205,7 +221,8 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string,
 			return "", err
 		}
 
-		// Keep only the transactions that every poll has listed. Statements that started later do not matter.
+		// Keep only the transactions that every poll has listed. A statement that started after the first poll does not
+		// matter, because checkUpperBound has shown that its rows fall into a later partition.
 		if i > 0 {
 			now = slices.DeleteFunc(now, func(a []string) bool {
 				return !slices.ContainsFunc(running, func(b []string) bool { return slices.Equal(a, b) })

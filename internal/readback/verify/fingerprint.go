@@ -24,9 +24,12 @@ import (
 
 // fingerprint has the hashes of one record. Apart from origin, they are the same for all records of a row, whether
 // those come from the binlog, a snapshot or a replay.
+//
+// An equal content means that a record is the expected record of a row. An equal identity means only that the record
+// seems to be about that row. The other fields help to explain how the two differ, and which is newer.
 type fingerprint struct {
 	content uint64 // hash of the topic, key, value and headers; equal for identical records
-	// identity finds the record of a row whose content differs. entryOf describes how it is computed.
+	// identity is a hash of the topic with the id, the key or both. entryOf describes the three cases.
 	identity uint64
 	key      uint64 // hash of the topic and the key
 	value    uint64 // hash of the value
@@ -62,8 +65,9 @@ func hashOf(b []byte) uint64 {
 type recordHasher struct {
 	idHeaders []string // the names of the headers that may contain a row's id
 	sharedIDs bool     // other tables or sources may publish the same id to a topic
-	// includesContextHeaders is set for a comparison with Debezium's records. Debezium's context headers are then hashed
-	// too, except for runId, which changes whenever Debezium starts.
+	// includesContextHeaders is set for a comparison with Debezium's records, and has two effects. Debezium's context
+	// headers are hashed too, except for runId, which changes whenever Debezium starts. Of the traceparent header, only
+	// the trace id is hashed.
 	includesContextHeaders bool
 
 	// names caches the header names of the previous record, by index. Consecutive records usually have the same headers.
@@ -89,6 +93,7 @@ const (
 	typeHeader                       // may show that the value is a CloudEvent, which contains an id
 )
 
+// roleOf returns the role of the header with the given name. The fixed names take precedence over h.idHeaders.
 func (h *recordHasher) roleOf(name string) headerRole {
 	switch {
 	case name == router.PositionHeader:
@@ -115,19 +120,23 @@ func (h *recordHasher) cacheHeaderName(n *headerName, text string) *headerName {
 	return n
 }
 
-// entryOf returns an entry with the fingerprint of a record, and the flags that the record itself shows. For a dead
-// letter, the caller sets rec.Topic to the topic for which the row was meant, so that the hashes match the row's.
+// entryOf returns an entry for a record from Kafka, or for the expected record of a row. An entry is the comparison's
+// unit of work, and embeds a fingerprint. entryOf sets only that fingerprint and the flags that the record itself
+// shows. The order of the headers affects the hashes. For a dead letter, the caller sets rec.Topic to the topic for
+// which the row was meant, so that the hashes match the row's.
 //
-// The record's id is the combined hash of its id headers, its idempotency_key and ce_source headers, and the id and
-// source in a CloudEvent value. The identity is the hash of the topic together with:
+// The row's id is the value of an id header, or the id in a CloudEvent value. The record's id is wider: it is the
+// combined hash of the row's id, the idempotency_key and ce_source headers, and the source in a CloudEvent value. The
+// identity is the hash of the topic together with:
 //  1. The Kafka key, if the record has no id.
-//  2. The Kafka key and the id, if another table or source may use the same id (sharedIDs). For example, two tables may
-//     both send a row 7 to one topic.
-//  3. The id alone, otherwise. This includes every id with an idempotency_key or a CloudEvents source.
+//  2. The Kafka key and the record's id, if another table or source may use the same id (sharedIDs). For example, two
+//     tables may both send a row 7 to one topic.
+//  3. The record's id alone, otherwise. This includes every id with an idempotency_key or a CloudEvents source, even if
+//     sharedIDs is set.
 //
 // The flags in e.ids tell the comparison how much an equal identity proves:
 //   - hasID: the record has some id.
-//   - hasRowID: the id includes the row's own id. An idempotency_key alone is not enough, because rows may share one.
+//   - hasRowID: the record's id includes the row's id. An idempotency_key is not enough, because rows may share one.
 //   - hasUniqueID: the row's id comes with an idempotency_key or a CloudEvents source, so no other table has that id.
 func (h *recordHasher) entryOf(rec *router.Record) entry {
 	var e entry
@@ -161,6 +170,7 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 			id, e.numericID = combineHashes(id, value), parseNumericID(header.Value)
 			e.ids |= hasRowID
 		case n.role == typeHeader && bytes.HasPrefix(header.Value, []byte("application/cloudevents+json")):
+			// The value is a CloudEvent. Its time differs between deliveries, so e.value becomes a hash without the time.
 			if idAndSource, timeless, ok := splitCloudEvent(rec.Value); ok {
 				id = combineHashes(id, hashOf(idAndSource))
 				e.value = timeless
@@ -168,10 +178,12 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 				e.ids |= hasRowID
 			}
 		}
+		// Every header except the position and the varying headers is part of the content, including the id headers.
 		headers = combineHashes(headers^n.hash, value)
 	}
 
-	// The router sets rec.Position only if the rule omits the position header.
+	// hasNoPosition marks an expected record whose rule omits the position header. The router puts the position into
+	// rec.Position only for such a rule, which is why a position that is set means that the header is absent.
 	e.routing |= factIf(hasNoPosition, rec.Position != nil)
 
 	// id is 0 if the record has no id. e.key includes the topic, so this identity is that of cases 1 and 2 above.
@@ -186,7 +198,8 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 	if rec.Value == nil {
 		e.routing |= hasNullValue
 	} else if len(rec.Value) >= 5 && rec.Value[0] == 0 {
-		// The Schema Registry's wire format begins with a zero byte and a four-byte schema id.
+		// The Schema Registry's wire format begins with a zero byte and a four-byte schema id. Any other value may begin like
+		// that by chance, so the caller clears schemaID in an expected record that has no schema.
 		e.schemaID = int64(binary.BigEndian.Uint32(rec.Value[1:]))
 	}
 	return e

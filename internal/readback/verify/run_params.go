@@ -10,13 +10,21 @@ import (
 	"outbox-relay/router"
 )
 
-// A comparison of rows with Kafka serves several callers: verify, trace, fix, the audit and the sweeper. Their requests
-// differ in many small ways, and all components of the comparison must interpret a request alike. This file holds the
-// request, and the conditions that are derived from it. An entry is a row or a record in the comparison.
+// A comparison of rows with Kafka serves several callers, and all its components must interpret a request alike. This
+// file holds the request, and the conditions that are derived from it. The conditions distinguish these cases, some of
+// which can be combined:
+//   - The audit (window != nil) supplies the rows itself.
+//   - A request by ids (selectsByID) has a list of ids for each table in request.IDs. request.ID is a different filter,
+//     which selects the rows that have one value in one column. It does not set selectsByID.
+//   - A request for a loss (request.Loss != nil) compares the rows of that possible loss, by ids or by time. The field
+//     losses has all open losses that overlap the selection, for any request, and includes request.Loss.
+//   - A strict request (request.Strict) reports a row without a record as missing even if the rule history explains its
+//     absence, for example by a skip.
+//   - A comparison with Debezium (request.Debezium) checks Debezium's records, and reads no checkpoint.
 //
-// Possible losses appear in two roles. request.Loss is the one loss whose rows the caller wants to compare, or nil.
-// losses are the open losses that overlap the selection, whatever the purpose of the request. request.Strict reports a
-// row without a record as missing even if the rule history explains its absence, for example by a skip.
+// An entry is a row or a record in the comparison. Its flags say how well the record identifies a row. hasRowID means
+// that the record has the row's id. hasUniqueID means that it also has an idempotency_key or a CloudEvents source, so
+// that no other table has the same id. ids.has is true if any of the given flags is set.
 
 // runParams holds the request of one comparison, and what is known about the relay before the first row is read. All
 // components of the comparison embed a pointer to the same runParams. It holds none of their results.
@@ -36,7 +44,10 @@ type runParams struct {
 }
 
 // isPolling reports whether the relay polls, so that its progress is shown by the rows' marks and not by a position.
-// Rows.Binlog is nil if this process is configured for poll mode.
+// The running relay may have another source.mode than this process, which gives two cases:
+//   - Rows.Binlog is nil. This process is configured for poll mode, and cannot read the binlog.
+//   - pollingCheckpoint is set. This process can read the binlog, but the stored checkpoint says that the relay polls.
+//     The relay has no position, so pollingCheckpoint has the server's GTID set from the start of the comparison.
 func (p *runParams) isPolling() bool { return p.Rows.Binlog == nil || p.pollingCheckpoint != nil }
 
 // readsBinlog reports whether the comparison may read rows from the binlog, including rows that were deleted. A --where
@@ -48,7 +59,8 @@ func (p *runParams) readsBinlog() bool {
 
 // mayNarrowTables reports whether the comparison may start reading each table at the lowest id that the binlog shows
 // for the time range. That is faster than a full scan, but can miss a row that bypassed the binlog. It is therefore
-// done only for an ordinary request with --since, and only if no possible loss is open.
+// done only for a plain request with --since, and only if no possible loss is open. A request is not plain if it is
+// strict, is limited to pending rows (OnlyUnmarked), or compares with Debezium.
 func (p *runParams) mayNarrowTables() bool {
 	request := &p.request
 	// The request must read both the tables and the binlog, and select by time and not by id. If the losses could not be
@@ -60,14 +72,14 @@ func (p *runParams) mayNarrowTables() bool {
 }
 
 // stopsAtFirstRecord reports whether the comparison may stop reading Kafka once it has found one record for each row.
-// While a possible loss is open, all records are read even if the request would allow stopping.
+// request.StopsAtFirstRecord is only the caller's wish: while a possible loss is open, all records are read.
 func (p *runParams) stopsAtFirstRecord() bool {
 	return p.request.StopsAtFirstRecord && len(p.losses) == 0
 }
 
 // tableSelection returns the selection with which the tables are read. During a possible loss, it starts an hour
 // (lookBackMargin) earlier than the request. A loss is a range of commit times, but the tables are selected by each
-// row's own time, which is earlier than its commit.
+// row's own time, which is earlier than its commit. A request by ids names its rows, and so needs no margin.
 func (p *runParams) tableSelection() outboxread.Selection {
 	s := p.request.Selection
 	if !s.Since.IsZero() && len(p.losses) > 0 && s.IDs == nil {
@@ -76,7 +88,8 @@ func (p *runParams) tableSelection() outboxread.Selection {
 	return s
 }
 
-// inRange reports whether a timestamp is in the selected time range.
+// inRange reports whether a Unix time in milliseconds is in the range from request.Since up to, but not including,
+// request.Until. A zero time sets no bound.
 func (p *runParams) inRange(millis int64) bool {
 	until := p.request.Until
 	return !p.beforeRange(millis) && (until.IsZero() || millis < until.UnixMilli())
@@ -102,9 +115,9 @@ func (p *runParams) tablesWithoutRule(l loss.Loss) []string {
 	rules, selected := p.Rows.Router.Tables(), p.request.Table
 	return slices.DeleteFunc(slices.Clone(l.Tables), func(text string) bool {
 		name, _ := router.ParseTableName(text) // the relay wrote the name, so it is valid
-		// The second argument of Covers says whether to ignore case. For a loss that reports a table without a rule, only a
-		// rule with the exact spelling counts. A table is removed if a rule covers it, or if the request selects other
-		// tables.
+		// a.Covers(b, ignoreCase) reports whether the name or pattern a matches b. If the loss itself reports a table without
+		// a rule (UnwatchedTable), only a rule with the exact spelling counts. A table is removed from the list if a rule
+		// covers it, or if the request selects other tables.
 		covers := func(rule router.TableName) bool { return rule.Covers(name, l.Reason != loss.UnwatchedTable) }
 		return slices.ContainsFunc(rules, covers) || selected != router.TableName{} && !selected.Covers(name, true)
 	})
@@ -119,8 +132,10 @@ func lossIncludesTable(l loss.Loss, table router.TableName) bool {
 	})
 }
 
-// markedBeforeLoss reports whether a row was marked as published before Request.Loss began. The relay writes the time
-// of marking itself, so the application's time zone does not matter.
+// markedBeforeLoss reports whether a row was marked as published before request.Loss began. The relay writes the time
+// of marking itself, so the application's time zone does not matter. The result is false if the loss lists its rows by
+// id, because the list then says which rows are affected. It is also false for a row from the binlog, which is an
+// INSERT and so does not show the later mark.
 func (p *runParams) markedBeforeLoss(row *outboxread.Row) bool {
 	if !p.isForLossWithoutIDs() || row.FromBinlog || row.State != outboxread.Published {
 		return false
@@ -132,8 +147,8 @@ func (p *runParams) markedBeforeLoss(row *outboxread.Row) bool {
 }
 
 // treatsAbsentAsMissing reports whether a row without a record counts as missing even if it is marked as failed or its
-// record may have expired. That applies to rows that are listed by id, if the request is strict or the audit has
-// reported a loss.
+// record may have expired. That applies to a request by ids, if the request is strict or the audit has found rows of
+// the selection missing (an open loss with the reason Audit).
 func (p *runParams) treatsAbsentAsMissing() bool {
 	foundMissing := func(l loss.Loss) bool { return l.Reason == loss.Audit }
 	return p.selectsByID && (p.request.Strict || slices.ContainsFunc(p.losses, foundMissing))
@@ -144,7 +159,6 @@ func (p *runParams) treatsAbsentAsMissing() bool {
 // for rows that the relay has not published from the binlog. An equal record with a binlog position must then belong to
 // another row.
 func (p *runParams) needsOwnPosition(e *entry) bool {
-	// has is true if any of the given flags is set, so the record must have neither the row's id nor a unique id.
 	return p.selectsByID && p.request.Strict && p.request.From == FromTable && !e.ids.has(hasRowID|hasUniqueID)
 }
 
@@ -155,8 +169,9 @@ func (p *runParams) mayEqualOtherRow(e *entry) bool {
 	return !e.ids.has(hasRowID) || p.window == nil && p.SharedIDs && !e.ids.has(hasUniqueID)
 }
 
-// needsMark reports whether a command should mark a row as published once the row is in Kafka. In poll mode that
-// applies only to failed rows, because the relay marks the pending rows itself.
+// needsMark reports whether a command should mark a row as published once the row is in Kafka. That applies to every
+// row that is not marked as published, unless the relay polls. A polling relay marks the pending rows itself, which
+// leaves only the failed rows.
 func (p *runParams) needsMark(row *outboxread.Row) bool {
 	return row.State == outboxread.Failed || row.State != outboxread.Published && !p.isPolling()
 }

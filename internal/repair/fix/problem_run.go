@@ -17,11 +17,19 @@ import (
 // creates a problemRun for each problem and calls execute. execute calls the resolver, which is the function that
 // handles the problem's code. It then closes other problems that the same rows have resolved, and reports the outcome.
 //
-// The relay keeps running meanwhile, so a problem can gain rows. Its id then changes, and the relay refuses to dismiss
-// the old id. runResolver starts again with the new id, so that no row is closed without having been checked.
+// A resolver calls confirm before it changes anything, adds its counts to pr.result, and returns one of four results:
+//   - nil: the problem is resolved.
+//   - An *openError: the problem stays open, and the operator gets a reason and steps. A dry run ends in this way too.
+//   - A staleIDError: the problem may have gained rows, because the relay keeps running meanwhile. Its id then changes,
+//     and the relay refuses to dismiss the old id. runResolver starts again with the new id, so that no row is closed
+//     without having been checked.
+//   - Any other error: fix has failed.
 
-// problemRun is the state of the work on one problem. The embedded Job has the operator's flags, and the interfaces to
-// the relay, to the source's data and to the operator.
+// problemRun is the state of the work on one problem. The embedded Job has the interfaces to the relay, to the source's
+// data and to the operator. It also has the operator's arguments, two of which resemble other names:
+//   - pr.ID is the id that the operator has given, or "". pr.problem.ID is the current id of this problem.
+//   - pr.GiveUp is the flag --give-up, which allows discarding rows. pr.result.GaveUp says that rows were discarded, or
+//     that the operator has accepted a loss.
 type problemRun struct {
 	*Job
 
@@ -37,7 +45,8 @@ type problemRun struct {
 	endRepair func(report.Repair) // reports the result to the relay's log; nil until a plan is confirmed
 }
 
-// followUp is a problem that has appeared during the work on another problem, such as a halt at the next row.
+// followUp is a problem that has appeared during the work on another problem, such as a halt at the next row. execute
+// shows the follow-up after the result, but does not try to resolve it.
 type followUp struct {
 	problem problem.Problem
 	// why is the reason why the follow-up stays open. If why is empty, the follow-up is only shown for information, and
@@ -102,15 +111,17 @@ func (pr *problemRun) execute(ctx context.Context) error {
 	began := time.Now()
 	err := pr.runResolver(ctx)
 
-	// The published rows may belong to other problems too. For example, the UPDATE that corrected a skipped row has also
-	// put that row on the list of changed rows. The resolvers for poison rows and stalls close such problems themselves.
+	// The published rows may belong to other problems too, even if this problem stays open. For example, the UPDATE that
+	// corrected a skipped row has also put that row on the list of changed rows. The resolvers for poison rows and stalls
+	// close such problems themselves.
 	if pr.result.Published > 0 && pr.problem.Code != problem.PoisonRow && pr.problem.Code != problem.TopicStalled {
 		pr.closeRelatedProblems(ctx, began)
 	}
 	if err == nil {
-		// The problem is resolved, so delete the rows that are in Kafka and due for deletion, if a plan was confirmed.
+		// The problem is resolved, and a failure of the next two calls does not change that. cleanUp deletes the rows that
+		// are in Kafka and due for deletion. It does nothing unless a plan was confirmed.
 		pr.cleanUp(ctx)
-		// The relay may still report the rows that were just marked or deleted as pending.
+		// The relay may still report the rows that were just marked or deleted as pending, so make it count them again.
 		Recount(ctx, pr.Relay, problem.RowsPending)
 	}
 
@@ -156,6 +167,7 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 			return err
 		}
 
+		// findCurrentProblem returns the problem with the same id, or else the larger problem that has replaced it.
 		grown, listed := findCurrentProblem(pr.status, pr.problem)
 		switch {
 		case !listed && pr.wasClosedMeanwhile(ctx):
@@ -167,7 +179,7 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 		pr.printf("Problem %s now covers more rows, so its id has changed to %s.", pr.problem.ID, grown.ID)
 		pr.problem = grown
 		switch {
-		// The operator's permission to discard rows (GiveUp) covers only the rows that the old id stood for.
+		// --give-up covers only the rows that the old id stood for, so the operator has to review the new rows first.
 		case pr.GiveUp:
 			return staysOpen("no rows were discarded, because the problem now includes rows that you have not reviewed",
 				grown.Steps...)
@@ -179,7 +191,7 @@ func (pr *problemRun) runResolver(ctx context.Context) error {
 
 // wasClosedMeanwhile reports whether someone else, such as the audit's automatic repair, has closed a problem that the
 // relay no longer lists. It checks the stored checkpoint, because a problem also disappears from the list after a
-// dismissal that the relay was unable to store.
+// dismissal that the relay was unable to store. If the checkpoint cannot be read, the result is false.
 func (pr *problemRun) wasClosedMeanwhile(ctx context.Context) bool {
 	c, err := pr.Source.Checkpoint(ctx)
 	// A standby does not list all stored problems, so only the list of an active relay counts.
@@ -187,11 +199,12 @@ func (pr *problemRun) wasClosedMeanwhile(ctx context.Context) bool {
 }
 
 // reportResult completes pr.result from the resolver's error, and shows the outcome. It returns err, unless err is an
-// openError.
+// openError, together with any error from Operator.Report.
 func (pr *problemRun) reportResult(err error) error {
 	r := &pr.result
 	r.Source, r.ID, r.Code, r.Closed, r.DryRun = pr.Config.Name, pr.problem.ID, pr.problem.Code, err == nil, pr.DryRun
 	if open, ok := errors.AsType[*openError](err); ok {
+		// nextSteps drops a step that would only repeat the command that has just run, and may supply a fallback step.
 		r.Why, r.Steps, err = open.why, pr.nextSteps(open), nil
 		pr.printf("Problem %s stays open: %s.", r.ID, r.Why)
 		pr.Operator.ShowSteps(r.Steps)
@@ -209,7 +222,7 @@ func (pr *problemRun) printf(format string, args ...any) {
 func (pr *problemRun) chosenByID() bool { return pr.ID != "" }
 
 // confirm shows a plan and asks the operator to agree. It returns nil if the plan may go ahead, errDryRun in a dry run,
-// and errDeclined if the operator refuses.
+// errDeclined if the operator refuses, and another error if there is nobody to ask.
 func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) error {
 	plan := fmt.Sprintf(format, args...)
 	pr.result.Plan = append(pr.result.Plan, plan)
@@ -244,15 +257,14 @@ func (pr *problemRun) addDiscarded(rows int64) {
 	pr.result.GaveUp = pr.result.GaveUp || rows > 0
 }
 
-// resolveManualSteps resolves server_restored and checkpoint_lost. These problems have no rows to publish, and fix
-// cannot check whether the operator has taken their steps. So there is nothing to publish or verify, and the operator
-// has to select the problem by its id.
+// resolveManualSteps is the resolver for server_restored and checkpoint_lost. These problems have no rows to publish or
+// verify, and fix cannot check whether the operator has taken their steps. The operator therefore has to select the
+// problem by its id. Otherwise leaveToOperator returns an openError with the problem's steps.
 func (pr *problemRun) resolveManualSteps(ctx context.Context) error {
 	if !pr.chosenByID() {
 		return pr.leaveToOperator()
 	}
 
-	// Plan: remind the operator of the steps that must come first.
 	for _, step := range pr.problem.Steps {
 		// A step of the kind Finish only clears the problem, which is what this function does.
 		if step.Kind != problem.Finish {
@@ -260,12 +272,10 @@ func (pr *problemRun) resolveManualSteps(ctx context.Context) error {
 		}
 	}
 
-	// Confirm.
 	if err := pr.confirm(ctx, "resolve the problem, assuming that you have completed the steps above"); err != nil {
 		return err
 	}
 
-	// Close.
 	return pr.dismiss(ctx, pr.problem.ID)
 }
 
