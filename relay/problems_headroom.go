@@ -20,12 +20,17 @@ import (
 
 // MySQL purges old binlogs whether or not the relay has read them. If it purges the binlog at the checkpoint's
 // position, a restart cannot read the rows after the checkpoint. This file warns before that happens. The "headroom" is
-// the margin that remains: how much binlog the source keeps before the position, and for how long it keeps a binlog.
+// the margin that remains. Options.Distance queries it for a binlog file and offset, and returns a binlog.Kept:
+//   - Before: how many bytes of binlog the source keeps before the position.
+//   - Retention: how long the source keeps a closed binlog file, or 0 if it has no such limit or does not show it.
+//   - Oldest: the position is in the oldest of several files, so the next purge removes it.
+//   - Purged: the source has purged binlogs before. It does not mean that the position is purged. Distance fails then.
 //
 // Each session runs a headroomWatch, which queries the headroom periodically and exports it as metrics. Relay.Status
 // calls purgeNearProblem. For example, with a retention of 24 hours, it reports a relay that is 13 hours behind.
 
-// headroomInterval is how often the headroom is queried while the relay is not connected to the source.
+// headroomInterval is how often the headroom is queried while the relay is not connected to the source, or after a
+// failed query. Otherwise the interval is four times as long.
 const headroomInterval = 30 * time.Second
 
 // purgeWarningDivisor sets the lag at which the relay warns: the retention divided by this number. Half of the
@@ -56,7 +61,8 @@ func (w *headroomWatch) retention() time.Duration {
 }
 
 // lastServer returns the login and the UUID of the server that the binlog reader is connected to, or was connected to
-// last. src is the reader's current status, from which lastServer updates what it remembers.
+// last. src is the reader's current status, from which lastServer updates what it remembers. The results are empty if
+// no call in this session has seen the reader connected.
 func (w *headroomWatch) lastServer(src binlog.Status) (login binlog.Login, uuid string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -124,7 +130,9 @@ func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 // unknown.
 var errHeadroomUnknown = errors.New("not known")
 
-// queryHeadroom asks the source for the headroom of the stored checkpoint, and stores the result in w.kept.
+// queryHeadroom asks the source for the headroom of the stored checkpoint, and stores the result in w.kept. A restart
+// reads from that checkpoint, whereas the tracker may be further ahead. After an error, w.kept keeps its old value, so
+// purgeNearProblem continues to use the last known headroom.
 func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) {
 	w.saved.mu.Lock()
 	file, pos, server := w.saved.file, w.saved.pos, w.saved.server
@@ -132,8 +140,9 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 	src := w.sourceStatus()
 
 	// The first checkpoint has no binlog file and offset, and a stall can keep that checkpoint for a long time. So if rows
-	// are held, which Oldest reports, the tracker's position serves to find out the retention. Its distance from the
-	// oldest binlog is not the checkpoint's distance, so that part of the result is set to 0 below.
+	// are held, which held.Oldest reports, the tracker's position serves to find out the retention. Its distance from the
+	// oldest binlog is not the checkpoint's distance, so Before is set to 0 below. The fields Oldest and Purged are kept
+	// as they are, so Oldest then describes the tracker's position.
 	_, stalled := w.held.Oldest()
 	usesTrackerPosition := stalled && file == ""
 	if usesTrackerPosition {
@@ -141,6 +150,8 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 		file, pos, server = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
 	}
 
+	// posUUID identifies the server that the position belongs to, and loginUUID the server that login leads to. If the
+	// reader has never connected, its login is assumed to lead to the position's server.
 	login, at := w.lastServer(src)
 	if login.Address == "" { // the session has been paused since its start, but MySQL still purges
 		login, at = src.Login, server
@@ -163,8 +174,9 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 	return kept, err
 }
 
-// purgeNearProblem returns a problem and true if MySQL may soon purge binlogs that a restart would need. lag is the age
-// of the checkpoint's position.
+// purgeNearProblem returns a problem and true if MySQL may soon purge binlogs that a restart would need. If the second
+// result is false, the problem has no text and must be ignored. lag is the age of the checkpoint's position. The caller
+// includes the age of the oldest held row, and uses the age of a running snapshot, which leaves the binlog unread.
 func (w *headroomWatch) purgeNearProblem(lag time.Duration) (problem.Problem, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -178,8 +190,8 @@ func (w *headroomWatch) purgeNearProblem(lag time.Duration) (problem.Problem, bo
 			"so binlogs that it needs may be purged in %s",
 			quote.Span(kept.Retention), quote.Span(lag), quote.Span(kept.Retention-lag))
 	case kept.Oldest && kept.Purged && lag > 3*w.o.Heartbeat:
-		// The position is in the oldest of several binlogs, on a server that has purged binlogs before. A relay that keeps up
-		// may also be there for a moment, so the lag must be more than a few heartbeats too.
+		// The next purge would remove the position, and this server is known to purge. A relay that keeps up may also be in
+		// the oldest file for a moment, so the lag must be more than a few heartbeats too.
 		p.What = fmt.Sprintf("the relay's position is in the oldest binlog that the source keeps, %s from its beginning, "+
 			"so the next purge would remove it", quote.Bytes(kept.Before))
 	}

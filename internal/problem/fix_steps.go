@@ -9,14 +9,17 @@ import (
 
 // The package that reports a problem gives it manual steps, such as running `verify` and then `dismiss`. For many
 // problems, the single command "outbox-relay fix ID" does all of that. The id is known only after [List] has run, so
-// the relay adds the `fix` steps afterwards, with the functions in this file.
+// the relay adds the `fix` steps afterwards. For its status, the relay calls WithFix and then WithAnswer on each
+// problem. For the error of a halt, the relay calls FixRow and GiveUpRowStep directly. In each of these functions, the
+// parameter complete adds the running relay's flags, such as --config, to a command.
 //
-// A manual step that `fix` replaces is usually not removed. It gets Step.ByHand, which hides the step on the screen but
-// keeps it in JSON. Each function's parameter complete adds the running relay's flags, such as --config, to a command.
-//
-// A step's Kind is Fix (removes the cause), Find (only reads), Publish, Finish (clears the problem) or GiveUp (discards
-// rows). GiveUp steps come last. Restarting marks a step that ends the relay's session, so that the relay can omit the
-// step while ending the session would lose rows.
+// Do makes a step of the kind Fix without a command, and Run makes a step with a command. A step has these properties:
+//   - Kind is Fix (removes the cause), Find (only reads), Publish, Finish (clears the problem) or GiveUp (discards
+//     rows). GiveUp steps come last. The kind Fix is unrelated to the command `fix`, whose steps have several kinds.
+//   - Restarts, which Restarting sets, means that the step ends the relay's session. The relay omits such a step while
+//     ending the session would lose rows.
+//   - ByHand hides the step on the screen but keeps it in JSON. A manual step that `fix` replaces usually gets ByHand
+//     instead of being removed.
 
 // Restart is the step that follows a change which the running relay does not detect.
 var Restart = Do("then restart").Restarting()
@@ -33,16 +36,18 @@ func TopicCanHelp(reason string) bool {
 // WithFix returns p with the `fix` commands that can resolve it among its steps. If `fix` cannot help, the steps are
 // unchanged. p must already have its id.
 //
-// The first case that applies decides:
+// The traits of p's code (table.go) supply fixText, the general text of a `fix` step, and kindsDoneByFix, the kinds of
+// manual steps whose work `fix` does. The first case that applies decides. Cases 1 to 3 and 5 also require that p
+// already has a step that discards rows (canDiscard).
 //  1. A halt at a poison row: `fix` publishes the row if it can, and "fix --give-up" discards the row.
 //  2. A stalled topic: the same for all waiting rows, but only if `fix` can count them in advance (Countable).
 //  3. A halt at a copied server, or at a restored server: `fix` continues there and publishes the missing rows.
 //  4. Dead letters whose first step removes a cause: `fix` becomes the second step.
-//  5. Leftover rows with a step that discards them: `fix` goes before that step.
+//  5. Leftover rows (RowsPending): `fix` goes before the step that discards them.
 //  6. A problem that `fix` cannot resolve: nothing changes. This case must follow the halts and the stall, which have
-//     their own texts and so need no fixText, the code's general text for a `fix` step.
+//     their own texts and so need no fixText.
 //  7. Any other problem: `fix` becomes the first step. It replaces the code's default step, or hides the manual steps
-//     whose work it does (kindsDoneByFix).
+//     of the kindsDoneByFix.
 //
 // For example, a halt at a row that is too large has the steps "change the topic", "reload" and "skip the row". Case 1
 // turns them into "change the topic", "fix ID" and "fix ID --give-up", and hides the skip.
@@ -52,8 +57,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 	// List gives the code's default step to a problem that was reported without steps. Any other steps are its own.
 	hasOwnSteps := len(p.Steps) > 0 && p.Steps[0] != traits.DefaultStep
 
-	// canDiscard is true if p already has a step that discards rows, such as a skip. For a halt or a stall, `fix` is
-	// offered only in that case.
+	// A skip is an example of a step that discards rows. canDiscard also ensures that p.Steps is not empty, and that
+	// insertBeforeGiveUp does not panic. withByHand only hides steps, so the GiveUp step is still there afterwards.
 	switch canDiscard := p.Steps.Has(GiveUp); {
 	case p.Code == PoisonRow && canDiscard:
 		// "fix --give-up" replaces the manual steps that discard the row.
@@ -69,7 +74,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 			p.Steps[i].ByHand = true // the step from FixRow replaces this step
 		}
 
-		// Correcting the row comes first if the row is probably wrong. Otherwise it is the last step that loses nothing.
+		// Correcting the row comes first if the row is probably wrong. After then prefixes the text of the former first step,
+		// to make that step an alternative. Otherwise correcting the row is the last step that loses nothing.
 		if step, ok := p.FixRow(complete); ok && p.hasWrongValue() {
 			step.Text = "correct the row in its table, and run"
 			p.Steps = slices.Concat(Steps{step}, p.Steps.After("or, if your application writes such rows on purpose, "))
@@ -128,20 +134,22 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 func isPublishStep(s Step) bool { return s.Kind == Publish }
 
 // hasWrongValue reports whether a poison row has a value that the application has most likely written by mistake.
-// Correcting such a row is a better first step than changing the rules so that they accept it. The first step of p must
-// be such a change, which has the kind Fix. A step of the kind Publish means that only the row's copy in the binlog is
-// unusable, so there is nothing to correct.
+// Correcting such a row is a better first step than changing the rules so that they accept it. The result is true only
+// if the first step of p is such a change, which has the kind Fix. It is false if p has a step of the kind Publish,
+// which means that only the row's copy in the binlog is unusable, so there is nothing to correct. p must have a step.
 func (p Problem) hasWrongValue() bool {
 	reasons := []string{"null_key", "null_value", "null_topic", "null_in_template", "invalid_topic", "invalid_headers"}
 	return slices.Contains(reasons, p.Reason) && p.Steps[0].Kind == Fix && !p.Steps.Has(Publish)
 }
 
-// fixCanPublishRow reports whether fix can resolve a halt by publishing the row from its table. fix needs the row's id
-// to find the row. If the relay has halted because too many keys are parked, the row is valid and fix cannot help.
+// fixCanPublishRow reports whether `fix` can resolve a halt by publishing the row from its table. `fix` needs the row's
+// id (Rows.FirstIDs) to find the row. If the relay has halted because too many keys are parked, the row is valid and
+// `fix` cannot help.
 func (p Problem) fixCanPublishRow() bool { return len(p.Rows.FirstIDs) > 0 && p.Reason != "parked" }
 
-// FixRow returns the step that resolves a halt by letting `fix` publish the poison row. ok is false if `fix` cannot
-// publish the row. p must already have its id.
+// FixRow returns the step that resolves a halt by letting `fix` publish the poison row. If a change to the topic can
+// help, there is always a step, because `fix` retries the row itself. Otherwise `fix` must take the row from its table,
+// and ok is false if it cannot (fixCanPublishRow). p must already have its id.
 func (p Problem) FixRow(complete func(command string) string) (_ Step, ok bool) {
 	var text string
 	switch {
@@ -176,7 +184,8 @@ func GiveUpAllStep(id string, complete func(command string) string) Step {
 // unreadReasons are the reasons for a possible loss in which the relay could not read the rows from the binlog.
 var unreadReasons = []loss.Reason{loss.Purged, loss.BinlogReset, loss.OtherServer, loss.Unlogged}
 
-// WithAnswer adds the step "fix --nothing-deleted" after the first step of p, which must be a result of WithFix.
+// WithAnswer adds the step "fix --nothing-deleted" after the first step of p. p must be a result of WithFix, so that
+// its first step is the plain `fix`. The caller must not use WithAnswer if rows are known to have been deleted.
 //
 // If the relay could not read some binlogs, `fix` recovers the rows from their tables. A missing id may then be a
 // rolled-back INSERT or a deleted row, so `fix` may ask whether anything deletes rows before they are published. The

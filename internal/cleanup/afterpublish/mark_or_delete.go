@@ -17,13 +17,21 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// This file writes the outcome of a batch of rows to their table: it marks each row as published or failed, or deletes
-// it. Time has passed since the rows were published, so a row may have been updated, or a new row may have reused its
-// key. Such a changed row holds an event that is not in Kafka. Every statement therefore also compares the row with
-// checksums of its published values, and leaves changed rows alone.
+// This file writes the outcome of a batch of rows to their table. A batch lists rows of one table, each with its key,
+// its column checksums and, if the row was not published, its failure message. The outcome is one of these:
+//   - Failed (row.Failure != ""): the row is marked as failed, if the table has a column for that.
+//   - Published, with the action Mark: the row is marked as published.
+//   - Published, with the action Delete: the row is deleted, if the gate allows it.
 //
-// The methods belong to writer, a connection to the primary, and are called by the Marker and by FailedRows. A batch
-// lists rows of one table, each with its key, its column checksums and, if it was not published, its failure message.
+// Nothing is written if the table's action is None.
+//
+// Time has passed since the rows were published, so a row may have been updated, or a new row may have reused its key.
+// Such a "changed" row holds an event that is not in Kafka. Every statement therefore also compares the row with the
+// checksums of its published values (unchangedSQL), and leaves changed rows alone. Every UPDATE also excludes the rows
+// that are already marked, so a batch can safely be written twice.
+//
+// The methods belong to writer, a connection to the primary. The entry point is markOrDelete. Its callers are the
+// Marker, which reports changed rows as abandoned, and FailedRows, which writes the rows that a command has published.
 
 // ErrNoEffect is returned if a statement succeeds but its row is still unmarked or still present. A trigger can cause
 // that.
@@ -43,13 +51,16 @@ func (r *RefusedDeleteLog) Warn(log *slog.Logger, table binlog.TableName, key st
 	}
 }
 
-// markOrDelete writes the outcome of each row of a batch, and then pauses if the server is busy. It is idempotent.
-// changed reports whether some rows were left alone because they no longer match what was published. exists is false if
-// the table was not found.
+// markOrDelete writes the outcome of each row of a batch, and then pauses if the server is busy. changed reports
+// whether some rows were left alone because they no longer match what was published, or cannot be found by their key.
+// Rows that the gate or the server refuses to delete do not count as changed. exists is false if the table was not
+// found. After an error, some of the rows may already be written.
 func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bool, err error) {
 	began := time.Now()
 	w.timeAtGate = 0
 
+	// withTable passes write the table's cached description, and may call write again after an error such as a lock
+	// conflict. If the table does not exist, write is not called.
 	write := func(t *Table) error {
 		if len(b.Rows) == 0 {
 			return nil
@@ -64,6 +75,7 @@ func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bo
 			return err
 		}
 
+		// The rows of a group have the same failure message, or none, and the same columns with unknown checksums.
 		for _, group := range b.statementGroups() {
 			left, err := w.markOrDeleteBisecting(ctx, t, b, group)
 			if err != nil {
@@ -94,11 +106,14 @@ func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bo
 }
 
 // markOrDeleteBisecting writes a group like markOrDeleteGroup, but keeps a single row from failing the whole group. If
-// the server rejects the statement because of a row, the group is halved until that row is alone.
+// the server rejects the statement because of a row (mysqlconn.RowRefused), WriteBisecting halves the group until that
+// row is alone, and then passes the row and its error to the second callback. That callback has two remedies:
+//   - If the server cannot compute the checksum of one of the row's values, the row is written again without comparing
+//     that value.
+//   - If the server refuses to delete the row, for example because of a foreign key, the row is marked as published
+//     instead, provided that the table has a column for that.
 //
-// If the server cannot compute the checksum of one of the row's values, the row is written again without comparing that
-// value. If the server refuses to delete the row, for example because of a foreign key, the row is marked as published
-// instead, provided that the table has a column for that. Any other error is returned.
+// Any other error is returned at once, and the remaining rows of the group are not written.
 func (w *writer) markOrDeleteBisecting(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
 	write := func(action outbox.Action, rows ...*row) error {
 		left, err := w.markOrDeleteGroup(ctx, t, b, rows, action)
@@ -196,7 +211,9 @@ func (w *writer) markOrDeleteGroup(
 	return w.execAndConfirm(ctx, t, b, group, write)
 }
 
-// deleteGroup deletes the rows of a group that the gate allows. It may block while the gate says to wait.
+// deleteGroup deletes the rows of a group that the gate allows. deletableRows asks the gate, and may block while the
+// gate says to wait. It returns no rows if it fails, or if the policy does not delete on this writer's evidence. It
+// also leaves out the rows whose topic may be absent. Rows that it does not return stay in the table.
 func (w *writer) deleteGroup(ctx context.Context, t *Table, b *batch, group []*row) (changed bool, _ error) {
 	group, decision, err := w.deletableRows(ctx, t, b, group)
 	if len(group) == 0 {
@@ -204,8 +221,9 @@ func (w *writer) deleteGroup(ctx context.Context, t *Table, b *batch, group []*r
 	}
 
 	keys := keyIn(b.Key, group)
-	// A range of keys is faster than a list, but can wait for the lock of an uncommitted INSERT just after the range. With
-	// a delayed delete that is no risk, because the following rows are old too.
+	// keyIn lists the keys, whereas keyCondition normally uses ranges. A range is faster, but can wait for the lock of an
+	// uncommitted INSERT just after the range. With a delayed delete that is no risk, because the following rows are old
+	// too.
 	if t.Policy.Delay > 0 {
 		keys = w.keyCondition(t, b.Key, group)
 	}
@@ -230,17 +248,18 @@ type groupWrite struct {
 	counter     prometheus.Counter // counts the rows that the statements affect
 }
 
-// isConfirmedByCount reports whether the number of affected rows (changed) is enough to show that all rows of the group
-// are done. For a DELETE it is. The count of an UPDATE can mislead, because a trigger may restore the status while
-// another column still changes. So the count of an UPDATE is trusted only if a SELECT has confirmed a write to the
-// table within the last second. sinceRead is the time since that SELECT.
+// isConfirmedByCount reports whether the number of affected rows is enough to show that all rows of the group are done.
+// Here, changed is that number, and rows is the size of the group. The count of a DELETE is reliable. The count of an
+// UPDATE can mislead, because a trigger may restore the status while another column still changes. So the count of an
+// UPDATE is trusted only if a SELECT has confirmed a write to the table within the last second. sinceRead is the time
+// since that SELECT, which execAndConfirm records in Table.writeConfirmedAt.
 func (g groupWrite) isConfirmedByCount(changed, rows int, sinceRead time.Duration) bool {
 	return changed == rows && (g.deletes || sinceRead < time.Second)
 }
 
-// execAndConfirm runs the statements, and checks that every row of the group is then marked, deleted or changed. It
-// reports whether changed rows remain. If an unchanged row remains, it runs the statements once more, and returns
-// ErrNoEffect if that does not help.
+// execAndConfirm runs the statements atomically, and checks that every row of the group is then marked, gone or
+// changed. It reports whether changed rows remain. If an unchanged row remains, it runs the statements once more, and
+// returns ErrNoEffect if that does not help.
 func (w *writer) execAndConfirm(ctx context.Context, t *Table, b *batch, group []*row, write groupWrite) (bool, error) {
 	for range 2 {
 		n, err := w.exec(ctx, write.statements...)
@@ -264,6 +283,7 @@ func (w *writer) execAndConfirm(ctx context.Context, t *Table, b *batch, group [
 			return len(left) > 0, err
 		}
 
+		// An unchanged row is left, so the count of an UPDATE is not trusted until a SELECT confirms a write again.
 		t.writeConfirmedAt = time.Time{}
 	}
 	return false, ErrNoEffect

@@ -18,10 +18,19 @@ import (
 )
 
 // This file reads past outbox rows from the binlog, which has each row as it was inserted, even if the row has since
-// been changed or deleted. It uses the relay's own binlog reader (a relay.Source), which is built to run forever. To
-// make the read finite, readAndAdvance first notes which transactions the server has committed, and stops when it has
-// read them. It also stops at the end of the selected time range, or if the server stays unreachable. The main callers
-// are verify and replay.
+// been changed or deleted. The main callers are verify and replay.
+//
+// It uses the relay's own binlog reader (a relay.Source), which is built to run forever. To make the read finite,
+// readAndAdvance first notes which transactions the server has committed, and stops when it has read them. It also
+// stops at the end of the selected time range, or if the server stays unreachable.
+//
+// A read has one of two modes, which differ at DDL that may have changed an outbox table:
+//   - followDDL: the read continues with the new columns. ReadBinlog and ReadAfter use this mode.
+//   - stopAtDDL: the read fails with ErrReadAgain. readWithCurrentColumns uses this mode when it assumes that the
+//     tables have had their current columns all along, because such DDL disproves the assumption.
+//
+// A checkpoint.Checkpoint is only a cursor here, and is never saved. GTIDSet is the position, and Columns has the
+// tables' columns at the start of the read. If Columns is nil, the binlog reader works out the columns itself.
 
 // clockSlack is how far a read continues past the end of a time range. Commit times are not strictly increasing in the
 // binlog, so a transaction in the range can follow a transaction that is after the range.
@@ -33,12 +42,12 @@ const PollModeWarning = "the binlog has rows as they were inserted, but the rela
 	"delays or deletes rows before they are published, the binlog's rows are not those that polling sends"
 
 // ReadBinlog calls visit for each selected row in the binlog, in commit order. It reads up to the last transaction that
-// is committed when the read starts.
+// is committed when the read starts. The row is valid only during the call, and an error from visit ends the read.
 func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) error) error {
 	r.announceBinlog(ctx, s)
 
 	// read tracks how far the binlog has been read. r.unchanged supplies the tables' columns at the start, if an earlier
-	// read has found them. followDDL means that DDL does not end the read.
+	// read has found them. If PositionAt fails, read stays empty, and the loop below may still find a start.
 	read := &checkpoint.Checkpoint{GTIDSet: new(gtid.Set)}
 	start, err := r.Binlog.PositionAt(ctx, s.Since)
 	if err == nil {
@@ -64,7 +73,8 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 	return err
 }
 
-// ReadAfter is like ReadBinlog, but starts at the position of the checkpoint c. It does not change c.
+// ReadAfter is like ReadBinlog, but starts at the position of the checkpoint c, and does not continue after a missing
+// binlog file. It does not change c. A shallow copy is enough, because readAndAdvance clones the GTID set.
 func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Selection, visit func(*Row) error) error {
 	own := *c
 	return r.readAndAdvance(ctx, &own, s, followDDL, visit)
@@ -77,9 +87,10 @@ func (r *Reader) openBinlog(start *gtid.Set, hooks relay.SourceHooks) (relay.Sou
 	return r.Binlog.Open(start, hooks)
 }
 
-// readAndAdvance calls visit for each selected row after the position c.GTIDSet, and replaces c.GTIDSet with the
-// position that it has reached, even if it fails. With the mode stopAtDDL, it returns ErrReadAgain at any DDL that may
-// have changed an outbox table.
+// readAndAdvance calls visit for each selected row after the position c.GTIDSet. Even if it fails, it replaces
+// c.GTIDSet with a copy that includes the transactions that it has finished, so that the caller can continue after an
+// error. The transaction at which the loop breaks is not included, although its rows may have been visited. c.Columns
+// is not advanced, so a caller that continues must reset it.
 func (r *Reader) readAndAdvance(
 	ctx context.Context, c *checkpoint.Checkpoint, s Selection, mode onDDL, visit func(*Row) error,
 ) error {
@@ -98,7 +109,8 @@ func (r *Reader) readAndAdvance(
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	// afterRows is set once a transaction has had rows. Before that, changesTables treats CREATE TABLE as harmless.
+	// afterRows is set once a transaction has had rows. From then on, CREATE TABLE counts as a change, because the new
+	// table may replace the table of those rows. Before that it is harmless, because the statement lists the columns.
 	afterRows := false
 	if mode == stopAtDDL {
 		hooks.SchemaChanged = func(change binlog.SchemaChange) {
@@ -115,9 +127,11 @@ func (r *Reader) readAndAdvance(
 	defer source.Close()
 	go func() { cancel(awaitOutage(ctx, source)) }()
 
+	// Ordered tells visit that the rows of each table come in the order in which they were written.
 	row := Row{FromBinlog: true, Ordered: true}
 	for c.GTIDSet = c.GTIDSet.Clone(); !c.GTIDSet.ContainsSet(end); {
 		tx, err := source.Next(ctx)
+		// The cause of a cancellation, such as ErrReadAgain or an outage, takes precedence over the result of Next.
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
@@ -139,9 +153,9 @@ func (r *Reader) readAndAdvance(
 			}
 		}
 
-		// The loop's own condition is not enough. A prepared XA transaction is part of end, but is left out of tx.Ranges
-		// until it commits, so the position may never reach end. Therefore also stop when the server has nothing more to
-		// send.
+		// The loop's own condition is not enough. tx.Ranges has the GTIDs by which tx advances the position. A prepared XA
+		// transaction is part of end, but is left out of tx.Ranges until it commits, so the position may never reach end.
+		// Therefore also stop when the server has nothing more to send (CaughtUp).
 		if tx.CaughtUp || ended && at.Sub(s.Until) > clockSlack {
 			break
 		}
@@ -162,6 +176,8 @@ func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit
 			return err
 		}
 
+		// If the table was renamed after this commit, and a rule covers the new name, table is the new name. So a row of a
+		// renamed outbox table has rules, and passes the next test.
 		table := r.currentTableName(row)
 		if slices.Contains(former, table) && !r.hasRules(router.TableName(table)) {
 			continue // the row belongs to an unrelated table that has taken the former name of an outbox table
@@ -179,7 +195,8 @@ func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit
 	}
 }
 
-// Executed returns the transactions that the server has committed.
+// Executed returns the transactions that the server has committed. It uses r.Conn if that connection is set and works,
+// and otherwise opens a connection for this one call.
 func (r *Reader) Executed(ctx context.Context) (*gtid.Set, error) {
 	if r.Conn != nil {
 		executed, err := (*binlog.Conn)(r.Conn).Executed(ctx, mysqlconn.DefaultTimeout)

@@ -13,9 +13,17 @@ import (
 // This file looks for those reasons in the rule history. For example, if the relay first started on Tuesday without a
 // snapshot, Monday's row gets the status BeforeStart instead of Missing.
 //
-// The joiner (join.go) matches rows with records, and calls these functions with e, the entry of a row. j.window is set
-// only in the audit. has(a|b) tests for either flag (facts.go). e.historyCoverage was set when the row was read, and
-// says where the row is in the rule history:
+// The joiner (join.go) matches rows with records, and calls these functions with e, the entry of a row. has(a|b) tests
+// for either flag (facts.go). The joiner works for the audit (j.window != nil), or else for a command such as verify or
+// fix. A command's request may have these options:
+//   - Strict: the rule history does not excuse a missing row.
+//   - OnlyUnmarked: only the pending rows are reported, so that they can be published.
+//   - Loss: the rows of that possible loss are being repaired. This differs from isCoveredByLoss, which tests in any
+//     request whether the row's table and time fall within any open possible loss. Such a row may really be lost, so
+//     the rule history does not excuse it.
+//
+// e.historyCoverage was set when the row was read, and says where the row is in the rule history. Its values belong to
+// the package rulehistory. Without that prefix, BeforeStart and BeforeHistory in the code below are statuses.
 //   - Recorded: the stored rules apply to the row.
 //   - BeforeStart: the row was written while the relay was not publishing its table.
 //   - BeforeSnapshot: the same, but a snapshot later published the row, unless the row had been deleted by then.
@@ -43,13 +51,14 @@ import (
 func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, string) {
 	switch {
 	case j.request.OnlyUnmarked && e.mayBelongToExistingPublisher():
-		// This request is used to publish pending rows, and must not duplicate what the existing publisher has sent.
+		// The row may have been in its table before the relay first started. Kafka cannot show that the existing publisher
+		// did not send the row, because that record may look different or have expired. So avoid a duplicate.
 		return BeforeStart, "the previous publisher may have published the row"
 	case j.request.Strict,
 		j.tables.isCoveredByLoss(e, e.history.has(coverageIsCertain|wasSkippedByOperator) || e.hasBinlogInsert()):
-		// A strict request accepts no explanation, and none is accepted for a row that an open possible loss covers. The
-		// second argument of isCoveredByLoss says whether to trust the row's time, or to allow for it to be hours off. The
-		// time is trusted if the row's coverage is certain, a skip or a permit covers the row, or its INSERT was read.
+		// No explanation is accepted. The second argument of isCoveredByLoss says whether to trust the row's time, or to
+		// allow for it to be hours off. The time is trusted if the row's coverage is certain, a skip or a permit covers the
+		// row, or its INSERT was read from the binlog.
 		return status, detail
 	}
 
@@ -102,15 +111,16 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 }
 
 // isOnlyInBinlog reports whether only the INSERT of a row was read, usually because the row is deleted. Whether the row
-// was corrected after its INSERT is then unknown.
+// was corrected after its INSERT is then unknown. In contrast, hasBinlogInsert is also true if the row was read from
+// both the binlog and its table (isPairedWithInsert).
 func (e *entry) isOnlyInBinlog() bool {
 	return e.kind == kindBinlogRow && !e.joined.has(isPairedWithInsert)
 }
 
-// correctionMayBeLost is for a request that repairs a possible loss in which Kafka has lost records. One of those
-// records may have been a corrected poison row that has since been deleted. Only the row's INSERT is then left, which
-// shows neither the corrected values nor the topic, so a repair must not publish it. The function reports whether e may
-// be such a row. status is the result of the joins.
+// correctionMayBeLost reports whether e may be a deleted poison row whose corrected version was published and then lost
+// by Kafka. Only the row's INSERT is then left, which shows neither the corrected values nor the topic, so a repair
+// must not publish it. The result is false unless the request repairs a possible loss in which Kafka has lost records
+// (KafkaTruncated). status is the result of the joins.
 func (j *joiner) correctionMayBeLost(e *entry, status Status) bool {
 	l := j.request.Loss
 	if l == nil || l.Reason != loss.KafkaTruncated || !lossIncludesTable(*l, j.tables.list[e.table].parsed) {
@@ -123,7 +133,8 @@ func (j *joiner) correctionMayBeLost(e *entry, status Status) bool {
 		return status == Unknown
 	}
 
-	// There is no repaired dead letter, but fix may have published a row that was skipped at first.
+	// There is no repaired dead letter, but fix may have published a row that was skipped at first: by an operator, as a
+	// failed or poison row, or because of its size. If the row is still in its table, its current values are known.
 	skipped := e.history.has(wasSkippedByOperator) || e.state.has(isFailedOrSkipped) || e.routing.has(isOversized)
 	absent := status == Missing || status == Skipped
 	return skipped && absent && e.isOnlyInBinlog()
@@ -136,9 +147,9 @@ func (e *entry) hasUnknownRules() bool {
 
 // relayRanBeforeRow takes a row that is older than the relay's first snapshot, and reports whether a relay was already
 // publishing when the row was written. A start after a lost checkpoint looks like a first start in the rule history.
-// The difference shows in Kafka: the row's topic has a record from the binlog that is no newer than the row. This
-// applies only to a table that has had rules since the history began. A table that was added later was not being
-// published, even if another table shares its topic.
+// The difference shows in Kafka: the row's topic has a record from the binlog that is no newer than e.millis, the
+// timestamp of the row's expected record. This applies only to a table that has had rules since the history began. A
+// table that was added later was not being published, even if another table shares its topic.
 func (j *joiner) relayRanBeforeRow(e *entry) bool {
 	since := j.topics.list[e.topic].firstBinlogMillis
 	return since > 0 && since <= e.millis &&
@@ -152,25 +163,27 @@ func (t *topic) trackFirstBinlogRecord(rec *router.Record) {
 		return
 	}
 
+	// Only a record from the binlog has a GTID as its position. A row from a table has the table's name and its key.
 	if _, err := gtid.Parse(string(transactionOf(rec))); err == nil {
 		t.firstBinlogMillis = rec.TimestampMillis
 	}
 }
 
-// exceedsSizeLimit reports whether a record, before compression, is too large for topic t or for a Produce request.
+// exceedsSizeLimit reports whether a record, before compression, is too large for topic t or for a Produce request. A
+// limit of 0 is not applied. setDestination uses the result for the flag isOversized, which applyHistory tests.
 func (v *Verifier) exceedsSizeLimit(rec *router.Record, t *topic) bool {
 	size := outboxread.BatchSize(rec)
 	return t.MaxMessage > 0 && size > t.MaxMessage || v.Kafka.MaxRequestSize > 0 && size > v.Kafka.MaxRequestSize
 }
 
-// isEarlierVersion takes a record that has the id of row e but differs from the expected record. It reports whether the
-// record still counts as the row's. The fields key and value of an entry are hashes. There are three explanations:
+// isEarlierVersion takes a record that has the id of row e, and is meant for a record that differs from the expected
+// record. It reports whether the record still counts as the row's. The fields key and value of an entry are hashes, so
+// if both are equal, the difference is elsewhere, such as in the headers. There are three explanations:
 //  1. The rules of the row's time are unknown, and may have built another record.
 //  2. Only the value differs, and both values are equal as normalized JSON. This case may set j.report.valuesDiffer.
 //  3. Only the key differs, and the row's key may have changed since the row was published.
 //
-// None is accepted for a row that an open possible loss covers. That test allows for the row's time to be
-// hours off.
+// None is accepted for a row that an open possible loss covers. That test allows for the row's time to be hours off.
 func (j *joiner) isEarlierVersion(e, record *entry) bool {
 	sameKey, sameValue := record.key == e.key, record.value == e.value
 	switch {
@@ -189,8 +202,9 @@ func (j *joiner) isEarlierVersion(e, record *entry) bool {
 		return j.builder.normalizesJSON && record.normalizedValue != 0 && record.normalizedValue == e.normalizedValue
 	}
 
-	// A record with the same value and another key is accepted in two cases: the audit has a polled row with a unique id
-	// that may have been updated, or the row's key is empty, as after a migration that emptied the key's column.
+	// Another key is accepted only for a row that was read from its table, because an INSERT still has its original key.
+	// One of two cases must also apply: the audit has a polled row with a unique id that may have been updated, or the
+	// row's key is empty, as after a migration that emptied the key's column.
 	polled := j.window != nil && j.isPolling() && e.inexact.has(valueMayDiffer) && e.ids.has(hasUniqueID)
 	keyMayHaveChanged := e.kind == kindTableRow && (polled || e.routing.has(hasEmptyKey))
 	return sameValue && !sameKey && keyMayHaveChanged

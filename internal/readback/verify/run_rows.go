@@ -13,13 +13,16 @@ import (
 
 // This file is the first phase of a run, which is one comparison of rows with Kafka. It turns each selected row into an
 // entry: it builds the record that the row should have, hashes that record, and works out its topic and partition. The
-// entries go to the run's store, where they are later matched with the entries of the records in Kafka.
+// entries go to the run's store, where they are later matched with the entries of the records in Kafka. A run serves
+// the audit (r.window != nil), or else a command such as verify, trace or fix.
 //
-// If the rules have changed, a row has several expected records (an expectedSet). The entry describes the newest of
-// them, and carries the others as alternatives.
+// Three types embed each other. An entry has the hashes and flags, and is all that the store keeps. An expectedRecord
+// is an entry with its Kafka record (rec). An expectedSet is the row's primary expectedRecord, which a repair would
+// publish, with the alternatives that other versions of the rules would build. So set.millis, set.entry.millis and
+// e.millis are one field: the timestamp of the primary record, or 0 if that is unknown.
 //
-// A row can be read twice: from its table, and as an INSERT from the binlog. Pairing merges those two entries after all
-// rows have been read, so that the row counts once. Until then, the entries wait in r.store.unpaired.
+// A row can be read twice: from its table, and as an INSERT from the binlog (row.FromBinlog). Pairing merges those two
+// entries after all rows have been read, so that the row counts once. Until then, the entries wait in r.store.unpaired.
 //
 // The run delegates to its components. r.source reads the rows, and r.builder builds their expected records. r.tables
 // and r.topics number the tables and topics, and an entry refers to them by these numbers. r.identifier ties records to
@@ -46,7 +49,7 @@ func (r *run) readRows(ctx context.Context) error {
 }
 
 // finishRows runs the steps that need all rows to have been read. It must be called before the first record is read.
-// scanned is when the last row was read.
+// scanned is when the last row was read. Every step runs even if an earlier one fails, and the first error is returned.
 func (r *run) finishRows(ctx context.Context, scanned time.Time) error {
 	r.tables.setCutoffTimes(r.topics.list)
 	return cmp.Or(
@@ -58,6 +61,7 @@ func (r *run) finishRows(ctx context.Context, scanned time.Time) error {
 
 // rowAdder returns a function that adds one row to the comparison. That function builds the row's expected records,
 // completes the entry, and stores it. The entry must be complete, including its alternatives, before addRow is called.
+// The function reuses its buffers, so it is not safe for concurrent use, and a callback must copy what it keeps.
 func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 	var d expectedSet // reused for each row
 	var lastTable *event.Table
@@ -71,7 +75,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			lastTable, number = row.Table, r.tables.numberOf(r.Rows.TableOf(row))
 		}
 
-		// Fill in what identifies and dates the row.
+		// Fill in what identifies and dates the row. seq numbers the rows in the order in which they are read, from 1.
 		e := &d.entry
 		r.store.rowCount++
 		e.seq = r.store.rowCount
@@ -87,11 +91,17 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			e.rowSerial = s.add(row)
 		}
 
+		// insertSeq and commitMillis describe the INSERT, and are 0 for a row from a table. Unlike e.millis, commitMillis is
+		// always the commit time, even if the rule takes the record's timestamp from a column.
 		if row.FromBinlog {
 			e.insertSeq, e.commitMillis = e.seq, row.Micros/1000
 			r.poisonRows.rememberInsertPosition(row, e)
 		}
+		// A row that was marked as published before the request's possible loss began is not part of that loss. factIf
+		// returns the flag if the condition holds, and no flag otherwise.
 		e.state |= factIf(wasMarkedBeforeLoss, r.markedBeforeLoss(row))
+		// mayBeOutsideRange combines all flags that put in doubt whether the row belongs to the selected time range. One of
+		// them is timeIsOutsideRange, which means that the row's own time is known to be outside.
 		if e.timing.has(mayBeOutsideRange) || e.millis == 0 {
 			r.tables.list[number].hasUndatedRow = true
 		}
@@ -117,6 +127,8 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			}
 		}
 
+		// Visit is the caller's callback, and gets only rows from tables. onRow, below, is the callback of a trace or of the
+		// audit, and gets every row.
 		if r.request.Visit != nil && !row.FromBinlog {
 			r.request.Visit(r.tables.list[number].name, string(row.ID), &d.rec)
 		}
@@ -130,7 +142,9 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			}
 		}
 
-		// A row and its INSERT are paired by their table and id or, without an id column, by their table and content.
+		// A row and its INSERT are paired by their table and id. Without an id column, they are paired by their table and
+		// content, which is the hash of the expected record's topic, key, value and headers. This identity serves only for
+		// pairing. It is not e.identity, which matches the row with records.
 		identity := e.content
 		if len(row.ID) > 0 && !row.KeyAsID {
 			identity = maphash.Bytes(seed, row.ID)
@@ -139,11 +153,12 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 	}
 }
 
-// setDestination completes the expected record f with its topic and partition, and with the hashes that tie a record to
-// this row. It also makes sure that the comparison reads that topic, from a time early enough for the row.
+// setDestination completes an expected record with its topic and partition, and with the hashes that tie a record to
+// this row. It also makes sure that the comparison reads that topic, from a time early enough for the row. It is called
+// for the primary record and for each alternative, and e is the entry of that one record.
 func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expectedRecord) (err error) {
 	e := &f.entry
-	// r.window is set only in the audit, which may know further reasons why the record need not be identical.
+	// The audit may know further reasons why the record need not be identical. For a command, the call adds none.
 	e.inexact |= r.window.inexactFactsOf(f)
 	// identifyRow gives a table's row its owner, which is a hash of its table and primary key. In the audit of polled
 	// tables, identifyByOwner then makes the comparison look the record up by that owner, which works even if the row's
@@ -171,8 +186,9 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expect
 		e.partition = r.Kafka.PartitionOf(&f.rec, r.topics.list[e.topic].Partitions)
 	}
 
-	// Kafka is read from the time of the oldest row. A row does not count if it has no record, or if it is outside the
-	// range and was read only to see whether it is still pending.
+	// Kafka is read from the time of the oldest row. A row does not count if the rules ignore it (matchesNoRule), or if it
+	// is outside the range and was read only to see whether it is still pending. A row without a time lowers oldestMillis
+	// to 0.
 	if !e.routing.has(matchesNoRule) && !e.timing.has(timeIsOutsideRange) {
 		r.store.oldestMillis = min(r.store.oldestMillis, e.millis)
 	}
@@ -189,6 +205,7 @@ func (r *run) packAlternatives(ctx context.Context, row *outboxread.Row, d *expe
 	d.packBuffer = d.packBuffer[:0]
 	for i := range d.alternatives {
 		f := &d.alternatives[i]
+		// The periods in which the relay may have read the row are the same for all of the row's records.
 		f.expectedPeriods = d.expectedPeriods
 		if err := r.setDestination(ctx, row, f); err != nil {
 			return err

@@ -20,10 +20,18 @@ import (
 // rows were sent, so the rows are compared with Kafka again after they have been published. Whatever that comparison
 // cannot confirm is returned as a lossRisk, which is a reason why rows may still be missing.
 //
-// The methods belong to problemRun, the state of the work on one problem. A Comparison (ports.go) has one finding for
-// each row, and its Repair method publishes the missing and different rows, which Totals().Repairable counts.
-// chosenByID reports whether the operator has named this problem, instead of running fix for all problems. The riskier
-// repairs require that.
+// The methods belong to problemRun, the state of the work on one problem. These modes change what a run does:
+//   - chosenByID(): the operator has named this problem, instead of running fix for all problems. The riskier repairs
+//     require that.
+//   - isCleanupOnly(): nothing is published, but delivered rows are still marked.
+//   - DryRun: pr.confirm shows the plan and returns errDryRun, which ends the run before anything is changed. Otherwise
+//     pr.confirm asks the operator, and returns nil or, after a refusal, errDeclined.
+//   - previewsAllSteps(): a dry run that continues after errDryRun.
+//
+// A Comparison (ports.go) has a finding for each row. Totals counts all compared rows, but Each visits only the
+// findings whose status is in the request's ListedStatuses. Repair publishes the missing and different rows, which
+// Totals().Repairable counts, and marks them as published. Both statuses must be listed for that. Below, "missing"
+// includes the different rows.
 
 // maxShownRows is the number of rows that a message lists individually.
 const maxShownRows = 5
@@ -82,9 +90,12 @@ func (pr *problemRun) compareAndSummarize(ctx context.Context, q verify.Request)
 // then verifies their delivery, and marks the delivered rows. The lossRisk in the result is zero if every row is
 // accounted for.
 func (pr *problemRun) publishAndVerify(ctx context.Context, q verify.Request) (found comparisonSummary, err error) {
-	// Request the findings that would keep the problem open. For rows that are selected by id, also request the delivered
-	// rows, so that the caller can check for reused ids. That is not done if a possible loss could not keep its exact ids
-	// and has only a range around them (Wide), because the range also contains rows that are not part of the loss.
+	// Request the findings that would keep the problem open, which always include Missing and Different. PreparesMarking
+	// collects the delivered rows that are not marked yet, for confirmAndMark.
+	//
+	// For rows that are selected by id, also request the delivered rows, so that the caller can check for reused ids. That
+	// is not done if a possible loss could not keep its exact ids and has only a range around them (Wide), because the
+	// range also contains rows that are not part of the loss.
 	q.ListedStatuses, q.PreparesMarking = pr.blockingStatuses(), true
 	hasWideRange := q.Loss != nil && slices.ContainsFunc(q.Loss.Rows, func(r loss.Rows) bool { return r.Wide })
 	if q.IDs != nil && !hasWideRange {
@@ -106,6 +117,8 @@ func (pr *problemRun) publishAndVerify(ctx context.Context, q verify.Request) (f
 		return found, err
 	}
 
+	// verifyComparison finds the rows whose status keeps the problem open, that could not be compared, or that may have
+	// been deleted. That includes any row that publishMissing has left missing.
 	found.lossRisk, err = pr.verifyComparison(ctx, r, q)
 	if rejected != nil {
 		found.lossRisk = lossRisk{why: "Kafka rejects a row: " + rejected.Error(), hasPoisonRows: true}.plus(found.lossRisk)
@@ -126,12 +139,18 @@ func (pr *problemRun) previewsAllSteps() bool {
 	return pr.DryRun && pr.problem.Code == problem.RowsSkipped
 }
 
-// publishMissing compares the rows of q, publishes the missing rows, and repeats both until there is nothing more to
-// publish. It returns the last comparison, which the caller must close. rejected is set if Kafka has permanently
-// rejected a row.
+// publishMissing compares the rows of q, publishes the missing rows, and repeats both. It always ends with a
+// comparison, which it returns and the caller must close. Rows may still be missing in that comparison, because the
+// loop stops in each of these cases:
+//   - There is nothing to publish, or the run is cleanup-only.
+//   - The first missing row is the same as in the previous round. Kafka may be deleting that row's record at once, so
+//     publishing it again would not help.
+//   - The previous round could not publish a row, because Kafka has rejected it permanently or its topic does not
+//     exist. rejected is that error. It is separate from err, because the other rows were published and must be
+//     verified.
+//   - Rows have been published maxRounds times.
 //
-// The loop also stops if the first missing row is the same as in the previous round. Kafka may be deleting that row's
-// record at once, so publishing it again would not help.
+// If err is set, no comparison is returned.
 func (pr *problemRun) publishMissing(ctx context.Context, q verify.Request) (last Comparison, rejected, err error) {
 	var sent verify.Finding // the first row that the previous round has published
 	for round := 0; ; round++ {
@@ -163,7 +182,7 @@ func (pr *problemRun) publishMissing(ctx context.Context, q verify.Request) (las
 	}
 }
 
-// firstMissingRows returns up to maxShownRows rows that are missing from Kafka or have different values there.
+// firstMissingRows returns up to maxShownRows rows with the status Missing or Different.
 func (pr *problemRun) firstMissingRows(ctx context.Context, r Comparison) (first []verify.Finding, _ error) {
 	err := r.Each(ctx, func(f verify.Finding) error {
 		if len(first) < maxShownRows && pr.deliveryStateOf(pr.problem.Code, f.Status) == deliveryMissing {
@@ -175,11 +194,13 @@ func (pr *problemRun) firstMissingRows(ctx context.Context, r Comparison) (first
 }
 
 // confirmAndPublishRows asks the operator to confirm, and then publishes the missing rows of r. first has the rows to
-// show in the plan. rejected is set if Kafka has permanently rejected a row.
+// show in the plan. rejected is as in publishRows.
 func (pr *problemRun) confirmAndPublishRows(
 	ctx context.Context, r Comparison, first []verify.Finding,
 ) (rejected, err error) {
-	// The values may have been changed on purpose, so publishing them needs the operator to give the problem's id.
+	// The values may have been changed on purpose, so publishing them needs the operator to give the problem's id. Repair
+	// publishes the missing and different rows together, so nothing is published here. staysOpen returns an error that
+	// leaves the problem open, with this reason and step.
 	if n := r.Totals().Counts[verify.Different]; n > 0 && !pr.chosenByID() {
 		return nil, staysOpen("Kafka has different values for "+quote.Count(n, "row")+
 			", which happens after an UPDATE or when an id is reused",
@@ -204,7 +225,8 @@ func (pr *problemRun) confirmAndPublishRows(
 
 // confirmRepair shows which rows r would publish, and asks the operator to confirm.
 func (pr *problemRun) confirmRepair(ctx context.Context, r Comparison, first []verify.Finding) error {
-	// Rows whose topic does not exist will not be published, so the plan does not count them.
+	// Rows whose topic does not exist will not be published, so the plan does not count them. keys is the number of
+	// distinct pairs of topic and key among all repairable rows, so the plan limits it to the number of rows.
 	rows := r.Totals().Repairable
 	keys, err := r.CountRepairKeys(ctx)
 	err = cmp.Or(err, r.Each(ctx, func(f verify.Finding) error {
