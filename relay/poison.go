@@ -22,7 +22,15 @@ import (
 // dead letter instead. The poison policy of the row's rule decides, unless the operator has skipped the row or its
 // topic.
 //
-// The pump and the sink both call poisonHandler.apply, so a row is treated the same wherever it was rejected.
+// The pump, the sink and the release of held rows all call poisonHandler.apply, so a row is treated the same wherever
+// it was rejected. A Poison has one of these origins:
+//   - The router rejected the row. Err is a *router.Poison, the router's own error type. The record has only what could
+//     be built: a part that failed is null or omitted, and the topic is empty unless it is valid.
+//   - The schema encoder rejected the record. Err is a *router.Poison too, with ReasonSchemaMismatch.
+//   - The sink or Kafka rejected the record. Err is the sink's error, such as a sinkRejection.
+//   - The operator skipped the row's topic (reasonTopicSkipped). Err is a topicSkippedError, which wraps a
+//     *router.Poison although the router has accepted the row.
+//   - The record's key is parked (reasonParked). The record itself is valid.
 
 // Poison describes a record that can never be published.
 type Poison struct {
@@ -162,6 +170,9 @@ const (
 )
 
 // poisonHandler applies the poison policies and the operator's skips. It is safe for concurrent use and does not block.
+//
+// The session sets the callbacks, each of which informs another component. Only onReproducibleFailure may be nil.
+// onFailed and onSkipped do nothing if their component is not running.
 type poisonHandler struct {
 	o       *Options
 	metrics *metrics
@@ -174,11 +185,14 @@ type poisonHandler struct {
 	// the row. That is the case if the rules reject the row, or a skip of its topic covers it.
 	onReproducibleFailure func(position, reason, message string)
 	// onSkipped tells the audit not to expect the row in Kafka. The audit cannot derive that from the rules, which may
-	// change. onSkipped is not called for a dead letter that the policy made, because the audit finds that dead letter.
+	// change. It is called for every discarded row, and for a dead letter that the operator asked for. It is not called
+	// for a dead letter that the policy made, because the audit finds that dead letter.
 	onSkipped func(position string)
-	// onDropped adds a discarded row to the checkpoint's row list of skipped rows.
+	// onDropped adds a discarded row to the checkpoint's row list of skipped rows. Unlike onSkipped, it is never called
+	// for a dead letter.
 	onDropped func(*Poison)
-	// correctedPositions has, as its keys, the positions of the rows that fix publishes from their table. It may be nil.
+	// correctedPositions has, as its keys, the positions of the rows that fix has skipped because it publishes them from
+	// their table. It only suppresses the warning about the skip, and may be nil.
 	correctedPositions *sync.Map
 }
 
@@ -197,7 +211,7 @@ func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy,
 
 	switch {
 	// A skip overrides the rule's policy. But if it asks for a dead letter and the rule has no dead-letter topic, the
-	// policy stays as it is.
+	// policy stays as it is, and byOperator is still true.
 	case skip == nil:
 	case !skip.DeadLetter:
 		policy.Action = SkipPoison
@@ -213,8 +227,8 @@ func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy,
 //
 // There are four outcomes, which are tested in this order:
 //  1. The policy is to halt. Nothing is reported here.
-//  2. rec is itself a dead letter that was rejected. apply returns a fallback for it, or halts. This case precedes the
-//     reporting, so that no row is reported twice.
+//  2. rec is itself a dead letter that the dead-letter topic has rejected. apply returns a fallback for it, or halts.
+//     This case precedes the reporting, because the row was reported when it became a dead letter.
 //  3. The row is reported as failed, and is discarded.
 //  4. The row is reported as failed, and becomes a dead letter.
 func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *router.Record, drop bool) {
@@ -226,9 +240,9 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 
 	deadLettering := policy.Action == DeadLetterPoison
 	if deadLettering && isDeadLetter(rec, policy.Topic) {
-		// rec is itself a dead letter, which the dead-letter topic has rejected. Its row has been reported already.
+		// fallbackDeadLetter returns a copy with a new timestamp or without the value, or nil if nothing is left to try. So
+		// repeated rejections end in a halt.
 		instead = fallbackDeadLetter(rec, poison, time.Now())
-		// fallbackDeadLetter returns a copy to try next, or nil to halt. Warn if it has removed the value from that copy.
 		if instead != nil && instead.Value == nil && rec.Value != nil {
 			h.warnValueLost(poison)
 		}
@@ -236,7 +250,6 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 	}
 
 	h.reportFailure(poison)
-	// The audit finds a dead letter that the policy made. It must be told about every other row; see onSkipped.
 	if byOperator || !deadLettering {
 		h.onSkipped(poison.Position)
 	}
@@ -287,7 +300,8 @@ func (h *poisonHandler) takeCorrected(poison *Poison) (found bool) {
 func (h *poisonHandler) reportFailure(poison *Poison) {
 	failed := h.onFailed
 	// evident is true if the router has rejected the row, or a skip of its topic covers it. It is false for a rejection by
-	// Kafka or by the schema, which routing the row again would not reveal.
+	// Kafka or by the schema, which routing the row again would not reveal. isPredictableFromBinlog accepts those of the
+	// schema and Kafka's size limit too, because fix also checks schemas and sizes.
 	if h.onReproducibleFailure != nil && poison.evident() {
 		failed = h.onReproducibleFailure
 	}

@@ -19,11 +19,17 @@ import (
 //   - Repaired: the row has reached Kafka in another way, usually from its table. This state is final too.
 //   - Discarded: an operator has decided not to publish the row. This state can still change to Repaired.
 //
+// A dead letter is "complete" if it contains the whole record and can be redriven. Otherwise it is "unpublishable", and
+// Entry.Unpublishable says why. A pending dead letter "parks its key" if the relay sends later rows with that key to
+// the dead-letter topic too. In the code, a kafka.Letter is a raw message of the topic, an Entry is a decoded dead
+// letter with its state, and an entrySummary is the part of an Entry that is needed to store that state.
+//
 // The states of each partition are stored in a consumer group, as one committed offset and a JSON note in that offset's
-// metadata (partitionState, in progress.go). The offset stops at the first pending dead letter that has a complete
-// record or parks its key. A complete dead letter before the offset is redriven, unless the note lists it as discarded
-// or repaired. For example, if 0 and 2 are redriven, 1 is discarded and 3 is pending and complete, the offset is 3 and
-// the note lists 1.
+// metadata (partitionState, in progress.go). The offset stops at the first pending dead letter that is complete or
+// parks its key. A complete dead letter before the offset is redriven, unless the note lists it as discarded or
+// repaired. For example, if 0 and 2 are redriven, 1 is discarded and 3 is pending and complete, the offset is 3 and the
+// note lists 1. The note also has the states that the offset cannot show: those of unpublishable dead letters, and of
+// dead letters after the offset.
 //
 // A commit replaces the whole note. Queue therefore keeps a summary of every dead letter that it has read, and rebuilds
 // the note from those summaries for each change. A dead letter without a summary would lose its state, so Open reads
@@ -54,14 +60,20 @@ type TopicStore interface {
 }
 
 // Queue reads and changes the states of one relay's dead letters in one topic. It is not safe for concurrent use, and
-// only one Queue at a time may change those states. Its methods block while they call the TopicStore.
+// its methods block while they call the TopicStore.
+//
+// Only one Queue at a time may change those states. A Queue loads them once, in Open, and takes no lock, so its next
+// commit would overwrite the changes of another Queue.
 type Queue struct {
 	progress   *Progress // the stored states
 	topic      TopicStore
 	summaries  map[int32][]entrySummary // by partition, the dead letters that were read so far
 	endOffsets map[int32]int64          // by partition, the offset after the last message that was read
 
-	// acked has the dead letters whose records Kafka is known to have acknowledged, by the hash of their message.
+	// acked has the dead letters whose records Kafka is known to have acknowledged, by the hash of their message. Open
+	// adds those that a stored checksum confirms (AckedEarlier), and saveProgress adds the new ones (AckedNow). A redrive
+	// marks or deletes a row only if its dead letter is in acked. The state Redriven is not enough, because the committed
+	// offset alone can imply that state.
 	acked map[digest]Ack
 	// alteredPartitions are the partitions whose stored checksum does not match their dead letters, although Kafka's
 	// retention does not explain the difference. See checksum.go.
@@ -69,6 +81,7 @@ type Queue struct {
 }
 
 // Open reads the stored states and the whole topic, and verifies that the states still belong to the topic's messages.
+// A mismatch is not an error. It is recorded in alteredPartitions, and becomes a warning.
 func Open(ctx context.Context, o Options, topic TopicStore) (*Queue, error) {
 	offsets, err := topic.Places(ctx)
 	if err != nil {
@@ -97,7 +110,10 @@ func (q *Queue) List(ctx context.Context, visit func(*Entry) error) error {
 }
 
 // Read is like List, but it reads only the part of the topic that what selects, and also passes each message to visit.
-// Both methods add each dead letter that they see for the first time to q.summaries, and advance q.endOffsets.
+// Unless what.All is set, it starts at the redrive offset instead of the oldest message.
+//
+// Both methods add each dead letter that they see for the first time to q.summaries, and advance q.endOffsets. The
+// summaries stay in offset order, because only a message at or after the end offset counts as new.
 func (q *Queue) Read(ctx context.Context, what kafka.Reading, visit func(*Entry, kafka.Letter) error) error {
 	return q.topic.Read(ctx, what, func(message kafka.Letter) error {
 		p := message.Partition
@@ -129,7 +145,9 @@ type Selection struct {
 // is safe to repeat. It returns a description of each dead letter that it has changed, even together with an error.
 // With dryRun, it returns the same descriptions but stores nothing.
 //
-// If a selected location has no dead letter of the relay, or has a redriven one, Resolve fails and changes nothing.
+// Resolve fails and changes nothing if a selected location has no dead letter of the relay or has a redriven one, or if
+// a note would not fit. The partitions are committed one by one, so a failed commit can leave some of them changed. The
+// error texts speak of discarding, because fix, the only caller that passes Repaired, ignores the error.
 func (q *Queue) Resolve(ctx context.Context, s Selection, newState State, dryRun bool) (names []string, err error) {
 	selected, err := q.selectEntries(ctx, s, newState)
 	if err != nil {
@@ -164,6 +182,7 @@ func (q *Queue) Resolve(ctx context.Context, s Selection, newState State, dryRun
 // selectEntries returns, by partition, the selected dead letters that can change to newState. Those are the pending and
 // the discarded ones, unless they are in newState already.
 func (q *Queue) selectEntries(ctx context.Context, s Selection, newState State) (map[int32][]*Entry, error) {
+	// unseen has the selected locations at which no dead letter has been found yet.
 	unseen := map[Location]bool{}
 	for _, l := range s.Locations {
 		unseen[l] = true
@@ -197,8 +216,12 @@ func (q *Queue) selectEntries(ctx context.Context, s Selection, newState State) 
 }
 
 // nextPartitionState returns the state to store for a partition after the changes in resolved, which maps offsets to
-// new states. It first tries to list each discarded offset, which older releases can read too. If the JSON then exceeds
-// maxBytes, it tries the compact encoding as ranges, and otherwise fails with ErrMetadataFull.
+// new states. The result has both the offset and the note, and nothing is stored yet.
+//
+// The first attempt lists each discarded or repaired offset, which older releases can read too. If the JSON then
+// exceeds maxBytes, the second attempt (overflow) uses compact ranges. Older releases ignore those ranges, so
+// withResolved still lists each dead letter that they would otherwise publish. If that does not fit either, the error
+// is ErrMetadataFull.
 func (q *Queue) nextPartitionState(partition int32, resolved map[int64]State, maxBytes int) (partitionState, error) {
 	current := q.progress.partitions[partition]
 	for _, overflow := range []bool{false, true} {

@@ -20,12 +20,18 @@ import (
 // The follower (the marker's binlog reader) postpones that table's batches of rows and reads on. Another goroutine,
 // retryFailingTables, retries the postponed batches, and returns the table to the follower once they are written.
 //
-// The stored Marked position, at which a new follower starts, stays before the first postponed row. For example, if a
-// table fails at transaction 101 and the follower reads on to 200, Marked stays at 100. So postponed rows can be
-// dropped from memory at any time: a new follower then reads them from the binlog again.
+// Three sets of transactions describe the progress:
+//   - done has the transactions whose rows the follower has written or postponed. f.done and m.cursor.done are the same
+//     field. The set is replaced and never modified, so a reference to it is a snapshot.
+//   - doneBefore is such a snapshot, from when the follower first postponed a batch of a table.
+//   - Marked is the stored position at which a new follower starts. It stays before the first postponed row.
+//
+// For example, if a table fails at transaction 101 and the follower reads on to 200, done reaches 200, but doneBefore
+// and Marked stay at 100. So postponed rows can be dropped from memory at any time: a new follower then reads them from
+// the binlog again. Writing a batch, which means marking or deleting its rows, is safe to repeat.
 
-// maxWaitingRows limits the postponed rows in memory, over all failing tables. A table that exceeds the limit drops its
-// rows.
+// maxWaitingRows limits the postponed rows in memory, over all failing tables. The table whose batch exceeds the limit
+// drops its rows.
 const maxWaitingRows = 20_000
 
 // failingTable is the state of a table whose batches are being postponed. Marker.mu guards it. A table goes through
@@ -37,14 +43,13 @@ const maxWaitingRows = 20_000
 //     state 2, it also restarts the follower, which reads the dropped rows again.
 //
 // Only the retry goroutine removes a table or its first batch. So that goroutine can write the first batch without
-// holding mu, while the follower appends further batches.
+// holding mu, while other goroutines append further batches or call dropRows.
 type failingTable struct {
-	// doneBefore contains the transactions that the current follower had finished when it first postponed a batch of this
-	// table. Marked cannot advance beyond them. Starting a new follower resets doneBefore to nil, until that follower
-	// postpones a batch of the table too.
+	// doneBefore is the limit for Marked. Starting a new follower resets doneBefore to nil, until that follower postpones
+	// a batch of the table too.
 	doneBefore   *gtid.Set
 	oldestCommit time.Time // the commit time of the first postponed row
-	// batches are the postponed batches, oldest first. There is always at least one.
+	// batches are the postponed batches, oldest first. There is always at least one, but it may have no rows.
 	batches []*batch
 	// needsReread is set if rows were dropped and must be read from the binlog again. batches then contains only one
 	// batch, which is retried to find out when the table works again.
@@ -65,8 +70,9 @@ func (f *follower) writeOrPostpone(ctx context.Context, b *batch) error {
 	}
 
 	err := f.m.writeBinlogBatch(ctx, f.writer, b)
-	// A missing table is postponed too, until the relay knows whether it was renamed or dropped. isTableError queries the
-	// server, to rule out that the whole server is failing.
+	// writeBinlogBatch returns errTableMissing when it first finds the table missing. That batch is postponed too, until
+	// the relay knows whether the table was renamed or dropped. isTableError is false for nil. It queries the server, to
+	// rule out that the whole server is failing.
 	if errors.Is(err, errTableMissing) || f.writer.isTableError(ctx, err) {
 		f.postponeBatch(b, err)
 		return nil
@@ -75,8 +81,10 @@ func (f *follower) writeOrPostpone(ctx context.Context, b *batch) error {
 }
 
 // postponeBatch postpones b if its table is already failing, or if err is not nil, which makes the table a failing
-// table. It reports whether b was postponed. A batch without rows means that the follower skipped rows of the table
-// without collecting them, so they must be read again.
+// table. It reports whether b was postponed.
+//
+// The follower passes a batch without rows when it cannot collect a table's rows, because the table is already failing
+// or cannot be described. Those rows must be read again.
 func (f *follower) postponeBatch(b *batch, err error) bool {
 	m := f.m
 	m.mu.Lock()
@@ -146,8 +154,8 @@ func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableNam
 // nextSegment returns the segment that a new follower should read. mu must be held.
 //
 // A segment is a stretch of the binlog that the relay published under the same rules. Each has its own Marked position.
-// If tables were postponed in a segment, WaitingTables lists them, and PartlyDone says how far the segment is finished
-// for all other tables. Otherwise PartlyDone is nil.
+// Only the newest segment, the open one, still grows. If tables were postponed in a segment, WaitingTables lists them,
+// and PartlyDone says how far the segment is finished for all other tables. Otherwise PartlyDone is nil.
 //
 // The result is the oldest segment with work to do, or else the newest segment. A segment has no work if it was read to
 // its end and only waits for tables that are still failing.
@@ -185,6 +193,7 @@ func (m *Marker) retryFailingTables(ctx context.Context) error {
 		}
 
 		for _, name := range names {
+			// RetryAt is zero for a table without a recorded error, so a table that is merely missing is tried in every round.
 			if m.tableErrors.RetryAt(name).After(time.Now()) {
 				continue
 			}
@@ -203,8 +212,10 @@ func (m *Marker) retryFailingTables(ctx context.Context) error {
 }
 
 // writePostponedBatches writes the postponed batches of one table in order, and then returns the table to the follower.
-// If the table is missing, it does nothing until the relay has read far enough to know whether the table was dropped or
-// renamed.
+// It stops at the first error, and keeps the batch that failed.
+//
+// If the table was found missing, it does nothing until the relay has read far enough to know whether the table was
+// dropped or renamed. If the table is still missing then, writeBinlogBatch leaves the rows alone and returns nil.
 func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binlog.TableName) error {
 	for {
 		m.mu.Lock()
@@ -216,8 +227,9 @@ func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binl
 		}
 
 		var err error
-		// If the rows will be read again, this write only tests the table. writeBinlogBatch would report the rows that have
-		// changed since they were published, and the new follower would report the same rows a second time.
+		// If the rows will be read again, this write only tests the table. writeBinlogBatch is markOrDelete plus the
+		// reporting of rows that have changed since they were published, and the new follower would report the same rows a
+		// second time. An empty batch tests only whether the table can be described.
 		if reread {
 			_, _, err = w.markOrDelete(ctx, b)
 		} else {
@@ -234,7 +246,8 @@ func (m *Marker) writePostponedBatches(ctx context.Context, w *writer, name binl
 }
 
 // dropWrittenBatch removes a table's first postponed batch, which has just been written. If that was the last batch, it
-// removes the table from the failing tables and returns true.
+// removes the table from the failing tables and returns true. It reads needsReread anew, because rows may have been
+// dropped during the write.
 func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -246,7 +259,8 @@ func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
 
 	if t.needsReread {
 		// Restart before the table is removed. restartFollower records the follower's progress, and only the table's entry
-		// keeps Marked from advancing past the dropped rows.
+		// keeps Marked from advancing past the dropped rows. restartFollower needs mu, and cancels the follower without
+		// waiting for it. It also drops the rows of the other failing tables.
 		m.restartFollower()
 	}
 	delete(m.failingTables, name)

@@ -19,14 +19,17 @@ import (
 )
 
 // The audit reads new rows from the outbox tables themselves, so that it also finds rows that never reached the binlog.
-// A "walk" reads one table along an indexed column, which is an AUTO_INCREMENT id or else a creation time. It starts at
-// the cursor that the previous pass of the audit stored, and ends at the column's greatest value. pass.planWalk creates
-// it.
+// A "walk" reads one table along an indexed column. It starts at the cursor that the previous pass of the audit stored,
+// and ends at the column's greatest value. There are two kinds:
+//   - A walk by id (w.isAutoIncrement) follows an AUTO_INCREMENT column. Ids are assigned before the commit, so a row
+//     can appear behind the cursor. For example, a walk from cursor 100 finds 101 and 103, while the transaction of 102
+//     is still open. The cursor moves to 103 and keeps 102 as an id gap, which the next pass reads again.
+//   - A walk by time (!w.isAutoIncrement) follows a creation time. Times have no such gaps, so the pass first waits
+//     until hasUncommitted is false.
 //
-// Ids are assigned before the commit, so a row can appear behind the cursor. For example, a walk from cursor 100 finds
-// 101 and 103, while the transaction of 102 is still open. The cursor moves to 103 and keeps 102 as an id gap, which
-// the next pass reads again. Times have no such gaps, so a walk by time first waits for open transactions (see
-// hasUncommitted).
+// A "polled table" is a table of a relay in poll mode, where the audit has no binlog to show a TRUNCATE or an ALTER
+// TABLE. Only in that mode does the pass call createdAtOf, describePrimaryKey and reusesIDs to detect such changes. In
+// binlog mode, the fields for their results stay empty.
 
 const (
 	// maxCollectedIDGaps is how many new id gaps a walk collects before it prunes the empty ones to save memory.
@@ -67,14 +70,19 @@ type cursor struct {
 	SuspendedAt       time.Time `json:"away,omitzero"`
 	SuspendedPosition *gtid.Set `json:"away_from,omitempty"`
 	Skipped           []string  `json:"skipped,omitempty"`
-	// Renamed is set if the table was polled under another name at the last pass.
+	// Renamed is set if the table was polled under another name at the last pass. The position headers of its new rows may
+	// then have that name.
 	Renamed bool `json:"renamed,omitempty"`
 
 	idGaps []idRange // in ascending order; the checkpoint has them in storedState.IDGaps
 }
 
 // unreadCondition returns an SQL condition for the rows that are still to be audited: those after the cursor, in its
-// Overflow range, or in its newest id gaps (at most rangesPerStatement).
+// Overflow range, or in its newest id gaps. Id gaps beyond the newest rangesPerStatement are left out. The result may
+// contain OR, and has no outer parentheses.
+//
+// A walk does not use this condition, but rangeConditions. This one is for code outside a pass, such as the cleanup,
+// which must keep the unread rows.
 func (c *cursor) unreadCondition() string {
 	column, after := sqlname.Quote(c.Column), "0"
 	if keyValuePattern.MatchString(c.After) {
@@ -102,8 +110,12 @@ func sqlLiteral(value string) string {
 //  3. In a walk by id, findRowsInIDGaps looks for rows that have appeared in the id gaps meanwhile.
 //  4. The pass stores endCursor, with the remaining id gaps, as the start of the next walk.
 //
-// The embedded walkKey has the column's name, and isAutoIncrement, which is true in a walk by id and false in a walk by
-// time. reusesIDs, idBounds and unreadIDRanges require that from is not nil.
+// The embedded walkKey has the fields column, isAutoIncrement and hasCreatedAt. reusesIDs, idBounds and unreadIDRanges
+// require that from is not nil. If from.After is empty, the walk starts at the table's first row.
+//
+// from.idGaps has the id gaps that the previous pass left, whereas w.idGaps finds those for the next pass. It starts
+// with the ranges to read in remaining, and moves each id that turns out to have no row to found. An old id gap that is
+// still empty is thus found again. An id gap without hasRow expires after a while.
 type tableWalk struct {
 	walkKey // the column to walk along
 
@@ -160,7 +172,8 @@ func (w *tableWalk) canResumeFrom(c cursor) bool {
 }
 
 // createdAtOf returns the created_at of the row with the given id or, if that row is gone, of the nearest row before
-// it. It returns "" if there is no such row, or the table has no usable created_at.
+// it. It returns "" if there is no such row, or the table has no usable created_at. id is a value of w.column, and
+// w.table.CreatedAt is the name of the created_at column.
 func (w *tableWalk) createdAtOf(ctx context.Context, c *mysqlconn.Conn, id string) (string, error) {
 	if !w.hasCreatedAt || !keyValuePattern.MatchString(id) {
 		return "", nil
@@ -202,7 +215,7 @@ func (w *tableWalk) primaryKeyChanged() bool {
 }
 
 // reusesIDs reports whether a polled table's ids have started again, as after a TRUNCATE. New rows may then be behind
-// the cursor.
+// the cursor, so the pass reads the table from its first row. The result means nothing if there is an error.
 func (w *tableWalk) reusesIDs(ctx context.Context, c *mysqlconn.Conn) (bool, error) {
 	return w.detectIDReuse(
 		func() (string, error) { return w.createdAtOf(ctx, c, w.from.After) },
@@ -234,7 +247,8 @@ func (w *tableWalk) detectIDReuse(createdAtOfCursor func() (string, error),
 	return next <= after, err
 }
 
-// idBounds returns the table's greatest id at the last pass, and its greatest id at the end of this walk.
+// idBounds returns the table's greatest id at the last pass, and its greatest id at the end of this walk. Each is 0 if
+// the table was empty.
 func (w *tableWalk) idBounds() (after, last uint64) {
 	after, _ = strconv.ParseUint(w.from.After, 10, 64)
 	last, _ = strconv.ParseUint(w.last, 10, 64)
@@ -242,8 +256,11 @@ func (w *tableWalk) idBounds() (after, last uint64) {
 }
 
 // unreadIDRanges returns the id ranges to read, in ascending order: the ranges behind the cursor that must be read
-// again, and then the new ids. Ranges above the table's greatest id are dropped, because the next cursor will be below
-// them and those ids then count as new again.
+// again (its id gaps, Failed and Overflow), and then the new ids. now becomes the time at which id gaps among the new
+// ids were found, from which their expiry is counted.
+//
+// Ranges above the table's greatest id are dropped, because the next cursor will be below them and those ids then count
+// as new again.
 func (w *tableWalk) unreadIDRanges(now time.Time) (ranges []idRange) {
 	after, last := w.idBounds()
 	for _, gap := range w.from.rangesToReread() {
@@ -279,7 +296,7 @@ func (w *tableWalk) rangeConditions() (conditions []string) {
 	// The table has no cursor to start from, or has no rows.
 	case w.from == nil || w.last == "":
 	case w.isAutoIncrement:
-		// The time only dates new id gaps, so it does not matter here.
+		// The time only dates new id gaps, so it does not matter here. The chunks also include the range of new ids.
 		for idGaps := range slices.Chunk(w.unreadIDRanges(time.Time{}), rangesPerStatement) {
 			conditions = append(conditions, rangesCondition(column, idGaps))
 		}
@@ -336,8 +353,8 @@ func (w *tableWalk) readAndFindIDGaps(
 	return err
 }
 
-// recordID records that a row with this id was read. Ids must come in ascending order. If very many id gaps have
-// accumulated, it finds out which of them contain a row, and drops most of the others.
+// recordID records that a row with this id was read. Ids must come in ascending order. To limit memory, it prunes the
+// id gaps whenever maxCollectedIDGaps new ones have accumulated.
 func (w *tableWalk) recordID(ctx context.Context, login mysqlconn.Login, id uint64) error {
 	w.idGaps.subtract(id)
 	limit := w.keptIDGaps + maxCollectedIDGaps
@@ -348,6 +365,9 @@ func (w *tableWalk) recordID(ctx context.Context, login mysqlconn.Login, id uint
 	if err := w.findRowsInIDGaps(ctx, login); err != nil {
 		return err
 	}
+	// pruneIDGaps keeps up to limit id gaps that contain a row, and a limited number of the newest empty ones. Its second
+	// result counts the id gaps with a row that did not fit. That is 0 here, unless this call has found several id gaps at
+	// once and more than limit contain a row.
 	w.idGaps.found, _ = pruneIDGaps(w.idGaps.found, limit, time.Now())
 	w.keptIDGaps = len(w.idGaps.found)
 	return nil
@@ -376,8 +396,9 @@ func (w *tableWalk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (open
 	return open, err
 }
 
-// findRowsInIDGaps sets hasRow for each id gap that contains a row by now. It reads under READ UNCOMMITTED, which
-// distinguishes the id of an open transaction, however long that runs, from an id that was rolled back.
+// findRowsInIDGaps sets hasRow for each id gap in w.idGaps.found that contains a row by now, and clears it for the
+// others. It reads under READ UNCOMMITTED, which distinguishes the id of an open transaction, however long that runs,
+// from an id that was rolled back.
 func (w *tableWalk) findRowsInIDGaps(ctx context.Context, login mysqlconn.Login) error {
 	if len(w.idGaps.found) == 0 {
 		return nil
@@ -401,6 +422,7 @@ func (w *tableWalk) findRowsInIDGaps(ctx context.Context, login mysqlconn.Login)
 		return err
 	}
 	column := sqlname.Quote(w.column)
+	// A chunk shares its memory with w.idGaps.found, so the flags are set in place.
 	for idGaps := range slices.Chunk(w.idGaps.found, rangesPerStatement) {
 		for i := range idGaps {
 			idGaps[i].hasRow = false

@@ -20,15 +20,19 @@ import (
 // item, called a probe, for each level of similarity. Equal probes sort next to each other, and each match is then
 // sorted back to its row. joinByContent runs this step first if any row has alternatives.
 //
-// A row, a record and an expected record are all entry values. The row e also holds its primary expected record, which
-// is the one that a repair would publish, normally today's. The row's other expected records are its alternatives. The
-// choice depends on these fields, where f is any expected record of e:
+// A row, a record and an expected record are all entry values. Here, "record" includes dead letters and INSERTs in
+// flight. The row e also holds its primary expected record, which is the one that a repair would publish, normally
+// today's. The row's other expected records are its alternatives, and are encoded in e.packedAlternatives. The choice
+// depends on these fields, where f is any expected record of e:
 //   - f.periods has the rule periods whose rules yield f, and e.expectedPeriods has the periods in which the relay may
-//     have read the row. Both have one bit per period. If they share a bit, f is from "the row's time". The highest
-//     bit, configuredPeriod, stands for today's configuration file.
-//   - identity, key and content are hashes: of the topic and the id, of the topic and the key, and of the whole record.
-//     If there is no id, identity uses the key instead.
+//     have read the row. Both have one bit per period, and later periods have higher bits. If they share a bit, f is
+//     from "the row's time". The highest bit, configuredPeriod, stands for today's configuration file.
+//   - The fingerprint has the hashes of a record. identity covers the topic and the id, key the topic and the key, and
+//     content the whole record. If there is no id, identity uses the key instead.
 //   - owner is the hash of the row's table and primary key, or 0 if it is not used.
+//   - The flags in ids, routing and inexact describe an expected record, and change with the choice. Those in state and
+//     history describe the row. hasID means that the record has any id, even an idempotency_key that several rows may
+//     share, whereas hasRowID means that it has the id of the row itself.
 
 // similarity says how closely a record, a dead letter or an INSERT in flight matches an expected record. A higher value
 // is a closer match.
@@ -42,7 +46,7 @@ const (
 	sameContentAndOwner // the record's position header also names the row's table and primary key
 )
 
-// similarityHash returns a hash that two entries share if they have the similarity l.
+// similarityHash returns a hash that two entries share if they are similar at the given level.
 func (e *entry) similarityHash(l similarity) uint64 {
 	switch l {
 	case sameID:
@@ -56,7 +60,7 @@ func (e *entry) similarityHash(l similarity) uint64 {
 	}
 }
 
-// acceptsSimilarity reports whether a record with the similarity l is enough reason to compare row e by its expected
+// acceptsSimilarity reports whether a match at the given level is enough reason to compare row e by its expected
 // record f. The first case that applies decides:
 //  1. No rule of f's periods matches the row. No record can then come from those rules.
 //  2. The record is equal and names the row as its owner. That is enough in any period, if f has an owner.
@@ -72,10 +76,10 @@ func (e *entry) acceptsSimilarity(f *entry, l similarity) bool {
 	case f.periods&e.expectedPeriods != 0:
 		return true
 	case l == sameContent:
-		// Without an id, an equal record under rules from before the row's INSERT belongs to another, equal row. Later rules
-		// are plausible, because a replay may have published the row again. The two sets share no period here, and later
-		// periods have higher bits, so the greater set has the latest period. Without its INSERT, the row's own period is
-		// uncertain, so earlier rules are accepted too.
+		// With an id, an equal record is enough. Without one, an equal record under rules from before the row's INSERT
+		// belongs to another, equal row. Later rules are plausible, because a replay may have published the row again. The
+		// two sets share no period here, so the greater set has the latest period. Without its INSERT, the row's own period
+		// is uncertain, so earlier rules are accepted too.
 		return f.ids.has(hasID) || f.periods > e.expectedPeriods || !e.hasBinlogInsert()
 	}
 	// The id alone is enough only if either the headers or the value of f cannot be built exactly, so that no record could
@@ -106,7 +110,8 @@ func packAlternative(packed []byte, f *entry) []byte {
 	return packed
 }
 
-// appendAllExpected appends e to list, followed by the alternatives that are packed in e.
+// appendAllExpected appends e to list, followed by the alternatives that are packed in e. The first appended entry is a
+// copy of e, and stands for the expected record that e currently holds.
 func (e *entry) appendAllExpected(list []entry) []entry {
 	list = append(list, *e)
 	for rest := e.packedAlternatives; len(rest) > 0; {
@@ -118,7 +123,11 @@ func (e *entry) appendAllExpected(list []entry) []entry {
 	return list
 }
 
-// switchToAlternative makes f the expected record of row e. The fields that describe the row itself stay as they are.
+// switchToAlternative makes f the expected record of row e. The fields that describe the row itself stay as they are,
+// and so does packedAlternatives.
+//
+// The exception is isFailedOrSkipped, which has two sources: the row is marked as failed in its table, or it is a
+// poison row under rules with the policy skip. The second source depends on the rules.
 func (e *entry) switchToAlternative(f *entry) {
 	if e.routing.has(isPoison) {
 		e.state &^= isFailedOrSkipped // it may have come from the poison policy of the rules that are being replaced
@@ -144,8 +153,11 @@ type expectedChooser struct {
 	tables *tableSet
 
 	ctx context.Context
+	// Both sorters order their items by group, and within a group by rank. A row's seq is its number, counted from 1.
+	//
 	// probes is grouped by similarityHash. The probes of records have rank 0 and sort first. The probe of an expected
-	// record has its row's seq as its rank, and two bytes of data: its index within the row, and the similarity.
+	// record has its row's seq as its rank, and two bytes of data: its index within the row, and the similarity. One byte
+	// is enough for the index, because there are at most 64 periods.
 	probes *entrySorter
 	// rows is grouped by the seq of a row. The data of the probes that matched has rank 0, and the row has rank 1.
 	rows     *entrySorter
@@ -154,7 +166,10 @@ type expectedChooser struct {
 }
 
 // chooseExpectedRecords copies all entries of the comparison to out, and gives each row the expected record by which it
-// is to be compared.
+// is to be compared. It has three steps:
+//  1. addProbes fills c.probes, and sets the rows with alternatives aside in c.rows.
+//  2. matchProbes adds the matches to c.rows, where they sort just before their row.
+//  3. The loop below collects the matches of each row, and calls choose.
 func (j *joiner) chooseExpectedRecords(ctx context.Context, out *entrySorter) error {
 	c := expectedChooser{
 		runParams: j.runParams, tables: j.tables, ctx: ctx, probes: j.newSmallSorter(), rows: j.newSmallSorter(), out: out,
@@ -184,6 +199,7 @@ func (j *joiner) chooseExpectedRecords(ctx context.Context, out *entrySorter) er
 	})
 }
 
+// emit adds e to the output, in the order that the join by content needs.
 func (c *expectedChooser) emit(e *entry) error {
 	return c.out.add(c.ctx, e.content, e.rank(e.origin), e)
 }
@@ -232,8 +248,10 @@ func (c *expectedChooser) matchProbes() error {
 }
 
 // choose switches row e to its best expected record. found has the best similarity for each of them, in the order of
-// appendAllExpected. If an alternative is chosen, the primary expected record becomes the row's only alternative, so
-// that a repair can switch back to it.
+// appendAllExpected.
+//
+// If an alternative is chosen, the primary expected record becomes the row's only alternative, so that a repair can
+// switch back to it. Otherwise the row keeps no alternatives.
 func (c *expectedChooser) choose(e *entry, found []similarity) {
 	c.expected = e.appendAllExpected(c.expected[:0])
 
@@ -293,7 +311,7 @@ func (e *entry) compareLikelihood(a, b *entry) int {
 }
 
 // switchToRepairRecord takes a missing or different row that was compared by an alternative, and switches it back to
-// its primary expected record, which a repair publishes.
+// its primary expected record, which a repair publishes. The caller must check that e.packedAlternatives is not empty.
 func (j *joiner) switchToRepairRecord(e *entry) {
 	compared := *e
 	// Index 0 is e itself, and index 1 is its only alternative, which choose has set to the primary expected record.

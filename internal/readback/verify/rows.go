@@ -21,15 +21,19 @@ import (
 // not keep them. If some rows cannot be read, for example because the binlog was purged, the reason is added to the
 // caveats, so that the report does not claim to have checked those rows.
 //
-// The embedded runParams says what to read:
+// There are four kinds of comparison, which the embedded runParams identifies:
+//   - By range, which is the default. The request selects rows by time, or with an SQL condition (--where).
+//   - By id (selectsByID). request.IDs lists the rows, as with --ids. The rows that equal a listed row are read too.
+//     During that second read, withEqualRows clears request.IDs, but selectsByID stays set.
+//   - A trace (request.ID != ""). The trace command looks for this one value, in the id or in request.IDColumn.
+//   - Leftovers (leftovers != nil). CompareLeftovers reads leftover rows instead of the selection, and no binlog.
 //
+// These parameters also affect what is read:
 //   - request.From is FromTable, FromBinlog, FromBoth, or FromAuto for the tables and, if it can be used, the binlog.
-//     readsBinlog also requires that the binlog is available, and that the request has no SQL condition (--where).
-//   - request.ID is the one value that the trace command looks for. request.IDs lists rows by id, as with --ids.
-//   - selectsByID is set if the request has such a list. It stays set while withEqualRows clears request.IDs.
+//     readsBinlog() is true unless From is FromTable, the binlog is unavailable, or the request has --where.
 //   - losses has the open possible losses that overlap the selection.
-//   - leftovers is set only for CompareLeftovers, which reads leftover rows instead of the selection.
-//   - pollingCheckpoint is set if the relay polls, although this comparison can read the binlog.
+//   - isPolling() is true whenever the relay polls. pollingCheckpoint is set only in the special case that the relay
+//     polls but this comparison can still read the binlog.
 
 // rowSource reads the selected rows from the tables and the binlog, and keeps track of what it could not read.
 type rowSource struct {
@@ -45,7 +49,8 @@ type rowSource struct {
 	repairReaders    RowReaders                 // reads the same rows again for a repair
 }
 
-// eachRow visits the selected rows of the tables, and then the selected INSERTs in the binlog.
+// eachRow visits the selected rows of the tables, and then the selected INSERTs in the binlog. A row that is in both is
+// visited twice, and a later step pairs the row with its INSERT.
 func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) error) error {
 	if src.leftovers != nil {
 		return src.eachLeftover(ctx, visit)
@@ -57,7 +62,7 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 		src.floors = src.Rows.FindMinIDs(ctx, src.request.Selection)
 	}
 
-	// A request with an ID is a trace, which may not need the binlog. The empty Scan asks for no particular order.
+	// The empty Scan asks for no particular order. A trace may not need the binlog once it has searched the tables.
 	err := src.eachTableRow(ctx, outboxread.Scan{}, visit)
 	if err != nil || !src.readsBinlog() || src.request.ID != "" && !src.traceNeedsBinlog() {
 		return err
@@ -65,7 +70,8 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 	return src.eachBinlogRow(ctx, visit)
 }
 
-// eachTableRow visits the selected rows of the tables.
+// eachTableRow visits the selected rows of the tables, and records for the report how each table was read. It reads
+// nothing with FromBinlog. A repair calls it again, and passes the order that it needs in how.
 func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
 	q := &src.request
 	// A table without a time column cannot be limited to a time range, so all of its rows are read. That is an error only
@@ -91,11 +97,13 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		}
 
 		src.Progress.Begin("reading table " + t.Name.String())
-		// floors has the first ids that eachRow has found, if it looked for them. dating describes the table's time column.
+		// floors has the first ids that eachRow has found, if it looked for them. Otherwise there are no bounds. dating
+		// describes the table's time column. During a possible loss, tableSelection starts a time range an hour early,
+		// because a loss is a range of commit times and a row's own time is earlier.
 		how.Bounds = src.floors[t.Name].Bounds()
 		dating, err := src.Rows.ReadTable(ctx, t, src.tableSelection(), how, visit)
 		// A table without a key cannot be searched by id. That is no error if the binlog can supply its rows, or during the
-		// search for equal rows, for which withEqualRows clears q.IDs.
+		// search for equal rows, for which withEqualRows clears request.IDs.
 		if src.selectsByID && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || q.IDs == nil) {
 			continue
 		}
@@ -103,6 +111,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 			return err
 		}
 
+		// known points to what the comparison knows about the table. Later steps use these fields to date and order rows.
 		known := src.tables.list[src.tables.numberOf(t.Name)]
 		known.wasRead = true
 		known.ruleSetsTime = t.Timestamp != ""
@@ -110,7 +119,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		// Rows take the order of their INSERTs where they are likely to be listed among deleted rows: if after_publish
 		// deletes rows, with --from both, and in a trace.
 		known.usesCommitOrder = t.Policy.Deletes() || q.From == FromBoth || q.ID != ""
-		// While withEqualRows searches for equal rows, q.IDs is nil. The report does not list that search as coverage.
+		// The report does not list the search for equal rows as coverage.
 		if !src.selectsByID || q.IDs != nil {
 			src.addTable(known.name, dating, src.floors[t.Name])
 		}
@@ -133,6 +142,8 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 	}
 	defer func() { src.Rows.OnUnreadable = nil }()
 
+	// A trace first tries the faster ReadBinlogOnce. If that returns ErrReadAgain, the whole comparison is repeated with
+	// ReadBinlog.
 	s, read := src.request.Selection, src.Rows.ReadBinlog
 	if src.readsBinlogOnce {
 		read = src.Rows.ReadBinlogOnce
@@ -146,6 +157,7 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 		err = read(ctx, s, visit)
 	}
 
+	// ErrPurged comes from looking up the start position, so no row has been visited yet.
 	if errors.Is(err, outboxread.ErrPurged) { // the binlog begins after Since, so read all of it
 		src.warnBinlogTooShort()
 		s.Since = time.Time{}
@@ -186,13 +198,15 @@ func (src *rowSource) dueBefore(p outbox.Policy) time.Time {
 }
 
 // eachLeftover visits the leftover rows of the selected tables with action: delete. It leaves out the rows that the
-// checkpoint lists as skipped, and those that the caller's Skip function rejects. It visits no rows in poll mode.
+// checkpoint lists as skipped, and those for which the caller's Skip function returns true. It visits no rows in poll
+// mode.
 func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.Row) error) error {
 	skipped := outboxread.Selection{IDs: src.leftovers.skippedRows}
 	visitUnlessSkipped := func(row *outboxread.Row) error {
 		if skipped.MatchesIDs(row) {
 			return nil
 		}
+		// The columns of the first row are kept for building the DELETE statement.
 		if src.leftovers.columns == nil {
 			src.leftovers.columns = slices.Clone(row.Table.Columns)
 		}
@@ -220,6 +234,8 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 		if err != nil {
 			return err
 		}
+		// next is the key at which the next round continues, or nil if the limit was not reached. One key is enough, because
+		// AfterKey may be used only if the request selects a single table.
 		src.leftovers.nextKey = next
 	}
 	return nil
@@ -236,6 +252,8 @@ func (src *rowSource) rememberSharedContent(d *expectedSet) {
 		return
 	}
 
+	// Another row can have an equal record if the record lacks the row's own id, or if other tables or sources may use the
+	// same id.
 	if src.mayEqualOtherRow(&d.entry) {
 		src.sharedContents[d.content] = true
 	}
@@ -245,7 +263,8 @@ func (src *rowSource) rememberSharedContent(d *expectedSet) {
 type rowReader func(context.Context, func(*outboxread.Row) error) error
 
 // withEqualRows returns a reader that calls read, and then also visits the other rows in the time range whose records
-// equal that of a row listed by id.
+// equal that of a row listed by id. The comparison fills sharedContents during the first call of read, through
+// rememberSharedContent. If it stays empty, as in every comparison that is not by id, there is no second read.
 //
 // Records without an id can only be counted. For example, the rows 7 and 8 are equal, the request lists only row 7, and
 // Kafka has one record. Row 7 alone would seem delivered. Only comparing both rows shows that a record is missing.

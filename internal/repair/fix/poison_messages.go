@@ -13,15 +13,26 @@ import (
 )
 
 // One faulty deploy can write thousands of poison rows. This file builds what fix prints about them: a summary of the
-// rows, the plan, and the steps that resolve many halts at once. It changes nothing.
+// rows, the plan, and the steps that resolve many halts at once. It changes nothing in the relay, MySQL or Kafka.
 //
-// The input is a poisonrows.Count, called "the count". It lists the poison rows in the binlog after the checkpoint, and
-// gives the state of each row in its table: Corrected, AlreadyPublished (a command has published the corrected row),
-// StillPoison, or Gone (deleted). The callers are the resolvers for poison rows and stalled topics. problemRun and
-// poisonRun are the state of their work.
+// The input is a poisonrows.Count, called "the count". It lists the poison rows in the binlog after the checkpoint, in
+// commit order. A row's Reason says why the inserted version is poison. Its State describes the version that is in the
+// table today: Corrected, AlreadyPublished (a command has published the corrected row), StillPoison, or Gone (deleted).
+// Rows.In filters by state. Rows.Lost returns the rows that are StillPoison or Gone, and Rows.Index returns the index
+// of the row at a binlog position, or -1.
+//
+// A problemRun is the state of fix's work on one problem, here a poison row or a stalled topic. A poisonRun extends it
+// for a series of halts at poison rows, which fix resolves in one of two ways:
+//   - With a permit, which covers many rows at once. That is possible if indexOfHaltedRow finds the halt's row in the
+//     count.
+//   - One halt at a time. That is necessary if the relay read the row from its table (halt.GTID == ""), if the count
+//     did not predict the halt, if counting failed (countErr), or if the relay has left too many permits unused.
+//
+// poisonRun.count is nil until the rows are counted, and again after each permit.
 
-// printCount summarizes the rows of a count, starting at the index first. description completes a heading such as "500
-// rows ...". Nothing is printed for a single row that still exists, because the problem already describes that row.
+// printCount summarizes the rows of a count, starting at the index first, which is that of the first row that is still
+// waiting. description completes a heading such as "500 rows ...". Nothing is printed for a single row that still
+// exists, because the problem already describes that row.
 func (pr *problemRun) printCount(count *poisonrows.Count, first int, description string) {
 	rows := count.Rows[first:]
 	if len(rows) == 1 && rows[0].State != poisonrows.Gone {
@@ -63,6 +74,7 @@ func (pr *problemRun) printRowGroups(state string, rows poisonrows.Rows) {
 	}
 }
 
+// printPublishedAndDiscarded prints the result of a permit, or of the skip of a stalled topic.
 func (pr *problemRun) printPublishedAndDiscarded(published, discarded poisonrows.Rows) {
 	switch len(published) {
 	case 0:
@@ -79,7 +91,7 @@ func (pr *problemRun) printPublishedAndDiscarded(published, discarded poisonrows
 	}
 }
 
-// whyTooLarge explains why a row keeps a halt at an oversized row from being resolved.
+// whyTooLarge explains why a halt at an oversized row stays open: r has been deleted, or still cannot be published.
 func whyTooLarge(r *poisonrows.Row) string {
 	if r.State == poisonrows.Gone {
 		return fmt.Sprintf("row %s of %s was too large for its topic, and has since been deleted", rowLabel(r), r.Table)
@@ -105,7 +117,6 @@ func describePermitPlan(rows, others poisonrows.Rows) string {
 	if n := len(rows.In(poisonrows.AlreadyPublished)); n > 0 {
 		parts = append(parts, "skip "+quote.Count(n, "corrected row")+" already in Kafka")
 	}
-	// Lost returns the rows that are uncorrected or deleted.
 	if n := len(rows.Lost()); n > 0 {
 		parts = append(parts, "permanently discard "+quote.Count(n, "row"))
 	}
@@ -116,9 +127,12 @@ func describePermitPlan(rows, others poisonrows.Rows) string {
 }
 
 // haltSteps returns the steps for the current halt. The relay sees only the row at which it is halted, so its steps are
-// improved with the count, if there is one. The result has the size limit that fits all waiting rows, and offers
-// --give-up --all only if the count includes the halt's row and at least one other row.
+// improved with the count, if there is one:
+//   - The step that raises the size limit is for the topic's largest record, and not only for the halt's row.
+//   - The relay's --give-up --all is removed, and is offered again only if the count includes the halt's row and at
+//     least one other row.
 func (c *poisonRun) haltSteps() problem.Steps {
+	// Both describe the same halt. p is the problem, with the relay's steps, and halt has the row's position and topic.
 	p, halt := c.currentHalt(), c.status.Halt
 	if c.count == nil || halt == nil {
 		return p.Steps
@@ -136,14 +150,15 @@ func (c *poisonRun) haltSteps() problem.Steps {
 	return steps
 }
 
+// withoutGiveUpAll returns a copy of steps without those that run --give-up --all.
 func withoutGiveUpAll(steps problem.Steps) problem.Steps {
 	return slices.DeleteFunc(slices.Clone(steps), func(s problem.Step) bool {
 		return s.Kind == problem.GiveUp && slices.Contains(strings.Fields(s.Command), "--all")
 	})
 }
 
-// suggestBulkSteps prints faster alternatives when fix has to resolve halts one at a time, because no permit can cover
-// their rows. It prints them only at the second such halt, which is the first sign that there may be many.
+// suggestBulkSteps prints faster alternatives when fix has to resolve halts one at a time. uncountedHalts is the number
+// of such halts. The alternatives are printed only at the second one, which is the first sign that there may be many.
 func (c *poisonRun) suggestBulkSteps(ctx context.Context, halt *relay.HaltStatus) {
 	// indexOfHaltedRow counts the poison rows if necessary, and returns -1 if no permit can cover the halt's row.
 	if c.indexOfHaltedRow(ctx, halt) >= 0 {
@@ -175,8 +190,9 @@ func (c *poisonRun) bulkSteps(halt *relay.HaltStatus) (steps problem.Steps) {
 		"set poison.park_keys to keep each key's rows in order"))
 }
 
-// raiseLimitStep returns the step that raises the size limit of a halt's topic enough for its largest waiting row.
-// large is false if there is no count, or if the halt was not caused by the size of the inserted row.
+// raiseLimitStep returns the step that raises the size limit of a halt's topic enough for the largest record that the
+// count has seen for that topic. large reports whether there is such a step. It is false if there is no count, or if
+// the halt was not caused by the size of the inserted row.
 func (c *poisonRun) raiseLimitStep(halt *relay.HaltStatus) (_ problem.Step, large bool) {
 	if halt.PoisonReason != string(poisonrows.TooLarge) || c.count == nil {
 		return problem.Step{}, false
@@ -191,5 +207,6 @@ func (c *poisonRun) raiseLimitStep(halt *relay.HaltStatus) (_ problem.Step, larg
 	if limit := int(c.Config.Kafka.MaxRequestSize); limit > 0 && size > limit {
 		text += ": raise kafka.max_request_size, restart the relay, and raise the topic's limit"
 	}
+	// AllowSize only returns the command that raises the topic's limit. The operator runs that command.
 	return problem.Run(problem.Fix, text+" with", c.Source.AllowSize(halt.Topic, size)), true
 }
