@@ -21,14 +21,16 @@ import (
 )
 
 // This file reports two kinds of writes to an outbox table that do not halt the relay, but that mislead consumers. The
-// code that reads the binlog for the pump calls both detectors, and both store their problems in the checkpoint.
+// code that reads the binlog for the pump calls both detectors. Both put their problems into a stored.Session, which
+// has its own lock, and whose contents are saved with the next checkpoint.
 //
 // The relay publishes only INSERTs, so consumers never get values that an application writes with an UPDATE.
 // updatedRowRecorder lists such rows. duplicateWatch detects INSERTs that repeat earlier events or ids: a dump that is
 // loaded into the table, or ids that MySQL 5.7 assigns again after a restart.
 
 // UpdatedRows is a warning in /status about the rows of one table whose event was written with an UPDATE. The warning
-// stays until the rows are published or the operator dismisses it.
+// stays until the rows are published or the operator dismisses it. ID is the id of the problem, and not of a row. Rows
+// counts all rows of the row list, which stores the ids of only its first rows.
 type UpdatedRows struct {
 	ID       string    `json:"id"`
 	Table    string    `json:"table"`
@@ -41,7 +43,7 @@ type UpdatedRows struct {
 	Dismiss  string    `json:"dismiss_command"`
 }
 
-// DescribeUpdated returns the warning for the row list n. complete adds flags such as --config to each command.
+// DescribeUpdated returns the warning for a row list. complete adds flags such as --config to each command.
 func DescribeUpdated(n *rowlist.TableRows, complete func(string) string) UpdatedRows {
 	c := stored.UpdatedCommands(n).Completed(complete)
 	return UpdatedRows{
@@ -62,8 +64,8 @@ func (u UpdatedRows) Problem() problem.Problem {
 	}
 }
 
-// updatedRowRecorder adds a session's updated rows to the checkpoint's row lists, and counts and logs them. It is safe
-// for concurrent use.
+// updatedRowRecorder adds a session's updated rows to the checkpoint's row lists, and counts and logs them. The package
+// rowdiff finds those rows. Both methods run on the pump's goroutine.
 type updatedRowRecorder struct {
 	problems       *stored.Session // the problems for the next checkpoint
 	log            *slog.Logger
@@ -73,8 +75,8 @@ type updatedRowRecorder struct {
 	lastWarnedAt   atomic.Int64 // the Unix time of the last warning in the log
 }
 
-// ignoresUpdates reports whether all rules of a table have on_update: ignore. It passes true to Silences, so that table
-// names are compared without regard to case.
+// ignoresUpdates reports whether all rules of a table have on_update: ignore. A new session drops the stored row lists
+// of updated rows for such a table. The argument true makes Silences compare table names without regard to case.
 func (o *Options) ignoresUpdates(table string) bool {
 	name, err := router.ParseTableName(table)
 	return err == nil && o.Updates.Silences(name, true)
@@ -83,11 +85,17 @@ func (o *Options) ignoresUpdates(table string) bool {
 // add records the updated rows of the transaction id. It must be called before a checkpoint can advance past that
 // transaction.
 //
-// Entries with the reason FilledLater are rows that a later transaction changed soon after their INSERT. That may be a
-// placeholder being filled in, but it is only a guess.
+// An entry describes one row or, if Entry.Rows is larger, several. There are two kinds of entries:
+//   - A guess has the reason FilledLater: a later transaction changed the row soon after its INSERT, which may be a
+//     placeholder being filled in. RecordUpdated puts guesses into a separate row list that raises no alert.
+//   - Every other entry goes into the list of updated rows, is counted in the metric, and may be logged.
+//
+// add may overwrite the elements of all.
 func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
-	// If an earlier session has read this transaction, its FilledLater entries are already stored. Adding them again
-	// would count a row twice if the row list has only counted that row, without storing its id.
+	// An earlier session may have read this transaction while its checkpoint stayed behind. That happens before a halt,
+	// because Kafka rejects a row only after the pump has read further, and during a stall. The transaction's guesses are
+	// then already stored. Adding them again would count a row twice if the row list has only counted that row, without
+	// storing its id.
 	readBeforeHalt := u.readBeforeHalt != nil && u.readBeforeHalt.Contains(id)
 	if readBeforeHalt || u.pump.decider.wasReadDuringStall(id) {
 		all = slices.DeleteFunc(all, func(f rowlist.Entry) bool { return f.Reason == rowlist.FilledLater })
@@ -117,7 +125,8 @@ func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
 
 // adviseIfUpdated replaces the advice in err, if err is a halt at a poison row that is listed as updated. The INSERT of
 // that row was a placeholder. The usual advice to change the rules would not help, because the final values are not in
-// the INSERT.
+// the INSERT. row is the row whose publication has returned err. A row that is only a guess, or whose id the list does
+// not store, keeps the usual advice.
 func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 	halt, ok := errors.AsType[*HaltError](err)
 	if !ok || halt.Poison == nil {
@@ -126,7 +135,8 @@ func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 
 	table := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()
 	named, _ := rowid.Of(table, row.Table.Columns, row.Cells)
-	// n is the table's row list of updated rows. n.IDs has a positive count for each id that it lists.
+	// rowKey.IDs is the set with only this row's id, so its text is that id. list.IDs maps each stored id to a positive
+	// number.
 	if n := u.problems.Updated().Of(table); n != nil && n.IDs[named.IDs.String()] > 0 {
 		halt.Poison.Advise(problem.Run(problem.Publish,
 			"an UPDATE has changed this row since its INSERT; to publish its final values, skip it and then run",
@@ -142,7 +152,10 @@ func (st *Status) countUpdated() (rows int64) {
 }
 
 // duplicateWatch detects binlog rows that repeat earlier events or reuse their ids. It reports a problem, but the rows
-// are still published.
+// are still published. Only the pump's goroutine uses it.
+//
+// It keeps two highest ids for each table. highestIDs serves to recognize dumps, and starts empty in each session.
+// checkpoint.HighestID serves to recognize reused ids on MySQL 5.7, and is stored so that it outlasts a restart.
 type duplicateWatch struct {
 	o        *Options
 	log      *slog.Logger
@@ -156,6 +169,7 @@ type duplicateWatch struct {
 const pauseBetweenDumps = time.Minute
 
 // observeRow checks the current row of tx, after its record has been enqueued. table and idText are from that record.
+// An id that is not a positive integer, such as a UUID, counts as 0.
 func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction, table string, idText []byte) {
 	id, highest := integerID(idText), w.highestIDs[table]
 	if id > highest {
@@ -163,16 +177,16 @@ func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction,
 	}
 
 	// RowLoaded recognizes a dump by the session flags that dump tools set. If the id is above all ids seen so far, the
-	// rows are an import of new events, not duplicates. If this session has seen no id yet (highest is 0), it cannot tell,
-	// and reports the dump.
+	// rows are an import of new events, not duplicates. If this session has seen no integer id yet (highest is 0), it
+	// cannot tell, and reports the dump.
 	if tx.RowLoaded() && (highest == 0 || id <= highest) {
 		w.reportLoadedDump(table, tx, highest)
 	}
 
 	// After a restart, MySQL 5.7 sets AUTO_INCREMENT from the rows that are still in the table, so it can reuse the ids of
-	// deleted rows. ReviewIDs returns a problem if a restart explains why an id went back. RecordHighestID updates the
-	// highest id that the checkpoint stores. wentBack is true if this is the table's first row in a later binlog file, as
-	// after a restart, and its id is not above that highest id. An id of 0 means that the row has no integer id.
+	// deleted rows. wentBack is true if this is the table's first row in a later binlog file, as after a restart, and its
+	// id is not above the stored highest id (before). A new file can also be a plain rotation, so ReviewIDs returns a
+	// problem only if a restart explains the id, and otherwise nil.
 	if tx.FromMySQL57() && id > 0 && w.o.ReviewIDs != nil {
 		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
 		if before, wentBack := w.problems.RecordHighestID(table, row); wentBack {
@@ -214,7 +228,9 @@ func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, 
 	if highest > 0 && w.o.RaiseIDs != nil {
 		raise = w.o.RaiseIDs(table, highest+1)
 	}
-	// The problem's id is derived from its code and the date, so a dump that is read again is not stored twice.
+	// The code CheckpointLost is used although no checkpoint was lost. It has the same consequence, which is that
+	// consumers get duplicates. The problem's id is derived from the code and the date in UTC, so a dump that is read
+	// again is not stored twice. Nor is a second dump on the same day, while the first problem is still stored.
 	w.storeProblem(stored.NewProblem(problem.CheckpointLost, quote.Terminal(what), at.Format(time.DateOnly),
 		raise, problem.Do("tell the owners of the consumers that these rows are duplicates")))
 }

@@ -25,8 +25,15 @@ import (
 // The state is a list of segments. For example, the relay has published transactions 1-100 and marked 1-90, when an
 // operator moves the checkpoint to 150. The first segment keeps Published 1-100, so the follower still finishes 91-100.
 // A second segment starts with both Published and Marked at 1-150, so the rows of 101-150 are left alone. The last
-// segment is called open, because it grows with each checkpoint. The others are closed. Marker.mu guards all this
-// state.
+// segment is called open, because it grows with each checkpoint. The others are closed.
+//
+// "Marked" also means deleted in this file. A segment records rows that were not published in three ways:
+//   - Failed lists single rows. The follower knows the outcome of every row in their transactions.
+//   - Unlisted has only the transactions of failed rows. The follower classifies their rows again to find the failures.
+//   - Excluded has transactions in which the failed rows cannot be identified. The follower leaves their rows alone.
+//
+// A mistake must leave a published row unmarked, and never mark an unpublished row. Marker.mu guards all this state.
+// Only LearnColumns takes that lock itself.
 
 // These limits keep a checkpoint well below the maximum size of a Kafka record.
 const (
@@ -50,7 +57,7 @@ type markingProgress struct {
 }
 
 // binlogSegment is a stretch of the binlog that the relay published under the same rules, and without a jump of its
-// position. Its GTID sets are replaced and never modified, so they can be shared.
+// position. Published, Marked, Excluded and PartlyDone are replaced and never modified, so they can be shared.
 type binlogSegment struct {
 	// Selectors are the tables and conditions of the rules, which decide whether a row was published or ignored.
 	Selectors []outbox.Selector `json:"rules"`
@@ -68,13 +75,15 @@ type binlogSegment struct {
 	// BegunAtEnd is set only in a closed segment.
 	BegunAtStart []checkpoint.Begun `json:"before,omitempty"`
 	BegunAtEnd   []checkpoint.Begun `json:"begun,omitempty"`
-	// Failed maps the position of each row that was not published ("GTID#row number") to its failure message.
+	// Failed maps the position of each row that was not published ("GTID#row number") to its failure message. The map is
+	// Failed.value. Code that changes the map must clear Failed.encoded, which caches the compressed form.
 	Failed compressedJSON[map[string]string] `json:"failed,omitzero"`
 	// Excluded contains transactions in which it is unknown which rows were published. Their rows are left alone, except
-	// for those in Failed.
+	// for those in Failed. The stored form also includes the transactions of Unlisted (see MarshalJSON). loadUnlisted
+	// takes those out again after loadProgress has run.
 	Excluded *gtid.Set `json:"excluded"`
-	// Unlisted describes failed rows that were left out of Failed to save room, because the follower can recognize them
-	// again. It is usually nil.
+	// Unlisted describes failed rows that were left out of Failed to save room. It is usually nil. Its method without
+	// removes transactions in place, accepts nil, and returns nil if no transaction is left.
 	Unlisted *unlistedFailures `json:"unlisted,omitempty"`
 	// PartlyDone lets the other tables make progress while marking or deleting fails in WaitingTables. Marked cannot
 	// advance then, so PartlyDone is ahead of it, and has the transactions that are finished for all other tables. It is
@@ -121,6 +130,7 @@ func loadProgress(
 		s.dropFailures(func(id gtid.GTID, n int) bool {
 			return !s.coversRow(id, n) && (c.Stalled == nil || !c.Stalled.Through.Contains(id))
 		})
+		// Excluded still includes the transactions of Unlisted here, so one set serves for both.
 		again := s.excludedToReread(c)
 		s.Excluded, s.Unlisted = gtid.Minus(s.Excluded, again), s.Unlisted.without(again)
 
@@ -131,8 +141,8 @@ func loadProgress(
 			return p, nil
 		}
 
-		// If the checkpoint was moved back, the transactions after it no longer count as published. Those of a catch-up still
-		// do, because the rows of the other tables stay published.
+		// Otherwise the segment is closed, and keeps BegunAtEnd. If the checkpoint was moved back, the transactions after it
+		// no longer count as published. Those of a catch-up still do, because the rows of the other tables stay published.
 		lost := gtid.Minus(s.Published, c.GTIDSet)
 		for _, again := range catchUps {
 			lost.Subtract(again.Passed)
@@ -189,7 +199,8 @@ func (s *binlogSegment) excludedToReread(c *checkpoint.Checkpoint) *gtid.Set {
 func (p *markingProgress) openSegment() *binlogSegment { return p.Segments[len(p.Segments)-1] }
 
 // forget removes transactions that are no longer part of the relay's position, after a rewind or because the server
-// lost them. Their GTIDs may appear again, and must not count as published then.
+// lost them. Their GTIDs may appear again, and must not count as published then. Excluded is not reduced, which can
+// only leave rows unmarked.
 func (p *markingProgress) forget(lost *gtid.Set) {
 	p.Emptied.forget(lost)
 	for _, s := range p.Segments {
@@ -209,7 +220,9 @@ func (p *markingProgress) countFailures() (n int) {
 }
 
 // recordFailure records in the open segment that the row at position was not published. If the list of failed rows is
-// full, it excludes the row's transaction instead and returns false.
+// full, it excludes the row's transaction instead and returns false. position must be that of a binlog row. reason is
+// stored in place of message once maxFailureMessages rows are listed. Neither may be empty, because rowOutcome takes an
+// empty message to mean that the row was published.
 func (p *markingProgress) recordFailure(position, reason, message string) bool {
 	s, n := p.openSegment(), p.countFailures()
 	id, _ := parsePosition(position)
@@ -256,17 +269,20 @@ func (s *binlogSegment) exclude(id gtid.GTID) {
 	s.Excluded.AddRange(r)
 }
 
-// isDoneAt reports whether a reader at the given position has read all published transactions of the segment.
+// isDoneAt reports whether a reader at the position read has read all of Published. It disregards BegunAtEnd.
 func (s *binlogSegment) isDoneAt(read *gtid.Set) bool { return read.ContainsSet(s.Published) }
 
-// coversRow reports whether the relay processed row n of transaction id before the end of the segment. Rows count from
-// 0. It returns false for the rows of a partially published transaction that belong to the previous segment.
+// coversRow reports whether the relay processed row n of transaction id before the end of the segment, whether or not
+// the row failed. Rows count from 0. It returns false for the rows in BegunAtStart, which belong to the previous
+// segment. For example, if a segment was closed after 3 rows of a transaction, that segment covers rows 0 to 2, and the
+// next segment covers the rest once the transaction is in its Published.
 func (s *binlogSegment) coversRow(id gtid.GTID, n int) bool {
 	return n >= begunRows(s.BegunAtStart, id) && (s.Published.Contains(id) || n < begunRows(s.BegunAtEnd, id))
 }
 
-// rowOutcome reports whether row n of transaction id still has to be marked or deleted (due). If the row failed to
-// publish, it also returns the failure message.
+// rowOutcome reports whether the follower still has to handle row n of transaction id (due). A row in Failed is due
+// too, and failure is then its message. An empty failure does not yet prove that the row was published, because the
+// caller must still check Unlisted. The caller also applies PartlyDone and Emptied.
 func (s *binlogSegment) rowOutcome(id gtid.GTID, n int) (failure string, due bool) {
 	if !s.coversRow(id, n) || s.Marked.Contains(id) {
 		return "", false
@@ -280,8 +296,8 @@ func (s *binlogSegment) rowOutcome(id gtid.GTID, n int) (failure string, due boo
 	return failure, failure != "" || !s.Excluded.Contains(id)
 }
 
-// advanceMarked sets Marked and the column layouts at that position. It drops the failures and exclusions of the
-// transactions that are now marked.
+// advanceMarked sets Marked and the column layouts at that position, which may be nil if they are unknown. It drops the
+// failures and exclusions of the transactions that are now marked. The caller must not modify marked afterwards.
 func (s *binlogSegment) advanceMarked(marked *gtid.Set, columns json.RawMessage) {
 	s.Marked, s.Columns, s.Excluded = marked, columns, gtid.Minus(s.Excluded, marked)
 	s.Unlisted = s.Unlisted.without(marked)
@@ -310,7 +326,8 @@ func (s *binlogSegment) advanceMarked(marked *gtid.Set, columns json.RawMessage)
 }
 
 // recordPartlyDone records that the follower has finished the transactions in done, except for the rows of the tables
-// in except. If except is empty, it clears PartlyDone. It reports whether the segment has changed.
+// in except, which become WaitingTables. If except is empty, it clears both fields. It sorts except in place, keeps
+// both arguments, and reports whether the segment has changed.
 func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []binlog.TableName) bool {
 	// A restarted follower is reading the transactions again. Keep the old record until that follower has caught up.
 	if s.PartlyDone != nil && !done.ContainsSet(s.PartlyDone) {

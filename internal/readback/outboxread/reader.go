@@ -5,6 +5,13 @@
 //
 // A caller passes a Selection to Reader.ReadTable (read_table.go) or Reader.ReadBinlog (read_binlog.go). Both call a
 // function for each selected Row. This file defines these types, and the methods that turn a Row into a record.
+//
+// Two distinctions recur. The source is in binlog mode (Reader.Binlog != nil) or in poll mode. A row is from the binlog
+// (Row.FromBinlog), and has the values and names of its INSERT, or from a table, and has those of today. Binlog mode
+// has both kinds of rows, and poll mode only rows from tables.
+//
+// A row's table can have three names. TableOf returns the name under which results are reported, currentTableName
+// applies only the renames, and RoutedName returns only the spelling that goes into a record.
 package outboxread
 
 import (
@@ -59,6 +66,8 @@ type Reader struct {
 	// Renames lists the renamed tables and columns, so that older rows in the binlog can be read under the current names.
 	Renames rulehistory.Renames
 
+	// A Tail reads the binlog in consecutive parts, on one connection. allowedMissing and unchanged are state for the
+	// binlog reads in other files. unchanged is a stretch of the binlog in which no outbox table changed its columns.
 	allowedMissing json.RawMessage          // the transactions that a Tail's server need not have
 	bindings       map[*event.Table]binding // the cache of bindingOf
 	unchanged      unchangedColumns         // set by readWithCurrentColumns
@@ -104,7 +113,8 @@ type Table struct {
 }
 
 // MayHaveDeleted reports whether the cleanup may already have deleted rows that were written after since. That is so if
-// the policy deletes rows at once, or keeps them for less time than has elapsed since then.
+// the policy deletes rows at once, or keeps them for less time than has elapsed since then. Rows are kept either for
+// Policy.Retention after they are marked, or for Policy.Delay before a delayed delete.
 func (t *Table) MayHaveDeleted(since time.Time) bool {
 	kept := t.Policy.Retention + t.Policy.Delay // at most one of the two is set
 	return t.Policy.Deletes() && (kept == 0 || time.Since(since) > kept)
@@ -167,7 +177,8 @@ type Row struct {
 }
 
 // TableOf returns the name under which a row's table is listed in r.Tables. That can differ from the name in a row from
-// the binlog, because the table may have been renamed, and because such a row spells the name as its rule does.
+// the binlog, because the table may have been renamed, and because such a row spells the name as its rule does. If
+// r.Tables has no such table, as after a DROP, the result is that of currentTableName.
 func (r *Reader) TableOf(row *Row) binlog.TableName {
 	name := r.currentTableName(row)
 	for i := 0; r.FoldCase && row.FromBinlog && i < len(r.Tables); i++ {
@@ -179,7 +190,8 @@ func (r *Reader) TableOf(row *Row) binlog.TableName {
 }
 
 // currentTableName returns the name of a row's table. If the row is from the binlog and the table was renamed after the
-// row's commit, the result is the new name, provided that a rule covers the new name.
+// row's commit, the result is the new name, provided that a rule covers the new name. Renames.NameNow applies, in
+// order, all renames since the given commit time. A row from a table already has the current name.
 func (r *Reader) currentTableName(row *Row) binlog.TableName {
 	name := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	if now := r.Renames.NameNow(name, row.Micros); row.FromBinlog && now != name && r.hasRules(now) {
@@ -207,7 +219,8 @@ func (r *Reader) RoutedName(table binlog.TableName) binlog.TableName {
 	return table
 }
 
-// WithRules returns a copy of r that builds records with other rules.
+// WithRules returns a copy of r that builds records with other rules, such as those of an earlier rule period. The copy
+// has its own cache of bindings, but shares everything else with r, including Conn.
 func (r *Reader) WithRules(rules *router.Router, encoder relay.Encoder) *Reader {
 	other := *r
 	other.Router, other.Encoder = rules, encoder
@@ -215,7 +228,12 @@ func (r *Reader) WithRules(rules *router.Router, encoder relay.Encoder) *Reader 
 	return &other
 }
 
-// Route fills rec with the row's record, as [router.Router.Route] does. It uses micros as the commit time.
+// Route fills rec with the row's record, as [router.Router.Route] does, but does not encode it. It uses micros as the
+// commit time, because row.Micros is a commit time only for a row from the binlog. The outcome is one of these:
+//   - Routed: rec is complete, and the error is nil.
+//   - Ignored: the rules ignore the row. There is no record and no error.
+//   - Unmatched or Rejected: the error is a *router.Poison, and rec has the parts that could be rendered.
+//   - 0: the error says that the row's columns do not fit the rules, and rec is unchanged.
 func (r *Reader) Route(row *Row, micros int64, rec *router.Record) (router.Outcome, error) {
 	b, err := r.bindingOf(row)
 	if err != nil {
@@ -226,6 +244,8 @@ func (r *Reader) Route(row *Row, micros int64, rec *router.Record) (router.Outco
 }
 
 // ReadsMutable reports whether the row's record depends on a column that the relay may have changed since the INSERT.
+// It returns false if the row's columns do not fit the rules, because such a row has no record. Route returns that
+// error.
 func (r *Reader) ReadsMutable(row *Row) bool {
 	if len(row.Mutable) == 0 {
 		return false
@@ -234,14 +254,16 @@ func (r *Reader) ReadsMutable(row *Row) bool {
 	return err == nil && slices.ContainsFunc(row.Mutable, b.Reads)
 }
 
-// bindingOf returns the rules for a row's table, matched to the columns that the row has. The result is cached.
+// bindingOf returns the rules for a row's table, matched to the columns that the row has. The result is cached by the
+// pointer row.Table, so the first row with that pointer decides the table's name for the later rows.
 func (r *Reader) bindingOf(row *Row) (*router.Binding, error) {
 	if b, ok := r.bindings[row.Table]; ok {
 		return b.rules, b.err
 	}
 
 	// Bind under the name that the rules expect. A row from before a rename keeps its old table name if a rule still
-	// covers that name.
+	// covers that name, although TableOf may report the row under the new name. Renames.Bind also finds a column under its
+	// other names, if the column was renamed.
 	table := *row.Table
 	name := binlog.TableName{Schema: table.Schema, Name: table.Name}
 	if !r.hasRules(router.TableName(name)) {
@@ -268,9 +290,10 @@ func (r *Reader) Encode(ctx context.Context, rec *router.Record) error {
 	return r.Encoder.Encode(ctx, rec)
 }
 
-// Record fills rec with the record that publishes a row again, and reports whether there is such a record. It returns
-// false and no error if the rules ignore the row, and false and a *router.Poison for a poison row. A row from a table
-// has no commit time, so the current time is used, as in a snapshot.
+// Record routes and encodes a row that is to be published again, and reports whether rec has its record. It returns
+// false and no error if the rules ignore the row. Otherwise false comes with the error of Route or Encode, which is a
+// *router.Poison for a poison row. A row from a table has no commit time, so the current time is used, as in a
+// snapshot.
 func (r *Reader) Record(ctx context.Context, row *Row, rec *router.Record) (bool, error) {
 	micros := row.Micros
 	if !row.FromBinlog {

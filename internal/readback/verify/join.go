@@ -14,7 +14,15 @@ import (
 //
 // The join by content, in this file, finds identical records. The rows that remain go to the join by id (join_id.go).
 // If their topic is compacted, they can go on to the join by key (compaction.go). Each classified row goes to
-// finishRow. In the code, j.window is set only in the audit.
+// finishRow, which reports the row, and may still refine a status other than Delivered, InFlight and Ignored.
+//
+// The join behaves differently in these situations:
+//   - The audit (j.window != nil), as opposed to a command such as verify.
+//   - During a possible loss (len(j.losses) > 0), when an old record must not hide the loss of an equal row.
+//   - A comparison with the records of Debezium (j.request.Debezium), which also compares the partitions.
+//
+// "The range" is the requested time range, from --since to --until. A row has the flag mayBeOutsideRange if its own
+// time does not place it in the range for certain.
 //
 // The joins decide by these fields of an entry:
 //   - kind is a record, a dead letter, a record of another source, an INSERT in flight, or a row. An INSERT is in
@@ -23,9 +31,10 @@ import (
 //   - content is the hash of the topic, key, value and headers. For a row, those are taken from its expected record.
 //   - origin tells entries with the same content apart. It is the hash of a record's position header (0 if there is
 //     none), or of a row's table and id.
+//   - owner identifies the row whose primary key a record's position header names, and is 0 if there is none.
 //   - seq numbers the rows in the order in which they were read.
-//   - millis is the timestamp of the record or expected record, and writtenMillis is when a row was written. Each is 0
-//     if unknown.
+//   - millis is the Kafka timestamp of the record or expected record. writtenMillis is when a row was written. The two
+//     can differ, because a rule can take the timestamp from any column. Each is 0 if unknown.
 //   - ids, routing, timing, record, state and joined are sets of flags (facts.go). For example, hasID means that the
 //     record or expected record carries an id, such as an id header.
 //
@@ -60,7 +69,8 @@ const (
 )
 
 // matchPool summarizes the records, dead letters and INSERTs in flight of one group, for the rows that follow them. Its
-// size does not depend on the size of the group.
+// size does not depend on the size of the group. A row therefore uses up a count, and not a particular record. A
+// delivered row is reported with first, and the later joins get last.
 type matchPool struct {
 	unused        [kindInFlight + 1]int64 // for each entryKind, how many entries no row has used yet
 	first         entry                   // the record with the lowest offset
@@ -91,7 +101,9 @@ func (g *matchPool) add(e *entry) {
 // isEmpty reports whether the pool has nothing left that a row could use.
 func (g *matchPool) isEmpty() bool { return g.unused == [len(g.unused)]int64{} }
 
-// moveFrom adds the contents of other to g, and empties other. No row may have used anything in other.
+// moveFrom adds the contents of other to g, and empties other. No row may have used anything in other. eachSubgroup
+// calls it to offer the records of an owner whose row did not appear to the rows without an owner. All counts are kept,
+// but only other.last goes into first, last and newestMillis.
 func (g *matchPool) moveFrom(other *matchPool) {
 	if other.isEmpty() {
 		return
@@ -137,7 +149,9 @@ func (j *joiner) matchDeadLetterOrInFlight(g *matchPool, e *entry, next func(*en
 	return next(e)
 }
 
-// joinGroup is the state of a join for the entries that share one content hash or one identity hash.
+// joinGroup is the state of a join for one subgroup of the entries that share a content hash or, in the join by id, an
+// identity hash. Each owner has a subgroup, and the entries without an owner share another. The functions below call a
+// subgroup simply a group.
 type joinGroup struct {
 	matchPool
 
@@ -167,8 +181,8 @@ func (j *joiner) joinByContent() error {
 		}
 	}
 
-	// eachSubgroup divides each group further, so that a record whose position header names one row's primary key is not
-	// used by another row of a table. The first function gets each entry, and the second runs after each subgroup.
+	// The subgroups keep a row of a table from using a record that another row owns. The first function gets each entry,
+	// and the second runs after each subgroup. cmp.Or does not short-circuit, so both of its calls always run.
 	return j.eachSubgroup(entries, func(g *joinGroup, e *entry) error {
 		if e.isRow() {
 			return j.matchByContent(g, e)
@@ -194,7 +208,8 @@ func (j *joiner) joinByContent() error {
 			}
 		}
 
-		// A dead letter or an INSERT may differ from its row, so the join by id gets it too.
+		// A dead letter or an INSERT may differ from its row, so the join by id gets it too, whether or not a row uses it
+		// here. A record gets there only through forwardLastRecord.
 		if e.kind != kindRecord && e.ids.has(hasID) {
 			return j.addByID(e)
 		}
@@ -240,7 +255,8 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	}
 
 	// The row has used a record. In a compacted topic, the join by key must know how old the group's last record is, so
-	// that record takes on the order and time of the newest row that it matches.
+	// that record takes on the order and time of the last-read row that it matches. The record's own flags are replaced by
+	// those that the join by key needs to compare ages, including whether the row is from the binlog or from a table.
 	g.delivered++
 	if e.seq > g.last.seq {
 		g.last.table = e.table
@@ -287,8 +303,11 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 }
 
 // takeRecord uses up an identical record for a row, and reports whether a suitable record was left. A row that needs a
-// record from the requested time range must also use up one of unusedInRange. If its record cannot be dated, the row
-// takes any record, and matchByContent reports it as unknown.
+// record from the range must also use up one of unusedInRange. If its record cannot be dated, the row takes any record,
+// and matchByContent reports it as unknown.
+//
+// unusedInRange is only an upper bound, because other rows take records without reducing it. g.take still ensures that
+// no more rows are delivered than there are records.
 func (j *joiner) takeRecord(g *joinGroup, e *entry) bool {
 	return (!j.needsRecordInRange(e) || !j.canDateRecord(e) || decrementIfPositive(&g.unusedInRange)) && g.take(kindRecord)
 }
@@ -303,16 +322,17 @@ func (j *joiner) needsRecordInRange(e *entry) bool {
 		written > 0 && !j.beforeRange(written)
 }
 
-// canDateRecord reports whether the record of row e could be told from a record from before the range. That is possible
-// by the transaction if the binlog covers the row, and otherwise only if the expected timestamp is not before the
-// range.
+// canDateRecord reports whether the record of row e could be told from a record from before the range. The record's
+// transaction shows that if the row is from the binlog, or if every INSERT since --since was read (hasWholeBinlog).
+// Otherwise only the record's timestamp can show it, which fails if the expected timestamp is itself before the range.
 func (j *joiner) canDateRecord(e *entry) bool {
 	return j.source.hasWholeBinlog() || e.kind == kindBinlogRow || !j.beforeRange(e.millis)
 }
 
-// finishDelivered finishes a row that has a record. partly says that the two could be compared only in part. If the row
-// may be outside the requested time range and the record's timestamp confirms that, the row is omitted from the report
-// and counted is false.
+// finishDelivered finishes a row that has a record, for this join and for the join by id. partly says that the two
+// could be compared only in part, and detail is the text for the report. If the row may be outside the range and the
+// record's timestamp confirms that, the row is omitted from the report and counted is false. The row has then still
+// used up the record.
 func (j *joiner) finishDelivered(e, record *entry, detail string, partly bool) (counted bool, err error) {
 	// A record with the row's id shows when the row existed, which also helps to date the rows before it. If that time is
 	// before the binlog begins, the report may need a warning that the binlog does not cover the range.
@@ -345,7 +365,9 @@ func (j *joiner) finishDelivered(e, record *entry, detail string, partly bool) (
 }
 
 // forwardLastRecord runs at the end of a group. It counts the duplicates, and adds the group's last record to the later
-// joins: to the join by id if no row has used a record, and to the join by key if the topic is compacted.
+// joins, where that record stands for all the group's records (copies). The join by id gets it if no row has used a
+// record, because it may then be the record of a row that has changed. The join by key gets it if the topic is
+// compacted.
 func (j *joiner) forwardLastRecord(g *joinGroup) error {
 	if g.recordCount == 0 {
 		return nil
@@ -375,7 +397,8 @@ func (j *joiner) forwardLastRecord(g *joinGroup) error {
 
 // forwardDeadLetters runs at the end of a group. It adds the unused dead letters that have neither an id nor a value to
 // the join by id, where they match rows by key. Such a dead letter may have been too large to keep its value, so it
-// cannot equal its row.
+// cannot equal its row. The pool keeps only the last dead letter, so that one is added once for each unused dead
+// letter.
 func (j *joiner) forwardDeadLetters(g *joinGroup) (err error) {
 	for d := &g.deadLetter; err == nil && d.routing.has(hasNullValue) && !d.ids.has(hasID) && g.take(kindDeadLetter); {
 		err = j.addByID(d)

@@ -31,6 +31,9 @@ import (
 //  2. The first Compare reads Kafka. finishFirstRead then sets hasCompared, and keeps only the unconfirmed rows.
 //  3. Each later Compare drops the records that were read before, and compares those rows with a new read.
 //
+// The source is in poll mode if Verifier.Rows.Binlog is nil, and all rows then come from tables. In binlog mode, a row
+// can be added from its table, from the binlog as an INSERT, or both. A comparison is wide if ReadBounds.Wide is set.
+//
 // Entries and expected records carry flags (facts.go). The flags in ids say whether a record has an id (hasID), and
 // whether no other table or source uses that id (hasUniqueID). The flags in inexact say why a row cannot be compared
 // exactly, such as valueMayDiffer. factIf returns a flag if a condition is true, and otherwise 0.
@@ -60,7 +63,8 @@ type Window struct {
 type windowParams struct {
 	// HasUpdates is set if the binlog has UPDATEs or DDL, which may explain why a row has another key than its INSERT.
 	HasUpdates bool
-	// ModeSwitched is set if some rows may have been published before source.mode was changed.
+	// ModeSwitched is set if some rows may have been published before source.mode was changed. The classification of
+	// absent rows reads it. NewWindow's argument moved is broader, and only decides whether position headers are trusted.
 	ModeSwitched bool
 	// Transactions contains the transactions of all added rows. In binlog mode, a record without an id may belong to an
 	// equal row of another pass, so it does not count if its position names a transaction outside this set. If the set is
@@ -125,8 +129,9 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	// A polled row's position is its table and primary key, which a row of another source can have too.
 	w.positionsAreAmbiguous = moved || polls && v.OtherSources != nil
 
-	// timestamps has the columns from which rules take their records' timestamps, and created is the name of the
-	// created_at column in such a table.
+	// timestamps has the columns from which rules take their records' timestamps, for all tables together. created is the
+	// name of the created_at column in the last such table. A row that has no column of that name is treated below as
+	// having no creation time.
 	timestamps, created := map[string]bool{}, ""
 	for _, t := range v.Rows.Tables {
 		if t.Timestamp != "" {
@@ -137,9 +142,9 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	// Kafka is read by timestamp, so track the earliest timestamp that a record of the rows can have. The time of a row
 	// from a table is its record's timestamp only if a rule takes the timestamp from a column.
 	r.onRow = func(row *outboxread.Row, d *expectedSet) error {
-		// d.millis is the timestamp of the expected record, and d.writtenMillis is when the row was written. Each is 0 if it
-		// is unknown. Ignore a row without a timestamp. Also ignore a row from a table if no rule takes timestamps from a
-		// column, or if the row is marked as failed, because the relay has then normally not published it.
+		// expected.millis is the timestamp of the expected record, and expected.writtenMillis is when the row was written.
+		// Each is 0 if it is unknown. Ignore a row without a timestamp. Also ignore a row from a table if no rule takes
+		// timestamps from a column, or if the row is marked as failed, because the relay has then normally not published it.
 		if d.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
 			return nil
 		}
@@ -158,6 +163,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 		if i := row.Column(created); i < 0 || d.writtenMillis == 0 || slices.Contains(row.Mutable, i) {
 			d.timing |= factIf(markingChangedTime, polls)
 		} else {
+			// The column may have rounded the time up, so begin a little earlier.
 			w.oldestMillis = min(w.oldestMillis, d.writtenMillis-roundingMillis)
 		}
 		return nil
@@ -178,8 +184,11 @@ type AddOptions struct {
 	InsertOnly bool
 }
 
-// Add adds a row. All rows must be added before the first call of Compare.
+// Add adds a row. All rows must be added before the first call of Compare. After ErrColumnMismatch or ErrNoSchema, the
+// row has not been added.
 func (w *Window) Add(row *outboxread.Row, how AddOptions) error {
+	// The run reads these two fields while it adds the row. It increments rowCount as soon as it has built the expected
+	// record, so rowCount shows at which step an error occurred.
 	w.rowInexact, w.insertHasNoRow = factIf(valueMayDiffer, how.MaybeUpdated), how.InsertOnly
 	described := w.run.store.rowCount
 	err := w.add(row)
@@ -195,8 +204,8 @@ func (w *Window) Add(row *outboxread.Row, how AddOptions) error {
 	return fmt.Errorf("%w: %w", ErrNoSchema, err)
 }
 
-// inexactFactsOf returns the reasons why d, an expected record of the row that is being added, cannot be compared
-// exactly. w may be nil.
+// inexactFactsOf returns the reasons why an expected record of the row that is being added cannot be compared exactly.
+// w may be nil.
 func (w *windowParams) inexactFactsOf(d *expectedRecord) inexactFacts {
 	if w == nil {
 		return 0
@@ -225,8 +234,9 @@ func (w *windowParams) expectedTopics() []string {
 	return slices.DeleteFunc(slices.Clone(w.ExpectedTopics), isOfDeadLetters)
 }
 
-// sharesID reports whether the row e is matched by an id and key that a row of another table or source may also have. w
-// may be nil.
+// sharesID reports whether the row e is matched by an id and key that a row of another table or source may also have.
+// The join by id asks this. Unlike the flag mayShareIDAndKey, which inexactFactsOf sets only because of MaybeUpdated,
+// sharesID holds whatever the reason is why the value may differ. w may be nil.
 func (w *windowParams) sharesID(e *entry) bool {
 	return w != nil && w.verifier.SharedIDs && e.inexact.has(valueMayDiffer) && !e.ids.has(hasUniqueID)
 }
@@ -288,6 +298,9 @@ func (o Offsets) of(topic string, n int32) (offset int64, known bool) {
 // Compare reads the records within bounds and classifies the rows. Each call forgets the records of the previous call.
 // The report lists the rows that are missing, different, unknown, expired, in flight or older than the rule history,
 // and in poll mode also the skipped rows. The caller must close the report.
+//
+// Compare fails with kafkaread.ErrOpenTransaction if an open Kafka transaction hides offsets within bounds, because a
+// row's record may be among them.
 func (w *Window) Compare(ctx context.Context, bounds ReadBounds) (*Report, error) {
 	r := w.run
 
@@ -323,9 +336,10 @@ func (w *Window) Compare(ctx context.Context, bounds ReadBounds) (*Report, error
 				return nil, fmt.Errorf("topic %s: %w", t.name, kafkaread.ErrOpenTransaction)
 			}
 
-			// p.start is the first offset that Kafka retains. Setting it to 0 tells the classification that retention cannot
-			// have removed a row's record. That holds if Kafka retains an offset before the start of the read (recentFrom), or
-			// still has everything from the caller's From offset on.
+			// p.start is the first offset that Kafka retains, and p.recentFrom is the offset at which the read began. Setting
+			// p.start to 0 tells the classification that retention cannot have removed a row's record. That holds if Kafka
+			// retains an offset before the read, or still has everything from the caller's From offset on. Without a From
+			// offset, from is 0, so the second test changes nothing.
 			if from, _ := bounds.From.of(t.name, int32(n)); p.start < p.recentFrom || p.start <= from {
 				p.start = 0
 			}
@@ -362,6 +376,8 @@ func (w *Window) EachRowWithoutInsert(ctx context.Context, visit func(table, id 
 }
 
 // rangesToRead returns a function that gives, for each partition of a topic, the offsets that bounds selects.
+// offsetsSince gives each partition's range from its first record at or after a time (recentFrom) to its end. A zero
+// bounds.Since therefore starts at the oldest record.
 func (w *Window) rangesToRead(ctx context.Context, topics []*topic, bounds ReadBounds) rangeChooser {
 	since := w.run.offsetsSince(ctx, partitionCounts(topics), min(w.oldestMillis, bounds.Since.UnixMilli()))
 	var until kafkaread.Lookup[[]partition]
@@ -426,8 +442,9 @@ func (bounds *ReadBounds) narrow(t *topic, parts, later []partition) []partition
 	return parts
 }
 
-// finishFirstRead runs once, after the first read of Kafka. It confirms as many rows as possible by their digests,
-// passes the other rows and records on to the full comparison, and pairs the rows from the tables with their INSERTs.
+// finishFirstRead does its work only after the first read of Kafka. It confirms as many rows as possible by their
+// digests, passes the other rows and records on to the full comparison, and pairs the rows from the tables with their
+// INSERTs. If it fails, a later Compare does not repeat these steps, so the Window must not be compared again.
 func (w *Window) finishFirstRead(ctx context.Context) (err error) {
 	if w.hasCompared {
 		return nil

@@ -26,17 +26,26 @@ import (
 // unlisted rows. UUIDs have no range, so fix then searches the whole table. That search also finds rows which were
 // discarded earlier, and only the checksum tells the two groups apart.
 //
-// A list has either skipped rows, which the relay did not publish, or changed rows, whose table's version may differ
-// from their record. The code asks a list three things:
-//   - Trail.IsOf reports whether the given ids together are exactly the unlisted rows. It is always false if the list
-//     has no checksum (Trail.Sum is 0).
+// There are two kinds of lists:
+//   - Skipped rows (problem.RowsSkipped) were not published. fix publishes the missing rows that it finds even if the
+//     checksum does not match, after a note to the operator.
+//   - Changed rows (any other code) may differ from their records. A row may have been changed on purpose, so fix
+//     publishes these rows only if the checksum identifies them.
+//
+// All ids here are in the encoded form in which lists store them (Finding.ListedID). The code asks a list three things:
+//   - Trail.IsOf reports whether the given ids together are exactly the unlisted rows. It adds up their hashes, so the
+//     order does not matter, but no id may be given twice. It is always false if the list has no checksum (Trail.Sum is
+//     0).
 //   - Trail.Span returns the range of the unlisted ids, which is zero if there is no range.
 //   - MayBeUnlisted reports whether an id is not stored in the list, and is within the range if there is one.
 
-// maxUnlisted limits the length of each slice of ids in unlistedCandidates, and so the memory of a search.
+// maxUnlisted limits the length of each slice of ids in unlistedCandidates, and so the memory of a search. If an
+// unlisted row is left out because of the limit, the checksum does not match.
 const maxUnlisted = 100_000
 
-// unlistedCandidates is the result of a search: the ids of the rows that may be a list's unlisted rows.
+// unlistedCandidates is the result of a search: the ids of the rows that may be a list's unlisted rows. The search has
+// examined the rows in unverified, but cannot tell whether they should be in Kafka. It has not examined the rows that
+// unchecked is about.
 type unlistedCandidates struct {
 	missing  []string // rows that are missing from Kafka
 	repaired []string // rows that fix, replay or verify --repair has published
@@ -75,13 +84,14 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 		return lossRisk{}, err
 	}
 
-	// A row may have been changed on purpose, so changed rows are published only if the checksum identifies them.
+	// Changed rows need a matching checksum.
 	if !skipped && !s.matchesChecksum(list, s.missing) {
 		return unlistedRowsRisk(list), nil
 	}
 
-	// Publish the missing rows. Only skipped rows get here without a matching checksum. DetectsChangedRows makes a
-	// corrected row count as missing even if the checkpoint has not moved past its INSERT.
+	// Publish the missing rows. DetectsChangedRows makes a corrected row count as missing even if the checkpoint has not
+	// moved past its INSERT. publishAndVerify asks the operator, publishes, and compares again. In its result, repairedIDs
+	// has the requested rows that are then repaired, and lossRisk is zero if every requested row is accounted for.
 	var found comparisonSummary
 	if len(s.missing) > 0 {
 		if !s.matchesChecksum(list, s.missing) {
@@ -105,18 +115,21 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 	case s.matchesChecksum(list, s.missing):
 		return found.lossRisk, nil
 	}
+	// Only skipped rows get here. found.plus combines the risk from publishing with the risk of rows that were not found.
 	remaining, err := pr.candidatesRisk(ctx, list, s)
 	return found.plus(remaining), err
 }
 
 // matchesChecksum reports whether ids are exactly the list's unlisted rows, either alone or together with the rows that
-// were already repaired.
+// were already repaired. Both are tried, because an earlier run may have repaired some of the unlisted rows, but the
+// repaired rows may also have nothing to do with this list.
 func (s *unlistedCandidates) matchesChecksum(list *rowlist.TableRows, ids []string) bool {
 	return list.Trail.IsOf(ids) || list.Trail.IsOf(ids, s.repaired)
 }
 
 // identifyUnlisted searches for the unlisted rows. If the missing and the ambiguous rows together match the checksum,
-// it moves the ambiguous rows to missing, so that they are published.
+// it adds the ambiguous rows to missing, so that they are published, and clears unverified, so that they no longer keep
+// the problem open.
 func (pr *problemRun) identifyUnlisted(ctx context.Context, list *rowlist.TableRows) (*unlistedCandidates, error) {
 	checkpointLags := pr.status.Stall != nil || pr.status.Halt != nil
 	s, err := pr.searchUnlisted(ctx, list, checkpointLags, "")
@@ -148,6 +161,10 @@ func (pr *problemRun) identifyUnlisted(ctx context.Context, list *rowlist.TableR
 
 // candidatesRisk returns the risk that remains if the rows that a search has found do not match the checksum. Some
 // skipped rows may then be among the ambiguous or unchecked rows, or may have been deleted.
+//
+// Unless hasEveryID rules out a deletion, the risk has a question with which the operator can rule it out. The question
+// is left out if the relay has seen unpublished rows being deleted (riskWithQuestion), or if there is another risk that
+// the answer would not remove (plus).
 func (pr *problemRun) candidatesRisk(
 	ctx context.Context, list *rowlist.TableRows, s *unlistedCandidates,
 ) (lossRisk, error) {
@@ -180,7 +197,7 @@ func unlistedRowsRisk(list *rowlist.TableRows) lossRisk {
 // have reached the unlisted rows yet, as during a halt or a stall.
 //
 // The comparison is not strict. A strict comparison would report erased rows, and rows from before the relay's first
-// start, as missing.
+// start, as missing. The later request that publishes the chosen rows (requestByIDs) is strict.
 func (j *Job) searchUnlisted(
 	ctx context.Context, list *rowlist.TableRows, checkpointLags bool, where string,
 ) (*unlistedCandidates, error) {
@@ -216,6 +233,7 @@ func (j *Job) searchUnlisted(
 		}
 
 		// In a search of the whole table, a row that is in flight is simply a new row, unless the checkpoint lags.
+		// deliveryStateOf says whether a row's status needs work. It is asked as for skipped rows, whatever the kind of list.
 		isNew := f.Status == verify.InFlight && idRange.IsZero() && !checkpointLags
 		if !isNew && list.MayBeUnlisted(f.ListedID()) {
 			s.add(&f, j.deliveryStateOf(problem.RowsSkipped, f.Status))
@@ -225,9 +243,10 @@ func (j *Job) searchUnlisted(
 	return s, err
 }
 
-// add files a row under repaired, missing or ambiguous. It ignores a row that needs no work here (allowsClosing),
-// because its delivery is complete or is tracked elsewhere. Once missing is full, further missing rows count as
-// ambiguous, so that they keep the problem open.
+// add files a row under repaired, missing or ambiguous. A delivered row is repaired only if the relay has not published
+// it in the normal way, because such a row may be a newer one that has reused the id. add ignores a row that needs no
+// work here (allowsClosing), because its delivery is complete or is tracked elsewhere. Once missing is full, further
+// missing rows count as ambiguous, so that they keep the problem open.
 func (s *unlistedCandidates) add(f *verify.Finding, state deliveryState) {
 	keep := func(ids *[]string) {
 		if len(*ids) < maxUnlisted {
@@ -249,7 +268,8 @@ func (s *unlistedCandidates) add(f *verify.Finding, state deliveryState) {
 }
 
 // unlistedAreRepaired reports whether the repaired rows in the list's id range match the checksum. It returns false for
-// a list without a range, instead of reading the whole table.
+// a list without a range, instead of reading the whole table. It also returns false after an error, because its caller
+// only closes lists as a side effect of other work.
 func (j *Job) unlistedAreRepaired(ctx context.Context, list *rowlist.TableRows) bool {
 	if list.Trail.Span().IsZero() {
 		return false
