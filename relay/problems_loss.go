@@ -26,6 +26,11 @@ import (
 //
 // Any component can call Relay.recordLoss, and must do so before the position advances past the affected rows. Each
 // save reads the list after the position, so no stored position is past a loss that is not stored.
+//
+// A loss has a reason and a time range, From to To. Its id is a hash of what it covers, so a loss that is extended gets
+// a new id, and a dismissal cannot remove rows that the operator has not seen. The methods of loss.List return new
+// lists and never modify their receiver, so lists can be shared, and can be read without a lock. List.Add(l, now) uses
+// now if l has no To, and merges l with a loss that has the same reason and is close in time.
 
 // PossibleLoss is a possible loss as /status shows it, with the commands that resolve it. It stays until it is
 // dismissed.
@@ -78,8 +83,10 @@ func DescribeLoss(l loss.Loss, complete func(string) string) PossibleLoss {
 //
 // A loss moves through the lists as follows:
 //  1. add puts the loss in open and in unsaved.
-//  2. After a save, setSaved puts the loss in stored. It clears unsaved only if the checkpoint has all open losses.
-//  3. dismiss removes the loss from open, and the next save removes it from stored.
+//  2. After a save, setSaved puts the loss in stored. It clears unsaved only if stored then equals open, because a loss
+//     may have been added during the save.
+//  3. dismiss removes the loss from open, and the next save removes it from stored. If the loss is still in unsaved,
+//     that save removes it there too.
 //
 // Loading a checkpoint replaces open (setLoaded). That undoes a dismissal that was not saved, but keeps unsaved losses.
 type lossState struct {
@@ -89,8 +96,8 @@ type lossState struct {
 	unsaved loss.List // the new losses that no checkpoint contains yet, which must survive the end of a session
 }
 
-// add records l, which may be merged into an existing loss. If the list has changed, add returns the new or extended
-// loss and true.
+// add records l, which may be merged into an existing loss. If that gives the list a new id, add returns the new or
+// extended loss and true. It returns false if the list already covered l.
 func (s *lossState) add(l loss.Loss) (changed loss.Loss, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,7 +105,6 @@ func (s *lossState) add(l loss.Loss) (changed loss.Loss, ok bool) {
 	now, before := time.Now(), s.open
 	s.open, s.unsaved = s.open.Add(l, now), s.unsaved.Add(l, now)
 	for _, l := range s.open {
-		// A loss gets a new id when it is extended.
 		if !before.Has(l.ID) {
 			changed, ok = l, true
 		}
@@ -127,8 +133,9 @@ func (s *lossState) setSaved(stored loss.List) {
 	}
 }
 
-// dismiss removes a loss from the next checkpoint, and reports whether the id was known. An id can also refer to some
-// of the rows of a loss, and then only those rows are removed.
+// dismiss removes a loss from the next checkpoint, and reports whether the id was known. The id can also be a part id,
+// which names some rows of a loss. WithoutPart then removes only those rows, and the loss keeps its id. A part id is
+// unknown if WithoutPart refuses it, for example because it would remove no rows or all rows.
 func (s *lossState) dismiss(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -201,14 +208,15 @@ func (r *Relay) logLoss(l loss.Loss) {
 }
 
 // describeLosses adds the possible losses to st and to found. A loss that another loss explains gets no problem of its
-// own. For example, rows that the audit found missing after a truncation are shown as an effect of the truncation.
+// own. For example, rows that the audit found missing after a truncation are shown as an effect of the truncation. Only
+// the audit's losses can be explained, and they explain no others, so no loss can hide itself or its own cause.
 func (r *Relay) describeLosses(st *Status, found *problemCollector) {
 	open, _ := r.history.losses.openAndStored()
 	for _, l := range open {
 		p := DescribeLoss(l, r.o.CompleteAdvice)
 		st.PossibleLosses, st.Warnings = append(st.PossibleLosses, p), append(st.Warnings, p.Warning())
 		if !slices.ContainsFunc(open, func(cause loss.Loss) bool { return cause.Explains(l) }) {
-			found.addWithFlagsSet(p.problemWithEffects(open))
+			found.addWithFlagsSet(p.problemWithEffects(open)) // DescribeLoss has completed the commands
 		}
 	}
 }
@@ -252,7 +260,8 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 		if audit.DismissUnknown(id) {
 			return "dismissed " + quote.Terminal(id), nil
 		}
-		// The audit's warning about unknown rows ends for the rows that are part of the dismissed loss.
+		// The id is not that of the audit's warning. If it is the id of a whole loss, the warning ends for that loss's rows.
+		// This happens before the dismissal is saved.
 		if open, _ := losses.openAndStored(); open.Has(id) {
 			l, _ := open.Select(id)
 			audit.LossDismissed(l)
@@ -266,8 +275,9 @@ func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 
 	r.saveSoon()
 	for {
-		// The dismissal is durable once the stored list has caught up with the current list, and no longer has the id. An
-		// instance that stops being active clears its lists, which must not be mistaken for a save.
+		// The dismissal is durable once the stored list has caught up with the current list, and no longer has the id. For a
+		// part id, Has is always false, and Equal decides, because it also compares the numbers of rows. An instance that
+		// stops being active clears its lists, which must not be mistaken for a save.
 		if open, stored := losses.openAndStored(); r.active() && open.Equal(stored) && !stored.Has(id) {
 			return "dismissed " + quote.Terminal(id), nil
 		}
@@ -329,6 +339,8 @@ func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
 }
 
 // check returns the cluster id for the next checkpoint. If the cluster has changed, it first records a possible loss.
+// Each save calls check before it reads the losses, so the new id is never stored without the loss. An unknown id,
+// whether old or new, does not count as a change.
 func (w *clusterWatch) check() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -15,6 +15,13 @@ import (
 // reports the outage, and the audit reports that it cannot run. An operator should see one problem with one remedy, so
 // this file merges the reported problems: the outage is listed, and the audit's problem becomes one of its effects. The
 // relay calls List whenever it builds its status.
+//
+// An entry is a problem in the merged list. Another problem joins an entry through addEffect, and then loses its own id
+// and steps. A latent problem (Latent) may still turn out to be brief, so it is shown only if a problem that is not
+// latent joins it.
+//
+// An entry begins as a shallow copy of the caller's problem. Its slices are therefore clipped or copied before every
+// change.
 
 // List merges the problems that were found in the named relay into a list that has each cause once. A problem that has
 // the same cause as a listed problem, or is caused by it, becomes an effect of the listed problem, and its rows are
@@ -23,7 +30,8 @@ import (
 // Every problem in the result has an id and at least one step. Problems that block publishing come first. The result is
 // never nil.
 //
-// List visits the problems from the most urgent code to the least, and applies the first case that fits each problem:
+// List visits the problems in the order of their codes in the table of codes (urgencyRank), and applies the first case
+// that fits each problem:
 //  1. A code that can cause the problem (Follows) was seen earlier. The problem joins the entry of that code.
 //  2. A failed MySQL login (Login) has caused the problem, and that user has an entry. The problem joins that entry.
 //  3. The problem is the first with that user's failed login, and starts an entry for the login.
@@ -35,7 +43,8 @@ import (
 // So a known cause takes precedence over a shared table, lock or remedy. For example, if one failed login makes the
 // work on two tables fail, cases 3 and 2 give one entry for the login, instead of an entry for each table.
 func List(relay string, found []Problem) []Problem {
-	// A cause has a more urgent code than its effects, so this order puts each cause into the list before its effects.
+	// A cause has a more urgent code than its effects, so this order puts each cause into the list before its effects. A
+	// code in Follows that is less urgent than the problem's own code is never found.
 	found = slices.Clone(found)
 	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(urgencyRank(a.Code), urgencyRank(b.Code)) })
 
@@ -46,6 +55,7 @@ func List(relay string, found []Problem) []Problem {
 	otherTopics := map[int][]string{} // for a stalled topic's entry, the other topics that stall for the same reason
 
 	for _, p := range found {
+		// Each case sets at to the entry that p joins or starts.
 		at, explained := indexOfCause(p, firstByCode)
 		sameLock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
 		sameFix := slices.IndexFunc(list, p.hasSameFix)
@@ -53,39 +63,44 @@ func List(relay string, found []Problem) []Problem {
 
 		switch same, listed := tables[p.Subject]; {
 		case explained:
-			// A listed problem has one of the codes in p.Follows.
+			// Case 1. The code may belong to a problem that has itself joined the entry, so a chain of causes gives one entry.
 			list[at].addEffect(p)
 		case sameLogin >= 0:
+			// Case 2.
 			at = sameLogin
 			list[at].addEffect(p)
 		case p.Login != nil:
-			// This is the first problem that a failed login of this user has caused.
+			// Case 3. The new entry keeps Login, by which case 2 finds it.
 			at, list = len(list), append(list, p.asFailedLogin())
 		case listed && p.Code == TableFailing:
-			// The table, whose name is p.Subject, is already listed as failing or renamed. When several kinds of work fail on
-			// one table, they usually have a single cause.
+			// Case 4. p.Subject is the table's name. When several kinds of work fail on one table, they usually have a single
+			// cause. So unlike addEffect, this case takes p's Effects instead of p's own text, and does not add p's rows.
 			at = same
 			list[at].Includes = append(slices.Clip(list[at].Includes), p.Code)
 			list[at].Blocks = list[at].Blocks || p.Blocks
 			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
 		case sameLock >= 0:
-			// A backup locks all tables, and so blocks several kinds of work on each table.
+			// Case 5. The locks are not compared, because a backup locks all tables, and so blocks several kinds of work on each
+			// table.
 			at = sameLock
 			list[at].addEffect(p.asEffectOfLock())
 		case sameFix >= 0:
-			// One action resolves both problems. For example, one missing ACL stalls every topic and also makes the audit fail.
-			// Further stalled topics are added to the entry's What below, instead of becoming effects.
+			// Case 6. For example, one missing ACL stalls every topic and also makes the audit fail. The entry is not p's cause,
+			// so AsEffect, which omits the cause, is cleared and p is shown with its full What. A further stalled topic gets no
+			// text of its own (Implied), because its name is added to the entry's What after the loop.
 			at, p.AsEffect = sameFix, ""
 			if p.stallsLike(list[at]) {
 				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
 			}
 			// If the entry now covers another topic, or a problem with a different first command, the entry's own command would
-			// resolve only a part of it. Put the step that resolves everything first.
+			// resolve only a part of it. Put the step that resolves everything first. hasSameFix has checked that both problems
+			// have steps.
 			if p.stallsLike(list[at]) || p.Steps[0].Command != list[at].Steps[0].Command {
 				list[at].Steps = list[at].Steps.broadFirst()
 			}
 			list[at].addEffect(p)
 		default:
+			// Case 7.
 			at, list = len(list), append(list, p)
 			if p.Code == TableFailing || p.Code == TableRenamed {
 				tables[p.Subject] = at
@@ -101,8 +116,7 @@ func List(relay string, found []Problem) []Problem {
 		list[at].What += "; the same applies to " + formatTopics(topics)
 	}
 
-	// A latent problem may still turn out to be brief, and is shown only if it has caused another problem. addEffect has
-	// cleared Latent on those, so this drops only the others.
+	// addEffect has cleared Latent on the entries that have real consequences, so this drops only the others.
 	list = slices.DeleteFunc(list, func(p Problem) bool { return p.Latent })
 	_, onlyCopy := firstByCode[OnlyCopy]
 	for i := range list {
@@ -116,7 +130,8 @@ func List(relay string, found []Problem) []Problem {
 }
 
 // addDefaultStep gives p the default step of its code if p has no steps. onlyCopy is true if the relay holds the only
-// copy of some rows, which a restart would lose. A default step that restarts the relay is then replaced.
+// copy of some rows, which a restart would lose. A default step that restarts the relay is then replaced by the advice
+// to resolve the stall first.
 func (p *Problem) addDefaultStep(onlyCopy bool) {
 	if len(p.Steps) > 0 {
 		return
@@ -152,8 +167,11 @@ func (p Problem) asFailedLogin() Problem {
 }
 
 // hasSameFix reports whether one action resolves both problems. That is the case if both have a Broad step, or if the
-// first step of both is the same command for a server, such as a GRANT statement. A Broad step resolves every problem
-// that has it, as granting all missing ACLs does.
+// first step of both is the same command for a server, such as a GRANT statement. Equal outbox-relay commands do not
+// count.
+//
+// A Broad step resolves every problem that has it, as granting all missing ACLs does. Two Broad steps are assumed to be
+// the same action, and are not compared.
 func (p Problem) hasSameFix(other Problem) bool {
 	// A problem that already has an id, such as a stored problem, is resolved by that id, so it must stay visible.
 	if len(p.Steps) == 0 || len(other.Steps) == 0 || p.ID != "" || other.ID != "" {
@@ -171,7 +189,8 @@ func (p Problem) hasSameFix(other Problem) bool {
 func isBroad(step Step) bool { return step.Broad }
 
 // broadFirst returns the steps for an entry that covers several problems, such as several stalled topics. The Broad
-// step comes first. The other commands of the kind Fix are hidden, because each would resolve only one of the problems.
+// step comes first. The other commands of the kind Fix would each resolve only one of the problems, so they get ByHand,
+// which hides them except in JSON. Without a Broad step, s is returned unchanged.
 func (s Steps) broadFirst() Steps {
 	i := slices.IndexFunc(s, isBroad)
 	if i < 0 {
@@ -214,7 +233,8 @@ func (p *Problem) dropErrorNumbers() {
 	}
 }
 
-// urgency returns 0 for a problem that an operator should read first, and 1 for any other. OnlyCopy is urgent even if
+// urgency returns 0 for a problem that an operator should read first, and 1 for any other. It orders the finished list,
+// whereas urgencyRank orders the codes for merging and then remains the order among equals. OnlyCopy is urgent even if
 // it does not block publishing, because it warns against the restart that the steps of other problems may suggest.
 func (p *Problem) urgency() int {
 	if p.Blocks || p.Code == OnlyCopy {
@@ -223,8 +243,8 @@ func (p *Problem) urgency() int {
 	return 1
 }
 
-// indexOfCause returns the index in the list of the most urgent problem whose code is in p.Follows. firstByCode has the
-// index of each code that has been seen so far.
+// indexOfCause returns the index of the first entry that is, or includes, a problem whose code is in p.Follows.
+// firstByCode has the entry of each code that has been seen so far.
 func indexOfCause(p Problem, firstByCode map[Code]int) (at int, found bool) {
 	for _, code := range p.Follows {
 		if i, ok := firstByCode[code]; ok && (!found || i < at) {
@@ -243,9 +263,9 @@ func (p Problem) asEffectOfLock() Problem {
 	return p
 }
 
-// addEffect merges another problem into p as an effect. A latent effect, which may still turn out to be brief, is
-// dropped. Any other effect shows that p has real consequences, so p stops being latent. p.Includes collects the codes
-// of the merged problems.
+// addEffect merges another problem into p as an effect. A latent effect is dropped. Any other effect shows that p has
+// real consequences, so p stops being latent. p.Includes collects the codes of the merged problems. The effect's own
+// Effects are not copied.
 //
 // The effect is shown with its text AsEffect, which omits the cause, or else with What. The special text Implied means
 // that p already describes the effect, and is not shown.

@@ -26,25 +26,34 @@ import (
 	"outbox-relay/router"
 )
 
-// This file has the Marker, and the methods through which the relay's session informs it. A row may be marked or
-// deleted only once a stored checkpoint covers it, and a row that failed to publish must never count as published. So
-// the session calls RecordFailure for each failed row, State to get the marker's part of a checkpoint, and Stored once
-// that checkpoint is durable. The follower, which is the marker's own binlog reader, then reads up to the stored
-// position and writes the rows.
+// This file has the Marker, and the methods through which the relay's session informs it. Only binlog mode has a
+// Marker. A row may be marked or deleted only once a stored checkpoint covers it, and a row that failed to publish must
+// never count as published. So the session calls, in this order:
+//  1. Connected, for each connection of the relay's reader.
+//  2. Read for each transaction, and RecordFailure for each failed row.
+//  3. State, to get the marker's part of a checkpoint.
+//  4. Stored, once that checkpoint is durable.
+//
+// The follower, which is the marker's own binlog reader, then reads up to the stored position and writes the rows. The
+// rows of a snapshot are not in the binlog, so the checkpoint lists them, and a separate task writes them.
+//
+// A position of the type *gtid.Set is a checkpoint's position. A position of the type string names one row, such as
+// "uuid:413#0" for a row of the binlog. The position of a snapshot row begins with snapshotPrefix.
 //
 // A failed row is a row that the relay has skipped or sent to the dead-letter topic. A failing table is unrelated: the
 // marker cannot write to that table, so it postpones the table's rows and continues with the other tables.
 //
-// The marker's progress (markingProgress) is a list of segments, oldest first. A segment is a stretch of the binlog.
-// New adds a segment if the rules have changed or the checkpoint was moved. Only the last segment, called the open
-// segment, grows. The follower works through the segments in order, and nextSegment returns the oldest one that has
-// work. These are the main fields of a segment:
+// The marker's progress (markingProgress) is a list of segments, oldest first, and is never empty. A segment is a
+// stretch of the binlog. New adds a segment if the rules have changed or the checkpoint was moved. Only the last
+// segment, called the open segment, grows. The follower works through the segments in order. nextSegment returns the
+// oldest segment that has work, or else the open segment. These are the main fields of a segment:
 //   - Published is the position of the segment's last stored checkpoint. The follower must not write rows beyond it.
 //     isDoneAt(position) reports whether position contains all of Published.
-//   - Marked is the part of Published that needs no more work. recordFollowerProgress advances it.
+//   - Marked is the part of Published that needs no more work. recordFollowerProgress(limit) advances Marked over the
+//     transactions within limit that the follower has finished for all tables, and sets Marker.dirty if Marked moves.
 //   - Failed lists the failed rows, and has a limited size.
 //   - Unlisted has the transactions of failed rows that were left out of Failed to save room. The follower recognizes
-//     those rows with the classifier from Options.Evident.
+//     those rows by classifying them again (Options.Evident).
 //   - Excluded has the transactions in which it is unknown which rows were published. Their rows are left alone, except
 //     for those in Failed.
 
@@ -71,8 +80,9 @@ type Options struct {
 	// calls it to set Earlier from the checkpoint's rule history.
 	Earlier     []EarlierRules
 	ReadHistory func(*checkpoint.Checkpoint) []EarlierRules
-	// Evident returns a classifier that recognizes the rows that were reported with Marker.RecordReproducibleFailure. Its
-	// argument is the topic skips that applied when the rows failed. It may be nil.
+	// Evident returns a classifier that recognizes a failed row from the row itself, so that the row need not be listed.
+	// Such rows are reported with Marker.RecordReproducibleFailure. The argument is the topic skips that applied when the
+	// rows failed. Evident may be nil.
 	Evident func([]checkpoint.TopicSkip) FailureClassifier
 	// Fingerprint identifies everything else that the classifier depends on: the rules and the relay's version.
 	Fingerprint string
@@ -98,8 +108,9 @@ type Marker struct {
 	delay        time.Duration          // the delay of the delayed delete, which all tables share; 0 for none
 	deletePolicy *outbox.Policy         // the policy of the first rule with action: delete, or nil
 
-	// Each task is a goroutine with its own wake channel. The first runs the follower, the second writes the rows of a
-	// snapshot, and the third retries the tables in failingTables.
+	// Each task is a goroutine with its own wake channel. followerTask runs the follower, snapshotTask writes the rows of
+	// a snapshot, and retryTask retries the tables in failingTables. A task's errAfter(n) returns the latest error if the
+	// last n attempts have all failed, and otherwise nil.
 	followerTask, snapshotTask, retryTask retryingTask
 
 	wakeFollower chan struct{}
@@ -116,7 +127,7 @@ type Marker struct {
 	// login reaches the server from which the relay reads. It is nil until the relay has connected.
 	login  *mysqlconn.Login
 	cursor *followerCursor // the running follower, or nil
-	dirty  bool            // progress has changed since the last call of State
+	dirty  bool            // progress has a change that should cause a save; State clears the flag
 	// oldestUnmarked is the commit time of the oldest transaction that may have unmarked rows. It is zero if there is
 	// none, or if the time is unknown.
 	oldestUnmarked     time.Time
@@ -172,8 +183,9 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 	return m, nil
 }
 
-// Run marks and deletes rows until ctx ends, but only while allowed returns true. It also runs the sweeper, if there is
-// one. It retries after every error.
+// Run marks and deletes rows until ctx ends, but only while allowed returns true. If allowed turns false, the work in
+// progress is canceled and later started again. Run also runs the sweeper, if there is one. It retries after every
+// error.
 func (m *Marker) Run(ctx context.Context, allowed func() bool) {
 	m.o.Metrics.marker.Store(m)
 	defer m.o.Metrics.marker.Store(nil)
@@ -193,9 +205,11 @@ func (m *Marker) Run(ctx context.Context, allowed func() bool) {
 	wg.Wait()
 }
 
-// Connected must be called for each new connection of the relay's reader, before its first row. It restarts the
-// follower on the same server. gap contains the transactions that the server has purged and the relay has not
-// published, whose rows must be left alone.
+// Connected must be called for each new connection of the relay's reader, before its first row. gap contains the
+// transactions that the server has purged and the relay has not published, whose rows must be left alone.
+//
+// Connected restarts the follower on the same server, at Marked. That discards whatever the follower has read ahead of
+// the checkpoint, which the server may have lost in a failover.
 func (m *Marker) Connected(login mysqlconn.Login, gap *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -210,11 +224,13 @@ func (m *Marker) Connected(login mysqlconn.Login, gap *gtid.Set) {
 func (m *Marker) ForgetTransactions(lost *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	// restartFollower records the follower's progress, which may include lost transactions, so forget must come second.
 	m.restartFollower()
 	m.progress.forget(lost)
 }
 
-// Read must be called with the commit time of each transaction that has outbox rows, before the rows are published.
+// Read must be called with the commit time of each transaction that has outbox rows, in Unix microseconds, before the
+// rows are published.
 func (m *Marker) Read(commitMicros int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -244,13 +260,14 @@ func (m *Marker) RecordFailure(position, reason, message string) {
 }
 
 // ForgetFailure removes the recorded failure of a row that the relay is about to publish again. That happens when the
-// relay reads the binlog again after a restart during a stall.
+// relay reads the binlog again after a restart during a stall. Only the open segment is searched. ForgetFailure does
+// not set dirty, so the removal is stored by the next save that has another reason.
 func (m *Marker) ForgetFailure(position string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if failed := &m.progress.openSegment().Failed; failed.value[position] != "" {
 		delete(failed.value, position)
-		failed.encoded = nil
+		failed.encoded = nil // the cached JSON of Failed is out of date
 	}
 }
 
@@ -279,7 +296,8 @@ func (m *Marker) State(position *gtid.Set, acked func(seq uint64) bool) (json.Ra
 	m.recordFollowerProgress(position)
 
 	// The JSON must contain the new position, but the follower must not see it before the checkpoint is durable. So
-	// Published is restored on return, and Stored sets it for good.
+	// Published is restored on return, and Stored sets it for good. If the save fails, Stored is not called, and the next
+	// State includes the same snapshot batches again.
 	s := m.progress.openSegment()
 	defer func(stored *gtid.Set) { s.Published = stored }(s.Published)
 	s.Published, m.progress.SnapshotBatches, m.dirty =
@@ -288,8 +306,9 @@ func (m *Marker) State(position *gtid.Set, acked func(seq uint64) bool) (json.Ra
 	return json.Marshal(m.progress)
 }
 
-// Stored must be called once the checkpoint with the result of the last State is durable. The rows up to position may
-// then be marked or deleted.
+// Stored must be called once the checkpoint with the result of the last State is durable, with that checkpoint's
+// position. The rows up to position, and the checkpoint's snapshot rows, may then be marked or deleted. The Marker
+// keeps position without copying it, so the caller must not modify it.
 func (m *Marker) Stored(position *gtid.Set) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -312,8 +331,7 @@ func (m *Marker) HasFailureBacklog() bool {
 		return false
 	}
 
-	// errAfter(1) is the error of the latest attempt, or nil. The follower can shorten the list only if the stored
-	// checkpoint is ahead of it.
+	// The follower can shorten the list only if the stored checkpoint is ahead of the follower.
 	markingWorks := m.followerTask.errAfter(1) == nil && len(m.failingTables) == 0
 	return markingWorks && m.isBehind() && !m.isBlockedByGate()
 }
@@ -341,9 +359,12 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 	const attempts, maxInactive = 3, 10 * time.Second
 	for lastAllowed := time.Now(); ; {
 		m.mu.Lock()
-		// done means that no snapshot rows are left, and that the follower has nothing more to do now: it never started
-		// because the relay has not connected, it has caught up, or the gate blocks it. waiting means that failing tables
-		// still have postponed rows, and that the gate does not leave those rows to the next session.
+		// done means that no stored snapshot rows are left, and that the follower has nothing more to do now: it never
+		// started because the relay has not connected, it has caught up, or the gate blocks it.
+		//
+		// waiting means that Drain still waits for the postponed rows of failing tables. wait.get() is the reason for which
+		// the gate blocks retryTask, if any. Every reason leaves the rows to the next session, except that the relay is
+		// paused or has lost the lease. maxInactive limits that wait.
 		done := len(m.snapshot.stored) == 0 && (m.login == nil || !m.isBehind() || m.isBlockedByGate())
 		waiting := len(m.failingTables) > 0 && !isLeftToNextSession(m.retryTask.wait.get())
 		m.mu.Unlock()
@@ -351,7 +372,6 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 			return nil
 		}
 
-		// errAfter returns a task's error once that many attempts in a row have failed.
 		if err := cmp.Or(m.followerTask.errAfter(attempts), m.snapshotTask.errAfter(attempts),
 			m.retryTask.errAfter(attempts)); err != nil {
 			return err
@@ -373,7 +393,7 @@ func (m *Marker) Drain(ctx context.Context, allowed func() bool) error {
 }
 
 // Errors returns the errors that currently keep the rows of the binlog, and the rows of a snapshot, from being marked.
-// Problems returns the errors of individual tables in the binlog.
+// The errors of individual failing tables are not included. The method Problems returns those.
 func (m *Marker) Errors() (ofBinlog, ofSnapshot error) {
 	return cmp.Or(m.followerTask.errAfter(1), m.retryTask.errAfter(1)), m.snapshotTask.errAfter(1)
 }
@@ -387,8 +407,8 @@ func (m *Marker) NoEffectError() error {
 	return nil
 }
 
-// lag returns for how long the oldest unmarked transaction has been due, which is its age minus the delay. It returns 0
-// if m is nil.
+// lag returns for how long the oldest unmarked transaction has been due, which is its age minus the delay. The
+// postponed rows of failing tables count too. lag returns 0 if m is nil.
 func (m *Marker) lag() time.Duration {
 	if m == nil {
 		return 0

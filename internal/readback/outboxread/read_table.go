@@ -21,8 +21,15 @@ import (
 // rows and turns the Selection into SQL conditions. run then fetches the rows in chunks, and adds each row's id, time
 // and state before it calls the caller's function.
 //
+// A scan selects its rows in one of three ways. The first that applies is used:
+//   - By list (tableScan.ids is not nil): Selection.IDs lists ids of this table.
+//   - By one id (Selection.ID is not empty).
+//   - By time and Selection.Where, both of which are optional. The other two ways ignore both.
+//
 // Package rowscan builds and runs the statements. It reads each chunk in a separate short transaction, so a slow caller
-// does not keep a transaction open on the server.
+// does not keep a transaction open on the server. It reads in the order of the plan's key, which is the column
+// tableScan.orderBy, if any, followed by the primary key. rowscan takes two kinds of SQL condition. Bounds limit the
+// part of the key's index that is read, whereas Query.Conditions are tested on each row of that part.
 
 // Scan has the options of ReadTable and ReadLeftovers.
 type Scan struct {
@@ -60,7 +67,8 @@ type Scan struct {
 	// IncludeUnpublished also visits the rows outside the time range that are not marked as published.
 	IncludeUnpublished bool
 
-	// Bounds are SQL conditions on the AUTO_INCREMENT column. Only the part of the table that meets them is read.
+	// Bounds are SQL conditions on the AUTO_INCREMENT column, all of which a row must meet. They must not be combined with
+	// Ranges, which replace the bounds of the scan.
 	Bounds []string
 
 	// After, if set, is a key that ReadLeftovers has returned. The scan begins after that key.
@@ -69,8 +77,9 @@ type Scan struct {
 	// Partition, if set, is the name of the only partition to read.
 	Partition string
 
-	// Ranges, if set, are SQL conditions on the column Table.OrderBy, which must have an index. Only these ranges are
-	// read, one after the other.
+	// Ranges, if set, are SQL conditions on the column Table.OrderBy, which must have an index. Unlike Bounds, they are
+	// alternatives: each range is read separately, in the given order, so they should not overlap. The scan does not stop
+	// at the table's last key then.
 	Ranges []string
 
 	// OnlyNeededColumns reads only the columns that the rules use, those that the fields of a Row are computed from, and
@@ -80,9 +89,10 @@ type Scan struct {
 	ExtraColumns      []string
 }
 
-// ReadTable calls visit for each selected row of t, up to the last key that the table has when the scan starts. With a
-// time range, it also visits the rows that only may be in the range, and sets Row.TimeMatch to the reason. The result
-// describes the column from which the rows' times were taken.
+// ReadTable calls visit for each selected row of t, up to the last key that the table has when the scan starts. The Row
+// is reused, so visit must copy what it keeps. With a time range, ReadTable also visits the rows that only may be in
+// the range, and sets Row.TimeMatch to the reason. The result describes the column from which the rows' times were
+// taken.
 func (r *Reader) ReadTable(
 	ctx context.Context, t *Table, s Selection, how Scan, visit func(*Row) error,
 ) (TimeSource, error) {
@@ -96,6 +106,8 @@ func (r *Reader) ReadTable(
 		scan.selection.Since, scan.selection.Until = time.Time{}, time.Time{}
 	}
 
+	// Without a cache or a working connection in it, take returns nil and prepare connects. A failed scan may have left
+	// its connection unusable, so only a successful scan returns the connection to the cache.
 	scan.conn = how.ConnCache.take(ctx)
 	err := scan.prepare(ctx)
 	if err == nil {
@@ -131,7 +143,7 @@ type tableScan struct {
 	id                int              // the index of the id column, or -1
 	statusColumns     *statusColumns   // nil if the relay neither marks nor deletes the table's rows
 	bounds            []string         // the conditions that select ranges of the plan's index
-	mayDropLowerBound bool             // the lower bound in time has yet to end; see Scan.IncludeBackdated
+	mayDropLowerBound bool             // the first row in the time range will end its lower bound; see visitChunk
 	row               Row              // reused for every row
 
 	announced bool // the user has been told that the scan is large
@@ -144,7 +156,8 @@ func (s *tableScan) close() {
 	s.types.Close()
 }
 
-// connect returns s.conn. If the scan has no connection yet, connect first opens one and makes its session read-only.
+// connect returns s.conn. If the scan has no connection yet, connect first opens one and makes its session read-only. A
+// cached connection was set up by an earlier scan. After an error, tableScan.close closes the connection.
 func (s *tableScan) connect(ctx context.Context) (*mysqlconn.Conn, error) {
 	if s.conn != nil {
 		return s.conn, nil
@@ -180,8 +193,10 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	described := s.plan.Described()
 	columns := described.EventColumns()
 
-	// Find the time column, and decide which rows before the time range to include. A column in the server's zone does not
-	// need includesOtherZones, because its condition always allows for every zone.
+	// Find the time column, and decide which rows before the time range to include (see Scan.IncludeBackdated).
+	// includesBackdated selects all earlier rows, and includesOtherZones those that another zone would put into the range.
+	// A column that is only assumed to be in the server's zone (usesServerZone) does not need includesOtherZones, because
+	// its condition always allows for every zone.
 	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
 		return err
 	}
@@ -192,6 +207,8 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	}
 
 	// Choose the order. If the caller wants the order of the INSERTs and the key does not provide it, sort by time.
+	// isAutoIncrement means that the key begins with the AUTO_INCREMENT column. It stays valid, because the plan is
+	// replaced only if isAutoIncrement is false.
 	isAutoIncrement := s.plan.AutoIncrement()
 	polledByNumber := how.InOrder && s.polledByNumber(columns)
 	if how.InOrder && !isAutoIncrement && !polledByNumber && s.orderBy == "" && s.time != nil {
@@ -203,10 +220,13 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	s.plan = s.plan.InPartition(how.Partition)
 
 	// The lower bound in time can end early only if later rows were inserted later, and only if there is such a bound. A
-	// selection of one id has none.
+	// selection by one id has none, and ReadTable has cleared Since for a selection by list.
 	inAutoIncrementOrder := isAutoIncrement && s.orderBy == ""
 	s.mayDropLowerBound = how.IncludeBackdated && inAutoIncrementOrder &&
 		!s.selection.Since.IsZero() && s.selection.ID == ""
+
+	// These fields are the same for all rows. The id column is the column named id, or else a primary key of one column.
+	// Without an id column, the key serves as the row's id.
 	s.row.Ordered, s.id = isAutoIncrement || polledByNumber || s.orderBy != "", idColumn(columns, "")
 	s.row.AssumedZone = s.time != nil && s.time.usesServerZone
 	s.row.KeyAsID = s.id < 0
@@ -244,11 +264,11 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	return nil
 }
 
-// chooseBounds decides which conditions go into s.bounds. The scan reads only the index ranges that meet those
-// conditions, whereas it has to examine every row to test s.query.Conditions. A condition qualifies if it is on the
-// first column of the plan's key.
+// chooseBounds decides which conditions go into s.bounds, so that the scan need not examine every row. A condition
+// qualifies if it is on the first column of the plan's key.
 func (s *tableScan) chooseBounds(columns []event.Column) {
-	// If the rows are listed by an id of one column, the only condition is on that column (see conditions).
+	// A selection by list has at most one condition for each column of the id, and no other conditions. So if the id has
+	// one column, all conditions can be moved.
 	if s.ids != nil && len(s.ids.keyColumns()) == 1 {
 		if i := idColumn(columns, s.ids.keyColumns()[0]); i >= 0 && columns[i].Name == s.plan.KeyNames()[0] {
 			s.bounds, s.query.Conditions = s.query.Conditions, nil
@@ -263,7 +283,7 @@ func (s *tableScan) chooseBounds(columns []event.Column) {
 	}
 }
 
-// selectNeededColumns implements Scan.OnlyNeededColumns.
+// selectNeededColumns implements Scan.OnlyNeededColumns. An absent column has the index -1, which matches no column.
 func (s *tableScan) selectNeededColumns() {
 	s.row.Table = s.plan.Layout()
 	rules, err := s.reader.bindingOf(&s.row)
@@ -303,8 +323,8 @@ func (s *tableScan) timeCondition() string {
 	return fmt.Sprintf("(%s OR (%s) IS NOT TRUE)", inRange, s.statusColumns.publishedCondition)
 }
 
-// conditions returns the SQL conditions for the selection. If rows are selected by id, the time range and
-// Selection.Where do not apply. The condition for a time range comes first, because read may have to replace it.
+// conditions returns the SQL conditions for the selection. The conditions on ids may select too many rows, so
+// visitChunk tests the ids again. The condition for a time range comes first, because read may have to replace it.
 func (s *tableScan) conditions(columns []event.Column) (out []string, err error) {
 	want := &s.selection
 	switch {
@@ -398,8 +418,8 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 		if ok, err := rows.Next(&row.Row); !ok {
 			return false, err
 		}
-		// The SQL conditions on ids can select too many rows, so each row is tested again: here against the one id in
-		// Selection.ID, and below against the lists in Selection.IDs.
+		// Test the ids exactly: here against Selection.ID, and below against Selection.IDs. The second test can need the
+		// row's time. Each test accepts every row if its field is not set.
 		if !s.selection.matchesID(row) {
 			continue
 		}

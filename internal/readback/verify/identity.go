@@ -17,14 +17,22 @@ import (
 //   - A record from the binlog has a position such as uuid:413#0. Its transaction does not identify the row, but can
 //     show that the record belongs to another source or to an earlier row.
 //
-// The first half of the file sets entry.owner on rows and records. The second half lets the joiner (join.go) divide a
-// group by owner. A group is the rows and records that have the same content, or in a later join the same id.
+// The first half of the file sets entry.owner on rows and records. All positions here lack the row number, such as
+// "#0", which transactionOf removes from a header. The second half lets the joiner (join.go) divide a group by owner.
+// The joiner first groups the rows and records by content, and in a later join by identity.
 //
-// The code decides by these inputs:
-//   - window is set only in the audit, and Rows.Binlog is nil in poll mode.
-//   - losses has the open possible losses that overlap the selected rows.
-//   - hasID means that the record has some id, which may be an idempotency_key that several rows share. hasRowID means
-//     that it has the id of the row itself. hasUniqueID means that no row of another table or source has that id.
+// Besides the owner, an entry has two similar hashes. origin stands for the whole position header, and records with the
+// same origin count as duplicates of one row. identity stands for the topic together with the id, the Kafka key or
+// both.
+//
+// The code distinguishes these situations, which can be combined:
+//   - The audit (window != nil) compares the rows of one pass.
+//   - Poll mode (Rows.Binlog == nil) reads every row with SELECT. Otherwise the relay is in binlog mode.
+//   - During a possible loss (len(losses) > 0), an open loss overlaps the selected rows, so the tests are stricter.
+//
+// The flags in entry.ids say how much a record's id proves. hasID means that the record has some id, which may be an
+// idempotency_key that several rows share. hasRowID means that it has the id of the row itself. hasUniqueID means that
+// no row of another table or source has that id.
 
 // recordIdentifier reads position headers to find out which row a record may count for.
 type recordIdentifier struct {
@@ -33,11 +41,11 @@ type recordIdentifier struct {
 	source *rowSource
 
 	sourceGTIDs *sourceGTIDs // recognizes the transactions of other sources; nil if there are none
-	// keyWidths has the number of columns in the primary key of each table. The number is 0 until a row of that table has
-	// an owner.
+	// keyWidths has an element for each table of the comparison, with the number of columns in its primary key. The number
+	// is 0 until a row of that table has an owner.
 	keyWidths map[string]int
-	// firstCommits has, for each server, the lowest transaction number among the rows that were read from the binlog. It
-	// is filled only while a possible loss is open.
+	// firstCommits has, for each server, the lowest transaction number among the rows that were read from the binlog. Its
+	// keys are GTIDs with the number 0 (see splitGTID). It is filled only during a possible loss.
 	firstCommits map[gtid.GTID]int64
 }
 
@@ -53,11 +61,12 @@ func newRecordIdentifier(q *runParams, store *entryStore, source *rowSource) *re
 }
 
 // ownerOf returns the owner for key, which has the form schema.table:key. It returns 0 if the row or record e is to be
-// matched without an owner.
+// matched without an owner. Rows and records both use ownerOf, so a row and its own record get the same result.
 func (id *recordIdentifier) ownerOf(e *entry, key []byte) uint64 {
 	switch {
 	case len(key) == 0, e.ids.has(hasUniqueID), id.window != nil && id.window.positionsAreAmbiguous:
-		// There is no key, the id is already enough, or positions do not identify rows in this pass of the audit.
+		// There is no key, the id is already enough, or positions do not identify rows in this pass of the audit. The rows
+		// may then have been published with other positions, or another polled source may use the same positions.
 		return 0
 	case e.ids.has(hasRowID) && id.Rows.Binlog != nil:
 		// In binlog mode most records have no table and key in their position, so the id is used.
@@ -84,7 +93,8 @@ func splitTableAndKey(key []byte) (table []byte, width int) {
 	return key[:i], 1 + bytes.Count(key[i:], []byte(","))
 }
 
-// identifyRow sets the owner of a row that was read from a table. For a row from the binlog, it updates firstCommits.
+// identifyRow sets the owner of a row that was read from a table, and notes the table's key width. For a row from the
+// binlog, it updates firstCommits. identifyRecord uses both maps, so the rows must be identified before the records.
 func (id *recordIdentifier) identifyRow(e *entry, position []byte) {
 	if e.kind == kindTableRow {
 		key := trimPositionPrefix(position)
@@ -130,22 +140,24 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 	if rows, exists := id.keyWidths[string(table)]; exists && (rows == 0 || rows == width) {
 		e.owner = id.ownerOf(e, key)
 	} else if id.window != nil && id.Rows.Binlog == nil {
-		// The audit compares only rows that were polled from the current tables, so this record belongs to none of them.
-		// Hashing the whole position gives the record an owner that no row has.
+		// In poll mode, the audit compares only rows that were polled from the current tables, so this record belongs to none
+		// of them. The hash includes the position's prefix, which gives the record an owner that no row has.
 		e.owner = id.ownerOf(e, position)
 	}
 
 	switch {
 	case e.owner != 0:
-		// Records with the same origin count as duplicates of one row, however that row was read.
+		// A row has different positions if it was both polled and repaired, but only one owner. With the owner as their
+		// origin, all of its records count as duplicates.
 		e.origin = e.owner
 		id.useOwnerAsID(e)
 		id.identifyByOwner(e, rec.Topic)
 	case !e.ids.has(hasUniqueID) && id.sourceGTIDs.isFromOtherSource(rec),
 		id.mayEqualOtherRow(e) && id.belongsToOtherRow(e, position):
-		// No row may use this record, for one of two reasons. Either it has no unique id, and its transaction is from another
-		// source. Or it belongs to an equal row that is not being compared. Such a row can exist (mayEqualOtherRow) if the
-		// record lacks the row's id, or if other tables or sources may use that id. kindOtherSource stands for both reasons.
+		// kindOtherSource means that no row may use the record. Despite its name, it stands for both conditions above:
+		//   - The record has no unique id, and its transaction is from another source.
+		//   - The record belongs to an equal row that is not being compared. Such a row can exist (mayEqualOtherRow) if the
+		//     record lacks the row's id or, outside the audit, if other tables or sources may use that id.
 		e.kind = kindOtherSource
 	case len(id.losses) > 0 && !e.ids.has(hasID):
 		// During a possible loss, the old record of an equal row must not hide the loss. A row within the requested time
@@ -172,8 +184,9 @@ func (id *recordIdentifier) identifyByOwner(e *entry, topic string) {
 	}
 }
 
-// useOwnerAsID gives an entry that has an owner the flags of a unique id. It does nothing if there are other sources,
-// because they can have a row with the same table name and primary key.
+// useOwnerAsID gives an entry that has an owner the flags of a unique id, and clears the flag that another row may have
+// the same id and Kafka key. It does nothing if there are other sources, because they can have a row with the same
+// table name and primary key. The recordIdentifier and the joiner both call it.
 func (v *Verifier) useOwnerAsID(e *entry) {
 	if v.OtherSources == nil {
 		e.ids |= hasID | hasUniqueID
@@ -198,8 +211,10 @@ func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
 		return true
 	}
 
-	// A record that is older than all rows, and than the start of the selection, is rejected only while a possible loss is
-	// open. A clock can be wrong, but during a loss a duplicate is better than a lost row that seems delivered.
+	// A record that is older than all rows, and than the start of the selection, is rejected only during a possible loss.
+	// A clock can be wrong, but during a loss a duplicate is better than a lost row that seems delivered. e.millis is the
+	// record's timestamp. oldestMillis is 0 if some row has no time, and no record is older than that. roundingMillis
+	// allows for a time column without fractional seconds.
 	return len(id.losses) > 0 &&
 		e.millis < min(id.store.oldestMillis-roundingMillis, id.tableSelection().Since.UnixMilli())
 }
@@ -215,10 +230,11 @@ func (id *recordIdentifier) committedBeforeRange(e *entry, position []byte) bool
 		return false
 	}
 
-	// The transaction precedes all INSERTs that were read. It is before the range if the record's timestamp is too. It is
-	// also before the range if the timestamp is within the range but the binlog was read completely, because the
-	// transaction would then have been seen. The last second before the range is exempt, because the time column of a row
-	// from that second may have been rounded into the range.
+	// The transaction precedes all INSERTs that were read from its server. It is before the range in two cases:
+	//   - The record's timestamp is more than roundingMillis (a second) before the range. The last second is exempt,
+	//     because the time column of a row from that second may have been rounded into the range.
+	//   - The timestamp is not before the range, but every INSERT since --since was read (hasWholeBinlog). A transaction
+	//     within the range would have been among them.
 	return id.beforeRange(e.millis+roundingMillis) || id.source.hasWholeBinlog() && !id.beforeRange(e.millis)
 }
 
@@ -228,9 +244,9 @@ func (id *recordIdentifier) committedBeforeRange(e *entry, position []byte) bool
 //   - for each owner, its records and then its row;
 //   - the rows without an owner.
 //
-// The middle bits have the owner, or tie in the first and last part. The join by content passes e.origin as tie, so
-// that records with the same position are adjacent. The lowest three bits have the kind, and the kinds of rows sort
-// last.
+// The middle 59 bits have the upper bits of the owner, or of tie in the first and last part. The join by content passes
+// e.origin as tie, so that records with the same position are adjacent, and the join by identity passes 0. The lowest
+// three bits have the kind, and the kinds of rows sort last.
 func (e *entry) rank(tie uint64) uint64 {
 	switch {
 	case e.owner != 0:
@@ -241,12 +257,14 @@ func (e *entry) rank(tie uint64) uint64 {
 	return tie>>5<<3 | uint64(e.kind)
 }
 
-// ownerGroups divides one group of a join into subgroups, while its entries are visited in the order of rank.
+// ownerGroups divides one group of a join into subgroups, while its entries are visited in the order of rank. A
+// subgroup (joinGroup) embeds a matchPool, which counts the records that rows can still use. moveFrom moves all
+// contents of one pool to another, and requires that no row has used any of them.
 type ownerGroups struct {
 	// shared is the subgroup of the entries without an owner, and own is the subgroup of the current owner.
 	shared, own  joinGroup
 	owner        uint64 // the current owner
-	ownerRowSeen bool   // the current owner's row has been visited
+	ownerRowSeen bool   // the current owner's row has been visited, and has been given the subgroup own
 	// withoutRow collects the records of owners whose row was not read from a table. That row may be deleted, and then
 	// appears only as a binlog row without an owner. So the rows without an owner may use these records.
 	withoutRow matchPool
@@ -255,7 +273,8 @@ type ownerGroups struct {
 // subgroupOf returns the subgroup to which a record is added, or in which a row looks for its record. When the owner
 // changes, it first calls end for the previous owner's subgroup.
 func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error) (_ *joinGroup, err error) {
-	// The previous owner is complete. If its row did not appear, keep its records for the rows without an owner.
+	// The previous owner is complete. If its row did not appear, keep its records for the rows without an owner. moveFrom
+	// empties its argument, so it gets a copy, and end still sees the records. Before the first owner, own is empty.
 	if e.owner != o.owner {
 		if unused := o.own.matchPool; !o.ownerRowSeen {
 			o.withoutRow.moveFrom(&unused)
@@ -273,19 +292,21 @@ func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error
 	case e.owner == 0, e.isRow() && o.own.isEmpty():
 		// Records without an owner go into the shared subgroup. A row whose owner has no records falls back on those.
 	case e.isRow():
-		// The row has a record of its own. If its INSERT was read too, set hasRowInRange, which makes the unused records of
-		// the shared subgroup count as duplicates.
+		// The row has a record of its own. If its INSERT was read too (isPairedWithInsert), a record without an owner may be
+		// another copy of this row's record. hasRowInRange makes the unused records of the shared subgroup count as
+		// duplicates.
 		o.ownerRowSeen, o.shared.hasRowInRange = true, o.shared.hasRowInRange || e.joined.has(isPairedWithInsert)
 		j.useOwnerAsID(e)
 		fallthrough
 	default:
+		// A record that has an owner, or the row from the previous case.
 		return &o.own, err
 	}
 	return &o.shared, err
 }
 
 // eachSubgroup runs a join over the entries of s. It calls visit for each entry with its subgroup, and calls end after
-// each subgroup.
+// each subgroup, which may be empty. s.each calls its second function after each group.
 func (j *joiner) eachSubgroup(s *entrySorter, visit func(*joinGroup, *entry) error, end func(*joinGroup) error) error {
 	var o ownerGroups
 	return s.each(j.ctx, func(e *entry) error {

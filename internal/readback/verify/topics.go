@@ -18,8 +18,15 @@ import (
 // offsets have been read. That information decides what is read next. It also explains why a record may be absent
 // without being lost, for example because retention has deleted the start of a partition.
 //
-// Rows and records are represented as entry values, which refer to a topic by its number in the topicSet. A Window is a
-// comparison for the audit, which reads only the offsets of one pass.
+// Rows and records are represented as entry values, which refer to a topic by its number, the index in topicSet.list.
+//
+// The audit's comparison is called a Window (topicSet.window != nil), and reads only the offsets of one pass. Any other
+// comparison first reads the recent records. For rows that are still not found, it then searches for single records, or
+// makes a full read, which goes from an earlier offset (chosen by a readDepth) to the end of the topic.
+//
+// A comparison can do without a topic to which Kafka denies access in two cases. Any comparison can do without a former
+// topic (topic.isFormer), which the relay may have no permission to read. A Window can do without every topic but a
+// dead-letter topic, because all rows for the topic may have been skipped. Any other denial ends the comparison.
 
 const (
 	maxTopics = 10_000 // the most topics in one comparison
@@ -58,12 +65,14 @@ type topic struct {
 	depthRead          readDepth // how far back the topic has been read in full; 0 if it has not been
 }
 
-// partition holds the offsets of one partition, and the results of reading it.
+// partition holds the offsets of one partition, and the results of reading it. start describes what Kafka has, and is 0
+// until loadStartOffsets sets it. recentFrom, windowStart and depthStart say where a read begins. firstOffset says what
+// the reads have found, and can be later than all of those, because not every offset has a record.
 type partition struct {
 	start, end        int64 // the first offset that Kafka retains, and the offset before which reading stops
-	previousEnd       int64 // the value of end before topic.extendEnds last moved it
+	previousEnd       int64 // the value of end before extendEnds moved it to find newer records of compacted keys
 	recentFrom        int64 // the offset at which the first read begins, shortly before the oldest row
-	windowStart       int64 // the offset at which a Window begins to read; 0 in other comparisons
+	windowStart       int64 // recentFrom in a Window, otherwise 0; compaction is looked for only from here on
 	recordCount       int64 // the number of records that were read
 	firstOffset       int64 // the lowest offset of a record that was read
 	firstMillis       int64 // the timestamp of the record at firstOffset
@@ -75,7 +84,7 @@ type partition struct {
 	offsetsRead offsetSet // includes the offsets that an open transaction has hidden
 	depthStart  int64     // the first offset of a full read at the current readDepth
 
-	shared *kafkaread.Shared // see ReadBounds.Shared
+	shared *kafkaread.Shared // records that other readers in the process have fetched for a Window, or nil
 }
 
 // isAbsent reports whether the topic does not exist, as far as Kafka shows. The placeholder without a name has no
@@ -87,8 +96,8 @@ func (t *topic) hasOlderRecords() bool {
 	return slices.ContainsFunc(t.partitions, func(p partition) bool { return p.recentFrom > p.start })
 }
 
-// candidatePartitions returns the partition in which the record of the row e should be, or all partitions if that is
-// not known.
+// candidatePartitions returns the partition in which the record of the row e should be. It returns all partitions if
+// the row may go to any partition (e.partition is negative), or names a partition that the topic does not have.
 func (t *topic) candidatePartitions(e *entry) []partition {
 	if e.partition < 0 || int(e.partition) >= len(t.partitions) {
 		return t.partitions
@@ -103,7 +112,8 @@ func (t *topic) mayHideRecord(e *entry) bool {
 }
 
 // numberOf returns the number of a topic. If the topic is new, numberOf looks up its settings and adds it to the topics
-// that the comparison reads. former is set if the caller needs the topic only for earlier rules or a skipped row.
+// that the comparison reads, even if the lookup fails. former is set if the caller needs the topic only for earlier
+// rules or a skipped row. A topic stays former only as long as every caller says so.
 func (ts *topicSet) numberOf(ctx context.Context, name string, former bool) (_ int32, err error) {
 	if i, ok := ts.index[name]; ok {
 		ts.list[i].isFormer = ts.list[i].isFormer && former
@@ -118,17 +128,18 @@ func (ts *topicSet) numberOf(ctx context.Context, name string, former bool) (_ i
 	if name != "" {
 		t.Topic, err = ts.describe(ctx, name)
 	}
-	// The audit (ts.window is set) can continue without a topic to which Kafka denies access, and any comparison can
-	// continue without a former topic. See eachAllowed.
+	// Tolerate a denial if the comparison may be able to do without the topic. describeTopics looks up all topics again
+	// before any record is read, and eachAllowed then makes the final decision.
 	if (ts.window != nil || former) && kafkaread.Denied(err) {
-		err = nil // describeTopics asks again later, and notes the denial
+		err = nil
 	}
 
 	return ts.add(name, t), err
 }
 
 // describe returns the settings of a topic. For a Window, the first call also fetches the settings of all topics that
-// the audit expects, to save requests.
+// the audit expects, to save requests. Otherwise expectedTopics returns nil. The Lookup asks Kafka separately for each
+// topic that was not fetched in advance.
 func (ts *topicSet) describe(ctx context.Context, name string) (kafkaread.Topic, error) {
 	if ts.described == nil {
 		ts.described = ts.Cluster.DescribeAll(ctx, ts.window.expectedTopics())
@@ -149,14 +160,13 @@ func partitionCounts(topics []*topic) map[string]int32 {
 }
 
 // eachAllowed calls step for each topic, and returns the topics for which step succeeded. It stops at the first error,
-// with one exception: if Kafka denies access to a topic that the comparison can do without, the topic is reset, the
-// error is kept in its deniedErr, and the topic is left out of the result.
+// unless that is a denial for a topic that the comparison can do without (see the top of the file). Such a topic is
+// left out of the result. It keeps its number, but loses its settings and partitions, and deniedErr has the error.
 func (ts *topicSet) eachAllowed(topics []*topic, step func(*topic) error) (allowed []*topic, err error) {
 	for _, t := range topics {
 		switch err := step(t); {
 		case t.isFormer && kafkaread.Denied(err):
 			*t = topic{name: t.name, isFormer: true, deniedErr: err}
-		// The audit continues without the topic, because all rows for the topic may have been skipped.
 		case ts.window != nil && !t.holdsDeadLetters && kafkaread.Denied(err):
 			*t = topic{name: t.name, deniedErr: err}
 		case err != nil:
@@ -169,8 +179,12 @@ func (ts *topicSet) eachAllowed(topics []*topic, step func(*topic) error) (allow
 }
 
 // offsetsSince looks up the offsets of the topics in partitions, which maps their names to their partition counts. The
-// returned function gives a topic's partitions, each ranging from its first record at or after since to its end. since
-// is in milliseconds. If it is not positive, the ranges begin at the oldest record.
+// returned function gives a topic's partitions, with only two fields set: recentFrom is the offset of the first record
+// at or after since, and end is the end offset. since is in Unix milliseconds. If it is not positive, the ranges begin
+// at the oldest record.
+//
+// Each OffsetsOfAll fetches the offsets of all topics at once, and its result gives one offset for each partition. If a
+// topic failed, the result asks Kafka again for that topic, and returns the error.
 func (v *Verifier) offsetsSince(
 	ctx context.Context, partitions map[string]int32, since int64,
 ) kafkaread.Lookup[[]partition] {
@@ -193,6 +207,7 @@ func (v *Verifier) offsetsSince(
 
 		parts := make([]partition, len(ends))
 		for i, from := range firsts {
+			// Kafka answers -1 if no record is that recent. from can be past the end because the ends were fetched first.
 			if from < 0 || from > ends[i] { // no record before the end is that recent
 				from = ends[i]
 			}
@@ -202,7 +217,9 @@ func (v *Verifier) offsetsSince(
 	}
 }
 
-// loadStartOffsets sets partition.start in the topics to the first offset that Kafka currently retains.
+// loadStartOffsets sets partition.start in the topics to the first offset that Kafka currently retains. It is called
+// after each read, because retention may have deleted records meanwhile. Each topic must already have an element in
+// partitions for each of its partitions.
 func (ts *topicSet) loadStartOffsets(ctx context.Context, topics []*topic) error {
 	startsOf := ts.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetOldest)
 	_, err := ts.eachAllowed(topics, func(t *topic) error {
@@ -232,6 +249,8 @@ func (ts *topicSet) absentTopic(e *entry) string {
 // setGTID stores in e the GTID of a row or record, if transaction is a GTID. In a compacted topic, GTIDs show whether a
 // record is newer than a row and so may have replaced the row's record. Only a Window needs them: the newer record
 // often belongs to a row of a later pass, so the order of the Window's own rows does not help.
+//
+// Only the transaction numbers of one server can be compared, so gtidServer gets a hash of the GTID without its number.
 func (ts *topicSet) setGTID(e *entry, transaction []byte) {
 	if ts.window == nil || !ts.list[e.topic].Compacted {
 		return

@@ -15,21 +15,30 @@ import (
 	"outbox-relay/router"
 )
 
-// This file resolves the three problems that the checkpoint stores as row lists. rows_skipped has rows that the relay
-// has dropped. rows_filled and rows_updated have "changed rows", whose UPDATE the relay does not publish. A list stores
-// the ids of some rows (IDs), and only counts the others (Unlisted).
+// This file resolves the three problems that the checkpoint stores as row lists:
+//   - rows_skipped has rows that the relay has dropped. fix publishes those that are missing from Kafka.
+//   - rows_filled has rows that were updated soon after their INSERT. fix publishes those whose current values are
+//     missing from Kafka.
+//   - rows_updated has rows whose event was written with an UPDATE. fix publishes them even if Kafka has equal records.
+//
+// The last two have "changed rows", whose UPDATE the relay does not publish. A list stores the ids of some rows (IDs),
+// and only counts the others (Unlisted). Its Count includes both.
 //
 // The methods belong to problemRun, the state of the work on one problem. They follow five steps: plan by comparing the
 // rows with Kafka, have the operator confirm, publish the rows' current values, verify them, and close the list.
+// compareAndSummarize only compares. publishAndVerify performs the first four steps for the rows that are missing. A
+// request reads the rows from their tables (FromTable), or also from the binlog if that can be used (FromAuto).
 //
 // A lossRisk is a reason why rows may still be missing, and its zero value means that there is none. closeProblem
 // closes a list despite a risk only with --give-up, or if the risk has a question by which the operator rules it out.
+// Otherwise it returns an openError (isOpenError), which leaves the problem open and has the steps to take, as do
+// staysOpen and requireProblemID. Even without a risk, closeProblem needs a confirmed plan, and asks if there is none.
 //
 // The hazard is that ids can be reused. If row 7 is skipped, the table is truncated, and the relay publishes a new row
 // 7, then the listed row seems to be in Kafka. So a delivered row counts as the listed row only if a repair has
 // published it, or if the binlog shows that the id was not reused. Otherwise fix asks the operator.
 //
-// The variable found is the summary of a comparison, and embeds the lossRisk that remains after publishing:
+// The variable found is the summary of a comparison. After publishAndVerify, it embeds the lossRisk that remains:
 //
 //   - found.totals.Rows is the number of rows that were compared.
 //   - found.relayed has the delivered rows that the relay, and not a repair, has published. Their ids may have been
@@ -41,10 +50,11 @@ import (
 type rowListKind struct {
 	// listsIn returns the checkpoint's lists of this kind, one for each table.
 	listsIn func(*checkpoint.Checkpoint) rowlist.List
-	// discardEffect tells the operator what --give-up means for the rows. whyNeedsID explains why fix publishes the rows
-	// only if it is given the problem's id.
+	// discardEffect tells the operator what --give-up means for changed rows. Skipped rows have none, because --give-up
+	// first tries to publish them. whyNeedsID explains why fix publishes the rows only if it is given the problem's id.
 	discardEffect, whyNeedsID string
-	// insertIsMissing is set if the row's INSERT was never published. Otherwise, only a later UPDATE is unpublished.
+	// insertIsMissing is set for skipped rows, whose INSERT was never published. For changed rows, only a later UPDATE is
+	// unpublished.
 	insertIsMissing bool
 }
 
@@ -66,7 +76,9 @@ var (
 	}
 )
 
-// findRowList returns the problem's row list from the stored checkpoint, or nil if the list is already closed.
+// findRowList returns the problem's row list from the stored checkpoint, or nil if the list is already closed. A list's
+// id changes when it gains rows, so the result may have more rows than pr.problem. closeProblem dismisses only
+// pr.problem.ID, which does not cover those rows.
 func (pr *problemRun) findRowList(ctx context.Context, kind rowListKind) (*rowlist.TableRows, error) {
 	c, err := pr.Source.Checkpoint(ctx)
 	if err != nil {
@@ -96,8 +108,7 @@ func (pr *problemRun) resolveSkippedRows(ctx context.Context) error {
 	return err
 }
 
-// resolveFilledRows resolves rows_filled, which lists rows that were updated soon after their INSERT. repairRowList
-// performs all five steps, from plan to close.
+// resolveFilledRows resolves rows_filled. repairRowList performs all five steps, from plan to close.
 func (pr *problemRun) resolveFilledRows(ctx context.Context) error {
 	return pr.repairRowList(ctx, filledRows)
 }
@@ -122,7 +133,8 @@ func (pr *problemRun) repairRowList(ctx context.Context, kind rowListKind) error
 	// Without the problem's id, fix publishes nothing. It still closes the list if all rows are repaired, because an
 	// earlier run may have been interrupted after it had published them.
 	if !pr.chosenByID() {
-		// Count includes the rows without a stored id, so a list that has such rows always needs the problem's id.
+		// Only stored ids can be returned, so a list with Unlisted rows always needs the problem's id. After an error, no ids
+		// are returned, and the list stays open too.
 		if ids, _ := pr.repairedListedIDs(ctx, list, verify.HaltedAt{}); int64(len(ids)) < list.Count() {
 			return pr.requireProblemID(kind.whyNeedsID)
 		}
@@ -156,12 +168,12 @@ func (pr *problemRun) discardRisk(kind rowListKind) lossRisk {
 // It first publishes from the table alone. The first of these cases that applies then gives the result:
 //
 //  1. Some rows are still poison rows, and none is deleted or may have a reused id. That is the risk. This case comes
-//     first to save the search in the binlog.
+//     first to save the search in the binlog, which could add nothing.
 //  2. In binlog mode, a skipped row is deleted or may have a reused id. The repair is repeated with the binlog. This
 //     precedes case 3, because the binlog can supply a deleted row and so remove the risk.
 //  3. There is a risk already, or there is no sign of a reused id. The result of the repair stands.
-//  4. All rows seem delivered, but the relay has published some of them. verifyUpdatedRows checks for reused ids. This
-//     is reached for filled rows, and for skipped rows in poll mode.
+//  4. All rows seem delivered, but the relay has published some of them. checkReusedIDs decides. This case is reached
+//     for filled rows, and for skipped rows in poll mode.
 //
 // In the example at the top of the file, the new row 7 is in found.relayed, so case 2 applies. If the binlog still has
 // the skipped row 7, the second repair covers that row. Otherwise fix asks the operator.
@@ -178,11 +190,11 @@ func (pr *problemRun) publishListedRows(
 	gone := found.totals.Rows < int64(len(list.IDs))
 	goneOrReused := gone || len(found.relayed) > 0
 	switch {
-	// All listed rows are in the table, and some cannot be published. The binlog could add nothing to that result.
+	// Case 1, or an error.
 	case err != nil, found.hasPoisonRows && !goneOrReused:
 		return found.lossRisk, err
-	// The original of a skipped row may have been deleted, and then only the binlog has it. Repeat the repair with the
-	// binlog. If the binlog reaches back to the start of the list, the repair has covered every INSERT with these ids.
+	// Case 2. If the binlog reaches back to the start of the list, the second repair has covered every INSERT with these
+	// ids. Otherwise the rows that the relay had published according to the first repair remain in doubt.
 	case kind.insertIsMissing && goneOrReused && !pr.Config.Source.Polls():
 		relayed := found.relayed
 		q.From = verify.FromAuto
@@ -190,17 +202,18 @@ func (pr *problemRun) publishListedRows(
 			return found.lossRisk, err
 		}
 		return pr.reusedIDRisk(ctx, relayed)
-	// A risk keeps the list open anyway, or there is no sign of a reused id.
+	// Case 3.
 	case !found.isZero() || len(found.relayed) == 0:
 		return found.lossRisk, nil
 	}
+	// Case 4.
 	return pr.verifyUpdatedRows(ctx, list, found.relayed)
 }
 
-// verifyUpdatedRows checks for reused ids in a list of changed rows. relayed has the listed rows whose current values
-// the relay has published by itself, which is also what a newer row with the same id would look like. The function
-// searches the binlog for a second INSERT with a listed id. If the binlog does not reach back to the start of the list,
-// the operator has to be asked.
+// checkReusedIDs returns the risk that ids of a list were reused. It publishes nothing. relayed has the listed rows
+// whose current values the relay has published by itself, which is also what a newer row with the same id would look
+// like. The function searches the binlog for a second INSERT with a listed id. In poll mode, or if the binlog does not
+// reach back to the start of the list, the operator has to be asked.
 func (pr *problemRun) verifyUpdatedRows(
 	ctx context.Context, list *rowlist.TableRows, relayed []verify.Finding,
 ) (lossRisk, error) {
@@ -214,7 +227,8 @@ func (pr *problemRun) verifyUpdatedRows(
 	switch more := found.totals.Rows - int64(len(list.IDs)); {
 	case err != nil:
 		return lossRisk{}, err
-	// The tables and the binlog together have more rows than the list has ids, so some id was inserted twice.
+	// A row that is in both its table and the binlog counts once. So if there are more rows than the list has ids, some id
+	// was inserted twice. This risk has no question, so only --give-up closes the list.
 	case more > 0:
 		return lossRisk{why: fmt.Sprintf("%s of %s reused, so some of the updated rows may no longer exist",
 			quote.Counted(more, "id", "ids"), list.Table+quote.Plural(more, " was", " were"))}, nil
@@ -225,8 +239,8 @@ func (pr *problemRun) verifyUpdatedRows(
 }
 
 // reusedIDRisk returns the risk that delivered rows are not the problem's rows, but newer rows with the same ids. The
-// operator can usually rule that out by stating that no unpublished rows were deleted. The risk is zero if rows is
-// empty.
+// operator can rule that out by stating that no unpublished rows were deleted. riskWithQuestion omits that question if
+// the relay has seen such a deletion since the problem began. The risk is zero if rows is empty.
 func (pr *problemRun) reusedIDRisk(ctx context.Context, rows []verify.Finding) (lossRisk, error) {
 	if len(rows) == 0 {
 		return lossRisk{}, nil
@@ -305,12 +319,14 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 	}
 
 	// Verify. Kafka may have had equal records before, so a comparison would prove nothing. fix relies on Kafka's
-	// acknowledgements instead.
+	// acknowledgements instead: whole is false if some rows could not be published. plus keeps a question only if both
+	// risks have it, so the operator's answer about reused ids cannot close the list then.
 	if !whole {
 		risk = risk.plus(lossRisk{why: "some of the rows could not be published from their table", hasPoisonRows: true})
 	}
 
-	// Close. If the list also counts rows without storing their ids, close only the part that was published.
+	// Close. If the list also counts rows without storing their ids, close only the part that was published. Dismissing
+	// ListedID removes the rows with stored ids, and keeps the Unlisted rows.
 	if risk.isZero() && list.Unlisted > 0 {
 		if err := pr.dismiss(ctx, list.ListedID()); err != nil {
 			return err
