@@ -100,15 +100,15 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 	}
 
 	// Find the newest file that must be from before a reset: a newer file has its number, or it contradicts the server.
-	var before uint32 // the creation time of that file, or 0
+	var cutoff uint32 // the creation time of that file, or 0
 	for _, f := range own {
 		numberWasReused := f.Number != 0 && f.Created < begun[f.Number]
 		if numberWasReused || a.contradictsServer(f) {
-			before = max(before, f.Created)
+			cutoff = max(cutoff, f.Created)
 		}
 	}
 	a.reissued = nil
-	if before == 0 {
+	if cutoff == 0 {
 		return nil
 	}
 
@@ -119,7 +119,7 @@ func (a *archive) markFilesBeforeReset(ctx context.Context) error {
 		// A file is from before the reset if it is no newer than the file that was just found. So is a file that is older
 		// than a.oldest without having a lower number, because the numbers only grow between resets. If its header lists a
 		// reused GTID, the file continues the old history and is rejected.
-		f.beforeReset = f.Created <= before || f.Number >= a.oldest.Number
+		f.beforeReset = f.Created <= cutoff || f.Number >= a.oldest.Number
 		if f.beforeReset && !gtid.Intersect(f.Before, a.reissued).IsEmpty() {
 			f.foreign = errBeforeReset
 		}

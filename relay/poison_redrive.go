@@ -63,39 +63,39 @@ const maxTimestamp = math.MaxInt64 / int64(time.Millisecond)
 // which needs a reason and a topic header, although the topic may be empty. If a header occurs twice, the last one
 // counts, because the relay adds its headers after those of the original record.
 func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
-	d := DeadLetterInfo{Partition: router.AnyPartition, Timestamp: -1, ID: string(rec.ID)}
+	info := DeadLetterInfo{Partition: router.AnyPartition, Timestamp: -1, ID: string(rec.ID)}
 	hasTopicHeader := false
 	for _, h := range rec.Headers {
 		switch h.Key {
 		case headerReason:
-			d.Reason = string(h.Value)
+			info.Reason = string(h.Value)
 		case headerError:
-			d.Error = string(h.Value)
+			info.Error = string(h.Value)
 		case headerTopic:
-			d.Topic, hasTopicHeader = string(h.Value), true
+			info.Topic, hasTopicHeader = string(h.Value), true
 		case headerRelay:
-			d.Relay = string(h.Value)
+			info.Relay = string(h.Value)
 		case headerTable:
-			d.Table = string(h.Value)
+			info.Table = string(h.Value)
 		case headerID:
-			d.ID = string(h.Value)
+			info.ID = string(h.Value)
 		case headerSize:
-			d.Size, _ = strconv.ParseInt(string(h.Value), 10, 64)
+			info.Size, _ = strconv.ParseInt(string(h.Value), 10, 64)
 		case headerHash:
-			d.Hash = string(h.Value)
+			info.Hash = string(h.Value)
 		case headerTimestamp:
 			if n, err := strconv.ParseInt(string(h.Value), 10, 64); err == nil && n >= 0 {
-				d.Timestamp = n
+				info.Timestamp = n
 			}
 		case headerPartition:
 			if n, err := strconv.ParseInt(string(h.Value), 10, 32); err == nil && n >= 0 {
-				d.Partition = int32(n)
+				info.Partition = int32(n)
 			}
 		case router.PositionHeader, headerPosition:
-			d.Position = string(h.Value)
+			info.Position = string(h.Value)
 		}
 	}
-	return d, d.Reason != "" && hasTopicHeader
+	return info, info.Reason != "" && hasTopicHeader
 }
 
 // Redrive restores the original record from a dead letter: its topic, partition, key, value, headers and timestamp. It
@@ -104,31 +104,31 @@ func ReadDeadLetter(rec *router.Record) (DeadLetterInfo, bool) {
 //
 // If the result has a Subject, its value has not been encoded with its schema yet, and must go through the [Encoder].
 func Redrive(rec *router.Record) (*router.Record, error) {
-	d, ok := ReadDeadLetter(rec)
+	info, ok := ReadDeadLetter(rec)
 	// Both Kafka and the router can reject a partition or a timestamp, with the same reason. If Kafka did, a header has
 	// the rejected value. If no header has it, the router could not derive the value from the row. The record is then
 	// incomplete, although its reason is in redrivableReasons.
-	partitionUnknown := d.Reason == string(router.ReasonInvalidPartition) && d.Partition == router.AnyPartition
-	timestampUnknown := d.Reason == string(router.ReasonInvalidTimestamp) && d.Timestamp < 0
+	partitionUnknown := info.Reason == string(router.ReasonInvalidPartition) && info.Partition == router.AnyPartition
+	timestampUnknown := info.Reason == string(router.ReasonInvalidTimestamp) && info.Timestamp < 0
 	switch {
 	case !ok:
 		return nil, fmt.Errorf("not a dead letter: it lacks the headers %s and %s", headerReason, headerTopic)
-	case !redrivableReasons[d.Reason], partitionUnknown, timestampUnknown:
-		return nil, fmt.Errorf("the row produced no complete record (%s)", d.Reason)
-	case d.Timestamp > maxTimestamp:
-		return nil, fmt.Errorf("its timestamp of %d ms is out of range", d.Timestamp)
-	case rec.Value == nil && (d.Size > 0 || d.Hash != ""):
+	case !redrivableReasons[info.Reason], partitionUnknown, timestampUnknown:
+		return nil, fmt.Errorf("the row produced no complete record (%s)", info.Reason)
+	case info.Timestamp > maxTimestamp:
+		return nil, fmt.Errorf("its timestamp of %d ms is out of range", info.Timestamp)
+	case rec.Value == nil && (info.Size > 0 || info.Hash != ""):
 		// The original record had a value, which the dead letter has lost. An empty value has the size 0, but has a hash.
-		return nil, fmt.Errorf("its value of %d bytes did not fit the dead-letter topic", d.Size)
+		return nil, fmt.Errorf("its value of %d bytes did not fit the dead-letter topic", info.Size)
 	}
 
 	out := *rec
-	out.Topic = d.Topic
-	out.Table = d.Table
-	out.Partition = d.Partition
+	out.Topic = info.Topic
+	out.Table = info.Table
+	out.Partition = info.Partition
 	out.Headers = nil
-	if d.Timestamp >= 0 {
-		out.TimestampMillis = d.Timestamp
+	if info.Timestamp >= 0 {
+		out.TimestampMillis = info.Timestamp
 	}
 
 	// Keep the original headers, including router.PositionHeader, and remove those that were added for the dead letter.

@@ -162,9 +162,9 @@ func (c *problemCollector) deadLettersUncounted(st *Status) bool {
 // addWaitingRows adds to the problem of each stalled topic the number of waiting rows. If the topic can be skipped, it
 // also adds the steps that resolve the stall without making the topic work.
 func (c *problemCollector) addWaitingRows(st *Status) {
-	x := st.Stall
-	topics := make(map[string]StalledTopic, len(x.Topics))
-	for _, t := range x.Topics {
+	stall := st.Stall
+	topics := make(map[string]StalledTopic, len(stall.Topics))
+	for _, t := range stall.Topics {
 		topics[t.Topic] = t
 	}
 
@@ -202,7 +202,7 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 // addStallEffects adds to each problem in list the number of rows that wait because of it, over all of its topics. The
 // facts that concern the stall as a whole, such as the room in the spool, are added only to the first problem that
 // keeps rows waiting.
-func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Problem) {
+func (c *problemCollector) addStallEffects(stall *StallStatus, list []problem.Problem) {
 	for i := range list {
 		p := &list[i]
 		// RowsWait is true if the problem's rows are only delayed, as in a stall or an outage, and need no repair.
@@ -229,21 +229,21 @@ func (c *problemCollector) addStallEffects(x *StallStatus, list []problem.Proble
 	// nothing since the newest stall began. The phrase for that case is left out if the cause is a poison row.
 	if c.stallEffect != "" {
 		p.Effects = append(p.Effects, c.stallEffect)
-	} else if p.Code == problem.TopicStalled && x.OthersFlow && p.Reason != "poison" {
+	} else if p.Code == problem.TopicStalled && stall.OthersFlow && p.Reason != "poison" {
 		p.Effects = append(p.Effects, "other topics are not held back, but none has received a record recently")
 	}
-	if x.MarkingWaits && x.OthersFlow {
+	if stall.MarkingWaits && stall.OthersFlow {
 		p.Effects = append(p.Effects,
 			"the cleanup also waits: until the stall ends, it does not mark or delete newer rows of any topic")
 	}
-	if x.RoomBytes != nil && x.OthersFlow {
+	if stall.RoomBytes != nil && stall.OthersFlow {
 		p.Effects = append(p.Effects,
-			"the spool has room for another "+quote.Bytes(*x.RoomBytes)+" of waiting rows; after that, all topics wait")
+			"the spool has room for another "+quote.Bytes(*stall.RoomBytes)+" of waiting rows; after that, all topics wait")
 	}
 	// Show the remaining time only if it is known, and the binlog has not been purged already.
-	if x.HeadroomSeconds != nil && c.purgedRowsErr == nil {
+	if stall.HeadroomSeconds != nil && c.purgedRowsErr == nil {
 		p.Effects = append(p.Effects,
-			"MySQL keeps the binlog of the waiting rows for another "+quote.Span(wholeSeconds(*x.HeadroomSeconds)))
+			"MySQL keeps the binlog of the waiting rows for another "+quote.Span(wholeSeconds(*stall.HeadroomSeconds)))
 	}
 
 	// Insert the steps for the spool before the final steps that discard rows. The first of stallSteps is "resolve the

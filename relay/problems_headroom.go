@@ -135,7 +135,7 @@ var errHeadroomUnknown = errors.New("not known")
 // purgeNearProblem continues to use the last known headroom.
 func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) {
 	w.saved.mu.Lock()
-	file, pos, server := w.saved.file, w.saved.pos, w.saved.server
+	file, pos, posUUID := w.saved.file, w.saved.pos, w.saved.server
 	w.saved.mu.Unlock()
 	src := w.sourceStatus()
 
@@ -147,17 +147,17 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 	usesTrackerPosition := stalled && file == ""
 	if usesTrackerPosition {
 		p := w.tracker.Position()
-		file, pos, server = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
+		file, pos, posUUID = p.BinlogFile, p.BinlogPosition, src.ServerUUID.String()
 	}
 
 	// posUUID identifies the server that the position belongs to, and loginUUID the server that login leads to. If the
 	// reader has never connected, its login is assumed to lead to the position's server.
-	login, at := w.lastServer(src)
+	login, loginUUID := w.lastServer(src)
 	if login.Address == "" { // the session has been paused since its start, but MySQL still purges
-		login, at = src.Login, server
+		login, loginUUID = src.Login, posUUID
 	}
 	// A file and an offset are valid only on their own server. After a failover, wait for the next checkpoint.
-	if file == "" || login.Address == "" || at != server {
+	if file == "" || login.Address == "" || loginUUID != posUUID {
 		return binlog.Kept{}, errHeadroomUnknown
 	}
 

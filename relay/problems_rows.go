@@ -44,10 +44,11 @@ type UpdatedRows struct {
 }
 
 // DescribeUpdated returns the warning for a row list. complete adds flags such as --config to each command.
-func DescribeUpdated(n *rowlist.TableRows, complete func(string) string) UpdatedRows {
-	c := stored.UpdatedCommands(n).Completed(complete)
+func DescribeUpdated(list *rowlist.TableRows, complete func(string) string) UpdatedRows {
+	c := stored.UpdatedCommands(list).Completed(complete)
 	return UpdatedRows{
-		ID: n.ID(), Table: n.Table, Rows: n.Count(), FirstIDs: n.FirstIDs(), Since: n.Since, Message: n.Message(),
+		ID: list.ID(), Table: list.Table, Rows: list.Count(), FirstIDs: list.FirstIDs(), Since: list.Since,
+		Message: list.Message(),
 		Publish: c.Publish, Verify: c.Find, Dismiss: c.Dismiss,
 	}
 }
@@ -98,18 +99,18 @@ func (u *updatedRowRecorder) add(id gtid.GTID, all []rowlist.Entry) {
 	// storing its id.
 	readBeforeHalt := u.readBeforeHalt != nil && u.readBeforeHalt.Contains(id)
 	if readBeforeHalt || u.pump.decider.wasReadDuringStall(id) {
-		all = slices.DeleteFunc(all, func(f rowlist.Entry) bool { return f.Reason == rowlist.FilledLater })
+		all = slices.DeleteFunc(all, func(entry rowlist.Entry) bool { return entry.Reason == rowlist.FilledLater })
 	}
 
 	u.problems.RecordUpdated(all...)
 
 	var found []rowlist.Entry
-	for _, f := range all {
-		if f.Reason == rowlist.FilledLater { // a guess does not justify a metric or a log warning
+	for _, entry := range all {
+		if entry.Reason == rowlist.FilledLater { // a guess does not justify a metric or a log warning
 			continue
 		}
-		found = append(found, f)
-		u.metrics.updates.WithLabelValues(u.metrics.tables.Of(f.Table), string(f.Reason)).Add(float64(f.Rows))
+		found = append(found, entry)
+		u.metrics.updates.WithLabelValues(u.metrics.tables.Of(entry.Table), string(entry.Reason)).Add(float64(entry.Rows))
 	}
 	if len(found) == 0 {
 		return
@@ -134,10 +135,10 @@ func (u *updatedRowRecorder) adviseIfUpdated(err error, row *binlog.Row) {
 	}
 
 	table := router.TableName{Schema: row.Table.Schema, Name: row.Table.Name}.String()
-	named, _ := rowid.Of(table, row.Table.Columns, row.Cells)
+	rowKey, _ := rowid.Of(table, row.Table.Columns, row.Cells)
 	// rowKey.IDs is the set with only this row's id, so its text is that id. list.IDs maps each stored id to a positive
 	// number.
-	if n := u.problems.Updated().Of(table); n != nil && n.IDs[named.IDs.String()] > 0 {
+	if list := u.problems.Updated().Of(table); list != nil && list.IDs[rowKey.IDs.String()] > 0 {
 		halt.Poison.Advise(problem.Run(problem.Publish,
 			"an UPDATE has changed this row since its INSERT; to publish its final values, skip it and then run",
 			rowlist.PublishCommand(table)))

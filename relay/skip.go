@@ -196,7 +196,7 @@ func planSourceSkip(e *binlog.SourceError) skipPlan {
 		// e.GTID is parsed as a set, because an XA transaction has two GTIDs. A single GTID is parsed by itself, because as a
 		// set, MariaDB's "0-1-42" would also include all earlier transactions.
 		set, err := gtid.ParseSet(e.GTID)
-		if one, notOne := gtid.Parse(e.GTID); notOne == nil {
+		if one, singleErr := gtid.Parse(e.GTID); singleErr == nil {
 			set = new(gtid.Set)
 			set.Add(one)
 		}

@@ -142,7 +142,7 @@ func (s *stalls) bufferFull(oldest time.Duration) bool {
 // addToStatus sets st.Stall if any topic has waiting rows, and adds the related problems and warnings to found.
 // bufferIsFull is true if the pump is waiting for room in the in-flight buffer. The caller must already have filled in
 // the parts of st that describe the source, the lag, a halt, a pause and a snapshot.
-func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) {
+func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollector) {
 	topics := s.waitingTopics()
 	if len(topics) == 0 {
 		return
@@ -150,7 +150,7 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 
 	// purgedErr is set if MySQL has purged the binlog of waiting rows. The running session then has their only copy, and a
 	// restart of the session would lose them.
-	x, isolated, onlyCopy := &StallStatus{}, false, found.purgedRowsErr
+	summary, kafkaIsUp, purgedErr := &StallStatus{}, false, found.purgedRowsErr
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {
@@ -158,42 +158,42 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 		}
 		// Offer a skip only if the topic itself is the cause. checkSkippable also refuses a dead-letter topic and a topic
 		// that has recovered. A skip restarts the session, so it is not offered with purgedErr.
-		if t.Denied && s.checkSkippable(t) == nil && onlyCopy == nil {
+		if t.Denied && s.checkSkippable(t) == nil && purgedErr == nil {
 			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
 		}
 		if t.Accepted {
 			found.previouslyWrittenTopics = append(found.previouslyWrittenTopics, name)
 		}
-		x.Topics = append(x.Topics, one)
+		summary.Topics = append(summary.Topics, one)
 		// kafkaIsUp is set if any topic's wait has another explanation than an outage of all of Kafka: a broker has
 		// responded, the topic waits for its schema, or the topic has recovered.
-		isolated = isolated || t.Isolated || t.SchemaErr != nil || !t.Stalled
+		kafkaIsUp = kafkaIsUp || t.Isolated || t.SchemaErr != nil || !t.Stalled
 	}
 
-	slices.SortFunc(x.Topics, func(a, b StalledTopic) int {
+	slices.SortFunc(summary.Topics, func(a, b StalledTopic) int {
 		return cmp.Or(topics[a.Topic].Oldest.Compare(topics[b.Topic].Oldest), cmp.Compare(a.Topic, b.Topic))
 	})
 
 	if h := s.holdingSink; h != nil && s.pendingRowCounts == nil {
-		x.RoomBytes = new(h.report.Load().Room)
+		summary.RoomBytes = new(h.report.Load().Room)
 	}
 	// The oldest binlog that the relay still needs is as old as its lag. The retention is 0 if it is unknown.
 	if retention := s.binlogRetention.retention(); retention > 0 {
-		x.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
+		summary.HeadroomSeconds = new(max(retention.Seconds()-st.LagSeconds, 0))
 	}
 	// snapshotWaitsForMarker is set whenever the session has a marker. The marker reads only up to the stored checkpoint,
 	// which the stall keeps from advancing.
-	x.MarkingWaits = s.snapshotWaitsForMarker != nil
+	summary.MarkingWaits = s.snapshotWaitsForMarker != nil
 
 	// withoutUnsafeSteps removes the steps that would lose rows by a restart. Line is empty if nothing blocks the topics.
-	why := found.withoutUnsafeSteps(s.whyBlocked(st, isolated, blocked))
-	x.Blocked = why.Line()
-	if onlyCopy != nil {
+	why := found.withoutUnsafeSteps(s.whyBlocked(st, kafkaIsUp, bufferIsFull))
+	summary.Blocked = why.Line()
+	if purgedErr != nil {
 		// The binlog of the waiting rows is already purged, so no time is left.
-		x.HeadroomSeconds, st.PurgeNear = new(0.0), onlyCopy.Error()
-		found.add(problem.From(problem.OnlyCopy, onlyCopy))
+		summary.HeadroomSeconds, st.PurgeNear = new(0.0), purgedErr.Error()
+		found.add(problem.From(problem.OnlyCopy, purgedErr))
 	}
-	x.OthersFlow, st.Stall = x.Blocked == "", x
+	summary.OthersFlow, st.Stall = summary.Blocked == "", summary
 
 	// Set found.stallEffect, the phrase about the other topics. addStallWarning sets it too, and also adds a warning.
 	//  1. Reading has stopped, because the spool had no room for the pump's latest record, or for the binlog reader's next
@@ -205,22 +205,22 @@ func (s *stalls) addToStatus(st *Status, blocked bool, found *problemCollector) 
 		found.addStallWarning(st, why.After("reading has stopped for all topics, because "))
 	} else if h != nil && h.report.Load().Err != nil {
 		found.addStallWarning(st, spoolProblem(h.report.Load().Err).After("all topics will soon wait, because "))
-	} else if isolated {
-		found.stallEffect = describeOtherTopics(x, time.UnixMicro(s.progress.lastAck.Load()))
+	} else if kafkaIsUp {
+		found.stallEffect = describeOtherTopics(summary, time.UnixMicro(s.progress.lastAck.Load()))
 	}
 }
 
 // describeOtherTopics returns a phrase about the topics that are not stalled. It says that they are being published
 // only if Kafka has acknowledged a record since the newest stall began. If they are merely idle, it returns "".
 // summary.Topics must be sorted and not empty, so that its last element is the newest stall.
-func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
+func describeOtherTopics(summary *StallStatus, lastAck time.Time) string {
 	switch {
-	case x.OthersFlow && time.Since(lastAck).Seconds() < x.Topics[len(x.Topics)-1].OldestSeconds:
+	case summary.OthersFlow && time.Since(lastAck).Seconds() < summary.Topics[len(summary.Topics)-1].OldestSeconds:
 		return "the other topics are still being published"
-	case x.OthersFlow:
+	case summary.OthersFlow:
 		return ""
 	}
-	return "the other topics have stopped, because " + x.Blocked
+	return "the other topics have stopped, because " + summary.Blocked
 }
 
 // whyBlocked returns the reason why the topics that are not stalled are not being published. The result's What is empty
@@ -236,16 +236,16 @@ func describeOtherTopics(x *StallStatus, lastAck time.Time) string {
 //  5. There has been no progress for a long time, and the cause is unknown.
 //
 // For example, if Kafka is down, the in-flight buffer fills up too, but the reason is "no broker responds".
-func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem {
-	var full error
+func (s *stalls) whyBlocked(st *Status, kafkaIsUp, bufferIsFull bool) problem.Problem {
+	var spoolErr error
 	if s.holdingSink != nil {
-		full = s.holdingSink.lastEnqueue.Load().cause
+		spoolErr = s.holdingSink.lastEnqueue.Load().cause
 	}
 
 	why := problem.Problem{Code: problem.PublishingStuck}
 	switch {
-	case full != nil:
-		return spoolProblem(full)
+	case spoolErr != nil:
+		return spoolProblem(spoolErr)
 	case s.holdingSink != nil && s.holdingSink.budget.Refused():
 		why.What, why.Steps = "the next transaction does not fit into limits.spool beside the waiting rows", stepsSpoolFull
 	case st.Halt != nil:
@@ -256,9 +256,9 @@ func (s *stalls) whyBlocked(st *Status, isolated, blocked bool) problem.Problem 
 		why.What = "under exactly-once delivery, a Kafka transaction commits for all topics or for none"
 	case s.encoder.waiting() != nil:
 		why.What = "the next row is waiting for its schema"
-	case !isolated:
+	case !kafkaIsUp:
 		why.What = "no broker responds"
-	case blocked:
+	case bufferIsFull:
 		why.What = "the in-flight buffer is full"
 	case !st.Source.Connected:
 		why.What = "the source is not connected"
@@ -316,15 +316,15 @@ func (c stallCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 	}
 
-	x, blocks := cmp.Or(c.status().Stall, &StallStatus{OthersFlow: true}), 1.0
-	if x.OthersFlow {
+	summary, blocks := cmp.Or(c.status().Stall, &StallStatus{OthersFlow: true}), 1.0
+	if summary.OthersFlow {
 		blocks = 0
 	}
 	gauge(stallBlocksDesc, blocks)
-	if x.RoomBytes != nil {
-		gauge(stallRoomDesc, float64(*x.RoomBytes))
+	if summary.RoomBytes != nil {
+		gauge(stallRoomDesc, float64(*summary.RoomBytes))
 	}
-	for _, t := range x.Topics[:min(len(x.Topics), maxStalledLabels)] {
+	for _, t := range summary.Topics[:min(len(summary.Topics), maxStalledLabels)] {
 		gauge(stalledRowsDesc, float64(t.Rows), t.Topic)
 		gauge(stalledAgeDesc, t.OldestSeconds, t.Topic)
 	}

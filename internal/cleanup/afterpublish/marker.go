@@ -143,14 +143,14 @@ type Marker struct {
 
 // New returns a Marker that continues from the progress stored in checkpoint c. It does no I/O.
 func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
-	l, err := loadProgress(c, o.Rules.Selectors(), o.CatchUps...)
+	progress, err := loadProgress(c, o.Rules.Selectors(), o.CatchUps...)
 	if err != nil {
 		return nil, err
 	}
 
 	m := &Marker{
 		o: o, servers: c.Servers, skips: c.TopicSkips, delay: o.Rules.Delay(),
-		progress: l, snapshot: snapshotRows{stored: l.SnapshotBatches.value},
+		progress: progress, snapshot: snapshotRows{stored: progress.SnapshotBatches.value},
 		followerTask: retryingTask{o: o}, snapshotTask: retryingTask{o: o}, retryTask: retryingTask{o: o},
 		wakeFollower: make(chan struct{}, 1), wakeSnapshot: make(chan struct{}, 1), wakeRetry: make(chan struct{}, 1),
 		failingTables: map[binlog.TableName]*failingTable{}, missingSince: map[binlog.TableName]time.Time{},
@@ -162,22 +162,22 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 	// The classifier recognizes the Unlisted failures only under the fingerprint and the topic skips with which they
 	// failed. If the fingerprint has changed, loadUnlisted leaves their transactions in Excluded and returns true.
 	// continueSkips adds this session's topic skips to those that the open segment has stored.
-	for _, s := range l.Segments {
+	for _, s := range progress.Segments {
 		if s.loadUnlisted(o.Fingerprint) {
 			m.reportAbandoned(reasonOverflow, "through", s.Published.String())
 		}
 	}
-	l.openSegment().Unlisted.continueSkips(c)
+	progress.openSegment().Unlisted.continueSkips(c)
 
 	// A session adds at most one segment, so dropping the oldest is enough to stay within the limit.
-	if len(l.Segments) > maxSegments {
-		m.reportAbandoned(reasonOverflow, "through", l.Segments[0].Published.String())
-		l.Segments = l.Segments[1:]
+	if len(progress.Segments) > maxSegments {
+		m.reportAbandoned(reasonOverflow, "through", progress.Segments[0].Published.String())
+		progress.Segments = progress.Segments[1:]
 	}
 
 	// Rows are waiting if Marked has not reached the end of the oldest segment. Their commit time is not known yet. Use
 	// the checkpoint's time for the lag.
-	if first := l.Segments[0]; !first.isDoneAt(first.Marked) {
+	if first := progress.Segments[0]; !first.isDoneAt(first.Marked) {
 		m.oldestUnmarked = c.Time
 	}
 	return m, nil

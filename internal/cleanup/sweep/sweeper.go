@@ -131,19 +131,19 @@ type roundStats struct {
 // pauseAfter returns how long to wait before the next round. The pause is never shorter than the round. Only a round
 // that has reached its row limit is continued early. Deleting some rows does not shorten the pause, because rows can
 // fall due continuously, and the rounds would then never stop.
-func (s *Sweeper) pauseAfter(e roundStats) time.Duration {
+func (s *Sweeper) pauseAfter(stats roundStats) time.Duration {
 	pause := s.interval
 	switch {
-	case e.reachedRowLimit:
-		return max(e.took, minInterval)
-	case e.hasProblems:
+	case stats.reachedRowLimit:
+		return max(stats.took, minInterval)
+	case stats.hasProblems:
 		pause = min(pause, problemInterval)
 	}
 
-	if e.deletedRows {
-		return max(pause, e.took)
+	if stats.deletedRows {
+		return max(pause, stats.took)
 	}
-	return max(pause, e.took, pauseForWork(e.took-e.comparisonTime+e.comparisonTime/comparisonTimeDivisor))
+	return max(pause, stats.took, pauseForWork(stats.took-stats.comparisonTime+stats.comparisonTime/comparisonTimeDivisor))
 }
 
 // pauseForWork returns the pause that a round without deletes must take after the given time of work. The result is
@@ -167,7 +167,7 @@ func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 //   - scan, the progress of comparing the table from its first key to its last. Each round compares a limited number of
 //     rows, so a scan can take several rounds.
 func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
-	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, before time.Time) error {
+	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, dueBefore time.Time) error {
 		// Keep the topic survey running while rows remain, so that the relay notices if their topic is created again.
 		if t.leftovers.Count > 0 {
 			marking.WatchTopics(t.leftovers.AbsentTopic)
@@ -177,13 +177,13 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 			// hasRowsToCompare(false) is true if the probe has found a new row that still waits for its first comparison.
 			// Without such a row, the table counts as compared up to dueBefore.
 			if !t.hasRowsToCompare(false) {
-				t.comparedThrough = before
+				t.comparedThrough = dueBefore
 			}
 			return nil
 		}
 
 		began := time.Now()
-		n, err := s.sweepTable(ctx, marking, name, t, before)
+		n, err := s.sweepTable(ctx, marking, name, t, dueBefore)
 		done.comparisonTime += time.Since(began)
 		// resumeAfter is set if the comparison has stopped at its row limit, before the end of the table.
 		done.reachedRowLimit = done.reachedRowLimit || err == nil && t.scan.resumeAfter != nil
@@ -240,11 +240,11 @@ func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName
 
 		// cleanedThrough is a commit time, but the probe reads a row's time column, which is set a little before the commit.
 		// Subtract a margin, so that rows which the marker is about to delete do not look like leftover rows.
-		before := cleanedThrough.Add(-min(s.interval, problemInterval))
-		probe := func() error { return t.probe(ctx, rows, source, before, &session) }
+		dueBefore := cleanedThrough.Add(-min(s.interval, problemInterval))
+		probe := func() error { return t.probe(ctx, rows, source, dueBefore, &session) }
 		err := probe() // not stored as a problem, because the marker already reports a table that cannot be read
 		if err == nil {
-			err = work(source.Name, &t, before)
+			err = work(source.Name, &t, dueBefore)
 			s.storeOrProbeAgain(source.Name, &t, recounts, probe)
 		}
 		errs = append(errs, err)
@@ -300,7 +300,7 @@ func (s *Sweeper) storeUnlessRecounted(name binlog.TableName, t tableState, reco
 // the table has more rows than one round may read, the next call continues with the rest. After an error, t has no
 // result from this round, but deleted still counts the rows that were deleted.
 func (s *Sweeper) sweepTable(
-	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *tableState, before time.Time,
+	ctx context.Context, marking *afterpublish.Options, name binlog.TableName, t *tableState, dueBefore time.Time,
 ) (deleted int64, err error) {
 	v, done, err := s.o.OpenVerifier(ctx)
 	if err != nil {
@@ -318,7 +318,7 @@ func (s *Sweeper) sweepTable(
 	// measures it for the next. Rows from before the relay's first start are kept, unless a snapshot has published them.
 	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
-		Table: router.TableName(name), Before: before, TimeSkew: t.timeSkew, KeepsRowsBeforeStart: true,
+		Table: router.TableName(name), Before: dueBefore, TimeSkew: t.timeSkew, KeepsRowsBeforeStart: true,
 		LeftoverRound: round,
 	})
 	if err != nil {
@@ -335,7 +335,7 @@ func (s *Sweeper) sweepTable(
 
 	t.recordRound(found, s.interval, time.Now())
 	if found.NextKey == nil { // the comparison has reached the end of the table
-		t.comparedThrough = before
+		t.comparedThrough = dueBefore
 	}
 	return deleted, nil
 }

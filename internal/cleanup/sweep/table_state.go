@@ -106,18 +106,18 @@ func (t *tableState) probe(
 	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.timeSkew), maxProbedRows,
 		scanOptions, func(row *outboxread.Row) error {
 			hash := hashRowValues(row)
-			c, known := t.probedRows[hash]
+			probed, known := t.probedRows[hash]
 			if !known {
-				c.firstSeen = now
+				probed.firstSeen = now
 			}
 
 			// A row with a time (Micros) is due, because ReadLeftovers returns such a row only if it is old enough. A row
 			// without a time was written before a probe first saw it, so it is due once firstSeen is old enough.
-			c.isDue = c.isDue || row.Micros != 0 || presumeDue || c.firstSeen.Before(before)
-			c.isPending, c.isMarkedSent = row.State != outboxread.Failed, row.LooksSent
-			c.isLeftToCommand = t.isLeftToCommand(row)
-			c.hasDeadLetter = t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
-			found[hash] = c
+			probed.isDue = probed.isDue || row.Micros != 0 || presumeDue || probed.firstSeen.Before(before)
+			probed.isPending, probed.isMarkedSent = row.State != outboxread.Failed, row.LooksSent
+			probed.isLeftToCommand = t.isLeftToCommand(row)
+			probed.hasDeadLetter = t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
+			found[hash] = probed
 			return nil
 		})
 	if err == nil {
@@ -142,8 +142,8 @@ func hashRowValues(row *outboxread.Row) uint64 {
 func (t *tableState) recordProbe(found map[uint64]probedRow) {
 	// If the dead letter of a compared row is no longer pending, a command may have published the row. Compare it again in
 	// the next round.
-	for hash, c := range found {
-		if was := t.probedRows[hash]; was.wasCompared && was.hasDeadLetter && !c.hasDeadLetter {
+	for hash, probed := range found {
+		if was := t.probedRows[hash]; was.wasCompared && was.hasDeadLetter && !probed.hasDeadLetter {
 			t.retryAt = time.Time{}
 		}
 	}
@@ -159,14 +159,14 @@ func (t *tableState) recordProbe(found map[uint64]probedRow) {
 	//   - AlreadySent has the rows that another publisher seems to have sent. The estimate subtracts no more of these rows
 	//     than the probe still sees.
 	var due, pending, sent int64
-	for _, c := range found {
-		if c.isDue {
+	for _, probed := range found {
+		if probed.isDue {
 			due++
 		}
-		if c.isDue && c.isPending {
+		if probed.isDue && probed.isPending {
 			pending++
 		}
-		if c.isDue && c.isMarkedSent {
+		if probed.isDue && probed.isMarkedSent {
 			sent++
 		}
 	}
@@ -211,9 +211,9 @@ func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
 	// A failed row that is left to a command is normally no reason for a comparison, because it is unlikely to be in
 	// Kafka. But if the probe has reached its limit, such rows may hide other rows, which only a comparison would find.
 	hidesOthers := len(t.probedRows) >= maxProbedRows
-	for _, c := range t.probedRows {
-		isWorthComparing := c.isDue && (!c.isLeftToCommand || hidesOthers)
-		if isWorthComparing && (includeCompared || !c.wasCompared) {
+	for _, probed := range t.probedRows {
+		isWorthComparing := probed.isDue && (!probed.isLeftToCommand || hidesOthers)
+		if isWorthComparing && (includeCompared || !probed.wasCompared) {
 			return true
 		}
 	}
@@ -223,18 +223,18 @@ func (t *tableState) hasRowsToCompare(includeCompared bool) bool {
 // recordComparison records that a comparison has reached the end of the table, and schedules the retry. left describes
 // the rows that remain, and interval is the usual time between two rounds. skew is the time skew that the comparison
 // has measured. It can raise t.timeSkew, but never lowers it.
-func (t *tableState) recordComparison(left verify.RemainingRows, clockLead, interval time.Duration, now time.Time) {
+func (t *tableState) recordComparison(left verify.RemainingRows, skew, interval time.Duration, now time.Time) {
 	// Mark the due rows as compared, in a new map because the old one is shared. If any of them is new, the retry delay
 	// starts again: it is reset here and multiplied below, so the first retry comes after retryGrowth intervals.
 	rows := make(map[uint64]probedRow, len(t.probedRows))
-	for hash, c := range t.probedRows {
-		if c.isDue && !c.wasCompared {
-			t.retryDelay, c.wasCompared = interval, true
+	for hash, probed := range t.probedRows {
+		if probed.isDue && !probed.wasCompared {
+			t.retryDelay, probed.wasCompared = interval, true
 		}
-		rows[hash] = c
+		rows[hash] = probed
 	}
 
-	t.probedRows, t.leftovers, t.timeSkew = rows, left, min(max(t.timeSkew, clockLead), maxTimeSkew)
+	t.probedRows, t.leftovers, t.timeSkew = rows, left, min(max(t.timeSkew, skew), maxTimeSkew)
 	t.retryDelay = min(retryGrowth*t.retryDelay, maxPause)
 	t.retryAt, t.nextScanAt = now.Add(t.retryDelay), now.Add(interval)
 }

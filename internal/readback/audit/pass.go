@@ -148,8 +148,8 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := a.kafka.open(tailCtx, a.opts.OpenKafka); err != nil {
 		return err
 	}
-	v := a.opts.NewVerifier(p.reader, a.kafka.cluster)
-	nextStartOffsets, err := v.EndOffsets(ctx, a.topics)
+	verifier := a.opts.NewVerifier(p.reader, a.kafka.cluster)
+	nextStartOffsets, err := verifier.EndOffsets(ctx, a.topics)
 	if err != nil {
 		return err
 	}
@@ -162,13 +162,13 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	// A record's position header identifies its row, unless the mode, the table's name or its primary key has changed.
 	positionsChanged := p.previous.ModeSwitched ||
 		slices.ContainsFunc(p.walks, func(w *tableWalk) bool { return w.renamed || w.primaryKeyChanged() })
-	p.window = v.NewWindow(ctx, positionsChanged, p.relevantRuleHistory())
+	p.window = verifier.NewWindow(ctx, positionsChanged, p.relevantRuleHistory())
 	defer p.window.Close()
 	// The topics of the last pass are only a hint, which lets the Window fetch their settings together.
 	p.window.ModeSwitched, p.window.ExpectedTopics = p.previous.ModeSwitched, a.topics
 	p.prepareResumedTables()
 	p.loadOverflowRanges()
-	p.sample = p.newSample(v.TempDir)
+	p.sample = p.newSample(verifier.TempDir)
 	defer p.sample.close()
 
 	// Read the tables, wait until the relay has published their rows, and then read the binlog. A large pass also waits
@@ -181,7 +181,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	if err := p.reloadRenames(ctx); err != nil {
 		return err
 	}
-	v.Rows.Renames = p.reader.Renames
+	verifier.Rows.Renames = p.reader.Renames
 	if err := p.readBinlog(tailCtx); err != nil {
 		return err
 	}
@@ -203,7 +203,7 @@ func (a *Auditor) runPass(tailCtx context.Context) (err error) {
 	// limits its search by time instead.
 	var ends verify.Offsets
 	if !p.isCatchingUp {
-		if ends, err = v.EndOffsets(ctx, p.window.Topics()); err != nil {
+		if ends, err = verifier.EndOffsets(ctx, p.window.Topics()); err != nil {
 			return err
 		}
 	}
@@ -663,21 +663,21 @@ func (p *pass) findLateRows(ctx context.Context) error {
 // commitProgress ends a successful pass. It advances the progress past the rows, reports the rows that could not be
 // checked, updates the counters, and asks the relay to save a checkpoint.
 func (p *pass) commitProgress(result *passResult) {
-	s, now := p.previous, time.Now()
-	s.Through = p.through
-	s.Position = p.position
-	s.Columns = p.columns
-	s.ModeSwitched = false
-	s.CatchUp = nil
+	next, now := p.previous, time.Now()
+	next.Through = p.through
+	next.Position = p.position
+	next.Columns = p.columns
+	next.ModeSwitched = false
+	next.CatchUp = nil
 	// next.Rules has fingerprints of the rules under which the unaudited rows were published. Keep the old fingerprints if
 	// the target is from before this session began (p.created), because an earlier session may have published later rows.
 	if !p.isCatchingUp || p.began.After(p.created) {
-		s.Rules = p.opts.Rules
+		next.Rules = p.opts.Rules
 	}
 
 	// Move each cursor to the end of its walk, and remember the ids before it that must be read again. All tables share
 	// the limits room and failedRoom. lost counts the id gaps that contain a row but did not fit.
-	s.Cursors = map[string]*cursor{}
+	next.Cursors = map[string]*cursor{}
 	room, failedRoom := maxIDGaps, uint64(maxFailedRows)
 	for _, w := range p.walks {
 		name := router.TableName(w.table.Name).String()
@@ -695,72 +695,72 @@ func (p *pass) commitProgress(result *passResult) {
 		}
 		c := w.endCursor()
 		c.Failed, c.idGaps = formatRanges(failed), idGaps
-		s.Cursors[w.table.Name.String()] = c
+		next.Cursors[w.table.Name.String()] = c
 	}
-	p.keepExcludedCursors(s.Cursors)
-	p.keepAbsentCursors(s.Cursors, now)
-	s.UncoveredTables, s.FirstStartFailedAt = p.uncoveredTables(), time.Time{}
+	p.keepExcludedCursors(next.Cursors)
+	p.keepAbsentCursors(next.Cursors, now)
+	next.UncoveredTables, next.FirstStartFailedAt = p.uncoveredTables(), time.Time{}
 
 	// Report the rows that could not be checked, unless an operator has already dismissed their period. Their possible
 	// loss is opened before the progress advances, so that the cleanup never sees the progress without the loss.
 	p.recordLateStart()
 	p.recordUnreadTables()
 	if !p.previous.Through.IsZero() {
-		s.Passes++
+		next.Passes++
 	}
 	p.unchecked.merge(result.unknown)
-	s.Unknown = p.reportableUnknown(s.Unknown, now)
-	isDismissed := p.isPeriodDismissed(earliest(p.previous.Through, p.unchecked.oldest), s.Through)
+	next.Unknown = p.reportableUnknown(next.Unknown, now)
+	isDismissed := p.isPeriodDismissed(earliest(p.previous.Through, p.unchecked.oldest), next.Through)
 	if p.unchecked.rows > 0 && !isDismissed {
-		s.Unknown.add(p.unchecked.rows, p.unchecked.firstReason, earliest(p.previous.Through, p.unchecked.oldest), now)
+		next.Unknown.add(p.unchecked.rows, p.unchecked.firstReason, earliest(p.previous.Through, p.unchecked.oldest), now)
 		p.opts.Logger.Warn("the audit could not check some rows", "rows", p.unchecked.rows,
 			"detail", p.unchecked.firstReason)
 	}
 	// Open a possible loss if some unchecked rows must not be deleted, and the cleanup does delete rows. forgottenReason
 	// is set if the checkpoint from which this session started did not identify all unaudited rows.
-	p.unchecked.blockingReason = cmp.Or(p.unchecked.blockingReason, s.forgottenReason)
-	s.forgottenReason = ""
+	p.unchecked.blockingReason = cmp.Or(p.unchecked.blockingReason, next.forgottenReason)
+	next.forgottenReason = ""
 	if p.unchecked.blockingReason != "" && p.opts.Deletes && !isDismissed {
 		p.relay.Lost(p.unchecked.possibleLoss(p.previous.Through, p.began))
 	}
 
 	// Since starts the period in which no row was missing or unknown, so any such row restarts that period.
-	if s.Since.IsZero() || p.unchecked.rows+result.missing > 0 {
-		s.Since = s.Through
+	if next.Since.IsZero() || p.unchecked.rows+result.missing > 0 {
+		next.Since = next.Through
 	}
 	// These two fields describe the audit's open possible losses. If the earlier ones are resolved, start afresh.
 	if !result.hasEarlierLoss {
-		s.Missing, s.RepairStopped = 0, ""
+		next.Missing, next.RepairStopped = 0, ""
 	}
-	s.Checked += result.checked
-	s.Missing += result.missing
-	s.Repaired += result.repaired
-	s.RepairStopped = cmp.Or(s.RepairStopped, result.repairStopped)
+	next.Checked += result.checked
+	next.Missing += result.missing
+	next.Repaired += result.repaired
+	next.RepairStopped = cmp.Or(next.RepairStopped, result.repairStopped)
 
 	p.withLock(func() {
-		p.state, p.missingInPass = s, 0
+		p.state, p.missingInPass = next, 0
 		p.verifiedByDigest += result.verifiedByDigest
 		if result.checked > 0 {
 			p.sampling = p.sample.keyOnlyCount() > 0
 		}
-		p.skips.dropAudited(s.Position, p.began)
+		p.skips.dropAudited(next.Position, p.began)
 		p.dropReachedTargets()
 	})
 
-	p.resolveSkipLosses(&s)
+	p.resolveSkipLosses(&next)
 	p.relay.Save()
 }
 
 // resolveSkipLosses resolves the possible loss of a skipped transaction if the audit has found every row of the loss's
 // period in Kafka. That conclusion requires that every table was read directly, and on the primary.
-func (p *pass) resolveSkipLosses(s *state) {
+func (p *pass) resolveSkipLosses(next *state) {
 	if p.reader.Replica || len(p.walks) < len(p.reader.Tables) {
 		return
 	}
 
 	for _, l := range p.relay.Losses() {
 		// No row between next.Since and next.Through was missing or unknown, so the loss's period must lie between them.
-		if l.Reason == loss.Skipped && !l.From.Before(s.Since) && l.EndedBefore(s.Through) {
+		if l.Reason == loss.Skipped && !l.From.Before(next.Since) && l.EndedBefore(next.Through) {
 			p.opts.Logger.Info("the audit has found all rows of a possible loss", "id", l.ID)
 			p.relay.Settled(l.ID)
 		}

@@ -127,7 +127,7 @@ func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Sca
 	// there are rows beyond the sample.
 	how.ChunkRows = sampledRows + 1
 	var rows int
-	var last string // the walk's column in the latest row, once the sample has enough rows
+	var lastSampled string // the walk's column in the latest row, once the sample has enough rows
 	err := w.readAndFindIDGaps(ctx, p.reader, how, func(row *outboxread.Row) error {
 		rows++
 		if rows < sampledRows {
@@ -140,17 +140,17 @@ func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Sca
 		//   - The previous row is past the cursor, so all rows in earlier id gaps have been read in full. Those rows
 		//     committed late, and an earlier pass may have read their INSERTs.
 		at := string(s.appendValue(nil, row, row.Column(w.column)))
-		if last != "" && at != last && compareValues(last, w.from.After) > 0 {
+		if lastSampled != "" && at != lastSampled && compareValues(lastSampled, w.from.After) > 0 {
 			return errSampleComplete
 		}
-		last = at
+		lastSampled = at
 		return p.addTableRow(row)
 	})
 	if !errors.Is(err, errSampleComplete) {
 		return err
 	}
 
-	return wrapTableError(w.table.Name, p.scanRemainingKeys(ctx, w, last))
+	return wrapTableError(w.table.Name, p.scanRemainingKeys(ctx, w, lastSampled))
 }
 
 // appendValue appends the value of a column in the text form that SELECT returns. If the text ever differs from the

@@ -50,7 +50,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	//   - through stays at the point where a failing table was left. It gives LagSeconds.
 	//
 	// Both are zero until the audit's first start has succeeded. A lag then counts from the creation of the Auditor.
-	s, tables, waiting, err, repairing := a.state, a.tables, a.waitingFor, a.err, a.missingInPass
+	s, tables, waiting, err, newlyMissing := a.state, a.tables, a.waitingFor, a.err, a.missingInPass
 	through, sampling := a.auditedThrough(), a.sampling
 	a.mu.Unlock()
 
@@ -75,7 +75,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 	// Only a later pass resets s.Missing, so the count is shown only while a loss is open. An open loss is never shown
 	// as "0 missing", even if the state has not counted its rows.
 	if hasOpenLoss {
-		st.Missing = max(s.Missing+repairing, 1)
+		st.Missing = max(s.Missing+newlyMissing, 1)
 	}
 
 	// The list of tables may be cut off, so the least covered tables come first.

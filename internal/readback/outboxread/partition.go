@@ -146,9 +146,9 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 	// because every connection has the time zone UTC. A DATETIME or DATE is in the zone of poll.time_zone (Policy.Zone).
 	// If that is not set, assume the westernmost zone, whose clocks reach the upper bound last.
 	offset := time.Duration(0)
-	unix := !column.AutoIncrement && p.isUnixTime(column)
+	isUnix := !column.AutoIncrement && p.isUnixTime(column)
 	switch {
-	case column.AutoIncrement, column.DataType == "timestamp", unix:
+	case column.AutoIncrement, column.DataType == "timestamp", isUnix:
 	case column.DataType == "datetime", column.DataType == "date":
 		offset = minZoneOffset
 		if p.table.Policy.Zone != nil {
@@ -173,7 +173,7 @@ func (p *Partition) checkUpperBound(ctx context.Context, c *mysqlconn.Conn) (ope
 		pastEndQuery = fmt.Sprintf("SELECT 1 FROM %s WHERE %s >= %s LIMIT 1",
 			sqlname.QuoteTable(p.table.Name), sqlname.Quote(p.column), p.end)
 		openReason = "new rows can still be added to it, because no later partition has a row yet"
-	case unix:
+	case isUnix:
 		// The bound of an integer column is an integer, because MAXVALUE was handled above.
 		end, _ := strconv.ParseInt(p.end, 10, 64)
 		pastEndQuery = fmt.Sprintf("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() - %d > %d",
@@ -212,7 +212,7 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string,
 			return "", err
 		}
 
-		now, err := c.Rows(ctx, queryTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
+		listed, err := c.Rows(ctx, queryTimeout, "SELECT trx_mysql_thread_id, trx_id FROM information_schema.INNODB_TRX "+
 			"WHERE trx_query IS NOT NULL AND trx_tables_locked > 0")
 		if mysqlconn.HasCode(err, mysqlconn.CodeNoPrivilege) {
 			return "a running INSERT may still add a row, and the MySQL account cannot see other accounts' statements; " +
@@ -224,11 +224,11 @@ func awaitStatements(ctx context.Context, c *mysqlconn.Conn) (openReason string,
 		// Keep only the transactions that every poll has listed. A statement that started after the first poll does not
 		// matter, because checkUpperBound has shown that its rows fall into a later partition.
 		if i > 0 {
-			now = slices.DeleteFunc(now, func(a []string) bool {
+			listed = slices.DeleteFunc(listed, func(a []string) bool {
 				return !slices.ContainsFunc(running, func(b []string) bool { return slices.Equal(a, b) })
 			})
 		}
-		running = now
+		running = listed
 		if len(running) == 0 {
 			return "", nil
 		}

@@ -75,7 +75,7 @@ func caseMatters(c *catalog.Column) bool {
 // findStatusColumns finds the status columns of t in the table's definition, described. It does no I/O.
 func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, error) {
 	columns := described.EventColumns()
-	l, err := outbox.NewLayout(t.Policy, columns)
+	layout, err := outbox.NewLayout(t.Policy, columns)
 	// NewLayout finds the policy's columns, and leaves nil for those that the table does not have. It fails if the table
 	// lacks a column that marking or retention needs. The marker reports that problem, and rows can be compared without
 	// the column. So try again with a policy that deletes, which requires no status columns. A configured column that is
@@ -83,7 +83,7 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 	if err != nil {
 		lenient := t.Policy
 		lenient.Action, lenient.Retention = outbox.Delete, 0
-		l, err = outbox.NewLayout(lenient, columns)
+		layout, err = outbox.NewLayout(lenient, columns)
 	}
 	if err != nil {
 		return nil, err
@@ -96,18 +96,18 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 		return outbox.ColumnIndex(columns, c.Name)
 	}
 	s := &statusColumns{
-		status: index(l.Status), publishedAt: index(l.PublishedAt), lastError: index(l.LastError),
-		published: []byte(l.Values.Published), failed: []byte(l.Values.Failed),
-		pending: []byte(l.Values.Pending), claimed: []byte(t.ClaimedStatus), equal: bytes.EqualFold,
-		publishedCondition: l.Published(), sentColumn: -1,
+		status: index(layout.Status), publishedAt: index(layout.PublishedAt), lastError: index(layout.LastError),
+		published: []byte(layout.Values.Published), failed: []byte(layout.Values.Failed),
+		pending: []byte(layout.Values.Pending), claimed: []byte(t.ClaimedStatus), equal: bytes.EqualFold,
+		publishedCondition: layout.Published(), sentColumn: -1,
 	}
 
 	// FindSentMark returns nil if the policy has a published status, or unless exactly one column is a likely candidate.
 	if sent := outbox.FindSentMark(t.Policy, described); sent != nil && t.ClaimedStatus == "" {
 		s.sentIndicator, s.sentColumn = sent, index(sent.Column)
 	}
-	if l.Status != nil {
-		s.statusName = l.Status.Name
+	if layout.Status != nil {
+		s.statusName = layout.Status.Name
 		if caseMatters(&described.Columns[s.status]) {
 			s.equal = bytes.Equal
 		}
@@ -116,7 +116,7 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 	// Collect the columns that the relay may change: those that marking sets, every ON UPDATE column, which the server
 	// changes whenever the relay updates a row, and those that the poller sets when it claims a row. Absent columns have
 	// the index -1, and are removed.
-	s.mutable = []int{s.status, s.publishedAt, s.lastError, index(l.Attempts)}
+	s.mutable = []int{s.status, s.publishedAt, s.lastError, index(layout.Attempts)}
 	for i, column := range described.Columns {
 		if column.OnUpdate {
 			s.mutable = append(s.mutable, i)

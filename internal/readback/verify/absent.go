@@ -210,21 +210,21 @@ func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
 	const rounding = 500
 	hasOlder := func(p partition) bool { return p.recordCount > 0 && p.firstMillis+rounding < e.millis }
 	deletedPastRow := func(p partition) bool { return p.start > 0 && !hasOlder(p) }
-	own := t.candidatePartitions(e)
+	candidates := t.candidatePartitions(e)
 
-	if !slices.ContainsFunc(own, deletedPastRow) {
+	if !slices.ContainsFunc(candidates, deletedPastRow) {
 		isNearDeletedRecords := func(p partition) bool {
 			return p.start > 0 && e.millis-p.firstMillis <= maxZoneDifference.Milliseconds()
 		}
 		switch {
 		case !old:
 			// The row is not known to be older than retention.ms, so it is missing.
-		case e.timing.has(timeZoneIsAssumed) && slices.ContainsFunc(own, isNearDeletedRecords):
+		case e.timing.has(timeZoneIsAssumed) && slices.ContainsFunc(candidates, isNearDeletedRecords):
 			// Kafka has deleted records, and the row seems newer than the first remaining record, but by no more than a wrong
 			// time zone could explain.
 			return Unknown, "the row's record may have expired, if the row's DATETIME is not in the server's time zone; " +
 				"set poll.time_zone"
-		case !slices.ContainsFunc(own, hasOlder) && slices.ContainsFunc(t.partitions, deletedPastRow):
+		case !slices.ContainsFunc(candidates, hasOlder) && slices.ContainsFunc(t.partitions, deletedPastRow):
 			// The row's partition has no older record, so it may have been added after the row was published. The record would
 			// then have gone to another partition, and retention has advanced past the row's time in one of those.
 			return Unknown, "Kafka has deleted no records from the row's partition, but the record may have expired from " +

@@ -60,10 +60,10 @@ func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (e
 		// Remember each topic's number of empty offsets in emptyBefore, and then move its ends. If that number is the same
 		// after the read, the added offsets had no gap, and the topic is done. eachAllowed drops a topic to which Kafka
 		// denies access, if the comparison can do without that topic.
-		endsOf, gaps := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetNewest), map[*topic]int64{}
+		endsOf, emptyBefore := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetNewest), map[*topic]int64{}
 		topics, err = r.topics.eachAllowed(topics, func(t *topic) error {
 			ends, err := endsOf(t.name)
-			gaps[t] = t.countEmptyOffsets()
+			emptyBefore[t] = t.countEmptyOffsets()
 			t.extendEnds(ends)
 			return err
 		})
@@ -76,7 +76,7 @@ func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (e
 			return err
 		}
 
-		topics = slices.DeleteFunc(topics, func(t *topic) bool { return t.countEmptyOffsets() == gaps[t] })
+		topics = slices.DeleteFunc(topics, func(t *topic) bool { return t.countEmptyOffsets() == emptyBefore[t] })
 	}
 	return nil
 }

@@ -73,9 +73,9 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 	}
 	// findDeadLetterByID explains only a Missing, Skipped or Unknown row that is not newer than its dead letter. It
 	// explains nothing in a strict request, whose purpose is to publish the corrected row.
-	if l, explained := j.poisonRows.findDeadLetterByID(e, status); explained {
-		e.setRecordLocation(&entry{at: l.at})
-		status, detail = DeadLettered, deadLetterDetail(l.reason)
+	if deadLetter, explained := j.poisonRows.findDeadLetterByID(e, status); explained {
+		e.setRecordLocation(&entry{at: deadLetter.at})
+		status, detail = DeadLettered, deadLetterDetail(deadLetter.reason)
 	}
 
 	// A row that was read from its table has already been compared in its corrected version. The limit bounds the memory.
@@ -83,8 +83,8 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 		return j.decideAndReport(e, status, detail)
 	}
 
-	l, hasDeadLetter := j.poisonRows.deadLetters[j.tables.rowNameOf(e)]
-	row := &deletedPoisonRow{deadLetterIsRepaired: l.state == deadletter.Repaired}
+	deadLetter, hasDeadLetter := j.poisonRows.deadLetters[j.tables.rowNameOf(e)]
+	row := &deletedPoisonRow{deadLetterIsRepaired: deadLetter.state == deadletter.Repaired}
 	// mayBeCorrected means that there is a sign that the row was not published as inserted. findable means that a record
 	// could identify the row, by its table and id or by the position of its INSERT. The search needs both.
 	leftOut := hasDeadLetter || e.routing.has(isPoison|isOversized) || e.history.has(wasSkippedByOperator)
@@ -98,7 +98,7 @@ func (j *joiner) finishRow(e *entry, status Status, detail string) error {
 	row.status, row.detail = status, detail
 	// correctionWasPublished says more than deadLetterIsRepaired: the published version differs from the INSERT. That is
 	// not true of a parked row, which was not poison itself and so was published without being corrected.
-	row.joined |= factIf(correctionWasPublished, row.deadLetterIsRepaired && l.reason != kafka.ReasonParked)
+	row.joined |= factIf(correctionWasPublished, row.deadLetterIsRepaired && deadLetter.reason != kafka.ReasonParked)
 	j.deletedPoisonRows = append(j.deletedPoisonRows, row)
 	return nil
 }
@@ -212,15 +212,17 @@ func (j *joiner) findCorrections(targets correctionTargets) error {
 		j.poisonRows.corrections[row.seq] = nil // remembers that the row was searched for
 	}
 
-	s := topicSearch{since: time.UnixMilli(since).Add(-lookBackMargin), hint: "looking for the record of a corrected row"}
-	s.skipsTopic = func(name string) bool {
+	search := topicSearch{
+		since: time.UnixMilli(since).Add(-lookBackMargin), hint: "looking for the record of a corrected row",
+	}
+	search.skipsTopic = func(name string) bool {
 		_, known := j.topics.index[name]
 		return slices.Contains(j.DeadLetterTopics, name) || !cmp.Or(known, searchAllTopics)
 	}
 
 	var rec router.Record
 	names := slices.Collect(maps.Keys(tables))
-	return j.poisonRows.searchTopics(j.ctx, s, func(m *sarama.ConsumerMessage) {
+	return j.poisonRows.searchTopics(j.ctx, search, func(m *sarama.ConsumerMessage) {
 		fillRecord(&rec, m)
 		row := cmp.Or(findRowByPosition(&rec, targets.byPosition),
 			findRowByTableAndID(&rec, targets.byName, names, j.IDHeaders))

@@ -35,7 +35,7 @@ import (
 
 // readCoverage records which tables and which part of the binlog a rowSource has read. rowSource embeds it.
 type readCoverage struct {
-	tableGroups         []tablesWithSameDating
+	tableGroups         []tableGroup
 	binlogOldest        time.Time // when the server's binlog begins; zero unless the binlog was read
 	binlogReadFrom      time.Time // the later of binlogOldest and --since
 	hasUnreadableBinlog bool      // the rows of some transactions in the binlog could not be read
@@ -46,7 +46,7 @@ type readCoverage struct {
 
 // tableGroup lists tables that were read in the same way, and that share one line of Report.Covered. The TimeSource
 // names the column that gives their rows a time, and the time zone that was assumed for that column.
-type tablesWithSameDating struct {
+type tableGroup struct {
 	outboxread.TimeSource
 
 	names         []string
@@ -55,13 +55,13 @@ type tablesWithSameDating struct {
 
 // addTable records that a table was read. dating says where its rows' times come from, and floor is the id at which the
 // read began.
-func (c *readCoverage) addTable(name string, d outboxread.TimeSource, floor outboxread.MinID) {
+func (c *readCoverage) addTable(name string, dating outboxread.TimeSource, floor outboxread.MinID) {
 	narrowed := floor.ID > 0
 	i := slices.IndexFunc(c.tableGroups,
-		func(t tablesWithSameDating) bool { return t.TimeSource == d && t.readFromFloor == narrowed })
+		func(t tableGroup) bool { return t.TimeSource == dating && t.readFromFloor == narrowed })
 	if i < 0 {
 		i = len(c.tableGroups)
-		c.tableGroups = append(c.tableGroups, tablesWithSameDating{TimeSource: d, readFromFloor: narrowed})
+		c.tableGroups = append(c.tableGroups, tableGroup{TimeSource: dating, readFromFloor: narrowed})
 	}
 
 	if !slices.Contains(c.tableGroups[i].names, name) {
@@ -254,7 +254,7 @@ func (src *rowSource) describeCoverage() (lines []string) {
 }
 
 // describeSelection describes which rows of a table were selected, such as "all rows with created_at since ...".
-func (src *rowSource) describeSelection(d outboxread.TimeSource) string {
+func (src *rowSource) describeSelection(dating outboxread.TimeSource) string {
 	s := src.tableSelection()
 	var parts []string
 	if src.request.Partition != "" {
@@ -268,18 +268,18 @@ func (src *rowSource) describeSelection(d outboxread.TimeSource) string {
 	case src.selectsByID:
 		return "the rows with the given ids"
 	case !s.HasTimeRange(): // there is no time to describe
-	case d.Column == "":
+	case dating.Column == "":
 		parts = append(parts, "of any age, because the table has no time column")
 	default:
-		parts = append(parts, "with "+d.Column)
+		parts = append(parts, "with "+dating.Column)
 		if !s.Since.IsZero() {
 			parts = append(parts, "since "+formatTime(s.Since))
 		}
 		if !s.Until.IsZero() {
 			parts = append(parts, "before "+formatTime(s.Until))
 		}
-		if d.AssumedZone != "" {
-			parts = append(parts, "in the server's time zone ("+d.AssumedZone+") or any other")
+		if dating.AssumedZone != "" {
+			parts = append(parts, "in the server's time zone ("+dating.AssumedZone+") or any other")
 		}
 	}
 	return strings.TrimSpace("all rows " + strings.Join(parts, " "))

@@ -151,7 +151,7 @@ func (d *digestFilter) forceFullComparison(e *entry) error {
 
 // forwardUnmatched compares the digests, and returns how many rows they show to be delivered. It hands the remaining
 // rows and records to the store for the full comparison. d may be nil.
-func (d *digestFilter) forwardUnmatched(ctx context.Context, to *entryStore) (cleared int64, err error) {
+func (d *digestFilter) forwardUnmatched(ctx context.Context, to *entryStore) (matched int64, err error) {
 	if d == nil || !d.hasRows {
 		return 0, nil
 	}

@@ -226,8 +226,8 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	//     BeforeSnapshot mean that the row was written while the relay was not publishing its table.
 	//   - CoverageIsCertain means that Coverage rests on a position or an AUTO_INCREMENT value, and not only on a time.
 	//   - MayPredateStart means that the row may have been in its table when the relay began to publish that table.
-	t, at := b.tableHistoryOf(row), b.ruleHistory.toHistoryRow(row)
-	location := t.Locate(&at)
+	table, at := b.tableHistoryOf(row), b.ruleHistory.toHistoryRow(row)
+	location := table.Locate(&at)
 	if location.ExpectedPeriods == 0 {
 		location.ExpectedPeriods = configuredPeriod
 	}
@@ -247,7 +247,7 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	// 0, which tells addEarlierRecords that there is no primary record yet.
 	switch {
 	case err == nil:
-		d.periods = t.versions[0].periods
+		d.periods = table.versions[0].periods
 		d.skipPolicyPeriods &= d.periods
 	case isColumnMismatch(err):
 		d.setWithoutRecord(row, isPoison)
@@ -255,12 +255,12 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 		return err
 	}
 
-	built := b.addEarlierRecords(ctx, t, location.PossiblePeriods|location.ExpectedPeriods, row, d)
+	built := b.addEarlierRecords(ctx, table, location.PossiblePeriods|location.ExpectedPeriods, row, d)
 	// An operator may have discarded the row with a permit, with a skip of the row, or with a skip of its topic. A permit
 	// also lets the relay publish the corrected row, so it explains a missing record only while the row is still poison.
 	// wasSkippedByPermit is therefore set in addition to wasSkippedByOperator if only a permit covers the row.
-	permitted := b.wasCoveredByPermit(ctx, t, &at, d, location.ExpectedPeriods)
-	skippedExplicitly := t.Skipped(&at, row.Position, &d.rec) || b.wasSkippedWithTopic(ctx, t, &at, d)
+	permitted := b.wasCoveredByPermit(ctx, table, &at, d, location.ExpectedPeriods)
+	skippedExplicitly := table.Skipped(&at, row.Position, &d.rec) || b.wasSkippedWithTopic(ctx, table, &at, d)
 	skipped := permitted || skippedExplicitly
 
 	// built has the periods for which d has a record. If none of them is a period in which the relay may have read the
@@ -299,10 +299,10 @@ func (f *expectedRecord) setWithoutRecord(row *outboxread.Row, why routingFacts)
 // addEarlierRecords adds to d the expected records under the earlier rules that applied in any of the given periods. It
 // returns the periods for which d then has an expected record.
 func (b *recordBuilder) addEarlierRecords(
-	ctx context.Context, t *tableRuleHistory, periods rulehistory.PeriodSet, row *outboxread.Row, d *expectedSet,
+	ctx context.Context, table *tableRuleHistory, periods rulehistory.PeriodSet, row *outboxread.Row, d *expectedSet,
 ) rulehistory.PeriodSet {
 	built := d.periods
-	for _, v := range t.versions[1:] {
+	for _, v := range table.versions[1:] {
 		n := len(d.alternatives)
 		d.alternatives = slices.Grow(d.alternatives, 1)
 		// Build into the slot after the last alternative, which still has the buffers of an earlier row. The slot becomes

@@ -93,8 +93,8 @@ func (b *recordBuilder) buildWithRules(
 	var inexact inexactFacts
 	// UnknownStatus is a status that the relay neither writes nor polls for. Marking did not set that status, so an
 	// ignored row that has it is taken to be ignored for certain, and step 2 is left out.
-	leftOut := outcome == router.Ignored && row.State == outboxread.UnknownStatus
-	if outcome != 0 && !leftOut && rules.ReadsMutable(row) {
+	surelyIgnored := outcome == router.Ignored && row.State == outboxread.UnknownStatus
+	if outcome != 0 && !surelyIgnored && rules.ReadsMutable(row) {
 		inexact = b.findInexactParts(row, d)
 		if inexact.has(routeMayDiffer) && outcome != router.Routed {
 			// The row yields no record as it is, but a rule may have matched before the row was marked. For example, the rule

@@ -47,8 +47,8 @@ const (
 )
 
 // similarityHash returns a hash that two entries share if they are similar at the given level.
-func (e *entry) similarityHash(l similarity) uint64 {
-	switch l {
+func (e *entry) similarityHash(level similarity) uint64 {
+	switch level {
 	case sameID:
 		return e.identity
 	case sameIDAndKey:
@@ -67,15 +67,15 @@ func (e *entry) similarityHash(l similarity) uint64 {
 //  3. f is from the row's time. Any other similarity is then enough.
 //  4. f is from another time, and the record is equal. That is enough, unless the record must be another row's.
 //  5. f is from another time, and only the id or the id and the key match. That is rarely enough.
-func (e *entry) acceptsSimilarity(f *entry, l similarity) bool {
+func (e *entry) acceptsSimilarity(f *entry, level similarity) bool {
 	switch {
 	case f.routing.has(matchesNoRule):
 		return false
-	case l == sameContentAndOwner:
+	case level == sameContentAndOwner:
 		return f.owner != 0
 	case f.periods&e.expectedPeriods != 0:
 		return true
-	case l == sameContent:
+	case level == sameContent:
 		// With an id, an equal record is enough. Without one, an equal record under rules from before the row's INSERT
 		// belongs to another, equal row. Later rules are plausible, because a replay may have published the row again. The
 		// two sets share no period here, so the greater set has the latest period. Without its INSERT, the row's own period
@@ -210,8 +210,8 @@ func (c *expectedChooser) addProbes(e *entry) error {
 	c.Progress.Count()
 
 	if len(e.packedAlternatives) == 0 {
-		for l := sameID; l <= sameContentAndOwner && !e.isRow() && e.kind != kindOtherSource; l++ {
-			if err := c.probes.Add(c.ctx, extsort.Key{Group: e.similarityHash(l)}, nil); err != nil {
+		for level := sameID; level <= sameContentAndOwner && !e.isRow() && e.kind != kindOtherSource; level++ {
+			if err := c.probes.Add(c.ctx, extsort.Key{Group: e.similarityHash(level)}, nil); err != nil {
 				return err
 			}
 		}
@@ -220,12 +220,12 @@ func (c *expectedChooser) addProbes(e *entry) error {
 
 	c.expected = e.appendAllExpected(c.expected[:0])
 	for i := range c.expected {
-		for l := sameID; l <= sameContentAndOwner; l++ {
-			if !e.acceptsSimilarity(&c.expected[i], l) {
+		for level := sameID; level <= sameContentAndOwner; level++ {
+			if !e.acceptsSimilarity(&c.expected[i], level) {
 				continue
 			}
-			key := extsort.Key{Group: c.expected[i].similarityHash(l), Rank: uint64(e.seq)}
-			if err := c.probes.Add(c.ctx, key, []byte{byte(i), byte(l)}); err != nil {
+			key := extsort.Key{Group: c.expected[i].similarityHash(level), Rank: uint64(e.seq)}
+			if err := c.probes.Add(c.ctx, key, []byte{byte(i), byte(level)}); err != nil {
 				return err
 			}
 		}

@@ -171,9 +171,9 @@ func (h *recordHasher) entryOf(rec *router.Record) entry {
 			e.ids |= hasRowID
 		case n.role == typeHeader && bytes.HasPrefix(header.Value, []byte("application/cloudevents+json")):
 			// The value is a CloudEvent. Its time differs between deliveries, so e.value becomes a hash without the time.
-			if idAndSource, timeless, ok := splitCloudEvent(rec.Value); ok {
+			if idAndSource, hashWithoutTime, ok := splitCloudEvent(rec.Value); ok {
 				id = combineHashes(id, hashOf(idAndSource))
-				e.value = timeless
+				e.value = hashWithoutTime
 				unique = true
 				e.ids |= hasRowID
 			}
@@ -228,7 +228,7 @@ func parseNumericID(id []byte) (n int64) {
 // source, and a hash of the whole event without its time, which differs between deliveries. ok is false if the event
 // has no time. Searching the text is safe because the router writes the attributes first, in a fixed order, and escapes
 // any quotes in them.
-func splitCloudEvent(value []byte) (idAndSource []byte, timeless uint64, ok bool) {
+func splitCloudEvent(value []byte) (idAndSource []byte, hashWithoutTime uint64, ok bool) {
 	before, rest, ok := bytes.Cut(value, []byte(`,"time":"`))
 	_, after, _ := bytes.Cut(rest, []byte(`"`))
 	_, attributes, _ := bytes.Cut(before, []byte(`{"specversion":`))

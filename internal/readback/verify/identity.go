@@ -137,7 +137,7 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 	// The owner is used only if the position fits a current table: the table exists, and the position has as many key
 	// values as the table's rows do, if that number is known yet. A record from before its table was renamed, or before
 	// its primary key got other columns, would otherwise match no row.
-	if rows, exists := id.keyWidths[string(table)]; exists && (rows == 0 || rows == width) {
+	if rowWidth, exists := id.keyWidths[string(table)]; exists && (rowWidth == 0 || rowWidth == width) {
 		e.owner = id.ownerOf(e, key)
 	} else if id.window != nil && id.Rows.Binlog == nil {
 		// In poll mode, the audit compares only rows that were polled from the current tables, so this record belongs to none

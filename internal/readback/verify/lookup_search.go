@@ -213,7 +213,7 @@ func (rp *readPlanner) moveCursorsTo(ctx context.Context, t *partitionSearch, ro
 // readStep makes one fetch request at the cursor c, and adds the fetched records to the comparison.
 func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper, t *partitionSearch,
 	c *searchCursor) error {
-	at := hintKey{rp.topics.list[t.queueID.topic].name, t.queueID.partition}
+	key := hintKey{rp.topics.list[t.queueID.topic].name, t.queueID.partition}
 	add, part := rp.records.recordAdder(ctx, t.queueID.topic), c.nextRange(t.offsetsRead)
 	c.bytes = min(max(2*c.bytes, kafkaread.SmallestStep), kafkaread.LargestStep)
 
@@ -225,7 +225,7 @@ func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper,
 	}
 
 	var lastFound int64
-	next, err := stepper.Step(ctx, at.topic, at.partition, part, c.bytes, func(m *sarama.ConsumerMessage) error {
+	next, err := stepper.Step(ctx, key.topic, key.partition, part, c.bytes, func(m *sarama.ConsumerMessage) error {
 		before := rp.store.targets.foundRows
 		err := add(m)
 		if rp.store.targets.foundRows > before {
@@ -244,7 +244,7 @@ func (rp *readPlanner) readStep(ctx context.Context, stepper *kafkaread.Stepper,
 	// records, is a poor guide to where the next rows are. c.found can pass mostFound only in a step that has found a row,
 	// so lastFound is set.
 	if c.found > t.mostFound {
-		t.mostFound, rp.hints[at] = c.found, lastFound+1
+		t.mostFound, rp.hints[key] = c.found, lastFound+1
 	}
 	return err
 }

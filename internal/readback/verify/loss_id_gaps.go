@@ -265,12 +265,12 @@ func explainUnverified(
 		hasRowBeforeLoss = hasRowBeforeLoss ||
 			s.lowestMicros > 0 && s.lowestMicros < since.Add(-maxZoneDifference).UnixMicro()
 	default: // if the preceding row exists, it was not read because it is older than the loss in every time zone
-		older, err := hasRow(first - 1)
+		hasOlderRow, err := hasRow(first - 1)
 		if err != nil {
 			return "", false, err
 		}
 		switch {
-		case older:
+		case hasOlderRow:
 			from, hasRowBeforeLoss = first, true
 		// The loss is about rows that the relay may never have read. Without a row from before the loss, the table is
 		// reported below in any case, so this only limits the ids that the message lists.

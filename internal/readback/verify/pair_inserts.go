@@ -113,9 +113,9 @@ func (p *insertPairing) flushAndReplace(current, next *entry) (err error) {
 
 // copyFrom makes e a deep copy of other, reusing the buffers of e.
 func (e *entry) copyFrom(other *entry) {
-	id, forms := e.id[:0], e.packedAlternatives[:0]
+	id, alternatives := e.id[:0], e.packedAlternatives[:0]
 	*e = *other
-	e.id, e.packedAlternatives = id, forms
+	e.id, e.packedAlternatives = id, alternatives
 	e.id = append(e.id, other.id...)
 	e.packedAlternatives = append(e.packedAlternatives, other.packedAlternatives...)
 }

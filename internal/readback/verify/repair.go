@@ -89,7 +89,7 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 	wanted := &rowsToRepair{list: make([]rowToRepair, 0, r.Repairable), kinds: map[entryKind]bool{}}
 	guard := r.run.newKeyGuard()
 	// The limiter allows bursts of a tenth of a chunk.
-	how, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
+	scan, limit := outboxread.Scan{InOrder: true}, rate.NewLimiter(perSecond, guardedChunk/10)
 	var noTopic error
 	err = r.findings.each(ctx, func(e *entry) error {
 		if !e.isRepairable() {
@@ -102,7 +102,7 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 		wanted.add(e)
 		if r.run.topics.list[e.topic].Compacted {
 			// Adding the key to the map is what makes the guard watch it.
-			guard.hasNewRecord[e.key], how.ChunkRows = false, guardedChunk
+			guard.hasNewRecord[e.key], scan.ChunkRows = false, guardedChunk
 		}
 		return nil
 	}, nil)
@@ -111,64 +111,64 @@ func (r *Report) RepairFrom(ctx, drainCtx context.Context, rows RowReaders,
 	}
 	wanted.sort()
 
-	p, err := republish.StartPublisher(drainCtx, r.run.Kafka)
+	publisher, err := republish.StartPublisher(drainCtx, r.run.Kafka)
 	if err != nil {
 		return 0, err
 	}
-	defer p.Close()
+	defer publisher.Close()
 	// With SkipsRejected, a record that Kafka rejects causes no error in Publish or Drain. Such a record counts in Sent
 	// but not in Acked, and Rejected returns the first rejection from then on.
-	guard.publisher, p.SkipsRejected = p, true
+	guard.publisher, publisher.SkipsRejected = publisher, true
 
 	// A row may be marked only after Kafka has acknowledged its record. markSent therefore waits for all sent records. If
 	// Kafka has rejected any record, no further rows are marked, since the queue may include the rejected row.
-	sent := afterpublish.NewMarkQueue(r.run.Marking, r.run.Rows.FoldCase)
-	defer sent.Close()
+	toMark := afterpublish.NewMarkQueue(r.run.Marking, r.run.Rows.FoldCase)
+	defer toMark.Close()
 	markSent := func() error {
-		err := p.Drain()
-		if err == nil && p.Rejected() == nil && r.MarkErr == nil {
-			r.MarkErr = sent.Flush(ctx)
+		err := publisher.Drain()
+		if err == nil && publisher.Rejected() == nil && r.MarkErr == nil {
+			r.MarkErr = toMark.Flush(ctx)
 		}
-		sent.Clear()
-		r.Marked = sent.Written()
+		toMark.Clear()
+		r.Marked = toMark.Written()
 		return err
 	}
 
 	// eachRowInRepairOrder fills expected with the expected records of a row before it calls publish for that row.
-	var d expectedSet
+	var expected expectedSet
 	publish := func(row *outboxread.Row) (err error) {
 		if err := limit.Wait(ctx); err != nil {
 			return err
 		}
 		// Build the record to send, under the rules of the expected record. ok is false if there is none, as for a poison
 		// row.
-		if ok, err := d.rules.Record(ctx, row, &d.rec); !ok {
+		if ok, err := expected.rules.Record(ctx, row, &expected.rec); !ok {
 			return err
 		}
 
-		before := p.Sent()
-		if _, compacted := guard.hasNewRecord[d.key]; compacted {
-			err = guard.publish(drainCtx, &d.rec, d.key)
+		before := publisher.Sent()
+		if _, compacted := guard.hasNewRecord[expected.key]; compacted {
+			err = guard.publish(drainCtx, &expected.rec, expected.key)
 		} else {
-			err = p.Publish(&d.rec)
+			err = publisher.Publish(&expected.rec)
 		}
 
-		if p.Sent() > before && r.run.needsMark(row) { // the guard may have left the row out
-			sent.Add(ctx, r.run.Rows.TableOf(row), &row.Row)
+		if publisher.Sent() > before && r.run.needsMark(row) { // the guard may have left the row out
+			toMark.Add(ctx, r.run.Rows.TableOf(row), &row.Row)
 		}
-		if err == nil && sent.Waiting() >= cleanupBatchSize {
+		if err == nil && toMark.Waiting() >= cleanupBatchSize {
 			err = markSent()
 		}
 		return err
 	}
 
-	err = r.run.eachRowInRepairOrder(ctx, rows, how, wanted, &d, publish)
+	err = r.run.eachRowInRepairOrder(ctx, rows, scan, wanted, &expected, publish)
 	if err == nil {
 		err = markSent()
 	}
 
-	err = cmp.Or(err, p.Drain(), p.Rejected(), noTopic)
-	return p.Acked() - guard.restored, err // records that the guard has restored are not repaired rows
+	err = cmp.Or(err, publisher.Drain(), publisher.Rejected(), noTopic)
+	return publisher.Acked() - guard.restored, err // records that the guard has restored are not repaired rows
 }
 
 // compactedKeyGuard publishes to a compacted topic without overwriting a newer value that the relay publishes at the
@@ -250,13 +250,13 @@ func (g *compactedKeyGuard) readTail(
 	err = g.Cluster.Read(ctx, t.name, n, t.partitions[n].end, end, func(m *sarama.ConsumerMessage) error {
 		rec := new(router.Record)
 		fillRecord(rec, m)
-		found := g.hasher.entryOf(rec).key
-		if _, watched := g.hasNewRecord[found]; watched {
-			g.hasNewRecord[found] = true
+		recKey := g.hasher.entryOf(rec).key
+		if _, watched := g.hasNewRecord[recKey]; watched {
+			g.hasNewRecord[recKey] = true
 		}
 
 		switch {
-		case found != key:
+		case recKey != key:
 		case slices.ContainsFunc(rec.Headers, own):
 			overwritten = latest
 		default:

@@ -73,15 +73,15 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 // eachTableRow visits the selected rows of the tables, and records for the report how each table was read. It reads
 // nothing with FromBinlog. A repair calls it again, and passes the order that it needs in how.
 func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, visit func(*outboxread.Row) error) error {
-	q := &src.request
+	request := &src.request
 	// A table without a time column cannot be limited to a time range, so all of its rows are read. That is an error only
 	// for a plain --from table: one that lists no ids, while no possible loss is open.
-	how.AllowNoTimeColumn = q.From != FromTable || src.selectsByID || len(src.losses) > 0
+	how.AllowNoTimeColumn = request.From != FromTable || src.selectsByID || len(src.losses) > 0
 	// A lost row may have a time that is earlier than its INSERT. During a possible loss, IncludeBackdated therefore also
 	// reads earlier rows that may have been written within the range. If the request checks a loss that lists no ids,
 	// AnyZone extends this to the rows that another time zone would put into the range, even if a zone is configured.
 	how.IncludeBackdated, how.AnyZone = len(src.losses) > 0, src.isForLossWithoutIDs()
-	how.Partition = q.Partition
+	how.Partition = request.Partition
 
 	// For a relay that polls, only the table shows whether a row from the binlog is still pending. So pending rows are
 	// read even if their time is outside the range.
@@ -89,7 +89,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 
 	for i := range src.Rows.Tables {
 		t := &src.Rows.Tables[i]
-		if !q.Covers(t.Name) || q.From == FromBinlog {
+		if !request.Covers(t.Name) || request.From == FromBinlog {
 			continue
 		}
 		if err := src.warnIfPartitionOpen(ctx, t); err != nil {
@@ -104,7 +104,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		dating, err := src.Rows.ReadTable(ctx, t, src.tableSelection(), how, visit)
 		// A table without a key cannot be searched by id. That is no error if the binlog can supply its rows, or during the
 		// search for equal rows, for which withEqualRows clears request.IDs.
-		if src.selectsByID && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || q.IDs == nil) {
+		if src.selectsByID && errors.Is(err, outboxread.ErrNoKey) && (src.readsBinlog() || request.IDs == nil) {
 			continue
 		}
 		if err != nil {
@@ -118,9 +118,9 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		known.mayBeBackdated = dating.Backdated
 		// Rows take the order of their INSERTs where they are likely to be listed among deleted rows: if after_publish
 		// deletes rows, with --from both, and in a trace.
-		known.usesCommitOrder = t.Policy.Deletes() || q.From == FromBoth || q.ID != ""
+		known.usesCommitOrder = t.Policy.Deletes() || request.From == FromBoth || request.ID != ""
 		// The report does not list the search for equal rows as coverage.
-		if !src.selectsByID || q.IDs != nil {
+		if !src.selectsByID || request.IDs != nil {
 			src.addTable(known.name, dating, src.floors[t.Name])
 		}
 		src.warnAboutDeletedRows(t)
@@ -175,13 +175,13 @@ func (src *rowSource) eachBinlogRow(ctx context.Context, visit func(*outboxread.
 // the binlog only if no table has the row. A trace by another column can match many rows, some of which may be deleted,
 // so it also searches the binlog if after_publish deletes rows or --since is given.
 func (src *rowSource) traceNeedsBinlog() bool {
-	q := &src.request
-	if src.store.rowCount == 0 || q.IDColumn == "" {
+	request := &src.request
+	if src.store.rowCount == 0 || request.IDColumn == "" {
 		return src.store.rowCount == 0
 	}
 
-	deletes := func(t outboxread.Table) bool { return q.Covers(t.Name) && t.Policy.Deletes() }
-	if q.Since.IsZero() && !slices.ContainsFunc(src.Rows.Tables, deletes) {
+	deletes := func(t outboxread.Table) bool { return request.Covers(t.Name) && t.Policy.Deletes() }
+	if request.Since.IsZero() && !slices.ContainsFunc(src.Rows.Tables, deletes) {
 		src.caveats.addNote("rows that were deleted are not shown; to search the binlog for them too, add --since")
 		return false
 	}
@@ -243,19 +243,19 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 
 // rememberSharedContent is called with the expected records of each row. If the request lists rows by id and another
 // row could have an equal record, it remembers the record's content hash for withEqualRows.
-func (src *rowSource) rememberSharedContent(d *expectedSet) {
+func (src *rowSource) rememberSharedContent(expected *expectedSet) {
 	// needsOwn means that the record has a position header, and counts for this row only if that header has the row's
 	// primary key. An equal row's record cannot then be mistaken for it. This applies to --ids --strict --from table.
-	needsOwn := d.positionHash != 0 && src.needsOwnPosition(&d.entry)
+	needsOwn := expected.positionHash != 0 && src.needsOwnPosition(&expected.entry)
 	// There is also nothing to look for if the request lists no ids, the record's id is unique, or the row has no record.
-	if src.request.IDs == nil || d.ids.has(hasUniqueID) || d.routing.has(matchesNoRule) || needsOwn {
+	if src.request.IDs == nil || expected.ids.has(hasUniqueID) || expected.routing.has(matchesNoRule) || needsOwn {
 		return
 	}
 
 	// Another row can have an equal record if the record lacks the row's own id, or if other tables or sources may use the
 	// same id.
-	if src.mayEqualOtherRow(&d.entry) {
-		src.sharedContents[d.content] = true
+	if src.mayEqualOtherRow(&expected.entry) {
+		src.sharedContents[expected.content] = true
 	}
 }
 
@@ -279,15 +279,15 @@ func (src *rowSource) withEqualRows(read rowReader) rowReader {
 		defer func() { src.request.Selection = named }()
 		src.request.Selection = outboxread.Selection{Since: named.Since, Until: named.Until}
 
-		var d expectedSet
+		var expected expectedSet
 		return read(ctx, func(row *outboxread.Row) error {
 			if named.MatchesIDs(row) {
 				return nil
 			}
-			err := src.builder.buildExpected(ctx, row, &d)
+			err := src.builder.buildExpected(ctx, row, &expected)
 			// Visit only equal rows. Leave out a row from before the relay began to publish its table, because the relay has
 			// published no record for it.
-			if err != nil || !src.sharedContents[d.content] || d.historyCoverage == rulehistory.BeforeStart {
+			if err != nil || !src.sharedContents[expected.content] || expected.historyCoverage == rulehistory.BeforeStart {
 				return err
 			}
 			return visit(row)

@@ -195,7 +195,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 
 	// buildExpected fills want for each INSERT: want.rec is the expected record, and want.routing is the outcome of the
 	// rules. A poison row is not an error. It has the flag isPoison, and as much of its record as could be built.
-	var d expectedSet
+	var want expectedSet
 	oldest := scanned.UnixMicro() // the time of the oldest row in flight
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
 	err := r.Rows.ReadAfter(ctx, c, s, func(row *outboxread.Row) error {
@@ -204,14 +204,14 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 
 		// While a topic is stalled, the checkpoint stays behind but other topics are published. Their rows are not in flight,
 		// although they are after the checkpoint.
-		if err := r.builder.buildExpected(ctx, row, &d); err != nil || row.HandledDuringStall(c, d.rec.Topic) {
+		if err := r.builder.buildExpected(ctx, row, &want); err != nil || row.HandledDuringStall(c, want.rec.Topic) {
 			return err
 		}
 
 		// If the row was corrected after this INSERT, only its id shows that it is in flight. Otherwise it would look
 		// missing, and a repair would publish it ahead of the earlier rows of its key.
 		r.poisonRows.rememberIDInFlight(row)
-		if d.routing.has(matchesNoRule) {
+		if want.routing.has(matchesNoRule) {
 			return nil
 		}
 
@@ -220,22 +220,22 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		skipped := func(s checkpoint.Skip) bool {
 			return s.Position == string(row.Position) || s.Position == fmt.Sprintf("%s#%d", row.Position, row.Number)
 		}
-		if d.routing.has(isPoison) && !slices.ContainsFunc(c.Skips, skipped) {
-			r.caveats.warnIfRelayHalts(&d)
+		if want.routing.has(isPoison) && !slices.ContainsFunc(c.Skips, skipped) {
+			r.caveats.warnIfRelayHalts(&want)
 		}
 
 		// At a halt, fix sets Request.DetectsChangedRows to learn whether a poison row was corrected. The INSERT is then
 		// left out unless a selected row still equals it, so that a changed row is reported as missing, not as in flight.
-		if !r.store.mayBeInFlight(row, &d.expectedRecord) {
+		if !r.store.mayBeInFlight(row, &want.expectedRecord) {
 			return nil
 		}
 
 		// Add the INSERT like a record that is yet to come. origin tells apart entries with the same content. For a row it is
 		// the hash of the table and id, but for a record it is the hash of the position header.
-		d.kind = kindInFlight
-		d.origin = d.positionHash
-		d.id = nil
-		return r.store.add(ctx, &d.entry)
+		want.kind = kindInFlight
+		want.origin = want.positionHash
+		want.id = nil
+		return r.store.add(ctx, &want.entry)
 	})
 
 	if lag := scanned.Sub(time.UnixMicro(oldest)); lag > time.Minute {

@@ -63,12 +63,12 @@ func (r *run) finishRows(ctx context.Context, scanned time.Time) error {
 // completes the entry, and stores it. The entry must be complete, including its alternatives, before addRow is called.
 // The function reuses its buffers, so it is not safe for concurrent use, and a callback must copy what it keeps.
 func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
-	var d expectedSet // reused for each row
+	var set expectedSet // reused for each row
 	var lastTable *event.Table
 	var number int32 // the number that lastTable has in r.tables
 	return func(row *outboxread.Row) error {
 		r.Progress.Count()
-		if err := r.builder.buildExpected(ctx, row, &d); err != nil {
+		if err := r.builder.buildExpected(ctx, row, &set); err != nil {
 			return err
 		}
 		if row.Table != lastTable {
@@ -76,7 +76,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		}
 
 		// Fill in what identifies and dates the row. seq numbers the rows in the order in which they are read, from 1.
-		e := &d.entry
+		e := &set.entry
 		r.store.rowCount++
 		e.seq = r.store.rowCount
 		e.table = number
@@ -108,19 +108,19 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 
 		// Find out where the expected records should be. If a schema change has emptied the column that the topic comes from,
 		// the record may be in any topic of the rule.
-		if err := r.setDestination(ctx, row, &d.expectedRecord); err != nil {
+		if err := r.setDestination(ctx, row, &set.expectedRecord); err != nil {
 			return err
 		}
-		if r.topics.topicColumnMayBeEmptied(row, &d.expectedRecord) {
-			r.addTopicAlternatives(row, &d)
+		if r.topics.topicColumnMayBeEmptied(row, &set.expectedRecord) {
+			r.addTopicAlternatives(row, &set)
 		}
-		if err := r.packAlternatives(ctx, row, &d); err != nil {
+		if err := r.packAlternatives(ctx, row, &set); err != nil {
 			return err
 		}
 
 		// In poll mode, a pending row is in flight. Warn if the relay is going to halt at the row, or seems to be stuck.
 		if e.state.has(awaitsPolling) && !e.routing.has(matchesNoRule) {
-			r.caveats.warnIfRelayHalts(&d)
+			r.caveats.warnIfRelayHalts(&set)
 			if row.Micros > 0 && time.Since(time.UnixMicro(row.Micros)) > time.Minute {
 				r.caveats.addNote(`rows have been pending for more than a minute; unless they are delayed on purpose, ` +
 					`see "outbox-relay status"`)
@@ -130,14 +130,14 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		// Visit is the caller's callback, and gets only rows from tables. onRow, below, is the callback of a trace or of the
 		// audit, and gets every row.
 		if r.request.Visit != nil && !row.FromBinlog {
-			r.request.Visit(r.tables.list[number].name, string(row.ID), &d.rec)
+			r.request.Visit(r.tables.list[number].name, string(row.ID), &set.rec)
 		}
 		// Remember what is needed later to find other rows with an equal record, and to tell whether the row has changed
 		// since an INSERT that is in flight. Each call does nothing unless the request needs it.
-		r.source.rememberSharedContent(&d)
-		r.store.rememberEnvelopes(row, &d)
+		r.source.rememberSharedContent(&set)
+		r.store.rememberEnvelopes(row, &set)
 		if r.onRow != nil {
-			if err := r.onRow(row, &d); err != nil {
+			if err := r.onRow(row, &set); err != nil {
 				return err
 			}
 		}
@@ -156,34 +156,34 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 // setDestination completes an expected record with its topic and partition, and with the hashes that tie a record to
 // this row. It also makes sure that the comparison reads that topic, from a time early enough for the row. It is called
 // for the primary record and for each alternative, and e is the entry of that one record.
-func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expectedRecord) (err error) {
-	e := &f.entry
+func (r *run) setDestination(ctx context.Context, row *outboxread.Row, expected *expectedRecord) (err error) {
+	e := &expected.entry
 	// The audit may know further reasons why the record need not be identical. For a command, the call adds none.
-	e.inexact |= r.window.inexactFactsOf(f)
+	e.inexact |= r.window.inexactFactsOf(expected)
 	// identifyRow gives a table's row its owner, which is a hash of its table and primary key. In the audit of polled
 	// tables, identifyByOwner then makes the comparison look the record up by that owner, which works even if the row's
 	// Kafka key has changed. A record has its owner in the position header, so this needs a rule that writes the header
 	// (positionHash is not 0).
 	r.identifier.identifyRow(e, row.Position)
-	if f.positionHash != 0 {
-		r.identifier.identifyByOwner(e, f.rec.Topic)
+	if expected.positionHash != 0 {
+		r.identifier.identifyByOwner(e, expected.rec.Topic)
 	}
 
 	// It is not an error if Kafka denies access to a topic that only earlier rules use. The same goes for the topic of a
 	// skipped row, which may be a misspelled name that no ACL covers.
 	optional := e.routing.has(usesEarlierRules) || e.history.has(wasSkippedByOperator)
-	if e.topic, err = r.topics.numberOf(ctx, f.rec.Topic, optional); err != nil {
+	if e.topic, err = r.topics.numberOf(ctx, expected.rec.Topic, optional); err != nil {
 		return err
 	}
 
 	// A record that is too large explains the row's absence only if the poison policy was skip (skipPolicyPeriods) in a
 	// rule period in which the relay may have read the row (expectedPeriods). Both sets have one bit for each period.
-	e.routing |= factIf(isOversized, f.skipPolicyPeriods&e.expectedPeriods != 0 &&
-		r.exceedsSizeLimit(&f.rec, r.topics.list[e.topic]))
+	e.routing |= factIf(isOversized, expected.skipPolicyPeriods&e.expectedPeriods != 0 &&
+		r.exceedsSizeLimit(&expected.rec, r.topics.list[e.topic]))
 	r.topics.setGTID(e, row.Position)
 
 	if !e.routing.has(matchesNoRule) {
-		e.partition = r.Kafka.PartitionOf(&f.rec, r.topics.list[e.topic].Partitions)
+		e.partition = r.Kafka.PartitionOf(&expected.rec, r.topics.list[e.topic].Partitions)
 	}
 
 	// Kafka is read from the time of the oldest row. A row does not count if the rules ignore it (matchesNoRule), or if it
@@ -201,24 +201,24 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, f *expect
 }
 
 // packAlternatives completes the alternative expected records of a row, and encodes them into the row's entry.
-func (r *run) packAlternatives(ctx context.Context, row *outboxread.Row, d *expectedSet) error {
-	d.packBuffer = d.packBuffer[:0]
-	for i := range d.alternatives {
-		f := &d.alternatives[i]
+func (r *run) packAlternatives(ctx context.Context, row *outboxread.Row, set *expectedSet) error {
+	set.packBuffer = set.packBuffer[:0]
+	for i := range set.alternatives {
+		expected := &set.alternatives[i]
 		// The periods in which the relay may have read the row are the same for all of the row's records.
-		f.expectedPeriods = d.expectedPeriods
-		if err := r.setDestination(ctx, row, f); err != nil {
+		expected.expectedPeriods = set.expectedPeriods
+		if err := r.setDestination(ctx, row, expected); err != nil {
 			return err
 		}
 
-		if f.millis == d.millis {
+		if expected.millis == set.millis {
 			// 0 stands for the row's own time, so the alternative follows if pairing with the INSERT corrects that time.
-			f.millis = 0
+			expected.millis = 0
 		}
-		d.packBuffer = packAlternative(d.packBuffer, &f.entry)
+		set.packBuffer = packAlternative(set.packBuffer, &expected.entry)
 		r.builder.ruleHistory.hasAlternatives = true
 	}
 
-	d.packedAlternatives = d.packBuffer
+	set.packedAlternatives = set.packBuffer
 	return nil
 }

@@ -141,14 +141,14 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 
 	// Kafka is read by timestamp, so track the earliest timestamp that a record of the rows can have. The time of a row
 	// from a table is its record's timestamp only if a rule takes the timestamp from a column.
-	r.onRow = func(row *outboxread.Row, d *expectedSet) error {
+	r.onRow = func(row *outboxread.Row, expected *expectedSet) error {
 		// expected.millis is the timestamp of the expected record, and expected.writtenMillis is when the row was written.
 		// Each is 0 if it is unknown. Ignore a row without a timestamp. Also ignore a row from a table if no rule takes
 		// timestamps from a column, or if the row is marked as failed, because the relay has then normally not published it.
-		if d.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
+		if expected.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
 			return nil
 		}
-		w.oldestMillis = min(w.oldestMillis, d.millis)
+		w.oldestMillis = min(w.oldestMillis, expected.millis)
 
 		// row.Mutable has the indexes of the columns that the relay may have changed since the INSERT.
 		isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
@@ -160,11 +160,11 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 		// column shows. Use the row's creation time instead. If that column is absent or empty, or marking changes it too,
 		// flag the row, so that it is not reported as missing when the read may have begun too late. Only poll mode needs the
 		// flag, because binlog mode compares the INSERT, which has the original timestamp.
-		if i := row.Column(created); i < 0 || d.writtenMillis == 0 || slices.Contains(row.Mutable, i) {
-			d.timing |= factIf(markingChangedTime, polls)
+		if i := row.Column(created); i < 0 || expected.writtenMillis == 0 || slices.Contains(row.Mutable, i) {
+			expected.timing |= factIf(markingChangedTime, polls)
 		} else {
 			// The column may have rounded the time up, so begin a little earlier.
-			w.oldestMillis = min(w.oldestMillis, d.writtenMillis-roundingMillis)
+			w.oldestMillis = min(w.oldestMillis, expected.writtenMillis-roundingMillis)
 		}
 		return nil
 	}
@@ -190,15 +190,15 @@ func (w *Window) Add(row *outboxread.Row, how AddOptions) error {
 	// The run reads these two fields while it adds the row. It increments rowCount as soon as it has built the expected
 	// record, so rowCount shows at which step an error occurred.
 	w.rowInexact, w.insertHasNoRow = factIf(valueMayDiffer, how.MaybeUpdated), how.InsertOnly
-	described := w.run.store.rowCount
+	rowsBefore := w.run.store.rowCount
 	err := w.add(row)
-	if err == nil || w.run.store.rowCount > described {
+	if err == nil || w.run.store.rowCount > rowsBefore {
 		return err
 	}
 
 	// The row was not counted, so building its expected record has failed. If the row can be routed, the cause must be its
 	// schema. Only Route's error matters, so the commit time is given as 0.
-	if _, routing := w.run.Rows.Route(row, 0, new(router.Record)); routing != nil {
+	if _, routeErr := w.run.Rows.Route(row, 0, new(router.Record)); routeErr != nil {
 		return ErrColumnMismatch
 	}
 	return fmt.Errorf("%w: %w", ErrNoSchema, err)
@@ -206,7 +206,7 @@ func (w *Window) Add(row *outboxread.Row, how AddOptions) error {
 
 // inexactFactsOf returns the reasons why an expected record of the row that is being added cannot be compared exactly.
 // w may be nil.
-func (w *windowParams) inexactFactsOf(d *expectedRecord) inexactFacts {
+func (w *windowParams) inexactFactsOf(expected *expectedRecord) inexactFacts {
 	if w == nil {
 		return 0
 	}
@@ -214,11 +214,11 @@ func (w *windowParams) inexactFactsOf(d *expectedRecord) inexactFacts {
 	// A row that may have been updated is matched by its id and key, which a row of another table or source may share.
 	// This applies if the caller has set MaybeUpdated, ids are shared (SharedIDs), and the record's id is not unique. It
 	// does not apply if the expected record already allows for another value, as it does when marking changes the value.
-	mayShareID := w.rowInexact == valueMayDiffer && w.verifier.SharedIDs && !d.inexact.has(valueMayDiffer) &&
-		!d.ids.has(hasUniqueID)
+	mayShareID := w.rowInexact == valueMayDiffer && w.verifier.SharedIDs && !expected.inexact.has(valueMayDiffer) &&
+		!expected.ids.has(hasUniqueID)
 	// A record with neither an id nor a reliable position cannot be tied to one row. positionHash is 0 if the rule omits
 	// the position header.
-	isUnidentifiable := !d.ids.has(hasID) && (w.positionsAreAmbiguous || d.positionHash == 0)
+	isUnidentifiable := !expected.ids.has(hasID) && (w.positionsAreAmbiguous || expected.positionHash == 0)
 
 	return w.rowInexact | factIf(mayShareIDAndKey, mayShareID) |
 		factIf(hasNoIDOrPosition|headersMayDiffer, isUnidentifiable)

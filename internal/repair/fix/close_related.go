@@ -234,13 +234,13 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 	// published says for each id whether the id is repaired. Several rows may share an id, and all of them must then be
 	// repaired. repairedCount equals the number of compared rows exactly if every row is repaired.
 	published := map[string]bool{}
-	var all int
+	var repairedCount int
 	err = r.Each(ctx, func(f verify.Finding) error {
 		id := f.ListedID()
 		earlier, seen := published[id]
 		published[id] = (earlier || !seen) && isRepaired(&f)
 		if published[id] {
-			all++
+			repairedCount++
 		}
 		return nil
 	})
@@ -261,9 +261,9 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 	// findings may then match none of the list's ids. A comparison that finds fewer rows than it was given ids is
 	// incomplete, so deleted rows do not make allRepaired true.
 	t := r.Totals()
-	whole := len(t.IncompleteReasons) == 0 && int64(all) == t.Rows
+	allRepaired := len(t.IncompleteReasons) == 0 && int64(repairedCount) == t.Rows
 	ids = slices.Sorted(maps.Keys(n.IDs))
-	return slices.DeleteFunc(ids, func(id string) bool { return !whole && !published[id] }), nil
+	return slices.DeleteFunc(ids, func(id string) bool { return !allRepaired && !published[id] }), nil
 }
 
 // closeAuditLosses closes the possible losses that the audit has opened, if their rows are now in Kafka. If only some

@@ -86,27 +86,27 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 		return rowGone
 	}
 
-	f, match := &r.finding, r.match(e, latest)
+	finding, match := &r.finding, r.match(e, latest)
 	// Sending the row in the dead letter's turn is not always safe. In a compacted topic, the row could overwrite a newer
 	// value of its key, which only a full repair guards against. A parked key cannot have a newer value. A full repair is
 	// also needed if the row belongs elsewhere in the order, or may not be the dead letter's row. needsRepair applies only
 	// to an Unpublishable dead letter, so a complete one can get rowPublishable despite needsGuard.
-	needsGuard := f.TopicIsCompacted && !e.ParksKey
+	needsGuard := finding.TopicIsCompacted && !e.ParksKey
 	needsRepair := needsGuard || r.changedTopicOrKey(e) || match == sameIDOnly || r.findingCount > 1
 
 	switch {
 	case match == otherRow:
 		return rowIDReused
-	case f.Status == verify.Delivered && match == sameRow:
+	case finding.Status == verify.Delivered && match == sameRow:
 		return rowDelivered
-	case f.Status == verify.Delivered:
+	case finding.Status == verify.Delivered:
 		return rowMatchedByID
-	case f.Status == verify.Unknown && premature:
+	case finding.Status == verify.Unknown && premature:
 		return rowNotYetCheckable
 	// The row was not found in Kafka, but a repair would not publish it, for example because it is still a poison row.
-	case !f.Repairable:
+	case !finding.Repairable:
 		return rowUnpublishable
-	case f.Status == verify.Different && !chosenByID:
+	case finding.Status == verify.Different && !chosenByID:
 		return rowNeedsProblemID
 	// Only the row can resolve this dead letter, but the row cannot be sent in the dead letter's turn.
 	case needsRepair && e.Unpublishable != nil:

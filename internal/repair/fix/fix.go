@@ -187,12 +187,12 @@ func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
 func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem) (remains bool, _ error) {
 	var errs []error
 	for _, listed := range selected {
-		now, err := j.Relay.Status()
+		current, err := j.Relay.Status()
 		if err != nil || ctx.Err() != nil {
 			return remains, errors.Join(append(errs, err, context.Cause(ctx))...)
 		}
 
-		p, open := findCurrentProblem(now, listed)
+		p, open := findCurrentProblem(current, listed)
 		if !open && slices.ContainsFunc(unlisted, func(p problem.Problem) bool { return p.ID == listed.ID }) {
 			p, open = listed, true
 		}
@@ -204,7 +204,7 @@ func (j *Job) runEach(ctx context.Context, selected, unlisted []problem.Problem)
 				p.ID = listed.ID
 			}
 			// execute calls the resolver, and shows the result to the operator. It returns nil if the problem merely stays open.
-			pr := &problemRun{Job: j, status: now, problem: p}
+			pr := &problemRun{Job: j, status: current, problem: p}
 			errs = append(errs, pr.execute(ctx))
 			remains = remains || pr.needsMoreWork()
 		}

@@ -44,11 +44,11 @@ func (pr *problemRun) deleteLeftovers(
 
 	// One comparison covers a limited number of rows, so repeat it for as long as rows are being deleted.
 	for {
-		before := pr.result.Deleted
+		deletedBefore := pr.result.Deleted
 		left, err := pr.deleteLeftoverBatch(ctx, table, giveUp)
 		// MayHaveMore is set if the comparison has reached that limit. If nothing was deleted, the next comparison would only
 		// find the same rows.
-		if err != nil || !left.MayHaveMore || pr.result.Deleted == before {
+		if err != nil || !left.MayHaveMore || pr.result.Deleted == deletedBefore {
 			return left, err
 		}
 	}

@@ -199,9 +199,9 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 	// IncompleteReasons describes them, except for deleted rows that the binlog no longer has. deletedRowsRisk covers
 	// those. It is needed only for a possible loss (q.Loss) whose rows are not selected by id (q.IDs), because a selected
 	// id that is not found is already among the reasons.
-	t := r.Totals()
-	risk := open.risk().plus(uncheckedRowsRisk(t))
-	if t.Incomplete && q.IDs == nil && q.Loss != nil {
+	totals := r.Totals()
+	risk := open.risk().plus(uncheckedRowsRisk(totals))
+	if totals.Incomplete && q.IDs == nil && q.Loss != nil {
 		deleted, err := pr.deletedRowsRisk(ctx, r, *q.Loss)
 		if err != nil {
 			return lossRisk{}, err
@@ -211,7 +211,7 @@ func (pr *problemRun) verifyComparison(ctx context.Context, r Comparison, q veri
 
 	if !risk.isZero() {
 		// PrematureReason is set if some rows cannot be classified yet, for example because the relay has halted before them.
-		risk.whyTooEarly = cmp.Or(t.PrematureReason, risk.whyTooEarly)
+		risk.whyTooEarly = cmp.Or(totals.PrematureReason, risk.whyTooEarly)
 	}
 	return risk, nil
 }
@@ -248,11 +248,11 @@ func (o *unverifiedRows) risk() (risk lossRisk) {
 
 // uncheckedRowsRisk returns the risk from the rows that a comparison could not examine, such as rows that were
 // requested by id and were not found.
-func uncheckedRowsRisk(t *verify.Report) lossRisk {
-	if len(t.IncompleteReasons) == 0 {
+func uncheckedRowsRisk(totals *verify.Report) lossRisk {
+	if len(totals.IncompleteReasons) == 0 {
 		return lossRisk{}
 	}
-	return lossRisk{why: "some rows cannot be checked: " + strings.Join(t.IncompleteReasons, "; ")}
+	return lossRisk{why: "some rows cannot be checked: " + strings.Join(totals.IncompleteReasons, "; ")}
 }
 
 // maxShownTables is the number of tables that deletedRowsRisk describes individually.

@@ -254,34 +254,34 @@ func (c *poisonRun) findCorrectedRow(ctx context.Context, halt *relay.HaltStatus
 	// INSERT.
 	q.DetectsChangedRows, q.PreparesMarking, q.ListedStatuses = true, true, verify.Statuses()
 	q.Halted.GTID = halt.GTID
-	r, err := c.compare(ctx, q)
+	comparison, err := c.compare(ctx, q)
 	if err != nil {
 		return nil, false, err
 	}
 
-	found, err := summarize(ctx, r)
+	found, err := summarize(ctx, comparison)
 	// The row is corrected if a repair has already published it, or would publish it now. The id must also match exactly
 	// one row: otherwise the row is deleted, or fix cannot tell which row caused the halt.
 	sent = len(found.repairedIDs) == 1
 	corrected := sent || found.totals.Repairable > 0
 	if err != nil || found.totals.Rows != 1 || !corrected {
-		r.Close()
+		comparison.Close()
 		return nil, false, err
 	}
-	return r, sent, nil
+	return comparison, sent, nil
 }
 
 // publishCorrectedRow publishes the corrected version of a halt's row from its table, and makes the relay skip the
 // INSERT. It reports whether the relay has moved past the row, which means nothing if there is an error. It returns
 // false and no error if the row is not corrected, or if that cannot be checked.
 func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltStatus) (bool, error) {
-	r, sent, err := c.findCorrectedRow(ctx, halt)
+	comparison, sent, err := c.findCorrectedRow(ctx, halt)
 	c.compareErr = err
-	if r == nil {
+	if comparison == nil {
 		// A failed comparison is not fatal, because the caller can still retry the halt, which needs fewer privileges.
 		return false, ctx.Err()
 	}
-	defer r.Close()
+	defer comparison.Close()
 
 	// The corrected row must not reach Kafka ahead of earlier rows that are still in flight. As in awaitEarlierRows, this
 	// is checked only if a rule, and not Kafka, has rejected the row. Here the held rows of a stalled topic count too.
@@ -321,7 +321,7 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 	}
 
 	if !sent {
-		n, rejected, err := c.publishRows(ctx, r)
+		n, rejected, err := c.publishRows(ctx, comparison)
 		c.result.Published += n
 		switch {
 		case err != nil:
@@ -337,7 +337,7 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 
 	// HaltedSince is the commit time of the halt's row. It is zero if unknown, and later comparisons then have no time
 	// limit.
-	c.trackEarliestCommit(r.Totals().HaltedSince)
+	c.trackEarliestCommit(comparison.Totals().HaltedSince)
 	c.correctedIDs[halt.Table] = append(c.correctedIDs[halt.Table], loss.ID(halt.ID))
 	return true, c.skipHalt(ctx)
 }

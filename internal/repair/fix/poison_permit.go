@@ -172,13 +172,13 @@ func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(poisonrows.Corrected), false)
 
 	for i := at; i < len(rows); i++ {
-		switch f, compared := found[rows[i].Insert]; {
-		case f.NoTopic:
-			return missingTopicError(&rows[i], &f, c.currentHalt().Steps)
+		switch finding, compared := found[rows[i].Insert]; {
+		case finding.NoTopic:
+			return missingTopicError(&rows[i], &finding, c.currentHalt().Steps)
 		// isRepaired accepts a record from fix, replay, verify --repair or a permit. It rejects a record that the relay
 		// published normally, which may belong to a newer row with the same id. ResumesPermit means that an earlier permit
 		// covered transactions after the checkpoint, so the record may be from that permit.
-		case compared && isRepaired(&f) && !c.count.ResumesPermit:
+		case compared && isRepaired(&finding) && !c.count.ResumesPermit:
 			rows[i].State = poisonrows.AlreadyPublished
 		}
 	}
@@ -224,8 +224,8 @@ func (c *poisonRun) verifyPermit(ctx context.Context, from *relay.HaltStatus, ro
 	var published poisonrows.Rows
 	processed := c.countProcessed(rows)
 	for i, r := range rows {
-		f, compared := found[r.Insert]
-		delivered := i < processed || compared && f.Status == verify.Delivered
+		finding, compared := found[r.Insert]
+		delivered := i < processed || compared && finding.Status == verify.Delivered
 		if r.State == poisonrows.Corrected && delivered && !c.published[r.Insert] {
 			c.published[r.Insert] = true
 			published = append(published, r)

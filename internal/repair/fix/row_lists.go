@@ -207,14 +207,14 @@ func (pr *problemRun) publishListedRows(
 		return found.lossRisk, nil
 	}
 	// Case 4.
-	return pr.verifyUpdatedRows(ctx, list, found.relayed)
+	return pr.checkReusedIDs(ctx, list, found.relayed)
 }
 
 // checkReusedIDs returns the risk that ids of a list were reused. It publishes nothing. relayed has the listed rows
 // whose current values the relay has published by itself, which is also what a newer row with the same id would look
 // like. The function searches the binlog for a second INSERT with a listed id. In poll mode, or if the binlog does not
 // reach back to the start of the list, the operator has to be asked.
-func (pr *problemRun) verifyUpdatedRows(
+func (pr *problemRun) checkReusedIDs(
 	ctx context.Context, list *rowlist.TableRows, relayed []verify.Finding,
 ) (lossRisk, error) {
 	if pr.Config.Source.Polls() {
@@ -290,7 +290,7 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 	var risk lossRisk
 	found, err := pr.compareAndSummarize(ctx, requestByIDs(list.Rows()))
 	if err == nil && len(found.relayed) > 0 {
-		risk, err = pr.verifyUpdatedRows(ctx, list, found.relayed)
+		risk, err = pr.checkReusedIDs(ctx, list, found.relayed)
 	}
 	if err != nil {
 		return err

@@ -225,18 +225,18 @@ func (j *Job) searchUnlisted(
 		unchecked: uncheckedRowsRisk(r.Totals()), hasEveryID: !idRange.IsZero() && r.Totals().Rows == idRange.Count(),
 	}
 	rangeEnds := []string{strconv.FormatUint(list.Trail.Lowest, 10), strconv.FormatUint(list.Trail.Highest, 10)}
-	err = r.Each(ctx, func(f verify.Finding) error {
+	err = r.Each(ctx, func(finding verify.Finding) error {
 		// The ids at both ends of the range are known to have been skipped. If the relay has published one of them, newer
 		// rows have reused the range, and a complete range proves nothing.
-		if slices.Contains(rangeEnds, f.ID) && f.PublishedByRelay {
+		if slices.Contains(rangeEnds, finding.ID) && finding.PublishedByRelay {
 			s.hasEveryID = false
 		}
 
 		// In a search of the whole table, a row that is in flight is simply a new row, unless the checkpoint lags.
 		// deliveryStateOf says whether a row's status needs work. It is asked as for skipped rows, whatever the kind of list.
-		isNew := f.Status == verify.InFlight && idRange.IsZero() && !checkpointLags
-		if !isNew && list.MayBeUnlisted(f.ListedID()) {
-			s.add(&f, j.deliveryStateOf(problem.RowsSkipped, f.Status))
+		isNew := finding.Status == verify.InFlight && idRange.IsZero() && !checkpointLags
+		if !isNew && list.MayBeUnlisted(finding.ListedID()) {
+			s.add(&finding, j.deliveryStateOf(problem.RowsSkipped, finding.Status))
 		}
 		return nil
 	})
@@ -247,23 +247,23 @@ func (j *Job) searchUnlisted(
 // it in the normal way, because such a row may be a newer one that has reused the id. add ignores a row that needs no
 // work here (allowsClosing), because its delivery is complete or is tracked elsewhere. Once missing is full, further
 // missing rows count as ambiguous, so that they keep the problem open.
-func (s *unlistedCandidates) add(f *verify.Finding, state deliveryState) {
+func (s *unlistedCandidates) add(finding *verify.Finding, state deliveryState) {
 	keep := func(ids *[]string) {
 		if len(*ids) < maxUnlisted {
-			*ids, s.key = append(*ids, f.ListedID()), f.Key
+			*ids, s.key = append(*ids, finding.ListedID()), finding.Key
 		}
 	}
 
-	isMissing := f.Status == verify.Missing || f.Status == verify.Skipped
+	isMissing := finding.Status == verify.Missing || finding.Status == verify.Skipped
 	switch {
-	case isRepaired(f):
+	case isRepaired(finding):
 		keep(&s.repaired)
 	case state.allowsClosing():
 	case isMissing && len(s.missing) < maxUnlisted:
 		keep(&s.missing)
 	default:
 		keep(&s.ambiguous)
-		s.unverified.add(f)
+		s.unverified.add(finding)
 	}
 }
 

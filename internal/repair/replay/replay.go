@@ -212,13 +212,13 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	p, err := republish.StartPublisher(ctx, r.Kafka)
+	publisher, err := republish.StartPublisher(ctx, r.Kafka)
 	if err != nil {
 		return Result{}, err
 	}
 	// Keep publishing after Kafka has rejected a record, and list that record's row as unsent.
-	p.SkipsRejected = true
-	p.OnSkip = func(poison *relay.Poison, rec *router.Record) {
+	publisher.SkipsRejected = true
+	publisher.OnSkip = func(poison *relay.Poison, rec *router.Record) {
 		s.unsent.add(rec.Table, rowName(rec.Trace), poison.Reason, poison)
 	}
 
@@ -230,23 +230,23 @@ func (r *Replayer) Run(ctx context.Context, q Request) (Result, error) {
 		}
 		if !limit.Allow() {
 			// Send the enqueued records now, so that they do not wait in a batch during the pause.
-			p.Flush()
+			publisher.Flush()
 			if err := limit.Wait(ctx); err != nil {
 				return err
 			}
 		}
 
 		// Trace carries the row's name to OnSkip, in case Kafka rejects the record.
-		rec.Trace = []byte(s.nameOf(row))
-		return p.Publish(rec)
+		rec.Trace = []byte(s.listedName(row))
+		return publisher.Publish(rec)
 	})
 
 	// Drain waits for Kafka's acknowledgements. It runs after an error too, so that Published counts what was sent.
-	err = cmp.Or(err, p.Drain())
-	p.Close()
+	err = cmp.Or(err, publisher.Drain())
+	publisher.Close()
 
-	s.result.Published, s.result.Unsent = p.Acked(), s.unsent.groups
-	if rejected := p.Rejected(); err == nil && rejected != nil {
+	s.result.Published, s.result.Unsent = publisher.Acked(), s.unsent.groups
+	if rejected := publisher.Rejected(); err == nil && rejected != nil {
 		err = fmt.Errorf("%w: %w", ErrRejected, rejected)
 	}
 	return s.result, err

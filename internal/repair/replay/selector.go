@@ -96,7 +96,7 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 		// A failed row whose topic is unknown may belong to OnlyTopic, so it is reported by a later case.
 		return false, nil
 	case isPoison:
-		s.unsent.add(rec.Table, s.nameOf(row), string(poison.Reason), err)
+		s.unsent.add(rec.Table, s.listedName(row), string(poison.Reason), err)
 		result.Poison++
 		if result.Poison <= maxPoisonListed {
 			result.warn("left out: " + err.Error())
@@ -111,7 +111,7 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 		result.warn("rows that the relay has not marked are left out, since they may be delayed or withdrawn")
 		return false, nil
 	case isUnroutable:
-		s.unsent.add(rec.Table, s.nameOf(row), unroutable.reason, err)
+		s.unsent.add(rec.Table, s.listedName(row), unroutable.reason, err)
 		result.Unroutable++
 		return false, nil
 	// The row comes from a table that is read in key order. Unlike in the other cases, the row is still published.
@@ -135,10 +135,10 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 	return true, nil
 }
 
-// listedName returns the name under which a row is listed if it cannot be published. That is nameOf(row), which has the
-// row's id or else its binlog position. A prefix is added if the row is known to be deleted, because no command can
+// listedName returns the name under which a row is listed if it cannot be published. That is listedName(row), which has
+// the row's id or else its binlog position. A prefix is added if the row is known to be deleted, because no command can
 // then publish it from its table.
-func (s *selector) nameOf(row *outboxread.Row) rowName {
+func (s *selector) listedName(row *outboxread.Row) rowName {
 	if s.corrected.hasState(row, poisonrows.Gone) {
 		return deletedPrefix + nameOf(row)
 	}

@@ -73,15 +73,15 @@ type rowChange struct {
 // during the call, and Add may overwrite cells of after. txHasInserted is true if this transaction has already inserted
 // rows into the table. Add returns true if the saved changes have grown so large that the reader should call Compare.
 func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, txHasInserted bool) (full bool) {
-	t := w.detector.layoutOf(source)
+	layout := w.detector.layoutOf(source)
 	// Nothing is reported if the table's columns do not fit the rules, or if all of its rules have "on_update: ignore".
-	if t == nil || t.ignoresUpdates {
+	if layout == nil || layout.ignoresUpdates {
 		return false
 	}
 
 	// A new key usually means a new row. For example, MySQL can log a REPLACE as an UPDATE of the replaced row.
-	if t.changesKey(before, after) && !w.keepsIDAndRecord(t, before, after) {
-		w.addEntry(w.newEntry(t, rowlist.NewKey, fillUnchanged(after, before)))
+	if layout.changesKey(before, after) && !w.keepsIDAndRecord(layout, before, after) {
+		w.addEntry(w.newEntry(layout, rowlist.NewKey, fillUnchanged(after, before)))
 		return false
 	}
 
@@ -89,10 +89,10 @@ func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, 
 	// inserted nothing into the table, that assumption is certainly true. The update may set a marked row back to pending,
 	// or change the record of a recent row. If it does neither, the entry stays nil.
 	var entryIfOlder *rowlist.Entry
-	if t.returnsToPending(before, after) {
-		entryIfOlder = w.newEntry(t, rowlist.PendingAgain, fillUnchanged(after, before))
+	if layout.returnsToPending(before, after) {
+		entryIfOlder = w.newEntry(layout, rowlist.PendingAgain, fillUnchanged(after, before))
 	} else {
-		entryIfOlder = w.filledLaterEntry(t, before, after)
+		entryIfOlder = w.filledLaterEntry(layout, before, after)
 	}
 	if !txHasInserted {
 		w.addEntry(entryIfOlder)
@@ -101,7 +101,7 @@ func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, 
 
 	// Otherwise save the change for Compare. If the row is updated several times, the first entry is kept, except that
 	// PendingAgain replaces FilledLater, which is only a guess.
-	c := w.changeOf(t, before)
+	c := w.changeOf(layout, before)
 	if entryIfOlder != nil && (c.entryIfOlder == nil || entryIfOlder.Reason == rowlist.PendingAgain) {
 		c.entryIfOlder = entryIfOlder
 	}
@@ -118,16 +118,16 @@ func (w *transactionWatch) Add(source *event.Table, before, after []event.Cell, 
 // keepsIDAndRecord reports whether an update leaves both the column id and the row's record unchanged. If so, a change
 // of the primary key is not a new event. For example, a table that is partitioned by status has the primary key (id,
 // status), so marking a row changes its key.
-func (w *transactionWatch) keepsIDAndRecord(t *tableLayout, before, after []event.Cell) bool {
-	return t.idColumn >= 0 && !mayChange(before[t.idColumn], after[t.idColumn]) &&
-		w.detector.sameRecord(t, before, fillUnchanged(after, before))
+func (w *transactionWatch) keepsIDAndRecord(layout *tableLayout, before, after []event.Cell) bool {
+	return layout.idColumn >= 0 && !mayChange(before[layout.idColumn], after[layout.idColumn]) &&
+		w.detector.sameRecord(layout, before, fillUnchanged(after, before))
 }
 
 // changeOf returns the saved change of the row with these cells, and adds an empty change if the row has none yet. Add
 // passes the before image. So if a harmless update has changed the key, further updates of the row get a separate
 // change, which does not match the row's INSERT.
-func (w *transactionWatch) changeOf(t *tableLayout, cells []event.Cell) *rowChange {
-	w.identityBuffer = t.appendIdentity(w.identityBuffer[:0], cells)
+func (w *transactionWatch) changeOf(layout *tableLayout, cells []event.Cell) *rowChange {
+	w.identityBuffer = layout.appendIdentity(w.identityBuffer[:0], cells)
 	// Cells are matched by their index, so a change that was saved for another number of columns cannot be used. It stays
 	// in w.changes, and counts as the change of an older row.
 	if c := w.changesByIdentity[string(w.identityBuffer)]; c != nil && len(c.cells) == len(cells) {
@@ -181,12 +181,12 @@ func (w *transactionWatch) Compare(inserted iter.Seq[*binlog.Row]) {
 // early. If the transaction has updated the row so that its record differs from the inserted one, compareRow reports
 // the row as a placeholder.
 func (w *transactionWatch) compareRow(row *binlog.Row) {
-	t := w.detector.layoutOf(row.Table)
-	if t == nil {
+	layout := w.detector.layoutOf(row.Table)
+	if layout == nil {
 		return
 	}
 
-	w.identityBuffer = t.appendIdentity(w.identityBuffer[:0], row.Cells)
+	w.identityBuffer = layout.appendIdentity(w.identityBuffer[:0], row.Cells)
 	w.confirmDeletionOf(w.identityBuffer)
 
 	c := w.changesByIdentity[string(w.identityBuffer)]
@@ -199,20 +199,20 @@ func (w *transactionWatch) compareRow(row *binlog.Row) {
 	// The saved cells serve as an after image, so this applies all updates to the inserted row.
 	final := fillUnchanged(c.cells, row.Cells)
 	*c = rowChange{} // the row is new, so its entryIfOlder does not apply
-	if !w.detector.sameRecord(t, row.Cells, final) {
-		w.addEntry(w.newEntry(t, rowlist.Placeholder, final))
+	if !w.detector.sameRecord(layout, row.Cells, final) {
+		w.addEntry(w.newEntry(layout, rowlist.Placeholder, final))
 	}
 }
 
 // newEntry returns the entry that reports a row. It returns nil if the rules ignore the row or its updates.
-func (w *transactionWatch) newEntry(t *tableLayout, reason rowlist.Reason, cells []event.Cell) *rowlist.Entry {
-	if !w.detector.reportsUpdatesOf(t, cells) {
+func (w *transactionWatch) newEntry(layout *tableLayout, reason rowlist.Reason, cells []event.Cell) *rowlist.Entry {
+	if !w.detector.reportsUpdatesOf(layout, cells) {
 		return nil
 	}
 
 	// If the cells do not identify the row, the entry has no id and only counts the row.
-	row, _ := rowid.Of(t.name, t.Columns, cells)
-	return &rowlist.Entry{Table: t.name, Reason: reason, Key: row.Key, ID: row.IDs.String(), Rows: 1}
+	row, _ := rowid.Of(layout.name, layout.Columns, cells)
+	return &rowlist.Entry{Table: layout.name, Reason: reason, Key: row.Key, ID: row.IDs.String(), Rows: 1}
 }
 
 // addEntry keeps an entry for the commit, and does nothing if entry is nil.

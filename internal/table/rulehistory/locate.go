@@ -165,7 +165,7 @@ func (b *Boundary) sideAt(millis int64) boundarySide {
 // For example, a poller started when the table had the ids 1 to 100, of which 90 to 100 were pending. Row 101 is after
 // the start, and row 50 is before it unless its time is later than the start. Row 95 is after the start if the row is
 // still unmarked, or was marked after the start.
-func (s *Start) locate(table string, row *Row) (_ boundarySide, certain bool) {
+func (s *Start) sideInTable(table string, row *Row) (_ boundarySide, certain bool) {
 	if s.At == 0 { // History.Since clears the time of a start that is older than all rows of interest
 		return after, false
 	}
@@ -306,7 +306,7 @@ func (t *TableHistory) coverageOf(row *Row, watched bool) (_ Coverage, certain b
 	}
 
 	if move := t.history.Move; move != nil {
-		rowSide, certain := move.locate(t.name, row)
+		rowSide, certain := move.sideInTable(t.name, row)
 		// For a planned move, "checkpoint move" finishes the audit of the earlier rows in the old cluster. So if a row has a
 		// time, and that time is not after the move, the row counts as before the move.
 		checkedAtMove := rowSide == eitherSide && move.Planned && row.WrittenMillis != 0
@@ -334,7 +334,7 @@ func (t *TableHistory) coverageOf(row *Row, watched bool) (_ Coverage, certain b
 // no rules for the row.
 func (t *TableHistory) coverageByStarts(row *Row, watched bool) (_ Coverage, certain bool) {
 	for _, s := range t.starts {
-		rowSide, certain := s.locate(t.name, row)
+		rowSide, certain := s.sideInTable(t.name, row)
 		switch {
 		case rowSide == after && !watched:
 			// The rules of this start had been removed by the time of the row, so try the next start.

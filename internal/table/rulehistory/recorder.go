@@ -181,16 +181,16 @@ func (h *History) dropOldPeriods(audited time.Time) {
 
 	// Keep the starts after the dropped periods, and the very first start. Also keep the first start of each table that
 	// has rules in a remaining period (LastRules), because that start shows which rows the relay never had to publish.
-	var begun []string // the tables of the starts that are kept so far
+	var keptTables []string // the tables of the starts that are kept so far
 	isFirst := func(table string) bool {
 		name, _ := router.ParseTableName(table) // the name comes from a rule, so it is valid
-		return !slices.Contains(begun, table) && len(h.LastRules(name)) > 0
+		return !slices.Contains(keptTables, table) && len(h.LastRules(name)) > 0
 	}
 	var kept []Start
 	for _, s := range h.Starts {
 		if s.At > h.ForgottenUntil.At || len(kept) == 0 || slices.ContainsFunc(s.Tables, isFirst) {
 			kept = append(kept, s)
-			begun = append(begun, s.Tables...)
+			keptTables = append(keptTables, s.Tables...)
 		}
 	}
 	h.Starts = kept
