@@ -25,7 +25,8 @@ import (
 // INSERT. So a pass of the audit reads only a sample of each table's new rows in full, and only the keys of the others.
 //
 // A pass uses this file in three steps. For example, a table has the new ids 1 to 5000:
-//  1. readSampled reads rows 1 to 100 in full, and lists the keys 101 to 5000.
+//  1. readSampled reads rows 1 to 100 in full, and lists the keys 101 to 5000. The pass then waits until the relay has
+//     published the rows (awaitRelay), so that it does not look for their records too early.
 //  2. While the pass reads the binlog, matchInsert records the key of each INSERT.
 //  3. completeSample pairs the keys with the INSERTs. If key 4000 has no INSERT, it reads that row in full.
 //
@@ -33,8 +34,8 @@ import (
 // p.sample is nil reads every row in full (see newSample).
 //
 // A tableWalk w reads the new rows of one table in the order of w.column, from the cursor w.from up to the value
-// w.last. w.from.After is the greatest value that the column had at the last pass. w.from is nil if there is nothing to
-// read. There are two kinds of walk:
+// w.last. w.from.After is the greatest value that the column had at the last pass. w.from is nil if the table has no
+// usable cursor, and the walk then yields no rows. There are two kinds of walk:
 //   - A walk by id (w.isAutoIncrement) follows an AUTO_INCREMENT column. It first reads the id gaps of earlier passes
 //     again, because a row may have been committed there since. It collects the ids that have no row in w.idGaps.
 //   - A walk by time follows the creation time. Several rows can have the same time, so its keys need more columns.
@@ -86,12 +87,13 @@ type keyScan struct {
 }
 
 // newSample returns an empty sample, or nil if the pass must read all rows in full. Sampling requires that the pass
-// reads and compares the INSERT of every row, and has the full list of rows that the relay deliberately skipped.
+// reads and compares the INSERT of every row. It also requires the full list of rows that the relay deliberately
+// skipped. Without that list, the only sign of a skip may be the failed status in the table's row.
 func (p *pass) newSample(tempDir string) *sample {
 	var skipsIncomplete bool
 	p.withLock(func() { skipsIncomplete = !p.skips.overflowedAt.IsZero() })
-	// Without a previous position, the pass reads no INSERTs. CatchUp is set after a table was renamed, when the INSERTs
-	// of its rows may be before that position.
+	// Without a previous position, the pass reads no INSERTs. CatchUp has old transactions that the relay reads again to
+	// publish the rows of a renamed table. Their INSERTs may be before that position, where this pass does not read.
 	if !p.comparesInserts() || p.previous.Position == nil || p.previous.CatchUp != nil || skipsIncomplete {
 		return nil
 	}
@@ -116,7 +118,8 @@ func (s *sample) keyOnlyCount() int64 {
 func compareValues(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
 // readSampled adds the first new rows of a table to the comparison, and lists the keys of the remaining rows. If the
-// pass does not sample, or the walk ends within the sample, it adds all rows and lists no keys.
+// pass does not sample, or the walk ends within the sample, it adds all rows and lists no keys. A walk without a cursor
+// takes the same path as an unsampled one, and adds nothing.
 func (p *pass) readSampled(ctx context.Context, w *tableWalk, how outboxread.Scan) error {
 	s := p.sample
 	if s == nil || w.from == nil {
@@ -188,14 +191,16 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 		quoted[i] = sqlname.Quote(name)
 	}
 
-	// An idGapFinder starts with the id ranges in remaining, and moves the ids for which it sees no row to found. The
-	// sample stopped early, so found also has all ids after the sample. Start again from those ranges, and let recordID
-	// remove each listed id.
+	// An idGapFinder starts with the ids to read in remaining. The ids that turn out to have no row are the id gaps, which
+	// it collects in found. When the sample stopped early, all unread ids were taken for id gaps too, so examine those
+	// ranges again. For ids 1 to 5000 and a sample that has read up to 101 without seeing 7, they are 7 and 102 to 5000.
+	// recordID removes each id that this scan lists, and finish leaves the real id gaps in found.
 	w.idGaps = idGapFinder{remaining: w.idGaps.found}
 	defer w.idGaps.finish()
 
 	cells := make([][]byte, len(k.columns))
-	// Each splits the range into parts, and passes the FROM and WHERE clauses of each part. nil adds no conditions.
+	// Walk.Each splits the range into parts, and calls the function with the FROM and WHERE clauses of each part. The
+	// argument nil means that there are no further conditions.
 	return (&rowscan.Walk{Plan: plan, Bounds: k.remainingRange()}).Each(ctx, p.conn, nil, func(from string) error {
 		statement := "SELECT " + strings.Join(quoted, ", ") + from + " ORDER BY 1"
 		result, err := p.conn.Select(ctx, statementTimeout, statementTimeout, statement)
@@ -278,8 +283,7 @@ func (s *sample) useLayout(row *outboxread.Row, scanIndex int) {
 }
 
 // completeSample runs after readBinlog, and reads in full the rows whose keys have no INSERT. Such a row may have been
-// committed after the pass last waited for the relay. So if there are any, completeSample waits for the relay again,
-// and lets the comparison accept the records of the transactions that have committed meanwhile.
+// committed after the wait for the relay in step 1, so if there are any, completeSample waits again.
 func (p *pass) completeSample(ctx context.Context) error {
 	if found, err := p.readUnmatched(ctx); !found || err != nil {
 		return err
@@ -288,10 +292,14 @@ func (p *pass) completeSample(ctx context.Context) error {
 	if err := p.awaitRelay(ctx); err != nil {
 		return err
 	}
-	// A record without an id may belong to an equal row of another pass, so the comparison accepts it only if its
-	// transaction is in window.Transactions. Two sources of that set may have grown. awaitRelay may have read p.executed,
-	// the server's GTID set, again. And the added rows may have extended earlierTransactions, the transactions whose
-	// INSERTs an earlier pass read but whose table rows this pass reads.
+	// If a record does not carry its row's id, two rows with the same content have identical records. So that the record
+	// of another pass's row does not count, the comparison accepts such a record only if its GTID is in
+	// window.Transactions. If that set is nil, it accepts none. readBinlog has built the set from two parts, and both are
+	// added again because they may have grown since:
+	//   - The transactions since the previous pass, up to p.executed. That is the server's GTID set, which awaitRelay may
+	//     have read again.
+	//   - p.earlierTransactions, whose INSERTs an earlier pass has read, but whose table rows this pass reads. Adding a
+	//     row in readUnmatched may have added its transaction.
 	if transactions := p.window.Transactions; transactions != nil {
 		transactions.AddSet(gtid.Minus(p.executed, p.previous.Position))
 		transactions.AddSet(&p.earlierTransactions)
@@ -310,8 +318,8 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 	// Match counts the keys that have an INSERT, and calls the function for the others, with the data that
 	// scanRemainingKeys stored.
 	s.keyOnlyRows, err = s.keys.Match(ctx, func(_ prefilter.Digest, data []byte) error {
-		// An item without data is an INSERT. It is returned if its key was listed twice, because a statement timed out and
-		// was repeated.
+		// matchInsert stores INSERTs without data, and they identify no row to read. Match passes one here only if its key
+		// was listed twice, because a statement timed out and was repeated. The listed key is then passed here too.
 		if len(data) == 0 {
 			return nil
 		}

@@ -24,9 +24,11 @@ import (
 // p.position is the pass's end in the binlog, and is nil in poll mode. p.previous is the progress that the previous
 // pass stored:
 //   - Through is the time up to which rows have been audited.
-//   - Position is the start of this pass in the binlog, and is nil in poll mode.
+//   - Position is the GTID set at which this pass starts in the binlog. It is nil in poll mode, whereas an empty set
+//     means that the server had not executed any transaction yet.
 //   - Cursors has the cursor of each table that is read directly.
-//   - UncoveredTables lists the polled tables that the audit could not read in order, and so did not cover at all.
+//   - UncoveredTables lists the tables that were not "covered", that is, not audited at all. That happens only in poll
+//     mode, for example if a table has no column by which it can be read in order.
 //   - ModeSwitched is set if switch-mode has changed between binlog mode and poll mode since that pass.
 //
 // Two functions also set p.binlogIncomplete, which tells the comparison that it may have missed INSERTs and UPDATEs.
@@ -60,7 +62,7 @@ func (u *uncheckedRows) merge(other uncheckedRows) {
 	u.blockingReason, u.oldest = cmp.Or(u.blockingReason, other.blockingReason), earliest(u.oldest, other.oldest)
 }
 
-// possibleLoss returns the possible loss that blocks the cleanup. The pass covered the commits between from and to.
+// possibleLoss returns the possible loss that blocks the cleanup. The pass audited the commits between from and to.
 func (u *uncheckedRows) possibleLoss(from, to time.Time) loss.Loss {
 	return loss.Loss{
 		Reason: loss.Unaudited, From: earliest(from, u.oldest), To: to,
@@ -89,9 +91,11 @@ func (p *pass) recordUnreadBinlog(why string) {
 }
 
 // recordReplacedBinlog handles a reset of the binlog, or a move to another server, since the last pass. The server may
-// then reuse GTIDs and ids that were already audited, so this pass can overlook the first new rows. The relay's
-// possible loss for the event normally covers those rows. If an operator has already dismissed that loss, they are
-// counted here.
+// then reuse GTIDs and ids that were already audited, so this pass can overlook the first new rows.
+//
+// The relay opens its own possible loss for such an event. The pass must count the rows as unchecked even while that
+// loss is open, because otherwise it would report its period as fully audited, and would match records to rows by GTIDs
+// that may have been reused (see readBinlog).
 func (p *pass) recordReplacedBinlog() {
 	// lastBinlogReplacement returns the time of the last such event, or zero. It remembers that time even after the
 	// possible loss has been dismissed.
@@ -101,12 +105,12 @@ func (p *pass) recordReplacedBinlog() {
 
 	losses := p.openLosses(loss.BinlogReset, loss.OtherServer)
 	switch i := slices.IndexFunc(losses, func(l loss.Loss) bool { return l.To.After(p.previous.Through) }); {
-	// No open loss reaches into the period of this pass, so an operator has dismissed the loss.
+	// No open loss reaches into the period of this pass, so an operator has dismissed it. Block the cleanup again.
 	case i < 0:
 		p.binlogIncomplete = true
 		p.unchecked.add(1, "the first rows after the server was reset or replaced", true)
-	// A binlog reader normally detects the change, because the server rejects the old position. But every server accepts
-	// an empty position.
+	// The loss is open. Normally nothing is needed here: the server rejects the old position, and readBinlog then calls
+	// recordUnreadBinlog. But every server accepts an empty GTID set, so in that case the call is made here.
 	case p.previous.Position.IsEmpty():
 		p.recordUnreadBinlog(losses[i].Detail)
 	}
@@ -114,6 +118,9 @@ func (p *pass) recordReplacedBinlog() {
 
 // recordLateStart handles a first start of the audit that kept failing for longer than audit.delay. The audit begins at
 // the ends that the tables have when it finally starts, so the rows inserted during the failures are never checked.
+//
+// It can simply assign p.unchecked.oldest, which is still zero: commitProgress calls it before recordUnreadTables and
+// merge, the only other code that sets the field.
 func (p *pass) recordLateStart() {
 	if since := p.previous.FirstStartFailedAt; !since.IsZero() && p.began.Sub(since) > p.opts.Delay {
 		p.unchecked.add(1, "the rows that were inserted before the audit could first run", true)
@@ -121,24 +128,26 @@ func (p *pass) recordLateStart() {
 	}
 }
 
-// recordUnreadTables counts the rows of the tables that this pass could not read from a cursor. Such a table's next
-// cursor is at its current end, so the rows before that end are never read from the table. It is called at the end of
-// the pass, before the progress advances. The first case that fits a table decides:
-//  1. The table was read from its cursor, or has action: delete. Nothing is counted.
-//  2. The table was not covered. Its rows count only if it is covered from this pass on and has a retention.
-//  3. The mode was switched. The rows count even if case 4 fits too.
-//  4. The table is absent or cannot be read at present. Nothing is counted, because a later pass can resume.
-//  5. The table is polled, and its cursor no longer fits. The rows count.
+// recordUnreadTables counts the rows that the audit moves past without reading them. A readable table without a usable
+// cursor gets a new cursor at its current end, so no pass will read the rows before that end from the table.
+// commitProgress calls the method before the progress advances. The first case that applies to a table decides:
+//  1. The table was read from its cursor, or has action: delete. Nothing is counted. With action: delete, poll mode
+//     leaves no rows to audit, and binlog mode checks the INSERTs or has called recordUnreadBinlog.
+//  2. The table was not covered at the last pass. Its rows count only if it is covered now and has a retention.
+//  3. The mode was switched. The rows count even if the table is absent or unreadable, because ModeSwitched is cleared
+//     after this pass, and a later pass would not allow for rows that were published in the other mode.
+//  4. The table is absent or unreadable. Nothing is counted, because it gets no new cursor in this pass.
+//  5. The table is polled, and its cursor is unusable, for example because it is for another column. The rows count.
 //
-// If no case fits, nothing is counted. In binlog mode, for example, the pass has found the rows in the binlog.
+// Otherwise nothing is counted. In binlog mode, for example, the pass has checked the rows through their INSERTs.
 func (p *pass) recordUnreadTables() {
 	read := p.tablesReadFromCursor()
 	for i, t := range p.reader.Tables {
 		switch name := t.Name.String(); {
-		case read[t.Name], t.Policy.Action == outbox.Delete: // nothing was left out, or the relay deletes the rows anyway
+		case read[t.Name], t.Policy.Action == outbox.Delete:
 		case slices.Contains(p.previous.UncoveredTables, name):
-			// A polled table has just become covered. Retention has kept all its rows until now, and would start to delete them.
-			// They can be of any age, so the possible loss starts at the Unix epoch.
+			// The cleanup deletes nothing from a polled table that has no cursor (see ReleasedThrough). The new cursor would let
+			// retention delete the unchecked rows. They can be of any age, so the possible loss starts at the Unix epoch.
 			if p.coverage[i].Covered && t.Policy.Retention > 0 {
 				p.unchecked.add(1, "the rows of table "+name+" from before it was covered", true)
 				p.unchecked.oldest = time.Unix(0, 0)
@@ -146,8 +155,7 @@ func (p *pass) recordUnreadTables() {
 		// The pass reads no binlog from before the switch, so only the table could have shown those rows.
 		case p.previous.ModeSwitched:
 			p.unchecked.add(1, "the last rows of table "+name+" before switch-mode", true)
-		case p.walkKeys[t.Name].tableIsAbsent, p.excludedTables[t.Name]: // a later pass can resume from a kept cursor
-		// A polled table has a cursor that this pass could not use. In binlog mode, the INSERTs would cover its rows.
+		case p.walkKeys[t.Name].tableIsAbsent, p.excludedTables[t.Name]:
 		case p.position == nil && p.previous.Cursors[name] != nil:
 			p.unchecked.add(1, "table "+name+", which can no longer be read along the same column", true)
 		}

@@ -20,8 +20,8 @@ import (
 //
 // The depth is depthRecent at first. If a row is still absent, the comparison is repeated at depthAll. Where those
 // depths begin depends on the kind of request:
-//   - A halt request (haltLowerBound() > 0) comes from fix, for the rows at which the relay has halted. depthRecent
-//     begins clockSkewMargin before that bound.
+//   - A halt request (haltLowerBound() > 0) comes from fix, for rows at which the relay has halted or stalled.
+//     depthRecent begins clockSkewMargin before that bound.
 //   - An audit request (auditLowerBound() > 0) comes from fix, for the rows that the audit has reported as missing.
 //     depthRecent begins lookBackMargin (an hour) before that bound.
 //   - For any other request, depthRecent begins lookBackMargin before the oldest row.
@@ -75,12 +75,13 @@ type readPlanner struct {
 // status. The joiner, which matches rows with records, calls it for each row that it classifies.
 func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 	t := j.topics.list[e.topic]
-	// The row is confirmed if it is delivered by an identical record, and one record is enough for it. A compacted topic
-	// is always read in full. e.joined says what the joiner has found for the row, and e.record describes the first record
-	// of a delivered row.
+	// The row is confirmed if it is delivered by an identical record, and one record is enough for it. That is never
+	// assumed in a compacted topic, whose rows are also compared with the other records of their keys (compaction.go).
+	// e.joined says what the joiner has found for the row, and e.record describes the first record of a delivered row.
 	isConfirmed := status == Delivered && e.joined.has(hasEqualRecord) && e.isSearchable() && !t.Compacted
-	// For rows that are listed by id, fix also needs to know whether the relay published the row before a command did. If
-	// only the command's record has been found, the relay's record may be in the unread part.
+	// fix counts a row that it lists by id as repaired only if the first record is from a repair or a replay. If the relay
+	// published it first, the row may be a newer one that has reused a lost row's id. So finding a repair's record is not
+	// enough, because an earlier record from the relay may be in the unread part.
 	mayHaveEarlier := j.selectsByID && !e.record.has(wasPublishedByRelay)
 
 	t.needsFullRead = t.needsFullRead || !isConfirmed || mayHaveEarlier
@@ -102,9 +103,10 @@ func (rp *readPlanner) topicsToRead(depth readDepth) (topics []*topic) {
 		// row may also be in any other topic.
 		forOthers := anyNeedsFullRead && (t.holdsDeadLetters || rp.builder.ruleHistory.hasAlternatives)
 
-		// A row has an "owner" hash if its records are recognized by the table and primary key in their position header. A
-		// dead letter with that position takes precedence over an equal record without it, so even a found row may turn out
-		// to be dead-lettered.
+		// A record that was published from a table, not from the binlog, names its row in the position header, such as
+		// "shop.outbox:7". That row is the record's "owner", and is used for matching where the id is not enough (ownerOf). A
+		// row prefers a dead letter that names it as the owner to an identical record that names no owner. So even a row
+		// whose record was found may turn out to be dead-lettered, and the dead letters must be read.
 		forOwners := t.holdsDeadLetters && rp.store.targets.hasOwnedRow
 
 		if t.depthRead < depth && (t.needsFullRead || forOthers || forOwners) {
@@ -168,7 +170,8 @@ func (rp *readPlanner) mayHaveOlderRecords(t *topic) bool {
 }
 
 // recentRanges returns a function that gives, for each partition of a topic, the offsets that depthRecent covers. If
-// some row has no time and no bound applies, millis is negative, and offsetsSince begins at the oldest record.
+// some row has no time and no bound applies, oldestMillis is 0, so subtracting the margin gives a negative time.
+// offsetsSince takes that to mean the oldest record.
 func (rp *readPlanner) recentRanges(ctx context.Context, topics []*topic) rangeChooser {
 	millis := rp.store.oldestMillis - lookBackMargin.Milliseconds()
 	if halt := rp.haltLowerBound(); halt > 0 {
@@ -187,10 +190,11 @@ func (rp *readPlanner) haltLowerBound() int64 {
 	since := rp.request.Halted.Since
 	hasOtherRows := rp.store.rowCount > rp.request.IDs.Count()
 	// The bound holds only if the commit time is known, and only for the listed rows. The comparison may have added other
-	// rows that equal them, and those can be older. The request must also be the kind that fix makes at a halt:
-	//   - stopsAtFirstRecord: one record for each row is enough, and no possible loss is open.
-	//   - treatsAbsentAsMissing: the request lists its rows by id and is strict, so a row without a record counts as
-	//     missing, even if its record may have expired.
+	// rows with the same content, and those can be older. The request must also be the kind that fix makes at a halt:
+	//   - stopsAtFirstRecord: the caller needs only one record for each row, and no count of duplicates. It is false while
+	//     a possible loss is open.
+	//   - treatsAbsentAsMissing: the request lists ids and sets Request.Strict. A row without a record then counts as
+	//     missing, even if it was skipped or its record may have expired.
 	if since.IsZero() || hasOtherRows || !rp.stopsAtFirstRecord() || !rp.treatsAbsentAsMissing() {
 		return 0
 	}
@@ -208,18 +212,21 @@ func (rp *readPlanner) haltLowerBound() int64 {
 // missing. It returns 0 for any other request.
 //
 // The audit has already searched for these rows, and fix publishes each row that it does not find. A bound that is too
-// late can therefore cause a duplicate, but cannot lose a row. The bound is the earliest of the rows' times, the start
-// of the loss and the present. The rows' times alone are not enough: a row written at 12:00 UTC in Tokyo may have the
-// time 21:00, and the record that a repair publishes at 12:05 would never be found.
+// late can therefore cause a duplicate, but cannot lose a row.
+//
+// The bound is the earliest of the rows' times, the start of the loss and the present. The rows' times alone are not
+// enough, because a DATETIME has no time zone. A row that is written at 12:00 UTC with Tokyo's local time seems to be
+// from 21:00 UTC. A read from 20:00 would then miss a repair's record with the timestamp 12:05.
 func (rp *readPlanner) auditLowerBound() int64 {
 	l := rp.request.Loss
-	// The request must be for a loss that lists its rows, and one equal record must be enough for each of those rows.
+	// The request must be for a possible loss and list its rows by id, and every row must be searchable (isSearchable).
 	if l == nil || !rp.selectsByID || rp.store.hasUnsearchableRow {
 		return 0
 	}
 
-	// All open losses must come from the audit. CanDismissPart tests that l has the exact ids of its rows, which it does
-	// not if there were too many to store.
+	// The audit's earlier search says nothing about a loss of another kind, or about rows that it did not report. So all
+	// open losses must come from the audit, and l must have exactly the ids of the missing rows, not a wider range that
+	// replaces too many ids. CanDismissPart tests for exact ids. Nothing is dismissed here.
 	hasOtherLoss := slices.ContainsFunc(rp.losses, func(l loss.Loss) bool { return l.Reason != loss.Audit })
 	if hasOtherLoss || !loss.CanDismissPart(*l) {
 		return 0

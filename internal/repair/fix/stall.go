@@ -18,9 +18,11 @@ import (
 
 // A row that names a wrong topic, such as "oder" for "order", stalls that topic. Correcting the row in its table does
 // not help by itself, because the relay is waiting with the original INSERT. So fix makes the relay skip the topic,
-// publishes the corrected rows from their tables, and closes the list of skipped rows that the skip has created. If fix
-// is interrupted, that list still reports the rows. A permit is not used: it would need a halt, and it could not
-// restore the order, because later rows have already reached the right topic.
+// publishes the corrected rows from their tables, and closes the list of skipped rows that the skip has created. The
+// relay stores that list without help from fix, so an interrupted fix leaves no skipped row unreported.
+//
+// Unlike at a halt, fix publishes the corrected rows itself. Having the relay publish them would not restore the order,
+// because later rows have already reached the right topic.
 //
 // What fix does depends on the mode:
 //   - In binlog mode, resolveStalledTopic takes the steps above.
@@ -43,6 +45,7 @@ import (
 //  3. Skip the topic. The relay drops the waiting INSERTs, and lists their rows as skipped.
 //  4. Publish the corrected rows from their tables, and verify that Kafka has them.
 //  5. Close the new lists of skipped rows, but only if step 4 has left no error and no lossRisk.
+//  6. Finish any cleanup that an earlier fix had to postpone, and report what is still open.
 func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	switch {
 	// During a snapshot, waiting rows may have been read from their tables, and fix would not find those in the binlog.
@@ -50,8 +53,8 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return pr.leaveToOperator()
 	case !pr.chosenByID():
 		return staysOpen("fix works on a stalled topic only if you give it the problem's id", pr.problem.Steps.Shown()...)
-	// A halt has to be resolved first. The exception is exactly-once delivery (haltAwaitsStall): the relay leaves a halt
-	// only after it has committed its Kafka transaction, and that commit needs the stalled topic.
+	// If the relay is also halted, the halt is resolved first. With exactly-once delivery (haltAwaitsStall), the order is
+	// reversed: to leave the halt, the relay must commit its Kafka transaction, which it cannot do during the stall.
 	case pr.status.Halt != nil && !pr.haltAwaitsStall(), !pr.status.PausedSince.IsZero():
 		return staysOpen("the relay cannot reread the waiting rows while it is halted or paused",
 			pr.rerunSteps("resolve the halt or resume the relay first")...)
@@ -73,35 +76,44 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return err
 	}
 
-	// deferred has the corrected poison rows that an earlier fix of a halt has published, but could not mark or delete
-	// because the relay will read them again after this stall. They must be found before the skip advances the checkpoint.
+	// An earlier fix may have resolved a halt during this stall, and left its corrected poison rows unmarked: the skip
+	// makes the relay read those rows again, and it would halt if they had changed. deferred has those rows. They are
+	// found by reading the binlog from the checkpoint, so this must happen before the skip advances the checkpoint.
 	deferred := pr.rowsWithDeferredCleanup(ctx)
 	if err := pr.includeNewlyCorrected(ctx, count.Rows); err != nil {
 		return err
 	}
 
-	// Skip. The Permit value only tells the relay how far to skip: Through has the server's transactions at the end of the
-	// count. skipTopic waits for the relay to list the rows, but a timeout is no error, so the lists may be incomplete.
+	// Skip. The type Permit only carries the count here, so that the skip includes counted rows that the relay has not
+	// read yet. The relay skips the topic's rows in Through, the server's GTID set when the counting ended. From Rows it
+	// takes the last commit time, so that it does not skip a later transaction that reuses one of those GTIDs.
+	//
+	// skipTopic returns nil even if its wait for the lists times out. Rows that are listed later stay on an open list.
 	if err := pr.skipTopic(ctx, before, &poisonrows.Permit{Rows: count.Rows, Through: count.Through}); err != nil {
 		return err
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
-	// Publish and verify. cleanupRows limits the cleanup that ends this run of fix to these rows.
+	// Publish and verify. Once the problem is resolved, fix deletes the delivered rows that are due (cleanUp). cleanupRows
+	// restricts that deletion to the corrected and the deferred rows.
 	pr.cleanupRows = outboxread.NewIDSelection(slices.Concat(corrected, deferred).ByTable()...)
 	risk, err := pr.publishStalledRows(ctx, corrected)
 
 	// Close. closeStallLists closes a new list of skipped rows only if all its rows are in the plan, and thereby discards
 	// the uncorrected rows. Any other list stays open.
+	//
+	// The deferred rows are marked afterwards, once the checkpoint has moved past them. They were published before this
+	// run, so risk does not concern them.
 	if err == nil && risk.isZero() {
 		err = pr.closeStallLists(ctx, before, count.Rows)
 	}
 	if err == nil && len(deferred) > 0 {
 		err = pr.markDeferred(ctx, deferred)
 	}
-	// The remaining calls run even after an error, because some rows may have been published. closeListsOfCorrected closes
-	// the long lists of changed rows that the correcting UPDATEs have created. reportStallRemainder removes the published
-	// rows from the remaining lists, and then reports a stall that continues, a list that has grown, or the risk.
+	// The last two calls run even after an error, because some rows may have been published. The operator's UPDATEs may
+	// have put the corrected rows on lists of updated rows. closeListsOfCorrected closes those lists that have too many
+	// rows to store every id. It must see them unchanged, so it runs before reportStallRemainder, which removes the
+	// published rows from all other lists by id, and then reports a continuing stall, a grown list or the risk.
 	pr.closeListsOfCorrected(ctx)
 	return cmp.Or(err, pr.reportStallRemainder(ctx, before, risk))
 }
@@ -251,8 +263,8 @@ func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Ro
 			return risk, err
 		}
 
-		// repairedIDs has the delivered rows that a command such as fix has published. If it has all of these rows, any
-		// risk in the result is about other rows, such as the row of a halt.
+		// repairedIDs has the delivered rows that a command such as fix has published. If it has every row of this chunk,
+		// none of them can be missing from Kafka, so found.lossRisk is ignored.
 		if len(found.repairedIDs) == len(some) {
 			// The cleanup may delete these rows before they are removed from a row list, so note that they are published.
 			pr.rememberPublished(some)
