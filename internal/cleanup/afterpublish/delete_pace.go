@@ -14,8 +14,8 @@ import (
 // is late, so the pauses cannot make it fall behind.
 
 const (
-	// A portion has at least minPortionRows rows per table, which were committed over at least minPortionPeriod. Smaller
-	// portions would only add commits.
+	// A portion has at least minPortionRows rows per table on average, which were committed over at least
+	// minPortionPeriod. Smaller portions would only add commits.
 	minPortionRows, minPortionPeriod = 100, 100 * time.Millisecond
 	// deleteSpeedFactor is how many times faster the rows are deleted than they were inserted.
 	deleteSpeedFactor = 2
