@@ -407,7 +407,7 @@ groups:
           description: >-
             In poll mode, these rows stay in the table and are never published. In binlog mode, rows are published
             whatever their status is. Run "outbox-relay check" to list the values. Then set the rows that must be
-            published to pending, or add their status to after_publish.values.pending.
+            published to pending. If all new rows have such a status, set after_publish.values.pending to it instead.
           runbook: docs/runbook.md#outboxrelayunknownrows
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayunknownrows
       - alert: OutboxRelayRetentionBehind
