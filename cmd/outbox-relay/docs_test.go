@@ -97,7 +97,7 @@ func TestQuickStart(t *testing.T) {
 		record[part] = strings.Trim(text, " …\n")
 	}
 	holds(t, out, []string{record["headers"], "\t" + record["key"] + "\t" + record["value"] + "\n"})
-	wantCount(t, out, "\nready        yes\n", 1)
+	wantCount(t, out, "\nready        yes\n", 2) // before and after the INSERT
 	wantCount(t, out, "\nwarning ", 0)
 
 	// The command for another relay also checks this one.
