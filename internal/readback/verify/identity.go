@@ -17,9 +17,18 @@ import (
 //   - A record from the binlog has a position such as uuid:413#0. Its transaction does not identify the row, but can
 //     show that the record belongs to another source or to an earlier row.
 //
-// The first half of the file sets entry.owner on rows and records. All positions here lack the row number, such as
-// "#0", which transactionOf removes from a header. The second half lets the joiner (join.go) divide a group by owner.
-// The joiner first groups the rows and records by content, and in a later join by identity.
+// For example, polled rows 7 and 8 have equal contents. Kafka has the record of row 7 twice, and the record of row 8 is
+// lost. Both records have the owner "shop.outbox:7", so row 8 cannot use either of them, and is not counted as
+// delivered.
+//
+// The comparison reduces each row and each record to an entry, which has only a kind, hashes and flags. The first half
+// of this file sets entry.owner. All positions here lack the row number, such as "#0", which transactionOf removes from
+// a header.
+//
+// The joiner (join.go) then sorts the entries into groups that have the same content hash. In each group it counts the
+// records first, and each row then uses up one record. A row that finds no record goes to a second join, which groups
+// by identity instead, and so finds a record that has the row's id but other contents. The second half of this file
+// divides the groups of both joins by owner.
 //
 // Besides the owner, an entry has two similar hashes. origin stands for the whole position header, and records with the
 // same origin count as duplicates of one row. identity stands for the topic together with the id, the Kafka key or
@@ -238,8 +247,9 @@ func (id *recordIdentifier) committedBeforeRange(e *entry, position []byte) bool
 	return id.beforeRange(e.millis+roundingMillis) || id.source.hasWholeBinlog() && !id.beforeRange(e.millis)
 }
 
-// rank returns the sort key of an entry within its group. Here, "records" includes dead letters and INSERTs in flight.
-// The top two bits divide the group into three parts:
+// rank returns the sort key of an entry within its group. Here, "records" includes the other entries that can account
+// for a row: dead letters, and INSERTs that are still in flight because they come after the checkpoint. The top two
+// bits divide the group into three parts:
 //   - the records without an owner;
 //   - for each owner, its records and then its row;
 //   - the rows without an owner.
@@ -271,7 +281,8 @@ type ownerGroups struct {
 }
 
 // subgroupOf returns the subgroup to which a record is added, or in which a row looks for its record. When the owner
-// changes, it first calls end for the previous owner's subgroup.
+// changes, it first calls end for the previous owner's subgroup. end counts that subgroup's duplicates, and passes a
+// record that no row has used on to the next join.
 func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error) (_ *joinGroup, err error) {
 	// The previous owner is complete. If its row did not appear, keep its records for the rows without an owner. moveFrom
 	// empties its argument, so it gets a copy, and end still sees the records. Before the first owner, own is empty.
@@ -292,9 +303,9 @@ func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error
 	case e.owner == 0, e.isRow() && o.own.isEmpty():
 		// Records without an owner go into the shared subgroup. A row whose owner has no records falls back on those.
 	case e.isRow():
-		// The row has a record of its own. If its INSERT was read too (isPairedWithInsert), a record without an owner may be
-		// another copy of this row's record. hasRowInRange makes the unused records of the shared subgroup count as
-		// duplicates.
+		// The row has a record of its own. If the row's INSERT was also read from the binlog (isPairedWithInsert), a record
+		// without an owner may be another copy of this row's record. end counts unused records as duplicates only in a
+		// subgroup that has a delivered row (hasRowInRange), so that flag is set on the shared subgroup too.
 		o.ownerRowSeen, o.shared.hasRowInRange = true, o.shared.hasRowInRange || e.joined.has(isPairedWithInsert)
 		j.useOwnerAsID(e)
 		fallthrough
