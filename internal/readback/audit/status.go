@@ -90,11 +90,11 @@ func (a *Auditor) Status() relay.AuditStatus {
 	st.Clean = s.Passes > 0 && coversAllTables && st.Unknown == 0 && len(blockingLosses) == 0
 	st.Verified = st.Clean && len(binlogOnly) == 0
 	// "0 missing" is left out until a pass has been completed.
-	st.Summary = formatSummary(&st, st.Verified, len(uncovered), len(binlogOnly), now,
+	st.Summary = formatSummary(&st, st.Verified, len(tables), len(uncovered), len(binlogOnly), now,
 		!st.Through.IsZero() || st.Missing > 0)
 	// Qualified is an alternative summary that never says "verified". The relay shows it while other problems keep rows
 	// from Kafka.
-	st.Qualified = formatSummary(&st, false, len(uncovered), len(binlogOnly), now, st.Missing > 0)
+	st.Qualified = formatSummary(&st, false, len(tables), len(uncovered), len(binlogOnly), now, st.Missing > 0)
 
 	// Collect the problems. p.Following(codes, text) marks p as an effect: if a problem with one of the codes is open too,
 	// p is listed under that problem, and otherwise on its own. text is the wording for the effect, and may be empty.
@@ -173,9 +173,9 @@ func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
 }
 
 // formatSummary returns a line such as "verified through 09:59:39 UTC, 0 missing". The line says "checked" instead
-// unless verified is set. uncovered and binlogOnly are numbers of tables. The count of missing rows is included only if
-// withMissing is set.
-func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly int, now time.Time,
+// unless verified is set. total, uncovered and binlogOnly count all tables, even those that st.Tables omits. The count
+// of missing rows is included only if withMissing is set.
+func formatSummary(st *relay.AuditStatus, verified bool, total, uncovered, binlogOnly int, now time.Time,
 	withMissing bool) string {
 	layout := time.TimeOnly
 	if now.Sub(st.Through) > 12*time.Hour {
@@ -188,7 +188,7 @@ func formatSummary(st *relay.AuditStatus, verified bool, uncovered, binlogOnly i
 	}
 	text += " through " + st.Through.Format(layout+" UTC")
 	// No pass has been completed, or the audit covers none of the tables.
-	if st.Through.IsZero() || uncovered == len(st.Tables) && uncovered > 0 {
+	if st.Through.IsZero() || uncovered == total && uncovered > 0 {
 		text = "nothing verified yet"
 	}
 
