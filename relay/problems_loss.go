@@ -244,8 +244,15 @@ type Dismisser interface {
 // ctx ends. It is safe for concurrent use.
 func (r *Relay) Dismiss(ctx context.Context, id string) (string, error) {
 	losses := &r.history.losses
-	if !r.active() {
-		return "", errors.New("nothing was dismissed: this instance is not active; run the command on the active instance")
+	// The status lists the losses as soon as the leader has loaded its checkpoint, which is one save before its session
+	// begins. A dismissal in between waits for the session. A standby has no stored losses, so it refuses at once.
+	for !r.active() {
+		if _, stored := losses.openAndStored(); len(stored) == 0 {
+			return "", errors.New("nothing was dismissed: this instance is not active; run the command on the active instance")
+		}
+		if backoff.Sleep(ctx, 10*time.Millisecond) != nil {
+			return "", errors.New("nothing was dismissed: this instance is still starting; outbox-relay status shows why")
+		}
 	}
 
 	// The id may belong to another kind of problem than a possible loss. In order, these are: another problem in the

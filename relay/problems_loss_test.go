@@ -5,12 +5,14 @@ import (
 	"encoding/json"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/relay"
 )
@@ -67,6 +69,67 @@ func TestAPossibleLossLastsUntilItIsDismissed(t *testing.T) {
 		g.wantLosses()
 		g.mustStop()
 	})
+}
+
+// A starting relay lists the losses of its checkpoint before its first save has made it active.
+func TestADismissalWhileTheRelayStarts(t *testing.T) {
+	for _, c := range []struct {
+		name                  string
+		storeWorks, leaseLost bool // what happens while the dismissal waits
+		wantErr               string
+	}{
+		{name: "the start ends", storeWorks: true},
+		{name: "the start does not end", wantErr: "still starting"},
+		{name: "another instance takes over", leaseLost: true, wantErr: "not active"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			scenario(t, func(t *testing.T, g *rig) {
+				g.start()
+				g.sink.hooks.Lost(loss.Loss{Reason: loss.KafkaTruncated, Detail: "gone"})
+				after(interval)
+				g.mustStop()
+
+				var works atomic.Bool
+				store := unwritableStore{Store: handle{g.place}, works: &works}
+				g.options.OpenStore = func() (checkpoint.Store, error) { return store, nil }
+				g.start()
+				defer g.mustStop()
+				g.wantRole(relay.RoleStandby)
+				id := g.wantLosses(loss.KafkaTruncated)[0].ID
+
+				time.AfterFunc(interval, func() {
+					works.Store(c.storeWorks)
+					if c.leaseLost {
+						g.lease.set(func(*relay.LeaseState) { g.lease.give = false }) // the other instance keeps the lease
+						g.lease.loseToOther()
+					}
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				_, err := g.relay.Dismiss(ctx, id)
+				if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
+					t.Errorf("the dismissal returns %v, want %q", err, c.wantErr)
+				}
+				if kept := g.place.checkpoint().Losses.Has(id); kept != (c.wantErr != "") {
+					t.Errorf("the checkpoint has the loss: %t", kept)
+				}
+			})
+		})
+	}
+}
+
+// unwritableStore loads the checkpoint, but fails to save it until works is set.
+type unwritableStore struct {
+	checkpoint.Store
+
+	works *atomic.Bool
+}
+
+func (s unwritableStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
+	if !s.works.Load() {
+		return &checkpoint.Error{Err: errors.New("connection refused"), Passing: true}
+	}
+	return s.Store.Save(ctx, c)
 }
 
 // laggingAuditor has read back the rows up to a time.

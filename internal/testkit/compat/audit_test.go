@@ -86,6 +86,10 @@ func testAuditAndPossibleLosses(t *testing.T, released *build) {
 
 		address, stop = s.start(other[b], auditOn...)
 		defer stop()
+		if other[b] == released {
+			// The releases list a stored loss while they start, but refuse to dismiss it until they are active.
+			s.awaitStatus(address, "the active role", func(status relay.Status) bool { return status.Role == relay.RoleActive })
+		}
 		run(t, s.dir, other[b].binary, "dismiss", s.awaitLoss(address), "--set=http.address="+address)
 	})
 }
