@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -89,16 +88,16 @@ func TestADismissalWhileTheRelayStarts(t *testing.T) {
 				after(interval)
 				g.mustStop()
 
-				var works atomic.Bool
-				store := unwritableStore{Store: handle{g.place}, works: &works}
-				g.options.OpenStore = func() (checkpoint.Store, error) { return store, nil }
+				g.place.fail = &checkpoint.Error{Err: errors.New("connection refused"), Passing: true}
 				g.start()
 				defer g.mustStop()
 				g.wantRole(relay.RoleStandby)
 				id := g.wantLosses(loss.KafkaTruncated)[0].ID
 
 				time.AfterFunc(interval, func() {
-					works.Store(c.storeWorks)
+					if c.storeWorks {
+						g.place.with(func() { g.place.fail = nil })
+					}
 					if c.leaseLost {
 						g.lease.set(func(*relay.LeaseState) { g.lease.give = false }) // the other instance keeps the lease
 						g.lease.loseToOther()
@@ -116,20 +115,6 @@ func TestADismissalWhileTheRelayStarts(t *testing.T) {
 			})
 		})
 	}
-}
-
-// unwritableStore loads the checkpoint, but fails to save it until works is set.
-type unwritableStore struct {
-	checkpoint.Store
-
-	works *atomic.Bool
-}
-
-func (s unwritableStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
-	if !s.works.Load() {
-		return &checkpoint.Error{Err: errors.New("connection refused"), Passing: true}
-	}
-	return s.Store.Save(ctx, c)
 }
 
 // laggingAuditor has read back the rows up to a time.
