@@ -58,6 +58,10 @@ func TestKitSagasWithMixedReleases(t *testing.T) {
 				tests["the release reads this kit's headers"] = swapped(testPrunedBarrier)
 				tests["the release accepts a reply to its notice"] = testReplyToANotice
 			}
+			if released.atLeast(tenth) {
+				tests["the release records this kit's late success"] = testLateSuccessIsRecorded
+				tests["this kit records the release's late success"] = swapped(testLateSuccessIsRecorded)
+			}
 
 			for name, test := range tests {
 				t.Run(name, func(t *testing.T) {
@@ -175,6 +179,13 @@ func testReplyToANotice(t *testing.T, db *sql.DB, old, now sagaService) {
 	now.do("commands")
 	old.do("replies")
 	wantSagas(t, db, "COMPENSATED", "Reserve Charge -Charge -Reserve")
+}
+
+// The participant has refunded a charge that an operator has also resolved. The step must show the participant's
+// success, or the operator would refund the charge again.
+func testLateSuccessIsRecorded(t *testing.T, db *sql.DB, orchestrator, participant sagaService) {
+	testReplyToANotice(t, db, orchestrator, participant)
+	kittest.Equal(t, kittest.Query(t, db, chargeError), "(resolved by hand, but the participant also succeeded)")
 }
 
 // Reserve has no result, so only the headers of its compensation show that it has run. Saga 1 has received the reply.

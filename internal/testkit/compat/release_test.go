@@ -37,9 +37,11 @@ var (
 	// seventh stores no offsets, permits or repaired dead letters.
 	seventh = &build{name: "2c72013"}
 	// eighth stores no size limits in permits, no trail of skipped ids, and no discarded events or resolved saga steps.
-	eighth  = &build{name: "c2c863f"}
+	eighth = &build{name: "c2c863f"}
+	// ninth does not store that a participant has also acted on a saga step that was resolved by hand.
 	ninth   = &build{name: "dc60254"}
-	history = []*build{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth}
+	tenth   = &build{name: "3e36b524"}
+	history = []*build{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth}
 	latest  = history[len(history)-1]
 	current = &build{name: "current", dir: "../../.."}
 
