@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"outbox-relay/internal/cleanup"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 )
 
@@ -20,6 +21,8 @@ type cleanupPart interface {
 	// OldestWaiting returns a time before every row that it may still delete without reading it back.
 	OldestWaiting() time.Time
 	Describe(*cleanup.Status)
+	// Measurement says whether the part has tried enough of its work to report its problems.
+	Measurement() problem.Measurement
 }
 
 // retireTopics forgets the written topics that no rule has named since the oldest row that waits, until ctx ends.

@@ -109,15 +109,19 @@ func (c *problemCollector) finish(st *Status) {
 	}
 
 	// Check this before reading the dead letters' problems. If the count finished between the two calls, the opposite
-	// order would present an incomplete list as complete.
-	uncounted := c.deadLettersUncounted(st)
+	// order would present an incomplete list as complete. A standby never lists dead letters.
+	if backlog := c.o.Wiring.DeadLetters; backlog != nil && (st.Role == RoleActive || st.Cause == CauseStarting) {
+		st.noteMeasurement(backlog.Measurement(), problem.DeadLetters)
+	}
 	if c.o.DeadLetters != nil && st.Role == RoleActive {
 		c.add(c.o.DeadLetters.Problems()...)
 	}
 	if c.o.PendingRows != nil && st.Role == RoleActive {
-		// The argument says whether the relay has caught up: it is ready, runs no snapshot, and is less than a minute behind.
-		// Until then, it is normal that rows are pending.
-		c.add(c.o.PendingRows.Problems(st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds())...)
+		// Until the relay has caught up, it is normal that rows are pending.
+		caughtUp := st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds()
+		leftovers, measurement := c.o.PendingRows.Problems(caughtUp)
+		c.add(leftovers...)
+		st.noteMeasurement(measurement, problem.RowsPending)
 	}
 
 	if st.Stall != nil {
@@ -144,19 +148,10 @@ func (c *problemCollector) finish(st *Status) {
 		st.Audit.qualify(st.Problems)
 	}
 
-	// An empty list means that nothing is wrong, which is not known before the dead letters are counted. nil means that
-	// there is no list.
-	if uncounted && len(st.Problems) == 0 {
+	// An empty list means that nothing is wrong, which is not known yet. nil means that there is no list.
+	if len(st.Checking) > 0 && len(st.Problems) == 0 {
 		st.Problems = nil
 	}
-}
-
-// deadLettersUncounted reports whether the list may be incomplete, because the dead letters from before the relay's
-// start have not been counted yet. It is false for a standby, which never lists dead letters. Wiring.DeadLetters is the
-// backlog whose problems Options.DeadLetters lists.
-func (c *problemCollector) deadLettersUncounted(st *Status) bool {
-	backlog := c.o.Wiring.DeadLetters
-	return backlog != nil && !backlog.Counted() && (st.Role == RoleActive || st.Cause == CauseStarting)
 }
 
 // addWaitingRows adds to the problem of each stalled topic the number of waiting rows. If the topic can be skipped, it

@@ -60,6 +60,13 @@ func (w *headroomWatch) retention() time.Duration {
 	return w.kept.Retention
 }
 
+// isKnown reports whether a query has succeeded in this session. It is safe for concurrent use.
+func (w *headroomWatch) isKnown() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.keptIsKnown
+}
+
 // lastServer returns the login and the UUID of the server that the binlog reader is connected to, or was connected to
 // last. src is the reader's current status, from which lastServer updates what it remembers. The results are empty if
 // no call in this session has seen the reader connected.

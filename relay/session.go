@@ -45,7 +45,8 @@ type session struct {
 	read     *gtid.Set                // as in skipRequest; may be nil
 	gap      uint64                   // for SourceHooks.Gap
 
-	established bool // see loader.isEstablished
+	established bool      // see loader.isEstablished
+	created     time.Time // when the checkpoint was loaded
 
 	// Optional features attach themselves here before the session runs.
 	tasks      []func(context.Context) // each runs on a goroutine of its own until the session ends
@@ -90,7 +91,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		tracker: tracker, progress: newProgress(tracker),
 		poison:      &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips)},
 		saved:       &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
-		interrupted: make(chan error, 1),
+		interrupted: make(chan error, 1), created: time.Now(),
 	}
 	s.poison.correctedPositions = &r.history.corrected
 	s.poison.onFailed, s.poison.onSkipped = func(_, _, _ string) {}, func(string) {}

@@ -18,8 +18,13 @@ type Status struct {
 	Role     Role   `json:"role"`
 	Ready    bool   `json:"ready"`
 	// Problems has everything that needs an operator, each cause once. It is nil, and not empty, while none is known
-	// but the dead letters are not counted yet. It is also nil from a relay before 0.5.0.
+	// but Checking is not empty. It is also nil from a relay before 0.5.0.
 	Problems []problem.Problem `json:"problems"`
+	// Checking has the codes of the problems that the relay is still checking for, which Problems may therefore omit.
+	Checking []problem.Code `json:"checking,omitempty"`
+	// Unmeasured has the codes whose checks have no current result. It includes Checking. The absence of such a problem
+	// does not show that the problem is resolved.
+	Unmeasured []problem.Code `json:"-"`
 
 	Cause      Cause            `json:"cause,omitempty"`  // the kind of Reason
 	Reason     string           `json:"reason,omitempty"` // why it is not ready, a sentence
@@ -169,6 +174,7 @@ func (r *Relay) Status() Status {
 		}
 		r.describeStoredProblems(&st, found)
 		s.describeStrays(found)
+		s.describeMeasurements(&st, e.sink)
 		found.setReadiness(&st, s.blockers(&st, in, e))
 	}
 	if r.o.OpenPoller != nil {

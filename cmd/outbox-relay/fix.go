@@ -104,11 +104,11 @@ func (f *fixing) run() error {
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	var errs []error
-	var found, remains bool
+	var found, remains, checking bool
 	for _, cfg := range relays {
 		outcome, err := f.jobOf(whole, cfg).Run(ctx)
 		errs = append(errs, err)
-		found, remains = found || outcome.Found, remains || outcome.Remains
+		found, remains, checking = found || outcome.Found, remains || outcome.Remains, checking || outcome.Checking
 		if errors.Is(err, errNoRelay) || ctx.Err() != nil { // the next source would fail in the same way
 			break
 		}
@@ -125,6 +125,8 @@ func (f *fixing) run() error {
 		return fmt.Errorf("no problem has the id %q: the problem may be resolved, may have a new id because it covers "+
 			"more rows, or may belong to another instance; see outbox-relay status, and if this is a standby, "+
 			"run fix on the active instance", f.request.ID)
+	case !found && checking:
+		f.Say("Nothing to fix so far, but the relay is still checking for problems.")
 	case !found:
 		f.Say("No problems.")
 	}

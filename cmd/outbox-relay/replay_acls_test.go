@@ -83,7 +83,7 @@ func TestStatusListsALostACLOfTheDeadLettersGroup(t *testing.T) {
 }
 
 //tier:long
-func TestAnotherRelaysDeadLettersNeedNoGroupACL(t *testing.T) {
+func TestAnotherRelaysDeadLettersNeedNoACL(t *testing.T) {
 	t.Parallel()
 	k, group := runKafkaWithGroupACL(t)
 	sharedTopic := "--set=poison.topic=" + k.NewTopic(t, 1, nil)
@@ -103,7 +103,17 @@ func TestAnotherRelaysDeadLettersNeedNoGroupACL(t *testing.T) {
 
 	// The writer no longer has the policy dead_letter either, but it cannot tell whether its dead letter is resolved.
 	writer.start("run", "--set=name=writer", sharedTopic).awaitLog("cannot count the waiting dead letters")
-	if body := writer.awaitPage("/status", `"ready": true`); strings.Contains(body, `"problems": []`) {
-		t.Errorf("the relay with a dead letter reports no problems: %s", body)
+	if body := writer.awaitPage("/status", `"dead_letters_denied"`); !strings.Contains(body, "dead-letter list") {
+		t.Errorf("no step finds the ACL: %s", body)
 	}
+
+	// Write on a prefix shows a relay the topic, but does not let it read the topic.
+	everyTopic := sandbox.ACL{User: "relay", Resource: "topic", Name: "*", Operation: sarama.AclOperationAll}
+	writes := everyTopic
+	writes.Operation = sarama.AclOperationWrite
+	sandbox.Require(t, k.Grant(writes))
+	sandbox.Require(t, k.Revoke(everyTopic))
+	stranger := loginSite(t, k, "mechanism: plain, user: relay, password: relay")
+	stranger.start("run", "--set=name=stranger", sharedTopic)
+	stranger.awaitPage("/status", `"problems": []`)
 }

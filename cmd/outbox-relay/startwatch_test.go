@@ -28,3 +28,18 @@ func TestWaitingDoesNotEndJustBeforeAHalt(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitingIncludesTheChecksOnlyWhileTheRelayIsCaughtUp(t *testing.T) {
+	t.Parallel()
+	for caughtUp, want := range map[bool]bool{true: false, false: true} {
+		sources := []relay.Status{
+			{Role: relay.RoleActive, Ready: true, CaughtUp: caughtUp, Checking: []problem.Code{problem.RowsPending}},
+			{Role: relay.RoleStandby, Ready: true},
+		}
+		var watch startWatch
+		watch.works(sources, time.Unix(1, 0))
+		if got := watch.works(sources, time.Unix(100, 0)); got != want {
+			t.Errorf("caught up %t: works is %t", caughtUp, got)
+		}
+	}
+}

@@ -51,7 +51,8 @@ not running, 64 for a usage error, and 78 for a configuration error. A relay can
 	c.Flags().BoolVar(&asJSON, "json", false, "print the status as JSON, as /status returns it")
 	c.Flags().BoolVar(&live, "live", false,
 		"only check that the process is alive (/healthz), even if it is halted or paused; for a container's health check")
-	c.Flags().Var(&wait, "wait", "first wait up to this long, such as 30s, for the relay to be ready and finish a reload")
+	c.Flags().Var(&wait, "wait",
+		"first wait up to this long, such as 30s, for the relay to be ready, reloaded and checked")
 	sourceFlag(c, &source, "all if not given")
 	return c
 }

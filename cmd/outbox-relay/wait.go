@@ -90,9 +90,10 @@ const settleTime = 2 * time.Second
 // startWatch follows the statuses of a relay that is starting.
 type startWatch struct{ readySince time.Time }
 
-// works reports whether all sources are ready, and have either caught up or stayed ready for settleTime.
+// works reports whether all sources are ready, and have either caught up or stayed ready for settleTime. A source
+// that has caught up must also have finished checking for problems. One that is behind could need hours for that.
 func (w *startWatch) works(sources []relay.Status, now time.Time) bool {
-	busy := false
+	busy, checking := false, false
 	for _, s := range sources {
 		if !s.Ready {
 			w.readySince = time.Time{}
@@ -101,11 +102,12 @@ func (w *startWatch) works(sources []relay.Status, now time.Time) bool {
 		if s.Role == relay.RoleActive && (!s.CaughtUp || s.Sink.InFlightRecords > 0 || s.Problems == nil) {
 			busy = true
 		}
+		checking = checking || s.CaughtUp && len(s.Checking) > 0
 	}
 	if w.readySince.IsZero() {
 		w.readySince = now
 	}
-	return !busy || now.Sub(w.readySince) >= settleTime
+	return !checking && (!busy || now.Sub(w.readySince) >= settleTime)
 }
 
 // runWithin is fleet.Run with a time limit, unless that is 0. At the limit it stops the relays as a signal would, and

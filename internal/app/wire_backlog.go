@@ -32,16 +32,17 @@ func (r pendingRows) Recount(ctx context.Context) {
 	}
 }
 
-func (r pendingRows) Problems(caughtUp bool) []problem.Problem {
-	problems := slices.DeleteFunc(r.backlog.Stale(r.age, caughtUp), func(p problem.Problem) bool {
-		table, err := router.ParseTableName(p.Rows.Table)
+func (r pendingRows) Problems(caughtUp bool) ([]problem.Problem, problem.Measurement) {
+	problems, measurement := r.backlog.Stale(r.age, caughtUp, func(name string) bool {
+		table, err := router.ParseTableName(name)
 		policy, _ := r.rules.PolicyOf(binlog.TableName(table), true)
 		return err != nil || policy.Swept
 	})
 	if r.sweeper != nil {
+		measurement = min(measurement, r.sweeper.Measurement())
 		problems = append(problems, r.sweeper.Problems()...)
 	}
-	return problems
+	return problems, measurement
 }
 
 // wireBacklog adds the backlog metrics. Without after_publish all rows stay pending, so there is nothing to measure.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"outbox-relay/internal/problem"
@@ -15,8 +16,8 @@ import (
 
 const (
 	journalInterval = time.Second
-	// resolvedAfter is how long a problem must be absent to count as resolved. Some problems come from a periodic check,
-	// and are missing from the list for a moment after a reload or a reconnect.
+	// resolvedAfter is how long a problem must be absent to count as resolved. After a reload or a reconnect, the relay
+	// needs a moment to reach the row that it could not publish.
 	resolvedAfter = 2 * time.Second
 
 	// seeStatus stands in the log for a problem's steps, which are too long for one line.
@@ -26,7 +27,7 @@ const (
 // Journal logs when each problem of one relay opens and when it is resolved. Safe for concurrent use.
 //
 // It compares the relay's list of problems with the previous one. A problem that has left the list is not necessarily
-// resolved: it may have a new id, be listed under another problem, be hidden by an outage, or have passed to the other
+// resolved: it may have a new id, be listed under another problem, await its next measurement, or have passed to the other
 // instance of a pair. Logging any of those as resolved would tell an operator that rows are safe when they are not.
 type Journal struct {
 	status func() relay.Status
@@ -34,6 +35,9 @@ type Journal struct {
 
 	mu   sync.Mutex
 	open []*incident
+
+	// lastOpen is a copy of open for Status, which must not wait for mu: update holds mu for good if the relay freezes.
+	lastOpen atomic.Pointer[[]incident]
 }
 
 // incident is a problem that has been logged as opened, and not yet as resolved.
@@ -41,6 +45,8 @@ type incident struct {
 	problem.Problem // as it was last listed
 
 	opened      time.Time
+	changed     time.Time // when it was first listed under its present id
+	lastListed  time.Time
 	absentSince time.Time // zero unless the problem seems to be resolved
 	ofActive    bool      // it was last listed by the active instance
 	repairing   bool      // fix is working on it
@@ -58,7 +64,25 @@ type Repair struct {
 
 // NewJournal returns a journal of the relay with that status.
 func NewJournal(status func() relay.Status, log *slog.Logger) *Journal {
-	return &Journal{status: status, log: log}
+	j := &Journal{status: status, log: log}
+	j.lastOpen.Store(new([]incident))
+	return j
+}
+
+// Status returns the relay's status, with the open problems that await a measurement added to Checking. The relay
+// cannot add them itself, because a reload replaces the relay.
+func (j *Journal) Status() relay.Status {
+	st := j.status()
+	list := List(&st)
+	for _, in := range *j.lastOpen.Load() {
+		if !in.isIn(list) && !in.wasMeasured(&st, list) && !slices.Contains(st.Checking, in.Code) {
+			st.Checking = append(st.Checking, in.Code)
+		}
+	}
+	if len(st.Checking) > 0 && len(list) == 0 {
+		st.Problems = nil
+	}
+	return st
 }
 
 // Run follows the relay's status until ctx ends.
@@ -97,6 +121,7 @@ func (j *Journal) BeginRepair(id string) (end func(*Repair)) {
 			j.log.Warn("repair interrupted", "problem", in.ID, "code", string(in.Code), "next", seeStatus)
 		case result.Resolved:
 			j.resolve(in, result.attrs()...)
+			j.copyOpen()
 		default:
 			j.log.Warn("repair ended without resolving the problem",
 				slices.Concat([]any{"problem", in.ID, "code", string(in.Code)}, result.attrs(), []any{"next", seeStatus})...)
@@ -109,8 +134,10 @@ func (j *Journal) Dismissed(id string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 
-	// fix also dismisses problems, but only after it has dealt with their rows.
-	if in := j.find(func(in *incident) bool { return in.ID == id }); in != nil && !j.duringRepair() {
+	// fix also dismisses problems, but only after it has dealt with their rows. And to dismiss dead letters or leftover
+	// rows only makes the relay count them again.
+	in := j.find(func(in *incident) bool { return in.ID == id })
+	if in != nil && !j.duringRepair() && in.Code != problem.DeadLetters && in.Code != problem.RowsPending {
 		in.dismissed = true
 	}
 }
@@ -134,6 +161,16 @@ func (j *Journal) update() {
 			j.noteUnlisted(in, &st, list)
 		}
 	}
+	j.copyOpen()
+}
+
+// copyOpen updates lastOpen. mu is held.
+func (j *Journal) copyOpen() {
+	var open []incident
+	for _, in := range j.open {
+		open = append(open, *in)
+	}
+	j.lastOpen.Store(&open)
 }
 
 // noteListed logs p if it is new, or if it continues an incident under another id or code.
@@ -148,25 +185,35 @@ func (j *Journal) noteListed(p problem.Problem, list []problem.Problem, active b
 	case in != nil && in.repairing, in == nil && j.duringRepair() && aboutMissingRows:
 		return
 	case in == nil:
-		in = &incident{Problem: p, opened: time.Now()}
+		in = &incident{Problem: p, opened: time.Now(), changed: time.Now()}
 		j.open = append(j.open, in)
 		j.log.Warn("problem opened", append(in.attrs(), "what", p.What, "next", seeStatus)...)
 	case in.ID != p.ID || in.Code != p.Code:
 		previous := in.ID
-		in.Problem, in.dismissed = p, false
-		j.log.Warn("problem changed", append(in.attrs(), "previous", previous, "what", p.What, "next", seeStatus)...)
+		in.Problem, in.dismissed, in.changed = p, false, time.Now()
+		j.logChange(previous, in)
 	}
-	in.Problem, in.ofActive, in.absentSince = p, active, time.Time{}
+	in.Problem, in.ofActive, in.lastListed, in.absentSince = p, active, time.Now(), time.Time{}
+}
+
+func (j *Journal) logChange(previous string, in *incident) {
+	j.log.Warn("problem changed", append(in.attrs(), "previous", previous, "what", in.What, "next", seeStatus)...)
 }
 
 // noteUnlisted ends an incident whose problem has left the list, once that proves something.
 func (j *Journal) noteUnlisted(in *incident, st *relay.Status, list []problem.Problem) {
 	underAnother := slices.ContainsFunc(list, func(p problem.Problem) bool { return slices.Contains(p.Includes, in.Code) })
-	// A relay that is not ready does not run all of its checks. If only topics are stalled, it is publishing the others.
-	listIsComplete := st.Problems != nil && (st.Ready || in.Blocks && st.Cause == relay.CauseTopic)
+	// Several incidents can continue as one problem, such as two stalled topics of a table that has lost its rule. And
+	// the new problem can appear just before the old one leaves the list.
+	successor := j.find(func(next *incident) bool {
+		return next.isIn(list) && in.continuesAs(next.Problem) && in.lastListed.Sub(next.changed) < journalInterval/2
+	})
 
 	switch {
-	case underAnother || !listIsComplete:
+	case successor != nil && !in.dismissed && !underAnother:
+		j.forget(in)
+		j.logChange(in.ID, successor)
+	case underAnother || !in.wasMeasured(st, list):
 		in.absentSince = time.Time{}
 	case in.absentSince.IsZero():
 		in.absentSince = time.Now()
@@ -208,11 +255,23 @@ func (in *incident) isIn(list []problem.Problem) bool {
 	return slices.ContainsFunc(list, func(p problem.Problem) bool { return p.ID == in.ID })
 }
 
+// wasMeasured reports whether list, the problems of st, would have the incident's problem if its cause remained.
+func (in *incident) wasMeasured(st *relay.Status, list []problem.Problem) bool {
+	// A relay that has stopped does not run all of its checks. If only topics are stalled, it is publishing the others.
+	hasStopped := slices.ContainsFunc(list, func(p problem.Problem) bool {
+		return p.Code != problem.TopicStalled && slices.Contains(problem.Stops, p.Code)
+	})
+	runsChecks := !hasStopped && (st.Ready || in.Blocks && st.Cause == relay.CauseTopic)
+	return runsChecks && (in.dismissed || !slices.Contains(st.Unmeasured, in.Code))
+}
+
 // continuesAs reports whether p, which has appeared in place of the incident's problem, is the same incident. An id
-// changes when a problem gains rows. And skipping a halt or a stall leaves a problem about the rows that were skipped.
+// changes when a problem gains rows. Skipping a halt or a stall leaves a problem about the rows that were skipped. And
+// the rows of dead letters that have expired are listed as skipped.
 func (in *incident) continuesAs(p problem.Problem) bool {
 	wasSkippable := in.Blocks && problem.TraitsOf(in.Code).Fixable
-	return p.Code == in.Code || wasSkippable && problem.TraitsOf(p.Code).Missing != 0
+	expired := in.Code == problem.DeadLetters && p.Code == problem.RowsSkipped
+	return p.Code == in.Code || expired || wasSkippable && problem.TraitsOf(p.Code).Missing != 0
 }
 
 func (in *incident) attrs() []any {

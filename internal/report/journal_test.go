@@ -17,11 +17,14 @@ type story struct {
 	journal *Journal
 	status  relay.Status
 	log     strings.Builder
+
+	unmeasured []problem.Code
 }
 
 // holds keeps the relay in one state for some seconds.
 func (s *story) holds(seconds int, role relay.Role, cause relay.Cause, list ...problem.Problem) {
 	s.status = relay.Status{Role: role, Cause: cause, Ready: cause == "", Problems: append([]problem.Problem{}, list...)}
+	s.status.Unmeasured = s.unmeasured
 	for range seconds {
 		time.Sleep(time.Second)
 		s.journal.update()
@@ -32,6 +35,12 @@ func (s *story) publishes(list ...problem.Problem) { s.holds(5, relay.RoleActive
 
 func (s *story) stopped(cause relay.Cause, list ...problem.Problem) {
 	s.holds(5, relay.RoleActive, cause, list...)
+}
+
+// says adds the headline of status to the log.
+func (s *story) says() {
+	st := s.journal.Status()
+	s.log.WriteString(Headline(&st, List(&st)) + "\n")
 }
 
 var storyDetails = regexp.MustCompile(`time=\S+ level=\w+ msg=| what=\S+| next="[^"]*"| listed_for="[^"]*"|"`)
@@ -45,6 +54,9 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 	outage, pending := listed("c", problem.KafkaUnavailable), listed("d", problem.RowsPending)
 	const stallOpened, skippedOpened = "problem opened problem=a code=topic_stalled\n",
 		"problem opened problem=b code=rows_skipped\n"
+	letters, loss := listed("f", problem.DeadLetters), listed("g", problem.PossibleLoss)
+	const pendingOpened, lettersOpened = "problem opened problem=d code=rows_pending\n",
+		"problem opened problem=f code=dead_letters\n"
 	const stallRepair = stallOpened + "repair started problem=a code=topic_stalled\n"
 
 	for name, c := range map[string]struct {
@@ -95,6 +107,77 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		},
 		"a reload hides a problem for a moment": {
 			func(s *story) { s.publishes(skipped); s.holds(2, relay.RoleActive, ""); s.publishes(skipped) }, skippedOpened,
+		},
+		"a problem awaits its measurement": {
+			func(s *story) {
+				s.publishes(pending)
+				s.unmeasured = []problem.Code{problem.RowsPending}
+				s.publishes()
+				s.says()
+				s.publishes(skipped)
+				s.says()
+				s.publishes()
+				s.unmeasured = nil
+				s.publishes()
+				s.says()
+			},
+			pendingOpened + "publishing. Still checking for problems.\n" + skippedOpened +
+				"publishing. 1 problem. Still checking for more.\nproblem resolved problem=b code=rows_skipped\n" +
+				"problem resolved problem=d code=rows_pending\npublishing. No problems.\n",
+		},
+		"a slow check has never reported a problem": {
+			func(s *story) { s.unmeasured = []problem.Code{problem.AuditFailing}; s.publishes(); s.says() },
+			"publishing. No problems.\n",
+		},
+		"a dismissal needs no measurement": {
+			func(s *story) {
+				s.publishes(listed("e", problem.AuditUnknown))
+				s.journal.Dismissed("e")
+				s.unmeasured = []problem.Code{problem.AuditUnknown}
+				s.publishes()
+			},
+			"problem opened problem=e code=audit_unknown\nproblem resolved problem=e code=audit_unknown dismissed=true\n",
+		},
+		"an outage of MySQL hides a problem during a stall": {
+			func(s *story) {
+				s.stopped(relay.CauseTopic, stall, listed("e", problem.CheckpointFailing))
+				s.stopped(relay.CauseTopic, listed("h", problem.MySQLUnavailable), stall)
+			},
+			stallOpened + "problem opened problem=e code=checkpoint_failing\nproblem opened problem=h code=mysql_unavailable\n",
+		},
+		"a new count is not a dismissal": {
+			func(s *story) {
+				s.publishes(letters, pending)
+				s.journal.Dismissed("f")
+				s.journal.Dismissed("d")
+				s.publishes()
+			},
+			lettersOpened + pendingOpened +
+				"problem resolved problem=f code=dead_letters\nproblem resolved problem=d code=rows_pending\n",
+		},
+		"dead letters expire": {
+			func(s *story) { s.publishes(letters); s.publishes(skipped) },
+			lettersOpened + "problem changed problem=b code=rows_skipped previous=f\n",
+		},
+		"expired dead letters are listed as skipped a moment earlier": {
+			func(s *story) {
+				s.publishes(letters)
+				s.holds(1, relay.RoleActive, "", letters, skipped)
+				s.publishes(skipped)
+			},
+			lettersOpened + skippedOpened + "problem changed problem=b code=rows_skipped previous=f\n",
+		},
+		"dead letters end beside older skipped rows": {
+			func(s *story) { s.publishes(letters, skipped); s.publishes(skipped) },
+			lettersOpened + skippedOpened + "problem resolved problem=f code=dead_letters\n",
+		},
+		"two stalled topics lose their rule": {
+			func(s *story) {
+				s.stopped(relay.CauseTopic, stall, listed("e", problem.TopicStalled))
+				s.publishes(loss)
+			},
+			stallOpened + "problem opened problem=e code=topic_stalled\n" +
+				"problem changed problem=g code=possible_loss previous=a\nproblem changed problem=g code=possible_loss previous=e\n",
 		},
 		"the other instance takes over": {
 			func(s *story) { s.publishes(skipped); s.holds(5, relay.RoleStandby, "") },

@@ -21,9 +21,17 @@ func List(s *relay.Status) []problem.Problem {
 
 // Headline says in two short sentences whether the relay publishes, and what is wrong.
 func Headline(s *relay.Status, list []problem.Problem) string {
-	if len(list) == 0 && s.Problems == nil {
+	switch {
+	case len(list) == 0 && s.Problems == nil:
 		return activity(s, list) + ". Still checking for problems."
+	case s.Ready && len(s.Checking) > 0:
+		return summary(s, list) + " Still checking for more."
 	}
+	return summary(s, list)
+}
+
+// summary is the Headline for a complete list.
+func summary(s *relay.Status, list []problem.Problem) string {
 	if len(list) == 0 && s.Role == relay.RoleStandby {
 		return activity(s, list) + ". No problems here; ask the active instance about rows."
 	}

@@ -27,6 +27,9 @@ type Relay struct {
 	// TakenOver returns the tables and patterns that other sources of the process publish from the same server,
 	// beginning with a snapshot. It does not block.
 	TakenOver func() []string
+	// PendingWithoutRule is pendingrows.FindPending for the polled tables of a checkpoint that no rule covers any more. It
+	// blocks for the network.
+	PendingWithoutRule func(context.Context, *checkpoint.Checkpoint) (map[string]time.Time, error)
 	// PeekStore stands in for Options.PeekCheckpoint if source.start repeats the binlog. A standby then only warns of
 	// an empty store, and still takes over.
 	PeekStore func(context.Context) error
@@ -64,8 +67,8 @@ type Recounter interface {
 // DeadLetters counts the dead letters that wait.
 type DeadLetters interface {
 	Recounter
-	// Counted reports whether those from before the start have been counted.
-	Counted() bool
+	// Measurement says whether the count is current. It does not block.
+	Measurement() problem.Measurement
 	// Reasons returns why their rows were not published. It does not block.
 	Reasons() []string
 	// MayWait reports whether a row may have one. It does not block.

@@ -271,6 +271,15 @@ func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
 	return true
 }
 
+// Measurement is Measured once the follower has finished some of its work, unless a table fails without being reported
+// as a problem.
+func (m *Marker) Measurement() problem.Measurement {
+	isReported := len(m.Problems()) > 0
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return problem.MeasuredIf(!m.followedThrough(time.Now()).IsZero() && (len(m.failingTables) == 0 || isReported))
+}
+
 // Problems returns the problems of the tables whose rows currently cannot be marked or deleted.
 func (m *Marker) Problems() []problem.Problem {
 	// While a possible loss blocks deleting, the tables are not retried, so their errors may be out of date.

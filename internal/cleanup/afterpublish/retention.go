@@ -54,6 +54,7 @@ type RetentionCleaner struct {
 	turnLength     time.Duration
 	result         atomic.Pointer[roundResult] // never nil
 	undatedWarning atomic.Pointer[string]      // describes rows without a valid published_at; nil if none
+	visitedTables  atomic.Bool                 // a round has succeeded
 
 	// Only the goroutine that calls Run uses these fields, except that Problems reads tableErrors.
 	lastFullScan map[binlog.TableName]time.Time // decides whether a table's next scan may stop early
@@ -124,6 +125,11 @@ func (c *RetentionCleaner) Problems() []problem.Problem {
 	return append(failing, c.result.Load().problems...)
 }
 
+// Measurement is Measured once a round has visited the tables. Any goroutine may call it.
+func (c *RetentionCleaner) Measurement() problem.Measurement {
+	return problem.MeasuredIf(c.visitedTables.Load())
+}
+
 // OldestWaiting tells how far back retention's unfinished work reaches. Retention has finished with all rows that were
 // published before the returned time. The relay uses that time to decide when it can stop checking that the topics of
 // earlier rules exist. The result is the zero time until the scans have established a time. Any goroutine may call
@@ -166,6 +172,7 @@ func (c *RetentionCleaner) cleanUntilDone(ctx context.Context, rules outbox.Rule
 			c.task.recordFailure(err)
 		default:
 			c.task.recordSuccess()
+			c.visitedTables.Store(true)
 		}
 
 		// tableErrors.Err(1) includes every table whose latest turn has failed.

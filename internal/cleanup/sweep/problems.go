@@ -55,6 +55,14 @@ func (s *Sweeper) Problems() (problems []problem.Problem) {
 	return problems
 }
 
+// Measurement is Measured while Run is running, once a round has had a result. The first round waits for the audit,
+// so that can take minutes.
+func (s *Sweeper) Measurement() problem.Measurement {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return problem.MeasuredIf(s.cleanedThrough != nil && s.hasResult.Load())
+}
+
 // restoreTopicSteps returns the step that restores the topic of the rows, if that topic is absent from Kafka. The
 // operator must take this step first, because fix cannot publish the rows without their topic.
 func restoreTopicSteps(left verify.RemainingRows) problem.Steps {

@@ -83,7 +83,8 @@ type Sweeper struct {
 	tables         map[binlog.TableName]tableState
 	cleanedThrough cleanedThroughFunc // nil unless Run is running
 
-	recounts atomic.Int64 // the number of calls of Recount so far
+	recounts  atomic.Int64 // the number of calls of Recount so far
+	hasResult atomic.Bool  // a round has finished with all tables, or has found a problem
 }
 
 // cleanedThroughFunc is the type of afterpublish.Marker.CleanedThrough. The function returns the time up to which the
@@ -114,7 +115,11 @@ func (s *Sweeper) Run(ctx context.Context, marking *afterpublish.Options, cleane
 
 		began := time.Now()
 		done, err := s.runRound(ctx, marking)
-		done.took, done.hasProblems = time.Since(began), err != nil || len(s.Problems()) > 0
+		isReported := len(s.Problems()) > 0
+		done.took, done.hasProblems = time.Since(began), err != nil || isReported
+		if isReported || err == nil && !done.reachedRowLimit {
+			s.hasResult.Store(true)
+		}
 		pause = s.pauseAfter(done)
 	}
 }

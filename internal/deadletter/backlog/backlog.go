@@ -27,6 +27,7 @@ import (
 	"outbox-relay/internal/deadletter"
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/kafka/permission"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/relay/kafka"
@@ -181,9 +182,14 @@ func (b *Backlog) Added(topic string) {
 	b.lastAddedAt.Store(time.Now().UnixNano())
 }
 
-// Counted reports whether the current call of Run has counted all topics. Until then, Problems may omit dead letters
-// that were written before Run began.
-func (b *Backlog) Counted() bool { return b.counted.Load() }
+// Measurement is Measured once the current call of Run has counted all topics. Until then, Problems may omit dead
+// letters that were written before Run began. The count is not Due while it needs an ACL, which Problems reports.
+func (b *Backlog) Measurement() problem.Measurement {
+	if counted := b.counted.Load(); counted || b.accessDenied.Load() {
+		return problem.MeasuredIf(counted)
+	}
+	return problem.Due
+}
 
 // Reasons returns the reasons for which the rows in the last count became dead letters. A reason that occurs in several
 // topics is repeated.
@@ -199,7 +205,7 @@ func (b *Backlog) Reasons() (reasons []string) {
 // MayWait reports whether a row may have a pending dead letter. The result is true whenever the Backlog cannot be sure:
 // before the first count, and if the table has more dead letters than the Backlog remembers by id.
 func (b *Backlog) MayWait(table, id string) bool {
-	if !b.Counted() {
+	if !b.counted.Load() {
 		return true
 	}
 
@@ -249,7 +255,7 @@ func (b *Backlog) Run(ctx context.Context, shortInterval, interval time.Duration
 			b.lastAddedAt.CompareAndSwap(added, 0)
 		}
 
-		mayHavePending := count > 0 || b.lastAddedAt.Load() != 0 || !b.Counted()
+		mayHavePending := count > 0 || b.lastAddedAt.Load() != 0 || !b.counted.Load()
 		if wait = interval; mayHavePending || b.accessDenied.Load() {
 			wait = shortInterval
 		}
@@ -332,7 +338,7 @@ func (b *Backlog) countAllTopics(
 		}
 
 		// An absent topic counts as empty, because it may be created only when the first dead letter is written.
-		if err == nil || absent {
+		if err == nil || absent || b.belongsToOthers(topic, err) {
 			forMetrics[topic], lastKnown[topic] = total, total
 			count += total.count
 		} else {
@@ -344,6 +350,14 @@ func (b *Backlog) countAllTopics(
 	b.forMetrics.Store(&forMetrics)
 	b.lastKnown.Store(&lastKnown)
 	return count, failed
+}
+
+// belongsToOthers reports whether err, from counting a topic, shows only that other relays use the topic. A relay
+// without the dead_letter policy is not given Read on that topic, but can see it through an ACL on a prefix.
+func (b *Backlog) belongsToOthers(topic string, err error) bool {
+	written := b.lastAddedTopic.Load() // "skip --dead-letter" needs no policy
+	return errors.Is(err, sarama.ErrTopicAuthorizationFailed) && !b.needsGroupACL() &&
+		(written == nil || *written != topic)
 }
 
 // countTopic updates the count of each partition of a topic, renews the offsets that are due, and returns the total.

@@ -22,17 +22,19 @@ const maxExamples = 5
 
 // Problems returns the current problems. It implements relay.DeadLetterBacklog.
 func (b *Backlog) Problems() []problem.Problem {
-	// Warn about denied access only if the configuration requires the ACL for the consumer group of redrive. A relay that
-	// writes no dead letters may still find a topic with the dead-letter topic's name, but does not need to read it.
-	if !b.accessDenied.Load() || !b.needsGroupACL() {
+	if !b.accessDenied.Load() {
 		return b.pendingProblems()
 	}
 
+	findMissing := admin.FindMissing
+	if !b.needsGroupACL() { // check prints only the ACLs that the configuration requires
+		findMissing = problem.Run(findMissing.Kind, findMissing.Text, "outbox-relay dead-letter list")
+	}
 	return append(b.pendingProblems(), problem.Problem{
 		Code: problem.KafkaWarning, Reason: "dead_letters_denied",
 		What: "dead letters cannot be counted or redriven, because the relay's user is not allowed to read their topic " +
 			"or to use their consumer group",
-		Steps: problem.Steps{admin.FindMissing, problem.Do("run the printed commands as a Kafka administrator")},
+		Steps: problem.Steps{findMissing, problem.Do("run the printed commands as a Kafka administrator")},
 	})
 }
 

@@ -101,8 +101,9 @@ type Job struct {
 
 // Outcome sums up a Job.
 type Outcome struct {
-	Found   bool // the relay had at least one problem that the request selects
-	Remains bool // the operator has more to do
+	Found    bool // the relay had at least one problem that the request selects
+	Remains  bool // the operator has more to do
+	Checking bool // the relay was still checking for problems
 }
 
 // Run works on each problem that the request selects, in the order of the relay's list. If the work on one problem
@@ -144,6 +145,7 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 	}
 	selected = append(selected, unlisted...)
 	o.Found = len(selected) > 0
+	o.Checking = len(st.Checking) > 0
 
 	// The lock keeps two runs of fix from publishing the same rows. WithLock fails instead of waiting if another run has
 	// the lock. A run that changes nothing needs no lock. The selection above may be out of date by now, but runEach looks
@@ -163,12 +165,16 @@ func (j *Job) Run(ctx context.Context) (o Outcome, err error) {
 // awaitCountedStatus returns the relay's status. A relay that has just started cannot tell whether it has problems
 // until it has counted its dead letters, and its Status.Problems is nil until then. The function waits for that count,
 // unless the relay already reports some problem. report.List can show such a problem, because it builds a list from the
-// other fields of the status while Problems is nil.
+// other fields of the status while Problems is nil. The function does not wait for the relay's other checks, which can
+// take minutes: fix looks for leftover rows itself.
 func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
 	for deadline := time.Now().Add(deadLetterCountTimeout); time.Now().Before(deadline); {
 		st, err := j.Relay.Status()
 		if err != nil || st.Problems != nil || len(report.List(st)) > 0 {
 			return st, err
+		}
+		if len(st.Checking) > 0 && !slices.Contains(st.Checking, problem.DeadLetters) {
+			return st, nil
 		}
 		if err := backoff.Sleep(ctx, statusInterval); err != nil {
 			return nil, err

@@ -15,6 +15,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/cleanup/afterpublish"
 	"outbox-relay/internal/mysql/mysqlconn"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/labels"
 	"outbox-relay/internal/table/rowscan"
@@ -62,6 +63,8 @@ type Backlog struct {
 	mu     sync.Mutex
 	first  map[string]firstPending // by table
 	behind time.Time               // when the relay was last known not to be caught up
+	rounds int                     // the number of measurements since behind
+	latest problem.Measurement     // Due before the first measurement, and Unmeasured after one that has failed
 
 	conn   *conn
 	opened time.Time // when conn was
@@ -92,14 +95,14 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 // Run measures at most once per interval until ctx ends. It may then be called again.
 func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 	defer b.values.Store(nil)
-	defer func() { b.noteFirst(nil, time.Now()) }()
+	defer func() { b.noteFirst(nil, problem.Due, time.Now()) }()
 	defer b.disconnect()
 	unchanged := 0
 	for failing := false; ctx.Err() == nil; {
 		started, values := time.Now(), map[series]float64{}
 		err := b.measure(ctx, values)
 		before := b.values.Swap(&values)
-		b.noteFirst(values, time.Now())
+		b.noteFirst(values, problem.MeasuredIf(err == nil), time.Now())
 		unchanged++
 		if before == nil || err != nil || !maps.Equal(*before, values) {
 			unchanged = 0

@@ -22,10 +22,15 @@ type firstPending struct {
 }
 
 // noteFirst keeps the first pending rows of a measurement.
-func (b *Backlog) noteFirst(values map[series]float64, now time.Time) {
+func (b *Backlog) noteFirst(values map[series]float64, m problem.Measurement, now time.Time) {
 	const jitter = 5 * time.Second
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.latest = m
+	if b.rounds++; m == problem.Due {
+		b.rounds = 0
+	}
+
 	before := b.first
 	b.first = map[string]firstPending{}
 	for s, seconds := range values {
@@ -45,23 +50,38 @@ func (b *Backlog) Recount(ctx context.Context) {
 	once, values := NewBacklog(b.o), map[series]float64{}
 	defer once.disconnect()
 	if once.measure(ctx, values) == nil {
-		b.noteFirst(values, time.Now())
+		b.noteFirst(values, problem.Measured, time.Now())
 	}
 }
 
 // Stale returns a problem for each table whose first pending row is older than age, and has stayed while the relay
-// was caught up.
-func (b *Backlog) Stale(age time.Duration, caughtUp bool) (problems []problem.Problem) {
+// was caught up. It leaves out the tables for which ignore returns true.
+//
+// Only a second measurement shows that an old row stays, so the result is Due until then. If every measurement finds
+// another old row, as in a busy table whose times are in the wrong zone, the result becomes Unmeasured instead.
+func (b *Backlog) Stale(
+	age time.Duration, caughtUp bool, ignore func(table string) bool,
+) (problems []problem.Problem, m problem.Measurement) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !caughtUp {
-		b.behind = time.Now()
+		b.behind, b.rounds = time.Now(), 0
 	}
+
+	m = b.latest
 	for _, table := range slices.Sorted(maps.Keys(b.first)) {
 		f := b.first[table]
-		if !f.stays || !f.seen.After(b.behind) || time.Since(f.written) < age {
+		if time.Since(f.written) < age || ignore(table) {
 			continue
 		}
+		if !f.stays || !f.seen.After(b.behind) {
+			m = min(m, problem.Unmeasured)
+			if caughtUp && b.rounds < 2 {
+				m = problem.Due
+			}
+			continue
+		}
+
 		problems = append(problems, problem.Problem{
 			Code: problem.RowsPending, Subject: table, Rows: problem.Rows{Table: table},
 			What: fmt.Sprintf("table %s has leftover rows, which the relay has already read but which are still pending, "+
@@ -72,5 +92,5 @@ func (b *Backlog) Stale(age time.Duration, caughtUp bool) (problems []problem.Pr
 			AsEffect: "rows of " + table + " stay pending",
 		})
 	}
-	return problems
+	return problems, m
 }
