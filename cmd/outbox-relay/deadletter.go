@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/repair/fix"
 	"outbox-relay/internal/repair/redrive"
+	"outbox-relay/internal/report"
 	"outbox-relay/internal/support/quote"
 )
 
@@ -37,7 +39,7 @@ type deadLetterQueue struct {
 
 	cfg     *config.Config
 	sources []*config.Config // all of the configuration
-	running fix.Relay
+	running relayClient
 	topic   string
 	discard string // the command that discards from it, without arguments
 }
@@ -276,6 +278,7 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 	}
 	var reported []string
 	var first error
+	endRepair := d.beginRepair(q)
 	result, err := q.Publish(ctx, deadletter.Plan{DryRun: d.dryRun, OnFailure: func(e *deadletter.Entry, why error) {
 		if len(reported) < maxAdvisedDiscards {
 			reported = append(reported, e.Location.String())
@@ -302,6 +305,8 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		}
 	}
 
+	endRepair(report.Repair{Published: int64(result.Published)})
+
 	fails := result.Refused > 0 || failed > 0 && !d.dryRun
 	if err != nil || !fails {
 		return err
@@ -311,6 +316,34 @@ func (d *deadLetters) redrive(ctx context.Context, q deadLetterQueue) error {
 		"or discard %s with: %s %s",
 		quote.Counted(failed, "dead letter stays", "dead letters stay"), first, d.commandLine("fix", q.cfg.Name),
 		quote.Count(len(reported), "row"), q.discard, strings.Join(reported, " "))
+}
+
+// beginRepair lets the log of a running relay show what becomes of the queue's dead letters. Call end after the relay
+// has counted them again. end sets Resolved itself.
+func (d *deadLetters) beginRepair(q deadLetterQueue) (end func(report.Repair)) {
+	listedID := func() (id string, known bool) {
+		st, err := q.running.Status()
+		if err != nil {
+			return "", false
+		}
+		for _, p := range st.Problems {
+			if p.Code == problem.DeadLetters && p.Topic == q.topic {
+				return p.ID, true
+			}
+		}
+		return "", !slices.Contains(st.Checking, problem.DeadLetters)
+	}
+
+	id, _ := listedID()
+	if d.dryRun || id == "" {
+		return func(report.Repair) {}
+	}
+	send := q.running.beginRepair(id)
+	return func(r report.Repair) {
+		id, known := listedID()
+		r.Resolved = known && id == ""
+		send(r)
+	}
 }
 
 // markRedriven only warns of errors, because the records are published.
@@ -345,10 +378,12 @@ func (d *deadLetters) discard(ctx context.Context, q deadLetterQueue) error {
 	if d.dryRun {
 		verb = "would be discarded"
 	}
+	endRepair := d.beginRepair(q)
 	names, err := q.Resolve(ctx, d.selection, deadletter.Discarded, d.dryRun)
 	if !d.dryRun && len(names) > 0 {
 		fix.Recount(ctx, q.running, problem.DeadLetters)
 	}
+	endRepair(report.Repair{Discarded: int64(len(names))})
 	for _, name := range names {
 		fmt.Fprintln(d.out, name, verb)
 	}
