@@ -166,6 +166,8 @@ func (r *Reader) statementOf(q event.Query) dml.Statement {
 // checkStatement handles a change in statement format, whose rows are not in the binlog. Unless the statement cannot
 // have written a watched table, it halts or applies the user's policy. whole is false if part of the text was dropped.
 func (r *Reader) checkStatement(q event.Query, whole bool) error {
+	r.noteRetiredStatement(q)
+
 	// The event lists every database that the statement used: read or written, directly or by triggers and functions.
 	var names [16][]byte
 	schemas, state := q.UpdatedSchemas(names[:0])
@@ -206,6 +208,20 @@ func (r *Reader) checkStatement(q event.Query, whole bool) error {
 	}
 	return r.stop(ReasonStatementWrite, fmt.Sprintf("a statement-format change %s at %s may have written outbox rows "+
 		"that are not in the binlog: %s (source.on_statement_write: halt)", where, r.coordinates(), risk), hint, nil)
+}
+
+// noteRetiredStatement is like noteRetired for a change in statement format. Removing a table's rule gets the relay
+// past the halt at such a change, and must not hide the change's rows.
+func (r *Reader) noteRetiredStatement(q event.Query) {
+	if len(r.o.Retired) == 0 || r.group.known || r.searching {
+		return
+	}
+	if st := r.statementOf(q); st.IsInsert() {
+		w := st.Write()
+		if t := r.retired([]byte(w.Schema), []byte(w.Table)); t != nil {
+			t.Passed()
+		}
+	}
 }
 
 // statementRisk is the reason why a statement cannot be skipped safely, or empty.

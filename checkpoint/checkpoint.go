@@ -105,7 +105,7 @@ type Checkpoint struct {
 	Time time.Time
 	// Origin identifies the position in source.start at which the relay began. It is empty if that is unknown.
 	Origin string
-	// Retired are the tables and patterns that lost their rules at a takeover, and have had no row since.
+	// Retired are the tables and patterns that have lost their rules, and have had no row since.
 	Retired []string
 	// RuleHistory says which rules applied to earlier rows, in the relay's own encoding. It seldom changes, and may be
 	// empty.

@@ -180,7 +180,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 			return nil, err
 		}
 	}
-	l.retireTables(c)
+	l.retireTables(ctx, c)
 	if err := l.planSnapshot(ctx, c); err != nil {
 		return nil, err
 	}

@@ -158,7 +158,7 @@ func storedSamples(s *golden.Section) {
 		}}, []string{golden.Table})}
 	})
 
-	s.Loss("The relay took over without a rule for a table",
+	s.Loss("A table with unpublished rows has lost its rule",
 		relay.GoldenUnwatchedLoss(golden.Began.Add(-time.Hour), "shop.invoices"))
 	s.Loss("kafka.brokers leads to another cluster", loss.OtherCluster("MkU3OEVBNTcwNTJENDM2Qk", "q1Sh9GfrRuWx7yTzLd0aBw"))
 }

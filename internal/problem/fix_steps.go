@@ -102,7 +102,8 @@ func (p Problem) WithFix(complete func(command string) string) Problem {
 		// The first step removes one cause of the dead letters, such as a topic's size limit, so it must stay before `fix`.
 		step := Run(Fix, "remove any other causes, and then run", complete(command))
 		p.Steps = slices.Insert(p.Steps.withByHand(traits.kindsDoneByFix...), 1, step)
-	case p.Code == RowsPending && canDiscard:
+	case (p.Code == RowsPending || p.Code == PossibleLoss) && canDiscard:
+		// The steps that `fix` depends on, such as restoring a topic or a rule, must stay before `fix`.
 		p.Steps = p.Steps.withByHand(traits.kindsDoneByFix...).insertBeforeGiveUp(Run(Fix, traits.fixText, complete(command)))
 		// The step that discards the rows has no command if they are too many to list in a DELETE statement.
 		if last := &p.Steps[len(p.Steps)-1]; last.Kind == GiveUp && last.Command == "" {

@@ -133,6 +133,12 @@ func (st Statement) Truncated() (schema, table string) {
 	return s.Table(st.Schema)
 }
 
+// IsInsert reports whether the statement is an INSERT, a REPLACE or a LOAD DATA.
+func (st Statement) IsInsert() bool {
+	s := st.scan()
+	return s.Next().Is("INSERT", "REPLACE", "LOAD")
+}
+
 // InsertsNothing reports whether the statement is DDL that may be logged inside a transaction and that can neither
 // insert rows nor fire a trigger.
 func (st Statement) InsertsNothing() bool {

@@ -108,8 +108,16 @@ func OfLoss(l loss.Loss, c Commands) problem.Problem {
 	if l.Open { // the cause may still exist, so the period has no end
 		p.Rows.To = time.Time{}
 	}
+	if l.Reason == loss.UnwatchedTable {
+		discard := problem.Run(problem.GiveUp, "if consumers do not need these rows, run", c.Dismiss)
+		p.Steps = slices.Concat(problem.Steps{restoreRule}, p.Steps, problem.Steps{discard})
+	}
 	return p
 }
+
+// restoreRule comes before the repair of a table without a rule. A snapshot would repeat all the published rows too.
+var restoreRule = problem.Do(
+	"if the table still has no rule, add its rule with from: latest (in poll mode, without from), and reload").Restarting()
 
 // UpdatedCommands returns the commands for one table's list in Checkpoint.Updated. Publish covers the rows whose ids
 // are stored, and Find covers the rows that were only counted. Each is empty if the list has no such rows.

@@ -153,7 +153,7 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 			src.caveats.addNote("possible loss %s (%s) is open"+dismissAdvice, l.ID, l.Reason)
 		case len(tables) > 0:
 			src.caveats.markIncomplete("possible loss %s (%s) is not checked, because no rule covers %s; "+
-				"unless that is intended, add the rule with from: snapshot and run this command again"+dismissAdvice,
+				"unless that is intended, add the rule, reload, and run this command again"+dismissAdvice,
 				l.ID, l.Reason,
 				strings.Join(tables, ", "))
 		case src.Rows.Binlog == nil && l.Reason == loss.Audit:

@@ -34,6 +34,22 @@ func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []b
 	return tables, err
 }
 
+// FindPending returns the tables that have a pending row, with the time at which the first such row was written. The
+// time is zero if it is unknown. After an error, the result has the tables that were examined until then.
+func FindPending(ctx context.Context, o Options) (map[string]time.Time, error) {
+	found := map[string]time.Time{}
+	return found, o.eachLayout(ctx, func(c *conn, l *layout) error {
+		rows, err := o.firstPendingOf(ctx, c, l)
+		if len(rows) > 0 {
+			found[l.Name.String()] = time.Time{}
+			if rows[0].age > 0 {
+				found[l.Name.String()] = time.Now().Add(-rows[0].age)
+			}
+		}
+		return err
+	})
+}
+
 // firstPendingRows returns the first pending row of each table that has one, unless its rows wait on purpose.
 func (o *Options) firstPendingRows(ctx context.Context) (map[binlog.TableName]rowscan.RowID, error) {
 	first := map[binlog.TableName]rowscan.RowID{}

@@ -118,6 +118,13 @@ func TestAuditChecksTheLastRowsOfARetiredTable(t *testing.T) {
 		s.options.Config = strings.Replace(configOf(t, s.relay), "  - {table: "+s.Database()+".plain_", "#", 1)
 		s.run()
 		s.expectFound(1, 0)
+		// The row "afterwards" was still waiting when its rule was removed. That is a loss of its own.
+		losses := checkpointOf(t, s.relay).Losses
+		waiting, reported := losses.Select(string(loss.UnwatchedTable))
+		if !reported {
+			t.Fatalf("the checkpoint has %v", losses)
+		}
+		commandSays(t, s.relay, 0, "dismissed", "dismiss", waiting.ID)
 		p := onlyLoss(t, s.relay, loss.Audit)
 		out, code := runAdvised(t, p.Repair+" --yes")
 		if code != 0 || !strings.Contains(out, "plain_1 id 2 ") || len(committedMessages(t, topic)) != 2 {

@@ -1,0 +1,104 @@
+package relay
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"outbox-relay/binlog"
+	"outbox-relay/checkpoint"
+	"outbox-relay/internal/problem/loss"
+	"outbox-relay/router"
+)
+
+// retireTables handles the tables of c that have lost their rules. Such a table may still have unpublished rows, for
+// example behind a halt, or because a standby has taken over with outdated rules. The reader therefore keeps looking
+// for its INSERTs, and the first one becomes a possible loss. A drained table has none, and stays quiet.
+func (l *loader) retireTables(ctx context.Context, c *checkpoint.Checkpoint) {
+	r := l.relay
+	c.Retired = r.o.unwatched(c.Retired)
+	removed := r.o.unwatched(c.Tables)
+	if len(removed) == 0 {
+		return
+	}
+
+	if c.Polling {
+		l.reportPendingRows(ctx, c)
+	} else {
+		c.Retired = slices.Compact(slices.Sorted(slices.Values(slices.Concat(c.Retired, removed))))
+		if _, unread := c.Snapshot.Only(r.o.isPublished); len(unread) > 0 {
+			c.Losses = c.Losses.Add(unwatchedLoss(time.Time{}, unread...), time.Now())
+		}
+	}
+
+	switch {
+	case r.history.followed.Load() && !c.Polling:
+		r.log.Info("no longer publishing tables that the previous instance watched", "tables", strings.Join(removed, ", "))
+	case l.token == 0:
+		r.log.Warn("the checkpoint has tables that no rule watches", "tables", strings.Join(removed, ", "))
+	}
+}
+
+// reportPendingRows adds a possible loss to c for each polled table that has lost its rule with rows still pending.
+func (l *loader) reportPendingRows(ctx context.Context, c *checkpoint.Checkpoint) {
+	r := l.relay
+	if r.o.Wiring.PendingWithoutRule == nil {
+		return
+	}
+
+	pending, err := r.o.Wiring.PendingWithoutRule(ctx, c)
+	if err != nil { // a table without a rule must not stop the others
+		r.log.Warn("cannot look for pending rows in the tables that have lost their rules", "err", Sentence(err))
+	}
+	for table, since := range pending {
+		if !r.o.isPublished(table) { // a narrower rule may have replaced a pattern
+			c.Losses = c.Losses.Add(unwatchedLoss(since, table), time.Now())
+		}
+	}
+}
+
+func unwatchedLoss(from time.Time, tables ...string) loss.Loss {
+	return loss.Loss{
+		Reason: loss.UnwatchedTable, From: from, Open: true, Tables: tables,
+		Detail: "a table lost its rule before all of its rows were published",
+	}
+}
+
+// retiredTables keeps Checkpoint.Retired during a session.
+type retiredTables struct {
+	since time.Time // the commit time of the session's start
+	lost  func(loss.Loss)
+	idle  atomic.Pointer[[]string] // immutable
+}
+
+func newRetiredTables(c *checkpoint.Checkpoint, lost func(loss.Loss)) *retiredTables {
+	t := &retiredTables{since: c.Last.CommitTime(), lost: lost}
+	t.idle.Store(new(c.Retired))
+	return t
+}
+
+// list returns the tables that have had no row. Safe for concurrent use.
+func (t *retiredTables) list() []string { return *t.idle.Load() }
+
+// forSource returns SourceHooks.Retired.
+func (t *retiredTables) forSource() (tables []binlog.RetiredTable) {
+	for _, table := range t.list() {
+		if name, err := router.ParseTableName(table); err == nil {
+			tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(name), Passed: func() { t.passed(table) }})
+		}
+	}
+	return tables
+}
+
+// passed reports a table once, so that a dismissal lasts. Only the source calls it.
+func (t *retiredTables) passed(table string) {
+	idle := t.list()
+	at := slices.Index(idle, table)
+	if at < 0 {
+		return
+	}
+	t.lost(unwatchedLoss(t.since, table)) // first, so that every checkpoint has the table or its loss
+	t.idle.Store(new(slices.Concat(idle[:at], idle[at+1:])))
+}
