@@ -38,6 +38,8 @@ type moveOperator struct {
 
 	rowsWait       bool // for the delayed delete
 	lostCheckpoint bool // so nothing shows that the rows before the rewind were published
+
+	consumed time.Time // if set, the first cluster is lost, and consumers had read its records only up to this time
 }
 
 // newMoveOperator returns once a relay publishes under load. With moveAudit, it has the checklist's cleanup too.
@@ -111,6 +113,20 @@ func (m *moveOperator) awaitAudit() {
 		a := m.status().Audit
 		return a != nil && a.Through.After(now)
 	})
+}
+
+// awaitAuditBeyond waits until the audit is so far past a time that a rewind to the audit's progress does not reach it.
+func (m *moveOperator) awaitAuditBeyond(at time.Time) {
+	m.await("the audit has left that time behind", func() bool {
+		a := m.status().Audit
+		return a != nil && a.Through.After(at.Add(2*time.Second))
+	})
+}
+
+// stopConsumers notes that the consumers have read everything so far, and will read nothing more from this cluster.
+func (m *moveOperator) stopConsumers() {
+	m.consumed = time.Now()
+	m.env = append(m.env, "CONSUMED="+m.consumed.UTC().Format(time.RFC3339))
 }
 
 func (m *moveOperator) await(what string, ok func() bool) {
@@ -237,7 +253,8 @@ func (m *moveOperator) step(line string) {
 	m.t.Fatalf("the test does not know the step %q", line)
 }
 
-// account ends the load and compares the tables with what consumers get from the clusters, one after the other.
+// account ends the load and compares the tables with what consumers get from the clusters, one after the other. Of
+// a lost cluster, it counts only the records that the consumers had read.
 func (m *moveOperator) account(rewinds int, clusters ...[]string) *relaytest.Report {
 	m.awaitPublished()
 	if left := m.status().PossibleLosses; len(left) > 0 {
@@ -250,7 +267,13 @@ func (m *moveOperator) account(rewinds int, clusters ...[]string) *relaytest.Rep
 	sandbox.Require(m.t, m.ReadOracle(testContext(m.t), v))
 	for i, brokers := range clusters {
 		o, records := relaytest.ConsumeOptions{Brokers: brokers, Topics: m.Topics(), ReadCommitted: true}, 0
+		lost, unread := i == 0 && !m.consumed.IsZero(), map[string]bool{}
 		sandbox.Require(m.t, relaytest.Consume(testContext(m.t), o, func(record relaytest.Message) error {
+			partition := fmt.Sprint(record.Topic, "/", record.Partition)
+			if lost && (unread[partition] || record.Millis >= m.consumed.UnixMilli()) {
+				unread[partition] = true
+				return nil
+			}
 			records++
 			record.Offset += int64(i) << 32
 			v.Received(record)
@@ -258,6 +281,9 @@ func (m *moveOperator) account(rewinds int, clusters ...[]string) *relaytest.Rep
 		}))
 		if records == 0 {
 			m.t.Errorf("cluster %d has no records", i)
+		}
+		if lost && len(unread) == 0 {
+			m.t.Error("the consumers were not behind")
 		}
 	}
 	report := v.Report()

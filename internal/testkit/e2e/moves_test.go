@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,7 @@ const (
 	moveBrokers = `brokers: \[.*?\]`
 	moveRewind  = `outbox-relay checkpoint set --time "$TIME"`
 	movePolled  = "Repeating rows in poll mode"
+	moveLost    = "When the old cluster is gone"
 	moveAudit   = "audit: {enabled: true, delay: 2s}"
 )
 
@@ -176,19 +178,18 @@ func TestMoveToANewKafka(t *testing.T) {
 			}
 			m.account(0, old.Addrs(), next.Addrs())
 		})
-		t.Run("audited/"+store, func(t *testing.T) {
+		t.Run("lost/"+store, func(t *testing.T) {
 			audited := o
 			audited.Config = moveAudit
 			m := newMoveOperator(t, audited)
 			m.createTopics(next)
 			m.names = []string{"new-kafka:9092", next.Addrs()[0], "1 minute", "1 second"}
 			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
-			loaded := time.Now()
-			m.await("the rewind will not reach the first rows", func() bool {
-				a := m.status().Audit
-				return a != nil && a.Through.After(loaded.Add(2*time.Second))
-			})
-			m.follow("When the old cluster is gone", 0)
+			m.awaitAuditBeyond(time.Now()) // so that the rewind does not reach the first rows
+			m.stopConsumers()
+			m.awaitWrites()
+			m.awaitAuditBeyond(time.Now()) // the audit has confirmed rows that no consumer has read
+			m.follow(moveLost, 0)
 			m.lostCheckpoint = o.KafkaStore || o.ExactlyOnce
 			m.account(1, old.Addrs(), next.Addrs())
 		})
@@ -263,10 +264,7 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 			sandbox.Require(t, m.Insert(testContext(t), e2e.Row{Kind: "shipment", Key: "kept"})) // only on the old cluster
 			kept := time.Now()
 			awaitDeleted()
-			m.await("the rewind will not reach that row", func() bool {
-				a := m.status().Audit
-				return a != nil && a.Through.After(kept.Add(2*time.Second))
-			})
+			m.awaitAuditBeyond(kept)
 			unaudited := false
 			m.steps["systemctl stop"] = func() {
 				// It has waited, so its time is before the rewind.
@@ -280,18 +278,9 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 				unaudited = rows() > 0 // on a slow machine the audit may have passed it
 			}
 			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
-			m.steps["# Dismiss the possible loss"] = func() {
-				m.await("the relay notices the move", func() bool {
-					m.losses = m.status().PossibleLosses
-					return len(m.losses) > 0
-				})
-				for _, l := range m.losses {
-					if t.Log(l.Warning()); l.Reason != loss.Audit {
-						m.run(0, l.Dismiss)
-					}
-				}
-			}
-			m.follow("When the old cluster is gone", 0)
+			m.steps["# Dismiss the possible loss"] = m.dismissMove
+			m.stopConsumers()
+			m.follow(moveLost, 0)
 			insert("later")
 			awaitDeleted()
 			if keys := m.keysIn(next.Addrs()); unaudited && !strings.Contains(keys, "unaudited") {
@@ -301,39 +290,135 @@ func TestMoveToANewKafkaWithTheAudit(t *testing.T) {
 	}
 }
 
+// dismissMove dismisses the possible loss of a move, but not the rows that the audit has reported.
+func (m *moveOperator) dismissMove() {
+	m.awaitLosses()
+	for _, l := range m.losses {
+		if m.t.Log(l.Warning()); l.Reason != loss.Audit {
+			m.run(0, l.Dismiss)
+		}
+	}
+}
+
+func (m *moveOperator) awaitLosses() {
+	m.await("the relay notices the move", func() bool {
+		m.losses = m.status().PossibleLosses
+		return len(m.losses) > 0
+	})
+}
+
+// The audit has confirmed a row in the lost cluster, but no consumer has read the row's record there.
+//
+//tier:slow
+func TestUnreadRowsOfALostClusterReachTheNewCluster(t *testing.T) {
+	t.Parallel()
+	next := sandbox.RunKafka(t, sandbox.KafkaOptions{})
+	for name, c := range map[string]struct {
+		action    string
+		poll, fix bool
+		want      string // the keys in the new cluster
+	}{
+		"the row is deleted":        {action: "delete", want: "unread"},
+		"poll":                      {action: "mark", poll: true, want: "unread"},
+		"fix instead of dismissing": {action: "mark", fix: true, want: "read unread"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			m := prepareMoveOperator(t, e2e.SiteOptions{Config: moveAudit})
+			sandbox.Require(t, m.AddStatusColumns(testContext(t)))
+			m.replaceAll("preset: outbox,", "preset: outbox, after_publish: {action: "+c.action+"},")
+			m.createTopics(next)
+			m.names = []string{"new-kafka:9092", next.Addrs()[0], "1 minute", "1 second"}
+			if c.poll {
+				m.edit(`start: ".*?", `, "mode: poll, ")
+				m.names = append(m.names, "outbox-relay verify", ":", moveRewind, strings.TrimSpace(m.block(movePolled, 0)))
+			}
+			m.start()
+			m.await("a first pass", func() bool { a := m.status().Audit; return a != nil && a.Verified })
+
+			// Each row is published and audited, and is too old for a rewind to a later time.
+			publish := func(key string) {
+				sandbox.Require(t, m.Insert(testContext(t), e2e.Row{Kind: "order", Key: key}))
+				m.await("the row is marked or deleted", func() bool {
+					const count = "SELECT COUNT(*) FROM orders_outbox WHERE status <> 'PUBLISHED' OR ?"
+					var left int
+					sandbox.Require(t, m.DB.QueryRow(count, c.action == "delete").Scan(&left))
+					return left == 0
+				})
+				m.awaitAuditBeyond(time.Now().Add(time.Second))
+			}
+			publish("read")
+			m.stopConsumers()
+			publish("unread")
+
+			m.steps["# Set kafka.brokers to the new"] = func() { m.useBrokers(next.Addrs()[0]) }
+			m.steps["# Dismiss the possible loss"] = m.dismissMove
+			if c.fix {
+				m.steps["# Dismiss the possible loss"] = func() {
+					m.awaitLosses()
+					m.run(0, "outbox-relay fix --yes "+m.losses[0].ID)
+				}
+			}
+			m.follow(moveLost, 0)
+			m.stop()
+			m.run(0, "outbox-relay run --until-caught-up")
+
+			keys := slices.Compact(slices.Sorted(strings.FieldsSeq(m.keysIn(next.Addrs()))))
+			if got := strings.Join(keys, " "); got != c.want {
+				t.Errorf("the new cluster has the keys %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
 // An audit begins at the present, even while older rows wait. A checkpoint in Kafka stays behind on the old cluster,
 // so only the time keeps the move from passing those rows.
-func TestTheTimeOfAMovePrecedesUnauditedAndUnpublishedRows(t *testing.T) {
+func TestTheTimeOfAMovePrecedesUnreadUnauditedAndUnpublishedRows(t *testing.T) {
 	t.Parallel()
-	block := (&moveOperator{t: t}).block("When the old cluster is gone", 0)
-	lines := block[strings.Index(block, "AUDITED="):strings.Index(block, "systemctl stop")]
-	for _, c := range []struct{ unaudited, lag time.Duration }{
-		{time.Minute, 0}, {time.Minute, 24 * time.Hour}, {24 * time.Hour, 24 * time.Hour},
+	block := (&moveOperator{t: t}).block(moveLost, 0)
+	_, lines, _ := strings.Cut(block[:strings.Index(block, "systemctl stop")], "\n") // the lines after check
+	// An operator's shell ignores exit codes, so this shell does too.
+	chooseTime := func(s relay.Status, consumed string) (chosen, complaint string) {
+		status, err := json.Marshal(s)
+		sandbox.Require(t, err)
+		var stderr bytes.Buffer
+		cmd := exec.Command("bash", "-c", `outbox-relay() { echo "$STATUS"; }; `+lines+`printf %s "$TIME"`)
+		cmd.Env, cmd.Stderr = append(os.Environ(), "STATUS="+string(status), "CONSUMED="+consumed), &stderr
+		out, _ := cmd.Output()
+		return string(out), stderr.String()
+	}
+
+	const day = 24 * time.Hour
+	for _, c := range []struct{ unread, unaudited, lag time.Duration }{
+		{0, time.Minute, 0}, {0, time.Minute, day}, {0, day, day}, {time.Hour, time.Minute, 0}, {time.Hour, day, 0},
 	} {
-		began := time.Now()
-		status, err := json.Marshal(relay.Status{
-			LagSeconds: c.lag.Seconds(), Audit: &relay.AuditStatus{Through: began.Add(-c.unaudited).UTC()},
-		})
-		sandbox.Require(t, err)
-		cmd := exec.Command("bash", "-ec", `outbox-relay() { echo "$STATUS"; }; `+lines+`printf %s "$TIME"`)
-		cmd.Env = append(os.Environ(), "STATUS="+string(status))
-		out, err := cmd.Output()
-		sandbox.Require(t, err)
-		got, err := time.Parse(time.RFC3339, string(out))
-		sandbox.Require(t, err)
-		if want := max(c.unaudited, c.lag); time.Since(got) < want || began.Sub(got) > want+2*time.Minute {
+		began := time.Now().UTC()
+		status := relay.Status{LagSeconds: c.lag.Seconds(), Audit: &relay.AuditStatus{Through: began.Add(-c.unaudited)}}
+		chosen, complaint := chooseTime(status, began.Add(-c.unread).Format(time.RFC3339))
+		got, err := time.Parse(time.RFC3339, chosen)
+		if err != nil || complaint != "" {
+			t.Fatalf("%+v: got the time %q and the message %q", c, chosen, complaint)
+		}
+		if want := max(c.unread, c.unaudited, c.lag); time.Since(got) < want || began.Sub(got) > want+2*time.Minute {
 			t.Errorf("%+v: the move goes back %v, want just over %v", c, time.Since(got), want)
 		}
 	}
-	// Neither a standby nor a relay that waits for its store has an audit. An operator's shell ignores exit codes.
-	for _, audit := range []*relay.AuditStatus{nil, {}, {Through: time.Now(), Missing: 1}} {
-		status, err := json.Marshal(relay.Status{Audit: audit})
-		sandbox.Require(t, err)
-		var complaint bytes.Buffer
-		cmd := exec.Command("bash", "-c", `outbox-relay() { echo "$STATUS"; }; `+lines+`printf %s "$TIME"`)
-		cmd.Env, cmd.Stderr = append(os.Environ(), "STATUS="+string(status)), &complaint
-		if out, _ := cmd.Output(); len(out) > 0 || complaint.Len() == 0 {
-			t.Errorf("audit %+v: got the time %q and the message %q, want only a message", audit, out, &complaint)
+
+	const consumed = "2026-03-01T10:00:00Z"
+	clean := &relay.AuditStatus{Through: time.Now().UTC()}
+	for name, c := range map[string]struct {
+		audit    *relay.AuditStatus
+		consumed string
+	}{
+		"a standby":            {nil, consumed},
+		"no pass has ended":    {&relay.AuditStatus{}, consumed},
+		"a row is missing":     {&relay.AuditStatus{Through: clean.Through, Missing: 1}, consumed},
+		"CONSUMED is not set":  {clean, ""},
+		"CONSUMED is an age":   {clean, "3h"},
+		"CONSUMED has no zone": {clean, "2026-03-01 10:00"},
+	} {
+		if chosen, complaint := chooseTime(relay.Status{Audit: c.audit}, c.consumed); chosen != "" || complaint == "" {
+			t.Errorf("%s: got the time %q and the message %q, want only a message", name, chosen, complaint)
 		}
 	}
 }
