@@ -138,7 +138,7 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []ch
 		findings = append(findings, *f)
 	}
 	more, err := collect(ctx, c, l.unknownFinding, l.failedFinding, l.zoneFinding, l.orderFinding)
-	return append(findings, more...), err
+	return slices.Concat(findings, l.cascadeFindings(), more), err
 }
 
 // collect returns the findings of several reviews.

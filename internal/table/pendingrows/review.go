@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -53,6 +54,21 @@ func (l *layout) defaultFinding() *checks.Result {
 	return l.result(checks.Warning, topicStatuses,
 		fmt.Sprintf("a row that is inserted without %q gets %q, and is not polled", l.Status.Name, initial),
 		fmt.Sprintf("make %q the column's DEFAULT", l.Values.Pending))
+}
+
+// cascadingKey matches a foreign key with ON DELETE CASCADE in the output of SHOW CREATE TABLE. The groups are the
+// names of the key and of the parent table.
+var cascadingKey = regexp.MustCompile(`(?m)^ +CONSTRAINT (.+) FOREIGN KEY .+ REFERENCES (.+) \(.+\) ON DELETE CASCADE`)
+
+// cascadeFindings warns of each foreign key through which MySQL can delete a row before it is polled. Nothing else
+// would report that loss, because the audit reads only the rows that are still in the table.
+func (l *layout) cascadeFindings() (findings []checks.Result) {
+	for _, key := range cascadingKey.FindAllStringSubmatch(l.definition, -1) {
+		findings = append(findings, *l.result(checks.Warning, "foreign key",
+			key[1]+" has ON DELETE CASCADE, so deleting a row of "+key[2]+" also deletes its pending events, "+
+				"which are then lost without notice", "drop the foreign key, or use binlog mode"))
+	}
+	return findings
 }
 
 // failedFinding counts the failed rows. It is nil without any, or without an index that finds them.
