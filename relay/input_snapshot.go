@@ -92,6 +92,7 @@ func (p *snapshotInput) nextBatch(read, enqueue context.Context) error {
 	if halt != nil || !batch.CaughtUp() {
 		return halt
 	}
+	p.held.SnapshotEnds(p.from.seq)
 	p.awaitCommit(read)
 	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
 		"rows", end.Rows(), "tables", len(end.Done), "took", time.Since(end.Started).Round(time.Second))

@@ -64,6 +64,8 @@ type Ledger struct {
 	weight  int64  // of the released records, in weightUnit
 	changes uint64 // counts what is worth a save although the tracker has not moved
 
+	snapshotEnd uint64 // see SnapshotEnds; 0 before that call
+
 	loaded   *checkpoint.Stalled // from the checkpoint, until the position has passed it; immutable
 	diverged bool                // the source has lost transactions that may be in a pin or in flight
 	rerouted *gtid.GTID          // the last one of Rerouted, until the position has passed it
@@ -276,6 +278,27 @@ func (l *Ledger) Rerouted(id gtid.GTID) {
 	l.rerouted = &id
 }
 
+// SnapshotEnds reports the sequence number that the last rows of a snapshot have in the tracker.
+func (l *Ledger) SnapshotEnds(seq uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.snapshotEnd = seq
+}
+
+// passSnapshotLocked moves the oldest pin to the end of the snapshot once Kafka has acknowledged all of the snapshot's
+// rows. ahead is the tracker's position.
+//
+// A row from the binlog can be held while the last rows of the snapshot are still in flight. Its pin would then keep
+// the checkpoint inside the snapshot for as long as the stall lasts, and every restart would repeat those rows.
+func (l *Ledger) passSnapshotLocked(ahead checkpoint.Position) {
+	holdsSnapshotRows := func(p *pin) bool { return p.firstSeq <= l.snapshotEnd }
+	isAcknowledged := l.snapshotEnd > 0 && !ahead.Snapshot.Reading() && !slices.ContainsFunc(l.pins, holdsSnapshotRows)
+	if oldest := &l.pins[0].position; isAcknowledged && oldest.Snapshot.Reading() {
+		oldest.Snapshot = ahead.Snapshot
+		l.changes++
+	}
+}
+
 // Position returns Progress.Position, apart from its Generation.
 func (l *Ledger) Position() checkpoint.Position {
 	l.mu.Lock()
@@ -306,6 +329,7 @@ func (l *Ledger) Progress(server string) Progress {
 		}
 	}
 	if len(l.pins) > 0 {
+		l.passSnapshotLocked(ahead)
 		out.Position, out.Server = l.pins[0].position, l.pins[0].server
 	}
 	out.Position.Generation = ahead.Generation + l.changes
