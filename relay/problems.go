@@ -39,6 +39,9 @@ type problemCollector struct {
 	// earlyDeletes has the tables in which someone has deleted rows that may have been unpublished. It comes from the
 	// stored checkpoint.
 	earlyDeletes loss.EarlyDeletes
+	// checkpointInSnapshot is set while the stored checkpoint is inside a snapshot. Status.Snapshot ends when the last row
+	// has been read, but the checkpoint stays in the snapshot for as long as one of those rows waits for its topic.
+	checkpointInSnapshot bool
 
 	stallEffect string        // a phrase that says how a stall affects the other topics
 	stallSteps  problem.Steps // if the spool is full or failing, the steps that let the other topics continue
@@ -182,11 +185,16 @@ func (c *problemCollector) addWaitingRows(st *Status) {
 		}
 
 		// Countable lets WithFix offer to publish the corrected rows. That requires fix to count all waiting rows in advance,
-		// which it cannot do during a snapshot.
-		p.Steps, p.Countable = slices.Clip(p.Steps), st.Snapshot == nil
+		// which it cannot do if some may come from a snapshot.
+		inSnapshot := st.Snapshot != nil || c.checkpointInSnapshot
+		p.Steps, p.Countable = slices.Clip(p.Steps), !inSnapshot
 		// Polling and snapshots read the rows from the table again after a restart, so they would see an UPDATE.
-		if st.Source.Mode == "poll" || st.Snapshot != nil {
-			const correct = "if the rows name a wrong topic, correct them in their table with one UPDATE, and restart"
+		if st.Source.Mode == "poll" || inSnapshot {
+			correct := "if the rows name a wrong topic, correct them in their table with one UPDATE, and restart"
+			if inSnapshot { // the binlog still has the INSERTs with the wrong topic
+				correct += "; rows that are newer than the snapshot then wait again, and status prints the step for those " +
+					"once the snapshot's rows are published"
+			}
 			p.Steps = append(p.Steps, problem.Step{Kind: problem.Publish, Text: correct, Restarts: true})
 		}
 		const drop = "to skip the waiting rows and list them as skipped (or, with --dead-letter, keep them), run"

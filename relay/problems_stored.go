@@ -50,6 +50,8 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 		return
 	}
 
+	found.checkpointInSnapshot = c.Snapshot.Reading()
+
 	// withoutCorrectedRows hides the updated rows that a halt, a stall, a skip or a dead letter already reports.
 	found.add(stored.SessionProblems(r.o.withoutCorrectedRows(c, st))...)
 	for _, n := range c.Updated {

@@ -64,6 +64,15 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return pr.leaveToOperator()
 	}
 
+	// The status no longer shows a snapshot that has been read to its end, even if its rows still wait. The plan would not
+	// count those rows, but the skip would drop them.
+	switch c, err := pr.Source.Checkpoint(ctx); {
+	case err != nil:
+		return err
+	case c.Snapshot.Reading():
+		return pr.leaveToOperator()
+	}
+
 	// Plan.
 	count, err := pr.planStall(ctx)
 	if err != nil {
@@ -184,7 +193,7 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	// A halted relay will not reach the rows after its halt, so they are not part of the plan.
 	count.Rows = slices.DeleteFunc(count.Rows, pr.isAfterHalt)
 	switch {
-	// The waiting rows come from a snapshot and are not in the binlog, or fix was started with other rules than the relay.
+	// For example, fix was started with other rules than the relay.
 	case len(count.Rows) == 0:
 		return nil, pr.leaveToOperator()
 	case len(count.Rows.In(poisonrows.Corrected)) == 0 && !pr.GiveUp:

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/checkpoint"
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/verify"
@@ -45,6 +46,7 @@ func TestWhatEndsAStall(t *testing.T) {
 	waiting := func(ids ...string) func(*trial) { return func(w *trial) { w.waiting = ids } }
 	outage := func(w *trial) { w.stall.Topics[0].SkipCommand = "" }
 	misspelledAgain := func(w *trial) { w.rows[0].NoTopic = true }
+	inSnapshot := func(w *trial) { w.stored.Snapshot = checkpoint.NewSnapshot([]string{"app.o"}, time.Now()) }
 	givenUp := closes("skip oders, dismiss, gave up")
 	uncounted := outcome{did: "skip oders", says: "had not counted"}
 
@@ -62,6 +64,7 @@ func TestWhatEndsAStall(t *testing.T) {
 		"more were polled": {given{stalled("b"), polling, waiting("1", "9")}, givingUp, uncounted},
 		"polled earlier":   {given{stalled("b"), polling, skippedRowsOf("8")}, givingUp, uncounted},
 		"a halt":           {given{stalled("c"), poisonHalt}, byID, outcome{says: "resolve the halt"}},
+		"a read snapshot":  {given{stalled("c"), inSnapshot}, byID, outcome{}},
 		"nothing counted":  {given{stalled("")}, givingUp, outcome{}},
 		"misspelled again": {given{stalled("c"), misspelledAgain}, givingUp, outcome{says: "does not exist"}},
 		"a refused correction": {
