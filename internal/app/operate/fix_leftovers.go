@@ -29,8 +29,11 @@ func (s *FixSource) compareLeftovers(
 	if err != nil {
 		return nil, err
 	}
-	// Younger rows are the relay's, which deletes them after its audit.
-	before := time.Now().Add(-setup.AuditWait(s.Config))
+	// Younger rows are the relay's, which deletes them after its audit. A polling relay never deletes a failed row.
+	before := time.Now()
+	if !s.Config.Source.Polls() {
+		before = before.Add(-setup.AuditWait(s.Config))
+	}
 	r, err := h.Verifier(s.Sources).CompareLeftovers(ctx, verify.LeftoverRequest{
 		Table: table, Before: before, LeftoverRound: verify.LeftoverRound{Skip: skip},
 	})

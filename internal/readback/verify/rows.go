@@ -198,12 +198,12 @@ func (src *rowSource) dueBefore(p outbox.Policy) time.Time {
 }
 
 // eachLeftover visits the leftover rows of the selected tables with action: delete. It leaves out the rows that the
-// checkpoint lists as skipped, and those for which the caller's Skip function returns true. It visits no rows in poll
-// mode.
+// checkpoint lists as skipped, and those for which the caller's Skip function returns true. In poll mode, it visits
+// only the rows that are marked as failed, because the poller deletes the other rows itself.
 func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.Row) error) error {
 	skipped := outboxread.Selection{IDs: src.leftovers.skippedRows}
 	visitUnlessSkipped := func(row *outboxread.Row) error {
-		if skipped.MatchesIDs(row) {
+		if skipped.MatchesIDs(row) || src.isPolling() && row.State != outboxread.Failed {
 			return nil
 		}
 		// The columns of the first row are kept for building the DELETE statement.
@@ -218,7 +218,7 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 
 	for i := range src.Rows.Tables {
 		t := &src.Rows.Tables[i]
-		if t.Policy.Action != outbox.Delete || !src.request.Covers(t.Name) || src.isPolling() {
+		if t.Policy.Action != outbox.Delete || !src.request.Covers(t.Name) {
 			continue
 		}
 

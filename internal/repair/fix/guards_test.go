@@ -231,6 +231,7 @@ func TestGuardsOfADelete(t *testing.T) {
 		"none to give up": {given{pending, dueRows}, givingUp, closes("delete 2")},
 		"polling":         {given{pending, dueRows, polling}, bare, outcome{}},
 		"a closed loss":   {given{purge, dueRows}, bare, closes("dismiss, delete 2")},
+		"failed, polling": {given{purge, dueRows, polling}, bare, closes("dismiss, delete 2")},
 		"an open loss":    {given{purge, dueRows, unknownRow}, bare, outcome{}},
 		"nothing to do":   {given{warns(problem.DeadLetters, ""), dueRows}, bare, closes("")},
 	})

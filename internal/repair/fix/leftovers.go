@@ -22,6 +22,9 @@ import (
 //   - Remaining rows (Remaining) are the pending rows that cannot be deleted, for example because their records are
 //     missing. They are deleted only if the operator discards them with --give-up.
 //
+// In poll mode, the pending rows belong to the poller, so only the rows that are marked as failed are compared. The
+// poller never returns to a failed row, so the row would otherwise stay after fix has published it.
+//
 // The methods belong to problemRun, the state of the work on one problem. deleteLeftovers has two callers. The resolver
 // for rows_pending passes the flag --give-up as giveUp. cleanUp runs after any problem has been resolved, and never
 // discards rows. pr.result.GaveUp is not the flag: it records that this or an earlier step has gone ahead with
@@ -34,11 +37,12 @@ import (
 
 // deleteLeftovers deletes the deletable rows and, if giveUp is set, the remaining rows too. It covers one table, or all
 // tables if table is the zero value. The result describes the rows that remain after the last comparison. An empty
-// result does not prove that there are none, because nothing is compared in poll mode or while a possible loss is open.
+// result does not prove that there are none, because no pending row is compared in poll mode or while a possible loss
+// is open.
 func (pr *problemRun) deleteLeftovers(
 	ctx context.Context, table router.TableName, giveUp bool,
 ) (verify.RemainingRows, error) {
-	if !pr.deletesRows() {
+	if !pr.hasDeleteRule() || pr.Config.Source.Polls() && pr.problem.Code == problem.RowsPending {
 		return verify.RemainingRows{}, nil
 	}
 
@@ -55,9 +59,12 @@ func (pr *problemRun) deleteLeftovers(
 }
 
 // deletesRows reports whether the relay runs in binlog mode and has a rule with action: delete.
-func (j *Job) deletesRows() bool {
+func (j *Job) deletesRows() bool { return !j.Config.Source.Polls() && j.hasDeleteRule() }
+
+// hasDeleteRule reports whether a rule has action: delete.
+func (j *Job) hasDeleteRule() bool {
 	deletes := func(t config.Table) bool { return t.AfterPublish.Action == config.ActionDelete }
-	return !j.Config.Source.Polls() && slices.ContainsFunc(j.Config.Tables, deletes)
+	return slices.ContainsFunc(j.Config.Tables, deletes)
 }
 
 // deleteLeftoverBatch does the work of deleteLeftovers for the rows of one comparison. It deletes nothing while a

@@ -229,7 +229,7 @@ func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) e
 	pr.printf("Plan: %s.", plan)
 	// A resolver may show several plans for one problem. cleanUp later deletes rows without asking again, so the first of
 	// those plans has to mention that.
-	if len(pr.result.Plan) == 1 && pr.deletesRows() {
+	if len(pr.result.Plan) == 1 && pr.hasDeleteRule() {
 		pr.printf("As part of the normal cleanup (after_publish), fix may also delete rows that are due for deletion, " +
 			"after verifying that they are in Kafka.")
 	}
