@@ -271,7 +271,8 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	var failures []string
 	for _, i := range report.Items {
 		same := func(old preflight.Item) bool { return sameFinding(old, i) }
-		if i.State == preflight.Failed && !slices.ContainsFunc(running.Items, same) {
+		// Rows that wait for one topic are safe, and the other topics continue, so the new rules can be used.
+		if i.State == preflight.Failed && !check.AboutRowTopic(i) && !slices.ContainsFunc(running.Items, same) {
 			failures = append(failures, describeItem(&i))
 		}
 	}

@@ -69,7 +69,7 @@ type Options struct {
 	BindRenamed func(*checkpoint.Checkpoint, *router.Router, *event.Table) (*router.Binding, error)
 	// Audit says that the relay also reads the topics.
 	Audit bool
-	// SampleTopics also checks the ACLs of the topics that recent rows name. That reads up to 10,000 rows for each rule.
+	// SampleTopics also checks the topics that recent rows name. That reads up to 10,000 rows for each rule.
 	SampleTopics bool
 	// Connections is how many connections the relay and a standby may need on one server. 0 omits that check.
 	Connections int

@@ -76,14 +76,14 @@ func (k *cluster) patterns(ctx context.Context, uses []router.TopicUse, done, ro
 
 	if err == nil && k.plan.SampleTopics {
 		uses = slices.DeleteFunc(uses, func(u router.TopicUse) bool { return closed[u.Template] })
-		k.hiddenTopics(ctx, uses, done)
+		k.hiddenTopics(ctx, uses, done, visible)
 	}
 }
 
-// hiddenTopics reports the topics of recent rows that the user may not write to. Kafka usually does not list those
-// topics: either the user's ACLs name single topics, or another user's ACL has closed a topic whose prefix is open.
-// known are the topics that were checked by name.
-func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, known []string) {
+// hiddenTopics reports the topics of recent rows that do not exist, or that the user may not write to. Kafka usually
+// does not list the latter: either the user's ACLs name single topics, or another user's ACL has closed a topic whose
+// prefix is open. known are the topics that were checked by name, and visible are those that Kafka lists.
+func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, known, visible []string) {
 	var named []string
 	for _, u := range uses {
 		recent, err := k.plan.recentTopics(ctx, u)
@@ -100,7 +100,24 @@ func (k *cluster) hiddenTopics(ctx context.Context, uses []router.TopicUse, know
 	for _, topic := range named {
 		if k.denied[topic].Has(admin.Write) {
 			k.hiddenTopic(topic)
+		} else if !slices.Contains(visible, topic) {
+			k.missingRowTopic(topic)
 		}
+	}
+}
+
+// missingRowTopic warns of a topic that recent rows use and that does not exist, unless the topic will be created.
+// Whether those rows are going to be published depends on settings that this package does not have, so the check
+// command finds the item by its id, and decides whether it is a failure.
+func (k *cluster) missingRowTopic(topic string) {
+	one := *k
+	one.items = nil
+	one.missing("topic "+topic, topic)
+
+	if item := one.items[0]; item.State == Failed {
+		item.ID.Name, item.ID.Subject = checks.TopicExists, topic
+		item.State, item.Effect, item.Detail = Warning, Tolerated, "recent rows use this topic, but "+item.Detail
+		k.items = append(k.items, item)
 	}
 }
 
@@ -118,7 +135,8 @@ func (k *cluster) hiddenTopic(topic string) {
 
 	k.items = slices.DeleteFunc(k.items, func(earlier Item) bool { return earlier.Name == "topic "+topic })
 	k.unwritable(state, "topic "+topic, topic, detail)
-	tolerate(k.items[len(k.items)-1:]) // the other topics would flow
+	item := k.items[len(k.items)-1].with(Tolerated) // the other topics would flow
+	item.ID.Name, item.ID.Subject = checks.TopicWritable, topic
 }
 
 // wasDiscarded reports whether an operator has discarded the rows that were waiting for a topic, and the checkpoint

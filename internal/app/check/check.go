@@ -53,6 +53,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 		report.Items = slices.Concat(report.Items,
 			checkDeleting(ctx, cfg, stored), checkTopicsOutlast(ctx, cfg, report.Items))
 		report.Items = withReview(ctx, report.Items, cfg, f, stored)
+		report.Items = withRowTopics(report.Items, sampleRowTopics(ctx, cfg, stored), stored)
 		report.Items = slices.Concat(report.Items, checkHeadersColumn(ctx, cfg), checkEventIDs(ctx, cfg),
 			checkAddedTables(ctx, cfg, f, stored), checkFirstSnapshot(ctx, cfg, stored))
 		if cfg.Source.Polls() {

@@ -41,6 +41,9 @@ const (
 	Coverage   = "coverage"    // the audit can read the rows
 	CoverageOf = "coverage of" // which rows of one table the audit can read
 	SnapshotOf = "snapshot of" // a snapshot can read one table
+
+	TopicExists   = "topic exists"   // a topic that recent rows use exists, or will be created
+	TopicWritable = "topic writable" // the user may write to a topic that recent rows use
 )
 
 // ID identifies a check. It does not depend on the check's result, or on how the result is displayed.

@@ -4,6 +4,7 @@ package rowtopics
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,31 +29,74 @@ const (
 // Recent returns the topics of the newest rows in a rule's tables, sorted. It ignores rows that have no valid topic.
 // A table that does not exist yet has no rows, but a table that cannot be read is an error.
 func Recent(ctx context.Context, from *mysqlconn.Rotation, rules []router.Rule, u router.TopicUse) ([]string, error) {
+	// Conditions on other columns are left out, because a column such as the status may have changed since the row was
+	// inserted.
+	rule, template := topicRule(&rules[u.Rule], u)
+	isOther := func(column string, _ []string) bool {
+		return !strings.Contains(template, "{"+column+"}") && !strings.Contains(template, "{"+column+"|")
+	}
+	maps.DeleteFunc(rule.When, isOther)
+	maps.DeleteFunc(rule.WhenNot, isOther)
+
 	topics := map[string]bool{}
-	err := from.First(ctx, func(c *mysqlconn.Conn) (err error) {
-		tables := []catalog.TableName{catalog.TableName(u.Table)}
-		if u.Table.IsPattern() {
+	all := func(*mysqlconn.Conn, catalog.TableName) string { return "TRUE" }
+	err := sampleTables(ctx, from, router.Options{Rules: []router.Rule{rule}}, u.Table, all,
+		func(row Row) { topics[row.Topic] = true })
+	delete(topics, "")
+	return slices.Sorted(maps.Keys(topics)), err
+}
+
+// Row describes where one row would be published.
+type Row struct {
+	Topic    string         // empty if the row has no valid topic, or if the rules ignore the row
+	Poison   *router.Poison // the router's error for the row, or nil
+	Selected bool           // the row meets its table's Condition
+}
+
+// Condition returns an SQL condition on the rows of a table, or "" if the table should not be read.
+type Condition func(*mysqlconn.Conn, catalog.TableName) string
+
+// EachRecent visits the newest rows of the tables that match a name or a pattern. Unlike Recent, it applies all rules
+// and all their conditions to the current values of a row, as a snapshot and polling do. uses are the topics of all the
+// rules in o.
+func EachRecent(
+	ctx context.Context, from *mysqlconn.Rotation, o router.Options, uses []router.TopicUse, tables router.TableName,
+	where Condition, visit func(Row),
+) error {
+	o.Rules = slices.Clone(o.Rules)
+	for _, u := range uses {
+		o.Rules[u.Rule], _ = topicRule(&o.Rules[u.Rule], u)
+	}
+	return sampleTables(ctx, from, o, tables, where, visit)
+}
+
+// sampleTables routes the newest rows of the tables that match a name or a pattern.
+func sampleTables(
+	ctx context.Context, from *mysqlconn.Rotation, o router.Options, pattern router.TableName,
+	where Condition, visit func(Row),
+) error {
+	return from.First(ctx, func(c *mysqlconn.Conn) (err error) {
+		tables := []catalog.TableName{catalog.TableName(pattern)}
+		if pattern.IsPattern() {
 			tables, err = catalog.MatchingTables(ctx, c, statementTimeout, tables[0], true)
 		}
 		if len(tables) == 0 {
-			return cmp.Or(err, fmt.Errorf("no table that the user may read matches %s", u.Table))
+			return cmp.Or(err, fmt.Errorf("no table that the user may read matches %s", pattern))
 		}
 
 		for _, name := range tables {
-			err := sample(ctx, c, name, topicRule(&rules[u.Rule], u), max(sampledRows/len(tables), 1), topics)
+			err := sample(ctx, c, name, o, max(sampledRows/len(tables), 1), where(c, name), visit)
 			if err != nil && !mysqlconn.TableMissing(err) {
 				return fmt.Errorf("table %s: %w", name, err)
 			}
 		}
 		return nil
 	})
-	delete(topics, "")
-	return slices.Sorted(maps.Keys(topics)), err
 }
 
-// topicRule returns a rule that chooses the same topics as the given rule, and reads no other columns. Conditions on
-// other columns are left out, because a column such as the status may have changed since the row was inserted.
-func topicRule(rule *router.Rule, u router.TopicUse) router.Rule {
+// topicRule returns a rule that chooses the same topics as the given rule, and reads only the columns of its topic and
+// its conditions. template refers to the columns of the topic.
+func topicRule(rule *router.Rule, u router.TopicUse) (_ router.Rule, template string) {
 	out, template := router.Rule{Preset: "none", Topic: u.Template, Key: "k", Value: "v"}, u.Template
 	if rule.Preset == "debezium" {
 		o := cmp.Or(rule.Debezium, new(debezium.Options))
@@ -64,24 +108,25 @@ func topicRule(rule *router.Rule, u router.TopicUse) router.Rule {
 		}}
 	}
 
-	isOther := func(column string, _ []string) bool {
-		return !strings.Contains(template, "{"+column+"}") && !strings.Contains(template, "{"+column+"|")
-	}
 	out.Table, out.When, out.WhenNot, out.Otherwise = rule.Table, maps.Clone(rule.When), maps.Clone(rule.WhenNot), "ignore"
-	maps.DeleteFunc(out.When, isOther)
-	maps.DeleteFunc(out.WhenNot, isOther)
-	return out
+	return out, template
 }
 
-// sample routes the newest rows of a table, and adds their topics to a set.
+// sample routes the newest rows of a table. It selects the result of the condition instead of filtering by it, because
+// a filter could make the server read the whole table.
 func sample(
-	ctx context.Context, c *mysqlconn.Conn, name catalog.TableName, rule router.Rule, limit int, topics map[string]bool,
+	ctx context.Context, c *mysqlconn.Conn, name catalog.TableName, o router.Options, limit int,
+	condition string, visit func(Row),
 ) error {
+	if condition == "" {
+		return nil
+	}
+
 	table, err := catalog.Describe(ctx, c, statementTimeout, name)
 	if err != nil {
 		return err
 	}
-	routes, err := router.New(router.Options{Rules: []router.Rule{rule}})
+	routes, err := router.New(o)
 	if err != nil {
 		return err
 	}
@@ -99,6 +144,7 @@ func sample(
 			order = " ORDER BY " + sqlname.Quote(column.Name) + " DESC"
 		}
 	}
+	selected = append(selected, "("+condition+"\n) IS TRUE") // the line break ends a trailing SQL comment
 	rows, err := c.Select(ctx, statementTimeout, statementTimeout,
 		fmt.Sprintf("SELECT %s FROM %s%s LIMIT %d", strings.Join(selected, ", "), sqlname.QuoteTable(name), order, limit))
 	if err != nil {
@@ -106,19 +152,20 @@ func sample(
 	}
 
 	var rec router.Record
-	values, cells := make([][]byte, len(selected)), make([]event.Cell, len(selected))
+	values, cells := make([][]byte, len(selected)), make([]event.Cell, len(table.Columns))
 	for {
 		if ok, err := rows.Next(values); !ok {
 			return err
 		}
-		for i, value := range values {
+		for i, value := range values[:len(cells)] {
 			cells[i] = event.Cell{State: event.CellValue, Raw: value}
 			if value == nil {
 				cells[i].State = event.CellNull
 			}
 		}
-		_, _ = routes.Route(binding, cells, router.Meta{}, 0, &rec) // the topic stays empty if there is none
-		topics[rec.Topic] = true
+		_, err := routes.Route(binding, cells, router.Meta{}, 0, &rec) // the topic stays empty if there is none
+		poison, _ := errors.AsType[*router.Poison](err)
+		visit(Row{Topic: rec.Topic, Poison: poison, Selected: string(values[len(cells)]) == "1"})
 	}
 }
 
