@@ -27,8 +27,9 @@ const (
 // Journal logs when each problem of one relay opens and when it is resolved. Safe for concurrent use.
 //
 // It compares the relay's list of problems with the previous one. A problem that has left the list is not necessarily
-// resolved: it may have a new id, be listed under another problem, await its next measurement, or have passed to the other
-// instance of a pair. Logging any of those as resolved would tell an operator that rows are safe when they are not.
+// resolved: it may have a new id, be listed under another problem, await its next measurement, or have passed to the
+// other instance of a pair. Logging any of those as resolved would tell an operator that rows are safe when they are
+// not.
 type Journal struct {
 	status func() relay.Status
 	log    *slog.Logger

@@ -177,7 +177,8 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 				s.publishes(loss)
 			},
 			stallOpened + "problem opened problem=e code=topic_stalled\n" +
-				"problem changed problem=g code=possible_loss previous=a\nproblem changed problem=g code=possible_loss previous=e\n",
+				"problem changed problem=g code=possible_loss previous=a\n" +
+				"problem changed problem=g code=possible_loss previous=e\n",
 		},
 		"the other instance takes over": {
 			func(s *story) { s.publishes(skipped); s.holds(5, relay.RoleStandby, "") },
