@@ -263,6 +263,9 @@ func (r *Relay) waitStore(ctx context.Context) (checkpoint.Store, error) {
 	for attempt := 1; ; attempt++ {
 		store, err := r.o.OpenStore()
 		if !errors.Is(err, checkpoint.ErrHeld) {
+			if attempt > 1 { // this standby has waited for the file instead of the lease
+				lease.TakingOver()
+			}
 			return store, err
 		}
 		if r.o.NoStandby {

@@ -93,6 +93,10 @@ func newLock(o Options, prefix string) *Lock {
 	}
 }
 
+// TakingOver lets the next login skip its backoff, as the grant of the lease does. It is for a standby that has waited
+// for something other than the lease.
+func TakingOver() { mysqlconn.TakingOver() }
+
 // WaitForNames makes Run retry while a host name does not resolve, instead of returning the error. Call it before Run.
 func (l *Lock) WaitForNames() { l.waitsForNames = true }
 
@@ -286,6 +290,10 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 				"requesting the leader lease: the server at %s is read-only and source.read_from is primary", login.At())
 		}
 		if got == "1" {
+			// Only the leader lease means a takeover. The call comes first because grantIsStale needs a login too.
+			if queued && l.name == leaderLock+l.o.Name {
+				mysqlconn.TakingOver()
+			}
 			if queued && l.grantIsStale(ctx, login, instance) {
 				return false, errMoved
 			}

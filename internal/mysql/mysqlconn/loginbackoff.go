@@ -39,7 +39,14 @@ func RetryLogins() { backoffs.Load().retryAll() }
 
 // SessionBroke reports that an established session of l's user has ended unexpectedly. The primary may have moved, so
 // the next login reaches the server. Further broken sessions have no effect until the next scheduled login.
-func SessionBroke(l Login) { backoffs.Load().sessionBroke(l.User) }
+func SessionBroke(l Login) {
+	backoffs.Load().retryOnce(func(key accountKey) bool { return key.user == l.User })
+}
+
+// TakingOver reports that a standby is becoming active. Its own sessions have not broken, but nothing is published
+// until it has logged in. So TakingOver acts like SessionBroke for every user, including that of the checkpoint store.
+// The two functions share the limit of one extra login between two scheduled logins.
+func TakingOver() { backoffs.Load().retryOnce(func(accountKey) bool { return true }) }
 
 // Credentials are the inputs of one login that an operator can change while the relay runs.
 type Credentials struct {
@@ -83,7 +90,7 @@ type account struct {
 	delays   int       // how many waits have begun
 	due      time.Time // of the next scheduled login
 	retryNow bool      // a login may reach the server before it is due
-	broke    bool      // a broken session has already set retryNow since the last scheduled login
+	broke    bool      // a broken session or a takeover has already set retryNow since the last scheduled login
 }
 
 // trial is a login in progress. When several sessions reconnect together, only the trial risks a refusal.
@@ -185,9 +192,9 @@ func (b *loginBackoff) retryAll() {
 	b.each(func(_ accountKey, a *account) { a.retryNow = true })
 }
 
-func (b *loginBackoff) sessionBroke(user string) {
+func (b *loginBackoff) retryOnce(selects func(accountKey) bool) {
 	b.each(func(key accountKey, a *account) {
-		if key.user == user && !a.broke {
+		if selects(key) && !a.broke {
 			a.retryNow, a.broke = true, true
 		}
 	})

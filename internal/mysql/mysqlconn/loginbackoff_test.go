@@ -62,6 +62,7 @@ func TestWhenARefusedLoginReachesTheServerAgain(t *testing.T) {
 	password := func(text string) func(*loginRig) { return func(r *loginRig) { r.credentials.Password = text } }
 	result := func(err error) func(*loginRig) { return func(r *loginRig) { r.result = err } }
 	broke := func(r *loginRig) { SessionBroke(r.login) }
+	takeOver := func(*loginRig) { TakingOver() }
 	newCA := func(r *loginRig) { r.credentials.TLS = &tls.Config{RootCAs: x509.NewCertPool()} }
 	newCertificate := func(r *loginRig) {
 		r.credentials.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{{1}}}}}
@@ -106,6 +107,9 @@ func TestWhenARefusedLoginReachesTheServerAgain(t *testing.T) {
 		},
 		"broken sessions get one login in each wait": {
 			errDenied, 130, events{5: broke, 6: broke, 40: broke, 41: broke}, []int{0, 5, 30, 40, 120},
+		},
+		"takeovers and broken sessions share one login in each wait": {
+			errDenied, 130, events{5: takeOver, 6: takeOver, 7: broke, 40: broke, 41: takeOver}, []int{0, 5, 30, 40, 120},
 		},
 		"sessions that break before the first refusal": {
 			errDenied, 40, events{0: result(nil), 1: func(r *loginRig) { r.result = errDenied; broke(r) }, 2: broke},

@@ -50,3 +50,34 @@ func TestAStandbyWithAnOldPasswordWaitsForTheNewOne(t *testing.T) {
 		})
 	}
 }
+
+// The reload of a changed rule logs in at once, so the test need not wait for the standby's periodic check.
+func TestAStandbyDoesNotWaitOutItsLoginBackoffAtATakeover(t *testing.T) {
+	t.Parallel()
+	for name, o := range map[string]e2e.SiteOptions{"lease": {MySQLStore: true}, "checkpoint file": {}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := site(t, o)
+			isActive := func(st relay.Status) bool { return st.Role == relay.RoleActive && st.Ready }
+			leader := start(t, s, e2e.RelayOptions{})
+			waitStatus(t, leader, "it is active", isActive)
+			standby := start(t, s, e2e.RelayOptions{})
+			waitStandby(t, standby)
+
+			setPassword := "ALTER USER '" + s.Database() + "'@'%' IDENTIFIED BY "
+			migrate(t, s, setPassword+"'other'")
+			changed := strings.Replace(configOf(t, standby), plainRule, plainRule+`, key: "{id}"`, 1)
+			if applied, err := standby.Reload(t.Context(), changed); applied || err != nil {
+				t.Fatalf("the reload must fail at its login; applied: %t, error: %v", applied, err)
+			}
+			migrate(t, s, setPassword+"'relay'")
+
+			leader.Kill()
+			took := sandbox.Stopwatch()
+			waitStatus(t, standby, "it has taken over", isActive)
+			if took := took(); took > promptRecovery {
+				t.Errorf("the takeover took %v, want at most %v", took, promptRecovery)
+			}
+		})
+	}
+}
