@@ -2,6 +2,7 @@ package audit
 
 import (
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,36 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/relay"
 )
+
+func TestUnreadablePartsOfTheBinlogAreNotCountedAsRows(t *testing.T) {
+	t.Parallel()
+	o := &Options{Logger: slog.New(slog.DiscardHandler)}
+	hooks := relay.AuditHooks{Losses: noLosses.Losses, Save: func() {}}
+	a := New(o, nil, hooks)
+	a.state.Through = time.Now().Add(-time.Hour)
+
+	for i, step := range []struct {
+		rows, unknown int64
+		text          string
+	}{
+		{0, 1, "could not check the rows in a part of the binlog: it was purged"},
+		{0, 1, "could not check the rows in a part of the binlog: it was purged"},
+		{3, 3, "could not check at least 3 rows"},
+		{0, 3, "could not check at least 3 rows"},
+	} {
+		now := time.Now()
+		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: now, through: now}
+		p.recordUnreadBinlog("it was purged")
+		p.unchecked.add(step.rows, "their records have expired", false)
+		p.commitProgress(new(passResult))
+
+		a = New(o, a.State(), hooks)
+		st := a.Status()
+		if st.Unknown != step.unknown || len(st.Problems) != 1 || !strings.Contains(st.Problems[0].What, step.text) {
+			t.Errorf("after pass %d, %d rows are unknown, and the problems are %q", i, st.Unknown, st.Warnings)
+		}
+	}
+}
 
 func TestADismissalOutlastsARestartButCoversNoLaterRows(t *testing.T) {
 	t.Parallel()

@@ -713,7 +713,8 @@ func (p *pass) commitProgress(result *passResult) {
 	isDismissed := p.isPeriodDismissed(earliest(p.previous.Through, p.unchecked.oldest), next.Through)
 	if p.unchecked.rows > 0 && !isDismissed {
 		next.Unknown.add(p.unchecked.rows, p.unchecked.firstReason, earliest(p.previous.Through, p.unchecked.oldest), now)
-		p.opts.Logger.Warn("the audit could not check some rows", "rows", p.unchecked.rows,
+		next.Unknown.UnreadParts += p.unchecked.unreadParts
+		p.opts.Logger.Warn("the audit could not check some rows", "rows", p.unchecked.rows-p.unchecked.unreadParts,
 			"detail", p.unchecked.firstReason)
 	}
 	// Open a possible loss if some unchecked rows must not be deleted, and the cleanup does delete rows. forgottenReason

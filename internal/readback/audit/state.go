@@ -97,7 +97,13 @@ type unknownRows struct {
 	Why  string    `json:"why"`  // why the first row could not be checked
 	From time.Time `json:"from"` // the start of the period in which the rows were written
 	At   time.Time `json:"at"`   // when the last row was counted
+	// UnreadParts is how many of Rows stand for an unreadable part of the binlog instead of a row. Rows includes them, so
+	// that a release which ignores this field still shows the warning.
+	UnreadParts int64 `json:"unread_parts,omitempty"`
 }
+
+// knownRows returns the number of unchecked rows that are known to exist.
+func (u unknownRows) knownRows() int64 { return u.Rows - u.UnreadParts }
 
 // unlessExpired returns u, or the zero value if u is too old to show.
 func (u unknownRows) unlessExpired(now time.Time) unknownRows {

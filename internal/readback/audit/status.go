@@ -65,8 +65,10 @@ func (a *Auditor) Status() relay.AuditStatus {
 	// unknown counts no rows if an operator has dismissed them, or if a day has passed without a new unknown row.
 	unknown, lag := a.reportableUnknown(s.Unknown, now), max(now.Sub(cmp.Or(through, a.created)), 0)
 	st := relay.AuditStatus{
-		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired, Unknown: unknown.Rows,
+		Since: s.Since.UTC(), LagSeconds: lag.Seconds(), Checked: s.Checked, Repaired: s.Repaired,
 		Error: relay.Sentence(err), Sampling: sampling,
+		// An unreadable binlog may hide rows, so the count that the alert and Clean depend on must not be 0 then.
+		Unknown: max(unknown.knownRows(), min(unknown.UnreadParts, 1)),
 	}
 	// The first start sets s.Through without checking any rows, and does not count as a pass.
 	if s.Passes > 0 {
@@ -140,7 +142,7 @@ func (a *Auditor) Status() relay.AuditStatus {
 
 	// If an open possible loss explains the unknown rows, they are listed as its effect.
 	if unknown.Rows > 0 {
-		p := unknownProblem(unknown.Rows, unknown.Why, unknown.From.UTC())
+		p := unknownProblem(unknown.knownRows(), unknown.Why, unknown.From.UTC())
 		p.ID = unknown.id()
 		if slices.ContainsFunc(a.relay.Losses(), func(l loss.Loss) bool { return a.lossCoversUnknown(l, unknown) }) {
 			p = p.Following(ofLoss, "")
@@ -163,10 +165,15 @@ func behindProblem(lag time.Duration, waiting, cleanupNote string) problem.Probl
 		problem.Do("wait for the audit to catch up; if it stays behind, check the load on MySQL, Kafka and the relay"))
 }
 
+// unknownProblem describes what the audit could not check. rows is 0 if that is only a part of the binlog.
 func unknownProblem(rows int64, why string, from time.Time) problem.Problem {
+	what := fmt.Sprintf("at least %s (%s)", quote.Count(rows, "row"), why)
+	if rows == 0 {
+		what = "the rows in " + why
+	}
 	return problem.Problem{
 		Code: problem.AuditUnknown, Rows: problem.Rows{From: from},
-		What: fmt.Sprintf("the audit could not check at least %s (%s)", quote.Count(rows, "row"), why),
+		What: "the audit could not check " + what,
 		Steps: problem.Steps{problem.Run(problem.Find, "to look for those rows in Kafka, run",
 			loss.Loss{From: from}.VerifyCommand())},
 	}

@@ -36,6 +36,7 @@ import (
 // uncheckedRows counts the rows that a pass could not check.
 type uncheckedRows struct {
 	rows        int64  // a lower bound, because an unknown number of rows counts as one
+	unreadParts int64  // how many of those stand for an unreadable part of the binlog, which may have had no row
 	firstReason string // describes the first of the rows, for messages
 	// blockingReason describes the first of the rows that must not be deleted. It is empty if the cleanup may continue.
 	blockingReason string
@@ -84,6 +85,7 @@ func earliest(a, b time.Time) time.Time {
 func (p *pass) recordUnreadBinlog(why string) {
 	read := p.tablesReadFromCursor()
 	p.binlogIncomplete = true
+	p.unchecked.unreadParts++
 	p.unchecked.add(1, "a part of the binlog: "+why, slices.ContainsFunc(p.reader.Tables,
 		func(t outboxread.Table) bool {
 			return t.Policy.Deletes() && !read[t.Name]
