@@ -52,6 +52,9 @@ func (c *columnTracker) statement(ev *wire.Event, q event.Query) {
 			continue
 		}
 		happened = append(happened, e)
+		if from := c.key(TableName(e.From)); e.Kind == ddl.Rename && slices.Contains(c.r.o.Tables, from) {
+			c.r.health.renamed.Store(from, true)
+		}
 		if key := c.apply(e); key.Name != "" && c.watches(key) {
 			changed = append(changed, key)
 		}

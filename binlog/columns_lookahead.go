@@ -36,7 +36,7 @@ type laterAlter struct {
 
 // scan reads the binlog from a position up to the lookup, on its own connection. It ends early once no layout can be
 // proved.
-func (a *ahead) scan(from *gtid.Set) error {
+func (a *ahead) scan(login Login, from *gtid.Set) error {
 	a.absent = maps.Clone(a.owner.absent)
 	a.heirs = map[TableName]heir{}
 	a.lost = map[TableName]error{}
@@ -54,7 +54,7 @@ func (a *ahead) scan(from *gtid.Set) error {
 	defer cancel()
 	o := r.o
 	o.Name += " looking ahead" // its own replica UUID, or the server would end the relay's dump
-	o.Login, o.Addresses, o.ServerID = r.dump.conn.login(), []string{r.dump.conn.login().Address}, 0
+	o.Login, o.Addresses, o.ServerID = login, []string{login.Address}, 0
 	o.Start = from
 	o.Place = r.gtids.location
 	o.Columns = nil

@@ -155,7 +155,7 @@ func (c *columnTracker) lookUpOnce(conn *Conn, tables []TableName, from *gtid.Se
 	if a.after, err = conn.Executed(c.r.ctx, lookupTimeout); err != nil {
 		return nil, err
 	}
-	err = a.scan(from)
+	err = a.scan(c.r.dump.conn.login(), from)
 	if hole, ok := errors.AsType[*SourceError](err); ok && hole.Reason == ReasonPurged && c.r.dump.archive != nil {
 		for _, result := range a.results { // the hole lies ahead, so a skip of it would not prove these columns
 			result.err = cmp.Or(result.err, fmt.Errorf("later schema changes are unknown: %s", hole.Detail))
@@ -205,6 +205,14 @@ func (c *columnTracker) describe(conn *Conn, tables []TableName, results lookupR
 	for i, name := range tables {
 		result := results[name]
 		result.layout = described[i]
+		// A view has no primary key. Its columns say nothing about the rows of a table that once had its name.
+		if result.layout != nil && !slices.ContainsFunc(result.layout, func(c ddl.Column) bool { return c.PrimaryKey }) {
+			if err := catalog.RejectView(c.r.ctx, conn.base(), lookupTimeout, spelled[i]); TableMissing(err) {
+				result.layout = nil
+			} else if err != nil {
+				return err
+			}
+		}
 		if result.layout == nil && result.err == nil {
 			result.err = errNoTable
 		}

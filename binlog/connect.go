@@ -172,7 +172,7 @@ func (r *Reader) accept(ctx context.Context, c *Conn) (*Server, *monitor, error)
 				servercheck.Table(a), servercheck.Table(b), s.Address),
 		}
 	}
-	tables, err := r.health.inspectTables(c, s, report)
+	tables, err := r.inspectTablesAtConnect(c, s, report)
 	if err != nil {
 		return nil, nil, err
 	}

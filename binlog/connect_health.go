@@ -117,6 +117,8 @@ type health struct {
 	r      *Reader  // for its options, logger, metrics, status and server memory only
 	logged sync.Map // the entries of Options.Tables that have appeared in the binlog
 	labels []string // of the warning gauge; guarded by Reader.mu
+	// renamed has the entries of Options.Tables whose tables are known to be renamed, before or after the position.
+	renamed sync.Map
 
 	moveInterval time.Duration
 }
@@ -159,11 +161,53 @@ func (h *health) inspectTables(c *Conn, s *Server, report *servercheck.Report) (
 		if err != nil {
 			return nil, fmt.Errorf("looking for table %s at %s: %w", servercheck.Table(t), s.Address, err)
 		}
+		if _, renamed := h.renamed.Load(t); renamed && f.Name == servercheck.View {
+			f.Name, f.Severity = servercheck.TableMissing, servercheck.Warning
+		}
 		if _, logged := h.logged.Load(t); !logged || f.Name != servercheck.TableHidden {
 			findings = append(findings, f)
 		}
 	}
 	return findings, unusable(s, findings)
+}
+
+// inspectTablesAtConnect is inspectTables, but it looks for a rename before it rejects a view.
+//
+// A migration often leaves a view under a table's old name, so that the application can keep writing. The binlog has
+// rows under that name up to the rename, so the name must count as a missing table, which does not stop the Reader.
+// The columnTracker records the renames that this Reader has read. Options.RenamedTo knows the earlier renames, and a
+// scan finds the later ones. The scan also accepts other DDL that replaces the table, such as DROP TABLE.
+func (r *Reader) inspectTablesAtConnect(c *Conn, s *Server, report *servercheck.Report) ([]servercheck.Finding, error) {
+	for _, t := range r.o.Tables {
+		if r.o.RenamedTo != nil && r.o.RenamedTo(t) != t {
+			r.health.renamed.Store(t, true)
+		}
+	}
+	findings, err := r.health.inspectTables(c, s, report)
+	if !errors.As(err, new(*SourceError)) {
+		return findings, err
+	}
+
+	r.watched.fold = s.FoldCase // the scan compares names
+	a := &ahead{owner: &r.columns, results: lookupResults{}}
+	for _, t := range r.o.Tables {
+		a.results[t] = &lookupResult{}
+	}
+	if a.after, err = c.Executed(r.ctx, lookupTimeout); err != nil {
+		return nil, err
+	}
+	a.before = a.after
+	// If a part of the binlog is unreadable, only the statements before that part count.
+	if err := a.scan(c.login(), r.gtids.seen); err != nil && !errors.As(err, new(*SourceError)) {
+		return nil, fmt.Errorf("scanning the binlog for renames: %w", err)
+	}
+
+	for t, result := range a.results {
+		if result.err != nil {
+			r.health.renamed.Store(t, true)
+		}
+	}
+	return r.health.inspectTables(c, s, report)
 }
 
 // noteLogged records which tables the binlog has shown to exist, since the account may not be allowed to see them.

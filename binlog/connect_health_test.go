@@ -91,6 +91,28 @@ func TestAServerThatDoesNotLogTheRowsIsNotRead(t *testing.T) {
 	})
 }
 
+func TestTheRowsBeforeARenameAreReadAlthoughAViewHasTheOldName(t *testing.T) {
+	t.Parallel()
+	primary := appServer(t, sandbox.MySQLOptions{})
+	f := newFollower(t, primary)
+	insertKeys(t, primary, "a")
+	onServer(t, primary, "RENAME TABLE app.o TO app.base", "CREATE VIEW app.o AS SELECT * FROM app.base",
+		"GRANT SELECT ON app.base TO minimal")
+
+	// The binlog has no column names, so the reader must look them up in the table, and not in the view.
+	f.options.RenamedTo = func(binlog.TableName) binlog.TableName {
+		return binlog.TableName{Schema: "app", Name: "base"}
+	}
+	f.start(primary).awaitKeys("a")
+	f.stop()
+
+	// For a reader that starts now, the name was never a table. Unread transactions must not delay the halt.
+	late := newFollower(t, primary)
+	insertKeys(t, primary, "b")
+	onServer(t, primary, "RENAME TABLE app.base TO app.aside, app.aside TO app.base")
+	late.start(primary).awaitHalt(binlog.ReasonTableNames, "it is a view")
+}
+
 func TestAnUnhealthyReplicaDoesNotLookFine(t *testing.T) {
 	t.Parallel()
 	primary := appServer(t, sandbox.MySQLOptions{})

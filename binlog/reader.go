@@ -62,7 +62,7 @@ type Options struct {
 	// CatchUps limit what is read of some transactions. Those of unwatched tables are ignored.
 	CatchUps []CatchUp
 	// RenamedTo, if not nil, returns the name that a table has got since, or else its argument. The columns of a table
-	// that is gone are looked up under that name.
+	// that is gone are looked up under that name. A view under the old name counts as a missing table.
 	RenamedTo func(TableName) TableName
 
 	// HaltOnCaseVariant halts at any insert into an unwatched table that Tables would match if case were ignored.

@@ -40,6 +40,7 @@ func (s *session) openBinlog() error {
 		Retired:       append(s.straysForSource(), s.saver.retired.forSource()...),
 		WatchUpdates:  detector.Watch,
 		SchemaChanged: s.noteRenames, CatchUps: s.saver.rules.Renames().CatchUps(false),
+		RenamedTo: s.saver.rules.Renames().RenamedTo,
 	}), s.reg)
 	if err != nil {
 		return err

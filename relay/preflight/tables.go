@@ -15,6 +15,7 @@ import (
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
 )
@@ -274,7 +275,7 @@ func (q *source) exists(id checks.ID, name router.TableName) bool {
 		return false
 	case f.Severity == servercheck.Passed:
 		return true
-	case f.Severity == servercheck.Unusable:
+	case f.Severity == servercheck.Unusable && !q.wasRenamed(name): // after a rename, a view counts as a missing table
 		effect = Blocks
 	case name.IsPattern():
 		state = Warning
@@ -288,6 +289,12 @@ func (q *source) exists(id checks.ID, name router.TableName) bool {
 	}
 	q.addFor(id, state, "%s", f.Detail).with(effect).do(f.Remedy, f.Commands...)
 	return false
+}
+
+// wasRenamed reports whether the checkpoint has recorded that a table of this name was renamed.
+func (q *source) wasRenamed(name router.TableName) bool {
+	c := q.plan.stored
+	return c != nil && rulehistory.RenamesOf(rulehistory.Decode(c.RuleHistory)).NameNow(name, 0) != name
 }
 
 // withoutSelect returns what follows if the user may not read a table.

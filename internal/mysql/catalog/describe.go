@@ -30,7 +30,8 @@ const (
 )
 
 // Describe looks up a table's columns and indexes. Each of its statements waits at most timeout.
-// mysqlconn.TableMissing and mysqlconn.TableDenied recognize the errors for a table that cannot be seen.
+// mysqlconn.TableMissing and mysqlconn.TableDenied recognize the errors for a table that cannot be seen. A view counts
+// as a missing table, so that a rename which leaves a view under the old name looks like any other rename.
 func Describe(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, name TableName) (*Table, error) {
 	for range describeAttempts {
 		t, err := describeOnce(ctx, c, timeout, name)
@@ -64,6 +65,11 @@ func describeOnce(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration,
 	if err != nil {
 		return nil, err
 	}
+	if len(indexes) == 0 { // a view has no indexes, so other tables are spared the query
+		if err := RejectView(ctx, c, timeout, name); err != nil {
+			return nil, err
+		}
+	}
 	columns, err := Columns(ctx, c, timeout, name)
 	if err != nil {
 		return nil, err
@@ -79,6 +85,16 @@ func describeOnce(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration,
 		return nil, err
 	}
 	return t, nil
+}
+
+// RejectView returns an error that mysqlconn.TableMissing recognizes if the name is that of a view.
+func RejectView(ctx context.Context, c *mysqlconn.Conn, timeout time.Duration, name TableName) error {
+	views, err := c.Rows(ctx, timeout,
+		"SELECT 1 FROM information_schema.TABLES WHERE TABLE_TYPE = 'VIEW' AND "+isTable(name))
+	if len(views) > 0 {
+		return mysqlconn.NoSuchTable(name.String() + " is a view, not a table")
+	}
+	return err
 }
 
 // newColumn adds a row of SHOW FULL COLUMNS to a column.

@@ -75,6 +75,9 @@ func TableDenied(err error) bool {
 // TableMissing reports whether the server refused a statement because its table or database does not exist.
 func TableMissing(err error) bool { return HasCode(err, mysql.ER_NO_SUCH_TABLE, mysql.ER_BAD_DB_ERROR) }
 
+// NoSuchTable returns the error that the server has for a missing table, with another message.
+func NoSuchTable(message string) error { return mysql.NewError(mysql.ER_NO_SUCH_TABLE, message) }
+
 // StatementWrong reports whether the server refused a statement as invalid, so that retrying it cannot succeed.
 func StatementWrong(err error) bool {
 	return HasCode(err, mysql.ER_PARSE_ERROR, mysql.ER_BAD_FIELD_ERROR, mysql.ER_SP_DOES_NOT_EXIST,

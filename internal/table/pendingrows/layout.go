@@ -13,6 +13,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/event"
 	"outbox-relay/internal/cleanup/afterpublish"
+	"outbox-relay/internal/mysql/catalog"
+	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
 	"outbox-relay/internal/table/outbox"
 	"outbox-relay/internal/table/rowscan"
@@ -79,6 +81,9 @@ var nextID = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
 // definition returns a text that changes when the table is altered.
 func definition(ctx context.Context, c *conn, name binlog.TableName) (string, error) {
 	rows, err := c.Rows(ctx, statementTimeout, "SHOW CREATE TABLE "+sqlname.QuoteTable(name))
+	if mysqlconn.TableDenied(err) { // for a view, the statement needs SHOW VIEW, but granting that would not help
+		err = cmp.Or(catalog.RejectView(ctx, c.Conn, statementTimeout, name), err)
+	}
 	if err != nil {
 		return "", err
 	}
