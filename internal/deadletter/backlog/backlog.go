@@ -338,7 +338,7 @@ func (b *Backlog) countAllTopics(
 		}
 
 		// An absent topic counts as empty, because it may be created only when the first dead letter is written.
-		if err == nil || absent || b.belongsToOthers(topic, err) {
+		if err == nil || absent || b.belongsToOthers(topic, lastKnown[topic], err) {
 			forMetrics[topic], lastKnown[topic] = total, total
 			count += total.count
 		} else {
@@ -353,11 +353,13 @@ func (b *Backlog) countAllTopics(
 }
 
 // belongsToOthers reports whether err, from counting a topic, shows only that other relays use the topic. A relay
-// without the dead_letter policy is not given Read on that topic, but can see it through an ACL on a prefix.
-func (b *Backlog) belongsToOthers(topic string, err error) bool {
-	written := b.lastAddedTopic.Load() // "skip --dead-letter" needs no policy
-	return errors.Is(err, sarama.ErrTopicAuthorizationFailed) && !b.needsGroupACL() &&
-		(written == nil || *written != topic)
+// without the dead_letter policy is not given Read on that topic, but can see it through an ACL on a prefix. before
+// is the topic's last successful count.
+func (b *Backlog) belongsToOthers(topic string, before pendingSummary, err error) bool {
+	// "skip --dead-letter" writes a dead letter even without the policy.
+	lastAdded := b.lastAddedTopic.Load()
+	hasOwn := before.count > 0 || lastAdded != nil && *lastAdded == topic
+	return errors.Is(err, sarama.ErrTopicAuthorizationFailed) && !b.needsGroupACL() && !hasOwn
 }
 
 // countTopic updates the count of each partition of a topic, renews the offsets that are due, and returns the total.

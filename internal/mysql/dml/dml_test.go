@@ -62,6 +62,21 @@ func TestWrite(t *testing.T) {
 	}
 }
 
+func TestIsInsert(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]bool{
+		"/* app */ insert into t values (1)":   true,
+		"REPLACE t SET a = 1":                  true,
+		"LOAD DATA INFILE 'f' INTO TABLE t":    true,
+		"UPDATE t SET a = INSERT(a, 1, 1, '')": false,
+		"DELETE FROM t":                        false,
+	} {
+		if got := statement(text).IsInsert(); got != want {
+			t.Errorf("%s: got %t", text, got)
+		}
+	}
+}
+
 func TestInsertsNothing(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]bool{
