@@ -25,7 +25,7 @@ func (l *loader) retireTables(ctx context.Context, c *checkpoint.Checkpoint) {
 	}
 
 	if c.Polling {
-		l.reportPendingRows(ctx, c)
+		l.reportPendingRows(ctx, c, removed)
 	} else {
 		c.Retired = slices.Compact(slices.Sorted(slices.Values(slices.Concat(c.Retired, removed))))
 		if _, unread := c.Snapshot.Only(r.o.isPublished); len(unread) > 0 {
@@ -41,8 +41,8 @@ func (l *loader) retireTables(ctx context.Context, c *checkpoint.Checkpoint) {
 	}
 }
 
-// reportPendingRows adds a possible loss to c for each polled table that has lost its rule with rows still pending.
-func (l *loader) reportPendingRows(ctx context.Context, c *checkpoint.Checkpoint) {
+// reportPendingRows adds a possible loss to c for each of the removed tables and patterns that has pending rows.
+func (l *loader) reportPendingRows(ctx context.Context, c *checkpoint.Checkpoint, removed []string) {
 	r := l.relay
 	if r.o.Wiring.PendingWithoutRule == nil {
 		return
@@ -53,8 +53,10 @@ func (l *loader) reportPendingRows(ctx context.Context, c *checkpoint.Checkpoint
 		r.log.Warn("cannot look for pending rows in the tables that have lost their rules", "err", Sentence(err))
 	}
 	for table, since := range pending {
-		if !r.o.isPublished(table) { // a narrower rule may have replaced a pattern
-			c.Losses = c.Losses.Add(unwatchedLoss(since, table), time.Now())
+		// The loss names the pattern, because it has room for only a few names. A narrower rule may have replaced it.
+		i := slices.IndexFunc(removed, func(name string) bool { return router.Watches([]string{name}, table) })
+		if i >= 0 && !r.o.isPublished(table) {
+			c.Losses = c.Losses.Add(unwatchedLoss(since, removed[i]), time.Now())
 		}
 	}
 }

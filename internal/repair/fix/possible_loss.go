@@ -7,6 +7,8 @@ import (
 
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/verify"
+	"outbox-relay/internal/support/quote"
+	"outbox-relay/router"
 )
 
 // This file resolves the problems possible_loss and audit_unknown, which both mean that some committed rows may be
@@ -52,6 +54,10 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 		return staleIDError{err}
 	}
 
+	if err := pr.requirePolledRules(ctx, l); err != nil {
+		return err
+	}
+
 	// Plan, confirm, publish and verify.
 	compared := time.Now()
 	q := verify.RequestForLoss(l)
@@ -86,6 +92,26 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 		pr.closeAuditLosses(ctx)
 	}
 	return err
+}
+
+// requirePolledRules keeps the loss of a polled table open while the relay has no rule for that table. A comparison
+// leaves pending rows to the poller, so it would find nothing missing although nobody is going to publish them.
+func (pr *problemRun) requirePolledRules(ctx context.Context, l loss.Loss) error {
+	if l.Reason != loss.UnwatchedTable || !pr.Config.Source.Polls() {
+		return nil
+	}
+
+	c, err := pr.Source.Checkpoint(ctx) // the file may have a rule that the relay has not loaded
+	if err != nil {
+		return err
+	}
+	for _, table := range l.Tables {
+		if !router.Watches(c.Tables, table) {
+			return staysOpen("the relay has no rule for table "+quote.Terminal(table)+", so its pending rows stay unpublished",
+				pr.problem.Steps.Shown()...)
+		}
+	}
+	return nil
 }
 
 // closeUnauditedLosses dismisses the losses with the reason "unaudited" (rows that the audit could not check) that are

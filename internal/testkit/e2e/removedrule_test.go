@@ -58,6 +58,9 @@ func TestRemovingARuleReportsItsWaitingRows(t *testing.T) {
 				}
 
 				id := s.expectLossOfRemovedRule().ID
+				if polls {
+					s.fix(exitOpen, "has no rule", id, "--yes", "--nothing-deleted")
+				}
 				s.exec(correct)
 				reload(t, s.relay, restored, true)
 				args := []string{id, "--yes"}
