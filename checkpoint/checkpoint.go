@@ -126,4 +126,7 @@ type Checkpoint struct {
 	HighestIDs HighestIDs
 	// TopicOffsets says how far some partitions of TopicIDs were written, in the relay's own encoding. It may be empty.
 	TopicOffsets string
+	// OpenCodes are the codes of the open problems that come from a background check. The next session does not report
+	// that it has no problems until those checks have a result.
+	OpenCodes []problem.Code
 }

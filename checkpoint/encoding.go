@@ -47,6 +47,7 @@ type envelope struct {
 	EarlyDeletes loss.EarlyDeletes `json:"early_deletes,omitempty"`
 	HighestIDs   HighestIDs        `json:"highest_ids,omitempty"`
 	TopicOffsets string            `json:"topic_offsets,omitempty"`
+	OpenCodes    []problem.Code    `json:"open_codes,omitempty"`
 }
 
 // content is the inner object.
@@ -85,6 +86,7 @@ type content struct {
 	EarlyDeletes   loss.EarlyDeletes `json:"-"`
 	HighestIDs     HighestIDs        `json:"-"`
 	TopicOffsets   string            `json:"-"`
+	OpenCodes      []problem.Code    `json:"-"`
 }
 
 // Marshal encodes c as indented JSON for a store. Its error is an *Error with
@@ -111,7 +113,7 @@ func Marshal(c *Checkpoint) ([]byte, error) {
 		LossRows: c.Losses.RowsByID(),
 		Updated:  c.Updated, Skipped: c.Skipped,
 		Filled: c.Filled, Incidents: c.Incidents, TopicIDs: c.TopicIDs, EarlyDeletes: c.EarlyDeletes,
-		HighestIDs: c.HighestIDs, TopicOffsets: c.TopicOffsets,
+		HighestIDs: c.HighestIDs, TopicOffsets: c.TopicOffsets, OpenCodes: c.OpenCodes,
 	}, "", "  ")
 	if err != nil {
 		return nil, invalid(err.Error())
@@ -209,7 +211,7 @@ func Unmarshal(data []byte, name string) (*Checkpoint, error) {
 	c.Updated, c.Skipped = env.Updated, env.Skipped
 	c.Filled, c.Incidents, c.TopicIDs = env.Filled, env.Incidents, env.TopicIDs
 	c.EarlyDeletes, c.HighestIDs = env.EarlyDeletes, env.HighestIDs
-	c.TopicOffsets = env.TopicOffsets
+	c.TopicOffsets, c.OpenCodes = env.TopicOffsets, env.OpenCodes
 	return c, nil
 }
 

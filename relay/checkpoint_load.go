@@ -27,6 +27,7 @@ type history struct {
 	last    atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
 
 	losses lossState
+	open   openCodes
 	// corrected has the positions of the rows that fix is publishing from their table. The relay passes over their
 	// INSERTs as it does over skipped rows, but must not log them as dropped. It forgets each row that it has passed.
 	corrected sync.Map
@@ -203,6 +204,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		}
 	}
 	r.history.losses.setLoaded(c.Losses)
+	r.history.open.add(c.OpenCodes...)
 	s.known, s.gap, s.permit = l.known, l.gap, permit
 	s.established = l.isEstablished()
 	if skip != nil {

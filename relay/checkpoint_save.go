@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -169,6 +170,7 @@ func (s *saver) build(
 		Columns:    columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
 		Origin: s.origin, Retired: retired, TopicIDs: topics.ids, TopicOffsets: topics.offsets,
+		OpenCodes: s.history.open.list(),
 	}
 	listed.Losses = losses
 	stored.CopyProblems(listed, c)
@@ -283,6 +285,9 @@ func (s *saver) settle() {
 	err := s.verifyToken(ctx)
 	s.dirty = s.dirty || s.ledgerChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set) ||
 		s.cluster.check() != s.history.storedCluster() || s.currentTopicState() != s.history.storedTopicState()
+	if last := s.history.last.Load(); last != nil { // while the relay runs, the open codes alone are not worth a save
+		s.dirty = s.dirty || !slices.Equal(last.OpenCodes, s.history.open.list())
+	}
 	if err == nil && s.dirty {
 		ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
 		defer cancel()

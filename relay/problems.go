@@ -36,6 +36,7 @@ type problemCollector struct {
 	//   - errPurgedRowsHalted: the relay has also halted at a held row, so ending the stall cannot save the rows.
 	purgedRowsErr error
 	problems      []problem.Problem
+	measurements  measurements
 	// earlyDeletes has the tables in which someone has deleted rows that may have been unpublished. It comes from the
 	// stored checkpoint.
 	earlyDeletes loss.EarlyDeletes
@@ -114,7 +115,7 @@ func (c *problemCollector) finish(st *Status) {
 	// Check this before reading the dead letters' problems. If the count finished between the two calls, the opposite
 	// order would present an incomplete list as complete. A standby never lists dead letters.
 	if backlog := c.o.Wiring.DeadLetters; backlog != nil && (st.Role == RoleActive || st.Cause == CauseStarting) {
-		st.noteMeasurement(backlog.Measurement(), problem.DeadLetters)
+		c.measurements.note(backlog.Measurement(), problem.DeadLetters)
 	}
 	if c.o.DeadLetters != nil && st.Role == RoleActive {
 		c.add(c.o.DeadLetters.Problems()...)
@@ -124,7 +125,7 @@ func (c *problemCollector) finish(st *Status) {
 		caughtUp := st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds()
 		leftovers, measurement := c.o.PendingRows.Problems(caughtUp)
 		c.add(leftovers...)
-		st.noteMeasurement(measurement, problem.RowsPending)
+		c.measurements.note(measurement, problem.RowsPending)
 	}
 
 	if st.Stall != nil {
@@ -149,11 +150,6 @@ func (c *problemCollector) finish(st *Status) {
 	// If the problems include rows that are not in Kafka, qualify rewrites the audit's summary to say so.
 	if st.Audit != nil {
 		st.Audit.qualify(st.Problems)
-	}
-
-	// An empty list means that nothing is wrong, which is not known yet. nil means that there is no list.
-	if len(st.Checking) > 0 && len(st.Problems) == 0 {
-		st.Problems = nil
 	}
 }
 

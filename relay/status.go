@@ -22,9 +22,6 @@ type Status struct {
 	Problems []problem.Problem `json:"problems"`
 	// Checking has the codes of the problems that the relay is still checking for, which Problems may therefore omit.
 	Checking []problem.Code `json:"checking,omitempty"`
-	// Unmeasured has the codes whose checks have no current result. It includes Checking. The absence of such a problem
-	// does not show that the problem is resolved.
-	Unmeasured []problem.Code `json:"-"`
 
 	Cause      Cause            `json:"cause,omitempty"`  // the kind of Reason
 	Reason     string           `json:"reason,omitempty"` // why it is not ready, a sentence
@@ -142,7 +139,7 @@ func (r *Relay) Status() Status {
 		Name: r.o.Name, Instance: r.o.Instance, Role: RoleStandby, StartedAt: r.started,
 		PausedSince: r.pausing.paused(), LeaseHeld: lease.Held, LeaseErr: Sentence(lease.Err),
 	}
-	found := &problemCollector{o: &r.o, purgedRowsErr: r.purgedRowsError()}
+	found := &problemCollector{o: &r.o, purgedRowsErr: r.purgedRowsError(), measurements: measurements{}}
 	if h, since := r.halts.get(); h != nil {
 		halt := h.status()
 		halt.Since = since
@@ -174,7 +171,7 @@ func (r *Relay) Status() Status {
 		}
 		r.describeStoredProblems(&st, found)
 		s.describeStrays(found)
-		s.describeMeasurements(&st, e.sink)
+		s.describeMeasurements(&st, e.sink, found.measurements)
 		found.setReadiness(&st, s.blockers(&st, in, e))
 	}
 	if r.o.OpenPoller != nil {
@@ -186,6 +183,12 @@ func (r *Relay) Status() Status {
 		found.earlyDeletes = c.EarlyDeletes
 	}
 	found.finish(&st)
+
+	// An empty list means that nothing is wrong, which is not known while a check is unfinished. nil is no list at all.
+	st.Checking = r.history.open.update(&st, found.measurements)
+	if len(st.Checking) > 0 && len(st.Problems) == 0 {
+		st.Problems = nil
+	}
 	return st
 }
 

@@ -1,41 +1,113 @@
 package relay
 
 import (
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"outbox-relay/internal/problem"
 )
 
 // Each session starts its background checks again, so a problem can leave the list although its cause remains. This
-// file records which checks have no result yet. report.Journal then keeps their problems open.
+// file puts the codes of such problems into Status.Checking until their checks have a new result. report.Journal keeps
+// the problems open until then.
 
-// promptAck is how long a record can wait for Kafka before the wait may be the beginning of a stall or an outage.
-const promptAck = time.Second
+const (
+	// promptAck is how long a record can wait for Kafka before the wait may be the beginning of a stall or an outage.
+	promptAck = time.Second
+	// forgetAfter is how long a problem must be measured and absent before openCodes forgets it. A new session needs a
+	// moment to reach the row that it cannot publish.
+	forgetAfter = 2 * promptAck
+)
 
-// noteMeasurement records the state of a check that can report problems with the given codes.
-func (st *Status) noteMeasurement(m problem.Measurement, codes ...problem.Code) {
-	if m != problem.Measured {
-		st.Unmeasured = append(st.Unmeasured, codes...)
-	}
-	if m == problem.Due {
-		st.Checking = append(st.Checking, codes...)
+// measurements has, for each code, the state of the least advanced check that can report the code.
+type measurements map[problem.Code]problem.Measurement
+
+func (m measurements) note(state problem.Measurement, codes ...problem.Code) {
+	for _, code := range codes {
+		if other, noted := m[code]; !noted || state < other {
+			m[code] = state
+		}
 	}
 }
 
 // describeMeasurements records the state of the checks that belong to the session.
-func (s *session) describeMeasurements(st *Status, sink SinkStats) {
+func (s *session) describeMeasurements(st *Status, sink SinkStats, m measurements) {
 	// While other topics are stalled, the oldest record is one of theirs.
 	acknowledged := sink.OldestAge < promptAck || len(sink.Stalled) > 0
-	st.noteMeasurement(problem.MeasuredIf(acknowledged), problem.TopicStalled, problem.KafkaUnavailable)
-	st.noteMeasurement(problem.MeasuredIf(s.progress.tableWaits.Load() == 0), problem.TableFailing)
-	st.noteMeasurement(problem.MeasuredIf(s.headroom.isKnown()), problem.PurgeNear)
+	m.note(problem.MeasuredIf(acknowledged), problem.TopicStalled, problem.KafkaUnavailable)
+	m.note(problem.MeasuredIf(s.progress.tableWaits.Load() == 0), problem.TableFailing)
+	m.note(problem.MeasuredIf(s.headroom.isKnown()), problem.PurgeNear)
 
 	for _, part := range s.cleanups {
-		st.noteMeasurement(part.Measurement(), problem.MarkingFailing, problem.RetentionFailing, problem.TableFailing)
+		m.note(part.Measurement(),
+			problem.MarkingFailing, problem.RetentionFailing, problem.TableFailing)
 	}
 	if st.Audit != nil {
 		// Through is loaded from the checkpoint, and advances beyond the session's start only after a new pass.
-		st.noteMeasurement(problem.MeasuredIf(st.Audit.Through.After(s.created)),
-			problem.AuditFailing, problem.AuditUnknown, problem.TableFailing)
+		m.note(problem.MeasuredIf(st.Audit.Through.After(s.created)),
+			problem.AuditFailing, problem.TableFailing)
+		m.note(problem.MeasuredIf(len(st.Audit.Tables) > 0), problem.AuditUnknown)
 	}
+}
+
+// openCodes remembers which checks have reported a problem that has not been seen to end. The checkpoint stores the
+// codes, so that a restart or a takeover does not forget them either. It is safe for concurrent use.
+type openCodes struct {
+	mu          sync.Mutex
+	absentSince map[problem.Code]time.Time // zero unless the problem seems to be resolved
+}
+
+// add remembers codes as open.
+func (o *openCodes) add(codes ...problem.Code) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.absentSince == nil {
+		o.absentSince = map[problem.Code]time.Time{}
+	}
+	for _, code := range codes {
+		o.absentSince[code] = time.Time{}
+	}
+}
+
+// list returns the value of Checkpoint.OpenCodes.
+func (o *openCodes) list() []problem.Code {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Sorted(maps.Keys(o.absentSince))
+}
+
+// update takes a status with its list of problems, and returns the value of Status.Checking.
+func (o *openCodes) update(st *Status, m measurements) (checking []problem.Code) {
+	var listed []problem.Code
+	for code := range m {
+		has := func(p problem.Problem) bool { return p.Code == code || slices.Contains(p.Includes, code) }
+		if slices.ContainsFunc(st.Problems, has) {
+			listed = append(listed, code)
+		}
+	}
+	o.add(listed...)
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for code, since := range o.absentSince {
+		state, hasCheck := m[code]
+		switch {
+		case slices.Contains(listed, code), hasCheck && state != problem.Measured, !st.Ready:
+			o.absentSince[code] = time.Time{}
+		case since.IsZero():
+			o.absentSince[code] = time.Now()
+		case time.Since(since) > forgetAfter:
+			delete(o.absentSince, code)
+		}
+	}
+
+	for code, state := range m {
+		if _, open := o.absentSince[code]; state == problem.Due || state == problem.Unmeasured && open {
+			checking = append(checking, code)
+		}
+	}
+	slices.Sort(checking)
+	return checking
 }

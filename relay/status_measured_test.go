@@ -3,6 +3,7 @@ package relay
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"outbox-relay/internal/problem"
@@ -46,18 +47,64 @@ func TestWhichChecksOfASessionHaveNoResult(t *testing.T) {
 		},
 		"the audit's last pass is from an earlier session": {
 			func(_ *session, st *Status, _ *SinkStats) { st.Audit.Through = created.Add(-time.Second) },
-			[]problem.Code{problem.AuditFailing, problem.AuditUnknown, problem.TableFailing},
+			[]problem.Code{problem.AuditFailing, problem.TableFailing},
+		},
+		"the audit has not listed its tables": {
+			func(_ *session, st *Status, _ *SinkStats) { st.Audit.Tables = nil }, []problem.Code{problem.AuditUnknown},
 		},
 	} {
 		s := &session{
 			created: created, progress: &progress{}, headroom: &headroomWatch{keptIsKnown: true},
 			cleanups: []cleanupPart{cleanupWith{measurement: problem.Measured}},
 		}
-		st, sink := Status{Audit: &AuditStatus{Through: created.Add(time.Second)}}, SinkStats{}
+		st := Status{Audit: &AuditStatus{Through: created.Add(time.Second), Tables: make([]AuditTable, 1)}}
+		sink, m := SinkStats{}, measurements{}
 		c.change(s, &st, &sink)
-		s.describeMeasurements(&st, sink)
-		if !slices.Equal(st.Unmeasured, c.want) || len(st.Checking) > 0 {
-			t.Errorf("%s: unmeasured %v, checking %v", name, st.Unmeasured, st.Checking)
+		s.describeMeasurements(&st, sink, m)
+
+		var open openCodes
+		if checking := open.update(&st, m); len(checking) > 0 {
+			t.Errorf("%s: the relay has had no problem, but is checking for %v", name, checking)
 		}
+		open.add(problem.Codes...)
+		if checking := open.update(&st, m); !slices.Equal(checking, slices.Sorted(slices.Values(c.want))) {
+			t.Errorf("%s: the relay is checking for %v", name, checking)
+		}
+	}
+}
+
+func TestAProblemIsAwaitedUntilItHasBeenMeasuredAndAbsent(t *testing.T) {
+	t.Parallel()
+	const code = problem.AuditFailing
+	// Each letter is one second, in which the problem is listed, included in another problem, measured and absent,
+	// unmeasured, due, or absent from a relay that is not ready. With "-", its check does not exist.
+	for seconds, want := range map[string]bool{
+		"u": false, "d": true, "lu": true, "iu": true, "luuuuuu": true, "lm": false, "lmmu": true, "lmmmmu": false,
+		"lmmummu": true, "lnnnnnu": true, "l----u": false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var open openCodes
+			var checking []problem.Code
+			for _, second := range seconds {
+				st, m := Status{Ready: second != 'n'}, measurements{code: problem.Measured}
+				switch second {
+				case 'l':
+					st.Problems = []problem.Problem{{Code: code}}
+				case 'i':
+					st.Problems = []problem.Problem{{Includes: []problem.Code{code}}}
+				case 'u':
+					m.note(problem.Unmeasured, code)
+				case 'd':
+					m.note(problem.Due, code)
+				case '-':
+					clear(m)
+				}
+				checking = open.update(&st, m)
+				time.Sleep(time.Second)
+			}
+			if got := len(checking) > 0; got != want {
+				t.Errorf("%s: checking is %t", seconds, got)
+			}
+		})
 	}
 }

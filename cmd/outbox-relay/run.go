@@ -224,15 +224,12 @@ func (r advisingRunner) Run(ctx context.Context) error {
 	return completeHint(r.Runner.Run(ctx), r.flags)
 }
 
-// journaled lets the HTTP server report the repairs and dismissals of a source to its journal, and show which of the
-// journal's problems are still being checked.
+// journaled lets the HTTP server report the repairs and dismissals of a source to its journal.
 type journaled struct {
 	*fleet.Member
 
 	journal *report.Journal
 }
-
-func (j journaled) Status() relay.Status { return j.journal.Status() }
 
 func (j journaled) BeginRepair(id string) func(*report.Repair) { return j.journal.BeginRepair(id) }
 

@@ -5,13 +5,13 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
 	"outbox-relay/relay"
+	"outbox-relay/router"
 )
 
 const (
@@ -36,9 +36,6 @@ type Journal struct {
 
 	mu   sync.Mutex
 	open []*incident
-
-	// lastOpen is a copy of open for Status, which must not wait for mu: update holds mu for good if the relay freezes.
-	lastOpen atomic.Pointer[[]incident]
 }
 
 // incident is a problem that has been logged as opened, and not yet as resolved.
@@ -65,25 +62,7 @@ type Repair struct {
 
 // NewJournal returns a journal of the relay with that status.
 func NewJournal(status func() relay.Status, log *slog.Logger) *Journal {
-	j := &Journal{status: status, log: log}
-	j.lastOpen.Store(new([]incident))
-	return j
-}
-
-// Status returns the relay's status, with the open problems that await a measurement added to Checking. The relay
-// cannot add them itself, because a reload replaces the relay.
-func (j *Journal) Status() relay.Status {
-	st := j.status()
-	list := List(&st)
-	for _, in := range *j.lastOpen.Load() {
-		if !in.isIn(list) && !in.wasMeasured(&st, list) && !slices.Contains(st.Checking, in.Code) {
-			st.Checking = append(st.Checking, in.Code)
-		}
-	}
-	if len(st.Checking) > 0 && len(list) == 0 {
-		st.Problems = nil
-	}
-	return st
+	return &Journal{status: status, log: log}
 }
 
 // Run follows the relay's status until ctx ends.
@@ -122,7 +101,6 @@ func (j *Journal) BeginRepair(id string) (end func(*Repair)) {
 			j.log.Warn("repair interrupted", "problem", in.ID, "code", string(in.Code), "next", seeStatus)
 		case result.Resolved:
 			j.resolve(in, result.attrs()...)
-			j.copyOpen()
 		default:
 			j.log.Warn("repair ended without resolving the problem",
 				slices.Concat([]any{"problem", in.ID, "code", string(in.Code)}, result.attrs(), []any{"next", seeStatus})...)
@@ -162,16 +140,6 @@ func (j *Journal) update() {
 			j.noteUnlisted(in, &st, list)
 		}
 	}
-	j.copyOpen()
-}
-
-// copyOpen updates lastOpen. mu is held.
-func (j *Journal) copyOpen() {
-	var open []incident
-	for _, in := range j.open {
-		open = append(open, *in)
-	}
-	j.lastOpen.Store(&open)
 }
 
 // noteListed logs p if it is new, or if it continues an incident under another id or code.
@@ -211,10 +179,12 @@ func (j *Journal) noteUnlisted(in *incident, st *relay.Status, list []problem.Pr
 	})
 
 	switch {
-	case successor != nil && !in.dismissed && !underAnother:
+	case underAnother:
+		in.lastListed, in.absentSince = time.Now(), time.Time{}
+	case successor != nil && !in.dismissed:
 		j.forget(in)
 		j.logChange(in.ID, successor)
-	case underAnother || !in.wasMeasured(st, list):
+	case !in.wasMeasured(st, list):
 		in.absentSince = time.Time{}
 	case in.absentSince.IsZero():
 		in.absentSince = time.Now()
@@ -263,7 +233,7 @@ func (in *incident) wasMeasured(st *relay.Status, list []problem.Problem) bool {
 		return p.Code != problem.TopicStalled && slices.Contains(problem.Stops, p.Code)
 	})
 	runsChecks := !hasStopped && (st.Ready || in.Blocks && st.Cause == relay.CauseTopic)
-	return runsChecks && (in.dismissed || !slices.Contains(st.Unmeasured, in.Code))
+	return runsChecks && !slices.Contains(st.Checking, in.Code)
 }
 
 // continuesAs reports whether p, which has appeared in place of the incident's problem, is the same incident. An id
@@ -272,7 +242,9 @@ func (in *incident) wasMeasured(st *relay.Status, list []problem.Problem) bool {
 func (in *incident) continuesAs(p problem.Problem) bool {
 	wasSkippable := in.Blocks && problem.TraitsOf(in.Code).Fixable
 	expired := in.Code == problem.DeadLetters && p.Code == problem.RowsSkipped
-	return p.Code == in.Code || expired || wasSkippable && problem.TraitsOf(p.Code).Missing != 0
+	// A problem without a table may concern any table, and the table of a possible loss may be a pattern.
+	sameTable := in.Rows.Table == "" || p.Rows.Table == "" || router.Watches([]string{p.Rows.Table}, in.Rows.Table)
+	return p.Code == in.Code || expired || wasSkippable && sameTable && problem.TraitsOf(p.Code).Missing != 0
 }
 
 func (in *incident) attrs() []any {

@@ -18,13 +18,13 @@ type story struct {
 	status  relay.Status
 	log     strings.Builder
 
-	unmeasured []problem.Code
+	checking []problem.Code
 }
 
 // holds keeps the relay in one state for some seconds.
 func (s *story) holds(seconds int, role relay.Role, cause relay.Cause, list ...problem.Problem) {
 	s.status = relay.Status{Role: role, Cause: cause, Ready: cause == "", Problems: append([]problem.Problem{}, list...)}
-	s.status.Unmeasured = s.unmeasured
+	s.status.Checking = s.checking
 	for range seconds {
 		time.Sleep(time.Second)
 		s.journal.update()
@@ -35,12 +35,6 @@ func (s *story) publishes(list ...problem.Problem) { s.holds(5, relay.RoleActive
 
 func (s *story) stopped(cause relay.Cause, list ...problem.Problem) {
 	s.holds(5, relay.RoleActive, cause, list...)
-}
-
-// says adds the headline of status to the log.
-func (s *story) says() {
-	st := s.journal.Status()
-	s.log.WriteString(Headline(&st, List(&st)) + "\n")
 }
 
 var storyDetails = regexp.MustCompile(`time=\S+ level=\w+ msg=| what=\S+| next="[^"]*"| listed_for="[^"]*"|"`)
@@ -111,32 +105,35 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 		"a problem awaits its measurement": {
 			func(s *story) {
 				s.publishes(pending)
-				s.unmeasured = []problem.Code{problem.RowsPending}
-				s.publishes()
-				s.says()
+				s.checking = []problem.Code{problem.RowsPending}
 				s.publishes(skipped)
-				s.says()
 				s.publishes()
-				s.unmeasured = nil
+				s.checking = nil
 				s.publishes()
-				s.says()
 			},
-			pendingOpened + "publishing. Still checking for problems.\n" + skippedOpened +
-				"publishing. 1 problem. Still checking for more.\nproblem resolved problem=b code=rows_skipped\n" +
-				"problem resolved problem=d code=rows_pending\npublishing. No problems.\n",
+			pendingOpened + skippedOpened +
+				"problem resolved problem=b code=rows_skipped\nproblem resolved problem=d code=rows_pending\n",
 		},
-		"a slow check has never reported a problem": {
-			func(s *story) { s.unmeasured = []problem.Code{problem.AuditFailing}; s.publishes(); s.says() },
-			"publishing. No problems.\n",
-		},
-		"a dismissal needs no measurement": {
+		"a reload hides a halt while another table loses its rule": {
 			func(s *story) {
-				s.publishes(listed("e", problem.AuditUnknown))
-				s.journal.Dismissed("e")
-				s.unmeasured = []problem.Code{problem.AuditUnknown}
-				s.publishes()
+				halt, loss := listed("e", problem.PoisonRow), loss
+				halt.Rows.Table, loss.Rows.Table = "app.a", "app.b"
+				s.stopped(relay.CauseHalted, halt)
+				s.holds(1, relay.RoleActive, "", loss)
+				s.stopped(relay.CauseHalted, halt, loss)
 			},
-			"problem opened problem=e code=audit_unknown\nproblem resolved problem=e code=audit_unknown dismissed=true\n",
+			"problem opened problem=e code=poison_row\nproblem opened problem=g code=possible_loss\n",
+		},
+		"a stall that began with a loss ends after it was listed under another problem": {
+			func(s *story) {
+				hides := outage
+				hides.Includes = []problem.Code{problem.TopicStalled}
+				s.holds(1, relay.RoleActive, relay.CauseTopic, stall, loss)
+				s.stopped(relay.CauseKafka, hides, loss)
+				s.publishes(loss)
+			},
+			stallOpened + "problem opened problem=g code=possible_loss\nproblem opened problem=c code=kafka_unavailable\n" +
+				"problem resolved problem=a code=topic_stalled\nproblem resolved problem=c code=kafka_unavailable\n",
 		},
 		"an outage of MySQL hides a problem during a stall": {
 			func(s *story) {

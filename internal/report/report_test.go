@@ -61,6 +61,17 @@ func TestAStartingRelayDoesNotMentionDeadLetters(t *testing.T) {
 	}
 }
 
+func TestTheHeadlineSaysThatAListIsIncomplete(t *testing.T) {
+	t.Parallel()
+	st := &relay.Status{
+		Role: relay.RoleActive, Ready: true, Checking: []problem.Code{problem.RowsPending},
+		Problems: []problem.Problem{{Code: problem.RuleWarning}},
+	}
+	if got, want := Headline(st, List(st)), "publishing. 1 problem. Still checking for more."; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestTheHeadlineDoesNotSayPublishingWhileKafkaIsUnavailable(t *testing.T) {
 	t.Parallel()
 	st := &relay.Status{Role: relay.RoleActive, Cause: relay.CauseTopic, Stall: &relay.StallStatus{OthersFlow: true}}

@@ -71,6 +71,11 @@ func TestLeftoverRowsStayOpenUntilTheyAreMeasuredAgain(t *testing.T) {
 				t.Fatal("the log calls the rows resolved")
 			}
 
+			stop(t, r)
+			r = s.start(action, "--set=source.heartbeat=2s")
+			expectListedAgain("a restart")
+			awaitLogLine(t, r, "problem opened", "code=rows_pending")
+
 			s.exec("DELETE FROM orders_outbox")
 			awaitLogLine(t, r, "problem resolved", "code=rows_pending")
 			noProblem(t, r)
