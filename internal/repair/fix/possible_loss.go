@@ -54,7 +54,7 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 		return staleIDError{err}
 	}
 
-	if err := pr.requirePolledRules(ctx, l); err != nil {
+	if err := pr.requireRules(ctx, l); err != nil {
 		return err
 	}
 
@@ -94,10 +94,11 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 	return err
 }
 
-// requirePolledRules keeps the loss of a polled table open while the relay has no rule for that table. A comparison
-// leaves pending rows to the poller, so it would find nothing missing although nobody is going to publish them.
-func (pr *problemRun) requirePolledRules(ctx context.Context, l loss.Loss) error {
-	if l.Reason != loss.UnwatchedTable || !pr.Config.Source.Polls() {
+// requireRules keeps the loss of a table that has lost its rule open until the rule is back. The relay reports such a
+// table only once, so its later rows would go missing silently. And in poll mode, a comparison leaves the pending rows
+// to the poller, so it would find nothing missing.
+func (pr *problemRun) requireRules(ctx context.Context, l loss.Loss) error {
+	if l.Reason != loss.UnwatchedTable || !l.Open {
 		return nil
 	}
 
@@ -107,7 +108,7 @@ func (pr *problemRun) requirePolledRules(ctx context.Context, l loss.Loss) error
 	}
 	for _, table := range l.Tables {
 		if !router.Watches(c.Tables, table) {
-			return staysOpen("the relay has no rule for table "+quote.Terminal(table)+", so its pending rows stay unpublished",
+			return staysOpen("the relay has no rule for table "+quote.Terminal(table)+", so it does not publish its rows",
 				pr.problem.Steps.Shown()...)
 		}
 	}

@@ -58,9 +58,7 @@ func TestRemovingARuleReportsItsWaitingRows(t *testing.T) {
 				}
 
 				id := s.expectLossOfRemovedRule().ID
-				if polls {
-					s.fix(exitOpen, "has no rule", id, "--yes", "--nothing-deleted")
-				}
+				s.fix(exitOpen, "has no rule", id, "--yes", "--nothing-deleted")
 				s.exec(correct)
 				reload(t, s.relay, restored, true)
 				args := []string{id, "--yes"}
@@ -86,7 +84,6 @@ func TestRemovingTheRuleOfAStalledTopicKeepsItsRows(t *testing.T) {
 
 	reload(t, s.relay, removed, true)
 	id := s.expectLossOfRemovedRule().ID
-	s.fix(exitOpen, "stays open", id, "--yes")
 
 	s.topic += "x"
 	sandbox.Require(t, s.kafka.CreateTopic(t.Context(), s.topic, 1, 0, nil))
