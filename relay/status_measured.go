@@ -82,8 +82,7 @@ func (o *openCodes) list() []problem.Code {
 func (o *openCodes) update(st *Status, m measurements) (checking []problem.Code) {
 	var listed []problem.Code
 	for code := range m {
-		has := func(p problem.Problem) bool { return p.Code == code || slices.Contains(p.Includes, code) }
-		if slices.ContainsFunc(st.Problems, has) {
+		if slices.ContainsFunc(st.Problems, func(p problem.Problem) bool { return p.Covers(code) }) {
 			listed = append(listed, code)
 		}
 	}

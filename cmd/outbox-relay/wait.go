@@ -12,6 +12,7 @@ import (
 
 	"outbox-relay/config"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/report"
 	"outbox-relay/relay"
 	"outbox-relay/relay/fleet"
 )
@@ -102,7 +103,7 @@ func (w *startWatch) works(sources []relay.Status, now time.Time) bool {
 		if s.Role == relay.RoleActive && (!s.CaughtUp || s.Sink.InFlightRecords > 0 || s.Problems == nil) {
 			busy = true
 		}
-		checking = checking || s.CaughtUp && len(s.Checking) > 0
+		checking = checking || s.CaughtUp && report.IsStillChecking(&s)
 	}
 	if w.readySince.IsZero() {
 		w.readySince = now

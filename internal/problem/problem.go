@@ -281,3 +281,6 @@ func (s Steps) OnlyFixesShown() Steps {
 func (s Steps) WithoutRestarts() Steps {
 	return slices.DeleteFunc(slices.Clone(s), func(step Step) bool { return step.Restarts })
 }
+
+// Covers reports whether p has the given code, or lists a problem with that code as its effect.
+func (p Problem) Covers(code Code) bool { return p.Code == code || slices.Contains(p.Includes, code) }

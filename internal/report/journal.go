@@ -193,6 +193,10 @@ func (j *Journal) noteUnlisted(in *incident, st *relay.Status, list []problem.Pr
 		j.forget(in)
 		j.log.Info("no longer following a problem, because another instance is active now",
 			"problem", in.ID, "code", string(in.Code))
+	case in.Code == problem.StandbyUnfit && st.Role == relay.RoleActive: // only a standby runs those checks
+		j.forget(in)
+		j.log.Info("no longer following a problem, because this instance is active now",
+			"problem", in.ID, "code", string(in.Code))
 	case in.dismissed:
 		j.resolve(in, "dismissed", true)
 	default:

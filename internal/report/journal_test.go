@@ -182,6 +182,11 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			skippedOpened + "no longer following a problem, because another instance is active now problem=b " +
 				"code=rows_skipped\n",
 		},
+		"an unfit standby takes over": {
+			func(s *story) { s.holds(5, relay.RoleStandby, "", listed("e", problem.StandbyUnfit)); s.publishes() },
+			"problem opened problem=e code=standby_unfit\n" +
+				"no longer following a problem, because this instance is active now problem=e code=standby_unfit\n",
+		},
 		"the operator skips a stall": {
 			func(s *story) { s.stopped(relay.CauseTopic, stall); s.publishes(skipped) },
 			stallOpened + "problem changed problem=b code=rows_skipped previous=a\n",

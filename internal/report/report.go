@@ -24,10 +24,18 @@ func Headline(s *relay.Status, list []problem.Problem) string {
 	switch {
 	case len(list) == 0 && s.Problems == nil:
 		return activity(s, list) + ". Still checking for problems."
-	case s.Ready && len(s.Checking) > 0:
+	case s.Ready && IsStillChecking(s):
 		return summary(s, list) + " Still checking for more."
 	}
 	return summary(s, list)
+}
+
+// IsStillChecking reports whether a check may yet find a kind of problem that s does not list. A check that keeps
+// failing may never have a result, but then its failure is listed, and there is nothing to wait for.
+func IsStillChecking(s *relay.Status) bool {
+	return slices.ContainsFunc(s.Checking, func(code problem.Code) bool {
+		return !slices.ContainsFunc(s.Problems, func(p problem.Problem) bool { return p.Covers(code) })
+	})
 }
 
 // summary is the Headline for a complete list.

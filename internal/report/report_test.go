@@ -70,6 +70,11 @@ func TestTheHeadlineSaysThatAListIsIncomplete(t *testing.T) {
 	if got, want := Headline(st, List(st)), "publishing. 1 problem. Still checking for more."; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+
+	st.Checking = []problem.Code{problem.RuleWarning}
+	if got, want := Headline(st, List(st)), "publishing. 1 problem."; got != want {
+		t.Errorf("with a failing check: got %q, want %q", got, want)
+	}
 }
 
 func TestTheHeadlineDoesNotSayPublishingWhileKafkaIsUnavailable(t *testing.T) {
