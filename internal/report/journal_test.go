@@ -124,6 +124,15 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			},
 			"problem opened problem=e code=poison_row\nproblem opened problem=g code=possible_loss\n",
 		},
+		"a halted table loses the rule whose pattern covered it": {
+			func(s *story) {
+				halt, loss := listed("e", problem.PoisonRow), loss
+				halt.Rows.Table, loss.Rows.Table = "tenant_1.outbox", "tenant_%.outbox"
+				s.stopped(relay.CauseHalted, halt)
+				s.publishes(loss)
+			},
+			"problem opened problem=e code=poison_row\nproblem changed problem=g code=possible_loss previous=e\n",
+		},
 		"a stall that began with a loss ends after it was listed under another problem": {
 			func(s *story) {
 				hides := outage

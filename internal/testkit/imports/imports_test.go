@@ -80,7 +80,7 @@ var rules = []rule{
 	{name: "internal/problem/stored", imports: []string{
 		"binlog", "checkpoint", "internal/table/rulehistory",
 	}, pure: true},
-	{name: "internal/report", imports: []string{"relay"}},
+	{name: "internal/report", imports: []string{"relay", "router"}},
 	{name: "relay/preflight", imports: []string{
 		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
