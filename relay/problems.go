@@ -123,9 +123,10 @@ func (c *problemCollector) finish(st *Status) {
 	if c.o.PendingRows != nil && st.Role == RoleActive {
 		// Until the relay has caught up, it is normal that rows are pending.
 		caughtUp := st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds()
-		leftovers, measurement := c.o.PendingRows.Problems(caughtUp)
-		c.add(leftovers...)
-		c.measurements.note(measurement, problem.RowsPending)
+		if measurement := c.o.Wiring.PendingRowsMeasurement; measurement != nil { // first, as for the dead letters
+			c.measurements.note(measurement(caughtUp), problem.RowsPending)
+		}
+		c.add(c.o.PendingRows.Problems(caughtUp)...)
 	}
 
 	if st.Stall != nil {

@@ -18,7 +18,7 @@ import (
 // relay is up to date, because a relay that is behind is expected to have old pending rows.
 type pendingRows interface {
 	wiring.Recounter
-	Problems(caughtUp bool) ([]problem.Problem, problem.Measurement)
+	Problems(caughtUp bool) []problem.Problem
 }
 
 // unknownRows returns the audit's warning about rows that it could not check, so that Dismiss can remove that warning.

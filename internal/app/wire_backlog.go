@@ -32,17 +32,26 @@ func (r pendingRows) Recount(ctx context.Context) {
 	}
 }
 
-func (r pendingRows) Problems(caughtUp bool) ([]problem.Problem, problem.Measurement) {
-	problems, measurement := r.backlog.Stale(r.age, caughtUp, func(name string) bool {
-		table, err := router.ParseTableName(name)
-		policy, _ := r.rules.PolicyOf(binlog.TableName(table), true)
-		return err != nil || policy.Swept
-	})
+func (r pendingRows) Problems(caughtUp bool) []problem.Problem {
+	problems, _ := r.backlog.Stale(r.age, caughtUp, r.isSwept)
 	if r.sweeper != nil {
-		measurement = min(measurement, r.sweeper.Measurement())
 		problems = append(problems, r.sweeper.Problems()...)
 	}
-	return problems, measurement
+	return problems
+}
+
+func (r pendingRows) measurement(caughtUp bool) problem.Measurement {
+	_, m := r.backlog.Stale(r.age, caughtUp, r.isSwept)
+	if r.sweeper != nil {
+		m = min(m, r.sweeper.Measurement())
+	}
+	return m
+}
+
+func (r pendingRows) isSwept(name string) bool {
+	table, err := router.ParseTableName(name)
+	policy, _ := r.rules.PolicyOf(binlog.TableName(table), true)
+	return err != nil || policy.Swept
 }
 
 // wireBacklog adds the backlog metrics. Without after_publish all rows stay pending, so there is nothing to measure.
@@ -60,7 +69,8 @@ func wireBacklog(o *relay.Options, cfg *config.Config, sweeper *sweep.Sweeper) {
 	o.Registerer.MustRegister(backlog)
 	o.Monitor = func(ctx context.Context) { backlog.Run(ctx, cfg.Source.Heartbeat) }
 	if !cfg.Source.Polls() {
-		o.PendingRows = pendingRows{backlog, sweeper, setup.MarkRules(cfg), setup.MarkingDelay + 2*cfg.Audit.Delay}
+		rows := pendingRows{backlog, sweeper, setup.MarkRules(cfg), setup.MarkingDelay + 2*cfg.Audit.Delay}
+		o.PendingRows, o.Wiring.PendingRowsMeasurement = rows, rows.measurement
 	}
 }
 

@@ -18,6 +18,8 @@ import (
 type Relay struct {
 	// DeadLetters is the backlog that Options.DeadLetters lists.
 	DeadLetters DeadLetters
+	// PendingRowsMeasurement says whether the problems of Options.PendingRows are current. It does not block.
+	PendingRowsMeasurement func(caughtUp bool) problem.Measurement
 	// UnknownRowsOf returns the unknown rows of a result of Options.NewAuditor.
 	UnknownRowsOf func(auditor any) UnknownRows
 	// Eras returns the present rules and those that a checkpoint remembers, newest first. It needs Topics.
