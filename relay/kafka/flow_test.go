@@ -375,7 +375,12 @@ func TestWhatWaitsBehindAFrozenLeaderGoesToAnother(t *testing.T) {
 	mu.Unlock()
 	freeze.Store(true)
 	requests := produceRequests(cluster)
-	h.publish("stays", 1, 1)
+	// No small request follows a large one early, even if a busy machine makes the broker seem distant. So the next
+	// record waits, instead of being sent on the frozen connection.
+	h.seq++
+	large := record("stays", "key-0", h.seq)
+	large.Value = append(large.Value, make([]byte, 100<<10)...)
+	h.send(large)
 	h.p.Flush()
 	h.awaitStats("the request", patience, func(kafka.Stats) bool { return requests.Hits() > 0 })
 	h.publish("moves", 1, 1)
