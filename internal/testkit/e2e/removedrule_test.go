@@ -79,6 +79,12 @@ func TestRemovingTheRuleOfAStalledTopicKeepsItsRows(t *testing.T) {
 	t.Parallel()
 	s := newIncidentSite(t, false, serialKey)
 	removed, restored := s.ruleEdits("events", false)
+	// The loss begins at the last transaction that the relay has passed. Without one, fix must ask about deleted rows.
+	s.exec(e2e.InsertStatement(goodRow("k")))
+	sandbox.Eventually(t, "the checkpoint has a last transaction", func() bool {
+		c := checkpointOf(t, s.relay)
+		return c != nil && c.Last != nil
+	})
 	s.exec("INSERT INTO events (n, k, v, typo) VALUES (1, 1, 'v', 'x'), (2, 1, 'v', 'x')")
 	s.listed(problem.TopicStalled)
 
