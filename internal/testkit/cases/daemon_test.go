@@ -7,9 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 
@@ -187,20 +185,13 @@ func printedText(v any) string {
 	return fmt.Sprint(v)
 }
 
-var mappedSize = regexp.MustCompile(`RssFile:\s*(\d+) kB`)
-
-// peak returns the most memory that the running process has had, in bytes, without the pages of its binary. Those
-// depend on the page cache and on the size of the program, not on what it reads.
+// peak returns the most memory that the running process has had, in bytes, without the pages of its binary.
 func (p *process) peak() int {
 	p.Helper()
-	peak, err := sandbox.PeakMemory(p.run.Pid())
+	peak, err := sandbox.PeakDataMemory(p.run.Pid())
 	sandbox.Require(p, err)
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.run.Pid()))
-	sandbox.Require(p, err)
-	mapped, err := strconv.Atoi(string(mappedSize.FindSubmatch(status)[1]))
-	sandbox.Require(p, err)
-	p.Logf("peak RSS %d KiB, of which the binary has %d", peak>>10, mapped)
-	return peak - mapped<<10
+	p.Logf("peak memory without the binary: %d KiB", peak>>10)
+	return peak
 }
 
 // get asks the process over HTTP; empty while it does not answer.

@@ -71,7 +71,10 @@ func TestAnArchiveSurvivesKills(t *testing.T) {
 }
 
 func recoverFromArchiveWithKills(t *testing.T, flavor sandbox.Flavor) {
-	const memoryLimit = 64 << 20
+	// The archive is much larger than the buffer, so a relay that kept the archive in memory would exceed the limit.
+	const smallBuffer = "limits.buffer=1MiB"
+	const memoryLimit = (20 + 1) << 20 // what the relay allows itself apart from the buffer, and the buffer
+
 	m, dir, rows, kills := sandbox.RunMySQL(t, flavor.Options()), t.TempDir(), *archiveRows, *archiveKills
 	s := site(t, e2e.SiteOptions{MySQL: m, SourceConfig: fmt.Sprintf(", binlog_dir: %q", dir)})
 	r := start(t, s, e2e.RelayOptions{})
@@ -93,7 +96,7 @@ func recoverFromArchiveWithKills(t *testing.T, flavor sandbox.Flavor) {
 	for kill := range kills {
 		r = start(t, s, e2e.RelayOptions{
 			Build: e2e.Build{Failpoints: true}, Failpoint: fmt.Sprint("published:", perRelay+kill),
-			Args: []string{"--set", "checkpoint.interval=10ms", "--set", "limits.buffer=1MiB"},
+			Args: []string{"--set", "checkpoint.interval=10ms", "--set", smallBuffer},
 		})
 		if code, err := r.WaitExit(testContext(t)); err != nil || code != -1 {
 			t.Fatalf("relay %d was not killed: code %d, %v", kill, code, err)
@@ -101,18 +104,18 @@ func recoverFromArchiveWithKills(t *testing.T, flavor sandbox.Flavor) {
 		positions[checkpointOf(t, r).GTIDSet.String()] = true
 	}
 
-	r = start(t, s, e2e.RelayOptions{})
+	r = start(t, s, e2e.RelayOptions{Args: []string{"--set", smallBuffer}})
 	waitStatus(t, r, "it names the missing file", func(st relay.Status) bool {
 		return st.Halt != nil && st.Halt.Reason == "purged" && strings.Contains(st.Halt.Message, missing+" is missing")
 	})
 	restore()
 	waitRelayed(t, s, r)
-	peak, _ := sandbox.PeakMemory(r.Pid()) // 0 where the system does not show it
+	peak, _ := sandbox.PeakDataMemory(r.Pid()) // 0 where the system does not show it
 	stop(t, r)
 	sandbox.Require(t, s.Consume(testContext(t), func(m relaytest.Message) error { v.Received(m); return nil }))
 	report := v.Report()
 	t.Logf("%s: %d rows, %d kills at %d different checkpoints, halted at %s; %d lost, %d reordered, %d repeated; "+
-		"peak RSS %.1f MiB", m.Version(), report.Committed, kills, len(positions), missing, report.Count(relaytest.Lost),
+		"peak memory %.1f MiB", m.Version(), report.Committed, kills, len(positions), missing, report.Count(relaytest.Lost),
 		report.Count(relaytest.OutOfOrder), report.Duplicates, float64(peak)/(1<<20))
 	sandbox.Require(t, report.Err())
 	if peak > memoryLimit {

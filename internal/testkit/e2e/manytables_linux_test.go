@@ -48,12 +48,13 @@ func TestFootprintOfManyTables(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rss, records := peakMemory(t, r), len(distinctValues(t, k, topic))
-	t.Logf("%d records, %d connections, checkpoint %d KiB, RSS %d MiB", records, connections, file.Size()>>10, rss>>20)
+	memory, records := peakMemory(t, r), len(distinctValues(t, k, topic))
+	t.Logf("%d records, %d connections, checkpoint %d KiB, memory %d MiB",
+		records, connections, file.Size()>>10, memory>>20)
 	// The checkpoint has room for one layout and each table's name: 256 KiB for 2,000 tables.
 	limit := int64(2<<10 + 130**tableCount)
-	if records != *tableCount || connections > 10 || file.Size() > limit || rss > 64<<20 {
-		t.Errorf("want %d records and at most 10 connections, %d KiB and 64 MiB", *tableCount, limit>>10)
+	if records != *tableCount || connections > 10 || file.Size() > limit || memory > 30<<20 {
+		t.Errorf("want %d records and at most 10 connections, %d KiB and 30 MiB", *tableCount, limit>>10)
 	}
 }
 

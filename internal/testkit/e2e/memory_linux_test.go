@@ -8,10 +8,10 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// peakMemory is the most memory that the relay has had at once (VmHWM of proc(5)), in bytes.
+// peakMemory is the most memory that the relay has had at once, without its binary, in bytes.
 func peakMemory(t *testing.T, r *e2e.Relay) int {
 	t.Helper()
-	peak, err := sandbox.PeakMemory(r.Pid())
+	peak, err := sandbox.PeakDataMemory(r.Pid())
 	sandbox.Require(t, err)
 	return peak
 }

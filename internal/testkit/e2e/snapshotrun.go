@@ -37,7 +37,7 @@ type SnapshotResult struct {
 	Read     int64         // rows read by relays that had begun to read, and in which time
 	Reading  time.Duration
 	Selected int64 // rows of the snapshot that counts: those of the checkpoint at its end
-	Peak     int   // most memory of a relay, in bytes; 0 where it cannot be told
+	Peak     int   // most memory of a relay without its binary, in bytes; 0 where it cannot be told
 	Overlap  int   // rows that came from the binlog too, at most
 }
 
@@ -194,14 +194,14 @@ func (s *snapshotRun) verify(ctx context.Context) error {
 	return nil
 }
 
-// peakOf returns the peak memory of a relay in bytes, or 0 if it is unknown.
+// peakOf returns the peak memory of a relay without its binary, in bytes, or 0 if it is unknown.
 func peakOf(r *Relay) int {
-	peak, _ := sandbox.PeakMemory(r.Pid())
+	peak, _ := sandbox.PeakDataMemory(r.Pid())
 	return peak
 }
 
-// memoryLimit is how much memory a relay may have during a snapshot.
-const memoryLimit = 64 << 20
+// memoryLimit is how much memory a relay may have during a snapshot, without its binary.
+const memoryLimit = 30 << 20
 
 func (r *SnapshotResult) addFigures(o SnapshotOptions) {
 	r.figure("rows that existed", "%d", o.Rows)
@@ -210,6 +210,6 @@ func (r *SnapshotResult) addFigures(o SnapshotOptions) {
 	r.figure("snapshot", "%d rows, %.1f s with all kills", r.Selected, r.Took.Seconds())
 	r.figure("rows per second while reading", "%.0f (%d rows read, also again)",
 		float64(r.Read)/r.Reading.Seconds(), r.Read)
-	r.figure("peak memory of a relay (VmHWM)", "%.1f MiB", float64(r.Peak)/(1<<20))
+	r.figure("peak memory without the binary", "%.1f MiB", float64(r.Peak)/(1<<20))
 	r.figure("duplicates from the binlog, at most", "%d", r.Overlap)
 }

@@ -197,7 +197,7 @@ func (s *tenants) measure(mode string, d time.Duration) {
 	latencies = latencies[warmUp:]
 	slices.Sort(latencies)
 	s.t.Logf("%d tenants, %s: start %.1f s, latency p50 %d ms, p99 %d ms, %.0f statements per minute, "+
-		"checkpoint %d bytes, %.0f saves per minute, binlog %.0f bytes per save with its rows, memory %d MiB",
+		"checkpoint %d bytes, %.0f saves per minute, binlog %.0f bytes per save with its rows, %d MiB without the binary",
 		s.count, mode, started.Seconds(), latencies[len(latencies)/2], latencies[len(latencies)*99/100], perMinute, size,
 		saves/d.Minutes(), perSave, memory>>20)
 }

@@ -9,7 +9,7 @@ import (
 var (
 	Cached      = cached
 	NewFolder   = newFolder
-	ParsePeak   = parsePeak
+	ParseMemory = parseMemory
 	SelectionOf = selectionOf
 	UnzipMySQL  = unzipMySQL
 )

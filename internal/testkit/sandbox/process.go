@@ -199,25 +199,6 @@ func (p *Process) resume() error {
 // Signal sends a signal. It does nothing once the process has ended.
 func (p *Process) Signal(s syscall.Signal) { _ = p.Cmd.Process.Signal(s) }
 
-// PeakMemory returns the largest resident size that a running process has had (VmHWM in proc(5)), in bytes. It needs
-// Linux.
-func PeakMemory(pid int) (int, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
-	}
-	return parsePeak(status)
-}
-
-func parsePeak(status []byte) (int, error) {
-	_, rest, _ := strings.Cut(string(status), "\nVmHWM:")
-	var kib int
-	if _, err := fmt.Sscan(rest, &kib); err != nil {
-		return 0, fmt.Errorf("no VmHWM, so the process has ended: %w", err)
-	}
-	return kib << 10, nil
-}
-
 // Buffer collects output that is read while it is written.
 type Buffer struct {
 	mu sync.Mutex
