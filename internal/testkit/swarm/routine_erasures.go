@@ -11,6 +11,7 @@ import (
 // eraseAtOnce removes personal data from rows that are seconds old.
 func (e *episode) eraseAtOnce() {
 	e.changePayloads(0, "JSON_REMOVE(payload, '$.text')", "aggregate_id LIKE '%-0'")
+	e.dismissFilledRows()
 }
 
 // eraseLater removes it from rows that are a month old. The delayed delete leaves none.
@@ -24,6 +25,27 @@ func (e *episode) eraseLater() {
 // backfillPayloads adds a field to every payload.
 func (e *episode) backfillPayloads() {
 	e.changePayloads(0, "JSON_SET(payload, '$."+e.newName("field")+"', 1)", "TRUE")
+	e.dismissFilledRows()
+}
+
+// dismissFilledRows follows the runbook after an UPDATE of new rows. The relay cannot know whether consumers need the
+// new values, so it must list rows_filled, which raises a ticket but no page. Polling does not see the UPDATE.
+func (e *episode) dismissFilledRows() {
+	if e.plan.is("mode", "poll") {
+		return
+	}
+	e.await("rows_filled", func() string {
+		for _, in := range e.instances {
+			st := in.status(e.ctx)
+			for _, p := range st.Problems {
+				if st.Role == "active" && p.Code == "rows_filled" {
+					e.output(fmt.Sprintf("dismiss %s --set http.address=%s", p.ID, in.endpoint()))
+					return ""
+				}
+			}
+		}
+		return "the active instance does not list the problem"
+	})
 }
 
 // changePayloads updates published rows, after it has made some older by age. Retention must then delete them.
