@@ -73,7 +73,7 @@ func TestAnArchiveSurvivesKills(t *testing.T) {
 func recoverFromArchiveWithKills(t *testing.T, flavor sandbox.Flavor) {
 	// The archive is much larger than the buffer, so a relay that kept the archive in memory would exceed the limit.
 	const smallBuffer = "limits.buffer=1MiB"
-	const memoryLimit = (20 + 1) << 20 // what the relay allows itself apart from the buffer, and the buffer
+	const memoryLimit = (20 + 1) << 20 // the base of the relay's limitMemory, plus smallBuffer
 
 	m, dir, rows, kills := sandbox.RunMySQL(t, flavor.Options()), t.TempDir(), *archiveRows, *archiveKills
 	s := site(t, e2e.SiteOptions{MySQL: m, SourceConfig: fmt.Sprintf(", binlog_dir: %q", dir)})

@@ -13,7 +13,7 @@ func PeakMemory(pid int) (int, error) {
 	return peak, err
 }
 
-// PeakDataMemory returns PeakMemory without the resident pages of the program's binary. Tests put their limits on this
+// PeakDataMemory returns PeakMemory without the resident pages of the program's binary. Put a tight limit only on this
 // figure. The binary's share does not depend on what the program reads, and it differs by several MiB between two runs
 // of the same program, because Linux also maps neighbouring pages that happen to be in the page cache.
 func PeakDataMemory(pid int) (int, error) {

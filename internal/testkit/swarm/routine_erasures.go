@@ -37,11 +37,9 @@ func (e *episode) dismissFilledRows() {
 	e.await("rows_filled", func() string {
 		for _, in := range e.instances {
 			st := in.status(e.ctx)
-			for _, p := range st.Problems {
-				if st.Role == "active" && p.Code == "rows_filled" {
-					e.output(fmt.Sprintf("dismiss %s --set http.address=%s", p.ID, in.endpoint()))
-					return ""
-				}
+			if id := st.problem("rows_filled").ID; id != "" && st.Role == "active" {
+				e.output(fmt.Sprintf("dismiss %s --set http.address=%s", id, in.endpoint()))
+				return ""
 			}
 		}
 		return "the active instance does not list the problem"
