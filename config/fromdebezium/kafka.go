@@ -30,7 +30,7 @@ func (t *translator) kafka(exactlyOnce bool) {
 		t.line("  delivery: exactly-once")
 	}
 	t.set("  client_id", t.text(producer+"client.id"))
-	t.set("  compression", t.text(producer+"compression.type"))
+	t.compression()
 	if v := t.text(producer + "linger.ms"); v != "" {
 		t.set("  linger", v+"ms")
 	}
@@ -49,6 +49,18 @@ func (t *translator) kafka(exactlyOnce bool) {
 		client = strings.TrimSuffix(from, "kafka."+servers) + "producer."
 	}
 	t.kafkaSecurity(client)
+}
+
+// compression always writes the codec, because the defaults differ. Kafka's Java producer does not compress, whereas
+// the relay would use LZ4, which the connector's consumers may be unable to read.
+func (t *translator) compression() {
+	codec := t.text(producer + "compression.type")
+	if codec == "" {
+		codec = "none"
+		t.line("  # lz4 saves bandwidth and disk, but KafkaJS, kafka-python and aiokafka need an extra package " +
+			"to read it.")
+	}
+	t.set("  compression", codec)
 }
 
 // withoutSchemes splits a list of brokers. Java clients ignore what precedes ://.

@@ -28,7 +28,7 @@ const unlikeAny = "{"
 func (p *Proposal) YAML() ([]byte, error) {
 	defaults := config.Default()
 	defaults.Checkpoint.Topic = strings.ReplaceAll(defaults.Checkpoint.Topic, "{name}", p.Config.Name)
-	defaults.Name = "" // always shown
+	defaults.Name, defaults.Kafka.Compression = "", "" // always shown
 	defaults.Tables = make([]config.Table, len(p.Config.Tables))
 	for i := range defaults.Tables { // these have defaults, so an empty one must be written
 		defaults.Tables[i].CloudEvents = config.CloudEvents{Subject: unlikeAny, DataContentType: unlikeAny}

@@ -1,6 +1,7 @@
 package scaffold
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"testing"
@@ -64,6 +65,26 @@ func TestTheUsersSettingsStand(t *testing.T) {
 	p.ForTrial(chosen("kafka.create_topics.replication_factor"))
 	if topics := c.Kafka.CreateTopics; !topics.Enabled || topics.ReplicationFactor != 2 {
 		t.Errorf("%+v", topics)
+	}
+}
+
+func TestEveryClientCanReadWhatInitSetsUp(t *testing.T) {
+	for name, purpose := range map[string]func(*Proposal, func(string) bool){
+		"trial":      (*Proposal).ForTrial,
+		"production": func(p *Proposal, own func(string) bool) { p.ForProduction(own, false) },
+	} {
+		// The user's lz4 is written although it is the default, so that check can tell that it was a choice.
+		for _, own := range []string{"", "lz4", "zstd"} {
+			p := propose(t, config.ModeBinlog, "", newTable("a.outbox", statusOutbox))
+			p.Config.Kafka.Compression = cmp.Or(own, config.Default().Kafka.Compression)
+			purpose(p, func(key string) bool { return key == "kafka.compression" && own != "" })
+
+			file, _ := p.YAML()
+			written := strings.Contains(string(file), "  compression: "+cmp.Or(own, "none")+"\n")
+			if explained := strings.Contains(string(file), "KafkaJS"); !written || explained != (own == "") {
+				t.Errorf("%s with the user's codec %q:\n%s", name, own, file)
+			}
+		}
 	}
 }
 
