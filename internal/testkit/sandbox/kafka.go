@@ -23,6 +23,8 @@ type KafkaOptions struct {
 	Brokers int
 	// Port is the first broker's port for clients on 127.0.0.1, or 0 for any free one.
 	Port int
+	// Network, if set, gives each broker's CLIENT listener an address of its own in that network, instead of 127.0.0.1.
+	Network *Network
 	// Properties are added to each broker's configuration and override the sandbox's own.
 	// The clients' listener is called CLIENT: TLS or SASL for it is set by
 	// listener.security.protocol.map and listener.name.client.* properties.
@@ -138,8 +140,15 @@ func (k *Kafka) makeBrokers() error {
 			}
 			b.ports = append(b.ports, p)
 		}
-		b.node = nodeConfig{id: id, nodes: k.options.Brokers, data: filepath.Join(b.dir, "data"),
-			client: b.ports[0].addr(), advertised: b.ports[0].addr(), internal: b.ports[1].addr(), controller: b.ports[2].addr(), more: map[string]listenerAddrs{}}
+		ip, err := k.options.Network.addServer()
+		if err != nil {
+			return err
+		}
+		client := b.ports[0].addrOn(ip)
+		b.node = nodeConfig{
+			id: id, nodes: k.options.Brokers, data: filepath.Join(b.dir, "data"), client: client, advertised: client,
+			internal: b.ports[1].addr(), controller: b.ports[2].addr(), more: map[string]listenerAddrs{},
+		}
 		for i, name := range slices.Sorted(maps.Keys(k.options.Listeners)) {
 			if err := b.addListener(name, b.ports[3+i].addr()); err != nil {
 				return err

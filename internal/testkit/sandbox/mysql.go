@@ -50,6 +50,8 @@ type MySQLOptions struct {
 	Version string
 	// Port is the port on 127.0.0.1, or 0 for any free one.
 	Port int
+	// Network, if set, gives the server an address of its own in that network, instead of 127.0.0.1.
+	Network *Network
 	// NoGTIDs leaves MySQL's gtid_mode OFF. NoBinlog turns the binlog off.
 	NoGTIDs, NoBinlog bool
 	// Args are added to mysqld's command line and override the sandbox's own, for example
@@ -73,6 +75,7 @@ type MySQLOptions struct {
 // both with caching_sha2_password and from any host. Its methods may be called from
 // several goroutines.
 type MySQL struct {
+	ip      string
 	port    port
 	dir     string
 	program *mysqlProgram // nil if the environment gave the server
@@ -111,6 +114,9 @@ func StartMySQL(ctx context.Context, o MySQLOptions) (*MySQL, error) {
 			return nil, err
 		}
 	}
+	if m.ip, err = o.Network.addServer(); err != nil {
+		return nil, err
+	}
 	if m.port, err = choosePort(o.Port); err != nil {
 		return nil, err
 	}
@@ -122,7 +128,7 @@ func StartMySQL(ctx context.Context, o MySQLOptions) (*MySQL, error) {
 		m.port.release()
 		return nil, err
 	}
-	m.root = rootConfig(m.port.addr())
+	m.root = rootConfig(m.port.addrOn(m.ip))
 	if o.Certificate != nil {
 		m.fixed = append(m.fixed, "--ssl-cert="+o.Certificate.CertFile, "--ssl-key="+o.Certificate.KeyFile)
 		if o.ClientCA != "" { // an empty path turns TLS off
@@ -173,7 +179,7 @@ func (m *MySQL) Start(ctx context.Context) error {
 		"--socket=mysqld.sock",
 		"--pid-file=mysqld.pid",
 		"--port="+strconv.Itoa(m.port.number),
-		"--bind-address=127.0.0.1",
+		"--bind-address="+m.ip,
 		"--server-id="+strconv.Itoa(m.port.number),
 	)
 	args = slices.Concat(args, sizing, m.fixed, userArgs(), m.args)

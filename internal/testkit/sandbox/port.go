@@ -20,13 +20,17 @@ const (
 	lastPort  = 31999
 )
 
+const loopback = "127.0.0.1"
+
 // port is a TCP port of 127.0.0.1 that no other sandbox of this cache folder uses.
 type port struct {
 	number  int
 	release func()
 }
 
-func (p port) addr() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(p.number)) }
+func (p port) addr() string { return p.addrOn(loopback) }
+
+func (p port) addrOn(ip string) string { return net.JoinHostPort(ip, strconv.Itoa(p.number)) }
 
 // reservePort finds a port nobody listens on and keeps a file lock on its number until
 // release, so that the number stays the server's own while the server is down.
