@@ -26,7 +26,7 @@ export TEST_SERVERS := 1
 # The tests start hundreds of servers. Data in memory and huge pages save a fifth of the processor time of each.
 WITH_SERVERS := test test-long test-slow test-full test-deploy test-watermill compat race matrix scenarios examples
 ROOMY_MEMORY  = $(shell df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 && $$4 >= 12 * 2^20 { print $$6 }')
-$(WITH_SERVERS) bench: export OUTBOX_RELAY_SANDBOX_DATA ?= $(ROOMY_MEMORY)
+$(WITH_SERVERS) bench partitions: export OUTBOX_RELAY_SANDBOX_DATA ?= $(ROOMY_MEMORY)
 $(WITH_SERVERS): export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1
 
 # Otherwise the tests of each package would link a relay of their own.
@@ -263,6 +263,14 @@ chaos: ## Inject random faults everywhere [MINUTES=30 SEED=1 DELIVERY=exactly-on
 failover: ## Move the MySQL primary, planned and by kill -9 [PROMOTIONS=50 SEED=1 MYSQL=8.0 READ_FROM=any]
 	$(CAMPAIGN) failover -promotions $(or $(PROMOTIONS),50) -seed $(SEED) $(MYSQL_FLAG) \
 	  $(if $(filter any,$(READ_FROM)),-any)
+
+# The default of DELIVERY is for the runs above. This target tests both modes unless the caller chooses one.
+.PHONY: partitions
+partitions: need-servers ## Drop packets between a pair and its servers, as root [RUNS=1 DELIVERY=exactly-once FAULTS=regex PAIRS=8]
+	@$(if $(E2E_RELAY),,$(COMPILE) "the relay" bin/test/outbox-relay ./cmd/outbox-relay)
+	E2E_RELAY="$(abspath $(or $(E2E_RELAY),bin/test/outbox-relay))" $(GO) test $(WRAPPED) -count=1 -vet=off -timeout 3h \
+	  -v ./internal/testkit/partitions -partitions -runs $(or $(RUNS),1) -pairs $(or $(PAIRS),8) \
+	  -faults '$(value FAULTS)' -delivery '$(if $(filter file,$(origin DELIVERY)),,$(DELIVERY))'
 
 .PHONY: swarm
 swarm: MINUTES = 5
