@@ -111,3 +111,23 @@ func TestTheIndexListsEveryPage(t *testing.T) {
 		}
 	}
 }
+
+// The packages ship the manual without the design notes, so a step or a rare case that is only in a design note is out
+// of an operator's reach. A page may therefore refer to a design note only for background, on a line that says so.
+func TestTheManualUsesDesignNotesOnlyForBackground(t *testing.T) {
+	t.Parallel()
+	for _, name := range sourceFiles(t, ".md") {
+		packaged := strings.HasPrefix(name, "docs/") ||
+			slices.Contains([]string{"README.md", "CHANGELOG.md", "SECURITY.md"}, name)
+		if !packaged {
+			continue
+		}
+
+		for i, line := range strings.Split(readPage(t, name), "\n") {
+			if strings.Contains(line, "DESIGN.md") && !strings.Contains(strings.ToLower(line), "for background") {
+				t.Errorf(`%s:%d refers to a design note, which the packages do not ship. Move the text into the `+
+					`manual, or write "for background" on that line if users can do without it`, name, i+1)
+			}
+		}
+	}
+}

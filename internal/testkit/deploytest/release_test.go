@@ -181,6 +181,7 @@ func expectManualWithoutDeadLinks(t *testing.T, dir string) {
 	t.Helper()
 	contains(t, read(t, dir+"/runbook.md"), "OutboxRelayDown") // the alerts' runbook_url points here
 	contains(t, read(t, dir+"/run/deploy.md"), "](checklist.md)")
+	contains(t, read(t, dir+"/details/verifying.md"), "](../run/audit.md)")
 	expectNoDeadLinks(t, dir)
 }
 
