@@ -1,6 +1,9 @@
 package kafka
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // This file decides when a sender may send a request before the responses to its earlier requests have arrived.
 //
@@ -72,11 +75,16 @@ func (t *responseTime) distant() bool { return t.network >= distantRoundTrip && 
 // timeoutFor returns how long the broker may wait for replicas before it responds to r. The partitions on the second
 // connection have already timed out once, and hold up no healthy partition, so they get the ordinary timeout.
 func (t *responseTime) timeoutFor(r *request) time.Duration {
-	if t.distant() && r.size < minPipelined && !r.parts[0].aside {
+	if t.distant() && r.size < minPipelined && !r.parts[0].aside && !isRedpanda(r.sender.p.o.Cluster.ID()) {
 		return shortTimeout
 	}
 	return produceTimeout
 }
+
+// isRedpanda recognizes the prefix that Redpanda adds to its cluster id. On Kafka, an expired timeout only ends the
+// wait. Redpanda treats it as failed replication and the leader steps down, so shortTimeout would turn a brief pause of
+// a disk into an election. Redpanda also needs no short timeout, because it does not wait for a dead replica.
+func isRedpanda(clusterID string) bool { return strings.HasPrefix(clusterID, "redpanda.") }
 
 // retryAfterShortTimeout resends a head on the second connection. It reports no error, because a follower's ordinary
 // pause is enough to exceed shortTimeout.

@@ -151,14 +151,21 @@ func TestRequestsThatMayQueueUpShareOneTimeout(t *testing.T) {
 		responseTime responseTime
 		size         int
 		aside        bool
+		cluster      string
 		want         time.Duration
 	}{
-		"small and distant": {distant, minPipelined - 1, false, produceTimeout / maxEarly},
-		"large and distant": {distant, minPipelined, false, produceTimeout},
-		"small and near":    {near, 100, false, produceTimeout},
-		"a resend":          {distant, 100, true, produceTimeout},
+		"small and distant":    {distant, minPipelined - 1, false, "kafka", produceTimeout / maxEarly},
+		"large and distant":    {distant, minPipelined, false, "kafka", produceTimeout},
+		"small and near":       {near, 100, false, "kafka", produceTimeout},
+		"a resend":             {distant, 100, true, "kafka", produceTimeout},
+		"a cluster without id": {distant, 100, false, "", produceTimeout / maxEarly},
+		"a distant Redpanda":   {distant, 100, false, "redpanda.7f3a", produceTimeout},
 	} {
-		r := &request{size: c.size, parts: []*partition{{aside: c.aside}}}
+		p := &Publisher{o: new(settings)}
+		p.o.Cluster = new(conn.Identity)
+		p.o.Cluster.Move(c.cluster)
+
+		r := &request{sender: &sender{p: p}, size: c.size, parts: []*partition{{aside: c.aside}}}
 		if got := c.responseTime.timeoutFor(r); got != c.want {
 			t.Errorf("%s: the timeout is %v, want %v", name, got, c.want)
 		}
