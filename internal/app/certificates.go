@@ -16,7 +16,7 @@ var (
 		"When the first certificate of a section expires, by role: own, server or ca.",
 		[]string{"section", "role"}, nil)
 	certificateExpiring = prometheus.NewDesc("outbox_relay_certificate_expiring",
-		"1 while a certificate has expired, or is in the last tenth of its life and expires within 14 days.",
+		"1 while a certificate has expired, or is in the last twentieth of its life and expires within 14 days.",
 		[]string{"section", "role"}, nil)
 )
 

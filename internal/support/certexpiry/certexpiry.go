@@ -26,10 +26,11 @@ type Certificate struct {
 	Host string // the server that presented it; empty for the other roles
 }
 
-// Expiring reports whether the certificate has expired, or is in the last tenth of its life and expires within 14 days.
-// Automatic renewal comes earlier than that, so a certificate that lives only for a day causes no warning.
+// Expiring reports whether the certificate has expired, or is in the last twentieth of its life and expires within 14
+// days. Automatic renewal comes earlier than that: Vault Agent, which renews late, does so by 95% of the life. So even
+// a certificate that lives only for a day causes no warning.
 func (c Certificate) Expiring(now time.Time) bool {
-	return c.NotAfter.Sub(now) <= min(c.NotAfter.Sub(c.NotBefore)/10, 14*24*time.Hour)
+	return c.NotAfter.Sub(now) <= min(c.NotAfter.Sub(c.NotBefore)/20, 14*24*time.Hour)
 }
 
 // ownCertificates returns the relay's certificate and the intermediates that a server needs with it. A root in the same

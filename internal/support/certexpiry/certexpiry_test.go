@@ -64,14 +64,16 @@ func wantWarnings(t *testing.T, s *Servers, c *tls.Config, want string) {
 	}
 }
 
-func TestTheWarningBeginsInTheLastTenthAndAtMostTwoWeeksAhead(t *testing.T) {
+func TestTheWarningBeginsInTheLastTwentiethAndAtMostTwoWeeksAhead(t *testing.T) {
 	now := time.Now()
 	for _, c := range []struct {
 		life, left time.Duration
 		want       bool
 	}{
-		{day, 8 * time.Hour, false}, {day, 2 * time.Hour, true}, {day, -time.Hour, true},
-		{90 * day, 10 * day, false}, {90 * day, 9 * day, true},
+		{day, 2 * time.Hour, false}, {day, time.Hour, true}, {day, -time.Hour, true},
+		{30 * day, 37 * time.Hour, false}, {30 * day, 36 * time.Hour, true},
+		{90 * day, 5 * day, false}, {90 * day, 4 * day, true},
+		{365 * day, 15 * day, false}, {365 * day, 14 * day, true},
 		{3650 * day, 15 * day, false}, {3650 * day, 14 * day, true},
 	} {
 		cert := Certificate{Certificate: &x509.Certificate{NotBefore: now.Add(c.left - c.life), NotAfter: now.Add(c.left)}}
