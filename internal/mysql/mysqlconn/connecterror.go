@@ -66,6 +66,20 @@ const (
 	codeAccountBlocked  = 3955 // ER_USER_ACCESS_DENIED_FOR_USER_ACCOUNT_BLOCKED_BY_PASSWORD_LOCK
 )
 
+// mariaDBCodes translates MariaDB's own codes for a refused login into MySQL's codes for the same conditions.
+var mariaDBCodes = map[uint16]uint16{
+	1820: codePasswordExpired, // ER_MUST_CHANGE_PASSWORD, which a statement gets after the login has succeeded
+	4150: codeAccountBlocked,  // ER_USER_IS_BLOCKED
+	4151: codeAccountLocked,   // ER_ACCOUNT_HAS_BEEN_LOCKED
+}
+
+// code returns MySQL's code for the server's refusal, or 0 if the server has sent no error. Every decision about a
+// refusal uses this code, so that the advice and the backoff are the same on both servers.
+func (e *ConnectError) code() uint16 {
+	code := Code(e.Err)
+	return cmp.Or(mariaDBCodes[code], code)
+}
+
 func (e *ConnectError) Error() string {
 	what, _ := e.explain()
 	return what + "; " + e.Advice().Line()
@@ -74,7 +88,7 @@ func (e *ConnectError) Error() string {
 // Advice implements problem.Adviser.
 func (e *ConnectError) Advice() problem.Steps {
 	_, remedy := e.explain()
-	if HasCode(e.Err, codePluginNotLoaded) {
+	if e.code() == codePluginNotLoaded {
 		return problem.Steps{problem.Run(problem.Fix, remedy,
 			"ALTER USER "+quote.SQL(e.User)+"@'%' IDENTIFIED WITH caching_sha2_password BY '<password>';")}
 	}
@@ -147,7 +161,7 @@ func (e *ConnectError) explain() (what, remedy string) {
 // refusal describes the server's error response to the login.
 func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 	message, refuses := redact.Text(my.Message, e.password, e.User), fmt.Sprintf("refuses user %q: ", e.User)
-	switch my.Code {
+	switch e.code() {
 	case mysql.ER_ACCESS_DENIED_ERROR:
 		if isIAMToken(e.password) {
 			return refuses + message, "check that the IAM policy allows rds-db:connect for this user and region, " +
@@ -165,7 +179,8 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 	case codeAccountLocked:
 		return refuses + "the account is locked", "unlock it with ALTER USER ... ACCOUNT UNLOCK"
 	case codeAccountBlocked:
-		return refuses + "the account is locked after too many wrong passwords (FAILED_LOGIN_ATTEMPTS)",
+		return refuses + "the account is locked after too many wrong passwords " +
+				"(FAILED_LOGIN_ATTEMPTS, or max_password_errors on MariaDB)",
 			"make sure that every relay has the current password, and unlock the account with ALTER USER ... ACCOUNT UNLOCK"
 	case codePasswordExpired:
 		return refuses + "the password has expired", "set a new one with ALTER USER ... IDENTIFIED BY"
@@ -173,9 +188,9 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		return "accepts encrypted connections only", "set source.tls.mode to required or stricter"
 	case codeHostNotAllowed:
 		return "has no account for this host: " + message, "create one with CREATE USER"
-	case codeHostBlocked:
+	case codeHostBlocked: // the server refuses before it sends its version, so the advice has both statements
 		return "blocks this host after many failed connections, which an expired or untrusted certificate can cause",
-			"unblock the host with TRUNCATE TABLE performance_schema.host_cache"
+			"unblock the host with TRUNCATE TABLE performance_schema.host_cache, or with FLUSH HOSTS on MariaDB"
 	case codeOfflineMode:
 		return "is in offline mode", "turn off offline_mode when maintenance is over"
 	case mysql.ER_USER_LIMIT_REACHED, mysql.ER_TOO_MANY_USER_CONNECTIONS:
@@ -201,11 +216,10 @@ func (e *ConnectError) requirements() string {
 // such an error. One that has been connected keeps trying, since credentials get rotated. An unreadable password or
 // TLS file is transient: a secret store can be down for a while.
 func (e *ConnectError) Lasting() bool {
-	var my *mysql.MyError
 	var dns *net.DNSError
 	switch {
-	case errors.As(e.Err, &my):
-		switch my.Code {
+	case Refused(e.Err):
+		switch e.code() {
 		case mysql.ER_ACCESS_DENIED_ERROR, codeAccountLocked, codePasswordExpired, codeTLSRequired, codeHostNotAllowed,
 			codePluginNotLoaded, codeAccountBlocked:
 			return true
@@ -235,7 +249,12 @@ func (e *ConnectError) needsBackoff() bool {
 
 // lockedOut reports whether MySQL refuses this host or this account, whatever the credentials are.
 func (e *ConnectError) lockedOut() bool {
-	return HasCode(e.Err, codeHostBlocked, codeAccountBlocked, codeAccountLocked)
+	return e.blockedByFailures() || e.code() == codeAccountLocked
+}
+
+// blockedByFailures reports whether earlier failed logins, rather than an administrator, have caused the lockout.
+func (e *ConnectError) blockedByFailures() bool {
+	return e.code() == codeHostBlocked || e.code() == codeAccountBlocked
 }
 
 // inHandshake reports whether the login failed in the function in which go-mysql starts TLS.

@@ -16,3 +16,37 @@ func TestRefusedIAMTokenDoesNotBlameThePassword(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestMariaDBRefusesALoginLikeMySQL(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		ofMySQL, ofMariaDB uint16
+		lockedOut          bool
+	}{
+		"a locked account":         {3118, 4151, true},
+		"too many wrong passwords": {3955, 4150, true},
+		"an expired password":      {1862, 1820, false},
+	} {
+		like := &ConnectError{Err: mysql.NewError(c.ofMySQL, "refused")}
+		e := &ConnectError{Err: mysql.NewError(c.ofMariaDB, "refused")}
+		if !e.Lasting() || !e.needsBackoff() || e.lockedOut() != c.lockedOut {
+			t.Errorf("%s: permanent %t, backs off %t, locked out %t", name, e.Lasting(), e.needsBackoff(), e.lockedOut())
+		}
+		if e.Error() != like.Error() {
+			t.Errorf("%s: the message is %q, want %q", name, e.Error(), like.Error())
+		}
+	}
+}
+
+func TestABlockedHostGetsTheStatementOfEachServer(t *testing.T) {
+	t.Parallel()
+	advice := (&ConnectError{Err: errBlocked}).Advice().Line()
+	for server, statement := range map[string]string{
+		"MySQL":   "TRUNCATE TABLE performance_schema.host_cache",
+		"MariaDB": "FLUSH HOSTS",
+	} {
+		if !strings.Contains(advice, statement) {
+			t.Errorf("%q does not unblock a host on %s", advice, server)
+		}
+	}
+}

@@ -22,7 +22,8 @@ import (
 var refusalDelays = []time.Duration{30 * time.Second, 90 * time.Second, 4 * time.Minute}
 
 const (
-	// lockoutDelay is the wait while MySQL has blocked the host or locked the account. Logins do no further harm then.
+	// lockoutDelay is the wait while MySQL has blocked the host, has locked the account or refuses IAM tokens. Logins do
+	// no further harm then.
 	lockoutDelay = 10 * time.Second
 	// maxRefusals limits the refused credentials that are remembered for one account.
 	maxRefusals = 8
@@ -167,7 +168,7 @@ func (b *loginBackoff) awaitTrial(patience context.Context, a *account) {
 // refuse remembers a refusal and schedules the next login. If MySQL has locked the relay out, refuse also adds the
 // cause of the earlier refusals to failure.
 func (a *account) refuse(c Credentials, failure *ConnectError, now time.Time) {
-	if n := len(a.refusals); n > 0 && HasCode(failure.Err, codeHostBlocked, codeAccountBlocked) {
+	if n := len(a.refusals); n > 0 && failure.blockedByFailures() {
 		last := a.refusals[n-1].failure
 		if failure.earlier = last.earlier; !last.lockedOut() {
 			failure.earlier = &last
@@ -177,8 +178,12 @@ func (a *account) refuse(c Credentials, failure *ConnectError, now time.Time) {
 	a.refusals = slices.DeleteFunc(a.refusals, func(r refusal) bool { return r.appliesTo(c) })
 	a.refusals = append(a.refusals[max(len(a.refusals)-maxRefusals+1, 0):], refusal{c, *failure})
 
+	// RDS also refuses valid tokens when it throttles logins, which is most likely just after a failover. A refused
+	// token does not count towards max_connect_errors, and an IAM account has no password that could lock it.
+	tokenRefused := isIAMToken(c.Password) && failure.code() == CodeAccessDenied
+
 	switch {
-	case failure.lockedOut():
+	case failure.lockedOut(), tokenRefused:
 		a.due = now.Add(lockoutDelay)
 	case !now.Before(a.due): // a login that was not due leaves the schedule as it is
 		a.due = now.Add(refusalDelays[min(a.delays, len(refusalDelays)-1)])

@@ -98,10 +98,11 @@ func TestWhenARefusedLoginReachesTheServerAgain(t *testing.T) {
 			errUntrusted, 20, events{5: func(r *loginRig) { r.credentials.TLS = &tls.Config{ServerName: "db"} }}, []int{0, 5},
 		},
 		"a new IAM token": {
-			errDenied, 20, events{0: password("X-Amz-Signature=1"), 5: password("X-Amz-Signature=2")}, []int{0},
+			errDenied, 35, events{0: password("X-Amz-Signature=1"), 5: password("X-Amz-Signature=2")}, []int{0, 10, 20, 30},
 		},
-		"another user":      {errDenied, 20, events{5: func(r *loginRig) { r.login.User = "other" }}, []int{0, 5}},
-		"a name that moves": {errDenied, 20, events{5: func(r *loginRig) { r.ip = "192.0.2.2" }}, []int{0, 5}},
+		"a wrong CA with an IAM token": {errUntrusted, 130, events{0: password("X-Amz-Signature=1")}, []int{0, 30, 120}},
+		"another user":                 {errDenied, 20, events{5: func(r *loginRig) { r.login.User = "other" }}, []int{0, 5}},
+		"a name that moves":            {errDenied, 20, events{5: func(r *loginRig) { r.ip = "192.0.2.2" }}, []int{0, 5}},
 		"another name of the server": {
 			errDenied, 20, events{5: func(r *loginRig) { r.login.Address = "192.0.2.1:3306" }}, []int{0},
 		},
