@@ -24,6 +24,7 @@
 //	topic := k.NewTopic(tb, 4, nil)          // a topic of this test's own
 //
 //	p := sandbox.RunProxy(tb, m.Addr())      // TCP proxy with faults
+//	h := network.RunHost(tb)                 // a host whose packets the kernel can drop; see EnterNetwork
 //
 //	g := sandbox.RunGroup(tb, 3, MySQLOptions{})     // Group Replication
 //	path := m.Tool(tb, "mysqldump")                  // the real program, connected to m
