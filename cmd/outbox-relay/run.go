@@ -40,10 +40,9 @@ func (a *cli) runCommand() *cobra.Command {
 		Short: "Publish outbox rows until stopped",
 		Long: `Publish the rows of your outbox tables to Kafka until the relay is stopped.
 
-The settings come from the configuration file. To run without a file, pass the table, --mysql and --brokers. The relay
-is then named after the table, uses the default rule, and saves its checkpoint in the current directory. The first start
-also needs --set source.start=snapshot to publish the existing rows too, or --set source.start=latest for new rows only.
-"outbox-relay status" needs no arguments to find this relay, and the commands that it prints include your settings.
+The settings come from the configuration file, which "outbox-relay init" writes. To try the relay without a file, pass
+the table, --mysql and --brokers. The first start then also needs --set source.start=snapshot to publish the existing
+rows too, or --set source.start=latest for new rows only. See docs/run/deploy.md#trying-the-relay-without-a-file.
 
 On SIGTERM or SIGINT, the relay waits for Kafka's acknowledgements, saves its checkpoint and exits. If that takes more
 than 20 seconds, or if a second signal arrives, it exits with 1. On SIGHUP, it reloads the settings tables, poison and
@@ -256,6 +255,9 @@ func member(
 	several := len(cfg.Sources) > 0
 	if log = sourceLog(cfg, one, log); several {
 		f.Source = one.Name
+	}
+	if err := start.PassUnused(context.Background(), one, f, log); err != nil {
+		return nil, err
 	}
 	switch err := f.CheckStart(one); {
 	case errors.As(err, new(setup.ConfigError)): // neither a file nor source.start

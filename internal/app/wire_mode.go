@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -40,7 +41,8 @@ func wireMode(o *relay.Options, cfg, own *config.Config, f setup.RunOptions) {
 	}
 }
 
-// modeStore records source.mode in the checkpoint, and refuses a checkpoint of the other mode.
+// modeStore records source.mode in the checkpoint, and refuses a checkpoint of the other mode, or one that
+// start.CheckRules refuses.
 type modeStore struct {
 	checkpoint.Store
 
@@ -51,7 +53,7 @@ type modeStore struct {
 func (s modeStore) Load(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	c, err := s.Store.Load(ctx)
 	if err == nil {
-		err = s.flags.CheckMode(s.cfg, c)
+		err = cmp.Or(s.flags.CheckMode(s.cfg, c), start.CheckRules(s.cfg, s.flags, c))
 	}
 	if err != nil {
 		return nil, err

@@ -54,7 +54,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 			checkDeleting(ctx, cfg, stored), checkTopicsOutlast(ctx, cfg, report.Items))
 		report.Items = withReview(ctx, report.Items, cfg, f, stored)
 		report.Items = withRowTopics(report.Items, sampleRowTopics(ctx, cfg, stored), stored)
-		report.Items = slices.Concat(report.Items, checkHeadersColumn(ctx, cfg), checkEventIDs(ctx, cfg),
+		report.Items = slices.Concat(report.Items, UnusedHeaders(ctx, cfg), checkEventIDs(ctx, cfg),
 			checkAddedTables(ctx, cfg, f, stored), checkFirstSnapshot(ctx, cfg, stored))
 		if cfg.Source.Polls() {
 			for _, item := range checkVanishedRows(ctx, cfg) {
@@ -123,9 +123,9 @@ func requirements(
 	brokers := setup.KafkaOptions(cfg)
 	brokers.Cluster = new(conn.Identity)
 	read := func() (*checkpoint.Checkpoint, error) {
-		c, err := setup.ReadCheckpoint(ctx, cfg)
+		c, err := start.PeekAsRun(ctx, cfg, f)
 		if err == nil {
-			stored, err = c, f.CheckMode(cfg, c)
+			stored, err = c, cmp.Or(f.CheckMode(cfg, c), start.CheckRules(cfg, f, c))
 		}
 		absent = errors.Is(err, checkpoint.ErrNotFound)
 		if absent && !cfg.Source.Polls() {

@@ -12,13 +12,14 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/sqlname"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/relay/preflight"
 	"outbox-relay/router"
 )
 
-// checkHeadersColumn reports the tables with a headers column that a rule leaves out. That is a warning only if recent
+// UnusedHeaders reports the tables with a headers column that a rule leaves out. That is a warning only if recent
 // rows use the column.
-func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
+func UnusedHeaders(ctx context.Context, cfg *config.Config) (items []preflight.Item) {
 	// The checks of the source report its errors.
 	names, _ := setup.TablesNow(ctx, cfg, setup.Login(cfg), setup.NamesOf(cfg))
 	_ = setup.OnSource(ctx, cfg, func(c *binlog.Conn, _ binlog.Login) error {
@@ -36,7 +37,7 @@ func checkHeadersColumn(ctx context.Context, cfg *config.Config) (items []prefli
 				continue
 			}
 			item := preflight.Item{
-				Area: "rules", Name: "headers of " + name, State: preflight.OK,
+				Area: "rules", Name: "headers of " + name, State: preflight.OK, ID: checks.ID{Subject: name},
 				Detail: "the records of " + rules + " do not include the table's headers column",
 				Remedy: "to publish the column, add this to " + rules +
 					`: headers: [{name: "*", value: "{headers}"}]`,
