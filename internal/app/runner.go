@@ -32,6 +32,7 @@ type Runner struct {
 	reverted    func(error)                       // reports that reloaded rules could not start
 	reloadError *atomic.Pointer[problem.Problem]  // why the process's last reload failed; holds nil if it did not
 	overlaps    atomic.Pointer[[]problem.Problem] // warnings about tables that other sources read too
+	misfits     atomic.Pointer[[]problem.Problem] // the tables that do not fit; see wireTableChecks
 	tables      atomic.Int64                      // how many the rules match
 	takenOver   func() []string                   // see wiring.Relay
 
@@ -70,6 +71,7 @@ func (r *Runner) open() error {
 	o.Wiring.TakenOver = r.takenOver
 	r.wireRenames(&o)
 	r.wireTableCount(&o)
+	r.wireTableChecks(&o)
 	next, err := relay.New(o)
 	if err == nil {
 		r.relay, r.opened = next, r.cfg
@@ -165,7 +167,10 @@ func (r *Runner) Status() relay.Status {
 		s.ReloadError, s.LastError = reason, cmp.Or(s.LastError, "the last reload failed: "+reason)
 		more = append(more, report.ReloadFailed(failure.What, failure.Steps...))
 	}
-	if len(more) > 0 {
+	if misfits := r.misfits.Load(); misfits != nil && len(*misfits) > 0 {
+		s.Warnings = slices.Concat(s.Warnings, problem.Lines(*misfits))
+		s.Problems = problem.List(s.Name, withMisfits(slices.Concat(own, more), *misfits))
+	} else if len(more) > 0 {
 		s.Problems = problem.List(s.Name, slices.Concat(own, more))
 	}
 	return s

@@ -280,6 +280,9 @@ var traitsTable = []Traits{
 	{
 		Code:     RuleWarning,
 		riskText: "If the rules are not what you intended, rows may be duplicated, left out or published in the wrong form.",
+		riskByReason: map[string]string{
+			"columns": "This problem loses no rows, but the relay stops publishing at the first row of this table.",
+		},
 
 		DefaultStep: Do("unless that is intended, correct the rules and reload").Restarting(),
 	},

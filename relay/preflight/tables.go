@@ -12,9 +12,9 @@ import (
 	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/servercheck"
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/misfit"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 	"outbox-relay/snapshot"
@@ -122,7 +122,9 @@ func (q *source) table(ctx context.Context, rules *router.Router, name router.Ta
 	}
 	binding, err := q.bind(id, rules, t)
 	if err != nil {
-		q.misfit(id, name, err)
+		for _, p := range misfit.Explain(name, err) {
+			q.addFor(id, Failed, "%s", p.What).advise(p.Steps...)
+		}
 		return
 	}
 	for _, d := range binding.Doubts() {
@@ -159,33 +161,6 @@ func (q *source) bind(id checks.ID, rules *router.Router, t *event.Table) (*rout
 		missing.Column).
 		do("finish the migration, and use the column's new name in the rule")
 	return binding, nil
-}
-
-// presetColumns are those that the default rule needs.
-var presetColumns = []string{"id", "aggregate_type", "aggregate_id", "event_type", "payload"}
-
-// misfit adds the errors of Router.Bind. A table of another layout gets one item for all the preset's columns.
-func (q *source) misfit(id checks.ID, name router.TableName, err error) {
-	var missing, present []string
-	for _, one := range separate(err) {
-		column, ok := errors.AsType[*router.ColumnError](one)
-		switch {
-		case !ok || !slices.Contains(presetColumns, column.Column):
-			q.addFor(id, Failed, "%v", one).do("correct the rule or the table")
-		case !slices.Contains(missing, column.Column):
-			missing = append(missing, column.Column)
-			present = column.Columns
-		}
-	}
-	if len(missing) == 0 {
-		return
-	}
-	steps := problem.Steps{checks.InitStep(name.String())}
-	if slices.Contains(present, "aggregatetype") && slices.Contains(present, "aggregateid") {
-		steps = steps.After("this is Debezium's layout: set preset: debezium on the rule, or ")
-	}
-	q.addFor(id, Failed, "table %s has no column %s, which its rule needs; its columns are %s",
-		name, strings.Join(missing, " or "), strings.Join(present, ", ")).advise(steps...)
 }
 
 // snapshotEffect tolerates a table that a snapshot could not read, unless the next start would take one.
@@ -313,15 +288,6 @@ func (q *source) unreadable(id checks.ID, name router.TableName, err error) {
 	state, effect := q.withoutSelect()
 	q.addFor(id, state, "user %q may not read this table; %s", q.login.User, effect).
 		do("grant access", tableGrant(name).SQL(q.report.Account))
-}
-
-// separate returns the errors that were joined.
-func separate(err error) []error {
-	var joined interface{ Unwrap() []error }
-	if errors.As(err, &joined) {
-		return joined.Unwrap()
-	}
-	return []error{err}
 }
 
 // tableEngine is what information_schema says of a table as a whole.

@@ -85,7 +85,7 @@ var rules = []rule{
 		"snapshot", "binlog", "binlog/*", "router", "router/debezium", "checkpoint", "checkpoint/kafkastore", "relay/kafka",
 		"internal/mysql/servercheck", "internal/mysql/mysqlsession", "internal/mysql/binlogfile", "internal/kafka/conn",
 		"internal/mysql/mysqlconn", "internal/mysql/catalog", "internal/resume", "internal/kafka/permission",
-		"internal/table/rowtopics", "internal/table/rulehistory",
+		"internal/table/rowtopics", "internal/table/rulehistory", "internal/table/misfit",
 	}},
 	{name: "relay/relaytest"},
 	{name: "examples/orders/internal/shop", imports: []string{"kit/*", "examples/*"}},
@@ -225,6 +225,7 @@ var rules = []rule{
 	{name: "internal/kafka/kafkaread", imports: []string{"internal/kafka/conn", "internal/support/spool"}},
 	{name: "internal/table/trouble", imports: []string{"internal/mysql/mysqlconn", "internal/mysql/catalog"}},
 	{name: "internal/table/naming", imports: []string{"binlog/*", "internal/mysql/catalog"}},
+	{name: "internal/table/misfit", imports: []string{"router"}, pure: true},
 	{name: "internal/table/rowid", imports: []string{"binlog/*"}},
 	{name: "internal/table/rowscan", imports: []string{
 		"binlog", "binlog/*", "internal/support/extsort", "internal/mysql/mysqlconn", "internal/mysql/catalog",
