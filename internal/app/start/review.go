@@ -17,6 +17,7 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/stored"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rowscan"
 	"outbox-relay/router"
 )
@@ -78,7 +79,14 @@ func lostCheckpoint(
 ) *problem.Problem {
 	snapshot := cfg.Source.Start == config.StartSnapshot
 	var records []lastRecord // one of each topic
+	var anonymous []lastRecord
 	err := readLastRecords(ctx, cfg, glanceDepth, func(r lastRecord) {
+		if r.anonymous {
+			if mayRepeat(cfg, start, r) {
+				anonymous = append(anonymous, r)
+			}
+			return
+		}
 		beforeStart := !snapshot && start.Contains(r.gtid)
 		if beforeStart || server() == nil || !server().Executed.Contains(r.gtid) {
 			return
@@ -89,15 +97,20 @@ func lostCheckpoint(
 		records = append(records, r)
 	})
 	evidence, undecided := "", errors.Is(err, sarama.ErrTopicAuthorizationFailed)
+	search, cancel := context.WithTimeout(ctx, reviewTimeout/2)
+	defer cancel()
+	var own *lastRecord
 	if len(records) > 0 {
-		search, cancel := context.WithTimeout(ctx, reviewTimeout/2)
-		defer cancel()
-		own, err := ownRecord(search, cfg, server().Executed, records)
-		if own != nil {
-			evidence = fmt.Sprintf("topic %s has the row at %s", own.topic, own.position)
-		}
+		own, err = ownRecord(search, cfg, server().Executed, records)
 		undecided = undecided || err != nil
 	}
+	if own == nil && len(anonymous) > 0 {
+		own = equalRecord(search, cfg, anonymous)
+	}
+	if own != nil {
+		evidence = fmt.Sprintf("topic %s has the row at %s", own.topic, quote.Terminal(own.position))
+	}
+
 	repeated := "the rows since source.start"
 	if snapshot {
 		repeated = "all rows of the tables"
@@ -122,7 +135,23 @@ func lostCheckpoint(
 			"published; the relay cannot tell whether it has lost its checkpoint or another publisher marked those rows",
 			evidence)
 	}
+	if WithoutFile(cfg) && cfg.Checkpoint.Store == config.StoreFile {
+		move = problem.Do("if this relay ran in another directory before, stop it and run it there, " +
+			"because that directory has its checkpoint").Restarting()
+	}
 	return stored.NewProblem(problem.CheckpointLost, what, time.Now().String(), step, move)
+}
+
+// mayRepeat reports whether a first start may publish the row of an anonymous record again. A snapshot's record has no
+// place in the binlog, so it says nothing about a start at a position or a time that the operator has chosen.
+func mayRepeat(cfg *config.Config, start *gtid.Set, r lastRecord) bool {
+	switch {
+	case cfg.Source.Start == config.StartSnapshot:
+		return true
+	case r.gtid.UUID.Kind() == gtid.KindFile && cfg.Source.Position == config.PositionFile:
+		return !start.Contains(r.gtid)
+	}
+	return cfg.Source.Start == config.StartEarliest
 }
 
 // markedRows returns a table of which a first start publishes rows that are marked as published, or "".

@@ -2,6 +2,7 @@ package start
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"slices"
 	"strings"
@@ -15,16 +16,21 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/kafkaread"
 	"outbox-relay/router"
+	"outbox-relay/snapshot"
 )
 
-// lastRecord is a record near the end of a partition that was made from a binlog row.
+// lastRecord is a record near the end of a partition that was made from a binlog row, or by a snapshot.
 type lastRecord struct {
 	topic     string
-	templated bool   // no rule has the topic's name in full
-	position  string // of its row
-	gtid      gtid.GTID
+	templated bool      // no rule has the topic's name in full
+	position  string    // of its row
+	gtid      gtid.GTID // zero for a snapshot
 	time      time.Time
 	id        string // empty without such a header
+
+	// anonymous is set if the position does not identify a server. Only such a record has a content.
+	anonymous bool
+	content   [sha256.Size]byte // from contentOf
 }
 
 // readLastRecords visits up to depth records at the end of each partition of the rules' topics. It goes on after a
@@ -90,8 +96,19 @@ func lastRecordOf(m *sarama.ConsumerMessage, idHeaders []string) (r lastRecord, 
 			r.id = string(h.Value)
 		}
 	}
+
 	transaction, _, _ := strings.Cut(r.position, "#")
-	var err error
-	r.gtid, err = gtid.Parse(transaction)
-	return r, err == nil && r.gtid.UUID.Kind() != gtid.KindFile // every server has the same offsets
+	g, err := gtid.Parse(transaction)
+	switch {
+	case strings.HasPrefix(r.position, snapshot.PositionPrefix):
+		r.anonymous = true
+	case err != nil:
+		return r, false
+	default:
+		r.gtid, r.anonymous = g, g.UUID.Kind() == gtid.KindFile // every server has the same offsets
+	}
+	if r.anonymous {
+		r.content = contentOf(m.Topic, r.id, m.Key, m.Value)
+	}
+	return r, !r.anonymous || r.id != ""
 }

@@ -134,7 +134,7 @@ func (u *undone) onServer(ctx context.Context, cfg *config.Config, work func(*bi
 }
 
 func (u *undone) add(r lastRecord) {
-	if !u.writers[r.gtid.UUID] || r.templated && u.written.Lacks(r.topic) {
+	if r.anonymous || !u.writers[r.gtid.UUID] || r.templated && u.written.Lacks(r.topic) {
 		return
 	}
 	if id, err := strconv.ParseUint(r.id, 10, 63); err == nil {
