@@ -171,6 +171,7 @@ func (a *cli) loadWithoutRules(name, source string) (*config.Config, error) {
 		}
 	}
 	o.Sets = append(o.Sets, a.sets...)
+	o = a.withKafkaPassword(o)
 	cfg, err := config.Load(o)
 	if err == nil && len(cfg.Sources) == 0 && cfg.Fault("name", "", "").Origin == "" {
 		o.Sets = append(o.Sets, "name="+name)

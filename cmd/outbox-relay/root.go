@@ -87,7 +87,8 @@ the binlog, or it polls the tables. After a crash it resumes from its last check
 	flags.StringArrayVar(&a.sets, "set", nil, "override one setting, as in --set kafka.linger=5ms; may be repeated")
 	flags.StringVar(&a.mysql, "mysql", "",
 		"the MySQL server, as mysql://USER@HOST[:PORT] or a DSN; the password is read from MYSQL_PASSWORD")
-	flags.StringVar(&a.brokers, "brokers", "", "the Kafka brokers, as HOST:PORT, separated by commas")
+	flags.StringVar(&a.brokers, "brokers", "",
+		"the Kafka brokers, as HOST:PORT, separated by commas; a SASL password is read from KAFKA_SASL_PASSWORD")
 
 	addGroup(root, "When something is wrong", a.statusCommand(), a.fixCommand())
 	addGroup(root, "Set up", a.tableSchemaCommand(), a.initCommand(), a.configCommand(), a.checkCommand())
@@ -128,14 +129,14 @@ func oneArg(usage string) cobra.PositionalArgs {
 func (a *cli) load() (*config.Config, error) { return a.loadChecked(setup.RuleFaults) }
 
 func (a *cli) loadChecked(check func(*config.Config) []config.Fault) (*config.Config, error) {
-	cfg, err := config.Load(config.Options{
+	cfg, err := config.Load(a.withKafkaPassword(config.Options{
 		File: a.file, Env: os.Environ(), Sets: a.sets, Warn: a.warnOfConfig, WithoutKafka: a.dryRun,
 		Check: func(cfg *config.Config) []config.Fault {
 			a.jsonLog = cfg.Log.Format == "json" // also known when other keys are wrong
 			a.checked = cfg
 			return check(cfg)
 		},
-	})
+	}))
 	if err == nil && a.mysql != "" {
 		usePasswordVariable(cfg)
 	}

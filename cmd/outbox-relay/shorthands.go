@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -19,6 +20,9 @@ import (
 
 // noFile, as the value of --config, keeps a command from reading a default file, which may belong to another relay.
 const noFile = os.DevNull
+
+// socketPath matches a value of --mysql that is, or ends in, the path of a Unix socket, and does not use "?socket=".
+var socketPath = regexp.MustCompile(`^/|^[^?]*\.sock$`)
 
 // tableArgs accepts tables as arguments, in place of a configuration file. Each table gets the default rule.
 func (a *cli) tableArgs(c *cobra.Command, args []string) error {
@@ -84,6 +88,24 @@ func usePasswordVariable(cfg *config.Config) {
 	}
 }
 
+// withKafkaPassword lets --brokers take the SASL password from KAFKA_SASL_PASSWORD, if the configuration needs a
+// password and provides none. The variable may be meant for another program, so it is ignored in every other case.
+func (a *cli) withKafkaPassword(o config.Options) config.Options {
+	password := os.Getenv("KAFKA_SASL_PASSWORD")
+	if a.brokers == "" || password == "" {
+		return o
+	}
+
+	trial := o
+	trial.Warn, trial.Check = nil, nil
+	_, err := config.Load(trial)
+	isPassword := func(f config.Fault) bool { return f.Path == "kafka.sasl.password" }
+	if faults, ok := errors.AsType[*config.Faults](err); ok && slices.ContainsFunc(faults.List, isPassword) {
+		o.Env = append(slices.Clip(o.Env), config.EnvPrefix+"KAFKA__SASL__PASSWORD="+password)
+	}
+	return o
+}
+
 // referToFlags rewrites a configuration error so that it refers to the flags that the user has typed or can type,
 // instead of to the settings behind them.
 func (a *cli) referToFlags(err error) error {
@@ -106,18 +128,26 @@ func (a *cli) referToFlags(err error) error {
 		}
 
 		notGiven := f.Origin == "" && (faults.File == "" || faults.File == noFile)
+		isLogin := f.Path == "source.address" || f.Path == "source.user"
 		switch {
-		case notGiven && (f.Path == "source.address" || f.Path == "source.user"):
+		case isLogin && socketPath.MatchString(a.mysql):
+			f.Hint = "for a Unix socket, pass --mysql 'mysql://USER@localhost?socket=/PATH'"
+		case notGiven && isLogin:
 			f.Hint = "pass --mysql mysql://USER@HOST"
 		case notGiven && f.Path == "" && a.mysql != "" && slices.Contains([]string{"run", "check"}, a.command.Name()):
 			f.Message = "no table was given"
 			f.Hint = "name the outbox table, as in " + a.command.CommandPath() + " shop.outbox_events --mysql ..."
 		case f.Path == "kafka.sasl.password" && slices.Contains(a.sets, f.Path+"="): // pasted from status
 			f.Hint = "export KAFKA_SASL_PASSWORD, and run the command again"
+		case f.Path == "kafka.sasl.password" && notGiven && a.brokers != "":
+			f.Hint = "export KAFKA_SASL_PASSWORD, or pass --set kafka.sasl.password_file=FILE"
 		case f.Path == "kafka.sasl.password" && faults.File == noFile:
 			f.Hint = "export " + config.EnvPrefix + "KAFKA__SASL__PASSWORD, or pass --set kafka.sasl.password_file=FILE"
 		case notGiven && f.Path == "" && !slices.Contains([]string{"run", "check", "status"}, a.command.Name()):
-			f.Hint += `; if your relay runs without a file, "outbox-relay status" prints commands with its settings`
+			// The settings are not taken from the running relay, because whatever answers on its port could then choose the
+			// server to which the password is sent.
+			f.Hint = `if your relay runs without a file, run "outbox-relay init" with the same arguments as that relay, ` +
+				"and save the output as outbox-relay.yaml in its directory; otherwise " + f.Hint
 		case notGiven && f.Path == "kafka.brokers":
 			f.Hint = "pass --brokers HOST:9092"
 		}

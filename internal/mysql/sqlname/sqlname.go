@@ -33,6 +33,10 @@ func Parse(text string) (schema, table string, err error) {
 	if err != nil {
 		return "", "", err
 	}
+	if rest != "" && strings.Contains(text, ",") {
+		return "", "", &Error{fmt.Sprintf("%q is a list of tables", text),
+			"separate tables with spaces on the command line, and give each table its own rule in a file"}
+	}
 	if rest != "" {
 		return "", "", &Error{fmt.Sprintf("%q has more than two parts", text), "put a part with a dot in backquotes"}
 	}
