@@ -51,27 +51,58 @@ func pages(t *testing.T) []string {
 		"docs/README.md", "docs/runbook.md", "docs/performance.md", "kit/README.md", "kit/saga/README.md")
 }
 
+func TestCIRunsTheReadmesFirstCommands(t *testing.T) {
+	t.Parallel()
+	blocks := codeBlocks(guideSection(t, "README.md", "Try it"), "sh")
+	if len(blocks) != 2 {
+		t.Fatalf("want one block for each of two commands, got %q", blocks)
+	}
+
+	// CI runs the tutorial's commands in TestTutorial.
+	inCI := readPage(t, ".ci/run") + codeBlocks(readPage(t, "docs/start/tutorial.md"), "sh")[0]
+	for _, command := range blocks {
+		holds(t, inCI, []string{strings.TrimSpace(command)})
+	}
+}
+
 // The README's shell blocks run unchanged, with the vendors' own clients, on servers at their defaults.
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
-	blocks := codeBlocks(readPage(t, "README.md"), "sh")
-	firstCommands := blocks[0]
-	install, quickStart, _ := strings.Cut(strings.Join(blocks[1:], ""), "\n")
-	// CI runs the tutorial's commands in TestTutorial.
-	inCI := readPage(t, ".ci/run") + codeBlocks(readPage(t, "docs/start/tutorial.md"), "sh")[0]
-	for line := range strings.Lines(firstCommands) {
-		command := strings.Join(strings.Fields(line)[:2], " ")
-		if !strings.Contains(inCI, command) {
-			t.Errorf("CI does not run %q", command)
+	for name, o := range map[string]sandbox.MySQLOptions{"without GTIDs": {NoGTIDs: true}, "with GTIDs": {}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			followQuickStart(t, sandbox.RunMySQL(t, o), sandbox.RunKafka(t, sandbox.KafkaOptions{}))
+		})
+	}
+}
+
+// listedPrograms returns a directory with the programs that a section of the README asks for, and with mkdir.
+func listedPrograms(t *testing.T, section string, m *sandbox.MySQL) string {
+	t.Helper()
+	dir := t.TempDir()
+	for _, name := range []string{"go", "mysql", "kafka-console-consumer.sh", "mkdir"} {
+		path, err := exec.LookPath(name)
+		switch name {
+		case "mysql":
+			path, err = m.Tool(t, name), nil
+		case "kafka-console-consumer.sh":
+			path, err = sandbox.KafkaTool(t, name), nil
+		}
+		sandbox.Require(t, err)
+		sandbox.Require(t, os.Symlink(path, filepath.Join(dir, name)))
+		if name != "mkdir" {
+			holds(t, section, []string{"`" + name + "`"})
 		}
 	}
-	m, k := sandbox.RunMySQL(t, sandbox.MySQLOptions{NoGTIDs: true}), sandbox.RunKafka(t, sandbox.KafkaOptions{})
+	return dir
+}
+
+func followQuickStart(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
+	section := guideSection(t, "README.md", "Run it on your own servers")
+	install, quickStart, _ := strings.Cut(strings.Join(codeBlocks(section, "sh"), ""), "\n")
 	_, port, _ := net.SplitHostPort(m.Addr())
 	bin := t.TempDir()
-	path := []string{
-		bin, filepath.Dir(m.Tool(t, "mysql")), filepath.Dir(sandbox.KafkaTool(t, "kafka-topics.sh")),
-		filepath.Dir(sandbox.KafkaTool(t, "kafka-console-consumer.sh")), os.Getenv("PATH"),
-	}
+	path := []string{bin, listedPrograms(t, section, m)}
 	shell := func(dir, script string) string {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -86,9 +117,14 @@ func TestQuickStart(t *testing.T) {
 		}
 		return out.String()
 	}
-	shell(repository, install)
+
+	// Go uses a C compiler if it finds one, so the installation keeps the machine's programs and its build cache.
+	shell(repository, "PATH='"+os.Getenv("PATH")+"'\n"+install)
 	dir := t.TempDir()
-	out := shell(dir, quickStart)
+	holds(t, section, []string{"`outbox-relay status`", "`kill $!`"})
+	out := shell(dir, quickStart+`outbox-relay status --wait 60s
+outbox-relay trace 1 && outbox-relay pause && outbox-relay resume && outbox-relay check
+kill $! && wait $!`)
 	holds(t, out, []string{"No problems", " 0 failed"})
 	holds(t, out, []string{"outbox-relay ends"})
 	record := map[string]string{}
@@ -100,23 +136,26 @@ func TestQuickStart(t *testing.T) {
 	wantCount(t, out, "\nready        yes\n", 2) // before and after the INSERT
 	wantCount(t, out, "\nwarning ", 0)
 
+	// The commands from here on are not those of that section.
+	path = append(path, filepath.Dir(sandbox.KafkaTool(t, "kafka-topics.sh")), os.Getenv("PATH"))
+
 	// The command for another relay also checks this one.
 	tryWatch := strings.NewReplacer("$ ", "", "...", "Change-me-1", "shop.outbox", "app.outbox_events",
 		"reader@db1", "app_relay@"+m.Addr(), "k1:9092", k.Addrs()[0])
 	out = shell(dir, tryWatch.Replace(codeBlocks(readPage(t, "README.md"), "console")[0]))
 	holds(t, out, []string{"delivered  1\nmissing    0\n"})
 
-	// The file that init has written continues from the same checkpoint.
+	// A restart continues from the checkpoint.
 	dir = filepath.Join(dir, "orders-relay")
 	const catchUp = "export MYSQL_PASSWORD=Change-me-1\noutbox-relay run --until-caught-up --timeout 2m\n"
 	holds(t, shell(dir, catchUp+"outbox-relay verify"), []string{"delivered      1\n"})
 
-	// A lost checkpoint loses no row.
+	// A lost checkpoint loses no row, and is reported.
 	out = shell(dir, `mysql -u root -e "INSERT INTO app.outbox_events SET aggregate_type = 'order', aggregate_id = '43',
   event_type = 'OrderPlaced', payload = JSON_OBJECT('total', 7), idempotency_key = UUID()"
 rm outbox-relay.checkpoint*
 `+catchUp+"outbox-relay verify")
-	holds(t, out, []string{"delivered      2\n"})
+	holds(t, out, []string{"code=checkpoint_lost", "delivered      2\n"})
 
 	// The kit's page continues from here, with another rule.
 	kit := readPage(t, "kit/README.md")

@@ -36,13 +36,9 @@ func TestCheckLeadsFromTheQuickStartToProduction(t *testing.T) {
 	host, port, _ := net.SplitHostPort(m.Addr())
 	o.run(fmt.Sprintf("export MYSQL_HOST=%s MYSQL_TCP_PORT=%s KAFKA=%s", host, port, k.Addrs()[0]))
 
-	// The servers of "make dev" already have this account and this topic.
-	mysqlExec(t, m, "CREATE USER outbox_relay IDENTIFIED BY 'playground'")
-	sandbox.Require(t, k.CreateTopic(t.Context(), "outbox.event.order", 3, 0, nil))
-
-	blocks := codeBlocks(guideSection(t, "README.md", "Quick start"), "sh")
+	blocks := codeBlocks(guideSection(t, "README.md", "Run it on your own servers"), "sh")
 	_, afterInstall, _ := strings.Cut(blocks[0], "\n")
-	o.run(afterInstall + strings.Join(blocks[1:], "") + "outbox-relay run &")
+	o.run(afterInstall + strings.Join(blocks[1:], ""))
 	o.awaitRole(o.http, "active")
 	o.insert("app")
 
