@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -65,10 +66,38 @@ func TestWhatIsShippedIsWhatIsRecommended(t *testing.T) {
 				t.Errorf("%s lacks %q", name, r.Lines)
 			}
 		}
+		if !strings.HasPrefix(name, "kubernetes") && cfg.Kafka.Compression != page.Kafka.Compression {
+			t.Errorf("%s compresses with %s", name, cfg.Kafka.Compression)
+		}
 		got, want := cfg.Tables[0], page.Tables[0]
 		if got.Topic != want.Topic || !slices.Equal(got.Headers, want.Headers) || got.AfterPublish != want.AfterPublish {
 			t.Errorf("%s has another topic, other headers or another cleanup than the checklist", name)
 		}
+	}
+}
+
+func TestTheHelmPairIsTheChecklistWithOneSecret(t *testing.T) {
+	t.Parallel()
+	var values struct {
+		Secrets []string `yaml:"existingSecrets"`
+		Config  any
+	}
+	sandbox.Require(t, yaml.Unmarshal([]byte(readPage(t, "deploy/helm/examples/pair.yaml")), &values))
+	text, _ := yaml.Marshal(values.Config)
+	if len(values.Secrets) != 1 {
+		t.Fatalf("the Secrets are %q", values.Secrets)
+	}
+
+	page := codeBlocks(readPage(t, "docs/run/checklist.md"), "yaml")[0]
+	mounted := strings.ReplaceAll(page, "/etc/outbox-relay/", "/run/secrets/outbox-relay/"+values.Secrets[0]+"/")
+	if got, want := config.Print(loadText(t, string(text))), config.Print(loadText(t, mounted)); !slices.Equal(got, want) {
+		t.Errorf("the example has\n%s\nand the checklist has\n%s", got, want)
+	}
+
+	install := codeBlocks(guideSection(t, "docs/run/deploy.md", "Kubernetes"), "sh")[0]
+	holds(t, install, []string{"create secret generic " + values.Secrets[0] + " "})
+	for _, file := range regexp.MustCompile(`/etc/outbox-relay/([\w.-]+)`).FindAllStringSubmatch(page, -1) {
+		holds(t, install, file[1:])
 	}
 }
 

@@ -1,21 +1,32 @@
-# An active relay and a standby, with the checkpoint in MySQL.
+# The configuration of the production checklist: an active relay and a standby, with TLS, SCRAM and a token for the HTTP
+# port. The checklist's five files come from one Secret. docs/run/deploy.md shows how to create it.
 replicas: 2
-existingSecrets: [orders-mysql]
+existingSecrets: [orders-secrets]
 config:
-  name: orders
+  name: shop-outbox_events   # keep the name from your own file, because the name identifies the checkpoint
   source:
-    address: mysql.shop.svc:3306
+    address: db1:3306
     user: relay
-    password_file: /run/secrets/outbox-relay/orders-mysql/password
+    password_file: /run/secrets/outbox-relay/orders-secrets/mysql.secret
+    tls: {mode: verify-identity, ca: /run/secrets/outbox-relay/orders-secrets/mysql-ca.pem}
     start: snapshot
   tables:
     - table: shop.outbox_events
+      preset: outbox
       topic: "outbox.event.{aggregate_type|topic}"
       headers: [{name: "*", value: "{headers}"}]
       after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:
-    brokers: [kafka-bootstrap.kafka.svc:9092]
+    brokers: [k1:9094]
+    tls: {mode: verify-identity, ca: /run/secrets/outbox-relay/orders-secrets/kafka-ca.pem}
+    sasl:
+      mechanism: scram-sha-512
+      user: relay
+      password_file: /run/secrets/outbox-relay/orders-secrets/kafka.secret
+    compression: none   # lz4 saves space, but some Kafka clients need an extra package to read it
   audit:
     enabled: true
   checkpoint:
     store: mysql
+  http:
+    token_file: /run/secrets/outbox-relay/orders-secrets/http.secret

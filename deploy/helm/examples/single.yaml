@@ -14,5 +14,6 @@ config:
       after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
   kafka:
     brokers: [kafka-bootstrap.kafka.svc:9092]
+    compression: none   # lz4 saves space, but some Kafka clients need an extra package to read it
   audit:
     enabled: true

@@ -110,6 +110,8 @@ env: []
 # Secrets and ConfigMaps whose keys become environment variables, such as [{secretRef: {name: orders-mysql}}].
 # The chart cannot see these variables, so keep the checkpoint, source.mode and http settings in config.
 envFrom: []
+# Annotations for each Deployment, such as reloader.stakater.com/auto: "true". Changing them replaces no pod.
+deploymentAnnotations: {}
 podLabels: {}
 podAnnotations: {}
 nodeSelector: {}

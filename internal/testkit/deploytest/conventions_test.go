@@ -175,6 +175,17 @@ func TestCommonLabelsAreOnEveryObjectButInNoSelector(t *testing.T) {
 	}
 }
 
+func TestEachDeploymentTakesItsAnnotations(t *testing.T) {
+	t.Parallel()
+	plain := renderObjects(t, inGroups)
+	annotated := renderObjects(t, inGroups, `--set-json=deploymentAnnotations={"reloader.stakater.com/auto": "true"}`)
+	for _, group := range []string{"a", "b", "c"} {
+		name := "Deployment/orders-relay-" + group
+		expectField(t, annotated[name], "metadata.annotations", tree{"reloader.stakater.com/auto": "true"})
+		expectField(t, annotated[name], "spec", plain[name]["spec"]) // no pod is replaced
+	}
+}
+
 func TestNameOverridesRenameEveryObjectAndReference(t *testing.T) {
 	t.Parallel()
 	const account = "--set=serviceAccount.create=true"

@@ -145,7 +145,7 @@ func TestOnKubernetes(t *testing.T) {
 		})
 	}
 	t.Run("single", func(t *testing.T) {
-		r := c.install(t, "single", 1, newOutbox(t), "mysql")
+		r := c.install(t, "single", 1, newOutbox(t), "mysql.shop.svc")
 		const move = "--set=config.checkpoint.store=mysql"
 		refusal, _ := r.upgrade(t, move).CombinedOutput()
 		contains(t, string(refusal), "the new store lacks the checkpoint")
@@ -171,13 +171,34 @@ func TestOnKubernetes(t *testing.T) {
 	})
 	t.Run("extras", c.expectExtras)
 	t.Run("pair", func(t *testing.T) {
-		o := newOutbox(t)
-		c.install(t, "pair", 2, o, "mysql")
+		c.install(t, "pair", 2, c.newSecuredOutbox(t), "db1")
 		c.must(t, http.MethodGet, "/apis/policy/v1/namespaces/default/poddisruptionbudgets/pair-relay", "")
 	})
 	t.Run("sharded", func(t *testing.T) {
-		c.install(t, "sharded", 2, newOutbox(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{})), "shard1", "shard2")
+		o := newOutbox(t, sandbox.RunMySQL(t, sandbox.MySQLOptions{}))
+		c.install(t, "sharded", 2, o, "shard1.shop.svc", "shard2.shop.svc")
 	})
+}
+
+// securedListener is the Kafka listener that needs TLS and SCRAM.
+const securedListener = "LOGIN"
+
+// newSecuredOutbox starts servers with TLS and SCRAM, and creates the Secret with the five files of the checklist.
+func (c *cluster) newSecuredOutbox(t *testing.T) outbox {
+	ca := sandbox.NewAuthority(t, "ours")
+	server := ca.Issue(sandbox.CertificateOptions{Name: "server"})
+	m := sandbox.RunMySQL(t, sandbox.MySQLOptions{Certificate: &server, ClientCA: ca.CAFile()})
+	k := sandbox.RunKafka(t, sandbox.KafkaOptions{Listeners: map[string]sandbox.KafkaListener{
+		securedListener: {Certificate: &server, Mechanisms: []string{"SCRAM-SHA-512"}},
+	}})
+	must(t, k.SetUser(t.Context(), "relay", "scram"))
+	c.must(t, http.MethodPost, core+"secrets", fmt.Sprintf(`metadata: {name: orders-secrets}
+stringData: {mysql.secret: relay, kafka.secret: scram, http.secret: token, mysql-ca.pem: %[1]q, kafka-ca.pem: %[1]q}`,
+		read(t, ca.CAFile())))
+
+	o := newOutboxOn(t, k, m)
+	o.servers = o.servers[:1] // the shared server has another certificate
+	return o
 }
 
 // create creates the objects of a manifest, and returns the path of its Deployment or StatefulSet.
@@ -215,10 +236,14 @@ func (r release) upgrade(t *testing.T, flags ...string) *exec.Cmd {
 // install installs one of the examples with its hosts replaced by the outbox's servers. It expects that a change rolls
 // out past a halted pod, and that the pods relay rows.
 func (c *cluster) install(t *testing.T, example string, replicas int, o outbox, hosts ...string) release {
+	name, broker, address := "orders", "kafka-bootstrap.kafka.svc:9092", o.kafka.Addrs()[0]
+	if example == "pair" { // it has the names of the checklist
+		name, broker, address = "shop-outbox_events", "k1:9094", o.kafka.ListenerAddrs(securedListener)[0]
+	}
 	values := replace(t, read(t, deploy+"helm/examples/"+example+".yaml"),
-		"name: orders", "name: "+o.name, "shop.outbox_events", o.table, "kafka-bootstrap.kafka.svc:9092", o.kafka.Addrs()[0])
+		"name: "+name, "name: "+o.name, "shop.outbox_events", o.table, broker, address)
 	for i, host := range hosts {
-		values = replace(t, values, host+".shop.svc:3306", o.servers[i].Addr())
+		values = replace(t, values, host+":3306", o.servers[i].Addr())
 		must(t, o.servers[i].Exec(t.Context(), "GRANT UPDATE, DELETE ON "+o.table+" TO relay")) // the examples delete rows
 	}
 	r := release{c, example, write(t, t.TempDir()+"/values.yaml", values), t.TempDir()}

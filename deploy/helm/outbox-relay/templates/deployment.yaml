@@ -4,6 +4,9 @@
 apiVersion: apps/v1
 kind: Deployment
 metadata: {{- include "outbox-relay.metadata" (list . dict) | nindent 2 }}
+  {{- with .Values.deploymentAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   replicas: {{ if include "outbox-relay.stopped" . }}0{{ else }}{{ .Values.replicas }}{{ end }}
   {{- if .Values.strategy }}
