@@ -45,8 +45,8 @@ the table, --mysql and --brokers. The first start then also needs --set source.s
 rows too, or --set source.start=latest for new rows only. See docs/run/deploy.md#trying-the-relay-without-a-file.
 
 On SIGTERM or SIGINT, the relay waits for Kafka's acknowledgements, saves its checkpoint and exits. If that takes more
-than 20 seconds, or if a second signal arrives, it exits with 1. On SIGHUP, it reloads the settings tables, poison and
-log.level. If the file is invalid, the relay keeps its current settings.
+than 20 seconds, or if a second signal arrives, it exits with 1. On SIGHUP, it reloads the settings tables, poison,
+log.level and source.start. If the file is invalid, the relay keeps its current settings.
 
 It reads the binlog or the tables, and writes records and checkpoints. With after_publish, and in poll mode, it also
 updates, deletes or archives outbox rows. While another relay with the same name is active, it waits as a standby.
