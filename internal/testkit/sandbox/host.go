@@ -75,16 +75,17 @@ func (h *Host) command(program string, args ...string) *exec.Cmd {
 // so receives its signals.
 func (h *Host) Program(path string) string {
 	h.tb.Helper()
-	script := "#!/bin/sh\nexec"
+	var words []string
 	for _, arg := range h.command(path).Args {
-		script += " " + quote.Shell(arg)
+		words = append(words, quote.Shell(arg))
 	}
+	script := "#!/bin/sh\nexec " + strings.Join(words, " ") + " \"$@\"\n"
 
 	// A child that is forked while the file is open for writing would make the script fail with "text file busy".
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	wrapper := filepath.Join(h.dir, filepath.Base(path))
-	Require(h.tb, os.WriteFile(wrapper, []byte(script+" \"$@\"\n"), 0o700))
+	Require(h.tb, os.WriteFile(wrapper, []byte(script), 0o700))
 	return wrapper
 }
 
