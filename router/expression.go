@@ -99,7 +99,7 @@ func (x *binder) checkOperand(field string, column int, p part) {
 		x.checkType(field, column, "filter uuid takes a binary column", isBinary)
 	case filterHex, filterBase64, filterFromBase64:
 		x.checkType(field, column, "filter "+f.text+" takes a column of bytes or characters", isBytes)
-	case filterISO, filterFixedISO, filterEpochMillis:
+	case filterISO, filterFixedISO, filterEpochMillis, filterEpochMicros:
 		x.checkType(field, column, "filter "+f.text+" takes a time, text or a BIGINT of milliseconds", holdsTime)
 	case filterFromZone:
 		x.checkType(field, column, "filter from_zone takes a DATETIME, a DATE or text", holdsLocalTime)

@@ -35,6 +35,7 @@ const (
 	filterISO                           // a time in ISO 8601 and UTC, without trailing zeros
 	filterFixedISO                      // likewise, with a fixed number of digits of a second
 	filterEpochMillis                   // a time in milliseconds since 1970
+	filterEpochMicros                   // a time in microseconds since 1970
 	filterFromZone                      // filterISO for a local time
 	filterHexUUID                       // filterUUID, once it is bound to a column of 32 hexadecimal digits
 )
@@ -43,7 +44,8 @@ var filterKinds = map[string]filterKind{
 	"uuid": filterUUID, "hex": filterHex, "base64": filterBase64, "lower": filterLower, "upper": filterUpper,
 	"json": filterJSON, "topic": filterTopic, "or:": filterOr, "replace:": filterReplace,
 	"uuid_swapped": filterSwappedUUID, "from_base64": filterFromBase64,
-	"iso8601": filterISO, "iso8601:": filterFixedISO, "epoch_ms": filterEpochMillis, "from_zone:": filterFromZone,
+	"iso8601": filterISO, "iso8601:": filterFixedISO, "from_zone:": filterFromZone,
+	"epoch_ms": filterEpochMillis, "epoch_us": filterEpochMicros,
 }
 
 // filter is one step that changes a value.
@@ -73,7 +75,7 @@ func cutFilter(text string) (f filter, rest string, err error) {
 	switch {
 	case !known:
 		err = fmt.Errorf("unknown filter %q: use uuid, hex, base64, lower, upper, json, topic, or:COLUMN, "+
-			"uuid_swapped, from_base64, iso8601, epoch_ms, from_zone:ZONE or replace:/REGEX/TEXT/", name)
+			"uuid_swapped, from_base64, iso8601, epoch_ms, epoch_us, from_zone:ZONE or replace:/REGEX/TEXT/", name)
 	case f.kind == filterReplace:
 		rest, err = f.cutReplacement(rest)
 	case f.kind == filterFixedISO, f.kind == filterFromZone:
@@ -142,11 +144,18 @@ func (f *filter) append(dst, raw []byte) ([]byte, error) {
 		return appendTopicName(dst, raw), nil
 	case filterReplace:
 		return append(dst, f.pattern.ReplaceAll(raw, f.replacement)...), nil
-	case filterISO, filterFixedISO, filterEpochMillis, filterFromZone:
+	case filterISO, filterFixedISO, filterEpochMillis, filterEpochMicros, filterFromZone:
 		return f.appendTime(dst, raw)
 	case filterOr:
 		return append(dst, raw...), nil
+	case filterLower, filterUpper, filterJSON:
+		return f.appendText(dst, raw)
 	}
+	return dst, fmt.Errorf("filter %s is not implemented", f.text)
+}
+
+// appendText applies lower, upper or json, which are defined only for UTF-8.
+func (f *filter) appendText(dst, raw []byte) ([]byte, error) {
 	switch {
 	case !utf8.Valid(raw):
 		return dst, fmt.Errorf("filter %s needs UTF-8 text; apply base64 or hex first", f.text)

@@ -44,6 +44,8 @@ func (f *filter) appendTime(dst, text []byte) ([]byte, error) {
 		return dst, fmt.Errorf("filter %s: %w", f.text, err)
 	case f.kind == filterEpochMillis:
 		return strconv.AppendInt(dst, t.UnixMilli(), 10), nil
+	case f.kind == filterEpochMicros:
+		return strconv.AppendInt(dst, t.UnixMicro(), 10), nil
 	case f.kind == filterFixedISO:
 		return timetext.AppendISO(dst, t, f.digits), nil
 	}

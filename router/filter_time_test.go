@@ -33,6 +33,10 @@ func TestFiltersPrintATime(t *testing.T) {
 		"{winter| iso8601: 3 }":                      "2026-01-02T00:04:05.999Z",
 		"{summer|iso8601:9}":                         "2026-07-02T03:04:05.000000000Z",
 		"{winter|epoch_ms}":                          "1767312245999",
+		"{winter|epoch_us}":                          "1767312245999900",
+		"{early|epoch_us}":                           "-500",
+		"{stamp|epoch_us} {millis|epoch_us}":         "1767312245000000 1767312245250000",
+		"{winter|from_zone:+01:00|epoch_us}":         "1767308645999900",
 		"{early|epoch_ms}":                           "-1",
 		"{stamp|iso8601} {stamp|epoch_ms}":           "2026-01-02T00:04:05Z 1767312245000",
 		"{millis|iso8601:3}":                         "2026-01-02T00:04:05.250Z",
@@ -73,6 +77,7 @@ func TestAMisusedTimeFilterIsRefusedBeforeAnyRow(t *testing.T) {
 		"{winter|from_zone:}":       "is not a zone",
 		"{winter|from_zone:Berlin}": "is not a zone",
 		"{stamp|from_zone:+01:00}":  "takes a DATETIME",
+		"{seconds|epoch_us}":        "a BIGINT of milliseconds",
 		"{seconds|iso8601}":         "a BIGINT of milliseconds",
 	} {
 		r, err := router.New(router.Options{Rules: []router.Rule{valueRule(template)}})

@@ -43,7 +43,7 @@ func TestNewNamesEveryFault(t *testing.T) {
 				`tables[0].table: "x" lacks a schema; write schema.table`,
 				"tables[0].topic: { without }: double a literal brace",
 				`tables[0].key: unknown filter "md5": use uuid, hex, base64, lower, upper, json, topic, or:COLUMN, ` +
-					"uuid_swapped, from_base64, iso8601, epoch_ms, from_zone:ZONE or replace:/REGEX/TEXT/",
+					"uuid_swapped, from_base64, iso8601, epoch_ms, epoch_us, from_zone:ZONE or replace:/REGEX/TEXT/",
 				"tables[0].value: } without {: double a literal brace",
 				"tables[0].headers[0].value: { without }: double a literal brace",
 				"tables[0].headers[0].name: empty header name",
