@@ -41,7 +41,9 @@ func (t *translator) routers() (routers []*router, err error) {
 		}
 	}
 	if len(routers) == 0 {
-		return nil, fmt.Errorf("no transformation is an %s: there is no outbox to translate", routerClass)
+		return nil, fmt.Errorf("no transformation is an %s, so there is no rule to translate; to infer one from the "+
+			"connector's records, run: outbox-relay init DATABASE.TABLE --topics TOPIC --mysql mysql://USER@HOST "+
+			"--brokers BROKERS", routerClass)
 	}
 	return routers, nil
 }
@@ -103,7 +105,7 @@ func (t *translator) assign(tables []table, routers []*router) {
 		})
 		if i < 0 {
 			t.lose(t.in.first("table.include.list", "table.whitelist")+" ("+one.String()+")",
-				"no router applies to this table, and the relay publishes no plain change events")
+				`no router applies to this table; if it is an outbox, "outbox-relay init --topics" can infer its rule`)
 			continue
 		}
 		routers[i].tables = append(routers[i].tables, one)

@@ -227,7 +227,7 @@ func TestWhatCannotBeTranslated(t *testing.T) {
 		{"connector", "", "line 1 is neither JSON nor key=value"},
 		{`{"config": {"a": {}}}`, "", "a must be a single value"},
 		{"connector.class=io.debezium.connector.postgresql.PostgresConnector", "", "only Debezium's MySQL connector"},
-		{"connector.class=MySqlConnector", "", "there is no outbox to translate"},
+		{"connector.class=MySqlConnector", "", "run: outbox-relay init DATABASE.TABLE --topics"},
 		{"debezium.source.connector.class=x", "", "only Debezium's MySQL connector"},
 		{"{\n\"a\": 1\n\"b\": 2}", "", "check line 3"},
 		{"kind: KafkaConnector\nspec:\n  a: b: c", "", "check line 3"},

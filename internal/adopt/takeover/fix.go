@@ -36,10 +36,12 @@ func (c *comparison) fix(r *Result, d difference, first *pair, s *sample) string
 		return "in " + rule + ", set null_key: allow"
 	case d.part == rowPart:
 		return "correct " + rule + ", so that it can publish such rows"
+	case c.IsDebezium(first.rule) && first.isUnrouted():
+		return "the connector has no Outbox Event Router, so " + rule + " needs preset: none and templates; " + initWrites
 	case c.IsDebezium(first.rule):
 		return fmt.Sprintf(`in %s.debezium, correct %s; "outbox-relay config from-debezium" takes them from the connector`,
 			rule, debeziumSettings(d.part))
-	case s.fromDebezium():
+	case s.fromRouter():
 		return useFromDebezium
 	case isHeader && !canBeNamed(name):
 		return "a rule cannot have a header with this name"

@@ -44,7 +44,7 @@ func Infer(guess config.Table, results []*Result, complete bool) Inference {
 
 	in := &inference{sample: newSample(pairs, guess.Table.IsPattern()), rule: guess}
 	unchanged := Inference{Partitioners: fitPartitioners(pairs)}
-	if in.fromDebezium() {
+	if in.fromRouter() {
 		unchanged.Warnings = []string{useFromDebezium}
 		return unchanged
 	}

@@ -39,7 +39,7 @@ func (in *inference) inferHeaders() (unfit []string) {
 	})
 	for _, name := range names[:min(len(names), maxHeaders)] {
 		fromAgent := tracingHeader.MatchString(name) && in.best(headerPart+name).reference == ""
-		if fromAgent {
+		if fromAgent || isContextHeader(name) {
 			continue
 		}
 		value := in.choose(headerPart+name, guessed[name]).text

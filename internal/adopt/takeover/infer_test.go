@@ -248,7 +248,7 @@ func TestTheFixNamesWhatTheRecordsShow(t *testing.T) {
 		`the records also fit "order.events"`:           provable["a topic of the only type"].worker,
 		`set partition_key: "{payload->>$.customer}"`:   provable["a partition key"].worker,
 		"builds the value from several columns":         provable["an envelope"].worker,
-		"config from-debezium":                          func(s *sending) { s.header("__debezium.context.taskId", 0) },
+		"config from-debezium":                          sendsThroughRouter,
 
 		"you can switch despite": func(s *sending) { s.header("at", "2026-03-04T06:01:02Z") },
 		`name: "$${env:A}"`:      func(s *sending) { s.header("${env:A}", "b") },

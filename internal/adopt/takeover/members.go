@@ -2,7 +2,9 @@ package takeover
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
+	"slices"
 
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/mysql/jsonpath"
@@ -40,6 +42,26 @@ func membersOf(documents texts) (members []member) {
 	return members
 }
 
+// sameMembers reports whether two objects or arrays are equal if the JSON inside their strings is parsed too. Debezium
+// sends a JSON column as a string of compact JSON, whereas the filter json keeps the spaces that MySQL prints.
+func sameMembers(both texts, depth int) bool {
+	if depth == maxDepth || !json.Valid(both[0]) || !json.Valid(both[1]) {
+		return false
+	}
+
+	members := membersOf(both)
+	differs := func(m member) bool { return !m.isSame(depth) }
+	return len(members) > 0 && len(members) <= maxSources && !slices.ContainsFunc(members, differs)
+}
+
+// isSame reports whether a member means the same in two documents, in the sense of sameMembers.
+func (m member) isSame(depth int) bool {
+	a, b := m.texts[0], m.texts[1]
+	areStrings := bytes.HasPrefix(a, []byte(`"`)) && bytes.HasPrefix(b, []byte(`"`))
+	return watch.SameJSON(fmt.Appendf(nil, "[%s]", a), fmt.Appendf(nil, "[%s]", b)) ||
+		areStrings && watch.SameJSON(outboxread.Unquoted(a), outboxread.Unquoted(b)) || sameMembers(m.texts, depth+1)
+}
+
 // differingMembers returns the paths of the innermost members in which two documents differ.
 func differingMembers(path string, both texts, depth int) (paths []string) {
 	if depth == maxDepth || len(membersOf(both[:1])) == 0 || len(membersOf(both[1:])) == 0 {
@@ -47,7 +69,7 @@ func differingMembers(path string, both texts, depth int) (paths []string) {
 	}
 
 	for _, m := range membersOf(both) {
-		if watch.SameJSON(fmt.Appendf(nil, "[%s]", m.texts[0]), fmt.Appendf(nil, "[%s]", m.texts[1])) {
+		if m.isSame(depth) {
 			continue
 		}
 		inner := differingMembers(path+m.step, m.texts, depth+1)

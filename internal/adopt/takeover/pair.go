@@ -53,6 +53,7 @@ type pair struct {
 	otherValue  []byte       // the relay's, if it differs
 	added       []string     // the headers that only the relay sends
 	untraced    []string     // the tracing headers that it would not send like that
+	omitted     []string     // the context headers of a connector without the router, which the relay would not send
 
 	// hashed is the key that chooses among several partitions, and placed has the partition by each partitioner. Both
 	// are nil if the relay may use any, or the topic has one.
@@ -95,7 +96,7 @@ func (p *pair) compare(rec *router.Record) {
 	}
 	switch {
 	case same(rec.Value, old.Value):
-	case watch.SameJSON(rec.Value, old.Value):
+	case watch.SameJSON(rec.Value, old.Value), sameMembers(texts{rec.Value, old.Value}, 0):
 		p.respelled = true
 	default:
 		p.otherValue = bytes.Clone(rec.Value)
@@ -132,6 +133,8 @@ func (p *pair) compareHeaders(own []router.Header, both string) {
 		case name == tracetext.ParentKey && slices.EqualFunc(theirs[name], ours[name], sameTrace):
 		case tracingHeader.MatchString(name):
 			p.untraced = append(p.untraced, name)
+		case ours[name] == nil && isContextHeader(name) && p.isUnrouted():
+			p.omitted = append(p.omitted, name)
 		case ours[name] == nil:
 			p.differences = append(p.differences, difference{
 				part: headerPart + name, absent: true,

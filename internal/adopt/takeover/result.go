@@ -143,10 +143,11 @@ func (r *Result) notePartitioners() {
 }
 
 func (r *Result) addNotes(pairs []*pair) {
-	var added, untraced []string
+	var added, untraced, omitted []string
 	respelled := 0
 	for _, p := range pairs {
 		added, untraced = append(added, p.added...), append(untraced, p.untraced...)
+		omitted = append(omitted, p.omitted...)
 		if p.respelled {
 			respelled++
 		}
@@ -157,6 +158,9 @@ func (r *Result) addNotes(pairs []*pair) {
 	}
 	if len(added) > 0 {
 		r.Notes = append(r.Notes, "the relay adds headers: "+listed(added))
+	}
+	if len(omitted) > 0 {
+		r.Notes = append(r.Notes, "the relay would not send the headers that describe the connector: "+listed(omitted))
 	}
 	if len(untraced) > 0 {
 		r.Notes = append(r.Notes, "the existing publisher's tracing has set headers that the "+

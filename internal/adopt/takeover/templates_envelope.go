@@ -48,7 +48,7 @@ func (e *envelope) container(path string, sent texts, depth int) (string, bool) 
 
 		// A later element that fits only in part is another row of a batch.
 		otherRow := m.label == "" && n > 0 && len(e.unfit) > len(before.unfit)
-		if ok && !otherRow {
+		if ok && !otherRow && !describesConnector(m) {
 			fitting = append(fitting, literal(m.label)+text)
 		} else {
 			*e = before

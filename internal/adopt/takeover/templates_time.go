@@ -50,7 +50,8 @@ var timeForms = sync.OnceValue(func() []timeForm {
 	}
 
 	millis := func(t time.Time) []byte { return strconv.AppendInt(nil, t.UnixMilli(), 10) }
-	return append(all, timeForm{"|epoch_ms", millis})
+	micros := func(t time.Time) []byte { return strconv.AppendInt(nil, t.UnixMicro(), 10) }
+	return append(all, timeForm{"|epoch_ms", millis}, timeForm{"|epoch_us", micros})
 })
 
 // times returns a template for each series that has the sent times in another form.
@@ -93,6 +94,9 @@ func offsetOf(one series, sent texts) (offset time.Duration, ok bool) {
 	}
 	own, ownErr := timetext.Parse(one.texts[i], time.UTC)
 	old, oldErr := timetext.Parse(sent[i], time.UTC)
+	if micros, err := strconv.ParseInt(string(sent[i]), 10, 64); err == nil && oldErr != nil {
+		old, oldErr = time.UnixMicro(micros), nil // the number is too large for milliseconds
+	}
 	if ownErr != nil || oldErr != nil {
 		return 0, false
 	}

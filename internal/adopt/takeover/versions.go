@@ -37,7 +37,8 @@ func (c *comparison) readFates(ctx context.Context, pairs []*pair) (err error) {
 	for _, p := range pairs {
 		f.Sent = append(f.Sent, p.key)
 	}
-	readsBinlog := (&sample{pairs: pairs}).fromDebezium() // so it is not what deletes the rows
+	// Debezium reads the binlog, so it is not what deletes the rows.
+	readsBinlog := (&sample{pairs: pairs}).fromRouter() || slices.ContainsFunc(pairs, (*pair).isUnrouted)
 	f.Gone = !readsBinlog && 2*len(meeting(f.Sent, "TRUE")) < len(f.Sent)
 
 	unsent, _, newer := c.passedOver()
