@@ -23,7 +23,8 @@ var frameworks = []framework{
 		if t.find("payload").Collation == event.CollationBinary && !t.find("payload").IsJSON() {
 			t.rule.Debezium.ValueConverter = "binary"
 		}
-		t.note(`To replace a running connector, use "outbox-relay config from-debezium": its converters matter.`)
+		t.assume(aboutRule,
+			`To replace a running connector, use "outbox-relay config from-debezium": its converters matter.`)
 	}},
 	{"Eventuate Tram", "id destination headers payload published", func(t *table) {
 		t.rule.Topic = "{destination}"

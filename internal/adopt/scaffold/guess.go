@@ -11,6 +11,7 @@ import (
 
 	"outbox-relay/binlog/event"
 	"outbox-relay/config"
+	"outbox-relay/internal/mysql/catalog"
 	"outbox-relay/internal/table/naming"
 )
 
@@ -139,6 +140,10 @@ func (t *table) usePreset() bool {
 func (t *table) guessKey() {
 	key, id := t.findPrefixed(keyNames), t.id()
 	members := t.commonIDMembers()
+	if key == nil {
+		key = t.chooseIDColumn(members)
+	}
+
 	switch {
 	case key != nil:
 		t.rule.Key = "{" + readable(key) + "}"
@@ -159,7 +164,8 @@ func (t *table) guessKey() {
 	default:
 		t.rule.Key = "{" + readable(id) + "}"
 		t.assume(aboutKey,
-			"The key is the row's id, so the records are not ordered. A path can name a better one: {%s->>$.orderId}",
+			"The key is the row's id, so the records are not ordered. If the payload has a better one, name it as in "+
+				"{%s->>$.orderId}",
 			operand(cmp.Or(t.payload(), id)))
 	}
 }
@@ -168,6 +174,42 @@ var (
 	idMember      = regexp.MustCompile(`^[A-Za-z]\w{0,60}(Id|ID|_id|Uuid|_uuid)$`)
 	notAnEntityID = regexp.MustCompile(`(?i)^(event|message|trace|span|request|correlation|causation)`)
 )
+
+// notEntityWords occur in the names of columns that identify a message, its sender or its kind, such as worker_id.
+const notEntityWords = senderWords + " lock claim worker processor listener instance batch msg outbox " +
+	"idempotency dedup deduplication trace span status state type schema topic partition"
+
+// chooseIDColumn returns a column such as order_id, or nil. A unique column would keep no two events in order. If the
+// table or the payload's members offer another key, only the user can know which events must stay in order.
+func (t *table) chooseIDColumn(members []string) *event.Column {
+	columns := t.all(func(c *event.Column) bool {
+		namesEntity := idMember.MatchString(c.Name) && !notAnEntityID.MatchString(c.Name) &&
+			!naming.HasWord(c.Name, notEntityWords)
+		return namesEntity && c != t.id() && !t.isUnique(c)
+	})
+	if len(columns) == 0 {
+		return nil
+	}
+
+	// The payload often repeats the id of its own entity, but seldom that of a tenant.
+	first := slices.IndexFunc(columns, func(c *event.Column) bool { return isNamed(c, strings.Join(members, " ")) })
+	key, choices := columns[max(first, 0)], names(columns)
+	if first < 0 && len(members) > 0 {
+		choices += ", or the payload's " + strings.Join(members, ", ")
+	}
+	if choices != key.Name {
+		t.doubt(aboutKey, "the key may be any of %.300s; the rule takes %s, so confirm or change that", choices, key.Name)
+	}
+	t.assume(aboutKey, "The key is the column %s, so the events with the same %[1]s stay in order.", key.Name)
+	return key
+}
+
+// isUnique reports whether no two rows can have the same value in a column.
+func (t *table) isUnique(c *event.Column) bool {
+	return c.Name == t.autoIncrement || slices.ContainsFunc(t.described.Indexes, func(index catalog.Index) bool {
+		return index.Unique && slices.Equal(index.Columns, []string{c.Name})
+	})
+}
 
 // commonIDMembers returns the names like orderId that every sampled payload has, the most varied member first.
 func (t *table) commonIDMembers() []string {

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	delayNames = "available_at scheduled_at deliver_at"
+	delayNames = "available_at scheduled_at deliver_at " + watermillDelay
 	// unusedColumn as the name of a column leaves the usual one alone.
 	unusedColumn = "none"
 )

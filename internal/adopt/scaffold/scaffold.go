@@ -121,6 +121,7 @@ func (p *Proposal) chooseRules() error {
 		if s := p.Config.Source; s.Start == config.StartSnapshot && !s.Polls() {
 			t.orderSnapshot()
 		}
+		p.askAboutDelays(t)
 		p.Steps = append(p.Steps, t.steps...)
 	}
 	p.writeRules()
