@@ -19,6 +19,7 @@ func TestStatusGolden(t *testing.T) {
 			{"The user may not write to the topic", sarama.ErrTopicAuthorizationFailed},
 			{"The user may not use the transactional id", sarama.ErrTransactionalIDAuthorizationFailed},
 			{"Too few replicas are in sync", sarama.ErrNotEnoughReplicas},
+			{"The cluster has no transaction coordinator", sarama.ErrConsumerCoordinatorNotAvailable},
 			{"The checkpoint is too large", sarama.ErrMessageSizeTooLarge},
 		} {
 			failure := failed(t.Context(), "saving checkpoint", o, c.err)

@@ -23,7 +23,7 @@ func (s *Store) lastTransaction(ctx context.Context) (last txn.Last, err error) 
 	if s.o.RowTopics == nil {
 		return last, nil
 	}
-	err = s.withTimeout(ctx, func(ctx context.Context) (err error) {
+	err = s.withCoordinator(ctx, func(ctx context.Context) (err error) {
 		last, err = txn.Describe(ctx, s.id)
 		return err
 	})

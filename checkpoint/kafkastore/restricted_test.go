@@ -5,7 +5,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/IBM/sarama"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -83,4 +85,24 @@ func TestBrokerWithoutDescribeConfigs(t *testing.T) {
 	must(t, open(t, o).Save(t.Context(), numbered(o.Name, 1)))
 	c, err := open(t, o).Load(t.Context())
 	wantNumber(t, c, err, 1)
+}
+
+func TestAMissingCoordinatorIsNotReportedAsATimeout(t *testing.T) {
+	t.Parallel()
+	cluster, o := fake(t)
+	must(t, kafkastore.EnsureTopic(t.Context(), o))
+	cluster.ControlKey(kmsg.FindCoordinator.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		cluster.KeepControl()
+		resp := r.ResponseKind().(*kmsg.FindCoordinatorResponse)
+		resp.ErrorCode, resp.NodeID = kerr.CoordinatorNotAvailable.Code, -1
+		return resp, nil, true
+	})
+
+	// Under exactly-once, the first request describes the last transaction instead of fencing.
+	o.Timeout = 50 * time.Millisecond
+	for _, o.RowTopics = range []func(string) bool{nil, func(string) bool { return true }} {
+		_, err := open(t, o).Load(t.Context())
+		wantHint(t, err, sarama.ErrConsumerCoordinatorNotAvailable,
+			"transaction.state.log.replication.factor", "transaction.state.log.min.isr")
+	}
 }

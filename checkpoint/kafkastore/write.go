@@ -27,7 +27,7 @@ type writer struct {
 
 // fence takes over the transactional.id.
 func (s *Store) fence(ctx context.Context) error {
-	return s.withTimeout(ctx, func(ctx context.Context) error {
+	return s.withCoordinator(ctx, func(ctx context.Context) error {
 		p, committed, err := txn.TakeOver(ctx, s.id)
 		s.lastCommitted = committed
 		if err == nil {
@@ -35,6 +35,22 @@ func (s *Store) fence(ctx context.Context) error {
 		}
 		return err
 	})
+}
+
+// withCoordinator is withTimeout for the first request to the transaction coordinator. Such a request is retried until
+// the deadline, and then reports only the deadline. So the brokers are asked once more, to learn what was wrong.
+func (s *Store) withCoordinator(ctx context.Context, step func(context.Context) error) error {
+	err := s.withTimeout(ctx, step)
+	if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	if cause := s.cluster.findCoordinator(ctx); errors.Is(cause, sarama.ErrConsumerCoordinatorNotAvailable) {
+		return fmt.Errorf("finding the transaction coordinator: %w", cause)
+	}
+	return err
 }
 
 // withTimeout bounds a step of several round trips. The bound doubles when it expires, so a slow link gets through.

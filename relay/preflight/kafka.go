@@ -165,9 +165,10 @@ func (k *cluster) checkpointTopic(ctx context.Context, t *kafka.TopicInspection)
 	label = "transactional.id " + k.plan.Name
 	if in.ID != nil {
 		item := k.add(Failed, label, "%v", in.ID).with(storeEffect(in.ID))
-		item.do(k.grant(), k.commands.Allow(admin.Transactions(k.plan.Name)))
 		if permission.TransactionsDenied(in.ID) {
-			item.MissingACLs = item.Commands
+			item.allow(k.grant(), k.commands.Allow(admin.Transactions(k.plan.Name)))
+		} else if fault, ok := errors.AsType[*checkpoint.Error](in.ID); ok {
+			item.advise(fault.Advice()...)
 		}
 		return
 	}
