@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"time"
@@ -27,6 +28,32 @@ func (k *cluster) addRowTopic(t *kafka.TopicInspection) {
 // timestampLimits warns of the topics that would reject a backlog because its records are too old. Dead-letter topics
 // need no warning, because the relay sends a rejected dead letter again with the current time.
 func (k *cluster) timestampLimits(uses []router.TopicUse) {
+	from := len(k.items)
+	k.configuredTimestampLimits(uses)
+	if len(k.items) == from { // a second warning would only repeat the advice
+		k.defaultTimestampLimit(uses)
+	}
+}
+
+// defaultTimestampLimit warns of the limit that the topics which are yet to be created would inherit from the brokers.
+func (k *cluster) defaultTimestampLimit(uses []router.TopicUse) {
+	create := k.plan.Kafka.CreateTopics
+	writers := slices.DeleteFunc(slices.Clone(uses), func(u router.TopicUse) bool {
+		return slices.Contains(k.rowTopics, u.Topic)
+	})
+	if k.asker == nil || len(writers) == 0 || !create.Enabled && !create.ByBroker {
+		return
+	}
+
+	if !create.Enabled {
+		create.Configs = nil
+	}
+	topic := cmp.Or(writers[0].Topic, prefixOf(writers[0])+admin.ProbeSuffix)
+	k.timestampLimit("new topics", k.asker.NewTopicSettings(topic, create.Configs), writers)
+}
+
+// configuredTimestampLimits checks kafka.create_topics.configs, and the topics that exist.
+func (k *cluster) configuredTimestampLimits(uses []router.TopicUse) {
 	if create := k.plan.Kafka.CreateTopics; create.Enabled {
 		k.timestampLimit("kafka.create_topics.configs", create.Configs, uses)
 	}

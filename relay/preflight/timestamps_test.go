@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kfake"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"outbox-relay/internal/kafka/admin"
 	"outbox-relay/internal/testkit/sandbox"
@@ -101,4 +102,65 @@ func TestTimestampLimitsAreCheckedOnTheTopicsOfRows(t *testing.T) {
 	if strings.Join(got, "; ") != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+}
+
+func TestTheBrokersTimestampLimitIsReportedBeforeATopicExists(t *testing.T) {
+	t.Parallel()
+	fake, err := kfake.NewCluster(kfake.NumBrokers(1))
+	sandbox.Require(t, err)
+	t.Cleanup(fake.Close)
+	sandbox.Require(t, fake.CreateTopic("unlimited", 1, nil))
+	sandbox.Require(t, fake.CreateTopic("limited.a", 1, map[string]string{admin.TimestampBefore: oneDay}))
+	fake.ControlKey(kmsg.CreateTopics.Int16(), func(r kmsg.Request) (kmsg.Response, error, bool) {
+		fake.KeepControl()
+		return validateWithOneDayLimit(t, r.(*kmsg.CreateTopicsRequest)), nil, true
+	})
+
+	byRelay := kafka.CreateTopics{Enabled: true, Partitions: 1, ReplicationFactor: 1}
+	overridden := byRelay
+	overridden.Configs = map[string]string{admin.TimestampBefore: "31536000000"}
+	for name, c := range map[string]struct {
+		topic  string
+		create kafka.CreateTopics
+		want   string
+	}{
+		"a fixed topic":             {"missing", byRelay, "new topics"},
+		"a template":                {"event.{event_type}", byRelay, "new topics"},
+		"the broker creates topics": {"missing", kafka.CreateTopics{ByBroker: true}, "new topics"},
+		"nobody creates topics":     {"missing", kafka.CreateTopics{}, ""},
+		"the limit is overridden":   {"missing", overridden, ""},
+		"the topic exists":          {"unlimited", byRelay, ""},
+		"a topic has the warning":   {"limited.{event_type}", byRelay, "topic limited.a"},
+	} {
+		p := &plan{Options: Options{
+			Rules: []router.Rule{{Table: "app.a", Topic: c.topic}},
+			Kafka: kafka.Options{Brokers: fake.ListenAddrs(), CreateTopics: c.create},
+		}}
+		var got []string
+		for _, item := range p.kafka(t.Context()) {
+			if item.State == Warning && strings.Contains(item.Remedy, adviseTimestamp) {
+				got = append(got, item.Name)
+			}
+		}
+		if strings.Join(got, "; ") != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+// validateWithOneDayLimit responds like a broker whose log.message.timestamp.before.max.ms is one day.
+func validateWithOneDayLimit(t *testing.T, req *kmsg.CreateTopicsRequest) kmsg.Response {
+	if !req.ValidateOnly {
+		t.Errorf("check tries to create the topic %s", req.Topics[0].Topic)
+	}
+
+	limit := kmsg.CreateTopicsResponseTopicConfig{Name: admin.TimestampBefore, Value: new(oneDay)}
+	for _, own := range req.Topics[0].Configs {
+		limit.Value = own.Value
+	}
+	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
+	resp.Topics = []kmsg.CreateTopicsResponseTopic{
+		{Topic: req.Topics[0].Topic, Configs: []kmsg.CreateTopicsResponseTopicConfig{limit}},
+	}
+	return resp
 }

@@ -133,6 +133,28 @@ func (a *Asker) CreationDenied(topic string) bool {
 	return code == sarama.ErrTopicAuthorizationFailed || code == sarama.ErrClusterAuthorizationFailed
 }
 
+// NewTopicSettings returns the settings that a topic would get from configs and from the brokers' defaults. The broker
+// only validates the request (KIP-525). The result is empty if the topic exists, or if the user lacks Create or
+// DescribeConfigs on the topic.
+func (a *Asker) NewTopicSettings(topic string, configs map[string]string) map[string]string {
+	detail := &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: -1, ConfigEntries: map[string]*string{}}
+	for name, value := range configs {
+		detail.ConfigEntries[name] = &value
+	}
+	details := map[string]*sarama.TopicDetail{topic: detail}
+	resp, err := a.link.Broker.CreateTopics(sarama.NewCreateTopicsRequest(sarama.V3_7_0_0, details, timeout/2, true))
+
+	settings := map[string]string{}
+	if err == nil && resp.TopicResults[topic] != nil {
+		for name, config := range resp.TopicResults[topic].Configs {
+			if config.Value != nil {
+				settings[name] = *config.Value
+			}
+		}
+	}
+	return settings
+}
+
 // GroupDenied reports whether the user is known to lack Read on a consumer group. Only the group's coordinator would
 // list its authorized operations. But every broker checks Read for a heartbeat, which changes nothing without a member.
 func (a *Asker) GroupDenied(group string) (bool, error) {
