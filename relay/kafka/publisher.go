@@ -441,7 +441,7 @@ func (p *Publisher) poisonOf(e entry, topic string, partition int32, reason stri
 	id, position := e.names()
 	return &PoisonError{
 		Reason: reason, Topic: topic, Partition: partition, Table: p.origins[e.origin()].table, ID: id, Position: position,
-		Seq: e.seq(), Size: aloneSize(e.body()), Err: err,
+		Seq: e.seq(), Size: aloneSize(e.body()), Err: p.withGzipAdvice(err, topic, e),
 	}
 }
 

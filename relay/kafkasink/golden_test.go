@@ -29,6 +29,10 @@ func TestStatusGolden(t *testing.T) {
 			err           error
 		}{
 			{"The record is too large", "too_large", 1_500_000, admin.TopicLimitError{Err: sarama.ErrMessageSizeTooLarge}},
+			{
+				"The record is too large only without compression", "too_large", 1_500_000,
+				admin.TopicLimitError{Err: sarama.ErrMessageSizeTooLarge, FitsWithGzip: true},
+			},
 			{"The timestamp is too old", "invalid_timestamp", 412, sarama.ErrInvalidTimestamp},
 			{"The broker finds the record invalid", "refused", 412, sarama.ErrInvalidRecord},
 			{"Too many keys are parked", kafka.ReasonParked, 412, kafka.ErrParkedKeys},

@@ -126,10 +126,13 @@ func (s *Sink) relayPoison(e *kafka.PoisonError) *relay.Poison {
 	if tooManyParked {
 		p.Advise(problem.Run(problem.Publish, "increase limits.parked_keys, or run", "outbox-relay dead-letter redrive"),
 			problem.Restart)
-	} else if errors.As(e, new(admin.TopicLimitError)) {
-		p.Advise(problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
-			s.commands().AllowSize(e.Topic, e.Size)),
-			problem.Reload)
+	} else if tooLarge, ok := errors.AsType[admin.TopicLimitError](e); ok {
+		steps := problem.Steps{problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
+			s.commands().AllowSize(e.Topic, e.Size)), problem.Reload}
+		if tooLarge.FitsWithGzip {
+			steps = append(problem.Steps{admin.UseGzip}, steps.After("or ")...)
+		}
+		p.Advise(steps...)
 	}
 	return p
 }

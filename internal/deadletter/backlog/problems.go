@@ -79,7 +79,13 @@ func (b *Backlog) raiseSizeLimitSteps(e *deadletter.Entry) problem.Steps {
 	if e == nil {
 		return nil
 	}
-	return problem.Steps{problem.Run(problem.Fix, "raise max.message.bytes of topic "+e.Topic+" with",
+
+	// The count keeps no values, so it cannot tell whether gzip is enough. The dead letter's error says so.
+	text := "raise max.message.bytes of topic " + e.Topic + " with"
+	if b.Kafka.Compression == "none" {
+		text = "if the rows compress well, as JSON does, " + admin.UseGzip.Text + "; otherwise " + text
+	}
+	return problem.Steps{problem.Run(problem.Fix, text,
 		b.Commands.AllowSize(e.Topic, int(e.Size)+keyAndHeaders))}
 }
 

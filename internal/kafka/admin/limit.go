@@ -1,11 +1,29 @@
 package admin
 
-import "strconv"
+import (
+	"strconv"
+
+	"outbox-relay/internal/problem"
+)
 
 // TopicLimitError is the rejection of a record that a higher max.message.bytes would end.
-type TopicLimitError struct{ Err error }
+type TopicLimitError struct {
+	Err error
+	// FitsWithGzip is set if the record was not compressed, and gzip would bring it within the limit.
+	FitsWithGzip bool
+}
 
-func (e TopicLimitError) Error() string { return e.Err.Error() }
+func (e TopicLimitError) Error() string {
+	if e.FitsWithGzip {
+		return e.Err.Error() + "; the record would fit with kafka.compression: gzip"
+	}
+	return e.Err.Error()
+}
+
+// UseGzip is the step that makes room for large records without a change to their topic. It names gzip because that is
+// the only codec that KafkaJS, kafka-python and aiokafka all read without an extra package.
+var UseGzip = problem.Do("set kafka.compression to gzip, which consumers read without an extra package, and restart").
+	Restarting()
 
 func (e TopicLimitError) Unwrap() error { return e.Err }
 
