@@ -62,7 +62,7 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 			}
 		}
 	}
-	report.Items = slices.Concat(withStartWarning(report.Items, cfg),
+	report.Items = slices.Concat(withStartWarning(report.Items, cfg), checkCompression(cfg),
 		checkBacklog(ctx, cfg), checkTracing(ctx, cfg), checkAudit(ctx, cfg, report.Items))
 	report.Items = append(report.Items, checkCertificates(setup.Certificates(cfg, nil), time.Now())...)
 	failOnce(report.Items, cfg)
