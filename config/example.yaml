@@ -203,8 +203,10 @@ kafka:
   # at-least-once or exactly-once. Exactly-once needs checkpoint.store: kafka, and consumers with
   # isolation.level=read_committed.
   # delivery: at-least-once
-  # none, gzip, snappy, lz4 or zstd. Batches of up to 1 KiB stay uncompressed.
-  # compression: lz4
+  # none, gzip, snappy, lz4 or zstd. Without this key, the relay uses lz4. lz4 saves bandwidth and disk, but KafkaJS,
+  # kafka-python and aiokafka need an extra package for every codec except gzip. Batches of up to 1 KiB stay
+  # uncompressed, so a trial with small events does not show whether a consumer can read a codec.
+  compression: none
   # murmur2 (Java clients), crc32 (librdkafka) or fnv1a (sarama)
   # partitioner: murmur2
   # The record timestamp: commit or publish. Use publish if a backlog can be older than a topic's retention.

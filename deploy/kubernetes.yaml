@@ -19,6 +19,7 @@ data:
         after_publish: {action: delete, retention: 24h}   # deletes published rows after a day
     kafka:
       brokers: [kafka-bootstrap.kafka.svc:9092]
+      compression: none   # lz4 saves space, but some Kafka clients need an extra package for it
     checkpoint:
       path: /var/lib/outbox-relay/orders.checkpoint
     audit: {enabled: true}   # needs Read on the topics

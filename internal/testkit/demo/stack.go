@@ -23,6 +23,7 @@ tables:
     headers: [{name: "*", value: "{headers}"}]
 kafka:
   brokers: [%q]
+  compression: none   # lz4 saves space, but some Kafka clients need an extra package for it
   create_topics: {enabled: true, partitions: 3, replication_factor: 1}
 poison: {policy: dead_letter, topic: outbox.dead-letter}
 checkpoint: {path: %q}

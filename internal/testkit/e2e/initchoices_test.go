@@ -67,7 +67,7 @@ func TestInitKeepsTheDelaysOfWatermill(t *testing.T) {
 		t.Error(out)
 	}
 	out := s.run(t, 0, append(args, pollMode)...)
-	if s.wantRecords(t, out, "reminders  2; reminders  3"); !strings.Contains(out, "action: mark") {
+	if s.wantRecords(t, out, "reminders <nil> 2; reminders <nil> 3"); !strings.Contains(out, "action: mark") {
 		t.Error(out)
 	}
 }

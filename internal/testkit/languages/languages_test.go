@@ -40,6 +40,12 @@ func TestExamples(t *testing.T) {
 			}
 		})
 	}
+	for name, write := range generators {
+		t.Run("kafka_python_after_"+name, func(t *testing.T) {
+			t.Parallel()
+			readWithoutCodecs(t, m, write)
+		})
+	}
 	t.Run("contract", func(t *testing.T) {
 		t.Parallel()
 		bin := t.TempDir()

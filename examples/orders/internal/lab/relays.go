@@ -30,7 +30,7 @@ tables:
   - table: shop_shipping.outbox_events
     headers: [{name: "*", value: "{headers}"}]
 `
-	sharedConfig = `kafka: {brokers: [%q]}
+	sharedConfig = `kafka: {brokers: [%q], compression: none}
 checkpoint: {path: %q}
 http: {address: "127.0.0.1:0"}
 tracing: {endpoint: %q}
