@@ -3,9 +3,11 @@ package relay
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
+
+	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/wiring"
 )
 
 // standbyRegistry is implemented by a Lease through which standbys can tell the active instance that they are healthy.
@@ -24,14 +26,24 @@ type healthMonitor struct {
 	wake     chan struct{}   // signalled when the relay's waitReason changes
 	ability  ability
 
+	passedAt time.Time // when a probe as a standby last succeeded; used by run only
+
 	mu  sync.Mutex
 	err error // of the last probe as a standby; cleared once the instance works
 }
 
 const (
 	probeTimeout = 30 * time.Second
-	// yieldAfter is how many checks in a row must favor the standby. Its offer may be one heartbeat out of date.
+	// yieldAfter is how many tests in a row must favor the standby.
 	yieldAfter = 2
+	// staleOfferHeartbeats is how long a standby's offer can outlast a fault: one heartbeat until its next probe, and
+	// about one more until that probe times out.
+	staleOfferHeartbeats = 2
+	// looksPerHeartbeat is how often an active instance looks at its own status, which needs no I/O.
+	looksPerHeartbeat = 5
+	// electionTime is how long a standby stays ready although a broker does not respond. Kafka moves the partitions of
+	// a dead broker after 9 seconds (18 with ZooKeeper), and later if that broker was also the controller.
+	electionTime = 30 * time.Second
 )
 
 var errNotProbed = errors.New("starting: checking that this standby could publish")
@@ -53,42 +65,88 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 	}
 	offer := offering{registry: m.registry}
 	defer offer.set(ctx, false)
-	for strikes := 0; ctx.Err() == nil; {
-		changed := r.o.Lease.Changed()
+
+	var strikes []time.Time // when each of the consecutive tests that favored the standby began
+	for ctx.Err() == nil {
+		began, changed := time.Now(), r.o.Lease.Changed()
 		lease, waiting := r.o.Lease.State(), r.waitReason()
 		if lease.Other || waiting != notWaiting {
-			// A standby with a checkpoint of its own would start elsewhere, and could skip rows.
-			cause, _ := r.takeoverReason()
-			sameFile := waiting == waitingForStore && r.hasCheckpoint(ctx)
-			sameStore := r.o.SharedStore && cause != CauseCheckpoint && !r.history.unshared.Load()
-			shared := sameFile || sameStore
-			failed := m.failure() != nil
-			passed := m.record(ctx, m.probe(ctx))
-			if !passed {
-				offer.set(ctx, false) // now, because the check may be slow
-			} else if failed && m.ability.obstacle().Reason != "" {
-				m.ability.expire()
-			}
-			m.ability.refresh(ctx)
-			offer.set(ctx, passed && shared && !m.ability.obstacle().Misconfigured && !r.o.Lease.State().Held)
+			m.testAsStandby(ctx, &offer, waiting)
 		} else {
 			offer.set(ctx, false)
 		}
-		if err := m.reasonToYield(ctx, lease); err == nil {
-			strikes = 0
-		} else if strikes++; strikes == yieldAfter {
+
+		interval := r.o.Heartbeat
+		if lease.Held && !m.isBlocked() && m.failure() == nil {
+			interval /= looksPerHeartbeat // a takeover should not wait for the next heartbeat
+		}
+
+		err := m.reasonToYield(ctx, lease)
+		if strikes = append(strikes, began); err == nil {
+			strikes = nil
+		}
+		if len(strikes) >= yieldAfter && m.confirmYield(ctx, strikes[0]) {
 			r.log.Warn("cannot publish; yielding to a standby that can", "err", Sentence(err))
 			m.record(ctx, err)
 			yield()
 			return
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-changed:
 		case <-m.wake:
-		case <-time.After(r.o.Heartbeat):
+		case <-time.After(time.Until(began.Add(interval))):
 		}
 	}
+}
+
+// testAsStandby finds out whether this standby could publish, and offers to take over only if so.
+func (m *healthMonitor) testAsStandby(ctx context.Context, offer *offering, waiting waitReason) {
+	r := m.relay
+	// A standby with a checkpoint of its own would start elsewhere, and could skip rows.
+	cause, _ := r.takeoverReason()
+	sameFile := waiting == waitingForStore && r.hasCheckpoint(ctx)
+	sameStore := r.o.SharedStore && cause != CauseCheckpoint && !r.history.unshared.Load()
+
+	failedBefore := m.failure() != nil
+	err := m.probe(ctx)
+	if err != nil {
+		offer.set(ctx, false) // now, because the check may be slow
+	} else {
+		m.passedAt = time.Now()
+	}
+
+	// A broker that has died keeps its partitions for some seconds. The standby could do no better than the active
+	// instance meanwhile, so it withdraws its offer. But nothing is wrong with the standby, so it stays ready.
+	if errors.As(err, new(wiring.SomeBrokersError)) && time.Since(m.passedAt) < electionTime {
+		return
+	}
+
+	passed := m.record(ctx, err)
+	if passed && failedBefore && m.ability.obstacle().Reason != "" {
+		m.ability.expire()
+	}
+	m.ability.refresh(ctx)
+
+	wouldPublish := passed && !m.ability.obstacle().Misconfigured && r.pausing.paused().IsZero()
+	offer.set(ctx, wouldPublish && (sameFile || sameStore) && !r.o.Lease.State().Held)
+}
+
+// isBlocked reports whether the active instance has stopped for a reason that the standby might not share. A paused
+// instance is never blocked.
+func (m *healthMonitor) isBlocked() bool {
+	switch m.relay.Status().Cause {
+	case CauseSource, CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint:
+		return true
+	case CauseHalted:
+		return m.relay.lacksLeadersFile() || m.ability.obstacle().Misconfigured
+	}
+	return false
+}
+
+func (m *healthMonitor) isOffered(ctx context.Context) bool {
+	return m.registry != nil && m.registry.Offered(ctx)
 }
 
 // reasonToYield returns an error if this instance is the leader and cannot publish while a standby can. A
@@ -101,27 +159,31 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 	if m.failure() != nil { // it took over while unhealthy
 		m.record(ctx, m.probe(ctx))
 	}
-	misconfigured := m.ability.obstacle().Misconfigured // as a standby
-	cause := m.relay.Status().Cause
-	if cause == CauseHalted && m.relay.lacksLeadersFile() && m.registry != nil && m.registry.Offered(ctx) {
-		return errors.New("this instance does not have the checkpoint")
-	}
-	blocked := slices.Contains([]Cause{CauseSource, CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint}, cause) ||
-		misconfigured && cause == CauseHalted
-	if !blocked || m.registry == nil || !m.registry.Offered(ctx) {
+	if !m.isBlocked() || !m.isOffered(ctx) {
 		return nil
 	}
+	if m.relay.Status().Cause == CauseHalted && m.relay.lacksLeadersFile() {
+		return errors.New("this instance does not have the checkpoint")
+	}
+
 	err := m.probe(ctx)
-	if err == nil && misconfigured && m.relay.purgedRowsError() == nil {
+	if err == nil && m.ability.obstacle().Misconfigured && m.relay.purgedRowsError() == nil { // as a standby
 		m.ability.refresh(ctx)
 		if found := m.ability.obstacle(); found.Misconfigured {
 			err = errors.New(found.Reason)
 		}
 	}
-	if err != nil && m.relay.CanRestart(ctx) == nil && m.registry.Offered(ctx) {
-		return err
+	return err
+}
+
+// confirmYield makes the final decision. The standby's offer may date from before a fault that both instances share, so
+// it first waits until the standby must have tested the brokers again since firstStrike.
+func (m *healthMonitor) confirmYield(ctx context.Context, firstStrike time.Time) bool {
+	current := firstStrike.Add(staleOfferHeartbeats * m.relay.o.Heartbeat)
+	if backoff.Sleep(ctx, time.Until(current)) != nil {
+		return false
 	}
-	return nil
+	return m.relay.CanRestart(ctx) == nil && m.isOffered(ctx) && m.isBlocked()
 }
 
 func (m *healthMonitor) probe(ctx context.Context) error {

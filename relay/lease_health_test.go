@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/kafka/stall"
+	"outbox-relay/internal/wiring"
 	"outbox-relay/relay"
 )
 
@@ -23,14 +25,20 @@ import (
 type peers struct {
 	*lease
 	offering, offered, broken atomic.Bool
+	oneBrokerLost             atomic.Bool
+	probeTakes                atomic.Int64 // a time.Duration, for a probe that fails
 }
 
 func withPeers(g *rig) *peers {
 	p := &peers{lease: g.lease}
 	g.options.Lease = p
 	g.options.Probe = func(context.Context) error {
-		if p.broken.Load() {
+		switch {
+		case p.broken.Load():
 			return errors.New("TLS handshake failed")
+		case p.oneBrokerLost.Load():
+			time.Sleep(time.Duration(p.probeTakes.Load()))
+			return wiring.SomeBrokersError{Err: errors.New("k2 is unreachable")}
 		}
 		return nil
 	}
@@ -93,6 +101,93 @@ func TestAnActiveRelayYieldsOnlyToAStandbyThatWouldDoBetter(t *testing.T) {
 				g.mustStop()
 			})
 		})
+	}
+}
+
+func TestAStandbyThatLosesOneBrokerWithdrawsItsOfferAndStaysReadyForAnElection(t *testing.T) {
+	for _, neverReached := range []bool{false, true} {
+		t.Run(fmt.Sprint("never reached: ", neverReached), func(t *testing.T) {
+			scenario(t, func(t *testing.T, g *rig) {
+				p := withPeers(g)
+				p.oneBrokerLost.Store(neverReached)
+				g.options.SharedStore, g.lease.give = true, false
+				g.lease.loseToOther()
+				g.start()
+
+				p.oneBrokerLost.Store(true)
+				after(20 * time.Second)
+				if ready := g.relay.Status().Ready; ready == neverReached || p.offering.Load() {
+					t.Errorf("never reached: %t, ready: %t, offering: %t", neverReached, ready, p.offering.Load())
+				}
+				after(20 * time.Second)
+				g.wantCause(relay.CauseKafka, "k2 is unreachable")
+
+				p.oneBrokerLost.Store(false)
+				after(g.options.Heartbeat)
+				if !g.relay.Status().Ready || !p.offering.Load() {
+					t.Error("the standby has not recovered")
+				}
+				g.mustStop()
+			})
+		})
+	}
+}
+
+func TestAPausedStandbyDoesNotOfferToTakeOver(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		p := withPeers(g)
+		g.options.SharedStore, g.lease.give = true, false
+		g.lease.loseToOther()
+		g.start()
+		if _, err := g.relay.Pause(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		after(g.options.Heartbeat)
+		if p.offering.Load() {
+			t.Error("a standby that would publish nothing offers to take over")
+		}
+		g.mustStop()
+	})
+}
+
+// The active instance stalls on a broker that it cannot reach. Something happens 9 s later, during the last test.
+func TestTheLeaseMovesPromptlyAndOnlyIfNothingHasChanged(t *testing.T) {
+	setStalled := func(g *rig, topics ...string) {
+		g.sink.mu.Lock()
+		defer g.sink.mu.Unlock()
+		g.sink.stats.Stalled = topics
+	}
+	for name, c := range map[string]struct {
+		then   func(context.Context, *rig, *peers)
+		yields bool
+	}{
+		"nothing":                       {func(context.Context, *rig, *peers) {}, true},
+		"the standby notices the fault": {func(_ context.Context, _ *rig, p *peers) { p.offered.Store(false) }, false},
+		"Kafka elects another leader":   {func(_ context.Context, g *rig, _ *peers) { setStalled(g) }, false},
+		"an operator pauses the relay":  {func(ctx context.Context, g *rig, _ *peers) { _, _ = g.relay.Pause(ctx) }, false},
+	} {
+		for _, probeTakes := range []time.Duration{0, 5 * time.Second} { // refused, and silently dropped
+			t.Run(name+"/"+probeTakes.String(), func(t *testing.T) {
+				scenario(t, func(t *testing.T, g *rig) {
+					p := withPeers(g)
+					p.probeTakes.Store(int64(probeTakes))
+					p.offered.Store(true)
+					g.start()
+					g.lease.set(func(*relay.LeaseState) { g.lease.give = false })
+
+					after(100 * time.Millisecond)
+					p.oneBrokerLost.Store(true)
+					setStalled(g, "stalled")
+					after(9 * time.Second)
+					c.then(t.Context(), g, p)
+					after(2 * time.Second)
+					if held := g.relay.Status().LeaseHeld; held == c.yields {
+						t.Errorf("lease held: %t", held)
+					}
+					g.mustStop()
+				})
+			})
+		}
 	}
 }
 

@@ -73,7 +73,10 @@ func TestANewClientDoesNotReturnToAFrozenBootstrapAddress(t *testing.T) {
 			link, _ := conn.DialFirst(t.Context(), &o.Conn, time.Minute, nil)
 			return link != nil
 		},
-		"watch": func() bool { return conn.StartWatch(t.Context(), o.Conn, []string{o.Topic}, time.Minute) != nil },
+		"watch": func() bool {
+			_, _, err := conn.NewWatch(o.Conn, []string{o.Topic}, time.Minute).Poll(t.Context())
+			return err == nil
+		},
 	} {
 		dials.Store(0)
 		if ok := step(); !ok || dials.Load() > 0 {

@@ -16,6 +16,7 @@ import (
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/wiring"
 	"outbox-relay/relay/kafka"
 	"outbox-relay/router"
 )
@@ -28,42 +29,44 @@ const (
 )
 
 // prober checks that this instance can use every server that it needs. It writes and fences nothing. Between its
-// logins, a probe costs Kafka and the checkpoint store one request each, on kept connections.
+// logins, a probe costs each broker and the checkpoint store one request, on kept connections.
 type prober struct {
-	cfg     *config.Config
-	store   *storeWatch
-	leads   func() bool // whether this instance holds the lease
-	topics  []string    // that the rules name
-	watched []string    // never empty
+	cfg    *config.Config
+	store  *storeWatch
+	leads  func() bool // whether this instance holds the lease
+	uses   []router.TopicUse
+	topics []string // those of uses that are literal names
+	watch  *conn.Watch
 
-	watch    *conn.Watch // nil before the first probe
-	loggedIn time.Time   // of the last probe that logged in everywhere; zero after a failure
+	loggedIn time.Time // of the last probe that logged in everywhere; zero after a failure
 }
 
 func newProber(cfg *config.Config, rules *router.Router, store *storeWatch, leads func() bool) *prober {
-	p := &prober{cfg: cfg, store: store, leads: leads}
-	for _, use := range rules.Topics() {
+	p := &prober{cfg: cfg, store: store, leads: leads, uses: rules.Topics()}
+	for _, use := range p.uses {
 		if use.Topic != "" {
 			p.topics = append(p.topics, use.Topic)
 		}
 	}
-	p.watched = p.topics
+
+	watched := p.topics
 	switch {
 	case cfg.Checkpoint.Store == config.StoreKafka:
-		p.watched = append(slices.Clone(p.topics), cfg.Checkpoint.Topic)
+		watched = append(slices.Clone(p.topics), cfg.Checkpoint.Topic)
 	case len(p.topics) == 0: // an empty list would mean all topics, and a denied name would fill the broker's audit log
-		p.watched = []string{setup.PermittedTopic(cfg)}
+		watched = []string{setup.PermittedTopic(cfg)}
 	}
+	p.watch = conn.NewWatch(setup.KafkaConn(cfg), watched, 2*maxLoginAge)
 	return p
 }
 
 // probe implements relay.Options.Probe. Calls must not overlap. The leader probes only to decide whether it yields, so
-// it always logs in.
+// it always dials and logs in.
 func (p *prober) probe(ctx context.Context) (err error) {
 	began := time.Now()
 	logsIn := p.leads() || began.Sub(p.loggedIn) >= min(loginHeartbeats*p.cfg.Source.Heartbeat, maxLoginAge)
 	if logsIn {
-		p.watch.Renew(ctx)
+		p.watch.Renew()
 		p.store.renew()
 	}
 	err = p.probeKafka(ctx)
@@ -83,25 +86,72 @@ func (p *prober) probe(ctx context.Context) (err error) {
 	return err
 }
 
-// probeKafka connects to the topics' leaders and inspects the checkpoint topic, unless the cluster is unchanged.
+// probeKafka tests the connections to the brokers. It also tests the permissions, unless a standby has passed that test
+// and the cluster has not changed since.
 func (p *prober) probeKafka(ctx context.Context) error {
-	if p.watch.Unchanged() {
+	changed, failed, err := p.watch.Poll(ctx)
+	if err != nil {
+		return err
+	}
+
+	err = p.ofNeededBrokers(ctx, failed)
+	if err == nil && (changed || p.leads() || p.loggedIn.IsZero()) {
+		err = p.probePermissions(ctx)
+	}
+	if errors.As(err, new(*conn.Error)) {
+		return wiring.SomeBrokersError{Err: err}
+	}
+	return err
+}
+
+// ofNeededBrokers returns the errors of those failed brokers that this instance needs in order to publish, or nil.
+func (p *prober) ofNeededBrokers(ctx context.Context, failed conn.Failures) error {
+	if len(failed) == 0 {
 		return nil
 	}
+
+	var transactionalID string
+	if p.cfg.Checkpoint.Store == config.StoreKafka {
+		transactionalID = p.cfg.Name
+	}
+	needed, err := p.watch.Needed(ctx, p.writes, transactionalID)
+
+	var errs []error
+	for addr, failure := range failed {
+		if err != nil || slices.Contains(needed, addr) { // without the metadata, any broker may be needed
+			errs = append(errs, failure)
+		}
+	}
+	return conn.Merge(errs)
+}
+
+// writes reports whether the relay may write to a topic. The names of templated topics come from the rows, so every
+// name that matches the template counts.
+func (p *prober) writes(topic string) bool {
+	takesDeadLetters := func(t config.Table) bool {
+		return t.Poison.Policy == config.PolicyDeadLetter && t.Poison.Topic == topic
+	}
+	return slices.ContainsFunc(p.uses, func(use router.TopicUse) bool { return use.Matches(topic) }) ||
+		slices.ContainsFunc(p.cfg.Tables, takesDeadLetters) ||
+		p.cfg.Checkpoint.Store == config.StoreKafka && topic == p.cfg.Checkpoint.Topic
+}
+
+// probePermissions tests Write on the literal topics, and inspects the checkpoint topic. A topic that only matches a
+// template may belong to another team, so the relay may rightly lack Write there.
+func (p *prober) probePermissions(ctx context.Context) error {
 	if err := kafka.Probe(ctx, setup.KafkaOptions(p.cfg), p.topics); err != nil {
 		return err
 	}
-	if store := setup.CheckpointTopic(p.cfg); store != nil {
-		found, err := kafkastore.Inspect(ctx, *store)
-		if err == nil {
-			err = errors.Join(found.Topic, found.ID)
-		}
-		if err != nil {
-			return err
-		}
+
+	store := setup.CheckpointTopic(p.cfg)
+	if store == nil {
+		return nil
 	}
-	p.watch = conn.StartWatch(ctx, setup.KafkaConn(p.cfg), p.watched, 2*maxLoginAge)
-	return nil
+	found, err := kafkastore.Inspect(ctx, *store)
+	if err != nil {
+		return err
+	}
+	return errors.Join(found.Topic, found.ID)
 }
 
 func (p *prober) probeStore(ctx context.Context) error {

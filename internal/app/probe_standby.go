@@ -39,6 +39,7 @@ func wireStandby(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 		return obstacleOf(report)
 	}
 	o.CheckInterval = standbyInterval
+	o.Wiring.StoreInKafka = cfg.Checkpoint.Store == config.StoreKafka
 	if cfg.Checkpoint.Store == config.StoreMySQL {
 		o.Wiring.Peeked = store.lastSave
 	}

@@ -14,7 +14,7 @@ import (
 	"outbox-relay/internal/problem/rowlist"
 )
 
-// Relay is the type of relay.Options.Wiring. Each field may be nil.
+// Relay is the type of relay.Options.Wiring. Each field may have its zero value.
 type Relay struct {
 	// DeadLetters is the backlog that Options.DeadLetters lists.
 	DeadLetters DeadLetters
@@ -42,7 +42,16 @@ type Relay struct {
 	DeadLetterACLs func(ctx context.Context, rule int) (grants problem.Steps, unwritable bool)
 	// StandIns reads the rows of a permit from their tables.
 	StandIns poisonrows.VersionReader
+	// StoreInKafka is set if the checkpoint is stored in a Kafka topic.
+	StoreInKafka bool
 }
+
+// SomeBrokersError is an error of Options.Probe which means that Kafka responds, but that a broker which the relay
+// needs does not. Either that broker has just failed, or only this host cannot reach it.
+type SomeBrokersError struct{ Err error }
+
+func (e SomeBrokersError) Error() string { return e.Err.Error() }
+func (e SomeBrokersError) Unwrap() error { return e.Err }
 
 // Topics are the topics that a relay has written.
 type Topics interface {

@@ -13,6 +13,9 @@ const (
 	watchEvery = 500 * time.Millisecond
 	// staleAfter is the age of a request at which the leaders of its partitions are looked up again.
 	staleAfter = 2 * time.Second
+	// abandonAfter is how long a request may stay in flight once sending is no longer allowed. With watchEvery, it is
+	// less than the two seconds between the end of a leader lease and the earliest takeover.
+	abandonAfter = time.Second
 )
 
 // clock runs timed work: retrying delayed partitions, ending an old transaction and checking requests in flight. Its
@@ -54,6 +57,7 @@ func (c *clock) run(p *Publisher) func(ctx context.Context) {
 			c.at = time.Time{}
 			c.mu.Unlock()
 			p.tick(time.Now())
+			p.abandonUnlessAllowed(time.Now())
 		}
 	}
 }
@@ -130,6 +134,30 @@ func (p *Publisher) watch(now time.Time) bool {
 		}
 	}
 	return busy
+}
+
+// abandonUnlessAllowed cuts the connections with unanswered requests while Options.Allowed returns false. Another
+// instance may be about to take over, and the kernel must not deliver those requests after that instance's records.
+func (p *Publisher) abandonUnlessAllowed(now time.Time) {
+	var unanswered []*conn.Link
+	p.mu.Lock()
+	for _, n := range p.nodes {
+		for _, s := range n.lanes {
+			if s == nil || len(s.requests) == 0 {
+				continue
+			}
+			if oldest := s.requests[0]; !oldest.sentAt.IsZero() && now.Sub(oldest.sentAt) >= abandonAfter {
+				unanswered = append(unanswered, oldest.link)
+			}
+		}
+	}
+	p.mu.Unlock()
+
+	if len(unanswered) > 0 && !p.o.Allowed() {
+		for _, link := range unanswered {
+			link.Cut()
+		}
+	}
 }
 
 // overdue reports whether a connection's oldest request has timed out. Writing a large request may take longer, as long

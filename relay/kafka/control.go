@@ -272,7 +272,7 @@ func (c *control) refresh(ctx context.Context, names []string) error {
 	}
 	if len(resp.Brokers) == 0 {
 		c.drop()
-		return requestError("metadata", errNoBrokers)
+		return requestError("metadata", conn.ErrNoBrokers)
 	}
 	now := time.Now()
 	p.learn(resp, now)

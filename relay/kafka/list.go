@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/IBM/sarama"
@@ -37,12 +36,12 @@ func (s *settings) metadata(ctx context.Context, req *sarama.MetadataRequest) (*
 	link, failures := conn.DialFirst(ctx, &s.conn, controlRead, func(l *conn.Link) (err error) {
 		meta, err = l.Broker.GetMetadata(req)
 		if err == nil && len(meta.Brokers) == 0 {
-			return errNoBrokers
+			return conn.ErrNoBrokers
 		}
 		return err
 	})
 	if link == nil {
-		return nil, errors.Join(failures...)
+		return nil, conn.Merge(failures)
 	}
 	link.Close()
 	return meta, nil

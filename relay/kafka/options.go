@@ -96,8 +96,8 @@ type Options struct {
 	Step func(string)
 	// Parking, if not nil, keeps the order of keys that have dead letters. It needs Judge.
 	Parking *Parking
-	// Allowed is called right before each produce request. While it returns false, nothing is sent and it is polled. nil
-	// always allows. It must not block.
+	// Allowed is called right before each produce request. While it returns false, nothing is sent and it is polled,
+	// and a request without a response is abandoned after a second. nil always allows. It must not block.
 	Allowed func() bool
 	// Logger receives changes of state, such as lost brokers and stalled topics. nil discards them.
 	Logger *slog.Logger

@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -10,8 +9,6 @@ import (
 	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
 )
-
-var errNoBrokers = errors.New("the broker lists no brokers; it is probably still starting")
 
 // Probe reports why a publisher with these options could not write to the topics, or nil. It logs in, checks the
 // write permission and connects to the topics' leaders, or to any advertised broker if none is known. It changes

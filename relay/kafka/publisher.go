@@ -77,7 +77,8 @@ type Publisher struct {
 
 	lastErr        error
 	lastErrAt      time.Time
-	throttledUntil time.Time // for Stats.Throttled
+	unusable       map[string]failedBroker // by address
+	throttledUntil time.Time               // for Stats.Throttled
 
 	ackMu sync.Mutex // serializes calls of Acked
 	seqs  []uint64
@@ -100,6 +101,7 @@ func New(o Options) (*Publisher, error) {
 		chunks:   chunks{limit: s.Window},
 		topics:   make(map[string]*topic),
 		nodes:    make(map[int32]*node),
+		unusable: make(map[string]failedBroker),
 		numbers:  make(map[origin]uint32),
 		producer: noProducer,
 		room:     make(chan struct{}, 1),

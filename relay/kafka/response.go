@@ -407,6 +407,9 @@ func (p *Publisher) reportAcked(acked []*batch) (replacements int) {
 // failed records an error for [Stats].
 func (p *Publisher) failed(err error) {
 	p.lastErr, p.lastErrAt = err, time.Now()
+	if e, ok := errors.AsType[*conn.Error](err); ok {
+		p.unusable[e.Addr] = failedBroker{e, p.lastErrAt}
+	}
 }
 
 // stallPart marks a partition as stalled by the latest error.

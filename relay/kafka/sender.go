@@ -222,6 +222,7 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	s.link, s.responseTime = l, measured
 	s.failures = 0
 	s.lastErr = nil
+	delete(p.unusable, addr)
 	return l, nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/IBM/sarama"
 
+	"outbox-relay/internal/kafka/conn"
 	"outbox-relay/internal/problem"
 )
 
@@ -86,6 +87,8 @@ func (p *Publisher) Stats() Stats {
 			s.LastError, s.LastErrorAt = err, now
 		}
 	}
+	failing := p.failingBrokers(now)
+	s.LastError = failing.Extend(s.LastError)
 	if now.Before(p.throttledUntil) {
 		s.Throttled = true
 		s.Problems = append(s.Problems, quotaWarning)
@@ -116,10 +119,10 @@ func (p *Publisher) Stats() Stats {
 			waiting = true
 			if part.stall != "" {
 				stall.Partitions = append(stall.Partitions, part.index)
-				if stall.Reason == "" || part.since.Before(stall.Since) {
+				if since := part.stuckSince(); stall.Reason == "" || since.Before(stall.Since) {
 					stall.Reason = part.stall
-					stall.Since = part.since
-					stall.Err = part.stallErr
+					stall.Since = since
+					stall.Err = failing.Extend(part.stallErr)
 				}
 			}
 		}
@@ -150,6 +153,37 @@ func (p *Publisher) Stats() Stats {
 		s.LastError, s.LastErrorAt = nil, time.Time{} // its records are acknowledged
 	}
 	return s
+}
+
+// stuckSince returns when a stalled partition stopped making progress. A partition whose leader is silent counts as
+// stalled only after several timeouts, but the outage began when its oldest batch could not be delivered.
+func (t *partition) stuckSince() time.Time {
+	if t.stall == StallPoison || len(t.queue) == 0 || t.queue[0].openedAt.After(t.since) {
+		return t.since
+	}
+	if t.ackedAt.After(t.queue[0].openedAt) { // the batch had been waiting for its turn in a backlog
+		return t.ackedAt
+	}
+	return t.queue[0].openedAt
+}
+
+// failedBroker is the latest failure to connect to a broker.
+type failedBroker struct {
+	err *conn.Error
+	at  time.Time
+}
+
+// failingBrokers returns the brokers that the publisher cannot connect to. A broker that leads no partition is not
+// dialed again, so its failure counts only for a while.
+func (p *Publisher) failingBrokers(now time.Time) conn.Failures {
+	const remembered = 30 * time.Second
+	failing := conn.Failures{}
+	for addr, last := range p.unusable {
+		if now.Sub(last.at) < remembered {
+			failing[addr] = last.err
+		}
+	}
+	return failing
 }
 
 // leaderMoved reports whether err is one that every new topic or restart of a broker can cause.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+
+	"outbox-relay/internal/kafka/conn"
 )
 
 // This file looks for written topics that were deleted or re-created, also those that get no more records, or got their
@@ -61,7 +63,7 @@ func (c *control) shownTopics(ctx context.Context, names []string) (map[string]*
 			return err
 		}
 		if len(resp.Brokers) == 0 {
-			return errNoBrokers
+			return conn.ErrNoBrokers
 		}
 		for _, m := range resp.Topics {
 			if !isHidden(m) {

@@ -58,7 +58,7 @@ func storeEffect(err error) Effect {
 // brokerEffect classifies a failed connection. A wrong address looks like a broker that is down.
 func brokerEffect(err error) Effect {
 	switch conn.Cause(err) {
-	case "refused", "timeout", "dns", "closed", "other", conn.CauseBusy, conn.CauseKDC:
+	case "refused", "timeout", "dns", "closed", "other", conn.CauseUnreachable, conn.CauseBusy, conn.CauseKDC:
 		return Outage
 	}
 	return Blocks

@@ -25,6 +25,9 @@ import (
 	"outbox-relay/internal/support/tlsfault"
 )
 
+// CauseUnreachable is the Error.Cause of a broker to which no packets get through.
+const CauseUnreachable = "unreachable"
+
 // Error explains why a broker cannot be used at all. Its text is one message with what, where and what to do, and holds
 // no secret.
 type Error struct {
@@ -63,6 +66,9 @@ func (o *Options) Explain(l *Link, addr string, err error) *Error {
 	e := explain(o, l, addr, l.Redact(err))
 	if o.advertised(addr) && slices.Contains([]string{"refused", "timeout", "dns", "foreign", "other"}, e.Cause) {
 		e.remedy = "the cluster advertises this address: start that broker, or correct its advertised.listeners"
+	}
+	if o.advertised(addr) && e.Cause == CauseUnreachable {
+		e.remedy += "; the cluster advertises this address in the broker's advertised.listeners"
 	}
 	if e.Cause == "login" {
 		o.SASL.refused()
@@ -137,6 +143,9 @@ func explain(o *Options, l *Link, addr string, err error) *Error {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return explained("refused", "nothing listens at the Kafka address "+addr+" (connection refused)",
 			"start the broker or correct kafka.brokers")
+	case errors.As(err, new(dialError)) && isUnreachable(err):
+		return explained(CauseUnreachable, at+" does not accept a TCP connection from this host",
+			"check the network path and any firewalls between this host and Kafka, and that the brokers' hosts are up")
 	case errors.As(err, &foreign) && foreign.tls():
 		return explained("tls_wanted", at+" uses TLS on this port but kafka.tls.mode is disabled",
 			"set kafka.tls.mode to verify-identity, or use its port without TLS")
@@ -151,6 +160,12 @@ func explain(o *Options, l *Link, addr string, err error) *Error {
 		return e
 	}
 	return explainEnd(o, l, at, err)
+}
+
+// isUnreachable reports whether a TCP dial got no response, or a router's report that there is no path.
+func isUnreachable(err error) bool {
+	return isTimeout(err) || errors.Is(err, ErrCut) ||
+		errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH)
 }
 
 // explainTLS explains what goes wrong with certificates, or returns nil.
@@ -231,11 +246,11 @@ func explainEnd(o *Options, l *Link, at string, err error) *Error {
 			"set kafka.sasl, or see the broker's log")
 	case isClosed(err) && l.encrypted():
 		return explained("closed", at+" closes the connection",
-			"check its log and that kafka.brokers names a client listener")
+			"check its log, its max.connections.per.ip, and that kafka.brokers names a client listener")
 	case isClosed(err):
 		return explained("closed",
 			at+" closes the connection: it may require TLS (kafka.tls) or a login (kafka.sasl), or not be Kafka",
-			"check its listeners")
+			"check its listeners, and whether this host has reached its max.connections.per.ip")
 	}
 	return explained("other", fmt.Sprintf("%s cannot be used: %v", at, err), "check kafka.brokers and that it runs")
 }

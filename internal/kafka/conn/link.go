@@ -13,8 +13,12 @@ import (
 	"outbox-relay/internal/kafka/admin"
 )
 
-// ErrCut is the error of a connection that was cut while it was opened.
-var ErrCut = errors.New("connection was cut")
+var (
+	// ErrCut is the error of a connection that was cut while it was opened.
+	ErrCut = errors.New("connection was cut")
+	// ErrNoBrokers is the error of a metadata response without brokers.
+	ErrNoBrokers = errors.New("the broker lists no brokers; it is probably still starting")
+)
 
 // Options are what all connections of one client have in common. Dialer and the validity of SASL are the caller's to
 // see to.
@@ -49,6 +53,8 @@ type Link struct {
 	dead bool
 	undo func() bool
 
+	stopDialing context.CancelFunc // ends the wait for the TCP connection
+
 	socket   *socket // nil before the connection stands
 	user     string
 	password string // what it logged in with
@@ -66,8 +72,10 @@ func Dial(ctx context.Context, o *Options, addr string, read time.Duration, open
 }
 
 func dialOnce(ctx context.Context, o *Options, addr string, read time.Duration, opened func(*Link)) (*Link, error) {
-	l := &Link{Broker: sarama.NewBroker(addr)}
-	limits := timeoutsFor(addr)
+	dialing, stopDialing := context.WithCancel(ctx)
+	defer stopDialing()
+	l := &Link{Broker: sarama.NewBroker(addr), stopDialing: stopDialing}
+	limits, called := timeoutsFor(addr), time.Now()
 	conf, err := o.Sarama(ctx, limits.scale(read))
 	if err != nil {
 		return nil, o.Explain(l, addr, err)
@@ -81,7 +89,7 @@ func dialOnce(ctx context.Context, o *Options, addr string, read time.Duration, 
 	})
 	defer limit.Stop()
 	conf.Net.Proxy.Dialer = dialer(func(network, addr string) (net.Conn, error) {
-		s, err := l.open(ctx, o, network, addr)
+		s, err := l.open(dialing, o, network, addr)
 		if err != nil {
 			return nil, err
 		}
@@ -125,6 +133,7 @@ func dialOnce(ctx context.Context, o *Options, addr string, read time.Duration, 
 		return nil, o.Explain(l, addr, err)
 	}
 	limits.connected(time.Since(began))
+	lastLogin.Store(int64(time.Since(called)))
 	return l, nil
 }
 
@@ -185,6 +194,7 @@ func (l *Link) Cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.dead = true
+	l.stopDialing()
 	if l.conn != nil {
 		_ = l.conn.Close()
 	}
@@ -274,11 +284,22 @@ func (t *tied) Close() error {
 	return t.Conn.Close()
 }
 
-func (o *Options) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (o *Options) dial(ctx context.Context, network, addr string) (*resettingConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeoutsFor(addr).scale(DialTimeout))
 	defer cancel()
-	if o.Dialer != nil {
-		return o.Dialer(ctx, network, addr)
+
+	dial := o.Dialer
+	if dial == nil {
+		dial = (&net.Dialer{KeepAlive: 15 * time.Second}).DialContext
 	}
-	return (&net.Dialer{KeepAlive: 15 * time.Second}).DialContext(ctx, network, addr)
+	c, err := dial(ctx, network, addr)
+	if err != nil {
+		return nil, dialError{err}
+	}
+	return newResettingConn(c), nil
 }
+
+// dialError is a failure to open the TCP connection, so neither TLS nor the login can have caused it.
+type dialError struct{ error }
+
+func (e dialError) Unwrap() error { return e.error }

@@ -53,6 +53,7 @@ func (e *notKafkaError) tls() bool { return bytes.HasPrefix(e.first, []byte{21, 
 // socket is the connection that sarama reads and writes: TLS or plain.
 type socket struct {
 	net.Conn
+	tcp   *resettingConn
 	begun bool
 	tls   bool
 	own   *tls.Config // has the client's certificate; nil if none is configured
@@ -151,6 +152,7 @@ func (s *session) end(now time.Time) time.Time {
 // take a buffer of any length that another protocol's bytes happen to mean, up to 4 GiB.
 func (c *socket) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	c.tcp.responses.scan(b[:n])
 	if c.session != nil {
 		c.session.read(b[:n])
 	}
@@ -177,18 +179,19 @@ func (c *socket) Write(b []byte) (int, error) {
 	if c.session != nil {
 		c.session.wrote(b)
 	}
+	c.tcp.requests.scan(b) // before the write, which a Close may interrupt
 	return c.Conn.Write(b)
 }
 
 // secure makes the socket of a new connection, with TLS if the options ask for it. The handshake is done here and not
 // by sarama, so that its errors are told from a broker's and files are read at each connect. It ends when conn is
 // closed or ctx ends.
-func (o *Options) secure(ctx context.Context, conn net.Conn, addr string) (*socket, error) {
+func (o *Options) secure(ctx context.Context, conn *resettingConn, addr string) (*socket, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		host = addr
 	}
-	c := &socket{Conn: conn, session: o.listen(), ensureTicket: o.SASL.ticketFor(host)}
+	c := &socket{Conn: conn, tcp: conn, session: o.listen(), ensureTicket: o.SASL.ticketFor(host)}
 	if o.TLS == nil {
 		return c, nil
 	}

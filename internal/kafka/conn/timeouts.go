@@ -1,10 +1,12 @@
 package conn
 
 import (
+	"context"
 	"errors"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,6 +18,8 @@ const (
 	stepTimeout = 2500 * time.Millisecond
 	// maxDoublings bounds the time lost on a frozen broker.
 	maxDoublings = 2
+	// testDeadline bounds a test of the brokers, unless the path to them is slow. A takeover waits for two such tests.
+	testDeadline = 5 * time.Second
 )
 
 // slow records how often the timeouts of an address have doubled. Latency belongs to the network path, so the process
@@ -63,6 +67,20 @@ func (t timeouts) connected(took time.Duration) {
 		defer slow.Unlock()
 		delete(slow.doublings, t.addr)
 	}
+}
+
+// lastLogin is how long the last successful Dial of the process took, in nanoseconds, or 0 if there was none.
+var lastLogin atomic.Int64
+
+// withTestDeadline bounds a concurrent test of several brokers, however much their timeouts have grown. On a slow link,
+// or with a slow password_command, the deadline leaves room for a login that takes as long as usual. There is no
+// deadline before the first login, because the usual time is unknown.
+func withTestDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+	usual := time.Duration(lastLogin.Load())
+	if usual == 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, max(testDeadline, 3*usual))
 }
 
 func isTimeout(err error) bool {

@@ -1,0 +1,55 @@
+package conn
+
+import (
+	"errors"
+	"slices"
+	"strings"
+)
+
+// Failures has the latest error of each broker that cannot be used, by address. An error that named only one of three
+// unreachable brokers would send an operator to that broker, instead of to the network.
+type Failures map[string]*Error
+
+// Extend returns err with the addresses of the other brokers that fail for the same cause. If there are none, or err
+// is not about a connection, it returns err unchanged.
+func (f Failures) Extend(err error) error {
+	first, ok := errors.AsType[*Error](err)
+	if !ok {
+		return err
+	}
+
+	var others []string
+	for addr, e := range f {
+		if addr != first.Addr && e.Cause == first.Cause {
+			others = append(others, addr)
+		}
+	}
+	if len(others) == 0 {
+		return err
+	}
+
+	slices.Sort(others)
+	extended := *first
+	extended.what += ", and the same applies to " + strings.Join(others, ", ")
+	return &extended
+}
+
+// Merge joins the errors of several brokers, and states each cause once. It returns nil if errs is empty.
+func Merge(errs []error) error {
+	failed := Failures{}
+	for _, err := range errs {
+		if e, ok := errors.AsType[*Error](err); ok {
+			failed[e.Addr] = e
+		}
+	}
+
+	// The order of concurrent dials is random, but the message should stay the same from one attempt to the next.
+	errs = slices.SortedFunc(slices.Values(errs), func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
+	var merged []error
+	for _, err := range errs {
+		if !slices.ContainsFunc(merged, func(other error) bool { return Cause(other) == Cause(err) }) {
+			merged = append(merged, failed.Extend(err))
+		}
+	}
+	return errors.Join(merged...)
+}
