@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"outbox-relay/internal/poisonrows"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/backoff"
+	"outbox-relay/internal/support/quote"
 	"outbox-relay/internal/table/rulehistory"
 	"outbox-relay/router"
 )
@@ -162,6 +164,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
+	previous, lastSaved := c.Instance, c.Time
 	if l.token > 0 && savedByOther(c, l.token, r.o.Instance) {
 		if l.fencedTerm == term {
 			return nil, errTakenOver
@@ -222,7 +225,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	l.covered = covered
 	l.fencedTerm = 0
 	if r.history.followed.Swap(false) {
-		r.log.Info("this standby has taken over as the active instance")
+		logTakeover(r.log, previous, lastSaved)
 	}
 	r.halts.clear()
 	l.completeTopicSkip(s)
@@ -231,6 +234,15 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		r.halts.finishSkip(nil)
 	}
 	return s, nil
+}
+
+// logTakeover reports which instance saved the checkpoint last and when, so that an operator knows which host to look
+// at. An instance that stops cleanly saves just before the takeover, whereas a lost host has not saved for a while.
+func logTakeover(log *slog.Logger, previous string, lastSaved time.Time) {
+	if !lastSaved.IsZero() { // zero if the previous instance never saved
+		log = log.With("previous", previous, "last_saved", clock(lastSaved), "ago", quote.Span(time.Since(lastSaved)))
+	}
+	log.Info("this standby has taken over as the active instance")
 }
 
 // planPermit returns the permit for a session that continues from c, or nil. c gets only its range, for verify.

@@ -67,6 +67,11 @@ func (c *problemCollector) addWithFlagsSet(p problem.Problem) {
 // add adds problems, after it has added the relay's flags to their commands.
 func (c *problemCollector) add(problems ...problem.Problem) {
 	for _, p := range problems {
+		if p.Code == problem.CheckpointFailing && len(p.Steps) == 0 && c.o.Wiring.StoreInKafka {
+			// The code's default step is about backups that lock a MySQL table.
+			p.Steps = problem.Hint("check that the brokers are running, and the network path and any firewalls between " +
+				"this host and Kafka; the checkpoint needs the leader of its topic and the transaction coordinator")
+		}
 		c.addWithFlagsSet(p.Completed(c.o.advice))
 	}
 }

@@ -42,6 +42,9 @@ type Status struct {
 	LastAckedAt time.Time `json:"last_acknowledged_at,omitzero"`
 	PausedSince time.Time `json:"paused_since,omitzero"` // zero unless paused
 
+	// LeaseExpiredAt is set while Role is active but the lease is not held, if a standby could have taken over since.
+	LeaseExpiredAt time.Time `json:"lease_expired_at,omitzero"`
+
 	// Halt has the parts of Halted as fields.
 	Halt *HaltStatus `json:"halt,omitempty"`
 	// Warnings of the source and the sink need attention but do not affect readiness.
@@ -183,6 +186,9 @@ func (r *Relay) Status() Status {
 		found.earlyDeletes = c.EarlyDeletes
 	}
 	found.finish(&st)
+	if s != nil && !lease.Held {
+		r.describeExpiredLease(&st)
+	}
 
 	// An empty list means that nothing is wrong, which is not known while a check is unfinished. nil is no list at all.
 	st.Checking = r.history.open.update(&st, found.measurements)

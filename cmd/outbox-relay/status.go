@@ -145,7 +145,7 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 	display.Problems(&b, list)
 	line := display.Labelled(&b, 0, 12)
 	line("relay", "%s (%s), up %s", s.Name, s.Instance, spanSince(now, s.StartedAt))
-	line("role", "%s", s.Role)
+	line("role", "%s", report.Role(s))
 	switch {
 	case s.Ready:
 		line("ready", "yes")
@@ -230,9 +230,11 @@ func progressText(s *relay.Status) string {
 	switch {
 	case s.Halted != "":
 		return "halted"
+	case !s.LeaseExpiredAt.IsZero():
+		return "on this instance only; a standby may be up to date"
 	case s.Snapshot != nil:
 		return "taking a snapshot"
-	case s.CaughtUp && s.Sink.InFlightRecords > 0:
+	case s.CaughtUp && report.WaitsForKafka(s):
 		return "all rows read, waiting for Kafka"
 	case !s.Ready:
 		return "rows may be waiting"

@@ -237,6 +237,10 @@ func (in *incident) wasMeasured(st *relay.Status, list []problem.Problem) bool {
 		return p.Code != problem.TopicStalled && slices.Contains(problem.Stops, p.Code)
 	})
 	runsChecks := !hasStopped && (st.Ready || in.Blocks && st.Cause == relay.CauseTopic)
+	// Only a save shows that the checkpoint store works again. A stall can hide the problem without ending it.
+	if in.Code == problem.CheckpointFailing && !st.Ready && !st.Checkpoint.SavedAt.After(in.lastListed) {
+		return false
+	}
 	return runsChecks && !slices.Contains(st.Checking, in.Code)
 }
 

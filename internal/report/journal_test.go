@@ -67,6 +67,13 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			"problem opened problem=c code=kafka_unavailable\n" + stallOpened +
 				"problem resolved problem=c code=kafka_unavailable\n",
 		},
+		"a stall hides a checkpoint that is still not saved": {
+			func(s *story) {
+				s.stopped(relay.CauseCheckpoint, listed("h", problem.CheckpointFailing))
+				s.stopped(relay.CauseTopic, stall)
+			},
+			"problem opened problem=h code=checkpoint_failing\n" + stallOpened,
+		},
 		"an operator dismisses a problem": {
 			func(s *story) { s.publishes(skipped); s.journal.Dismissed("b"); s.publishes() },
 			skippedOpened + "problem resolved problem=b code=rows_skipped dismissed=true\n",

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/quote"
@@ -105,6 +106,8 @@ func activity(s *relay.Status, list []problem.Problem) string {
 	switch {
 	case s.Halt != nil || s.Halted != "":
 		return "halted"
+	case !s.LeaseExpiredAt.IsZero():
+		return "not publishing here, because its leader lease has expired; a standby may have taken over"
 	case s.Cause == relay.CauseStarting:
 		return "starting"
 	case s.Role != relay.RoleActive && s.Ready:
@@ -127,6 +130,20 @@ func activity(s *relay.Status, list []problem.Problem) string {
 		return "not saving its checkpoint"
 	}
 	return "not publishing"
+}
+
+// Role returns the role of s for people, who must not take an instance whose lease has expired for the active one.
+func Role(s *relay.Status) string {
+	if s.LeaseExpiredAt.IsZero() {
+		return string(s.Role)
+	}
+	return "was active until its leader lease expired at " + s.LeaseExpiredAt.UTC().Format(time.RFC3339)
+}
+
+// WaitsForKafka reports whether a record has been in flight for longer than is normal. A healthy relay under load
+// always has some records in flight.
+func WaitsForKafka(s *relay.Status) bool {
+	return s.Sink.InFlightRecords > 0 && s.Sink.OldestSeconds >= 1
 }
 
 // Undelivered reports whether the list names rows that Kafka lacks or may lack.

@@ -88,3 +88,25 @@ func TestTheHeadlineDoesNotSayPublishingWhileKafkaIsUnavailable(t *testing.T) {
 		}
 	}
 }
+
+func TestAnInstanceWhoseLeaseHasExpiredDoesNotLookActive(t *testing.T) {
+	st := &relay.Status{Role: relay.RoleActive, Ready: true, Problems: []problem.Problem{}}
+	if Role(st) != "active" || !strings.HasPrefix(Headline(st, nil), "publishing") {
+		t.Errorf("with the lease: %q, %q", Role(st), Headline(st, nil))
+	}
+
+	st.LeaseExpiredAt = time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+	if !strings.Contains(Role(st), "expired at 2030-01-02T03:04:05Z") ||
+		!strings.Contains(Headline(st, nil), "a standby may have taken over") {
+		t.Errorf("without the lease: %q, %q", Role(st), Headline(st, nil))
+	}
+}
+
+func TestAHealthyRelayDoesNotWaitForKafka(t *testing.T) {
+	for oldest, want := range map[float64]bool{0.004: false, 0.9: false, 3: true} {
+		st := &relay.Status{Sink: relay.SinkStatus{InFlightRecords: 5, OldestSeconds: oldest}}
+		if got := WaitsForKafka(st); got != want {
+			t.Errorf("the oldest record is %v s old: got %t", oldest, got)
+		}
+	}
+}

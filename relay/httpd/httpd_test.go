@@ -70,7 +70,7 @@ func ask(t *testing.T, method, url string) (*http.Response, string) {
 var active = relay.Status{
 	Name: "orders", Instance: "host/1", Role: relay.RoleActive, Ready: true, StartedAt: time.Now().Add(-time.Minute), LagSeconds: 1.25, CaughtUp: true,
 	Source:     relay.SourceStatus{Connected: true, Address: "db1:3306", ServerUUID: "11111111-1111-1111-1111-111111111111"},
-	Sink:       relay.SinkStatus{InFlightRecords: 17, InFlightBytes: 5000, InFlightTransactions: 3},
+	Sink:       relay.SinkStatus{InFlightRecords: 17, InFlightBytes: 5000, InFlightTransactions: 3, OldestSeconds: 1.2},
 	Checkpoint: relay.CheckpointStatus{GTIDSet: "11111111-1111-1111-1111-111111111111:1-99", BinlogFile: "binlog.000007", Position: 4711, SavedAt: time.Now()},
 }
 

@@ -48,6 +48,8 @@ type source struct {
 
 func (s source) Active() bool { return s.Role == relay.RoleActive }
 
+func (s source) RoleText() string { return report.Role(&s.Status) }
+
 func (s source) Polling() bool { return s.Source.Mode == "poll" }
 
 func (s source) CatchUp() *catchUp { return newCatchUp(s.Status, s.Trend) }
@@ -111,11 +113,13 @@ func (s source) UpToDate() bool { return s.Ready && !behind(s.Status) }
 func (s source) Lag() tile {
 	t := tile{Label: "Lag", Value: duration(s.LagSeconds), Note: "caught up"}
 	switch {
+	case !s.LeaseExpiredAt.IsZero():
+		t.Note, t.Tone = "on this instance only; a standby may be up to date", s.State().Tone
 	case !s.Ready:
 		t.Note, t.Tone = "rows may be waiting", s.State().Tone
 	case behind(s.Status):
 		t.Note, t.Tone = "still catching up", warn
-	case s.Sink.InFlightRecords > 0:
+	case report.WaitsForKafka(&s.Status):
 		t.Note = "all rows read, waiting for Kafka"
 	}
 	return t

@@ -13,6 +13,7 @@ import (
 
 	"outbox-relay/internal/mysql/mysqlconn"
 	"outbox-relay/internal/mysql/mysqlsession"
+	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/async"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
@@ -54,10 +55,12 @@ type Lock struct {
 	offered      atomic.Bool            // the standby lock was held at the last renewal
 	announcement atomic.Pointer[string] // the query that shows the holder's tables; may be nil
 
-	mu     sync.Mutex
-	state  State
-	until  time.Time
-	server mysqlconn.Login // where the lock was last acquired or seen held
+	mu    sync.Mutex
+	state State
+	until time.Time
+	// renewed is when the last successful request or renewal was sent.
+	renewed time.Time
+	server  mysqlconn.Login // where the lock was last acquired or seen held
 	// instance identifies that server among those that its address has led to.
 	instance string
 	// own are the latest connections of this instance, with their servers. A server may not know yet that one is gone,
@@ -171,8 +174,20 @@ func (l *Lock) State() State {
 	s := l.state
 	// By both clocks: the monotonic one stops while the machine sleeps, and the server does not.
 	now := time.Now()
-	s.Held = s.Held && now.Before(l.until) && now.Round(0).Before(l.until.Round(0))
+	if s.Held && (!now.Before(l.until) || !now.Round(0).Before(l.until.Round(0))) {
+		s.Held, s.Err = false, fmt.Errorf("renewing the leader lease on %s: %w", l.server.At(), errNotRenewed)
+	}
 	return s
+}
+
+var errNotRenewed = problem.Wrap(errors.New("the server did not respond in time"),
+	problem.Do("check the server, and the network path and any firewalls between this host and the server"))
+
+// Lapse returns when a lease that is no longer held was last renewed, and when it ended.
+func (l *Lock) Lapse() (renewed, ended time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.renewed, l.until
 }
 
 // Changed returns a channel that is closed at the next change of state or of server.
@@ -298,7 +313,7 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 				return false, errMoved
 			}
 			l.set(func() {
-				l.until = sent.Add(leaseTTL - leaseMargin)
+				l.renewed, l.until = sent, sent.Add(leaseTTL-leaseMargin)
 				l.server, l.instance = login, instance
 				l.state = State{Held: true, Term: l.state.Term + 1}
 			})
@@ -317,7 +332,12 @@ func (l *Lock) hold(ctx context.Context, login mysqlconn.Login) (held bool, err 
 
 	moved, stop := l.watchAddress(ctx, login, instance)
 	defer stop()
-	defer l.set(func() { l.state.Held = false }) // first, because stop can wait for a login
+	defer l.set(func() { // first, because stop can wait for a login
+		l.state.Held = false
+		if now := time.Now(); now.Before(l.until) {
+			l.until = now
+		}
+	})
 	return true, l.keep(ctx, c, group, moved)
 }
 
@@ -384,7 +404,7 @@ func (l *Lock) keep(ctx context.Context, c *mysqlconn.Conn, group *announcer, mo
 			return fmt.Errorf("the leader lease on %s is gone", address)
 		}
 		l.offered.Store(got == withStandby)
-		l.set(func() { l.until = sent.Add(leaseTTL - leaseMargin) })
+		l.set(func() { l.renewed, l.until = sent, sent.Add(leaseTTL-leaseMargin) })
 	}
 }
 

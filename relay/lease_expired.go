@@ -1,0 +1,50 @@
+package relay
+
+import (
+	"slices"
+	"time"
+
+	"outbox-relay/internal/problem"
+)
+
+// An instance that is cut off from MySQL cannot see that the standby has taken over, so its session continues and its
+// role stays active. This file makes its status say so. Otherwise an operator would see two active instances, and would
+// believe the one which reports that nothing is being published.
+
+// lapsingLease is implemented by a Lease that knows when it was last renewed, and when it then ended.
+type lapsingLease interface {
+	Lapse() (renewed, ended time.Time)
+}
+
+// describeExpiredLease completes the status of an instance that has a session, but not the lease. It must run after the
+// problems have been merged, because several of them may have reported the outage.
+func (r *Relay) describeExpiredLease(st *Status) {
+	lease, ok := r.o.Lease.(lapsingLease)
+	if !ok {
+		return
+	}
+	renewed, ended := lease.Lapse()
+	// With a checkpoint file, the standby waits for this process to exit.
+	replaceable := r.o.SharedStore && !r.o.NoStandby
+	if replaceable {
+		st.LeaseExpiredAt = ended.UTC()
+	}
+
+	for i := range st.Problems {
+		p := &st.Problems[i]
+		if p.Code != problem.MySQLUnavailable {
+			continue
+		}
+		// The binlog reader notices a silent server only after several heartbeats.
+		if p.Since.IsZero() || renewed.Before(p.Since) {
+			p.Since = renewed.UTC()
+		}
+		if replaceable {
+			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, "the leader lease of this instance expired at "+clock(ended)+
+				", so if there is a standby, it may have taken over and be publishing every row")
+			p.Steps = append(slices.Clip(p.Steps), problem.Step{
+				Kind: problem.Find, Text: "to see whether rows are being published, check the status of the standby",
+			})
+		}
+	}
+}
