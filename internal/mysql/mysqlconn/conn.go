@@ -77,7 +77,7 @@ func (c *Conn) Idle(ctx context.Context, d time.Duration) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil
 	}
-	return err
+	return Lost(err)
 }
 
 // Login returns the login that reaches this connection's server.

@@ -4,7 +4,10 @@ import (
 	"errors"
 	"io"
 	"net"
+	"strings"
 	"time"
+
+	"github.com/go-mysql-org/go-mysql/mysql"
 
 	"outbox-relay/internal/mysql/mysqlsession"
 	"outbox-relay/internal/problem"
@@ -43,12 +46,20 @@ func (c *Conn) explain(err error) error {
 		return Locked(c.GetServerVersion(), err)
 	case TimedOut(err):
 		return explained{errTooSlow, err}
+	case isFarewell(err):
+		return explained{errEnded, errors.Join(mysql.ErrBadConn, err)}
 	case !isDisconnect(err):
 		return err
 	case !c.deadline.IsZero() && !time.Now().Before(c.deadline):
 		return explained{errSilent, err}
 	}
 	return Lost(err)
+}
+
+// isFarewell reports whether the response to a statement was the error that MySQL sends, unasked, before it closes an
+// idle session. That packet has the wrong sequence number for a response, and go-mysql has no error type for this.
+func isFarewell(err error) bool {
+	return err != nil && !Refused(err) && strings.Contains(err.Error(), "invalid sequence")
 }
 
 func isDisconnect(err error) bool {
