@@ -39,6 +39,13 @@ groups:
           or ALERTS{alertstate="firing", alertname="OutboxRelayProblem"} and on (namespace, source, code)
             (last_over_time(outbox_relay_problems[10m]) > 0 and ignoring (code) outbox_relay:unscraped)
 
+      # An instance that is cut off from MySQL still reports the role active after the standby has taken over. This record
+      # has the instances that are not ready while another one is active and ready, and so is delivering every row.
+      - record: outbox_relay:replaced
+        expr: |
+          outbox_relay_ready == 0
+          and on (namespace, source) (outbox_relay_ready == 1 and ignoring (role) outbox_relay_role{role="active"} == 1)
+
       # Down
       - alert: OutboxRelayNobodyActive
         # An active instance that does not respond gets about two minutes in all, as it does without a standby.
@@ -68,9 +75,10 @@ groups:
         annotations:
           summary: "Relay {{ $labels.source }} has {{ $value }} active instances instead of one"
           description: >-
-            If the instances hold their leader leases on different MySQL servers, rows can be published twice. Compare
-            source.address and lease_held in the /status of each instance, and stop the one that is cut off or uses the
-            wrong server. Also check that Prometheus does not scrape one instance twice.
+            Run "outbox-relay status" on each instance. If one reports that its leader lease has expired, no data is at
+            risk: that instance is cut off from MySQL, and becomes a standby once you repair its network path. If the
+            instances hold their leases on different MySQL servers, rows can be published twice, so stop the one with
+            the wrong source.address. Also check that Prometheus does not scrape one instance twice.
           runbook: docs/runbook.md#outboxrelayseveralactive
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelayseveralactive
       - alert: OutboxRelayStandbyLost
@@ -89,7 +97,8 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaystandbylost
       - alert: OutboxRelayHalted
         expr: |
-          max by (namespace, source, reason) (outbox_relay_halted) == 1
+          max by (namespace, source, reason) (outbox_relay_halted
+            unless on (namespace, source, instance) outbox_relay:replaced) == 1
           or max by (namespace, source, reason) (outbox_relay:held{alertname="OutboxRelayHalted"})
         labels: {severity: page}
         annotations:
@@ -104,7 +113,8 @@ groups:
       - alert: OutboxRelayNotPublishing
         expr: |
           group by (namespace, source) (outbox_relay_ready == 0
-            and ignoring (role) outbox_relay_role{role="active"} == 1)
+            and ignoring (role) outbox_relay_role{role="active"} == 1
+            unless on (namespace, source, instance) outbox_relay:replaced)
           unless group by (namespace, source) (outbox_relay_halted == 1)
           unless group by (namespace, source) (outbox_relay_paused == 1
             and ignoring (role) outbox_relay_role{role="active"} == 1)
@@ -211,7 +221,10 @@ groups:
       - alert: OutboxRelayTopicStalled
         # A record that its topic refuses halts the relay, and counts as a stall too. The halt has paged already.
         expr: |
-          max by (namespace, source) (outbox_relay_stalled_topics > 0 or outbox_relay_schema_registry_stalled > 0)
+          max by (namespace, source) (
+            (outbox_relay_stalled_topics > 0 or outbox_relay_schema_registry_stalled > 0)
+            unless on (namespace, source, instance) outbox_relay:replaced
+          )
           unless on (namespace, source) (
             outbox_relay_halted{reason="poison"}
             unless on (namespace, source) outbox_relay_problems{code="topic_stalled"} > 0
@@ -249,7 +262,8 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaytopicstalled
       - alert: OutboxRelayPurgeNear
         expr: |
-          max by (namespace, source) (outbox_relay_purge_near) == 1
+          max by (namespace, source) (outbox_relay_purge_near
+            unless on (namespace, source, instance) outbox_relay:replaced) == 1
           or max by (namespace, source) (outbox_relay:held{alertname="OutboxRelayPurgeNear"})
         labels: {severity: page}
         annotations:
@@ -263,7 +277,8 @@ groups:
       - alert: OutboxRelayCheckpointStale
         # It would fire before the page of an outage, so it yields to a pending one too.
         expr: |
-          max by (namespace, source) (outbox_relay_checkpoint_age_seconds) > 60
+          max by (namespace, source) (outbox_relay_checkpoint_age_seconds
+            unless on (namespace, source, instance) outbox_relay:replaced) > 60
           unless on (namespace, source) ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)"}
           or max by (namespace, source) (last_over_time(outbox_relay_checkpoint_age_seconds[10m]))
             and on (namespace, source) outbox_relay:held{alertname="OutboxRelayCheckpointStale"}
@@ -298,8 +313,9 @@ groups:
             (
               outbox_relay_mark_lag_seconds > 300
               unless outbox_relay_mark_lag_seconds - 2 * outbox_relay_audit_delay_seconds <= 300
+              or increase(outbox_relay_mark_failures_total[5m]) > 0
             )
-            or increase(outbox_relay_mark_failures_total[5m]) > 0
+            unless on (namespace, source, instance) outbox_relay:replaced
           )
           unless on (namespace, source)
             ALERTS{alertname=~"OutboxRelay(NobodyActive|NotPublishing)", alertstate="firing"}
@@ -315,7 +331,8 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingbehind
       - alert: OutboxRelayAuditBehind
         expr: |
-          max by (namespace, source) (outbox_relay_audit_lag_seconds - 3 * outbox_relay_audit_delay_seconds) > 300
+          max by (namespace, source) (outbox_relay_audit_lag_seconds - 3 * outbox_relay_audit_delay_seconds
+            unless on (namespace, source, instance) outbox_relay:replaced) > 300
           unless on (namespace, source) (outbox_relay_paused == 1
             and ignoring (role) outbox_relay_role{role="active"} == 1)
           unless on (namespace, source)
@@ -671,8 +688,11 @@ groups:
           runbook: docs/runbook.md#outboxrelaymarkingabandoned
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaymarkingabandoned
       - alert: OutboxRelaySourceWarning
+        # This alert and the next repeat the expression of outbox_relay:replaced, which is in another group.
         expr: |
-          max by (namespace, source, check) (outbox_relay_source_warnings) > 0
+          max by (namespace, source, check) (outbox_relay_source_warnings
+            unless on (namespace, source, instance) (outbox_relay_ready == 0 and on (namespace, source)
+              (outbox_relay_ready == 1 and ignoring (role) outbox_relay_role{role="active"} == 1))) > 0
           or max by (namespace, source, check) (outbox_relay:rows_held{alertname="OutboxRelaySourceWarning"})
         for: 5m
         labels: {severity: page}
@@ -697,7 +717,9 @@ groups:
           runbook_url: file:///usr/share/doc/outbox-relay/runbook.md#outboxrelaysourcewarning
       - alert: OutboxRelayRecordsNearExpiry
         expr: |
-          max by (namespace, source) (outbox_relay_record_age_ratio) >= 0.5
+          max by (namespace, source) (outbox_relay_record_age_ratio
+            unless on (namespace, source, instance) (outbox_relay_ready == 0 and on (namespace, source)
+              (outbox_relay_ready == 1 and ignoring (role) outbox_relay_role{role="active"} == 1))) >= 0.5
           or max by (namespace, source) (outbox_relay:rows_held{alertname="OutboxRelayRecordsNearExpiry"})
         labels: {severity: page}
         annotations:

@@ -113,7 +113,8 @@ func incidents() []incident {
 			change(alert, counter, "3x64 4x5", "3x59 stale 3x9"), // it rises, or one scrape failed
 		)
 	}
-	return slices.Concat(all, incidentsOfRows(), incidentsOfAPausedStandby(), incidentsOfOtherProblems())
+	return slices.Concat(all, incidentsOfRows(), incidentsOfAPausedStandby(), incidentsOfAnExpiredLease(),
+		incidentsOfOtherProblems())
 }
 
 // incidentsOfAPausedStandby fire although the standby is paused, and are quiet if the active instance is.
@@ -128,6 +129,34 @@ func incidentsOfAPausedStandby() []incident {
 		{"NotPublishing", with(`paused pod="b"`, series{"ready": zero}), with("paused", series{"ready": zero})},
 		{"NotReady", with(`paused pod="b"`, series{`ready pod="b"`: zero}), with(`paused pod="b"`, series{})},
 		{"AuditBehind", with(`paused pod="b"`, audit()), with("paused", audit())},
+	}
+}
+
+// incidentsOfAnExpiredLease have an instance that is cut off from MySQL, and so still reports the role active. It
+// causes no page while the other instance publishes, but it does if that one cannot publish either.
+func incidentsOfAnExpiredLease() []incident {
+	cutOff := func(others ...series) series {
+		s := outage("1x30 0x39")
+		s["checkpoint_age_seconds"] = s["lag_seconds"]
+		for _, other := range others {
+			maps.Copy(s, other)
+		}
+		return s
+	}
+	const b = `,instance="b"`
+	successor := func(ready string) series {
+		return series{`ready instance="b"`: ready, active + b: "0x30 1x39", `lag_seconds instance="b"`: zero}
+	}
+	const since = "0x30 1x39"
+	symptoms := series{
+		"stalled_topics": since, "purge_near": since, "source_warnings": since, "record_age_ratio": since, "halted": since,
+	}
+
+	return []incident{
+		{"SeveralActive NotReady", cutOff(successor(one)), nil},
+		{"SeveralActive NotReady", cutOff(successor(one), symptoms), nil},
+		{"SeveralActive NotPublishing", cutOff(successor("1x50 0x19")), nil},
+		{"NotPublishing", cutOff(series{`ready instance="b"`: since, active + b: zero}), nil},
 	}
 }
 
@@ -179,7 +208,10 @@ func ruleTest(relays map[string]series, alerts, source string) tree {
 			if metric != started && metric != reloaded { // those describe the process, and have no source
 				metric, labels = "outbox_relay_"+metric, fmt.Sprintf("source=%q,%s", name, labels)
 			}
-			selector := fmt.Sprintf(`%s{job="default/%s-relay",instance=%[2]q,%s}`, metric, name, labels)
+			if !strings.Contains(labels, "instance=") {
+				labels = fmt.Sprintf("instance=%q,%s", name, labels)
+			}
+			selector := fmt.Sprintf(`%s{job="default/%s-relay",%s}`, metric, name, labels)
 			input = append(input, tree{"series": selector, "values": values})
 		}
 	}
