@@ -29,6 +29,21 @@ func (c *conn) close() {
 	c.db.Close()
 }
 
+// setUpSession closes the session if it fails. It is part of the login, because MariaDB reports an expired password
+// only at the first statement other than SET.
+func (c *conn) setUpSession(ctx context.Context) error {
+	for _, statement := range []string{mysqlsession.Settings, "COMMIT"} {
+		if _, err := c.ExecContext(ctx, statement); err != nil {
+			c.close()
+			if refusal, ok := errors.AsType[*mysql.MySQLError](err); ok {
+				return mysqlconn.ServerError(err, refusal.Number, refusal.Message)
+			}
+			return err
+		}
+	}
+	return nil
+}
+
 // dial logs in and applies the session settings that all connections of the relay share. timeout bounds each read and
 // write.
 func dial(ctx context.Context, l mysqlconn.Login, timeout time.Duration) (*conn, error) {
@@ -43,17 +58,12 @@ func dial(ctx context.Context, l mysqlconn.Login, timeout time.Duration) (*conn,
 	// Attempt falls back to plain text if TLS is optional. The driver's own fallback would send a cleartext password.
 	if failure := mysqlconn.Attempt(ctx, l, credentials, func(used mysqlconn.Credentials, deadline time.Time) (err error) {
 		cfg.TLS, cfg.Timeout = used.TLS, max(time.Until(deadline), time.Millisecond)
-		c, err = open(ctx, cfg)
-		return err
+		if c, err = open(ctx, cfg); err != nil {
+			return err
+		}
+		return c.setUpSession(ctx)
 	}); failure != nil {
 		return nil, loginError{failure.Unwrap()} // a ConnectError would name the settings of the source
-	}
-
-	for _, statement := range []string{mysqlsession.Settings, "COMMIT"} {
-		if _, err := c.ExecContext(ctx, statement); err != nil {
-			c.close()
-			return nil, err
-		}
 	}
 	return c, nil
 }

@@ -54,9 +54,9 @@ func Notify[R Relay](ctx context.Context, relays []R, log *slog.Logger) {
 // refusedLoginPause is the least time between two starts whose login MySQL refuses.
 const refusedLoginPause = 30 * time.Second
 
-// PauseBeforeExit waits if the relay runs under systemd and is about to exit because MySQL refused its login. Before
-// version 254, systemd cannot increase the restart delay, and a start every two seconds would soon make MySQL lock the
-// account or block the host. The pause ends early when ctx ends.
+// PauseBeforeExit waits if the relay runs under systemd and is about to exit because MySQL refused its login. The
+// unit restarts the relay every two seconds, which would soon make MySQL lock the account or block the host. The pause
+// ends early when ctx ends.
 func PauseBeforeExit(ctx context.Context, err error, log *slog.Logger) {
 	login, failed := errors.AsType[*problem.FailedLogin](err)
 	if !failed || !login.BacksOff || os.Getenv("NOTIFY_SOCKET") == "" {

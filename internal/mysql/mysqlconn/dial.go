@@ -221,7 +221,8 @@ func (c *Conn) setUpSession() error {
 	if c.isVTGate(err) {
 		return errVTGate
 	}
-	if err == nil && c.IsInTransaction() {
+	// MariaDB reports an expired password only at the first statement other than SET, which must be part of the login.
+	if err == nil && (c.IsInTransaction() || c.MariaDB()) {
 		_, err = c.Execute("COMMIT")
 	}
 	if err != nil {
