@@ -25,7 +25,8 @@ jobs:
     timeout-minutes: 180
     container:
       image: golang:1.26-bookworm # the checks need Debian
-      options: --init
+      # "make partitions", a step of pre-release, creates network namespaces.
+      options: --init --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt apparmor=unconfined
     env:
       TEST_REQUIRE_TOOLS: "1"
       # The last one has the servers, the linter and the releases' binaries.
