@@ -68,7 +68,7 @@ func TestCIRunsTheReadmesFirstCommands(t *testing.T) {
 // The README's shell blocks run unchanged, with the vendors' own clients, on servers at their defaults.
 func TestQuickStart(t *testing.T) {
 	t.Parallel()
-	for name, o := range map[string]sandbox.MySQLOptions{"without GTIDs": {NoGTIDs: true}, "with GTIDs": {}} {
+	for name, o := range map[string]sandbox.MySQLOptions{"without GTIDs": withoutGTIDs, "with GTIDs": {}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			followQuickStart(t, sandbox.RunMySQL(t, o), sandbox.RunKafka(t, sandbox.KafkaOptions{}))

@@ -13,6 +13,11 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
+// withoutGTIDs has the defaults of MySQL 8. NoGTIDs alone would keep the server's default, which is ON in MySQL 9.7.
+var withoutGTIDs = sandbox.MySQLOptions{
+	NoGTIDs: true, Args: []string{"--gtid-mode=OFF", "--enforce-gtid-consistency=OFF"},
+}
+
 // trial is a directory in which a user tries the relay without a configuration file.
 type trial struct {
 	*site
@@ -102,7 +107,6 @@ func (r trial) wantAtStart(want ...problem.Code) {
 
 func TestAnotherDirectoryDoesNotDuplicateRowsSilently(t *testing.T) {
 	t.Parallel()
-	withoutGTIDs := sandbox.MySQLOptions{NoGTIDs: true}
 	m, second := sandbox.RunMySQL(t, withoutGTIDs), sandbox.RunMySQL(t, withoutGTIDs)
 	for name, inSnapshot := range map[string]bool{"snapshot": true, "binlog file": false} {
 		t.Run(name, func(t *testing.T) {
