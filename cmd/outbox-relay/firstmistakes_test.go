@@ -95,6 +95,10 @@ func TestAFirstMistakeLeadsToTheNextStep(t *testing.T) {
 			"no SASL password", "", "check a.b" + servers + " --set kafka.sasl.mechanism=plain --set kafka.sasl.user=u",
 			78, "export KAFKA_SASL_PASSWORD, or pass",
 		},
+		{
+			"the SASL password's variable", "", "version && KAFKA_SASL_PASSWORD=p outbox-relay config print" + servers +
+				" --set tables=a.b --set kafka.sasl.mechanism=plain --set kafka.sasl.user=u", 0, "mechanism: plain",
+		},
 		{"no server", "", "run a.b", 78, "pass --mysql mysql://USER@HOST"},
 		{"no brokers, beside another relay's file", valid, "run a.b --mysql mysql://u@127.0.0.1:1", 78, "pass --brokers"},
 		{"no start position", "", "run a.b" + servers, 78, "--set source.start=snapshot"},
