@@ -25,7 +25,7 @@ func Misfits(ctx context.Context, cfg *config.Config) (found []problem.Problem, 
 	complete = len(rows.Tables) > 0
 	err = mysqlconn.With(ctx, rows.Login, func(c *mysqlconn.Conn) error {
 		for _, t := range rows.Tables {
-			described, err := catalog.Find(ctx, c, setup.ReadTimeout, catalog.TableName(t.Name))
+			described, err := catalog.Find(ctx, c, setup.ReadTimeout, t.Name)
 			if err != nil {
 				return err
 			}

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strings"
 
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
@@ -106,13 +107,14 @@ func readUnderItsName(path string) *checkpoint.Checkpoint {
 
 // continueStep returns the flags with which cfg continues from c. A separate checkpoint would publish every row again.
 func continueStep(cfg *config.Config, c *checkpoint.Checkpoint) problem.Step {
-	flags := "--set " + quote.Shell("name="+c.Name)
+	sets := []string{quote.Shell("name=" + c.Name)}
 	for i, t := range cfg.Tables {
 		if t.From == "" && !cfg.Source.Polls() && !router.Watches(c.Tables, setup.NameOf(t.Table)) {
-			flags += fmt.Sprintf(" --set tables.%d.from=snapshot", i)
+			sets = append(sets, fmt.Sprintf("tables.%d.from=snapshot", i))
 		}
 	}
-	return problem.Do("the name depends on the list of tables, so to continue from that checkpoint, add " + flags)
+	return problem.Do("the name depends on the list of tables, so to continue from that checkpoint, add --set " +
+		strings.Join(sets, " --set "))
 }
 
 // showsNoRow reports whether c has no trace of an outbox row, whether published, waiting or lost.
