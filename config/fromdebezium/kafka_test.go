@@ -19,8 +19,8 @@ func TestConsumersNeedNoNewCodecAfterTheMigration(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			in := fromdebezium.Input{Connector: []byte(least(c.connector)), Worker: []byte("bootstrap.servers=k:9092\n" + c.worker)}
-			result, err := in.Translate()
+			worker := "bootstrap.servers=k:9092\n" + c.worker
+			result, err := fromdebezium.Input{Connector: []byte(least(c.connector)), Worker: []byte(worker)}.Translate()
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -14,15 +14,15 @@ func TestAColumnSuchAsOrderIDIsNotOverlookedAsTheKey(t *testing.T) {
 		unique           []string
 		key, step        string
 	}{
-		"one column":               {columns: plain + "order_id char", key: "{order_id}"},
-		"camel case":               {columns: plain + "orderId int", key: "{orderId}"},
-		"a table without an id":    {columns: "payload json, order_id char", key: "{order_id}"},
-		"a usual name comes first": {columns: plain + "order_id char, aggregate_id char", key: "{aggregate_id}"},
-		"the row's own id":         {columns: "order_id key, payload json, cart_id char", key: "{cart_id}"},
-		"a unique column":          {columns: plain + "order_id char", unique: []string{"order_id"}, key: "{event_id}"},
-		"part of a unique index":   {columns: plain + "order_id char", unique: []string{"order_id", "n"}, key: "{order_id}"},
-		"ids of other things":      {columns: plain + "trace_id char, worker_id int, type_id int", key: "{event_id}"},
-		"the payload repeats it":   {columns: plain + "order_id char", payload: `{"orderId":1,"userId":2}`, key: "{order_id}"},
+		"one column":          {columns: plain + "order_id char", key: "{order_id}"},
+		"camel case":          {columns: plain + "orderId int", key: "{orderId}"},
+		"no id":               {columns: "payload json, order_id char", key: "{order_id}"},
+		"a usual name first":  {columns: plain + "order_id char, aggregate_id char", key: "{aggregate_id}"},
+		"the row's own id":    {columns: "order_id key, payload json, cart_id char", key: "{cart_id}"},
+		"a unique column":     {columns: plain + "order_id char", unique: []string{"order_id"}, key: "{event_id}"},
+		"in a unique pair":    {columns: plain + "order_id char", unique: []string{"order_id", "n"}, key: "{order_id}"},
+		"ids of other things": {columns: plain + "trace_id char, worker_id int, type_id int", key: "{event_id}"},
+		"also in the payload": {columns: plain + "order_id char", payload: `{"orderId":1,"userId":2}`, key: "{order_id}"},
 		"two columns": {
 			columns: plain + "order_id char, user_id int", key: "{order_id}", step: "any of order_id, user_id;",
 		},

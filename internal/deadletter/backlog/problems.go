@@ -80,7 +80,7 @@ func (b *Backlog) raiseSizeLimitSteps(e *deadletter.Entry) problem.Steps {
 		return nil
 	}
 
-	// The count keeps no values, so it cannot tell whether gzip is enough. The dead letter's error says so.
+	// The count keeps no values, so it cannot tell whether gzip is enough. Each dead letter's error reports that.
 	text := "raise max.message.bytes of topic " + e.Topic + " with"
 	if b.Kafka.Compression == "none" {
 		text = "if the rows compress well, as JSON does, " + admin.UseGzip.Text + "; otherwise " + text

@@ -60,8 +60,8 @@ func TestInitKeepsTheDelaysOfWatermill(t *testing.T) {
 	s := newLayoutSite(t, sandbox.SharedMySQL(t))
 	const columns = "`offset` SERIAL PRIMARY KEY, uuid CHAR(36), payload JSON, metadata JSON, " +
 		"acked BOOLEAN NOT NULL DEFAULT FALSE, delayed_until TIMESTAMP NULL, KEY (acked, delayed_until)"
-	args := s.initTable(t, "watermill_reminders", columns,
-		"payload='1', delayed_until=NOW() + INTERVAL 1 DAY", "payload='2', delayed_until=NOW() - INTERVAL 1 DAY", "payload='3'")
+	args := s.initTable(t, "watermill_reminders", columns, "payload='1', delayed_until=NOW() + INTERVAL 1 DAY",
+		"payload='2', delayed_until=NOW() - INTERVAL 1 DAY", "payload='3'")
 
 	if out := s.run(t, 1, args...); !strings.Contains(out, "--set source.mode=poll") {
 		t.Error(out)

@@ -25,7 +25,8 @@ var generators = map[string]generator{
 }
 
 func initArguments(s *shop, m *sandbox.MySQL) []string {
-	return []string{"init", s.name + ".events", "--mysql", "mysql://relay:relay@" + m.Addr(), "--brokers", s.kafka.Addrs()[0]}
+	url := "mysql://relay:relay@" + m.Addr()
+	return []string{"init", s.name + ".events", "--mysql", url, "--brokers", s.kafka.Addrs()[0]}
 }
 
 const connector = `name=%[1]s
