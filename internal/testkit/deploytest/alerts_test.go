@@ -273,7 +273,10 @@ func TestEachAlertFiresAndStaysQuiet(t *testing.T) {
 			ruleTest(map[string]series{"orders": c.quiet, "billing": nil}, "", ""))
 	}
 	tested = append(tested, "Watch") // it has no source, and a test of its own
-	testRules(t, deploy+"prometheus-rules.yaml", ruleTest(nil, "NoMetrics", ""), together(tests))
+	// promtool refuses a query over more than 10,000 samples, which all relays together would exceed.
+	half := len(tests) / 2
+	testRules(t, deploy+"prometheus-rules.yaml",
+		ruleTest(nil, "NoMetrics", ""), together(tests[:half]), together(tests[half:]))
 
 	runbook := read(t, repository+"/docs/runbook.md")
 	pages := strings.Fields("Down Halted Paused TopicStalled PossibleLoss PoisonRows SourceWarning ServerRestored")
