@@ -182,6 +182,7 @@ func expectManualWithoutDeadLinks(t *testing.T, dir string) {
 	contains(t, read(t, dir+"/runbook.md"), "OutboxRelayDown") // the alerts' runbook_url points here
 	contains(t, read(t, dir+"/run/deploy.md"), "](checklist.md)")
 	contains(t, read(t, dir+"/details/verifying.md"), "](../run/audit.md)")
+	contains(t, read(t, dir+"/build/languages.md"), "](../files/kit/inbox/schema.sql)") // a step needs no clone
 	expectNoDeadLinks(t, dir)
 }
 
