@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"outbox-relay/config"
 	"outbox-relay/internal/app/inspect"
@@ -13,11 +14,13 @@ import (
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/router"
+	"outbox-relay/snapshot"
 )
 
 // A GTID shows which server a record came from. The position of a snapshot or of a binlog file does not: two shards
 // both have "snapshot:shop.outbox:1" and "binlog.000002:4711", and they may share a topic. A record with such a
-// position therefore counts as this relay's only if one of this server's rows gives the same record.
+// position therefore counts as this relay's only if one of this server's rows gives the same record. The position
+// of a snapshot must also name that row's table, because another relay's table may have an equal row.
 
 // maxComparedRecords limits the ids in one query.
 const maxComparedRecords = 1000
@@ -49,7 +52,7 @@ func equalRecord(ctx context.Context, cfg *config.Config, records []lastRecord) 
 	compare := func(row *outboxread.Row) error {
 		var rec router.Record
 		if ok, _ := rows.Record(ctx, row, &rec); ok { // a row without a record proves nothing
-			if own = findEqual(records, &rec, idHeaders); own != nil {
+			if own = findEqual(records, &rec, string(row.Position), idHeaders); own != nil {
 				return errOwnRow
 			}
 		}
@@ -66,8 +69,9 @@ func equalRecord(ctx context.Context, cfg *config.Config, records []lastRecord) 
 	return nil
 }
 
-// findEqual returns the record that has the topic, the id, the key and the value of rec, or nil.
-func findEqual(records []lastRecord, rec *router.Record, idHeaders []string) *lastRecord {
+// findEqual returns the record that has the topic, the id, the key and the value of rec, or nil. position is the
+// snapshot position of the row that gave rec. A record from the snapshot of another table does not count.
+func findEqual(records []lastRecord, rec *router.Record, position string, idHeaders []string) *lastRecord {
 	var id string
 	for _, h := range rec.Headers {
 		if slices.Contains(idHeaders, h.Key) {
@@ -75,8 +79,14 @@ func findEqual(records []lastRecord, rec *router.Record, idHeaders []string) *la
 		}
 	}
 	content := contentOf(rec.Topic, id, rec.Key, rec.Value)
-	if i := slices.IndexFunc(records, func(r lastRecord) bool { return r.content == content }); i >= 0 {
-		return &records[i]
+	for i, r := range records {
+		ofOtherTable := strings.HasPrefix(r.position, snapshot.PositionPrefix) && tableOf(r.position) != tableOf(position)
+		if r.content == content && !ofOtherTable {
+			return &records[i]
+		}
 	}
 	return nil
 }
+
+// tableOf removes the row's key from a snapshot position: "snapshot:shop.outbox:1#0" gives "snapshot:shop.outbox:".
+func tableOf(position string) string { return position[:strings.LastIndexByte(position, ':')+1] }

@@ -127,7 +127,7 @@ func TestOnlyAnEqualRecordIsOwn(t *testing.T) {
 			Topic: row[0], Headers: []router.Header{{Key: "id", Value: []byte(row[1])}},
 			Key: []byte(row[2]), Value: []byte(row[3]),
 		}
-		if got := findEqual(records, &rec, []string{"id"}) != nil; got != want {
+		if got := findEqual(records, &rec, "snapshot:a.b:1", []string{"id"}) != nil; got != want {
 			t.Errorf("%q: got %t", row, got)
 		}
 	}
