@@ -156,7 +156,7 @@ func (t *table) guessKey() {
 	case len(members) > 0:
 		member := members[0]
 		if len(members) > 1 {
-			t.doubt(aboutKey, "the key may be any of the payload's %.300s; the rule takes %s, so confirm or change that",
+			t.doubt(aboutKey, "the key may be any of the payload's %.300s; the rule takes %s"+howToConfirmKey,
 				strings.Join(members, ", "), member)
 		}
 		t.rule.Key = "{" + operand(t.payload()) + "->>$." + member + "|or:" + operand(id) + "}"
@@ -174,6 +174,9 @@ var (
 	idMember      = regexp.MustCompile(`^[A-Za-z]\w{0,60}(Id|ID|_id|Uuid|_uuid)$`)
 	notAnEntityID = regexp.MustCompile(`(?i)^(event|message|trace|span|request|correlation|causation)`)
 )
+
+// howToConfirmKey ends a doubt about the key. No flag answers that doubt, so init exits with 1 every time.
+const howToConfirmKey = "; if that is right, use the printed file as it is, and otherwise edit key in the file"
 
 // notEntityWords occur in the names of columns that identify a message, its sender or its kind, such as worker_id.
 const notEntityWords = senderWords + " lock claim worker processor listener instance batch msg outbox " +
@@ -198,7 +201,7 @@ func (t *table) chooseIDColumn(members []string) *event.Column {
 		choices += ", or the payload's " + strings.Join(members, ", ")
 	}
 	if choices != key.Name {
-		t.doubt(aboutKey, "the key may be any of %.300s; the rule takes %s, so confirm or change that", choices, key.Name)
+		t.doubt(aboutKey, "the key may be any of %.300s; the rule takes %s"+howToConfirmKey, choices, key.Name)
 	}
 	t.assume(aboutKey, "The key is the column %s, so the events with the same %[1]s stay in order.", key.Name)
 	return key

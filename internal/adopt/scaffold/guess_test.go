@@ -24,7 +24,8 @@ func TestAColumnSuchAsOrderIDIsNotOverlookedAsTheKey(t *testing.T) {
 		"ids of other things": {columns: plain + "trace_id char, worker_id int, type_id int", key: "{event_id}"},
 		"also in the payload": {columns: plain + "order_id char", payload: `{"orderId":1,"userId":2}`, key: "{order_id}"},
 		"two columns": {
-			columns: plain + "order_id char, user_id int", key: "{order_id}", step: "any of order_id, user_id;",
+			columns: plain + "order_id char, user_id int", key: "{order_id}",
+			step: "any of order_id, user_id; the rule takes order_id; if that is right, use the printed file as it is",
 		},
 		"the payload repeats the second": {
 			columns: plain + "tenant_id int, order_id char", payload: `{"orderId":1}`,
