@@ -54,7 +54,7 @@ func check(ctx context.Context, c *mysqlconn.Conn, t *Table, user string) (Found
 		grant := "GRANT SELECT ON " + sqlname.QuoteTable(t.Name) + " TO " + quote.SQL(user) + "@'%'"
 		f.Err = &Fault{
 			f.Table, "does not exist, or cannot be read by this user",
-			"check its name in the configuration, or run " + grant,
+			"check its name, or run " + grant,
 		}
 		return f, nil
 	case errors.As(err, new(*Fault)):

@@ -34,6 +34,8 @@ func (a *cli) configFlags(cfg *config.Config) (flags string, secret []string) {
 		switch key, value, _ := strings.Cut(set, "="); {
 		case key == "source.address" && (a.mysql != "" || !hasFile(cfg) && mayBeSecret(key, value)):
 			server = mysqlFlags(cfg)
+		case key == "kafka.brokers" && a.brokers != "" && value == a.brokers: // a --set would not read KAFKA_SASL_PASSWORD
+			flags += " --brokers " + quote.Shell(value)
 		case mayBeSecret(key, value) && !hasFile(cfg):
 			word, _ := withoutSecret("set", set)
 			flags += " --set " + word
@@ -70,10 +72,21 @@ func mysqlFlags(cfg *config.Config) string {
 // adviceFor returns the options that direct printed commands to one source of cfg.
 func (a *cli) adviceFor(cfg, one *config.Config) (f setup.RunOptions) {
 	f.Flags, _ = a.configFlags(cfg)
+	f.Tables = tableArguments(cfg)
 	if len(cfg.Sources) > 0 {
 		f.Source = one.Name
 	}
 	return f
+}
+
+// tableArguments returns the value of setup.RunOptions.Tables.
+func tableArguments(cfg *config.Config) (arguments string) {
+	if cfg.File == noFile {
+		for _, name := range setup.NamesOf(cfg) {
+			arguments += " " + quote.Shell(name)
+		}
+	}
+	return arguments
 }
 
 // completeHint adds the run's flags to the commands that a checkpoint error advises, and returns err.

@@ -63,10 +63,10 @@ func (m *checkpointMove) run() error {
 	if move.To, err = chooseOne(whole, m.source); err != nil {
 		return err
 	}
-	old, err := config.Load(config.Options{
+	old, err := config.Load(m.cli.withKafkaPassword(config.Options{
 		File: cmp.Or(m.fromFile, m.cli.file), Env: os.Environ(), Sets: slices.Concat(m.cli.sets, m.fromSets),
 		Check: setup.RuleFaults,
-	})
+	}))
 	if err != nil {
 		return err
 	}

@@ -81,6 +81,12 @@ func TestAFirstMistakeLeadsToTheNextStep(t *testing.T) {
 		{"a space in --set", "", "run a.b --set source.start snapshot", 64, "--set takes KEY=VALUE"},
 		{"a repair without a file", "", "fix", 78, `run "outbox-relay init" with the same arguments`},
 		{"a trace with only the servers", "", "trace 1" + servers, 78, `run "outbox-relay init" with the same arguments`},
+		{"the advice to run init", "", "pause", 78, "except any --set tables..."},
+		{
+			"init with the flags that keep a checkpoint", "",
+			"init a.b a.c" + servers + " --set name=a-b --set tables.1.from=snapshot",
+			64, "remove every --set tables... and keep the other arguments, including any --set name",
+		},
 		{"tables with a comma", "", "run a.b,a.c" + servers, 64, "separate tables with spaces"},
 		{"a socket without a user", "", "run a.b --mysql /absent/mysqld.sock", 78, "mysql://USER@localhost?socket=/PATH"},
 		{"a socket as the host", "", "run a.b --mysql mysql://u@/absent/mysqld.sock", 78, "USER@localhost?socket=/PATH"},

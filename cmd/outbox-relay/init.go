@@ -66,7 +66,8 @@ Exit codes: 0 success, 1 init failed, or it printed a configuration but needs a 
 				}
 			}
 			if slices.ContainsFunc(a.sets, ruleSetting.MatchString) {
-				return usageError{errors.New("init writes the rules itself: edit its output instead of using --set tables")}
+				return usageError{errors.New("init writes the rules itself, so remove every --set tables... and keep the " +
+					"other arguments, including any --set name; to change a rule, edit the output")}
 			}
 			base, err := a.loadWithoutRules(operate.ProposeName(tables), source)
 			if err != nil {

@@ -118,6 +118,7 @@ func (a *cli) run(f setup.RunOptions, timeout timeLimit, load func() (*config.Co
 	log := a.logger(cfg)
 	each := cfg.Each()
 	f.Flags, _ = a.configFlags(cfg)
+	f.Tables = tableArguments(cfg)
 	limitMemory(cfg)
 	limitProcessors(cfg)
 	reg := prometheus.NewRegistry()

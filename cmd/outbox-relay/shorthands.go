@@ -147,7 +147,7 @@ func (a *cli) referToFlags(err error) error {
 			// The settings are not taken from the running relay, because whatever answers on its port could then choose the
 			// server to which the password is sent.
 			f.Hint = `if your relay runs without a file, run "outbox-relay init" with the same arguments as that relay, ` +
-				"and save the output as outbox-relay.yaml in its directory; otherwise " + f.Hint
+				"except any --set tables..., and save the output as outbox-relay.yaml in its directory; otherwise " + f.Hint
 		case notGiven && f.Path == "kafka.brokers":
 			f.Hint = "pass --brokers HOST:9092"
 		}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"outbox-relay/internal/problem"
@@ -174,6 +175,7 @@ func TestAMisspelledTableDoesNotBlockTheCorrectedCommand(t *testing.T) {
 			r.add("o", "a", "{}")
 
 			holds(t, r.types(0, r.line(runOnce, "oo")+flags), []string{"no such table", "similar names: " + r.db + ".o"})
+			holds(t, r.types(1, r.line("check", "oo")+flags), []string{"on the command line"})
 			r.types(0, r.line("check", "o")+flags)
 			r.types(0, r.line(runOnce, "o")+flags)
 			r.wantKeys("outbox.event."+r.kind, "a")
@@ -222,7 +224,7 @@ func TestATableThatDoesNotFitTheDefaultRuleIsAProblem(t *testing.T) {
 	mysqlExec(t, r.m, "CREATE TABLE "+other+debezium)
 	wantInit := func(p problem.Problem) {
 		t.Helper()
-		if !strings.HasPrefix(p.Steps[0].Command, "outbox-relay init "+other+" --mysql") {
+		if !strings.HasPrefix(p.Steps[0].Command, "outbox-relay init "+r.db+".o "+other+" --mysql") {
 			t.Errorf("the steps are %+v", p.Steps)
 		}
 	}
@@ -244,6 +246,38 @@ func TestATableThatDoesNotFitTheDefaultRuleIsAProblem(t *testing.T) {
 	mysqlExec(t, r.m, "INSERT INTO "+other+" VALUES ('1', 'order', 'a', 'e', '{}')")
 	r.awaitReadyz(relay, 503, "halted")
 	wantInit(r.wantCodes(problem.Halted)[0])
+}
+
+func TestAHaltedRelayWithoutAFileSurvivesSIGHUPAndItsAdviceWorks(t *testing.T) {
+	t.Parallel()
+	for name, inSnapshot := range map[string]bool{"snapshot": true, "binlog": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newTrial(t, sandbox.SharedMySQL(t))
+			mysqlExec(t, r.m, "CREATE TABLE "+r.db+".other "+
+				"(id CHAR(36) PRIMARY KEY, aggregatetype TEXT, aggregateid TEXT, type TEXT, payload JSON)")
+			if !inSnapshot {
+				r.types(0, r.line(runOnce, "o", "other"))
+			}
+			mysqlExec(t, r.m, "INSERT INTO "+r.db+".other VALUES ('1', '"+r.kind+"', 'a', 'e', '{}')")
+			relay := r.shell(r.line("run", "o", "other"))
+			r.awaitReadyz(relay, 503, "halted")
+
+			relay.Signal(syscall.SIGHUP)
+			relay.awaitLog("configuration reloaded")
+			r.awaitReadyz(relay, 503, "halted")
+			steps := r.wantCodes(problem.Halted)[0].Steps
+			wantCount(t, steps.Line(), "reload", 0)
+			r.types(0, "MYSQL_PASSWORD=relay "+steps[0].Command)
+			if code := relay.stop(); code != 0 {
+				t.Errorf("exit code %d after SIGTERM", code)
+			}
+
+			r.add("o", "b", "{}")
+			r.types(0, "MYSQL_PASSWORD=relay outbox-relay "+runOnce)
+			r.wantKeys("outbox.event."+r.kind, "a", "b")
+		})
+	}
 }
 
 func TestAHeadersColumnIsNotLeftOutSilently(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"outbox-relay/internal/app/operate"
 	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/problem"
+	"outbox-relay/internal/problem/checks"
 	"outbox-relay/internal/testkit/sandbox"
 )
 
@@ -54,6 +55,54 @@ func TestThePrintedCommandsOfARelayWithoutAFileKeepItsSettingsButNoPassword(t *t
 				t.Errorf("the printed command has the configuration\n%s\nwant\n%s", printed, want)
 			}
 		})
+	}
+}
+
+func TestThePrintedCommandsOfARelayWithoutAFileReadTheSASLPassword(t *testing.T) {
+	t.Setenv("KAFKA_SASL_PASSWORD", "hunter2")
+	parse := func(line string) *cli {
+		a := &cli{out: io.Discard, err: io.Discard}
+		command, args, err := a.rootCommand().Find(strings.Fields(line)[1:])
+		sandbox.Require(t, err)
+		sandbox.Require(t, command.ParseFlags(args))
+		sandbox.Require(t, command.ValidateArgs(command.Flags().Args()))
+		a.expandServerFlags()
+		return a
+	}
+	run := parse("outbox-relay run shop.a --mysql mysql://relay@127.0.0.1:1 --brokers 127.0.0.1:1 " +
+		"--set kafka.sasl.mechanism=plain --set kafka.sasl.user=relay")
+	cfg, err := run.load()
+	sandbox.Require(t, err)
+
+	for _, command := range []string{"init shop.a", "fix 1a2b3c4d", "skip POSITION", "config grants"} {
+		line := run.adviceFor(cfg, cfg).CompleteAdvice("outbox-relay " + command)
+		wantCount(t, line, "hunter2", 0)
+
+		pasted := parse(line)
+		load := pasted.load
+		if command == "init shop.a" {
+			load = func() (*config.Config, error) { return pasted.loadWithoutRules("name", "") }
+		}
+		if got, err := load(); err != nil || got.Kafka.SASL.Password.Value != "hunter2" {
+			t.Errorf("%s does not get the password: %v", line, err)
+		}
+	}
+}
+
+func TestThePrintedInitOfARelayWithoutAFileWritesAFileWithAllTables(t *testing.T) {
+	t.Parallel()
+	for file, want := range map[string]string{
+		noFile:       "outbox-relay init shop.a shop.b > outbox-relay.yaml",
+		"relay.yaml": "outbox-relay init shop.b",
+	} {
+		cfg := loadText(t, "tables: [shop.a, shop.b]", "source.address=db", "source.user=u", "kafka.brokers=k:1")
+		cfg.File, cfg.Checkpoint.Path = file, "/checkpoint"
+		steps := problem.Steps{checks.InitStep("shop.b")}.After("set preset: debezium on the rule, or ")
+
+		got := new(cli).adviceFor(cfg, cfg).CompleteSteps(steps)[0]
+		if got.Command != want || strings.Contains(got.Text, "without arguments") != (file == noFile) {
+			t.Errorf("with the file %s, the step is %s", file, got.Line())
+		}
 	}
 }
 

@@ -45,7 +45,8 @@ func (r *Runner) wireTableChecks(o *relay.Options) {
 
 		for i, p := range found {
 			p.Code, p.Reason, p.Subject = problem.RuleWarning, reasonColumns, p.What
-			found[i] = p.Following([]problem.Code{problem.TableFailing}, "").Completed(flags.CompleteAdvice)
+			p.Steps = flags.CompleteSteps(p.Steps)
+			found[i] = p.Following([]problem.Code{problem.TableFailing}, "")
 		}
 		r.misfits.Store(&found)
 		settled = complete && len(found) == 0
@@ -89,7 +90,10 @@ func withMisfits(listed, misfits []problem.Problem) []problem.Problem {
 		return slices.Concat(listed, misfits)
 	}
 
+	// The halt's own remedy, which has no command, is to edit the rules and reload. That needs a configuration file.
 	listed = slices.Clone(listed)
+	needsFile := func(s problem.Step) bool { return s.Command == "" && s.Restarts }
+	listed[at].Steps = slices.DeleteFunc(slices.Clone(listed[at].Steps), needsFile)
 	for _, p := range slices.Backward(misfits) {
 		listed[at].Steps = slices.Concat(p.Steps, listed[at].Steps)
 	}

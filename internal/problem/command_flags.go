@@ -14,7 +14,7 @@ import (
 
 // Flags are the flags of the running process that select its configuration and its checkpoint.
 type Flags struct {
-	Config string // the flags --mysql, --config and --set, in that order; quoted for a shell, each after a space
+	Config string // --mysql first, and then --config, --brokers and --set; quoted for a shell, each after a space
 	Source string // the value of --source; empty if there is only one source
 	Stdout bool   // the process runs with --sink stdout
 	DryRun bool   // the process runs with --dry-run

@@ -3,6 +3,7 @@ package setup
 import (
 	"io"
 	"os"
+	"strings"
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
@@ -32,6 +33,7 @@ type RunOptions struct {
 	NoStandby     bool
 	Source        string // the value of --source in printed commands; empty with only one source
 	Flags         string // --config and --set for printed commands, quoted, each after a space
+	Tables        string // the tables of a relay without a configuration file, in the form of Flags; otherwise empty
 
 	// The running process sets these.
 	Store  *checkpoint.Store // the open store, which outlives a reload; nil if there are no reloads
@@ -70,12 +72,27 @@ func (f RunOptions) CompleteAdvice(command string) string {
 	}.Complete(command)
 }
 
+// CompleteSteps adds the flags that select this run to the commands of steps. A relay without a configuration file has
+// no rule to edit, so a step that runs init writes a whole file instead. That file must have all the relay's tables,
+// because a table that is left out would no longer be published.
+func (f RunOptions) CompleteSteps(steps problem.Steps) problem.Steps {
+	steps = steps.Completed(f.CompleteAdvice)
+	for i, step := range steps {
+		if f.Tables != "" && strings.HasPrefix(step.Command, "outbox-relay init ") {
+			steps[i].Text = "let init write rules for these columns to outbox-relay.yaml, which replaces any file of that " +
+				"name; then stop the relay if it is running, and run it without arguments. To write the file, run"
+			steps[i].Command = f.CompleteAdvice("outbox-relay init"+f.Tables) + " > outbox-relay.yaml"
+		}
+	}
+	return steps
+}
+
 // CompleteItems adds the flags that select this run to the commands of the items' steps, and writes their Remedy and
 // Commands. Call it once for each item.
 func (f RunOptions) CompleteItems(items []preflight.Item) {
 	for i := range items {
 		if item := &items[i]; len(item.Steps) > 0 {
-			item.Steps = item.Steps.Completed(f.CompleteAdvice)
+			item.Steps = f.CompleteSteps(item.Steps)
 			item.Remedy, item.Commands = checks.RemedyAndCommands(item.Steps)
 		}
 	}

@@ -99,7 +99,7 @@ func (r *Report) notListed(query Query, t Table) (Finding, error) {
 	hidden := Finding{
 		Name: TableHidden, Severity: Warning,
 		Detail:   fmt.Sprintf("table %s does not exist, or the user has no privilege on it", t),
-		Remedy:   "correct the name in the configuration, create the table, or grant access",
+		Remedy:   "correct the name in the configuration file or on the command line, create the table, or grant access",
 		Commands: []string{"GRANT SELECT ON " + t.GrantTarget() + " TO " + r.Account + ";"},
 	}
 	if t.isPattern() {
@@ -117,8 +117,8 @@ func (r *Report) notListed(query Query, t Table) (Finding, error) {
 	case mysqlconn.TableMissing(err), mysqlconn.HasCode(err, mysqlconn.CodeBadTableName, mysqlconn.CodeBadDatabaseName):
 		return Finding{
 			Name: TableMissing, Severity: Warning, Detail: fmt.Sprintf("there is no such table as %s", t),
-			Remedy: "correct the name in the configuration, or create the table; " +
-				"after a rename, give the rule the new name and reload",
+			Remedy: "correct the name in the configuration file or on the command line, or create the table; " +
+				"if the file has a rule for a table that was renamed, give the rule the new name and reload",
 		}, nil
 	}
 	return Finding{}, err

@@ -83,7 +83,7 @@ func unpollable(name binlog.TableName, err error) checks.Result {
 	case errors.As(err, new(*router.ColumnError)):
 		r.Steps = problem.Steps{checks.InitStep(name.String())}.After("correct the rule, or ")
 	case mysqlconn.TableMissing(err):
-		r.Steps = problem.Hint("correct the name in the configuration, or create the table")
+		r.Steps = problem.Hint("correct the name in the configuration file or on the command line, or create the table")
 	case mysqlconn.Denied(err):
 		r.Steps = problem.Steps{problem.Do("check the table's name"), problem.GrantsStep()}
 	}

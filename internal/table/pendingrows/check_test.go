@@ -12,7 +12,8 @@ func TestCheckSaysWhatToDoAboutAMissingTable(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, sandbox.SharedMySQL(t), leased)
 	f.exec("DROP TABLE outbox")
-	f.equal(f.finding("table").Steps.Line(), "correct the name in the configuration, or create the table")
+	f.equal(f.finding("table").Steps.Line(),
+		"correct the name in the configuration file or on the command line, or create the table")
 }
 
 func TestCheckWarnsOfAForeignKeyThatDeletesPendingRows(t *testing.T) {

@@ -66,7 +66,7 @@ func TestTheGrantForAMisspelledTableSaysToCheckTheName(t *testing.T) {
 		"--set=source.start=snapshot")
 	sandbox.Require(t, err)
 	unwrapped := strings.Join(strings.Fields(out.Stdout), " ")
-	if !strings.Contains(unwrapped, "the name in the configuration, create the table, or grant access GRANT SELECT") {
+	if !strings.Contains(unwrapped, "on the command line, create the table, or grant access GRANT SELECT") {
 		t.Errorf("check says: %+v", out)
 	}
 }
