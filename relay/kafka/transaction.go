@@ -267,6 +267,7 @@ func (t *transaction) notify() { async.Notify(t.wake) }
 
 // run takes a producer epoch and then adds partitions until ctx ends or the transaction is lost.
 func (t *transaction) run(ctx context.Context) {
+	defer txn.RequireOwnership(t.coordinator, t.p.o.Allowed)()
 	defer t.abortOnStop()
 	if !t.begin(ctx) {
 		return

@@ -61,6 +61,8 @@ type Coordinator struct {
 	unconfirmed  *commit
 	dropsMarkers atomic.Bool // a coordinator was seen whose version can drop markers
 
+	ownsID atomic.Pointer[func() bool] // see RequireOwnership; nil if there is no such condition
+
 	mu         sync.Mutex
 	producer   Producer
 	unanswered bool // an EndTxn of this epoch has no answer: it may arrive yet
@@ -211,6 +213,9 @@ func (c *Coordinator) end(ctx context.Context, op string, p Producer, commit boo
 func (c *Coordinator) init(ctx context.Context, op string, as Producer, before request) (Producer, error) {
 	var p Producer
 	err := c.do(ctx, op, func(b *sarama.Broker) (sarama.KError, error) {
+		if err := c.awaitOwnership(ctx); err != nil {
+			return 0, err
+		}
 		if before != nil {
 			if code, err := before(b); err != nil || code != sarama.ErrNoError {
 				return code, err

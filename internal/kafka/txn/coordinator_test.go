@@ -172,6 +172,27 @@ func TestFencedOwnerCanDoNothing(t *testing.T) {
 	}
 }
 
+func TestAFormerOwnerDoesNotAbortItsSuccessorsTransaction(t *testing.T) {
+	t.Parallel()
+	k := sandbox.SharedKafka(t)
+	topic, id, addr := k.NewTopic(t, 1, nil), newID(), k.Addrs()[0]
+	former, successor := open(t, k.Addrs(), id, nil), open(t, k.Addrs(), id, nil)
+	fence(t, former)
+	defer txn.RequireOwnership(former, func() bool { return false })()
+	p := fence(t, successor)
+	must(t, successor.Add(t.Context(), map[string][]int32{topic: {0}}))
+	if code := produce(t, addr, id, p, topic, "kept", 0); code != 0 {
+		t.Fatal(code)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if _, err := former.Abort(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("the former owner did not wait: %v", err)
+	}
+	must(t, successor.Commit(t.Context()))
+}
+
 // The codes of a transaction that was open for too long are those of a fenced one; the id is still ours.
 //
 //tier:long
