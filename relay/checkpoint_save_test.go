@@ -3,12 +3,17 @@ package relay_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
+	"outbox-relay/internal/support/async"
+	"outbox-relay/relay"
 )
 
 // hangingStore blocks the next save until its context ends, once hang is set.
@@ -46,4 +51,42 @@ func TestASaveThatEndsWithItsSessionIsNoFailure(t *testing.T) {
 			t.Errorf("the log has:\n%s", &log)
 		}
 	})
+}
+
+// This test uses the real clock, because a fake one stands still while a goroutine waits for a mutex.
+func TestAStopDoesNotWaitForAPeriodicSaveToASilentStore(t *testing.T) {
+	t.Parallel()
+	g := newRig(t)
+	g.options.SaveInterval, g.options.DrainTimeout = 10*time.Millisecond, 100*time.Millisecond
+	waiting := make(chan struct{}, 1)
+	g.options.OpenStore = func() (checkpoint.Store, error) { return silentStore{handle{g.place}, waiting}, nil }
+	r, err := relay.New(g.options)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	go func() {
+		<-waiting
+		stop()
+	}()
+	g.source.enqueue(t, 11, &binlog.Transaction{CaughtUp: true})
+	if err := r.Run(ctx); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, relay.ErrFrozen) {
+		t.Errorf("want the timeout of the last save, got %v", err)
+	}
+}
+
+// silentStore stores the first checkpoint. Every later save signals waiting, and blocks until its context ends.
+type silentStore struct {
+	handle
+	waiting chan struct{}
+}
+
+func (s silentStore) Save(ctx context.Context, c *checkpoint.Checkpoint) error {
+	if s.set() == "" {
+		return s.handle.Save(ctx, c)
+	}
+	async.Notify(s.waiting)
+	<-ctx.Done()
+	return ctx.Err()
 }

@@ -325,6 +325,13 @@ func (s *source) own(t *testing.T, number int64) {
 
 func (s *source) send(t *testing.T, number int64, tx *binlog.Transaction) {
 	t.Helper()
+	s.enqueue(t, number, tx)
+	synctest.Wait()
+}
+
+// enqueue is send without waiting for the relay.
+func (s *source) enqueue(t *testing.T, number int64, tx *binlog.Transaction) {
+	t.Helper()
 	u, err := gtid.ParseUUID(uuid)
 	if err != nil {
 		t.Fatal(err)
@@ -334,7 +341,6 @@ func (s *source) send(t *testing.T, number int64, tx *binlog.Transaction) {
 		tx.CommitMicros = time.Now().UnixMicro()
 	}
 	s.steps <- step{tx: tx}
-	synctest.Wait()
 }
 
 func (s *source) fails(err error) {

@@ -258,7 +258,13 @@ func (s *session) run(ctx context.Context) error {
 	} else if cause != nil {
 		return cause
 	}
-	if err := s.lastSave(); err != nil || s.follower == nil {
+
+	// The last save waits its turn behind a periodic one, which a silent store can keep busy for longer than a stop
+	// may take.
+	abandonSaves := time.AfterFunc(s.o.DrainTimeout, cancelWork)
+	err = s.lastSave()
+	abandonSaves.Stop()
+	if err != nil || s.follower == nil {
 		return err
 	}
 	return s.follower.finish(ctx, work)
