@@ -83,6 +83,11 @@ var hostFaults = []hostFault{
 		strandRequests(p)
 		terminate(p, p.active)
 	})},
+	{name: "stop-cut-off", play: takeover(func(p *pair) {
+		p.active.Cut(append(p.kafka.Addrs(), p.mysql.Addr())...)
+		p.awaitCommits(2 * rate) // a periodic save is now waiting
+		terminate(p, p.active)
+	})},
 
 	{name: "status-lease-expired", play: func(p *pair) {
 		takeover(cutMySQL)(p)
@@ -198,6 +203,9 @@ func terminate(p *pair, i *instance) {
 	defer cancel()
 	must(p.t, i.Process.Stop(ctx))
 	i.ended = true
+	if strings.Contains(i.Log(), "the stop did not finish in time") {
+		p.t.Error("the relay hung until the deadline of its stop")
+	}
 }
 
 // swapRoles restarts the active instance, as a deployment does. The former standby is then active, and still has the
