@@ -69,14 +69,17 @@ func (p *prober) probe(ctx context.Context) (err error) {
 		p.watch.Renew()
 		p.store.renew()
 	}
-	err = p.probeKafka(ctx)
+
+	// The store comes first, so that a standby which cannot reach Kafka still reports which instance is active.
+	err = p.probeStore(ctx)
+	p.store.current.Store(err == nil)
+	if err == nil {
+		err = p.probeKafka(ctx)
+	}
 	if err == nil && logsIn {
 		err = p.logIn(ctx)
 	}
-	if err == nil {
-		err = p.probeStore(ctx)
-	}
-	p.store.current.Store(err == nil)
+
 	switch {
 	case err != nil:
 		p.loggedIn = time.Time{}

@@ -18,7 +18,7 @@ import (
 type storeWatch struct {
 	cfg  *config.Config
 	last atomic.Pointer[checkpoint.Checkpoint] // nil if none was found
-	// current is set while the probes succeed, and so keep last up to date.
+	// current is set while the probes can read the store, and so keep last up to date.
 	current atomic.Bool
 
 	mu     sync.Mutex
