@@ -16,6 +16,17 @@ type lapsingLease interface {
 	Lapse() (renewed, ended time.Time)
 }
 
+// outageBegan returns when an instance without the lease lost MySQL, given when that was noticed, which may be zero.
+// The binlog reader notices a silent server only after several heartbeats, so the last renewal is often earlier.
+func (r *Relay) outageBegan(noticed time.Time) time.Time {
+	if lease, ok := r.o.Lease.(lapsingLease); ok {
+		if renewed, _ := lease.Lapse(); noticed.IsZero() || renewed.Before(noticed) {
+			return renewed.UTC()
+		}
+	}
+	return noticed
+}
+
 // describeExpiredLease completes the status of an instance that has a session, but not the lease. It must run after the
 // problems have been merged, because several of them may have reported the outage.
 func (r *Relay) describeExpiredLease(st *Status) {
@@ -23,7 +34,7 @@ func (r *Relay) describeExpiredLease(st *Status) {
 	if !ok {
 		return
 	}
-	renewed, ended := lease.Lapse()
+	_, ended := lease.Lapse()
 	// With a checkpoint file, the standby waits for this process to exit.
 	replaceable := r.o.SharedStore && !r.o.NoStandby
 	if replaceable {
@@ -35,10 +46,7 @@ func (r *Relay) describeExpiredLease(st *Status) {
 		if p.Code != problem.MySQLUnavailable {
 			continue
 		}
-		// The binlog reader notices a silent server only after several heartbeats.
-		if p.Since.IsZero() || renewed.Before(p.Since) {
-			p.Since = renewed.UTC()
-		}
+		p.Since = r.outageBegan(p.Since)
 		if replaceable {
 			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, "the leader lease of this instance expired at "+clock(ended)+
 				", so if there is a standby, it may have taken over and be publishing every row")

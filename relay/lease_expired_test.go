@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem"
 	"outbox-relay/relay"
@@ -43,6 +44,11 @@ func TestAnInstanceWithoutItsLeaseSaysThatAStandbyMayHaveTakenOver(t *testing.T)
 				mentionsStandby := strings.Contains(strings.Join(p.Effects, " "), "standby")
 				if p.Code != problem.MySQLUnavailable || !p.Since.Equal(renewed) || mentionsStandby != shared {
 					t.Errorf("the problem is %+v", p)
+				}
+
+				g.source.status.Store(&binlog.Status{Address: "db:3306", Since: renewed.Add(15 * time.Second)})
+				if reason := g.relay.Status().Reason; !strings.Contains(reason, renewed.UTC().Format(time.RFC3339)) {
+					t.Errorf("the reason has another time than the problem: %s", reason)
 				}
 				g.mustStop()
 			})

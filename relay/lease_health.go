@@ -28,8 +28,9 @@ type healthMonitor struct {
 
 	passedAt time.Time // when a probe as a standby last succeeded; used by run only
 
-	mu  sync.Mutex
-	err error // of the last probe as a standby; cleared once the instance works
+	mu           sync.Mutex
+	err          error     // of the last probe as a standby; cleared once the instance works
+	failingSince time.Time // when the first of the consecutive failed probes began, or zero
 }
 
 const (
@@ -189,7 +190,24 @@ func (m *healthMonitor) confirmYield(ctx context.Context, firstStrike time.Time)
 func (m *healthMonitor) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	return m.relay.o.Probe(ctx)
+	began := time.Now()
+	err := m.relay.o.Probe(ctx)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil {
+		m.failingSince = time.Time{}
+	} else if m.failingSince.IsZero() {
+		m.failingSince = began
+	}
+	return err
+}
+
+// failureBegan returns when the probes began to fail, or zero.
+func (m *healthMonitor) failureBegan() time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.failingSince
 }
 
 // record keeps the result of a probe that ctx did not cut short, and reports whether it succeeded.

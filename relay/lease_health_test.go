@@ -133,6 +133,25 @@ func TestAStandbyThatLosesOneBrokerWithdrawsItsOfferAndStaysReadyForAnElection(t
 	}
 }
 
+func TestAStandbysProblemKeepsItsTimeAndLastsWhileItRequestsTheLease(t *testing.T) {
+	scenario(t, func(t *testing.T, g *rig) {
+		p := withPeers(g)
+		p.broken.Store(true)
+		g.lease.give = false
+		g.lease.loseToOther()
+		began := time.Now()
+		g.start()
+		after(time.Minute)
+		g.lease.set(func(s *relay.LeaseState) { s.Other = false })
+		after(time.Second)
+
+		if list := g.relay.Status().Problems; len(list) != 1 || !list[0].Since.Equal(began) {
+			t.Errorf("want one problem since %v, got %+v", began, list)
+		}
+		g.mustStop()
+	})
+}
+
 func TestAPausedStandbyDoesNotOfferToTakeOver(t *testing.T) {
 	scenario(t, func(t *testing.T, g *rig) {
 		p := withPeers(g)

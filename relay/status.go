@@ -155,8 +155,8 @@ func (r *Relay) Status() Status {
 		}
 		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.failure()))
 		found.addWithWarning(&st, r.standbyWarnings()...)
-		found.setReadiness(&st,
-			idleBlockers(&st, lease, waiting != notWaiting, evidence{probe: r.health.result(), store: storeErr}))
+		e := evidence{probe: r.health.result(), probeFailingSince: r.health.failureBegan(), store: storeErr}
+		found.setReadiness(&st, idleBlockers(&st, lease, waiting != notWaiting, e))
 		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
 			r.describeStandby(&st, lease, found)
 		}
@@ -165,6 +165,7 @@ func (r *Relay) Status() Status {
 		e := evidence{src: in.Status(), sink: r.sinkStats(s), probe: r.health.failure(), lease: lease.Err}
 		if !e.src.Connected && !lease.Held && lease.Err != nil {
 			e.src.LastError = lease.Err // nothing is read without the lease
+			e.src.Since = r.outageBegan(e.src.Since)
 		}
 		st.Checkpoint, e.store = s.saved.status(), s.saved.failure()
 		s.describe(&st, e.src, e.sink, found)

@@ -38,6 +38,7 @@ type evidence struct {
 	src                 binlog.Status
 	sink                SinkStats
 	probe, lease, store error
+	probeFailingSince   time.Time
 }
 
 // blocker is one reason why an instance is not ready. A start is one too, but no problem, and has no code.
@@ -69,13 +70,16 @@ func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
 
 // idleBlockers returns why an instance without a session is not ready. A standby that could take over is ready.
 func idleBlockers(st *Status, lease LeaseState, waiting bool, e evidence) []blocker {
+	// An instance that has yielded needs a second to see who holds the lease. Its problem has not ended meanwhile.
+	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, errNotProbed)
 	switch {
 	case st.Halted != "":
 		return nil
-	case waiting, lease.Other:
+	case waiting, lease.Other, requestingAgain:
 		found := probeBlockers(e.probe)
 		for i := range found {
 			found[i].Blocks = false // another instance publishes
+			found[i].Since = e.probeFailingSince.UTC()
 		}
 		return found
 	case lease.Err != nil:

@@ -166,6 +166,8 @@ func printStatus(w io.Writer, s *relay.Status, now time.Time) error {
 		switch src := s.Source; {
 		case src.Searching:
 			line("source", "connected to %s, which is searching its binlogs for the position", src.Address)
+		case src.Connected && s.LeaseErr != "" && !s.LeaseHeld: // the reader notices a silent server later
+			line("source", "%s; the leader lease could not be renewed", src.Address)
 		case src.Connected && polling:
 			line("source", "polling %s for %s", src.Address, spanSince(now, src.Since))
 		case src.Connected:

@@ -122,7 +122,8 @@ var traitsTable = []Traits{
 	{
 		Code: MySQLUnavailable, Title: "MySQL is unavailable", Stop: Outage,
 		publishingText: "This instance cannot publish new rows until it can use MySQL.", riskText: notLost,
-		DefaultStep: Do("check that MySQL is running and that source.address is correct; the relay reconnects automatically"),
+		DefaultStep: Do("check that MySQL is running, that source.address is correct, and that no firewall blocks the " +
+			"network path; the relay reconnects automatically"),
 	},
 	{
 		Code: SourceStale, Title: "the source is stale", Stop: Wait,

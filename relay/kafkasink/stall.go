@@ -82,7 +82,9 @@ func (s *Sink) stallCause(stall kafka.Stall, brokers int) problem.Problem {
 	case kafka.StallFailing:
 		return because("cannot be written", problem.Do("see the log of the broker that is its leader"))
 	case kafka.StallUnreachable:
-		return because("cannot be written on its leader")
+		p := because("cannot be written, because a leader is unreachable")
+		p.Effects = append(p.Effects, "if that broker has failed, Kafka usually elects new leaders within 20 seconds")
+		return p
 	}
 	return because("is rejecting records")
 }

@@ -2,6 +2,7 @@ package conn
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -18,19 +19,20 @@ func (f Failures) Extend(err error) error {
 		return err
 	}
 
-	var others []string
+	same := Failures{first.Addr: first}
 	for addr, e := range f {
-		if addr != first.Addr && e.Cause == first.Cause {
-			others = append(others, addr)
+		if e.Cause == first.Cause {
+			same[addr] = e
 		}
 	}
-	if len(others) == 0 {
+	if len(same) == 1 {
 		return err
 	}
 
-	slices.Sort(others)
-	extended := *first
-	extended.what += ", and the same applies to " + strings.Join(others, ", ")
+	// The text must not depend on which broker happened to fail last.
+	addrs := slices.Sorted(maps.Keys(same))
+	extended := *same[addrs[0]]
+	extended.what += ", and the same applies to " + strings.Join(addrs[1:], ", ")
 	return &extended
 }
 
