@@ -47,6 +47,10 @@ type Options struct {
 	// Own is the table that holds the relay's checkpoint, if there is one. See Transaction.Own.
 	Own TableName
 
+	// OtherOutboxes are outbox tables, or patterns, besides Tables. Their rows are skipped, and they affect only
+	// Transaction.Alone. The list may repeat entries of Tables.
+	OtherOutboxes []TableName
+
 	// Deletes also returns deleted rows, except very large ones. See Transaction.RowDeleted. They count in Row.Number.
 	Deletes bool
 
@@ -219,6 +223,7 @@ func newReader(o Options) (*Reader, error) {
 	if o.Allowed == nil {
 		o.Allowed = func() bool { return true }
 	}
+	o.OtherOutboxes = unwatchedOutboxes(&o)
 	r := &Reader{
 		o: o, log: o.Logger, metrics: newMetrics(o.Registerer), replica: ReplicaUUID(o.Name), serverID: o.ServerID,
 		retry: newRetryState(&o),

@@ -166,3 +166,13 @@ func TestForeignTransactionsAllocateNothing(t *testing.T) {
 		t.Errorf("%v allocations for 500 transactions, %v for 2500", few, many)
 	}
 }
+
+// TestTransactionsThatAreAloneAllocateNothing works like TestForeignTransactionsAllocateNothing.
+func TestTransactionsThatAreAloneAllocateNothing(t *testing.T) {
+	read := func(stream []byte) float64 {
+		return testing.AllocsPerRun(5, func() { readAlone(t, "", stream) })
+	}
+	if few, many := read(aloneStream(500)), read(aloneStream(2500)); many > few+20 {
+		t.Errorf("%v allocations for 500 transactions, %v for 2500", few, many)
+	}
+}

@@ -35,6 +35,9 @@ type Transaction struct {
 	CaughtUp bool
 	// HasRows is set if NextRow will return at least one row.
 	HasRows bool
+	// Alone is set if the transaction that has the rows changed no table except the watched tables, Options.OtherOutboxes
+	// and Options.Own. A write in statement format counts as a change of another table.
+	Alone bool
 	// File and Position are the binlog coordinates of the step's end.
 	File     string
 	Position uint64

@@ -289,7 +289,7 @@ func (r *Reader) takePending() *Transaction {
 	r.pending.moveTo(t)
 	t.GTID = gtid.GTID{}
 	t.GTIDText = t.GTIDText[:0]
-	t.HasRows = false
+	t.HasRows, t.Alone = false, false
 	t.rows.stop()
 	t.File = r.dump.file
 	t.Position = r.dump.pos
@@ -313,7 +313,7 @@ func (r *Reader) emitRows(rows *rowbuf.Log) *Transaction {
 	t := r.takePending()
 	r.rowless.reset()
 	t.GTID = r.group.gtid
-	t.HasRows = true
+	t.HasRows, t.Alone = true, !r.group.otherChange
 	t.Own = false
 	t.GTIDText = t.GTID.AppendText(t.GTIDText)
 	t.rows.start(rows)

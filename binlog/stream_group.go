@@ -20,6 +20,7 @@ type group struct {
 	ddl          bool // MariaDB flags it as DDL; with begun it is a CREATE TABLE ... SELECT
 	wide         bool // it adds more than its GTID to the position; see flavor.rest
 	own, others  bool // it wrote to Options.Own; it wrote to another or an unknown table
+	otherChange  bool // it changed a table that is not an outbox table; see Transaction.Alone
 	triggers     bool // MariaDB says that a table of the latest statement has triggers
 	maps         []tableMap
 	variants     []caseVariant // among maps
@@ -63,6 +64,7 @@ func (g *group) drop() {
 	g.wide = false
 	g.own = false
 	g.others = false
+	g.otherChange = false
 	g.endStatement()
 }
 
@@ -85,6 +87,8 @@ type branch struct {
 	micros   int64        // Unix time of the PREPARE
 	rows     *rowbuf.Log  // nil if it has none
 	updates  UpdateWatch  // likewise
+
+	otherChange bool // as in group; the XA COMMIT is a group of its own, which shows no changes
 }
 
 // pendingStep collects the transactions that the Reader has read and not yet returned.

@@ -42,6 +42,7 @@ func (r *Reader) tableMap(ev *wire.Event) error {
 		}
 		if w == nil {
 			m.retired = r.retired(schema, table)
+			r.group.otherChange = r.group.otherChange || !r.isOtherOutbox(schema, table)
 		} else if r.catchUps != nil && r.readBefore(w.name) {
 			w = nil
 		}

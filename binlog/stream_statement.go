@@ -67,6 +67,7 @@ func (r *Reader) query(ev *wire.Event) (*Transaction, error) {
 		return r.xaStatement(q.Text)
 	}
 	g.others = true
+	g.otherChange = true // the binlog does not show which tables a statement has changed
 	st := r.statementOf(q)
 	if !g.begun {
 		r.guard.schemaChanged()

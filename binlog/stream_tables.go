@@ -167,6 +167,19 @@ func (w *watched) columnsOf(t *watchedTable, body []byte) (*event.Table, error) 
 	return columns, nil
 }
 
+// unwatchedOutboxes returns o.OtherOutboxes without the watched tables. The result is usually empty, so that skipping
+// the transactions of other tables costs no further comparison of names.
+func unwatchedOutboxes(o *Options) []TableName {
+	return slices.DeleteFunc(slices.Clone(o.OtherOutboxes), func(t TableName) bool { return slices.Contains(o.Tables, t) })
+}
+
+// isOtherOutbox reports whether an unwatched table is in Options.OtherOutboxes.
+func (r *Reader) isOtherOutbox(schema, table []byte) bool {
+	return slices.ContainsFunc(r.o.OtherOutboxes, func(t TableName) bool {
+		return t.Matches(schema, table, r.watched.fold)
+	})
+}
+
 // RetiredTable is a table or pattern that is no longer watched, and should get no more rows.
 type RetiredTable struct {
 	Name TableName

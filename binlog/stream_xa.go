@@ -60,7 +60,7 @@ func (r *Reader) xaPrepare(body []byte) (*Transaction, error) {
 		r.xa.touched[p.Branch] = struct{}{}
 	}
 	g := &r.group
-	b := &branch{micros: g.commitMicros, updates: r.takeUpdates()}
+	b := &branch{micros: g.commitMicros, updates: r.takeUpdates(), otherChange: g.otherChange}
 	changed := b.micros
 	if old := r.xa.branches[p.Branch]; old != nil {
 		changed = min(changed, old.micros)
@@ -147,7 +147,7 @@ func (r *Reader) xaStatement(text []byte) (*Transaction, error) {
 		r.pending.add(p)
 	}
 	if x.Verb == event.XACommit {
-		r.group.updates = b.updates
+		r.group.updates, r.group.otherChange = b.updates, b.otherChange
 	}
 	if b.rows == nil {
 		return r.commit(r.group.rows), nil
