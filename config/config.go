@@ -90,6 +90,8 @@ type Config struct {
 	rulesPath string
 	// former is the result of BeforeSources.
 	former *Config
+	// outboxTables is the result of OutboxTables for a result of Each, and nil without Sources.
+	outboxTables []TableName
 }
 
 // Source is the MySQL server to read from.

@@ -43,9 +43,10 @@ func (c *Config) Each() []*Config {
 		return []*Config{c}
 	}
 	var all []*Config
-	continued := c.continued()
+	continued, outboxTables := c.continued(), c.OutboxTables()
 	for i, s := range c.Sources {
 		one := c.relayOf(i, c.nameOf(s))
+		one.outboxTables = outboxTables
 		if s.RelayName == "" && !continued {
 			one.former = c.relayOf(i, c.Name)
 		}
@@ -57,6 +58,27 @@ func (c *Config) Each() []*Config {
 // BeforeSources returns what a result of Each would have been as the only source of its configuration. It is nil if
 // there are no Sources, or if a RelayName settles whether this entry continues that relay.
 func (c *Config) BeforeSources() *Config { return c.former }
+
+// OutboxTables returns each table or pattern that has a rule anywhere in the configuration. For a result of Each, that
+// includes the rules of the other sources. The caller must not modify the slice.
+func (c *Config) OutboxTables() []TableName {
+	if c.outboxTables != nil {
+		return c.outboxTables
+	}
+
+	rules := slices.Clone(c.Tables)
+	for _, s := range c.Sources {
+		rules = append(rules, s.Tables...)
+	}
+
+	var names []TableName
+	for _, rule := range rules {
+		if !slices.Contains(names, rule.Table) {
+			names = append(names, rule.Table)
+		}
+	}
+	return names
+}
 
 // continued reports whether an entry continues the relay that c described before it had Sources.
 func (c *Config) continued() bool {

@@ -66,6 +66,20 @@ func TestSourcesShareWhatTheyDoNotGive(t *testing.T) {
 	}
 }
 
+func TestEachSourceKnowsTheOutboxTablesOfAll(t *testing.T) {
+	t.Parallel()
+	own := `{name: a, address: "db1:3306", tables: [{table: app.own}, {table: app.outbox_events}]}`
+	c := load(t, strings.Replace(shards, `{name: a, address: "db1:3306"}`, own, 1), config.Options{})
+	want := []config.TableName{
+		{Schema: "app", Table: "outbox_events"}, {Schema: "app", Table: "more"}, {Schema: "app", Table: "own"},
+	}
+	for _, one := range append(c.Each(), c) {
+		if diff := cmp.Diff(want, one.OutboxTables()); diff != "" {
+			t.Errorf("%s, -want +got\n%s", one.Name, diff)
+		}
+	}
+}
+
 func TestFaultsOfSources(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

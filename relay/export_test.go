@@ -57,7 +57,9 @@ var DeadLetter = newDeadLetter
 var Acceptable = fallbackDeadLetter
 
 // OpenPump opens a session without running it. It returns the publish method of its pump, set to a transaction's row.
-func OpenPump(o Options, transaction string, row binlog.Row) (func(context.Context, int64) (bool, error), error) {
+func OpenPump(
+	o Options, transaction string, row binlog.Row, alone bool,
+) (func(context.Context, int64) (bool, error), error) {
 	r, err := New(o)
 	if err != nil {
 		return nil, err
@@ -75,6 +77,6 @@ func OpenPump(o Options, transaction string, row binlog.Row) (func(context.Conte
 	}
 	ranges := []gtid.Range{{UUID: id.UUID, First: id.Number, Last: id.Number}}
 	s.pump.from = origin{seq: s.tracker.Begin(checkpoint.Transaction{Ranges: ranges}), name: []byte(transaction)}
-	s.pump.row = row
+	s.pump.row, s.pump.from.fromBinlog, s.pump.from.countsAlone = row, true, alone
 	return s.pump.publish, nil
 }

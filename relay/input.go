@@ -81,6 +81,8 @@ type SourceHooks struct {
 	RenamedTo     func(binlog.TableName) binlog.TableName
 	// Former are tables to watch besides those of the rules, which have had these names.
 	Former []binlog.TableName
+	// OtherOutboxes is binlog.Options.OtherOutboxes.
+	OtherOutboxes []binlog.TableName
 	// Only, if it is set and has a rule, is watched instead of all others.
 	Only binlog.TableName
 	// WatchUpdates is binlog.Options.WatchUpdates. Only the goroutine that calls Next may use it.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"outbox-relay/binlog"
+	"outbox-relay/binlog/gtid"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/table/rowdiff"
 )
@@ -21,6 +22,8 @@ type binlogInput struct {
 	updates  *updatedRowRecorder
 	repeats  duplicateWatch
 	file     string // binlog of the previous transaction
+
+	readBeforeHalt *gtid.Set // the transactions that the previous, halted session has read; may be nil
 
 	opened        time.Time
 	awaitsReplica bool // that was logged
@@ -50,7 +53,7 @@ func (s *session) openBinlog() error {
 		repeats: duplicateWatch{o: s.o, log: s.log, problems: s.saver.problems, highestIDs: map[string]uint64{}},
 	}
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
-	in.opened = time.Now()
+	in.opened, in.readBeforeHalt = time.Now(), s.read
 	s.input, s.saver.source = in, source
 	if start.Snapshot.Reading() {
 		return s.openSnapshot(start, in)
@@ -150,6 +153,7 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 	}
 	p.from = origin{seq: p.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
 	p.from.id, p.from.readMicros = tx.GTID, tx.CommitMicros
+	p.from.fromBinlog, p.from.countsAlone = true, tx.Alone && !p.wasReadEarlier(tx.GTID)
 	p.poison.skips.dropStale(tx.GTIDText, p.from.commitMicros)
 	published := p.partial.publishedRowCount(tx.GTIDText, p.from.commitMicros, p.log)
 	for {
@@ -177,6 +181,12 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 	}
 	p.closeOrigin(nil)
 	return nil
+}
+
+// wasReadEarlier reports whether an earlier session is known to have read a transaction, and so to have counted its
+// rows. The checkpoint stays behind such transactions during a stall, and after Kafka has rejected a row.
+func (p *binlogInput) wasReadEarlier(id gtid.GTID) bool {
+	return p.readBeforeHalt != nil && p.readBeforeHalt.Contains(id) || p.decider.wasReadDuringStall(id)
 }
 
 // originalCommitTime returns the commit time if it is the same on every server, and otherwise 0.

@@ -27,6 +27,7 @@ type boundTable struct {
 	table   *event.Table
 	binding *router.Binding
 	rows    prometheus.Counter
+	alone   prometheus.Counter // nil unless the rows are from the binlog
 }
 
 // bind matches a table's columns to the rules. A source returns the same *Table while its definition is unchanged.
@@ -42,9 +43,14 @@ func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 		p.tables.bindings[t] = b
 		p.tables.ruleWarnings.logNew(p.log, tableName(t), b.Doubts())
 	}
-	p.tables.last = boundTable{t, b, p.metrics.rows.WithLabelValues(p.metrics.tables.Of(tableName(t)))}
+
+	label := p.metrics.tables.Of(tableName(t))
+	p.tables.last = boundTable{table: t, binding: b, rows: p.metrics.rows.WithLabelValues(label)}
 	if p.from.batch != nil {
 		p.tables.last.rows = p.metrics.snapshotRows.WithLabelValues(tableName(t))
+	}
+	if p.from.fromBinlog { // in poll mode, a series that stays at 0 would claim that the rows were checked
+		p.tables.last.alone = p.metrics.aloneRows.WithLabelValues(label)
 	}
 	return nil
 }

@@ -58,6 +58,8 @@ type origin struct {
 	id           gtid.GTID // of a transaction
 	readMicros   int64     // its commit time as read, which on some servers is not the original one
 	batch        RowBatch  // nil for a transaction
+	fromBinlog   bool      // it is a transaction, and not a batch or a polled row
+	countsAlone  bool      // its rows are counted as committed alone
 	done         int       // number of rows before the current one
 	// enqueued, if not nil, is called when the sink has taken a row, before any checkpoint can pass that row.
 	enqueued func()
@@ -119,6 +121,9 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, _ erro
 		}
 	}
 	table.rows.Inc()
+	if p.from.countsAlone {
+		table.alone.Inc()
+	}
 	outcome, err := p.o.Router.Route(table.binding, p.row.Cells, metaOf(&p.row, p.from.name, micros), p.row.Number, &p.rec)
 
 	// Decide what becomes of it.

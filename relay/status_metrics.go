@@ -16,6 +16,7 @@ import (
 type metrics struct {
 	tables       labels.Bounded         // values of the label table
 	rows         *prometheus.CounterVec // table
+	aloneRows    *prometheus.CounterVec // table
 	snapshotRows *prometheus.CounterVec // table
 	overlap      prometheus.Counter
 	unmatched    *prometheus.CounterVec // table
@@ -47,6 +48,8 @@ func newMetrics(r *Relay, reg prometheus.Registerer) *metrics {
 		skips:        counters("outbox_relay_skips_total", "Halts ended with the skip command.", "reason"),
 		saves:        counter("outbox_relay_checkpoint_saves_total", "Checkpoints stored durably."),
 		saveFailures: counter("outbox_relay_checkpoint_failures_total", "Failed checkpoint saves."),
+		aloneRows: counters("outbox_relay_committed_alone_rows_total",
+			"Outbox rows whose transaction changed no table except outbox tables. Only rows from the binlog count.", "table"),
 		updates: counters("outbox_relay_unpublished_updates_total",
 			"Updates of outbox rows that look like events, and are not published.", "table", "reason"),
 		overlap: counter("outbox_relay_snapshot_overlap_rows_total",

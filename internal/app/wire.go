@@ -123,6 +123,7 @@ func wireBinlog(o *relay.Options, cfg *config.Config, f setup.RunOptions) {
 		})
 	}
 	o.OpenSource = func(start *gtid.Set, hooks relay.SourceHooks, reg prometheus.Registerer) (relay.Source, error) {
+		hooks.OtherOutboxes = setup.OutboxTables(cfg) // another source may read the same server
 		return setup.OpenSource(cfg, rules, start, hooks, log, reg)
 	}
 }

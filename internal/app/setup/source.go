@@ -148,6 +148,14 @@ func ownTable(cfg *config.Config) binlog.TableName {
 	return binlog.TableName{Schema: cfg.Checkpoint.Table.Schema, Name: cfg.Checkpoint.Table.Table}
 }
 
+// OutboxTables returns cfg.OutboxTables as the binlog reader takes them.
+func OutboxTables(cfg *config.Config) (names []binlog.TableName) {
+	for _, t := range cfg.OutboxTables() {
+		names = append(names, binlog.TableName{Schema: t.Schema, Name: t.Table})
+	}
+	return names
+}
+
 // OpenSource creates the binlog reader of a session.
 func OpenSource(
 	cfg *config.Config, rules *router.Router, start *gtid.Set, hooks relay.SourceHooks,
@@ -175,6 +183,7 @@ func OpenSource(
 		Primary:               cfg.Source.ReadFrom == config.ReadFromPrimary,
 		ServerID:              cfg.Source.ServerID,
 		Tables:                watched,
+		OtherOutboxes:         hooks.OtherOutboxes,
 		Start:                 start,
 		Heartbeat:             cfg.Source.Heartbeat,
 		IgnoreStatementWrites: cfg.Source.OnStatementWrite == config.PolicyIgnore,
