@@ -125,9 +125,11 @@ func followLocalGuide(t *testing.T, m *sandbox.MySQL, k *sandbox.Kafka) {
 	table, row := statements[0], statements[1]
 	steps := strings.Join(codeBlocks(readPage(t, "docs/build/testing.md"), "sh"), "")
 	const create = "outbox-relay schema --minimal\noutbox-relay schema | mysql -u root shop\n" // polling needs a status
-	out := followGuide(t, m, k, create+"mysql -u root shop <<'SQL'\n"+row+"SQL\n"+steps)
+
+	const asRoot = "unset MYSQL_PASSWORD\n" // that password belongs to the account of the other guide
+	out := followGuide(t, m, k, asRoot+create+"mysql -u root shop <<'SQL'\n"+row+"SQL\n"+steps)
 	holds(t, out, []string{
 		table, `{"topic":"outbox.event.order","key":"42",`, `["idempotency_key","order-42-placed"],["source","shop"]`,
-		"delivered      1\n",
+		"delivered      1\n", "OrderPlaced: 1 of 1 (id 1)\n",
 	})
 }

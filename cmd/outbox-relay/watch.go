@@ -20,6 +20,7 @@ import (
 	"outbox-relay/config"
 	"outbox-relay/internal/adopt/watch"
 	"outbox-relay/internal/app/operate"
+	"outbox-relay/internal/app/setup"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/timearg"
@@ -57,7 +58,8 @@ MYSQL_PASSWORD. Configure TLS and SASL as you would for a relay, with --set, env
 
 It changes nothing, takes no lease and joins no consumer group. It needs SELECT on the table, and Describe
 and Read on the topics. With REPLICATION SLAVE and REPLICATION CLIENT, it also checks the order and the
-deleted rows.
+deleted rows, and counts the events that were committed without any other change. That count does not
+affect the exit code, and also works for a table that outbox-relay publishes.
 
 Exit codes: 0 nothing is missing or out of order, 1 events are missing or out of order or the command
 failed, 6 some rows have not arrived yet or could not be checked, 64 usage, 78 configuration.`,
@@ -153,10 +155,12 @@ func parseTopics(c *cobra.Command, topics []string) error {
 }
 
 // connections returns the servers' settings. Without a flag for them, they are those of the relay that is set up here.
+// If the configuration has rules, connections also notes their tables as outbox tables.
 func (w *watching) connections() (*config.Config, error) {
-	if w.mysql+w.brokers == "" {
-		if cfg, err := config.Load(config.Options{File: w.file, Env: os.Environ(), Sets: w.sets}); err == nil {
-			w.file = cfg.File
+	if w.mysql+w.brokers == "" || w.namesFile() {
+		o := w.withKafkaPassword(config.Options{File: w.file, Env: os.Environ(), Sets: w.sets})
+		if cfg, err := config.Load(o); err == nil {
+			w.file, w.watched.OtherOutboxes = cfg.File, setup.OutboxTables(cfg)
 		}
 	}
 	return w.loadWithoutRules("watch", w.source)

@@ -34,7 +34,8 @@ func TestWatchNamesWhatAnotherRelayGotWrong(t *testing.T) {
 	}
 	holds(t, s.exits(1, s.command(s.reader)...), []string{
 		"event id   column id is the records' header:id\n", "\nmissing    7 of ", "\nmissing    1\n",
-		"\nreordered  not checked\n", "note: order and deleted rows were not checked, because the account lacks",
+		"\nreordered  not checked\n", "\ncommitted alone  not checked",
+		"note: order and deleted rows were not checked, because the account lacks",
 	})
 }
 
@@ -232,4 +233,6 @@ func TestWatchFollowsALossUntilItsRecordArrives(t *testing.T) {
 	}
 	wantCount(t, c.out.String(), "\nmissing    4 of ", 1)
 	wantCount(t, c.out.String(), "\nrepeated   2 of ", 1)
+	wantCount(t, c.out.String(), "\ncommitted alone  ", 1) // the later rows have no new event type
+	wantCount(t, c.out.String(), "\ncommitted alone  3 of 3 rows", 1)
 }

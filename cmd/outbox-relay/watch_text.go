@@ -24,6 +24,8 @@ type watchPrinter struct {
 	watcher *watch.Watcher
 	counts  *watch.Counts // of the last report
 	notes   []string      // that were printed
+
+	aloneTypes int // how many event types the last report listed as committed alone
 }
 
 // printChoices says what watch has found out by itself.
@@ -82,6 +84,8 @@ func (p *watchPrinter) print(ctx context.Context, r *watch.Report) error {
 			printEscaped(p.out, "")
 		}
 		printEscaped(p.out, watchSummary(r)...)
+		printEscaped(p.out, "")
+		printEscaped(p.out, p.aloneLines(r)...)
 		if c.Missing > 0 {
 			printEscaped(p.out, "", "After you have migrated this table to outbox-relay, "+
 				"publish the missing rows by their ids:",
@@ -92,12 +96,16 @@ func (p *watchPrinter) print(ctx context.Context, r *watch.Report) error {
 		printEscaped(p.out, fmt.Sprintf("%s  %d delivered, %d missing, %d late, %d repeated, %d reordered, %d unknown",
 			time.Now().Format(time.RFC3339), c.Delivered, c.Missing, c.Late, c.Repeated, c.Reordered, c.Unknown))
 	}
+	// Some events rightly stand alone, so their growing count would be printed in every round. A new type is news.
+	if p.request.Follow && (p.counts == nil || len(r.AloneByType) > p.aloneTypes) {
+		printEscaped(p.out, p.aloneLines(r)...)
+	}
 	for _, note := range r.Notes {
 		if !slices.Contains(p.notes, note) {
 			printEscaped(p.out, "note: "+note)
 		}
 	}
-	p.counts, p.notes = new(r.Counts), r.Notes
+	p.counts, p.notes, p.aloneTypes = new(r.Counts), r.Notes, len(r.AloneByType)
 	return nil
 }
 
@@ -173,6 +181,35 @@ func watchSummary(r *watch.Report) []string {
 			fmt.Sprintf("delay      p50 %s, p90 %s, p99 %s, max %s", text(d.P50), text(d.P90), text(d.P99), text(d.Max)))
 	}
 	return lines
+}
+
+// aloneLines describes the events that were committed alone.
+func (p *watchPrinter) aloneLines(r *watch.Report) []string {
+	const label, indent = "committed alone  ", "                 "
+	if !r.Binlog {
+		return []string{label + "not checked, because the binlog was not read"}
+	}
+
+	lines := []string{fmt.Sprintf("%s%d of %s read from the binlog had no other change in the same transaction",
+		label, r.Counts.CommittedAlone, quote.Count(r.Counts.InsertsRead, "row"))}
+	if r.Counts.CommittedAlone == 0 {
+		return lines
+	}
+
+	for i, t := range r.AloneByType {
+		if i == namedOfAKind && !p.all {
+			lines = append(lines, fmt.Sprintf("%sand %d more; --all lists them", indent, len(r.AloneByType)-i))
+			break
+		}
+		ids := strings.Join(t.FirstIDs, ", ")
+		if t.Alone > int64(len(t.FirstIDs)) {
+			ids += ", ..."
+		}
+		lines = append(lines, fmt.Sprintf("%s%s: %d of %d (%s %s)",
+			indent, cmp.Or(t.Type, "no event type"), t.Alone, t.Rows, quote.Plural(t.Alone, "id", "ids"), ids))
+	}
+	return append(lines,
+		indent+"If these events describe a change in MySQL, a crash between the two commits can lose them.")
 }
 
 // printJSON prints one line. The findings may be too many for memory, so it writes them one by one.

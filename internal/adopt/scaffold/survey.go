@@ -28,6 +28,7 @@ type Survey struct {
 	Serial  string   // the AUTO_INCREMENT column
 	Newest  uint64   // the last newestRows rows have a higher Serial
 	Route   string   // the column that seems to choose the topic
+	Type    string   // the column that seems to hold the event's type
 	Where   string   // the SQL condition of rows that are meant for Kafka, if its framework stores others too
 	Pending string   // the SQL condition of rows that are not marked as sent; empty if no row is marked
 	Unclear bool     // it has a status that cannot be understood
@@ -64,6 +65,9 @@ func SurveyTable(ctx context.Context, c *mysqlconn.Conn, base config.Config, nam
 	}
 	if route := cmp.Or(t.findPrefixed(topicNames), t.find(aggregateNames), t.findPrefixed(typeNames)); route != nil {
 		s.Route = route.Name
+	}
+	if eventType := t.findPrefixed(typeNames); eventType != nil {
+		s.Type = eventType.Name
 	}
 	if t.hasExternalizer() {
 		s.Where = externalizedRows

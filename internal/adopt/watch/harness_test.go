@@ -28,7 +28,7 @@ type memorySite struct {
 
 func newMemorySite(t *testing.T) *memorySite {
 	const utf8mb4 = 255
-	s := &memorySite{t: t, layout: new(binlogevent.Table), Watcher: new(Watcher)}
+	s := &memorySite{t: t, layout: new(binlogevent.Table), Watcher: &Watcher{alone: aloneTally{}}}
 	s.Table = Table{Columns: []string{"id", "aggregate_id", "payload"}, Key: []string{"id"}, IDColumns: []string{"id"}}
 	for _, name := range s.Table.Columns {
 		s.layout.Columns = append(s.layout.Columns,
@@ -108,6 +108,7 @@ func (s *memorySite) round() (*Report, map[Kind][]Finding) {
 	must(err)
 	defer report.Close()
 	s.annotate(report)
+	s.alone.addTo(report)
 	findings := map[Kind][]Finding{}
 	must(report.Each(ctx, func(f *Finding) error {
 		findings[f.Kind] = append(findings[f.Kind], *f)

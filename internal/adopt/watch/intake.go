@@ -51,6 +51,9 @@ func (w *Watcher) addRow(ctx context.Context, from *outboxread.Row) error {
 		id = string(rowField(from, column))
 	}
 	r.id = strings.ToValidUTF8(id[:min(len(id), maxIDBytes)], "?")
+	if r.is(logged) && !r.is(outside) {
+		w.alone.add(rowField(from, Field{Part: w.Table.TypeColumn}), r.id, from.Alone)
+	}
 	return w.judge.ledger.addRow(ctx, f.hash, &r)
 }
 

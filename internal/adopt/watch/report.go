@@ -80,6 +80,11 @@ type Counts struct {
 	OnlyCounted  int64 `json:"only_counted"`
 
 	RecordsWithoutID int64 `json:"records_without_id"`
+
+	// InsertsRead are the rows whose INSERT was read from the binlog. Of those, CommittedAlone had a transaction that
+	// changed no table except outbox tables.
+	InsertsRead    int64 `json:"inserts_read"`
+	CommittedAlone int64 `json:"committed_alone"`
 }
 
 // plus adds the rows that have no record.
@@ -113,6 +118,8 @@ type Report struct {
 	Complete bool     `json:"complete"`
 	Topics   []string `json:"topics"`
 	Notes    []string `json:"notes,omitempty"`
+	// AloneByType has the event types of Counts.CommittedAlone, the type with the most such rows first.
+	AloneByType []TypeCount `json:"committed_alone_by_type,omitempty"`
 
 	findings *extsort.Sorter
 }

@@ -25,6 +25,7 @@ type Table struct {
 	NamedTime   bool   // the user has chosen TimeColumn, so it need not follow the INSERTs
 	Serial      string // the AUTO_INCREMENT column
 	RouteColumn string // that seems to choose the topic
+	TypeColumn  string // that seems to hold the event's type
 	Newest      uint64 // the newest rows have a higher Serial
 	// Where is the SQL condition of the rows that the relay is meant to send.
 	Where string
@@ -71,6 +72,7 @@ type Watcher struct {
 	topics  *topics
 	judge   *judge
 	changes changes
+	alone   aloneTally
 
 	seq        uint64 // of the last row of the binlog
 	futureRows bool
@@ -83,7 +85,7 @@ func Open(ctx context.Context, o Options) (_ *Watcher, err error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &Watcher{Options: o, topics: &topics{cluster: cluster, patterns: o.Topics}}
+	w := &Watcher{Options: o, topics: &topics{cluster: cluster, patterns: o.Topics}, alone: aloneTally{}}
 	w.changes.columns = o.Table.Columns
 	w.rows = &rowSource{Options: &w.Options, table: &o.Rows.Tables[0]}
 	w.judge = newJudge(w)
@@ -140,6 +142,7 @@ func (w *Watcher) Round(ctx context.Context) (report *Report, err error) {
 		return nil, err
 	}
 	w.annotate(report)
+	w.alone.addTo(report)
 	if w.Metrics != nil {
 		w.Metrics.show(report)
 	}
@@ -154,7 +157,7 @@ func (w *Watcher) read(ctx context.Context) error {
 		return err
 	}
 	w.Progress.Begin("reading the binlog")
-	if err := w.rows.readBinlog(ctx, addRow); err != nil {
+	if err := w.alone.undoIfFails(func() error { return w.rows.readBinlog(ctx, addRow) }); err != nil {
 		return err
 	}
 	return w.readAndSurvey(ctx)

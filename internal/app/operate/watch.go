@@ -26,6 +26,8 @@ type WatchedTable struct {
 	Zone       *time.Location // of its DATETIME values; nil for the server's
 	Pending    string         // see watch.Table
 	Where      string         // likewise
+	// OtherOutboxes are the tables and patterns that a relay's configuration names, if watch has found one.
+	OtherOutboxes []binlog.TableName
 }
 
 // OpenWatch prepares the check of another relay. Of base it uses only the connections. It opens no store.
@@ -54,7 +56,7 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 	}
 	rows.Tables = []outboxread.Table{{Name: t.Name}}
 	rows.Tables[0].Policy.Zone = t.Zone
-	rows.Meter = &q.Progress.Table
+	rows.Meter, rows.OtherOutboxes = &q.Progress.Table, t.OtherOutboxes
 	table := watchedTable(survey)
 	table.TimeColumn, table.Where = cmp.Or(t.TimeColumn, table.TimeColumn), cmp.Or(t.Where, table.Where)
 	table.NamedTime = t.TimeColumn != ""
@@ -73,7 +75,7 @@ func OpenWatch(ctx context.Context, base *config.Config, t WatchedTable, q watch
 func watchedTable(s *scaffold.Survey) watch.Table {
 	t := watch.Table{
 		Key: s.Key, IDColumns: s.IDs, TimeColumn: s.Time, Serial: s.Serial, Newest: s.Newest, RouteColumn: s.Route,
-		Where: s.Where, Pending: s.Pending, UnclearStatus: s.Unclear,
+		Where: s.Where, Pending: s.Pending, UnclearStatus: s.Unclear, TypeColumn: s.Type,
 	}
 	for _, c := range s.Table.Columns {
 		t.Columns = append(t.Columns, c.Name)

@@ -84,6 +84,7 @@ func (r *Reader) ReadAfter(ctx context.Context, c *checkpoint.Checkpoint, s Sele
 // name.
 func (r *Reader) openBinlog(start *gtid.Set, hooks relay.SourceHooks) (relay.Source, error) {
 	hooks.Former, hooks.RenamedTo = r.Renames.FormerNames(), r.Renames.RenamedTo
+	hooks.OtherOutboxes = r.OtherOutboxes
 	return r.Binlog.Open(start, hooks)
 }
 
@@ -169,7 +170,7 @@ func (r *Reader) readAndAdvance(
 // visitRows calls visit for each row of tx that is in a selected table and has a selected id. It reuses row for each
 // call.
 func (r *Reader) visitRows(tx *binlog.Transaction, s *Selection, row *Row, visit func(*Row) error) error {
-	row.Position, row.Micros = tx.GTIDText, tx.CommitMicros
+	row.Position, row.Micros, row.Alone = tx.GTIDText, tx.CommitMicros, tx.Alone
 	former := r.Renames.FormerNames()
 	for {
 		if ok, err := tx.NextRow(&row.Row); !ok {

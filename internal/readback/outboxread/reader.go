@@ -49,6 +49,9 @@ type Reader struct {
 	RowLimit int64           // the largest row that is read in full, in bytes
 	Binlog   *Binlog         // nil in poll mode
 
+	// OtherOutboxes are outbox tables or patterns that are not read. A change to them leaves Row.Alone set.
+	OtherOutboxes []binlog.TableName
+
 	// LockWait limits how long ReadTable waits for a locked table. Zero sets no limit of its own.
 	LockWait time.Duration
 	// TempDir is the directory in which keys are sorted, if a table is read in an order that has no index.
@@ -167,6 +170,7 @@ type Row struct {
 	AssumedZone  bool      // Micros is correct only if the application writes in the server's time zone
 	TimeMatch    TimeMatch // how certain it is that the row is in the selected time range
 	FromBinlog   bool
+	Alone        bool   // the row is from the binlog, and its transaction changed only outbox tables
 	Ordered      bool   // the rows of this table are visited in the order in which they were written
 	State        State  // what the row's status columns record
 	LooksSent    bool   // State is Unmarked, but a column suggests that an existing publisher has sent the row
