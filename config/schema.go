@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"outbox-relay/internal/support/spelling"
 )
 
 // The structs of config.go are the schema: key names and choices come from
@@ -96,7 +98,7 @@ func suggest(t reflect.Type, name string) string {
 	plain := strings.ToLower(strings.NewReplacer("-", "_", " ", "_", ".", "_").Replace(name))
 	best, bestDistance := "", len(plain)/3+2
 	for _, f := range fieldsOf(t) {
-		if d := distance(plain, f.name); d < bestDistance {
+		if d := spelling.Distance(plain, f.name); d < bestDistance {
 			best, bestDistance = f.name, d
 		}
 		if otherNames[plain] == f.name && bestDistance > 1 {
@@ -134,27 +136,6 @@ func placesOf(t reflect.Type, path, name string) (places []string) {
 		}
 	}
 	return places
-}
-
-// distance is the Levenshtein distance in bytes.
-func distance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := diagonal
-			if a[i] != b[j] {
-				cost++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(cost, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }
 
 // eachSection visits every struct of type T in c with its key path. It gives c its own lists of sections, so visit

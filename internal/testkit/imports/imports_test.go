@@ -253,6 +253,7 @@ var rules = []rule{
 	{name: "internal/problem/checks", pure: true},
 	{name: "internal/problem/display", pure: true},
 	{name: "internal/support/quote", pure: true},
+	{name: "internal/support/spelling", pure: true},
 	{name: "internal/support/async"},
 	{name: "internal/support/backoff"},
 	{name: "internal/support/tlsfault"},
@@ -286,7 +287,7 @@ var utilities = []string{
 	"internal/problem", "internal/problem/checks", "internal/problem/display", "internal/problem/rowlist",
 	"internal/support/backoff", "internal/support/quote", "internal/mysql/sqlname", "internal/support/tlsfault",
 	"internal/support/redact", "internal/support/labels", "internal/support/textfile", "internal/support/timearg",
-	"internal/support/tracetext",
+	"internal/support/tracetext", "internal/support/spelling",
 	"internal/problem/loss", "internal/support/async", "internal/table/rowid", "internal/table/trouble",
 	"internal/kafka/admin", "internal/cleanup", "internal/table/naming", "internal/kafka/recordsize",
 }
