@@ -2,6 +2,7 @@ package relay
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"outbox-relay/binlog"
@@ -63,6 +64,8 @@ type Status struct {
 	Misconfigured bool `json:"misconfigured,omitempty"`
 	// Entry is the name of the relay's entry in sources, or empty. The program that runs the relay sets it.
 	Entry string `json:"entry,omitempty"`
+	// Tables are the tables and patterns that the rules name.
+	Tables []string `json:"tables,omitempty"`
 	// Cleanup says what deleting waits for, and which binlog file it reads.
 	Cleanup cleanup.Status `json:"cleanup,omitzero"`
 }
@@ -112,7 +115,8 @@ type SinkStatus struct {
 	Connected            []string `json:"connected,omitempty"`
 	Stalled              []string `json:"stalled,omitempty"`
 	LastError            string   `json:"last_error,omitempty"`
-	Type                 string   `json:"type,omitempty"` // kafka or stdout
+	Type                 string   `json:"type,omitempty"`    // kafka or stdout
+	Brokers              []string `json:"brokers,omitempty"` // as configured in kafka.brokers
 }
 
 // CheckpointStatus is the stored position.
@@ -183,6 +187,7 @@ func (r *Relay) Status() Status {
 	}
 	r.describeLosses(&st, found)
 	st.Ready, st.Sink.Type = st.Reason == "", r.o.SinkType
+	st.Tables, st.Sink.Brokers = slices.Clone(r.o.Tables), slices.Clone(r.o.Wiring.Brokers)
 	if c := r.history.last.Load(); c != nil {
 		found.earlyDeletes = c.EarlyDeletes
 	}

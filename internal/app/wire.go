@@ -136,6 +136,7 @@ func wireKafka(o *relay.Options, cfg *config.Config, store *checkpoint.Store, tr
 	}
 	o.WatchSink, o.KafkaCluster = true, setup.ClusterOf(cfg).ID
 	o.TopicIDs = &setup.ClusterOf(cfg).Topics
+	o.Wiring.Brokers = cfg.Kafka.Brokers
 	o.Wiring.Topics = &setup.ClusterOf(cfg).Topics
 	o.Wiring.Eras = func(c *checkpoint.Checkpoint) []cleanup.RulePeriod { return setup.Eras(cfg, c) }
 	o.MissingPoisonTopic = func(ctx context.Context, rule int) string { return setup.MissingPoisonTopic(ctx, cfg, rule) }

@@ -44,6 +44,8 @@ type Relay struct {
 	StandIns poisonrows.VersionReader
 	// StoreInKafka is set if the checkpoint is stored in a Kafka topic.
 	StoreInKafka bool
+	// Brokers are the addresses in kafka.brokers, which the status displays.
+	Brokers []string
 }
 
 // SomeBrokersError is an error of Options.Probe which means that Kafka responds, but that a broker which the relay

@@ -163,6 +163,20 @@ func TestThePageShowsWhatPeopleLookFor(t *testing.T) {
 	}
 }
 
+func TestThePageListsTheTablesAndTheBrokers(t *testing.T) {
+	t.Parallel()
+	for _, s := range []relay.Status{active, {Name: "orders", Role: relay.RoleStandby}} {
+		s.Tables = strings.Fields("shop.<b> a b c d e f g h i j k")
+		s.Sink.Brokers = []string{"k1:9092", "k2:9092"}
+		_, body := ask(t, http.MethodGet, start(t, s)+"/")
+		for _, want := range []string{"shop.&lt;b&gt;, a, b", "i and 2 more", "k1:9092, k2:9092"} {
+			if !strings.Contains(body, want) {
+				t.Errorf("the page of the %s instance does not contain %q", s.Role, want)
+			}
+		}
+	}
+}
+
 func TestThePageOfAPollingRelayShowsNoBinlog(t *testing.T) {
 	t.Parallel()
 	s := active
