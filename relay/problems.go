@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"outbox-relay/internal/kafka/hold"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/support/quote"
@@ -48,6 +49,7 @@ type problemCollector struct {
 	stallSteps  problem.Steps // if the spool is full or failing, the steps that let the other topics continue
 	// previouslyWrittenTopics are the stalled topics for which Kafka has acknowledged records before.
 	previouslyWrittenTopics []string
+	waitingTopics           map[string]hold.TopicReport // by name
 }
 
 // withoutUnsafeSteps returns p without the steps that restart the session, while the waiting rows can still be saved.
@@ -214,6 +216,12 @@ func (c *problemCollector) addStallEffects(stall *StallStatus, list []problem.Pr
 		if p.RowsWait() && p.Rows.Count > 0 {
 			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, fmt.Sprintf("at least %s waiting, the oldest for %s",
 				quote.Counted(p.Rows.Count, "row is", "rows are"), quote.Span(p.Waited)))
+		}
+		if p.Code == problem.TopicStalled && p.Rows.Count > 0 {
+			c.addOldestRow(p)
+			if i < maxSimilarTopicSearches {
+				c.addSimilarTopic(p)
+			}
 		}
 		// A topic that has accepted records before is not misspelled. Its ACLs are the cause, so the steps that change or
 		// discard rows are hidden. They still appear in JSON.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
@@ -39,6 +40,7 @@ type retryingEncoder struct {
 // schemaWait is a record that keeps the pump waiting for its schema.
 type schemaWait struct {
 	topic string
+	row   stall.Row
 	rule  int32
 	since time.Time
 	err   error
@@ -85,14 +87,14 @@ func (s *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 		return err
 	}
 	if mayHold {
-		s.holding.awaitSchema(rec.Topic, err)
+		s.holding.awaitSchema(rec, err)
 		return ctx.Err()
 	}
 	s.flush()
 	s.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", err)
 	since := time.Now()
 	for failures := 1; retryEncoding(err); failures++ {
-		s.stall.Store(&schemaWait{rec.Topic, rec.Rule, since, err})
+		s.stall.Store(&schemaWait{rec.Topic, stall.RowOf(rec), rec.Rule, since, err})
 		if err := backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxEncodeRetry)); err != nil {
 			return err
 		}

@@ -352,7 +352,7 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	// retryEncoding is true for any error other than a poison row, such as a Schema Registry that does not respond.
 	if retryEncoding(err) {
 		if ctx.Err() == nil {
-			h.awaitSchema(next.Topic, err)
+			h.awaitSchema(next.Record.Record, err)
 		}
 		return true // the schemas of other topics may be available
 	}
@@ -365,15 +365,15 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	return h.release(next, nil)
 }
 
-// awaitSchema records that a topic's schema is unavailable. The topic's records are then held, and the schema is
+// awaitSchema records that the schema for rec is unavailable. The records of its topic are then held, and the schema is
 // requested again after a delay.
-func (h *holdingSink) awaitSchema(topic string, cause error) {
+func (h *holdingSink) awaitSchema(rec *router.Record, cause error) {
 	h.mu.Lock()
-	first := h.holder.AwaitSchema(topic, cause, time.Now())
+	first := h.holder.AwaitSchema(rec, cause, time.Now())
 	h.mu.Unlock()
 
 	if first {
-		h.stalls.log.Warn("cannot get the schema of a record; retrying", "topic", topic, "err", cause)
+		h.stalls.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", cause)
 	}
 }
 

@@ -84,7 +84,10 @@ func (s *stalls) waitingTopics() map[string]hold.TopicReport {
 	// topic is reported as Rejected and Denied, so that the operator can skip it.
 	if w := s.encoder.waiting(); w != nil {
 		t := topics[w.topic]
-		t.Topic = stall.Topic{Name: w.topic, Rejected: true, Records: t.Records + 1, Oldest: cmp.Or(t.Oldest, w.since)}
+		t.Topic = stall.Topic{
+			Name: w.topic, Rejected: true, Records: t.Records + 1,
+			Oldest: cmp.Or(t.Oldest, w.since), OldestRow: cmp.Or(t.OldestRow, w.row),
+		}
 		t.Stalled, t.Denied = true, true
 		topics[w.topic] = t
 	}
@@ -151,6 +154,7 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 	// purgedErr is set if MySQL has purged the binlog of waiting rows. The running session then has their only copy, and a
 	// restart of the session would lose them.
 	summary, kafkaIsUp, purgedErr := &StallStatus{}, false, found.purgedRowsErr
+	found.waitingTopics = topics
 	for name, t := range topics {
 		one := StalledTopic{Topic: name, Partitions: t.Partitions, Rows: t.Records, Recovered: !t.Stalled}
 		if !t.Oldest.IsZero() {

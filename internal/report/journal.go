@@ -250,8 +250,10 @@ func (in *incident) wasMeasured(st *relay.Status, list []problem.Problem) bool {
 func (in *incident) continuesAs(p problem.Problem) bool {
 	wasSkippable := in.Blocks && problem.TraitsOf(in.Code).Fixable
 	expired := in.Code == problem.DeadLetters && p.Code == problem.RowsSkipped
-	// A problem without a table may concern any table, and the table of a possible loss may be a pattern.
-	sameTable := in.Rows.Table == "" || p.Rows.Table == "" || router.Watches([]string{p.Rows.Table}, in.Rows.Table)
+	// A problem without a table may concern any table, and the table of a possible loss may be a pattern. A stall
+	// names only the table of its oldest row, although rows of other tables may be waiting too.
+	anyTable := in.Rows.Table == "" || p.Rows.Table == "" || in.Code == problem.TopicStalled
+	sameTable := anyTable || router.Watches([]string{p.Rows.Table}, in.Rows.Table)
 	return p.Code == in.Code || expired || wasSkippable && sameTable && problem.TraitsOf(p.Code).Missing != 0
 }
 

@@ -88,6 +88,15 @@ func TestTheLogTellsEachIncidentFromStartToEnd(t *testing.T) {
 			skippedOpened + "problem opened problem=d code=rows_pending\nrepair started problem=d code=rows_pending\n" +
 				"problem resolved problem=b code=rows_skipped\n",
 		},
+		"the skip of a stall lists rows of another table than its oldest row": {
+			func(s *story) {
+				stall, skipped := stall, skipped
+				stall.Rows.Table, skipped.Rows.Table = "shop.a", "shop.b"
+				s.stopped(relay.CauseTopic, stall)
+				s.publishes(skipped)
+			},
+			stallOpened + "problem changed problem=b code=rows_skipped previous=a\n",
+		},
 		"a problem gains rows": {
 			func(s *story) { s.publishes(skipped); s.publishes(listed("grown", problem.RowsSkipped)) },
 			skippedOpened + "problem changed problem=grown code=rows_skipped previous=b\n",

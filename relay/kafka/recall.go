@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"slices"
-	"time"
 
 	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/router"
@@ -25,7 +24,7 @@ func (i isolator) Stalls() (stalls []stall.Topic) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, t := range p.topics {
-		if s := t.describeStall(p.respondedAt); s.Records > 0 && !t.own {
+		if s := p.describeStallLocked(t); s.Records > 0 && !t.own {
 			stalls = append(stalls, s)
 		}
 	}
@@ -54,15 +53,16 @@ func (t *partition) waits() bool {
 	return len(t.queue) > 0 && t.halted == nil && (t.stall != "" || t.topic.stall != "")
 }
 
-// describeStall returns a stall without records unless t is stalled.
-func (t *topic) describeStall(respondedAt time.Time) stall.Topic {
+// describeStallLocked returns a stall without records unless t is stalled.
+func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	s := stall.Topic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
-	s.Isolated = s.Denied || t.stall != "" && !respondedAt.Before(t.since) // a denial is a response
+	s.Isolated = s.Denied || t.stall != "" && !p.respondedAt.Before(t.since) // a denial is a response
+	var oldest *batch
 	count := func(queue []*batch) {
 		for _, b := range queue {
 			s.Records += b.count
 			if s.Oldest.IsZero() || b.openedAt.Before(s.Oldest) {
-				s.Oldest = b.openedAt
+				s.Oldest, oldest = b.openedAt, b
 			}
 		}
 	}
@@ -71,7 +71,7 @@ func (t *topic) describeStall(respondedAt time.Time) stall.Topic {
 		if part.waits() {
 			count(part.queue)
 			s.Partitions = append(s.Partitions, part.index)
-			s.Isolated = s.Isolated || part.stall != "" && respondedAt.After(part.since)
+			s.Isolated = s.Isolated || part.stall != "" && p.respondedAt.After(part.since)
 			s.Denied = s.Denied || part.stall == StallNotAuthorized || part.stall == StallMissing
 		}
 	}
@@ -79,6 +79,12 @@ func (t *topic) describeStall(respondedAt time.Time) stall.Topic {
 		return s
 	}
 	count(t.unrouted)
+	// Recall leaves the first record of each queue here, so no record in the spool is older than this one.
+	if oldest != nil && len(oldest.chunks) > 0 {
+		first := oldest.first()
+		s.OldestRow.Table = p.origins[first.origin()].table
+		s.OldestRow.ID, _ = first.names()
+	}
 	all := t.stall != "" || len(s.Partitions) == len(t.parts)
 	s.Rejected = s.Denied || all
 	if all || !t.open() { // a topic that is not open routes nothing

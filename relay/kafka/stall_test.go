@@ -52,6 +52,30 @@ func TestTheResponseThatRevealsAMissingTopicIsolatesIt(t *testing.T) {
 	}
 }
 
+func TestAStallKeepsItsOldestRowAfterARecall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, stalled := knownTopic(t, 1, 1, 1)
+		for i, partition := range []int32{1, 0, 2, 1} {
+			id := string(rune('a' + i))
+			rec := &router.Record{Topic: "t", Partition: partition, Table: "shop." + id, ID: []byte(id)}
+			if err := p.Publish(t.Context(), rec, uint64(i)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		stalled.stall = StallNotAuthorized
+
+		for range 2 {
+			stalls := p.Isolator().Stalls()
+			if len(stalls) != 1 || stalls[0].OldestRow.Table != "shop.a" || stalls[0].OldestRow.ID != "a" {
+				t.Errorf("stalls: %+v", stalls)
+			}
+			p.Isolator().Recall("t", true, func(_ *router.Record, seq uint64) uint64 { return seq })
+		}
+	})
+}
+
 func TestMissingTopicsShareTheirMetadataRequests(t *testing.T) {
 	t.Parallel()
 	const seconds = 20

@@ -102,6 +102,6 @@ func addStall(tr *golden.Trouble, sink *Sink, stalled kafka.Stall, denied bool) 
 	tr.Sink.Problems, tr.Sink.Stalled = append(tr.Sink.Problems, p), append(tr.Sink.Stalled, quote.Terminal(p.Line()))
 	tr.Stalls = append(tr.Stalls, stall.Topic{
 		Name: stalled.Topic, Count: 6, Partitions: stalled.Partitions, Isolated: true, Rejected: denied, Denied: denied,
-		Records: rows, Oldest: golden.Began,
+		Records: rows, Oldest: golden.Began, OldestRow: stall.Row{Table: golden.Table, ID: "1042"},
 	})
 }

@@ -74,6 +74,7 @@ type topic struct {
 
 	schemaErr      error // why its schema is unavailable, or nil
 	schemaSince    time.Time
+	schemaRow      stall.Row // the first row whose schema was unavailable
 	schemaRetry    time.Time
 	schemaFailures int
 }
@@ -364,15 +365,15 @@ func (h *Holder) Release(n *Next, send func(Record) error) error {
 	return nil
 }
 
-// AwaitSchema reports that a topic's schema is unavailable, and whether that is news.
-func (h *Holder) AwaitSchema(name string, cause error, now time.Time) (first bool) {
-	t := h.topic(name, 0)
+// AwaitSchema reports that the schema of a record's topic is unavailable, and whether that is news.
+func (h *Holder) AwaitSchema(rec *router.Record, cause error, now time.Time) (first bool) {
+	t := h.topic(rec.Topic, 0)
 	if t == nil {
 		return false
 	}
 	first = t.schemaErr == nil
 	if first {
-		t.schemaSince = now
+		t.schemaSince, t.schemaRow = now, stall.RowOf(rec)
 	}
 	t.schemaErr, t.schemaFailures = cause, t.schemaFailures+1
 	t.schemaRetry = now.Add(backoff.Delay(t.schemaFailures, minSchemaRetry, maxSchemaRetry))

@@ -70,6 +70,16 @@ func TestEveryPartitionGetsItsTurnInASlowCatchUp(t *testing.T) {
 	}
 }
 
+func TestTheReportNamesTheFirstRowWithoutASchema(t *testing.T) {
+	m := newModel(t, 2, t.TempDir(), &counts{})
+	for _, id := range []string{"1", "2"} {
+		m.holder.AwaitSchema(&router.Record{Topic: "t0", Table: "shop.outbox", ID: []byte(id)}, errModel, m.now)
+	}
+	if got := m.holder.Report().Topics["t0"].OldestRow; got != (stall.Row{Table: "shop.outbox", ID: "1"}) {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestTrimKeepsTheFirstRecordOfEachLane(t *testing.T) {
 	m := newModel(t, 2, t.TempDir(), &counts{})
 	seq := m.tracker.Begin(checkpoint.Transaction{Ranges: []gtid.Range{{UUID: uuid, First: 1, Last: 1}}})
@@ -292,7 +302,7 @@ func (m *model) publish(row *modelRow) bool {
 		r.Subject = "s"
 	} else if m.topics[row.topic].noSchema {
 		r.Subject = "s"
-		m.holder.AwaitSchema(row.topic, errModel, m.now)
+		m.holder.AwaitSchema(&router.Record{Topic: row.topic}, errModel, m.now)
 	}
 	if m.holder.Holds(r.Record) || r.Unframed() {
 		m.inHand = m.holder.Hold(r, m.now) != nil
@@ -340,7 +350,7 @@ func (m *model) frame() {
 	case n == nil:
 		m.framing = m.take(true)
 	case n.Unframed() && m.topics[n.Topic].noSchema:
-		m.holder.AwaitSchema(n.Topic, errModel, m.now)
+		m.holder.AwaitSchema(n.Record.Record, errModel, m.now)
 	default:
 		n.Subject = ""
 		m.framed++

@@ -1,6 +1,7 @@
 package hold
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -55,6 +56,7 @@ func (h *Holder) Report() *Report {
 			x.Rejected = true
 			x.Denied = true
 			x.SchemaRule = t.rule
+			x.OldestRow = cmp.Or(x.OldestRow, t.schemaRow) // a record in the sink is older than any held record
 		}
 		if at, ok := oldest[name]; ok {
 			x.Oldest = at

@@ -42,7 +42,18 @@ type Topic struct {
 	// Records counts those that wait in the sink, and Oldest is when the first was enqueued.
 	Records int
 	Oldest  time.Time
+	// OldestRow is the row whose record has waited longest.
+	OldestRow Row
 }
+
+// Row identifies the outbox row of a record in messages.
+type Row struct {
+	Table string // empty if the row is unknown
+	ID    string // the bytes of router.Record.ID; empty if the row has no id
+}
+
+// RowOf returns the row of a record. The result shares no memory with the record's buffers.
+func RowOf(rec *router.Record) Row { return Row{Table: rec.Table, ID: string(rec.ID)} }
 
 // Record is a recalled record.
 type Record struct {
