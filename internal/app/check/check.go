@@ -55,7 +55,8 @@ func Run(ctx context.Context, cfg *config.Config, f setup.RunOptions) (*prefligh
 		report.Items = withReview(ctx, report.Items, cfg, f, stored)
 		report.Items = withRowTopics(report.Items, sampleRowTopics(ctx, cfg, stored), stored)
 		report.Items = slices.Concat(report.Items, UnusedHeaders(ctx, cfg), checkEventIDs(ctx, cfg),
-			checkAddedTables(ctx, cfg, f, stored), checkFirstSnapshot(ctx, cfg, stored))
+			checkAddedTables(ctx, cfg, f, stored), checkFirstSnapshot(ctx, cfg, stored),
+			checkRuleEdits(ctx, cfg, stored, passed(checks.Kafka, checks.Brokers)))
 		if cfg.Source.Polls() {
 			for _, item := range checkVanishedRows(ctx, cfg) {
 				report.Items = withItem(report.Items, item)

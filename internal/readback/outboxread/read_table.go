@@ -74,6 +74,10 @@ type Scan struct {
 	// After, if set, is a key that ReadLeftovers has returned. The scan begins after that key.
 	After json.RawMessage
 
+	// Last, if positive, takes the place of After, and limits the scan to about that many rows at the end of the table.
+	// Table.OrderBy must be empty or have an index, because the server would otherwise sort the whole table.
+	Last int
+
 	// Partition, if set, is the name of the only partition to read.
 	Partition string
 
@@ -362,6 +366,13 @@ func (s *tableScan) run(ctx context.Context) (err error) {
 	}
 	if len(s.how.Ranges) > 0 {
 		return nil
+	}
+
+	// Find the start before the end. In the opposite order, new rows could move the start past the end.
+	if s.how.Last > 0 {
+		if s.how.After, err = s.plan.KeyBeforeLast(ctx, s.conn, s.how.Last); err != nil {
+			return err
+		}
 	}
 
 	// Find the current last key, so that the scan ends even if rows keep arriving. Without an index this is unnecessary,

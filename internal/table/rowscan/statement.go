@@ -72,6 +72,11 @@ func (p *Plan) lastKey(ctx context.Context, c *mysqlconn.Conn) (key json.RawMess
 	return key, err
 }
 
+// KeyBeforeLast returns the key that precedes the table's last n rows, or nil if the table has no more rows than that.
+func (p *Plan) KeyBeforeLast(ctx context.Context, c *mysqlconn.Conn, n int) (json.RawMessage, error) {
+	return p.selectKey(ctx, c, p.order(" DESC")+" LIMIT 1 OFFSET "+strconv.Itoa(n))
+}
+
 // selectKey returns the key of the row that some clauses select. It is nil unless that row meets the conditions.
 func (p *Plan) selectKey(
 	ctx context.Context, c *mysqlconn.Conn, clauses string, conditions ...string,

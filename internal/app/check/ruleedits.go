@@ -1,0 +1,97 @@
+package check
+
+import (
+	"context"
+	"time"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/inspect"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/kafka/kafkaread"
+	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/relay/preflight"
+)
+
+// An edited rule can pass every other check and still harm consumers. For example, a new key moves most aggregates to
+// another partition, where their new events can overtake their old ones. If the rules differ from those in the
+// checkpoint, this file therefore reads recent rows, so that ruleedits_compare.go can route them with both sets of
+// rules. No item fails, because an edit is usually intended, and a failure would make the relay refuse the reload.
+
+const (
+	comparedRows    = 100              // for one group of tables
+	minComparedRows = 10               // for one table of a large group, in which only some of the tables are read
+	compareTimeout  = 20 * time.Second // for all groups together, because a reload waits for the checks
+)
+
+// checkRuleEdits describes what the rules of cfg would change in the records of recent rows. stored may be nil. Unless
+// kafkaResponds is set, the numbers of partitions are treated as unknown.
+func checkRuleEdits(
+	ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint, kafkaResponds bool,
+) (items []preflight.Item) {
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+
+	edits, err := inspect.FindRuleEdits(ctx, cfg, stored)
+	if err != nil {
+		return []preflight.Item{areaRules.item(notCompared("", err))}
+	}
+
+	// The checks of Kafka report the errors of these lookups.
+	partitions := func(string) int32 { return 0 }
+	if kafkaResponds && len(edits.Groups) > 0 {
+		if cluster, err := kafkaread.Connect(ctx, cfg.Kafka.Brokers, setup.KafkaConn(cfg)); err == nil {
+			defer cluster.Close()
+			partitions = cachedPartitions(ctx, cluster)
+		}
+	}
+
+	for _, group := range edits.Groups {
+		c := editComparison{
+			before: edits.Before, after: edits.After, place: setup.KafkaOptions(cfg).PartitionOf, partitions: partitions,
+			now: time.Now(), namesTables: len(group.Tables) > 1,
+		}
+		err := compareRecentRows(ctx, &c, group.Tables)
+		items = append(items, areaRules.items(c.results(group.Name, err))...)
+	}
+	return items
+}
+
+// compareRecentRows passes the last rows of the tables to c. A table that cannot be read does not stop the others, and
+// the first error is returned.
+func compareRecentRows(ctx context.Context, c *editComparison, tables []outboxread.Table) (firstErr error) {
+	scan := outboxread.Scan{Last: max(comparedRows/len(tables), minComparedRows), ConnCache: new(outboxread.ConnCache)}
+	defer scan.ConnCache.Close()
+
+	for _, t := range tables {
+		if c.rows >= comparedRows {
+			break
+		}
+		t.OrderBy = "" // the column may have no index, so read in the order of the primary key
+		_, err := c.after.ReadTable(ctx, &t, outboxread.Selection{}, scan, func(row *outboxread.Row) error {
+			return c.add(ctx, row)
+		})
+		if firstErr == nil {
+			firstErr = err
+		}
+	}
+	return firstErr
+}
+
+// cachedPartitions returns a function that counts a topic's partitions. The count is 0 if the topic does not exist or
+// cannot be described.
+func cachedPartitions(ctx context.Context, cluster *kafkaread.Cluster) func(topic string) int32 {
+	counts := map[string]int32{}
+	return func(topic string) int32 {
+		if _, known := counts[topic]; !known {
+			counts[topic], _ = cluster.Partitions(ctx, topic)
+		}
+		return counts[topic]
+	}
+}
+
+// notCompared returns the result for edited rules whose effect is unknown.
+func notCompared(table string, cause error) checks.Result {
+	return checks.New(checks.Unknown, editCheck, table, "cannot show what the edit changes: "+cause.Error(), stepDryRun)
+}

@@ -1,0 +1,91 @@
+package inspect
+
+import (
+	"context"
+	"slices"
+
+	"outbox-relay/checkpoint"
+	"outbox-relay/config"
+	"outbox-relay/internal/app/setup"
+	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/table/rulehistory"
+	"outbox-relay/router"
+)
+
+// RuleEdits describes how the rules of a configuration differ from the rules that the relay last ran with.
+type RuleEdits struct {
+	// Before builds records with the rules in the checkpoint, and After with the rules of the configuration.
+	Before, After *outboxread.Reader
+	// Groups has the existing tables whose records may change. The tables of one group had the same rules, and have the
+	// same rules now, as the tables of a pattern usually do.
+	Groups []EditedTables
+}
+
+// EditedTables are tables to which the same edit applies.
+type EditedTables struct {
+	Name   string // the table or pattern of their first rule
+	Tables []outboxread.Table
+
+	rules []string // the tables and patterns of their earlier and present rules
+}
+
+// FindRuleEdits compares the rules of cfg with those in a checkpoint, which may be nil. It connects to MySQL only if
+// they differ. A table whose rules were added or removed does not count as edited.
+func FindRuleEdits(ctx context.Context, cfg *config.Config, stored *checkpoint.Checkpoint) (RuleEdits, error) {
+	if stored == nil {
+		return RuleEdits{}, nil
+	}
+	history := rulehistory.Decode(stored.RuleHistory)
+	if history == nil {
+		return RuleEdits{}, nil
+	}
+	last := history.Periods[len(history.Periods)-1].Rules
+	if last.Equal(storedRules(cfg)) {
+		return RuleEdits{}, nil
+	}
+
+	rows, err := OutboxReader(ctx, cfg)
+	if err != nil {
+		return RuleEdits{}, err
+	}
+	rows.Renames = history.Renames // the earlier rules may use a column under its earlier name
+
+	earlier := *cfg
+	earlier.Tables = setup.RestoredRules(last)
+	in := Inspector{cfg: cfg, readerConfig: cfg, rows: rows}
+	edits := RuleEdits{Before: in.readerFor(&earlier), After: WithBinlog(rows, *cfg)}
+	if edits.Before != nil { // nil if the stored rules do not compile, as when a later release has written them
+		edits.Groups = groupEditedTables(&earlier, cfg, rows.Tables, rows.FoldCase || cfg.Source.IgnoreTableCase)
+	}
+	return edits, nil
+}
+
+// groupEditedTables returns the value of RuleEdits.Groups. Each of the tables must have a rule in cfg.
+func groupEditedTables(earlier, cfg *config.Config, tables []outboxread.Table, foldCase bool) (groups []EditedTables) {
+	for _, t := range tables {
+		before := &config.Config{Tables: setup.RulesCovering(earlier, router.TableName(t.Name), foldCase)}
+		after := &config.Config{Tables: setup.RulesCovering(cfg, router.TableName(t.Name), foldCase)}
+		if len(before.Tables) == 0 || recordSettings(before.Tables).Equal(recordSettings(after.Tables)) {
+			continue
+		}
+
+		rules := slices.Concat(setup.NamesOf(after), setup.NamesOf(before))
+		at := slices.IndexFunc(groups, func(g EditedTables) bool { return slices.Equal(g.rules, rules) })
+		if at < 0 {
+			at, groups = len(groups), append(groups, EditedTables{Name: rules[0], rules: rules})
+		}
+		groups[at].Tables = append(groups[at].Tables, t)
+	}
+	return groups
+}
+
+// recordSettings returns rules in their stored form, without the settings that cannot change a record.
+func recordSettings(rules []config.Table) rulehistory.Rules {
+	var bare config.Config
+	for _, t := range rules {
+		t.Table, t.OnUpdate = config.TableName{}, ""
+		t.AfterPublish, t.Poll, t.Poison = config.AfterPublish{}, config.TablePolling{}, config.Poison{}
+		bare.Tables = append(bare.Tables, t)
+	}
+	return storedRules(&bare)
+}
