@@ -34,9 +34,9 @@ func (c *problemCollector) addOldestRow(p *problem.Problem) {
 
 	// The effect names the topic, because p may stand for several topics.
 	p.Rows.Table = row.Table
-	subject := "the oldest row for topic " + p.Topic
+	oldest := "the oldest row for topic " + p.Topic
 	if row.ID == "" {
-		p.Effects = append(slices.Clip(p.Effects), subject+" is in table "+row.Table)
+		p.Effects = append(slices.Clip(p.Effects), oldest+" is in table "+row.Table)
 		return
 	}
 
@@ -46,7 +46,7 @@ func (c *problemCollector) addOldestRow(p *problem.Problem) {
 		id = rowid.BytesText([]byte(id))
 	}
 	p.Rows.FirstIDs = []string{id}
-	p.Effects = append(slices.Clip(p.Effects), fmt.Sprintf("%s is row %s of table %s", subject, quote.Shell(id), row.Table))
+	p.Effects = append(slices.Clip(p.Effects), fmt.Sprintf("%s is row %s of table %s", oldest, quote.Shell(id), row.Table))
 
 	// An id that begins with a hyphen must follow "--", and therefore also the flags that advice appends.
 	table := " --table " + quote.Shell(row.Table)
