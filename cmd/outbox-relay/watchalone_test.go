@@ -106,7 +106,9 @@ func countEventsCommittedAlone(t *testing.T, m *sandbox.MySQL) {
 		}
 	}
 	id := []string{"--id", "header:id", "--id-column", "id"}
-	check(append([]string{"watch", s.table, "--topics", s.topic, "--set", "name=shop", "--source", "a"}, id...), want)
+	withFile := append([]string{"watch", s.table, "--topics", s.topic, "--set", "name=shop", "--source", "a"}, id...)
+	check(withFile, want)
+	check(append(withFile, "--config", "outbox-relay.yaml", "--brokers", k.Addrs()[0]), want)
 	// Without the configuration, nothing shows that the sibling is an outbox table.
 	check(s.command(s.replica, id...), slices.DeleteFunc(want, func(c watch.TypeCount) bool {
 		return c.Type == "WithSibling"
