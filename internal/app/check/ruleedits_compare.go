@@ -29,6 +29,8 @@ var (
 	stepTopic     = problem.Do("let consumers finish the old topic first; see docs/build/rules.md#changing-a-topic")
 	stepConsumers = problem.Do("before you apply the edit, make sure that your consumers expect this")
 	stepRule      = problem.Do("correct the rule, unless such rows should no longer be published")
+
+	stepRepeatedHeader = problem.Do("choose another name, because a consumer may read either of the two headers")
 )
 
 var (
@@ -47,10 +49,11 @@ var (
 	makesPoison     = &editEffect{checks.Warning, "turns %s into poison rows", stepRule}
 	ignoresRow      = &editEffect{checks.Warning, "makes the relay ignore %s", stepRule}
 	changesTopic    = &editEffect{checks.Warning, "changes the topic of %s", stepTopic}
-	changesKey      = &editEffect{checks.Warning, "changes the key of %s", stepKey}
+	changesKey      = &editEffect{checks.Warning, "changes the key of %s", stepConsumers}
 	movesPartition  = &editEffect{checks.Warning, "moves %s to another partition", stepKey}
 	mayMove         = &editEffect{checks.Warning, "may move %s to another partition", stepKey}
 	removesHeaders  = &editEffect{checks.Warning, "removes headers from %s", stepConsumers}
+	repeatsHeader   = &editEffect{checks.Warning, "repeats the name of a header in %s", stepRepeatedHeader}
 	publishesRow    = &editEffect{checks.OK, "makes the relay publish %s", stepConsumers}
 	addsHeaders     = &editEffect{checks.OK, "adds headers to %s", stepConsumers}
 	changesHeader   = &editEffect{checks.OK, "changes a header of %s", stepConsumers}
@@ -60,7 +63,7 @@ var (
 
 	// editEffects has the order of the report.
 	editEffects = []*editEffect{
-		makesPoison, ignoresRow, changesTopic, changesKey, movesPartition, mayMove, removesHeaders,
+		makesPoison, ignoresRow, changesTopic, changesKey, movesPartition, mayMove, removesHeaders, repeatsHeader,
 		publishesRow, addsHeaders, changesHeader, reordersHeaders, changesValue, changesTime,
 	}
 )
@@ -188,6 +191,12 @@ func (c *editComparison) compareHeaders(old, edited []router.Header) {
 
 	if len(removed) > 0 {
 		c.note(removesHeaders, "%s would lose %s", shownNames(removed))
+	}
+	repeated := slices.IndexFunc(added, func(h router.Header) bool {
+		return slices.ContainsFunc(old, func(other router.Header) bool { return other.Key == h.Key })
+	})
+	if repeated >= 0 {
+		c.note(repeatsHeader, "%s would get another %s", shownNames(added[repeated:repeated+1]))
 	}
 	if len(added) > 0 {
 		c.note(addsHeaders, "%s would get %s", shownNames(added))

@@ -132,6 +132,15 @@ func TestTenEditsOfARuleAreDescribed(t *testing.T) {
 	}
 }
 
+func TestANewKeyThatKeepsItsPartitionIsNotSaidToOvertake(t *testing.T) {
+	t.Parallel()
+	c := comparisonOf(t, nil, settings{"key": "{tenant}", "partition_key": "{aggregate_id}"})
+	sandbox.Require(t, c.add(t.Context(), sampleRow(1)))
+	if results := c.results("shop.outbox", nil); len(results) != 1 || results[0].Steps.Line() != stepConsumers.Text {
+		t.Errorf("got %+v", results)
+	}
+}
+
 type encoderFunc func(*router.Record) error
 
 func (f encoderFunc) Encode(_ context.Context, rec *router.Record) error { return f(rec) }
@@ -210,6 +219,9 @@ func TestRarerEditsOfARuleAreDescribed(t *testing.T) {
 		"two headers change in one row": {
 			before: headers("a", "1", "b", "2"), after: headers("a", "3", "b", "4"),
 			want: []string{"ok: the edit changes a header of 1 of 1 recent row;"},
+		},
+		"a header gets the name of the event id's header": {
+			after: headers("id", "{aggregate_id}"), want: []string{"warning: the edit repeats the name", "adds headers"},
 		},
 		"headers swap places": {
 			before: headers("a", "1", "b", "2"), after: headers("b", "2", "a", "1"), want: []string{"changes the order"},
