@@ -278,7 +278,8 @@ func (s *rowSource) notes() (notes []string) {
 	add(s.withoutBinlog == "" && noTime,
 		"the table has no time column, so only the rows in the binlog were checked; name one with --time-column")
 	add(s.withoutBinlog == "" && s.shortBinlog,
-		"the binlog does not go back to --since; before its start, order and deleted rows were not checked")
+		"the binlog does not go back to --since; before its start, order and deleted rows were not checked, "+
+			"and no row was counted as committed alone")
 	add(s.unread != "", "a part of the binlog was not read: "+s.unread)
 	add(s.undated > 0, fmt.Sprintf("%s is empty in %d of the table's rows; only the binlog can place them in the period",
 		s.Table.TimeColumn, s.undated))
