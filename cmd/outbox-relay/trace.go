@@ -92,7 +92,11 @@ func (t *tracing) trace(ctx context.Context, source *inspect.Inspector) error {
 	for _, note := range trace.Notes {
 		lines = append(lines, "note: "+note)
 	}
-	printEscaped(t.out, append(lines, t.aggregateLines(source)...)...)
+	// The command that a problem prints has the id of a row and its table, so that id cannot be meant as an aggregate's.
+	if t.table == "" || len(trace.Rows) == 0 {
+		lines = append(lines, t.aggregateLines(source)...)
+	}
+	printEscaped(t.out, lines...)
 	return nil
 }
 

@@ -92,7 +92,7 @@ func (j *joiner) classifyAbsent(e *entry) error {
 func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 	switch {
 	case e.state.has(awaitsPolling):
-		return InFlight, cmp.Or(e.detail, detailNotMarked)
+		return InFlight, cmp.Or(e.detail, t.whyRowsWait(), detailNotMarked)
 	case j.tables.list[e.table].inSnapshot:
 		return InFlight, "the snapshot of the row's table has not finished"
 	case e.state.has(isFailedOrSkipped) && !e.routing.has(isPoison) && j.treatsAbsentAsMissing():
@@ -178,6 +178,19 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 			"a row that was changed after publishing also looks missing"
 	}
 	return Missing, "the row is neither in Kafka nor waiting for the relay"
+}
+
+// whyRowsWait explains why a row of topic t is in flight. It returns "" if nothing is known to be wrong with the topic.
+func (t *topic) whyRowsWait() string {
+	const seeStatus = `; see "outbox-relay status"`
+	switch {
+	case t.name == "": // the placeholder for rows that have no topic
+	case t.Partitions == 0 && t.deniedErr == nil:
+		return "the row is waiting for topic " + t.name + ", which does not exist" + seeStatus
+	case t.isStalled:
+		return "the row is waiting for topic " + t.name + ", which is stalled" + seeStatus
+	}
+	return ""
 }
 
 // appMayHaveMarkedFailed reports whether the application, and not the relay, may have given a row its failed status.

@@ -65,7 +65,7 @@ const (
 	detailComparedInPart = "compared in part, because the rule reads columns that change when a row is marked, " +
 		"or the schema has changed"
 	detailNotMarked       = "the relay has not marked it as published"
-	detailAfterCheckpoint = `the relay has not reached this row yet; if that persists, see "outbox-relay status"`
+	detailAfterCheckpoint = `the row is waiting to be published; if that persists, see "outbox-relay status"`
 )
 
 // matchPool summarizes the records, dead letters and INSERTs in flight of one group, for the rows that follow them. Its
@@ -144,7 +144,7 @@ func (j *joiner) matchDeadLetterOrInFlight(g *matchPool, e *entry, next func(*en
 		e.setRecordLocation(&g.deadLetter)
 		return j.finishRow(e, DeadLettered, deadLetterDetail(g.deadLetter.detail))
 	case g.take(kindInFlight):
-		return j.finishRow(e, InFlight, cmp.Or(e.detail, detailAfterCheckpoint))
+		return j.finishRow(e, InFlight, cmp.Or(e.detail, j.topics.list[e.topic].whyRowsWait(), detailAfterCheckpoint))
 	}
 	return next(e)
 }

@@ -182,6 +182,13 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 		return err
 	}
 
+	if c.Stalled != nil {
+		for _, t := range r.topics.list {
+			listsTopic := func(w checkpoint.WaitingTopics) bool { return slices.Contains(w.Topics, t.name) }
+			t.isStalled = slices.ContainsFunc(c.Stalled.Waiting, listsTopic)
+		}
+	}
+
 	// The reader calls OnUnreadable for rows that the relay cannot read either. relayHalts, which warnIfRelayHalts sets
 	// too, limits the report to the first such warning.
 	r.Rows.OnUnreadable = func(l loss.Loss) {

@@ -51,6 +51,7 @@ type topic struct {
 	name              string // empty in the placeholder for rows that have no topic
 	holdsDeadLetters  bool
 	isFormer          bool // only earlier rules or skipped rows use the topic
+	isStalled         bool // the relay's checkpoint lists the topic as waiting
 	partitions        []partition
 	deadLetterStates  *deadletter.Progress // which dead letters were redriven, repaired or discarded
 	otherPublisherIDs []idFacts            // the kinds of id that were seen in the records of other publishers
