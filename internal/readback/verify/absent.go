@@ -167,6 +167,9 @@ func (j *joiner) explainAbsence(e *entry, t *topic) (Status, string) {
 		return status, detail
 	case e.routing.has(isPoison):
 		return Missing, e.detail
+	case t.Partitions == 0 && t.isFormer && e.routing.has(usesEarlierRules):
+		// The finding shows the topic of today's rules, which may well exist (switchToRepairRecord).
+		return Missing, "the row's former topic does not exist"
 	case t.Partitions == 0:
 		return Missing, "the topic does not exist"
 	case j.request.Debezium:

@@ -3,7 +3,9 @@
 package verify_test
 
 import (
+	"bytes"
 	"fmt"
+	"os"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/problem/loss"
+	"outbox-relay/internal/testkit/sandbox"
 )
 
 const sourceHeader = ", headers: [{name: source, value: shop}]"
@@ -71,6 +74,28 @@ func TestRowsAreFoundInTheTopicOfTheirTime(t *testing.T) {
 	defer admin.Close()
 	s.must(admin.DeleteTopic(old))
 	s.verify(0, "1 delivered, 1:expired", repairing()...)
+	s.prints(1, "the row's former topic does not exist", "verify", "--strict")
+}
+
+func TestAWaitingRowStaysInFlightWhenItsRuleIsEdited(t *testing.T) {
+	t.Parallel()
+	s := started(t, setup{rule: `topic: "$TOPIC{aggregate_id}"`})
+	defer sandbox.RunDaemon(s, s.command("run")).Stop(s.Context())
+	s.insert(1, "typo")
+	sandbox.Eventually(t, "the checkpoint lists the stalled topic", func() bool {
+		stored, _ := os.ReadFile(s.checkpointPath())
+		return bytes.Contains(stored, []byte(`"`+s.topic+`typo"`))
+	})
+	waiting := "in flight: the row is waiting for topic " + s.topic + "typo, which does not exist"
+	s.prints(1, waiting, "trace", "1")
+
+	// Only the commands see the new rule, because the relay is not reloaded.
+	s.rule = defaultRule
+	s.prints(1, waiting, "trace", "1")
+	s.verify(0, "0 delivered, 1:in_flight")
+	s.verify(0, "0 delivered, 1:in_flight", "--strict")
+	s.verify(0, "0 delivered, 1:in_flight", repairing()...)
+	s.equal("the new topic", s.contents(s.topic), "")
 }
 
 func TestARowThatEarlierRulesIgnoredIsNotMissing(t *testing.T) {

@@ -211,7 +211,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 
 		// While a topic is stalled, the checkpoint stays behind but other topics are published. Their rows are not in flight,
 		// although they are after the checkpoint.
-		if err := r.builder.buildExpected(ctx, row, &want); err != nil || row.HandledDuringStall(c, want.rec.Topic) {
+		if err := r.builder.buildExpected(ctx, row, &want); err != nil || !want.switchToWaitingRecord(row, c) {
 			return err
 		}
 
@@ -256,6 +256,25 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			`"outbox-relay status" shows what to do`, halt.Detail)
 	}
 	return err
+}
+
+// switchToWaitingRecord takes the expected records of row, an INSERT after checkpoint c. It reports whether the relay
+// has yet to publish the row, and if so makes the record that is waiting the primary one.
+//
+// The primary record alone cannot decide that, because the relay may not have loaded today's rules. For example, the
+// relay waits for the topic "oder", while the edited configuration sends the row to "order", which is not stalled.
+func (d *expectedSet) switchToWaitingRecord(row *outboxread.Row, c *checkpoint.Checkpoint) bool {
+	if !row.HandledDuringStall(c, d.rec.Topic) {
+		return true
+	}
+
+	for i := range d.alternatives {
+		if f := &d.alternatives[i]; !f.routing.has(matchesNoRule) && !row.HandledDuringStall(c, f.rec.Topic) {
+			d.expectedRecord, *f = *f, d.expectedRecord
+			return true
+		}
+	}
+	return false
 }
 
 // setHaltTime sets Request.Halted.Since to the commit time of row, an INSERT after the checkpoint, if the row belongs
