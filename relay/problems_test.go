@@ -10,6 +10,8 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/internal/kafka/admin"
+	"outbox-relay/internal/kafka/hold"
+	"outbox-relay/internal/kafka/stall"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/support/spool"
 )
@@ -66,7 +68,9 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 	t.Parallel()
 	for _, acceptedBefore := range []bool{true, false} {
 		st := &Status{Stall: &StallStatus{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
-		found := &problemCollector{o: &Options{}}
+		found := &problemCollector{o: &Options{}, waitingTopics: map[string]hold.TopicReport{
+			"a": {Topic: stall.Topic{OldestRow: stall.Row{Table: "shop.outbox", ID: "7"}}},
+		}}
 		for i, topic := range []string{"a", "b", "c"} {
 			st.Stall.Topics = append(st.Stall.Topics,
 				StalledTopic{Topic: topic, Rows: 50 + i, OldestSeconds: float64(30 + i), SkipCommand: "skip"})
@@ -92,6 +96,9 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 		shown := p.Steps.Shown()
 		if shown[0].Command != "outbox-relay check --acls" || (len(shown) == 1) != acceptedBefore {
 			t.Errorf("accepted before: %t; the steps are %s", acceptedBefore, shown.Line())
+		}
+		if !p.Steps.Has(problem.Find) || shown.Has(problem.Find) == acceptedBefore {
+			t.Errorf("accepted before: %t; the trace command is misplaced in %+v", acceptedBefore, p.Steps)
 		}
 	}
 }
