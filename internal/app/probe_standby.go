@@ -75,7 +75,7 @@ func obstacleOf(report *preflight.Report) relay.Obstacle {
 		Misconfigured: item.Effect == preflight.Blocks,
 		Problem: &problem.Problem{
 			Subject: item.ID.Label(), Steps: stepsOfItem(item),
-			What: strings.ReplaceAll("this instance could not publish: "+item.Area+": "+item.Name+": "+item.Detail, "\n", "; "),
+			What: "this instance could not publish: " + findingOf(item),
 		},
 	}
 	switch {
@@ -108,8 +108,13 @@ func stepsOfItem(i *preflight.Item) problem.Steps {
 	return steps
 }
 
-// describeItem returns an item, its remedy and its commands on one line.
+// findingOf returns what an item has found, on one line and without its remedy.
+func findingOf(i *preflight.Item) string {
+	return problem.OneLine(i.Area + ": " + i.Name + ": " + i.Detail)
+}
+
+// describeItem returns an item, its remedy and its commands on one line. It must not become the What of a problem.
 func describeItem(i *preflight.Item) string {
-	text := strings.TrimSuffix(i.Area+": "+i.Name+": "+i.Detail+"; "+stepsOfItem(i).Line(), "; ")
+	text := strings.TrimSuffix(findingOf(i)+"; "+stepsOfItem(i).Line(), "; ")
 	return problem.OneLine(text)
 }

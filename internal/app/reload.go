@@ -268,16 +268,36 @@ func (r *Runner) checkRules(ctx context.Context, cfg *config.Config) error {
 	if err != nil {
 		return err
 	}
-	var failures []string
+	var failures []preflight.Item
 	for _, i := range report.Items {
 		same := func(old preflight.Item) bool { return sameFinding(old, i) }
 		// Rows that wait for one topic are safe, and the other topics continue, so the new rules can be used.
 		if i.State == preflight.Failed && !check.AboutRowTopic(i) && !slices.ContainsFunc(running.Items, same) {
-			failures = append(failures, describeItem(&i))
+			failures = append(failures, i)
 		}
 	}
 	if len(failures) > 0 {
-		return errors.New(problem.Join(failures...))
+		return reloadRefusal(failures)
 	}
 	return ctx.Err()
+}
+
+// reloadRefusal returns the error for new rules that fail the given checks. The remedies stay separate steps, because a
+// command inside a sentence would be printed with a full stop, which changes its last argument.
+func reloadRefusal(failures []preflight.Item) error {
+	var findings []string
+	var steps problem.Steps
+	for _, item := range failures {
+		findings = append(findings, findingOf(&item))
+		for _, step := range stepsOfItem(&item) {
+			if step != problem.Reload && !slices.Contains(steps, step) {
+				steps = append(steps, step)
+			}
+		}
+	}
+
+	if len(steps) > 0 { // otherwise the problem gets its default step
+		steps = append(steps, problem.Do("then reload; do not restart until a reload succeeds").Restarting())
+	}
+	return problem.Wrap(errors.New(problem.Join(findings...)), steps...)
 }

@@ -126,7 +126,8 @@ func requirements(
 	read := func() (*checkpoint.Checkpoint, error) {
 		c, err := start.PeekAsRun(ctx, cfg, f)
 		if err == nil {
-			stored, err = c, cmp.Or(f.CheckMode(cfg, c), start.CheckRules(cfg, f, c))
+			var withoutFlags setup.RunOptions // CompleteItems adds the flags to the step's command
+			stored, err = c, cmp.Or(withoutFlags.CheckMode(cfg, c), start.CheckRules(cfg, f, c))
 		}
 		absent = errors.Is(err, checkpoint.ErrNotFound)
 		if absent && !cfg.Source.Polls() {

@@ -104,9 +104,12 @@ func (f RunOptions) CheckMode(cfg *config.Config, c *checkpoint.Checkpoint) erro
 	case c.Polling == cfg.Source.Polls():
 		return nil
 	case c.Polling:
-		return ConfigError("this relay has been polling, so it has no binlog position; set source.mode to poll, " +
-			"or stop all its instances and run: " + f.CompleteAdvice("outbox-relay switch-mode binlog"))
+		return problem.Wrap(ConfigError("this relay has been polling, so it has no binlog position"),
+			problem.Run(problem.Fix, "set source.mode to poll, or stop all its instances and run",
+				f.CompleteAdvice("outbox-relay switch-mode binlog")))
 	}
-	return ConfigError("this relay has been reading the binlog, and polling would publish its unmarked rows again; " +
-		"set source.mode to binlog, or stop all its instances and run: " + f.CompleteAdvice("outbox-relay switch-mode poll"))
+	return problem.Wrap(
+		ConfigError("this relay has been reading the binlog, and polling would publish its unmarked rows again"),
+		problem.Run(problem.Fix, "set source.mode to binlog, or stop all its instances and run",
+			f.CompleteAdvice("outbox-relay switch-mode poll")))
 }
