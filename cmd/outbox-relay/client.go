@@ -46,10 +46,18 @@ func (a *cli) withRelay(source string, do func(*config.Config) error) error {
 	case cfg == nil:
 		return invalid
 	}
+
+	// A file without a name, such as the empty file that a failed init leaves, does not say which relay to expect.
+	if cfg.Name == config.Default().Name && a.command.Name() == "status" {
+		cfg.Name = ""
+	}
 	if _, _, err := fetchStatus(cfg); err != nil {
 		return invalid
 	}
-	a.warnOfConfig(config.Fault{Message: "the relay is running, but could not restart: " + message(invalid)})
+
+	// The relay may have variables, such as passwords, that this shell does not have.
+	a.warn("the relay is running, but could not restart with this configuration and this shell's environment: " +
+		message(invalid))
 	return do(cfg)
 }
 

@@ -12,12 +12,15 @@ import (
 )
 
 // warnOfConfig reports a setting that is accepted but probably not meant.
-func (a *cli) warnOfConfig(w config.Fault) {
+func (a *cli) warnOfConfig(w config.Fault) { a.warn(w.String()) }
+
+// warn prints a warning about the configuration. text may have several lines, and must be escaped for a terminal.
+func (a *cli) warn(text string) {
 	if a.jsonLog {
-		slog.New(slog.NewJSONHandler(a.err, nil)).Warn("questionable configuration", "detail", w.String())
+		slog.New(slog.NewJSONHandler(a.err, nil)).Warn("questionable configuration", "detail", text)
 		return
 	}
-	fmt.Fprintln(a.err, "warning:", w)
+	fmt.Fprintln(a.err, "warning:", text)
 }
 
 // matchTableCase applies source.ignore_table_case, unless the command does not connect to MySQL.

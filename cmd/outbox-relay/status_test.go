@@ -108,3 +108,33 @@ func TestWaitDoesNotEndWhileAReloadIsUnderWay(t *testing.T) {
 		}
 	}
 }
+
+// siteOfFakeRelay returns a site with the given file, and the flag that leads to a healthy relay called orders.
+func siteOfFakeRelay(t *testing.T, file string) (s *site, addressFlag string) {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"name": "orders", "role": "active", "ready": true, "problems": []}`)
+	}))
+	t.Cleanup(server.Close)
+
+	s = &site{t: t, dir: t.TempDir()}
+	s.write("outbox-relay.yaml", file)
+	return s, " --set=http.address=" + server.Listener.Addr().String()
+}
+
+func TestStatusPrintsEachConfigurationErrorOnItsOwnLine(t *testing.T) {
+	t.Parallel()
+	s, address := siteOfFakeRelay(t, "name: orders\ntables: [{table: app.o}]\nkafka: {brokers: ['127.0.0.1:1']}\n"+
+		`source: {address: "127.0.0.1:1", user: "${env:UNSET_USER}", password: "${env:UNSET_PASSWORD}"}`)
+	s.prints(0, "status"+address, "this shell's environment", "\n  source.user: ", "\n  source.password: ", `!\n`)
+}
+
+func TestStatusWorksBesideTheEmptyFileOfAFailedInit(t *testing.T) {
+	t.Parallel()
+	s, address := siteOfFakeRelay(t, "")
+	s.prints(0, "status"+address, "orders: ", "the file is empty")
+	s.prints(exitConfiguration, "pause"+address, "the file is empty")
+
+	s.write("outbox-relay.yaml", "name: billing\n")
+	s.prints(exitConfiguration, "status"+address, "!orders")
+}
