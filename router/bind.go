@@ -87,7 +87,7 @@ func (r *Router) Bind(t *event.Table) (*Binding, error) {
 		b.rules = slices.Insert(b.rules, at, bound)
 	}
 	if len(x.errs) > 0 {
-		return nil, errors.Join(x.errs...)
+		return nil, &bindErrors{x.errs}
 	}
 	b.doubts, b.read = x.doubts, x.read
 	return b, nil

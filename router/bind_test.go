@@ -32,7 +32,7 @@ func TestBindNamesMissingColumns(t *testing.T) {
 	if diff := cmp.Diff(want, column); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	text := "table app.t has no column v, which tables[0].value needs; its columns are k, Body\n" +
+	text := "table app.t has no column v, which tables[0].value needs\n" +
 		"table app.t has no column tenant, which tables[0].headers[0] needs; its columns are k, Body"
 	if err.Error() != text {
 		t.Errorf("got %s\nwant %s", err, text)

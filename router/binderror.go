@@ -1,7 +1,9 @@
 package router
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"outbox-relay/internal/mysql/sqlname"
@@ -21,6 +23,11 @@ type ColumnError struct {
 
 // Error names the missing column and lists the table's columns.
 func (e *ColumnError) Error() string {
+	return e.describe("; its columns are " + strings.Join(e.Columns, ", "))
+}
+
+// describe returns the message with columnList, which may be empty.
+func (e *ColumnError) describe(columnList string) string {
 	hint := ""
 	switch {
 	case strings.Contains(e.Column, "->"):
@@ -28,9 +35,29 @@ func (e *ColumnError) Error() string {
 	case strings.HasPrefix(e.Column, "@"):
 		hint = "; the variables are {@table}, {@database} and, in a subject, {@topic}"
 	}
-	return fmt.Sprintf("table %s has no column %s, which %s.%s needs; its columns are %s%s",
-		e.Table, sqlname.Display(e.Column), ruleName(e.Rule), e.Field, strings.Join(e.Columns, ", "), hint)
+	return fmt.Sprintf("table %s has no column %s, which %s.%s needs%s%s",
+		e.Table, sqlname.Display(e.Column), ruleName(e.Rule), e.Field, columnList, hint)
 }
+
+// bindErrors joins the errors of one table like errors.Join, but lists the table's columns only once.
+type bindErrors struct{ errs []error }
+
+func (e *bindErrors) Error() string {
+	lines := make([]string, len(e.errs))
+	listed := false
+	for i, err := range slices.Backward(e.errs) {
+		lines[i] = err.Error()
+		if missing, ok := errors.AsType[*ColumnError](err); ok {
+			if listed {
+				lines[i] = missing.describe("")
+			}
+			listed = true
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+func (e *bindErrors) Unwrap() []error { return e.errs }
 
 // NamesError reports that the binlog describes a table without its column names.
 type NamesError struct {

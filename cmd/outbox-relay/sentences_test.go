@@ -358,8 +358,9 @@ func TestSentencesAboutRowsAndTopics(t *testing.T) {
 			t.Errorf("exit code %d", code)
 		}
 		holds(t, c.last(), []string{"outbox-relay: halted: the rules do not fit the row at ", ": table " + db +
-			".o has no column nope, which tables[0].key needs; its columns are id, aggregate_type, ",
-			"; table " + db + ".o has no column nada, which tables[0].headers[0] needs", "; correct the rules and reload"})
+			".o has no column nope, which tables[0].key needs; table " + db +
+			".o has no column nada, which tables[0].headers[0] needs; its columns are id, aggregate_type, ",
+			"; correct the rules and reload"})
 	})
 
 	t.Run("poison", func(t *testing.T) {
