@@ -175,7 +175,8 @@ func (e *ConnectError) refusal(my *mysql.MyError) (what, remedy string) {
 		return refuses + message,
 			"check source.user and " + cmp.Or(e.passwordKey, "source.password") + ", and " + e.requirements()
 	case codePluginNotLoaded: // 8.4 turns mysql_native_password off, and can respond so for an unknown user too
-		return refuses + message, "check source.user, and move the account to the default plugin with"
+		return refuses + message, "check source.user, because the account may not exist; " +
+			"if it does exist, move it to the default plugin with"
 	case codeAccountLocked:
 		return refuses + "the account is locked", "unlock it with ALTER USER ... ACCOUNT UNLOCK"
 	case codeAccountBlocked:
