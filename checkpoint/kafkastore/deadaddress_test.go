@@ -74,7 +74,7 @@ func TestANewClientDoesNotReturnToAFrozenBootstrapAddress(t *testing.T) {
 			return link != nil
 		},
 		"watch": func() bool {
-			_, _, err := conn.NewWatch(o.Conn, []string{o.Topic}, time.Minute).Poll(t.Context())
+			_, err := conn.StartWatch(t.Context(), o.Conn, []string{o.Topic}, time.Minute).Poll(t.Context())
 			return err == nil
 		},
 	} {

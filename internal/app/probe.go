@@ -56,7 +56,7 @@ func newProber(cfg *config.Config, rules *router.Router, store *storeWatch, lead
 	case len(p.topics) == 0: // an empty list would mean all topics, and a denied name would fill the broker's audit log
 		watched = []string{setup.PermittedTopic(cfg)}
 	}
-	p.watch = conn.NewWatch(setup.KafkaConn(cfg), watched, 2*maxLoginAge)
+	p.watch = conn.StartWatch(context.Background(), setup.KafkaConn(cfg), watched, 2*maxLoginAge)
 	return p
 }
 
@@ -66,7 +66,7 @@ func (p *prober) probe(ctx context.Context) (err error) {
 	began := time.Now()
 	logsIn := p.leads() || began.Sub(p.loggedIn) >= min(loginHeartbeats*p.cfg.Source.Heartbeat, maxLoginAge)
 	if logsIn {
-		p.watch.Renew()
+		p.watch.Renew(ctx)
 		p.store.renew()
 	}
 
@@ -92,13 +92,13 @@ func (p *prober) probe(ctx context.Context) (err error) {
 // probeKafka tests the connections to the brokers. It also tests the permissions, unless a standby has passed that test
 // and the cluster has not changed since.
 func (p *prober) probeKafka(ctx context.Context) error {
-	changed, failed, err := p.watch.Poll(ctx)
+	failed, err := p.watch.Poll(ctx)
 	if err != nil {
 		return err
 	}
 
 	err = p.ofNeededBrokers(ctx, failed)
-	if err == nil && (changed || p.leads() || p.loggedIn.IsZero()) {
+	if err == nil && (!p.watch.Unchanged() || p.leads() || p.loggedIn.IsZero()) {
 		err = p.probePermissions(ctx)
 	}
 	if errors.As(err, new(*conn.Error)) {

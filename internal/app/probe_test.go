@@ -88,6 +88,6 @@ tables: [{table: shop.outbox, key: "{id}", value: "{payload}", %s}]
 	sandbox.Require(t, err)
 
 	p := newProber(cfg, rules, &storeWatch{cfg: cfg}, func() bool { return false })
-	t.Cleanup(p.watch.Renew)
+	t.Cleanup(func() { p.watch.Renew(t.Context()) })
 	return p
 }

@@ -72,9 +72,10 @@ func TestAStandbysHeartbeatAsksForNoPermissions(t *testing.T) {
 		return nil, nil, false
 	})
 	o := conn.Options{ClientID: "test", Bootstrap: cluster.ListenAddrs()}
-	watch := conn.NewWatch(o, []string{"t"}, time.Minute)
+	watch := conn.StartWatch(t.Context(), o, []string{"t"}, time.Minute)
 	for _, first := range []bool{true, false} {
-		if changed, failed, err := watch.Poll(t.Context()); changed != first || len(failed) > 0 || err != nil {
+		failed, err := watch.Poll(t.Context())
+		if changed := !watch.Unchanged(); changed != first || len(failed) > 0 || err != nil {
 			t.Errorf("the watch sees a change: %t, %v, %v", changed, failed, err)
 		}
 	}

@@ -32,9 +32,9 @@ func TestUnreachableBrokersAreDialedTogetherAndReportedTogether(t *testing.T) {
 		return nil, os.ErrDeadlineExceeded
 	}
 
-	watch := conn.NewWatch(o, []string{"t"}, time.Minute)
-	defer watch.Renew()
-	_, _, err := watch.Poll(t.Context())
+	watch := conn.StartWatch(t.Context(), o, []string{"t"}, time.Minute)
+	defer watch.Renew(t.Context())
+	_, err := watch.Poll(t.Context())
 	for _, want := range append([]string{"network path"}, o.Bootstrap...) {
 		if text := fmt.Sprint(err); strings.Count(text, want) != 1 || strings.Contains(text, "tls") {
 			t.Errorf("want %q once, and nothing about TLS: %v", want, err)

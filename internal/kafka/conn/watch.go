@@ -26,43 +26,49 @@ type Watch struct {
 	topics []string
 	life   time.Duration
 
-	alive context.Context // closes the links when it ends; nil before the first Poll
+	alive context.Context // closes the links when it ends
 	stop  context.CancelFunc
 	links map[string]*Link // by address
-	facts []string         // the result of factsOf at the last Poll
+
+	facts, previous []string // the results of factsOf at the last two successful polls
 }
 
-// NewWatch does no I/O. topics must not be empty. The connections close after life, in case the polls have stopped.
-func NewWatch(o Options, topics []string, life time.Duration) *Watch {
-	return &Watch{o: o, topics: topics, life: life}
+// StartWatch returns a watch that connects at its first Poll. topics must not be empty. The connections close after
+// life, in case the polls have stopped.
+func StartWatch(ctx context.Context, o Options, topics []string, life time.Duration) *Watch {
+	w := &Watch{o: o, topics: topics, life: life, stop: func() {}}
+	w.Renew(ctx)
+	return w
 }
 
-// Renew closes the connections, so that the next Poll dials every broker and logs in again.
-func (w *Watch) Renew() {
-	if w.alive != nil {
-		w.stop()
-	}
+// Renew closes the connections and begins the watch's life again, so that the next Poll dials every broker and logs in.
+// The end of ctx does not end that life.
+func (w *Watch) Renew(ctx context.Context) {
+	w.stop()
+	w.alive, w.stop = context.WithTimeout(context.WithoutCancel(ctx), w.life)
+	w.links = map[string]*Link{}
 }
 
-// Poll sends a request to every broker, and dials the brokers to which no connection works. It reports whether the
-// metadata differs from that of the previous Poll, and returns the error of each broker that it cannot use. If no
-// broker responds, err is set instead.
-func (w *Watch) Poll(ctx context.Context) (changed bool, failed Failures, err error) {
-	if w.alive == nil || w.alive.Err() != nil {
-		w.alive, w.stop = context.WithTimeout(context.WithoutCancel(ctx), w.life)
-		w.links = map[string]*Link{}
+// Unchanged reports whether the last two successful polls got the same metadata. It says nothing about which brokers
+// can be reached.
+func (w *Watch) Unchanged() bool { return w.previous != nil && slices.Equal(w.previous, w.facts) }
+
+// Poll sends a request to every broker, and dials the brokers to which no connection works. It returns the error of
+// each broker that it cannot use. If no broker responds, err is set instead.
+func (w *Watch) Poll(ctx context.Context) (failed Failures, err error) {
+	if w.alive.Err() != nil {
+		w.Renew(ctx)
 	}
 
 	meta := w.askConnected(ctx)
 	if meta == nil {
 		if meta, err = w.askBootstrap(ctx); err != nil {
-			return false, nil, err
+			return nil, err
 		}
 	}
 
-	previous := w.facts
-	w.facts = factsOf(meta)
-	return !slices.Equal(previous, w.facts), w.dialMissing(ctx, meta.Brokers), nil
+	w.previous, w.facts = w.facts, factsOf(meta)
+	return w.dialMissing(ctx, meta.Brokers), nil
 }
 
 // askConnected requests the metadata on all connections at once, and closes the connections that fail. It returns nil
