@@ -403,7 +403,8 @@ func (s *session) drain(ctx context.Context, patient bool) {
 
 // lastSave stores the final position. A relay that lost its lease leaves the store to the next one.
 func (s *session) lastSave() error {
-	ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
+	deadline := time.Now().Add(s.o.DrainTimeout)
+	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	if !s.allowed() {
 		s.log.Warn("not saving the checkpoint: the leader lease is not held")
@@ -412,7 +413,8 @@ func (s *session) lastSave() error {
 	if s.committer == nil {
 		earlier := s.saved.failure()
 		if err := s.save(ctx); err != nil {
-			if ctx.Err() != nil && earlier != nil { // the timeout says less
+			// A timeout says less than the earlier error. A dial can time out just before ctx reports its end.
+			if !time.Now().Before(deadline) && earlier != nil {
 				err = earlier
 			}
 			return fmt.Errorf("the last save failed, so the newest rows may be published again: %w", err)
