@@ -397,7 +397,12 @@ func (s *sink) running() int {
 func (s *sink) Publish(context.Context, *router.Record, uint64) error                       { return nil }
 func (s *sink) Refuse(_ context.Context, _ *router.Record, _ uint64, p *relay.Poison) error { return p }
 func (s *sink) Flush()                                                                      {}
-func (s *sink) Stats() relay.SinkStats                                                      { return s.stats }
+
+func (s *sink) Stats() relay.SinkStats {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.stats
+}
 
 func (s *sink) Drain(ctx context.Context) error {
 	if !s.stuck {
