@@ -63,7 +63,9 @@ func TestDeadLettersOfAKeyDoNotOvertakeEachOther(t *testing.T) {
 			err = h.p.Publish(t.Context(), r, h.seq)
 		}
 		var bad *kafka.PoisonError
-		if errors.As(err, &bad) { // nothing before it waits any more, so it is the caller's to replace at once
+		// If nothing before a record waits any more, the caller replaces the record at once. That also applies to the
+		// replacement, once the publisher has learned the limit of the other topic.
+		for replaced := 0; replaced < 2 && errors.As(err, &bad); replaced++ {
 			err = h.p.Publish(t.Context(), letter(dead)(bad, r).Instead, h.seq)
 		}
 		if err != nil {
