@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	"outbox-relay/internal/support/quote"
 )
@@ -213,12 +212,7 @@ func (p Problem) stallsLike(other Problem) bool {
 // formatTopics lists the first few topics, and counts the rest.
 func formatTopics(topics []string) string {
 	const maxShown = 5
-
-	names := strings.Join(topics[:min(len(topics), maxShown)], ", ")
-	if more := len(topics) - maxShown; more > 0 {
-		names += fmt.Sprintf(" and %d more", more)
-	}
-	return quote.Plural(len(topics), "topic ", "topics ") + names
+	return quote.Plural(len(topics), "topic ", "topics ") + quote.List(topics, maxShown)
 }
 
 // errorNumber matches the prefix that the MySQL drivers put before the server's message, such as "ERROR 1045 (28000):

@@ -11,11 +11,7 @@ import (
 // names lists the first few names, and counts the rest.
 func names(all []string) string {
 	const maxShown = 10
-	text := quote.Terminal(strings.Join(all[:min(len(all), maxShown)], ", "))
-	if more := len(all) - maxShown; more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
+	return quote.Terminal(quote.List(all, maxShown))
 }
 
 // number groups thousands, and shows a decimal only below 10.

@@ -3,7 +3,6 @@ package preflight
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -284,12 +283,8 @@ func mergeRepeats(label string, items []Item) (merged []Item) {
 			commands = appendNew(commands, one.Commands...)
 			acls = appendNew(acls, one.MissingACLs...)
 		}
-		list := strings.Join(names[:min(len(names), mostNamed)], ", ")
-		if len(names) > mostNamed {
-			list += fmt.Sprintf(" and %d more", len(names)-mostNamed)
-		}
 		item.Name = label
-		item.Detail = "each of " + list + ": " + item.Detail
+		item.Detail = "each of " + quote.List(names, mostNamed) + ": " + item.Detail
 		item.Commands, item.MissingACLs = commands, acls
 		merged = append(merged, item)
 	}

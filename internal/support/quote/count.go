@@ -1,6 +1,9 @@
 package quote
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 type integer interface {
 	~int | ~int32 | ~int64 | ~uint64
@@ -20,4 +23,12 @@ func Plural[N integer](n N, one, many string) string {
 		return one
 	}
 	return many
+}
+
+// List joins at most limit names and counts the rest, as in "a, b and 3 more". It does not escape the names.
+func List(names []string, limit int) string {
+	if len(names) <= limit {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:limit], ", "), len(names)-limit)
 }
