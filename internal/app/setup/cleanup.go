@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"outbox-relay/binlog"
 	"outbox-relay/checkpoint"
 	"outbox-relay/config"
 	"outbox-relay/internal/cleanup"
@@ -24,11 +23,11 @@ func MarkRules(cfg *config.Config) outbox.Rules {
 	for i, t := range cfg.Tables {
 		a := t.AfterPublish
 		rules[i] = outbox.Rule{
-			Table: binlog.TableName{Schema: t.Table.Schema, Name: t.Table.Table},
+			Table: binlogName(t.Table),
 			When:  routes[i].When, WhenNot: routes[i].WhenNot,
 			Policy: outbox.Policy{
 				Action: actions[a.Action], MinimalRowImage: a.MinimalRowImage,
-				Archive: binlog.TableName{Schema: a.Archive.Schema, Name: a.Archive.Table},
+				Archive: binlogName(a.Archive),
 				Columns: outbox.Columns(a.Columns), Values: outbox.Values(a.Values),
 				Zone: zoneOf(&t), CreatedAt: t.Poll.CreatedAt,
 				RetentionRate: a.RetentionRate, ArchiveRetention: a.ArchiveRetention,

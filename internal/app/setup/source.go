@@ -105,7 +105,7 @@ func PositionAt(ctx context.Context, cfg *config.Config, start string, log *slog
 func startOptions(cfg *config.Config, start string, log *slog.Logger) binlog.StartOptions {
 	var tables []binlog.TableName
 	for _, t := range cfg.Tables {
-		tables = append(tables, binlog.TableName{Schema: t.Table.Schema, Name: t.Table.Table})
+		tables = append(tables, binlogName(t.Table))
 	}
 	return binlog.StartOptions{
 		Name: cfg.Name, Login: Login(cfg), Addresses: cfg.Source.Addresses,
@@ -145,13 +145,13 @@ func ownTable(cfg *config.Config) binlog.TableName {
 	if cfg.Checkpoint.Store != config.StoreMySQL || len(cfg.Checkpoint.Addresses) > 0 {
 		return binlog.TableName{}
 	}
-	return binlog.TableName{Schema: cfg.Checkpoint.Table.Schema, Name: cfg.Checkpoint.Table.Table}
+	return binlogName(cfg.Checkpoint.Table)
 }
 
 // OutboxTables returns cfg.OutboxTables as the binlog reader takes them.
 func OutboxTables(cfg *config.Config) (names []binlog.TableName) {
 	for _, t := range cfg.OutboxTables() {
-		names = append(names, binlog.TableName{Schema: t.Schema, Name: t.Table})
+		names = append(names, binlogName(t))
 	}
 	return names
 }
@@ -174,7 +174,7 @@ func OpenSource(
 		watched = []binlog.TableName{hooks.Only}
 	}
 	for _, t := range cfg.Source.AllowStatementWrites {
-		allowed = append(allowed, binlog.TableName{Schema: t.Schema, Name: t.Table})
+		allowed = append(allowed, binlogName(t))
 	}
 	r, err := binlog.New(binlog.Options{
 		Name:                  cfg.Name,

@@ -75,6 +75,11 @@ func NameOf(t config.TableName) string {
 	return router.TableName{Schema: t.Schema, Name: t.Table}.String()
 }
 
+// binlogName converts a table or pattern of the configuration to the type that the binlog reader uses.
+func binlogName(t config.TableName) binlog.TableName {
+	return binlog.TableName{Schema: t.Schema, Name: t.Table}
+}
+
 // NamesIn are the tables of which a snapshot has rows to read or has read them.
 func NamesIn(x *checkpoint.Snapshot) (names []string) {
 	for _, t := range slices.Concat(x.Tables, x.Done) {
