@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"strings"
 )
 
 // An application that commits a change, and then inserts the change's event in a second transaction, loses the event
@@ -33,7 +32,7 @@ type TypeCount struct {
 type aloneTally map[string]TypeCount
 
 func (a aloneTally) add(eventType []byte, id string, alone bool) {
-	name := strings.ToValidUTF8(string(eventType[:min(len(eventType), maxIDBytes)]), "?")
+	name := shownValue(eventType)
 	if _, known := a[name]; !known && len(a) >= maxTypes {
 		name = furtherTypes
 	}

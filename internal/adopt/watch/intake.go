@@ -50,11 +50,16 @@ func (w *Watcher) addRow(ctx context.Context, from *outboxread.Row) error {
 	default:
 		id = string(rowField(from, column))
 	}
-	r.id = strings.ToValidUTF8(id[:min(len(id), maxIDBytes)], "?")
+	r.id = shownValue(id)
 	if r.is(logged) && !r.is(outside) {
 		w.alone.add(rowField(from, Field{Part: w.Table.TypeColumn}), r.id, from.Alone)
 	}
 	return w.judge.ledger.addRow(ctx, f.hash, &r)
+}
+
+// shownValue returns a row's id or event type as a report shows it: at most maxIDBytes long, and valid UTF-8.
+func shownValue[T string | []byte](value T) string {
+	return strings.ToValidUTF8(string(value[:min(len(value), maxIDBytes)]), "?")
 }
 
 // rowFingerprint gives a row that no record can match a hash of its own.
