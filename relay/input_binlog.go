@@ -183,8 +183,8 @@ func (p *binlogInput) transaction(ctx context.Context, tx *binlog.Transaction) e
 	return nil
 }
 
-// wasReadEarlier reports whether an earlier session is known to have read a transaction, and so to have counted its
-// rows. The checkpoint stays behind such transactions during a stall, and after Kafka has rejected a row.
+// wasReadEarlier reports whether an earlier session is known to have read a transaction and counted its rows. A stall,
+// or a row that Kafka has rejected, keeps the checkpoint from advancing, so the next session reads those rows again.
 func (p *binlogInput) wasReadEarlier(id gtid.GTID) bool {
 	return p.readBeforeHalt != nil && p.readBeforeHalt.Contains(id) || p.decider.wasReadDuringStall(id)
 }

@@ -51,7 +51,8 @@ func countEventsCommittedAlone(t *testing.T, m *sandbox.MySQL) {
 		position = "file"
 	}
 	s.site = newSite(t, fmt.Sprintf(aloneConfig, m.Addr(), db, k.Addrs()[0], s.topic, position))
-	relay := s.start("run", "--set", "name=shop") // the test's name leaves no room for that of a source
+	// The default name is the test's name, which becomes too long once a source's name is appended.
+	relay := s.start("run", "--set", "name=shop")
 	s.awaitReadyz(relay, 200, "")
 
 	// Each transaction inserts one event, whose type is the transaction's name.

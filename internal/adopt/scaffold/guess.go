@@ -194,7 +194,7 @@ func (t *table) chooseIDColumn(members []string) *event.Column {
 		return nil
 	}
 
-	// The payload often repeats the id of its own entity, but seldom that of a tenant.
+	// Prefer a column that the payload repeats. An order's payload usually has the order's id, but seldom the tenant's id.
 	first := slices.IndexFunc(columns, func(c *event.Column) bool { return isNamed(c, strings.Join(members, " ")) })
 	key, choices := columns[max(first, 0)], names(columns)
 	if first < 0 && len(members) > 0 {

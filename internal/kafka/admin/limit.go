@@ -20,12 +20,12 @@ func (e TopicLimitError) Error() string {
 	return e.Err.Error()
 }
 
+func (e TopicLimitError) Unwrap() error { return e.Err }
+
 // UseGzip is the step that makes room for large records without a change to their topic. It names gzip because that is
 // the only codec that KafkaJS, kafka-python and aiokafka all read without an extra package.
 var UseGzip = problem.Do("set kafka.compression to gzip, which consumers read without an extra package, and restart").
 	Restarting()
-
-func (e TopicLimitError) Unwrap() error { return e.Err }
 
 // AllowSize returns the command that lets a topic take a record of so many bytes. Compression is not counted on.
 func (c Commands) AllowSize(topic string, size int) string {
