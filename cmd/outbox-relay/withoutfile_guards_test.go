@@ -268,7 +268,16 @@ func TestAHaltedRelayWithoutAFileSurvivesSIGHUPAndItsAdviceWorks(t *testing.T) {
 			r.awaitReadyz(relay, 503, "halted")
 			steps := r.wantCodes(problem.Halted)[0].Steps
 			wantCount(t, steps.Line(), "reload", 0)
+
+			// The command replaces no file. The step tells the user where to save the output.
+			const foreign = "# another relay's file\n"
+			r.write("outbox-relay.yaml", foreign)
 			r.types(0, "MYSQL_PASSWORD=relay "+steps[0].Command)
+			if got := fileText(t, r.dir+"/outbox-relay.yaml"); got != foreign {
+				t.Errorf("%s has replaced the file with:\n%s", steps[0].Command, got)
+			}
+			holds(t, steps[0].Text, []string{"save it as outbox-relay.yaml"})
+			r.types(0, "MYSQL_PASSWORD=relay "+steps[0].Command+" > outbox-relay.yaml")
 			if code := relay.stop(); code != 0 {
 				t.Errorf("exit code %d after SIGTERM", code)
 			}

@@ -89,10 +89,10 @@ func TestThePrintedCommandsOfARelayWithoutAFileReadTheSASLPassword(t *testing.T)
 	}
 }
 
-func TestThePrintedInitOfARelayWithoutAFileWritesAFileWithAllTables(t *testing.T) {
+func TestThePrintedInitOfARelayWithoutAFilePrintsAFileWithAllTables(t *testing.T) {
 	t.Parallel()
 	for file, want := range map[string]string{
-		noFile:       "outbox-relay init shop.a shop.b > outbox-relay.yaml",
+		noFile:       "outbox-relay init shop.a shop.b", // a redirection could overwrite another relay's file
 		"relay.yaml": "outbox-relay init shop.b",
 	} {
 		cfg := loadText(t, "tables: [shop.a, shop.b]", "source.address=db", "source.user=u", "kafka.brokers=k:1")

@@ -73,15 +73,16 @@ func (f RunOptions) CompleteAdvice(command string) string {
 }
 
 // CompleteSteps adds the flags that select this run to the commands of steps. A relay without a configuration file has
-// no rule to edit, so a step that runs init writes a whole file instead. That file must have all the relay's tables,
+// no rule to edit, so a step that runs init prints a whole file instead. That file must have all the relay's tables,
 // because a table that is left out would no longer be published.
 func (f RunOptions) CompleteSteps(steps problem.Steps) problem.Steps {
 	steps = steps.Completed(f.CompleteAdvice)
 	for i, step := range steps {
 		if f.Tables != "" && strings.HasPrefix(step.Command, "outbox-relay init ") {
-			steps[i].Text = "let init write rules for these columns to outbox-relay.yaml, which replaces any file of that " +
-				"name; then stop the relay if it is running, and run it without arguments. To write the file, run"
-			steps[i].Command = f.CompleteAdvice("outbox-relay init"+f.Tables) + " > outbox-relay.yaml"
+			steps[i].Text = "let init print a configuration for these columns, and save it as outbox-relay.yaml; then " +
+				"stop the relay if it is running, and run it without arguments. To print the configuration, run"
+			// The command has no redirection, because the shell would overwrite a file that may belong to another relay.
+			steps[i].Command = f.CompleteAdvice("outbox-relay init" + f.Tables)
 		}
 	}
 	return steps
