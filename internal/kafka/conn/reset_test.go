@@ -50,7 +50,11 @@ func TestAConnectionClosesNormallyOnlyIfEveryRequestIsAnswered(t *testing.T) {
 				if secured {
 					peer = tls.Server(raw, &tls.Config{Certificates: web.TLS.Certificates})
 				}
-				_, _ = io.WriteString(peer, c.responses)
+				// The kernel reports a reset only once, and it may do so to this write, even if the write is empty.
+				if _, err := io.WriteString(peer, c.responses); err != nil {
+					ended <- err
+					return
+				}
 				if _, err = io.Copy(io.Discard, peer); err == nil { // TLS ends before TCP does
 					_, err = io.Copy(io.Discard, raw)
 				}
