@@ -16,7 +16,8 @@ import (
 	"outbox-relay/relay/relaytest"
 )
 
-// workerSite plays a worker, its application and its consumers. workers_steps_test.go plays the operator.
+// workerSite plays a worker, its application and its consumers.
+// migrate_workers_steps_test.go plays the operator.
 type workerSite struct {
 	markSite
 
