@@ -131,9 +131,9 @@ func (pr *problemRun) wasRepairedAndDeleted(ctx context.Context, list *rowlist.T
 	}
 
 	// The binlog still has the deleted rows, so a comparison that includes the binlog can find their records. Every row
-	// must be delivered, and none by the relay itself (all.relayed): the relay does not publish UPDATEs, so its record
-	// does not show that the changed values are in Kafka.
+	// must be delivered, and none by the relay itself (all.publishedByRelay): the relay does not publish UPDATEs, so its
+	// record does not show that the changed values are in Kafka.
 	q.From = verify.FromAuto
 	all, err := pr.compareAndSummarize(ctx, q)
-	return err == nil && allDelivered(&all.totals) && len(all.relayed) == 0
+	return err == nil && allDelivered(&all.totals) && len(all.publishedByRelay) == 0
 }

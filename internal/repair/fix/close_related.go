@@ -30,10 +30,10 @@ import (
 // published in the normal way may belong to a newer row that has reused the id. A dead letter requires a delivered row
 // that is known to be the dead letter's own row (rowDelivered).
 //
-// The row lists here are those of skipped rows and of changed rows, which the code also calls "filled". A list n stores
-// the ids of its listed rows in n.IDs. A long list also has unlisted rows, for which it stores no ids but a count and a
-// checksum. The id that is passed to Relay.Dismiss decides what is removed: n.ID() removes all rows that the list had
-// when it was read, n.ListedID() only the listed rows, and n.RowID(id) one row.
+// The row lists here are those of skipped rows and of changed rows, which the code also calls "filled". A list stores
+// the ids of its listed rows in list.IDs. A long list also has unlisted rows, for which it stores no ids but a count
+// and a checksum. The id that is passed to Relay.Dismiss decides what is removed: list.ID() removes all rows that the
+// list had when it was read, list.ListedID() only the listed rows, and list.RowID(id) one row.
 //
 // Most errors are ignored here. The rows are already published, and a problem that cannot be closed simply stays listed
 // with its steps.
@@ -177,23 +177,23 @@ func (j *Job) dismissRepairedRows(ctx context.Context) (rows []loss.Rows) {
 		return nil
 	}
 
-	for _, n := range skippedAndFilledLists(c) {
+	for _, list := range skippedAndFilledLists(c) {
 		// The zero HaltedAt sets no limit on how far back Kafka is read.
-		ids, err := j.repairedListedIDs(ctx, &n, verify.HaltedAt{})
+		ids, err := j.repairedListedIDs(ctx, &list, verify.HaltedAt{})
 		if err != nil {
 			break
 		}
 		if len(ids) > 0 {
-			rows = append(rows, n.Rows())
+			rows = append(rows, list.Rows())
 		}
 
 		// Close the whole list only if both the listed and the unlisted rows are repaired. Otherwise remove only the repaired
 		// ids. unlistedAreRepaired is false if the list has no id range for unlisted rows, and dismissRows then does the
 		// work.
-		if len(ids) == len(n.IDs) && j.unlistedAreRepaired(ctx, &n) {
-			_ = j.Relay.Dismiss(ctx, n.ID())
+		if len(ids) == len(list.IDs) && j.unlistedAreRepaired(ctx, &list) {
+			_ = j.Relay.Dismiss(ctx, list.ID())
 		} else {
-			dismissRows(ctx, j.Relay, &n, ids)
+			dismissRows(ctx, j.Relay, &list, ids)
 		}
 	}
 	return rows
@@ -203,26 +203,28 @@ func skippedAndFilledLists(c *checkpoint.Checkpoint) []rowlist.TableRows {
 	return slices.Concat(skippedRows.listsIn(c), filledRows.listsIn(c))
 }
 
-// dismissRows removes the rows with the given ids from the row list n. ids must be distinct ids from n.IDs, so equal
+// dismissRows removes the rows with the given ids from a row list. ids must be distinct ids from list.IDs, so equal
 // lengths mean all listed rows, for which a single request is enough.
-func dismissRows(ctx context.Context, r Relay, n *rowlist.TableRows, ids []string) {
-	if len(ids) > 0 && len(ids) == len(n.IDs) {
-		_ = r.Dismiss(ctx, n.ListedID())
+func dismissRows(ctx context.Context, r Relay, list *rowlist.TableRows, ids []string) {
+	if len(ids) > 0 && len(ids) == len(list.IDs) {
+		_ = r.Dismiss(ctx, list.ListedID())
 		return
 	}
 	for _, id := range ids {
-		_ = r.Dismiss(ctx, n.RowID(id))
+		_ = r.Dismiss(ctx, list.RowID(id))
 	}
 }
 
-// repairedListedIDs returns the ids of the listed rows of n that are repaired, judged by the rows' current values in
-// their table. If h is not the zero value, Kafka is read only from the time that h gives.
-func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h verify.HaltedAt) (ids []string, _ error) {
-	if len(n.IDs) == 0 {
+// repairedListedIDs returns the ids of the listed rows that are repaired, judged by the rows' current values in their
+// table. If h is not the zero value, Kafka is read only from the time that h gives.
+func (j *Job) repairedListedIDs(
+	ctx context.Context, list *rowlist.TableRows, h verify.HaltedAt,
+) (ids []string, _ error) {
+	if len(list.IDs) == 0 {
 		return nil, nil
 	}
 
-	q := requestByIDs(n.Rows())
+	q := requestByIDs(list.Rows())
 	// Listing all statuses makes Each deliver a finding for every row that the comparison reads.
 	q.ListedStatuses, q.Halted = verify.Statuses(), h
 	r, err := j.Source.Compare(ctx, q)
@@ -249,10 +251,10 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 	}
 
 	// A row has no finding if the cleanup has already deleted it. It still counts if this job has published it. That is
-	// checked only for a list that identifies its rows by their id column, which is what a nil n.Key means.
-	for id := range n.IDs {
-		if _, found := published[id]; !found && n.Key == nil {
-			published[id] = j.publishedFromTable[listedRowID(n.Table, "", id)]
+	// checked only for a list that identifies its rows by their id column, which is what a nil list.Key means.
+	for id := range list.IDs {
+		if _, found := published[id]; !found && list.Key == nil {
+			published[id] = j.publishedFromTable[listedRowID(list.Table, "", id)]
 		}
 	}
 
@@ -262,7 +264,7 @@ func (j *Job) repairedListedIDs(ctx context.Context, n *rowlist.TableRows, h ver
 	// incomplete, so deleted rows do not make allRepaired true.
 	t := r.Totals()
 	allRepaired := len(t.IncompleteReasons) == 0 && int64(repairedCount) == t.Rows
-	ids = slices.Sorted(maps.Keys(n.IDs))
+	ids = slices.Sorted(maps.Keys(list.IDs))
 	return slices.DeleteFunc(ids, func(id string) bool { return !allRepaired && !published[id] }), nil
 }
 

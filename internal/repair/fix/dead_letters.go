@@ -38,7 +38,7 @@ import (
 //   - rowNeedsRepair: the row cannot be sent in its dead letter's place, and is published separately beforehand.
 //   - rowPostponed: like rowNeedsRepair, but older dead letters with the row's new key must be resolved first.
 //   - rowNeedsProblemID: Kafka has other values under the row's id, so the operator must give fix the problem's id.
-//   - rowUnread: the row's record was not built, because the row is left for the next round or has just changed.
+//   - rowRecordNotBuilt: the row is left for the next round or has just changed.
 //
 // plan.mayDiscard reports whether fix has no other way left to publish the row of a dead letter that fails. It is false
 // for a dead letter that is not in the plan.
@@ -171,8 +171,8 @@ func (r *deadLetterRound) publishAndClose(ctx context.Context) error {
 
 	// A failure is not final if this round has made progress, and has left some rows for the next round. That is the case
 	// if the topic has more pending dead letters than fit into the batch, if the record of a failed dead letter's row was
-	// not built (rowUnread), or if a row had to wait for older dead letters with its key (rowPostponed).
-	unread := r.plan.total > len(r.plan.entries) || len(r.plan.withState(r.failed, rowUnread)) > 0
+	// not built (rowRecordNotBuilt), or if a row had to wait for older dead letters with its key (rowPostponed).
+	unread := r.plan.total > len(r.plan.entries) || len(r.plan.withState(r.failed, rowRecordNotBuilt)) > 0
 	hasMore := unread || len(r.plan.withState(r.plan.entries, rowPostponed)) > 0
 	needsAnotherRound := hasMore && r.resolvedCount > 0
 	if len(r.failed) == 0 || needsAnotherRound {

@@ -36,9 +36,8 @@ import (
 type rowState uint8
 
 const (
-	// rowUnread means that the row's record was not built. The row is left for the next round, or has changed since it was
-	// compared.
-	rowUnread rowState = iota
+	// rowRecordNotBuilt means that the row is left for the next round, or has changed since it was compared.
+	rowRecordNotBuilt rowState = iota
 	// rowDelivered means that the row is already in Kafka.
 	rowDelivered
 	// rowPublishable means that the table's version is sent if the dead letter's own record cannot be published.
@@ -116,7 +115,7 @@ func (r *tableRow) classify(e, latest *deadletter.Entry, chosenByID, premature b
 	case match == sameIDOnly, r.findingCount > 1:
 		return rowIDReused
 	case r.tableVersion == nil:
-		return rowUnread
+		return rowRecordNotBuilt
 	}
 	return rowPublishable
 }
@@ -142,14 +141,13 @@ type deadLetterPlan struct {
 	// whyUnrepaired explains why the repair of the rows in the state rowNeedsRepair has left some out. It is empty
 	// otherwise.
 	whyUnrepaired string
-	// postponesUnread is set if the dead letters beyond the batch must wait for a later round. Some rows of the batch are
-	// already in Kafka, so later rows may be too, and redriving their dead letters unchecked would duplicate them.
-	// "Unread" here means not in the batch, whereas the state rowUnread also occurs within the batch.
-	postponesUnread bool
+	// postponesBeyondBatch is set if the dead letters beyond the batch must wait for a later round. Some rows of the batch
+	// are already in Kafka, so later rows may be too, and redriving their dead letters unchecked would duplicate them.
+	postponesBeyondBatch bool
 }
 
-// classifyRows fills p.states from the rows that were looked up, and sets postponesUnread. p.entries is the batch, and
-// p.total also counts the dead letters beyond the batch.
+// classifyRows fills p.states from the rows that were looked up, and sets postponesBeyondBatch. p.entries is the batch,
+// and p.total also counts the dead letters beyond the batch.
 func (p *deadLetterPlan) classifyRows(chosenByID bool) {
 	// The first comparison is that of the rows in the tables. A second one, if any, is of deleted rows from the binlog.
 	premature := len(p.comparisons) > 0 && p.comparisons[0].Totals().PrematureReason != ""
@@ -158,7 +156,7 @@ func (p *deadLetterPlan) classifyRows(chosenByID bool) {
 		p.states[e.Location] = p.rows[rowIDOf(e)].classify(e, p.latest[rowIDOf(e)], chosenByID, premature)
 	}
 
-	p.postponesUnread = p.total > len(p.entries) && len(p.withState(p.entries, rowDelivered)) > 0
+	p.postponesBeyondBatch = p.total > len(p.entries) && len(p.withState(p.entries, rowDelivered)) > 0
 	p.postponeBehindParkedKeys()
 }
 
@@ -215,7 +213,7 @@ func (p *deadLetterPlan) withState(entries []*deadletter.Entry, state rowState) 
 func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 	state := p.states[e.Location]
 	// The row cannot help if it still needs a repair after one was tried, or in any state from rowMatchedByID on. A dead
-	// letter that is not in the plan gets the zero state, rowUnread.
+	// letter that is not in the plan gets the zero state, rowRecordNotBuilt.
 	repairFailed := state == rowNeedsRepair && p.whyUnrepaired != ""
 	return state == rowPublishable || repairFailed || state >= rowMatchedByID
 }
@@ -226,7 +224,7 @@ func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 // discards the dead letter if neither record can be published.
 func (p *deadLetterPlan) repairOptionsFor(e *deadletter.Entry) deadletter.RepairOptions {
 	state, planned := p.states[e.Location]
-	unknown := p.postponesUnread && !planned
+	unknown := p.postponesBeyondBatch && !planned
 	r := deadletter.RepairOptions{
 		Delivered: state == rowDelivered, Postponed: unknown || state == rowPostponed, GiveUp: p.giveUp && p.mayDiscard(e),
 	}
@@ -244,7 +242,7 @@ func (p *deadLetterPlan) whyRowUnusable(e *deadletter.Entry) string {
 		return ""
 	case state == rowNeedsRepair:
 		return p.whyUnrepaired
-	case state == rowUnread:
+	case state == rowRecordNotBuilt:
 		return "the dead letter's row is new or has just changed"
 	case state == rowNeedsProblemID:
 		return "Kafka has a record with the same id but different values, which happens after an UPDATE or when an id " +

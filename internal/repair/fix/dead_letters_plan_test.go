@@ -68,7 +68,7 @@ func TestWhatIsDoneWithARowThatKafkaLacks(t *testing.T) {
 		mayGiveUp                       bool
 	}{
 		"corrected":               {finding: missing, want: rowPublishable, mayGiveUp: true},
-		"beyond a round's memory": {finding: missing, unread: true, want: rowUnread},
+		"beyond a round's memory": {finding: missing, unread: true, want: rowRecordNotBuilt},
 		"still bad":               {finding: verify.Finding{Status: verify.Missing}, want: rowUnpublishable, mayGiveUp: true},
 		"other values":            {finding: different, want: rowNeedsProblemID},
 		"other values, by name":   {finding: different, named: true, want: rowPublishable, mayGiveUp: true},
@@ -165,7 +165,7 @@ func TestWhenARowMayStandInForADeadLetter(t *testing.T) {
 
 func TestADeadLetterThatHasNotHadItsTurnIsNotGivenUp(t *testing.T) {
 	uses := map[deadletter.Location]rowState{{Offset: 0}: rowPostponed, {Offset: 1}: rowNotYetCheckable}
-	p := deadLetterPlan{states: uses, giveUp: true, postponesUnread: true, whyUnrepaired: "Kafka rejects another row"}
+	p := deadLetterPlan{states: uses, giveUp: true, postponesBeyondBatch: true, whyUnrepaired: "Kafka rejects another row"}
 
 	for offset, postponed := range map[int64]bool{0: true, 1: false, 2: true} {
 		got := p.repairOptionsFor(&deadletter.Entry{Location: deadletter.Location{Offset: offset}})

@@ -92,8 +92,8 @@ func TestDeadLettersBeyondARoundWaitIfKafkaMayHaveTheirRows(t *testing.T) {
 		e := new(deadletter.Entry)
 		p.total, p.entries, p.latest = c.count, []*deadletter.Entry{e}, map[rowID]*deadletter.Entry{rowIDOf(e): e}
 		p.rows = tableRows{rowIDOf(e): {finding: row("", c.first), findingCount: 1}}
-		if p.classifyRows(true); p.postponesUnread != c.want {
-			t.Errorf("%+v: got %t", c, p.postponesUnread)
+		if p.classifyRows(true); p.postponesBeyondBatch != c.want {
+			t.Errorf("%+v: got %t", c, p.postponesBeyondBatch)
 		}
 	}
 }

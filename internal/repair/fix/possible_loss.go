@@ -63,11 +63,11 @@ func (pr *problemRun) repairLoss(ctx context.Context) error {
 	q := verify.RequestForLoss(l)
 	found, err := pr.publishAndVerify(ctx, q)
 
-	// found.relayed has the delivered rows that the relay, and not a command, has published. Such a row may be a newer
-	// row with the id of a lost row. In binlog mode, the comparison tells the two apart by their commit times. Poll mode
-	// has no commit times, so reused ids are a risk even if the comparison has found no other (isZero).
-	if err == nil && found.isZero() && len(found.relayed) > 0 && pr.Config.Source.Polls() {
-		found.lossRisk, err = pr.reusedIDRisk(ctx, found.relayed)
+	// found.publishedByRelay has the delivered rows that the relay, and not a command, has published. Such a row may be a
+	// newer row with the id of a lost row. In binlog mode, the comparison tells the two apart by their commit times. Poll
+	// mode has no commit times, so reused ids are a risk even if the comparison has found no other (isZero).
+	if err == nil && found.isZero() && len(found.publishedByRelay) > 0 && pr.Config.Source.Polls() {
+		found.lossRisk, err = pr.reusedIDRisk(ctx, found.publishedByRelay)
 	}
 	if err != nil {
 		return err

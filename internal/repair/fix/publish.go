@@ -49,9 +49,9 @@ type comparisonSummary struct {
 	lossRisk
 
 	totals verify.Report // use only its fields, because the report is closed
-	// relayed has the delivered rows that the relay has published by itself. Like repairedIDs, it is filled only if the
-	// request lists delivered rows.
-	relayed []verify.Finding
+	// publishedByRelay has the delivered rows that the relay has published by itself. Like repairedIDs, it is filled only
+	// if the request lists delivered rows.
+	publishedByRelay []verify.Finding
 	// repairedIDs has the ids of the delivered rows that were published by fix, replay or verify --repair.
 	repairedIDs []string
 }
@@ -68,7 +68,7 @@ func summarize(ctx context.Context, r Comparison) (found comparisonSummary, err 
 		if isRepaired(&f) {
 			found.repairedIDs = append(found.repairedIDs, f.ListedID())
 		} else if f.Status == verify.Delivered {
-			found.relayed = append(found.relayed, f)
+			found.publishedByRelay = append(found.publishedByRelay, f)
 		}
 		return nil
 	})

@@ -41,8 +41,7 @@ import (
 // The variable found is the summary of a comparison. After publishAndVerify, it embeds the lossRisk that remains:
 //
 //   - found.totals.Rows is the number of rows that were compared.
-//   - found.relayed has the delivered rows that the relay, and not a repair, has published. Their ids may have been
-//     reused.
+//   - found.publishedByRelay has the delivered rows whose ids may have been reused.
 //   - found.hasPoisonRows is set if some rows cannot be published until they are corrected.
 //   - found.binlogReaches(list.Since) says whether the binlog that was read goes back to the start of the list.
 
@@ -175,8 +174,8 @@ func (pr *problemRun) discardRisk(kind rowListKind) lossRisk {
 //  4. All rows seem delivered, but the relay has published some of them. checkReusedIDs decides. This case is reached
 //     for filled rows, and for skipped rows in poll mode.
 //
-// In the example at the top of the file, the new row 7 is in found.relayed, so case 2 applies. If the binlog still has
-// the skipped row 7, the second repair covers that row. Otherwise fix asks the operator.
+// In the example at the top of the file, the new row 7 is in found.publishedByRelay, so case 2 applies. If the binlog
+// still has the skipped row 7, the second repair covers that row. Otherwise fix asks the operator.
 func (pr *problemRun) publishListedRows(
 	ctx context.Context, kind rowListKind, list *rowlist.TableRows,
 ) (lossRisk, error) {
@@ -188,7 +187,7 @@ func (pr *problemRun) publishListedRows(
 
 	// If the table has fewer rows than the list has ids, some rows were deleted.
 	gone := found.totals.Rows < int64(len(list.IDs))
-	goneOrReused := gone || len(found.relayed) > 0
+	goneOrReused := gone || len(found.publishedByRelay) > 0
 	switch {
 	// Case 1, or an error.
 	case err != nil, found.hasPoisonRows && !goneOrReused:
@@ -196,18 +195,18 @@ func (pr *problemRun) publishListedRows(
 	// Case 2. If the binlog reaches back to the start of the list, the second repair has covered every INSERT with these
 	// ids. Otherwise the rows that the relay had published according to the first repair remain in doubt.
 	case kind.insertIsMissing && goneOrReused && !pr.Config.Source.Polls():
-		relayed := found.relayed
+		relayed := found.publishedByRelay
 		q.From = verify.FromAuto
 		if found, err = pr.publishAndVerify(ctx, q); err != nil || !found.isZero() || found.binlogReaches(list.Since) {
 			return found.lossRisk, err
 		}
 		return pr.reusedIDRisk(ctx, relayed)
 	// Case 3.
-	case !found.isZero() || len(found.relayed) == 0:
+	case !found.isZero() || len(found.publishedByRelay) == 0:
 		return found.lossRisk, nil
 	}
 	// Case 4.
-	return pr.checkReusedIDs(ctx, list, found.relayed)
+	return pr.checkReusedIDs(ctx, list, found.publishedByRelay)
 }
 
 // checkReusedIDs returns the risk that ids of a list were reused. It publishes nothing. relayed has the listed rows
@@ -289,8 +288,8 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 
 	var risk lossRisk
 	found, err := pr.compareAndSummarize(ctx, requestByIDs(list.Rows()))
-	if err == nil && len(found.relayed) > 0 {
-		risk, err = pr.checkReusedIDs(ctx, list, found.relayed)
+	if err == nil && len(found.publishedByRelay) > 0 {
+		risk, err = pr.checkReusedIDs(ctx, list, found.publishedByRelay)
 	}
 	if err != nil {
 		return err
@@ -300,7 +299,7 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 	// seen rows being deleted. If the relay has also published every listed id, the table is taken to have only newer
 	// rows, and there is nothing to publish.
 	if onlyNewerRowsLeft := !risk.isZero() && risk.question == nil &&
-		len(found.relayed) == len(list.IDs); onlyNewerRowsLeft {
+		len(found.publishedByRelay) == len(list.IDs); onlyNewerRowsLeft {
 		return pr.closeProblem(ctx, risk.plus(unlistedRowsRisk(list)))
 	}
 

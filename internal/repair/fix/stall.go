@@ -280,10 +280,9 @@ func (pr *problemRun) publishStalledRows(ctx context.Context, rows poisonrows.Ro
 			continue
 		}
 
-		// relayed has the delivered rows that the relay itself has published. The relay has skipped these rows, so a
-		// relayed row with one of their ids must be a different row.
-		if len(found.relayed) > 0 {
-			risk = risk.plus(lossRisk{why: "a newer row has reused the id " + found.relayed[0].ID})
+		// The relay has skipped these rows, so if it has published a row with one of their ids, that is a different row.
+		if len(found.publishedByRelay) > 0 {
+			risk = risk.plus(lossRisk{why: "a newer row has reused the id " + found.publishedByRelay[0].ID})
 		}
 		risk = risk.plus(found.lossRisk)
 	}
