@@ -110,9 +110,9 @@ func (r *Replayer) buildOriginalOrCorrected(
 		err = r.checkTopic(ctx, s, rec)
 	}
 
-	// Only an INSERT can have a corrected row. Despite its name, addPoisonRow takes every kind of unpublishable INSERT.
+	// Only an INSERT can have a corrected row.
 	if row.FromBinlog && s.corrected != nil && isUnpublishable(err) {
-		s.corrected.addPoisonRow(row)
+		s.corrected.addUnpublishable(row)
 	}
 
 	// A record that seems too large is sent anyway, because only Kafka can tell for certain. So errTooLarge never leaves

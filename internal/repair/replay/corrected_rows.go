@@ -20,7 +20,7 @@ import (
 // and a later INSERT also has id 7, the table's row 7 is a different row, and must not be published as the correction.
 
 // correctedRows finds the corrected rows for one replay. It works in three steps. While Replayer.Plan first reads the
-// binlog, addPoisonRow collects the INSERTs that cannot be published. lookUpInTables then gives each row a state:
+// binlog, addUnpublishable collects the INSERTs that cannot be published. lookUpInTables then gives each row a state:
 // Corrected, StillPoison or Gone. During each later read of the binlog, correctedRecord returns the record to publish
 // in place of an INSERT.
 type correctedRows struct {
@@ -43,9 +43,9 @@ func (c *correctedRows) currentName(row *outboxread.Row) poisonrows.Name {
 	return name
 }
 
-// addPoisonRow collects an INSERT that cannot be published. The row starts as Gone, until it is found in its table. The
-// call has no effect after the lookup, for a row without a key, or once poisonrows.MaxRows rows are collected.
-func (c *correctedRows) addPoisonRow(row *outboxread.Row) {
+// addUnpublishable collects an INSERT that cannot be published. The row starts as Gone, until it is found in its table.
+// The call has no effect after the lookup, for a row without a key, or once poisonrows.MaxRows rows are collected.
+func (c *correctedRows) addUnpublishable(row *outboxread.Row) {
 	name, at := c.currentName(row), positionOf(row)
 	if c.lookedUp || name.ID == "" || len(c.rows) == poisonrows.MaxRows {
 		return
