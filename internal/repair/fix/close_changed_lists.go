@@ -33,8 +33,8 @@ func (pr *problemRun) closeListsOfCorrected(ctx context.Context) {
 
 	_ = pr.awaitBacklogBriefly(ctx) // if rows are listed later, the next run of fix closes their list
 	if c, err := pr.Source.Checkpoint(ctx); err == nil {
-		// false: this run does not finish the work of an earlier run.
-		pr.closeLongChangedLists(ctx, c, false)
+		const resumesEarlierRun = false
+		pr.closeLongChangedLists(ctx, c, resumesEarlierRun)
 	}
 }
 

@@ -136,8 +136,7 @@ func (j *Job) closeDeliveredDeadLetters(ctx context.Context, since time.Time) []
 			closed = append(closed, e)
 		}
 		if len(s.Locations) > 0 {
-			// false: this is not a dry run.
-			_, _ = q.Resolve(ctx, s, deadletter.Repaired, false)
+			_, _ = q.Resolve(ctx, s, deadletter.Repaired, forReal)
 		}
 		q.Close()
 	}
@@ -157,9 +156,8 @@ func (j *Job) deliveredDeadLetters(ctx context.Context, q DeadLetters, since tim
 	for _, from := range []time.Time{since, {}} {
 		p := deadLetterPlan{deadLetterBatch: list}
 		err := p.findRows(ctx, j, list.entries, from)
-		// The argument says whether the operator gave a problem's id. It has no effect on rowDelivered, the only state that
-		// is used here.
-		p.classifyRows(false)
+		const chosenByID = false // it has no effect on rowDelivered, the only state that is used here
+		p.classifyRows(chosenByID)
 		p.close()
 		if err != nil {
 			return nil
@@ -217,9 +215,7 @@ func dismissRows(ctx context.Context, r Relay, list *rowlist.TableRows, ids []st
 
 // repairedListedIDs returns the ids of the listed rows that are repaired, judged by the rows' current values in their
 // table. If h is not the zero value, Kafka is read only from the time that h gives.
-func (j *Job) repairedListedIDs(
-	ctx context.Context, list *rowlist.TableRows, h verify.HaltedAt,
-) (ids []string, _ error) {
+func (j *Job) repairedListedIDs(ctx context.Context, list *rowlist.TableRows, h verify.HaltedAt) ([]string, error) {
 	if len(list.IDs) == 0 {
 		return nil, nil
 	}
@@ -264,7 +260,7 @@ func (j *Job) repairedListedIDs(
 	// incomplete, so deleted rows do not make allRepaired true.
 	t := r.Totals()
 	allRepaired := len(t.IncompleteReasons) == 0 && int64(repairedCount) == t.Rows
-	ids = slices.Sorted(maps.Keys(list.IDs))
+	ids := slices.Sorted(maps.Keys(list.IDs))
 	return slices.DeleteFunc(ids, func(id string) bool { return !allRepaired && !published[id] }), nil
 }
 

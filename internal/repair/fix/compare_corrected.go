@@ -30,6 +30,9 @@ func correctedRowsRequest(rows poisonrows.Rows) verify.Request {
 	return q
 }
 
+// These are the values for the parameter marks of compareCorrectedRows.
+const compareOnly, compareAndMark = false, true
+
 // compareCorrectedRows compares corrected rows with Kafka, and returns the finding for each row under its INSERT. After
 // an error, it returns the findings that it has so far. If marks is set, it also marks the delivered rows. It never
 // publishes a row.
@@ -72,8 +75,8 @@ func (pr *problemRun) compareCorrectedRows(
 // not exist. f is the row's finding. The steps in then are printed after the advice to create the topic.
 func missingTopicError(row *poisonrows.Row, f *verify.Finding, then problem.Steps) error {
 	return &openError{
-		why: fmt.Sprintf("the corrected row %s of %s would go to topic %s, which does not exist", f.ID, f.Table,
-			f.Topic),
+		why: fmt.Sprintf("the corrected row %s of %s would go to topic %s, which does not exist",
+			f.ID, f.Table, f.Topic),
 		steps:            append(problem.Hint("create that topic, or correct the row again"), then...),
 		rejectedPosition: row.Position(),
 	}

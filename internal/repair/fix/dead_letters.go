@@ -185,7 +185,7 @@ func (r *deadLetterRound) publishAndClose(ctx context.Context) error {
 func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 	// A dry run provides the numbers for the plan. If nothing can be resolved, there is nothing to confirm, and the caller
 	// continues with the failures that the dry run has predicted.
-	if err := r.applyPlan(ctx, true); err != nil || r.lastResult.Resolved() == 0 {
+	if err := r.applyPlan(ctx, asDryRun); err != nil || r.lastResult.Resolved() == 0 {
 		return err
 	}
 
@@ -214,7 +214,7 @@ func (r *deadLetterRound) confirmAndPublish(ctx context.Context) error {
 			return err
 		}
 	}
-	return r.applyPlan(ctx, false)
+	return r.applyPlan(ctx, forReal)
 }
 
 // closeMatchedByID handles the failed dead letters for which Kafka has a row with the same id, but nothing shows that
@@ -239,7 +239,7 @@ func (r *deadLetterRound) closeMatchedByID(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.applyPlan(ctx, false)
+	return r.applyPlan(ctx, forReal)
 }
 
 // discardFailed implements --give-up. It asks the operator to confirm, and applies the plan again with permission to
@@ -262,8 +262,11 @@ func (r *deadLetterRound) discardFailed(ctx context.Context) error {
 		return err
 	}
 	r.plan.giveUp = true
-	return r.applyPlan(ctx, false)
+	return r.applyPlan(ctx, forReal)
 }
+
+// These are the values for the parameter dryRun of applyPlan and of DeadLetters.Resolve.
+const asDryRun, forReal = true, false
 
 // applyPlan tries to resolve each pending dead letter in order, and records the outcome in r. With dryRun, it only
 // predicts the outcome, and changes nothing. A round calls applyPlan up to three times: as a dry run, after the
@@ -394,9 +397,8 @@ func (r *deadLetterRound) failureError() error {
 		parts = append(parts, why)
 	}
 	if r.lastResult.Blocked > 0 {
-		parts = append(parts,
-			quote.Counted(r.lastResult.Blocked, "later dead letter is waiting", "later dead letters are waiting")+
-				", so that the order is preserved")
+		waiting := quote.Counted(r.lastResult.Blocked, "later dead letter is waiting", "later dead letters are waiting")
+		parts = append(parts, waiting+", so that the order is preserved")
 	}
 	return staysOpen(strings.Join(parts, "; "), r.failureSteps(e)...)
 }

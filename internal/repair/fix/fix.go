@@ -181,8 +181,7 @@ func (j *Job) awaitCountedStatus(ctx context.Context) (*relay.Status, error) {
 		}
 	}
 	return nil, fmt.Errorf("the relay %s has not finished counting its dead letters; to see them, "+
-		"run outbox-relay dead-letter list",
-		j.Config.Name)
+		"run outbox-relay dead-letter list", j.Config.Name)
 }
 
 // runEach works on the selected problems one after another, and reports whether the operator has more to do. It fetches

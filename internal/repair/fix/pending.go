@@ -161,9 +161,8 @@ func (pr *problemRun) verifyStillPending(ctx context.Context) (bool, error) {
 	// the operator does not take the rows for resolved.
 	isLoss := func(p problem.Problem) bool { return p.Code == problem.PossibleLoss }
 	if p, found := findProblem(pr.status, isLoss); found && !listed {
-		pr.followUp = &followUp{p,
-			"this possible loss was found while fix was running, and rows stay in their tables until it " +
-				"is resolved"}
+		pr.followUp = &followUp{p, "this possible loss was found while fix was running, " +
+			"and rows stay in their tables until it is resolved"}
 	}
 	return listed, err
 }

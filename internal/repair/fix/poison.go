@@ -33,9 +33,6 @@ import (
 //   - With --give-up (GiveUp && !All), giveUpRow discards the row of the halt.
 //   - With --give-up --all (All), giveUpAll replaces publishHaltByHalt, and also discards the uncorrected rows.
 //
-// problem.TopicCanHelp is true if a change to the topic could make the row acceptable, as for a row that is too large.
-// This file takes that to mean that Kafka, and not a rule, has rejected the row.
-//
 // A problemRun (pr) is the state of the work on any one problem, and a poisonRun (c) embeds it. The field status is the
 // relay's status as of the last call of refreshStatus, which also pauses briefly so that loops can poll with it.
 // status.Halt is nil unless the relay is halted. staysOpen returns an error which tells the operator why the problem
@@ -48,6 +45,10 @@ const earlierRowsTimeout = 30 * time.Second
 // duplicatesWarning is added to a plan if Kafka itself has rejected the poison row. Other partitions have accepted
 // later rows by then, and the relay's next session publishes those rows again.
 const duplicatesWarning = "later rows that already reached other partitions will be duplicated"
+
+// rejectedByKafka reports whether Kafka, and not a rule, has rejected the row of a halt, for example for its size. fix
+// assumes that whenever a change to the topic could make the row acceptable.
+func rejectedByKafka(halt *relay.HaltStatus) bool { return problem.TopicCanHelp(halt.PoisonReason) }
 
 // resolvePoisonRow resolves poison_row. It publishes the row if that has become possible, or discards the row with
 // --give-up. Either way, it plans the work, asks the operator to confirm, acts, verifies and closes the problem.
@@ -182,12 +183,12 @@ func (pr *problemRun) awaitSkipped(ctx context.Context, halt *relay.HaltStatus) 
 // awaitEarlierRows waits until Kafka has acknowledged the rows that precede the halt. A rule rejects a row at once,
 // while earlier rows may still be in flight. If Kafka rejects one of those rows, the relay moves its halt to that row.
 //
-// The function does not wait if Kafka itself has rejected the halt's row (problem.TopicCanHelp), and it does not wait
-// for the held rows of a stalled topic.
+// The function does not wait if Kafka itself has rejected the halt's row, and it does not wait for the held rows of a
+// stalled topic.
 func (pr *problemRun) awaitEarlierRows(ctx context.Context) error {
 	for deadline := time.Now().Add(earlierRowsTimeout); ; {
 		halt := pr.status.Halt
-		if pr.currentHalt().Code != problem.PoisonRow || problem.TopicCanHelp(halt.PoisonReason) || !pr.hasRecordsInFlight() {
+		if pr.currentHalt().Code != problem.PoisonRow || rejectedByKafka(halt) || !pr.hasRecordsInFlight() {
 			return nil
 		}
 		if time.Now().After(deadline) {
@@ -285,7 +286,7 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 
 	// The corrected row must not reach Kafka ahead of earlier rows that are still in flight. As in awaitEarlierRows, this
 	// is checked only if a rule, and not Kafka, has rejected the row. Here the held rows of a stalled topic count too.
-	overtakes := !problem.TopicCanHelp(halt.PoisonReason) && c.status.Sink.InFlightRecords > 0
+	overtakes := !rejectedByKafka(halt) && c.status.Sink.InFlightRecords > 0
 	if overtakes {
 		return false, c.earlierRowsError()
 	}
@@ -293,7 +294,7 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 	if !c.correctionsConfirmed {
 		plan := "publish the corrected row from its table, skip the version that was inserted, " +
 			"and do the same for each later row that you have corrected"
-		if problem.TopicCanHelp(halt.PoisonReason) {
+		if rejectedByKafka(halt) {
 			plan = "if Kafka still rejects the row as it was inserted, " + plan + "; each time, " + duplicatesWarning
 		}
 		if err := c.confirm(ctx, "%s", plan); err != nil {
@@ -305,7 +306,7 @@ func (c *poisonRun) publishCorrectedRow(ctx context.Context, halt *relay.HaltSta
 		// the INSERT fails again, so the relay would then publish the inserted values after the corrected ones. Retry the
 		// INSERT first to find out. advanced is false if the relay halts at the same row again. This retry is made at most
 		// once in a run, together with the confirmation.
-		if problem.TopicCanHelp(halt.PoisonReason) {
+		if rejectedByKafka(halt) {
 			advanced, err := c.retryHalt(ctx, halt)
 			if err == nil && advanced {
 				c.printf("Warning: Kafka has now accepted the row as it was inserted, so your corrections to such rows were not " +

@@ -44,8 +44,8 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 	case err != nil:
 		plan += fmt.Sprintf(", even if it has been corrected (fix could not check that: %v)", err)
 	case corrected:
-		c.printf("Row %s of %s has been corrected, so fix will try to publish it instead of discarding it.", halt.ID,
-			halt.Table)
+		c.printf("Row %s of %s has been corrected, so fix will try to publish it instead of discarding it.",
+			halt.ID, halt.Table)
 		// This call also publishes the poison rows that follow, for as long as they can be published.
 		err = c.publishPoisonRows(ctx)
 
@@ -57,9 +57,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 		}
 		plan += ", because " + open.why
 	}
-	// TopicCanHelp is true if Kafka, and not a rule, has rejected the row. Other partitions may have accepted later rows
-	// by then, and the relay's next session publishes those rows again.
-	if problem.TopicCanHelp(halt.PoisonReason) {
+	if rejectedByKafka(&halt) {
 		plan += "; " + duplicatesWarning
 	}
 
@@ -68,8 +66,7 @@ func (c *poisonRun) giveUpRow(ctx context.Context) error {
 	// confirmAndSkipHalt returns an error, and skips nothing, in a dry run or if the operator declines.
 	before := c.status
 	if !c.canSkipHalt() || before.Halt.Position != halt.Position {
-		return staysOpen("no rows were discarded, because the halt has changed",
-			c.statusStep("to see the current halt, run"))
+		return staysOpen("no rows were discarded, because the halt has changed", c.statusStep("to see the current halt, run"))
 	}
 	if err := c.confirmAndSkipHalt(ctx, plan+c.stallDuplicatesWarning()); err != nil {
 		return err

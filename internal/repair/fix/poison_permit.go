@@ -8,7 +8,6 @@ import (
 
 	"outbox-relay/binlog/gtid"
 	"outbox-relay/internal/poisonrows"
-	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/rowlist"
 	"outbox-relay/internal/readback/outboxread"
 	"outbox-relay/internal/readback/verify"
@@ -119,8 +118,7 @@ func (c *poisonRun) publishWithPermit(ctx context.Context, halt *relay.HaltStatu
 	permit, ahead := c.count.BuildPermit(first, c.All)
 	if !c.correctionsConfirmed {
 		plan := describePermitPlan(ahead, c.count.Rows[first+len(ahead):]) + c.stallDuplicatesWarning()
-		// TopicCanHelp is true if Kafka, and not a rule, has rejected the row.
-		if problem.TopicCanHelp(halt.PoisonReason) {
+		if rejectedByKafka(halt) {
 			plan += "; " + duplicatesWarning + " once"
 		}
 		if err := c.confirm(ctx, "%s", plan); err != nil {
@@ -168,8 +166,8 @@ func (c *poisonRun) firstOversizedRow(halt *relay.HaltStatus) *poisonrows.Row {
 func (c *poisonRun) checkCorrectedInKafka(ctx context.Context, at int) error {
 	rows := c.count.Rows
 
-	// Errors are ignored, because a permit should also work for a user who may not read the topics. false: mark no rows.
-	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(poisonrows.Corrected), false)
+	// Errors are ignored, because a permit should also work for a user who may not read the topics.
+	found, _ := c.compareCorrectedRows(ctx, rows[at:].In(poisonrows.Corrected), compareOnly)
 
 	for i := at; i < len(rows); i++ {
 		switch finding, compared := found[rows[i].Insert]; {
@@ -269,7 +267,7 @@ func (c *poisonRun) permitWasUnused(from *relay.HaltStatus, rows poisonrows.Rows
 func (c *poisonRun) awaitOtherPartitions(ctx context.Context, transaction string) {
 	id, _ := gtid.Parse(transaction)
 	for deadline := time.Now().Add(c.checkpointDelay()); time.Now().Before(deadline); {
-		refused := c.status.Halt != nil && problem.TopicCanHelp(c.status.Halt.PoisonReason)
+		refused := c.status.Halt != nil && rejectedByKafka(c.status.Halt)
 		stored, err := gtid.ParseSet(c.status.Checkpoint.GTIDSet)
 		if !refused || err != nil || stored.Contains(id) || c.refreshStatus(ctx) != nil {
 			return

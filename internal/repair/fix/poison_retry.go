@@ -22,8 +22,7 @@ import (
 // the relay is no longer halted at that row. Otherwise the problem stays open.
 func (c *poisonRun) confirmAndRetry(ctx context.Context, halt *relay.HaltStatus) error {
 	plan := "retry the row with the rules that the relay is currently using" + c.stallDuplicatesWarning()
-	// TopicCanHelp is true if Kafka, and not a rule, has rejected the row.
-	if problem.TopicCanHelp(halt.PoisonReason) {
+	if rejectedByKafka(halt) {
 		plan += "; " + duplicatesWarning
 	}
 

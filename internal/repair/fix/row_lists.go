@@ -70,8 +70,7 @@ var (
 	updatedRows = rowListKind{
 		listsIn:       func(c *checkpoint.Checkpoint) rowlist.List { return c.Updated },
 		discardEffect: "the updates will not be published",
-		whyNeedsID: "consumers may already have received these rows with " +
-			"different values",
+		whyNeedsID:    "consumers may already have received these rows with different values",
 	}
 )
 
@@ -298,8 +297,8 @@ func (pr *problemRun) resolveUpdatedRows(ctx context.Context) error {
 	// A risk without a question is one that the operator cannot rule out: ids are known to be reused, or the relay has
 	// seen rows being deleted. If the relay has also published every listed id, the table is taken to have only newer
 	// rows, and there is nothing to publish.
-	if onlyNewerRowsLeft := !risk.isZero() && risk.question == nil &&
-		len(found.publishedByRelay) == len(list.IDs); onlyNewerRowsLeft {
+	onlyNewerRowsLeft := !risk.isZero() && risk.question == nil && len(found.publishedByRelay) == len(list.IDs)
+	if onlyNewerRowsLeft {
 		return pr.closeProblem(ctx, risk.plus(unlistedRowsRisk(list)))
 	}
 

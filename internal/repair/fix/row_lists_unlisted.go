@@ -96,8 +96,7 @@ func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.Tab
 	if len(s.missing) > 0 {
 		if !s.matchesChecksum(list, s.missing) {
 			pr.printf("Note: the relay did not store %s of the skipped rows, so the following may include rows that you "+
-				"discarded earlier.",
-				quote.Count(list.Unlisted, "id"))
+				"discarded earlier.", quote.Count(list.Unlisted, "id"))
 		}
 		q := requestByIDs(loss.Rows{Table: list.Table, Key: s.key, IDs: loss.NewIDs(s.missing...)})
 		q.DetectsChangedRows = skipped
@@ -142,8 +141,9 @@ func (pr *problemRun) identifyUnlisted(ctx context.Context, list *rowlist.TableR
 	candidates := slices.Concat(s.missing, s.ambiguous)
 	table, _ := router.ParseTableName(list.Table)
 	for _, rule := range pr.Config.Tables {
-		// A rule's table name may be a pattern. true makes the match ignore case.
-		covers := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}.Covers(table, true)
+		// A rule's table name may be a pattern.
+		const foldCase = true
+		covers := router.TableName{Schema: rule.Table.Schema, Name: rule.Table.Table}.Covers(table, foldCase)
 		if covers && rule.Snapshot.Where != "" && !s.matchesChecksum(list, candidates) {
 			selected, err := pr.searchUnlisted(ctx, list, checkpointLags, rule.Snapshot.Where)
 			if err != nil {
@@ -274,7 +274,7 @@ func (j *Job) unlistedAreRepaired(ctx context.Context, list *rowlist.TableRows) 
 	if list.Trail.Span().IsZero() {
 		return false
 	}
-	// Search without an SQL condition. checkpointLags (true) has no effect, because the list has a range.
-	s, err := j.searchUnlisted(ctx, list, true, "")
+	const checkpointLags = true // it has no effect, because the list has a range
+	s, err := j.searchUnlisted(ctx, list, checkpointLags, "")
 	return err == nil && list.Trail.IsOf(s.repaired)
 }

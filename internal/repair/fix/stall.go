@@ -146,8 +146,9 @@ func (pr *problemRun) giveUpPolledStall(ctx context.Context) error {
 		return pr.stallGrewError()
 	}
 
-	// nil: poll mode has no rows counted from the binlog, so the skip covers the rows that are waiting.
-	if err := pr.skipTopic(ctx, before, nil); err != nil {
+	// Poll mode has no rows counted from the binlog, so the skip covers the rows that are waiting.
+	var noCount *poisonrows.Permit
+	if err := pr.skipTopic(ctx, before, noCount); err != nil {
 		return err
 	}
 
@@ -197,22 +198,20 @@ func (pr *problemRun) planStall(ctx context.Context) (*poisonrows.Count, error) 
 	case len(count.Rows) == 0:
 		return nil, pr.leaveToOperator()
 	case len(count.Rows.In(poisonrows.Corrected)) == 0 && !pr.GiveUp:
-		return nil, staysOpen("none of the waiting rows has been corrected to use another topic",
-			pr.problem.Steps.Shown()...)
+		return nil, staysOpen("none of the waiting rows has been corrected to use another topic", pr.problem.Steps.Shown()...)
 	}
 
 	pr.printCount(count, 0, "waiting for topic "+pr.problem.Topic)
 	// Lost returns the rows that are uncorrected or deleted, which the skip would discard.
 	if lost := len(count.Rows.Lost()); lost > 0 && !pr.GiveUp {
-		why := "nothing was changed, because " + quote.Counted(lost, "waiting row is", "waiting rows are") +
-			" not corrected"
+		why := "nothing was changed, because " + quote.Counted(lost, "waiting row is", "waiting rows are") + " not corrected"
 		return nil, staysOpen(why, pr.problem.Steps.Shown()...)
 	}
 
 	corrected := count.Rows.In(poisonrows.Corrected)
-	// This comparison marks nothing (false). It only looks for corrected rows whose new topic does not exist. Such a row
-	// is reported in preference to an error of the comparison.
-	found, err := pr.compareCorrectedRows(ctx, corrected, false)
+	// Look for corrected rows whose new topic does not exist. Such a row is reported in preference to an error of the
+	// comparison.
+	found, err := pr.compareCorrectedRows(ctx, corrected, compareOnly)
 	for _, row := range corrected {
 		if f := found[row.Insert]; f.NoTopic {
 			return nil, missingTopicError(&row, &f, problem.Steps{pr.fixStep(problem.Publish, "then run", "")})

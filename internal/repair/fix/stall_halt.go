@@ -128,7 +128,6 @@ func (pr *problemRun) markDeferred(ctx context.Context, rows poisonrows.Rows) er
 	if err := pr.awaitRow(ctx, &relay.HaltStatus{GTID: rows[len(rows)-1].GTID}); err != nil {
 		return err
 	}
-	// true makes the comparison mark the rows that it finds in Kafka.
-	_, err := pr.compareCorrectedRows(ctx, rows, true)
+	_, err := pr.compareCorrectedRows(ctx, rows, compareAndMark)
 	return err
 }
