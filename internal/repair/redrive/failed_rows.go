@@ -380,6 +380,9 @@ func (o *Outbox) findCandidateRows(
 	return rows, searched, nil
 }
 
+// madeUpRowNumber stands in for a row's number within its transaction, which the table does not store.
+const madeUpRowNumber = 0
+
 // failedRowRouter rebuilds the records of one table's failed rows. A row's commit time and binlog position are not
 // stored in the table. So the row is routed more than once with different made-up values, and whatever differs between
 // the results is left out of the comparison.
@@ -416,9 +419,8 @@ func (r *failedRowRouter) possibleFingerprints(
 
 	// If the rule uses an absent column, Route returns a *Poison, but still fills r.rec with the parts that it could
 	// build. A part that failed is null or omitted. The row can still be matched, unless the value itself needs the
-	// column. The value is then nil, and must not be mistaken for a tombstone. The commit time is made up, and 0 is the
-	// row's number within its transaction.
-	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, 0, &r.rec)
+	// column. The value is then nil, and must not be mistaken for a tombstone. The commit time is made up.
+	outcome, problem := r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 1e9}, madeUpRowNumber, &r.rec)
 	poison, _ := errors.AsType[*router.Poison](problem)
 	columnIsMissing := poison != nil && poison.Reason == router.ReasonMissingColumn
 	if outcome != router.Routed && !columnIsMissing {
@@ -429,7 +431,7 @@ func (r *failedRowRouter) possibleFingerprints(
 	}
 
 	// Route the row with another commit time, to find out whether the value depends on that time.
-	_, _ = r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 2e9}, 0, &r.comparisonRec)
+	_, _ = r.router.Route(r.binding, r.cells, router.Meta{CommitMicros: 2e9}, madeUpRowNumber, &r.comparisonRec)
 
 	// It is not known how the relay read the row, so allow for both identities that readDeadLetters can choose: the
 	// primary key for a polled or snapshot row, and otherwise the id in the record.
@@ -469,10 +471,10 @@ func (r *failedRowRouter) possibleFingerprints(
 // are those that do not depend on the row's transaction. A header that needs a column which marking has overwritten is
 // absent from the rebuilt record, so a dead letter with that header never matches.
 func (r *failedRowRouter) newCandidate(row *afterpublish.FailedRow) candidateRow {
-	// Route the row with another position, commit time and row number (1) than r.rec. Only the headers that are equal in
-	// both records are required.
+	// Route the row with another position, commit time and row number than r.rec. Only the headers that are equal in both
+	// records are required.
 	_, _ = r.router.Route(r.binding, r.cells,
-		router.Meta{Position: []byte("other"), CommitMicros: 2e9}, 1, &r.comparisonRec)
+		router.Meta{Position: []byte("other"), CommitMicros: 2e9}, madeUpRowNumber+1, &r.comparisonRec)
 	timestamp := r.rec.TimestampMillis
 	if timestamp != r.comparisonRec.TimestampMillis {
 		timestamp = -1
