@@ -163,11 +163,11 @@ func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 	}
 
 	// saveProgress advances a partition's offset as far as the pending dead letters allow. Here, that moves it past any
-	// messages at the end that were in no batch, such as the dead letters of another relay. The argument nil means that no
-	// dead letter changes its state.
+	// messages at the end that were in no batch, such as the dead letters of another relay.
+	var noNewStates map[int64]State
 	for partition := range p.queue.endOffsets {
 		if err == nil && !p.plan.DryRun {
-			err = p.queue.saveProgress(partition, nil)
+			err = p.queue.saveProgress(partition, noNewStates)
 		}
 	}
 	return err

@@ -328,8 +328,8 @@ func (b *Backlog) countAllTopics(
 	for topic, partitions := range counts {
 		total, err := b.countTopic(ctx, topic, partitions)
 		absent := errors.Is(err, sarama.ErrUnknownTopicOrPartition)
-		// If the topic has been deleted, the pending dead letters of the previous count were deleted with it. The empty
-		// argument says that none remains.
+		// If the topic has been deleted, the pending dead letters of the previous count were deleted with it, so no rows
+		// remain.
 		if absent {
 			for _, pc := range partitions {
 				b.reportExpired(pc.rows.expiredRows(pendingRows{}))

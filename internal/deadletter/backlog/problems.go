@@ -85,8 +85,7 @@ func (b *Backlog) raiseSizeLimitSteps(e *deadletter.Entry) problem.Steps {
 	if b.Kafka.Compression == "none" {
 		text = "if the rows compress well, as JSON does, " + admin.UseGzip.Text + "; otherwise " + text
 	}
-	return problem.Steps{problem.Run(problem.Fix, text,
-		b.Commands.AllowSize(e.Topic, int(e.Size)+keyAndHeaders))}
+	return problem.Steps{problem.Run(problem.Fix, text, b.Commands.AllowSize(e.Topic, int(e.Size)+keyAndHeaders))}
 }
 
 // asProblem returns the problem for the pending dead letters of one dead-letter topic.
