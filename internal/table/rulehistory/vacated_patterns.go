@@ -105,9 +105,9 @@ func (r *Recorder) NoteLeftBehind(table router.TableName, position *gtid.Set, mi
 	}
 
 	// position may have been moved back so that another table can catch up. This table still had its rule when those
-	// transactions were first read, so its rows in them are already published. CatchUps(false) returns the unfinished
-	// catch-ups, and c.Passed has the transactions that one of them reads again.
-	for _, c := range r.renames.CatchUps(false) {
+	// transactions were first read, so its rows in them are already published.
+	const includeFinished = false
+	for _, c := range r.renames.CatchUps(includeFinished) {
 		t.Read.AddSet(c.Passed)
 	}
 
