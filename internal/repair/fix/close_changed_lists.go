@@ -15,9 +15,7 @@ import (
 // problem rows_filled). Once fix has published the corrected rows, that list is a false alarm, and this file closes it.
 //
 // close_related.go removes rows from a list by their ids. This file handles the two cases in which that is not enough:
-// a long list, which stores only a count and a checksum (Trail) for its later, "unlisted" rows, and a list whose rows
-// the cleanup has already deleted. The methods belong to problemRun, the state of the work on one problem. A row is
-// "repaired" if fix, replay or verify --repair has published it.
+// a long list, which does not store the ids of its later rows, and a list whose rows the cleanup has already deleted.
 
 // backlogTimeout is how long fix waits for the relay to read the UPDATEs that were made before the run, and to store
 // the resulting lists.

@@ -18,22 +18,11 @@ import (
 
 // One row can be part of several problems. For example, a row can have a dead letter and also be on the list of changed
 // rows, because the operator has corrected it. This file closes the problems whose rows have reached Kafka through
-// other work, so that the operator does not have to run fix for each of them. Job is one run of fix, problemRun is its
-// work on one problem, and a resolver is the code that resolves one kind of problem. The main callers are:
-//   - replay, verify --repair and redrive, which call FinishPublishing.
-//   - fix, which calls closeRelatedProblems after a resolver has published rows. The resolvers for poison rows and
-//     stalls instead call the functions for row lists themselves.
-//   - The resolver for possible losses, which calls closeAuditLosses.
+// other work, so that the operator does not have to run fix for each of them.
 //
-// A row is delivered if Kafka has its record. A row is repaired (isRepaired) only if that record was published by fix,
-// replay, verify --repair or under a permit. A row list requires repaired rows, because a record that the relay has
-// published in the normal way may belong to a newer row that has reused the id. A dead letter requires a delivered row
-// that is known to be the dead letter's own row (rowDelivered).
-//
-// The row lists here are those of skipped rows and of changed rows, which the code also calls "filled". A list stores
-// the ids of its listed rows in list.IDs. A long list also has unlisted rows, for which it stores no ids but a count
-// and a checksum. The id that is passed to Relay.Dismiss decides what is removed: list.ID() removes all rows that the
-// list had when it was read, list.ListedID() only the listed rows, and list.RowID(id) one row.
+// A record with the row's id is not enough for that, because it may belong to a newer row that has reused the id. So a
+// row leaves a row list only if it is repaired (isRepaired), and a dead letter is closed only if the delivered row is
+// known to be its own (rowDelivered).
 //
 // Most errors are ignored here. The rows are already published, and a problem that cannot be closed simply stays listed
 // with its steps.

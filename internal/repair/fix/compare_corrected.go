@@ -16,8 +16,6 @@ import (
 // result is a list of poisonrows.Row. This file compares the corrected rows of that list with Kafka. Before publishing,
 // the comparison reveals rows that are already in Kafka, and rows whose new topic does not exist. After publishing, it
 // verifies delivery. The callers are poison_permit.go and the stall files.
-//
-// Job is one run of the fix command, and problemRun is its work on one problem.
 
 // correctedRowsRequest returns a request that compares the table's versions of rows with Kafka. rows must be in binlog
 // order and must not be empty. No record of these rows can be older than the first INSERT, so the request does not read

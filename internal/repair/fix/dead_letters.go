@@ -17,31 +17,9 @@ import (
 // This file resolves dead_letters. A dead letter is resolved when its own record is redriven, when its row is published
 // from the table instead, when its row turns out to be in Kafka already, or when the operator discards it.
 //
-// fix works in rounds, to limit its memory. Each round looks up the rows of a batch of dead letters, and makes a
-// deadLetterPlan (dead_letters_plan.go). DeadLetters.Publish then applies the plan, and stores the new states. Publish
-// goes through all pending dead letters in order, including those beyond the batch. Its deadletter.Result counts them:
-//   - Resolved: Published with their own records, Repaired (usually replaced by their rows), Delivered (their rows were
-//     in Kafka already) or Discarded.
-//   - Remaining: Unpublishable (no complete record), Refused (rejected) or Blocked (not tried). The first two have
-//     "failed".
-//
-// problemRun is the state of the work on one problem. Three of the operator's choices matter here:
-//   - DryRun: confirm shows the plan and returns errDryRun, which ends the round before anything is changed. The
-//     parameter dryRun of applyPlan is different: every round uses it to count what the plan would do.
-//   - GiveUp (--give-up): the round offers to discard the failed dead letters. plan.giveUp is set only once the
-//     operator has agreed, and only that field lets Publish discard.
-//   - chosenByID: the operator has given fix the problem's id.
-//
-// The plan gives each dead letter a rowState, which says how the dead letter's row can help. This file uses these:
-//   - rowDelivered: the row is already in Kafka, so nothing has to be sent.
-//   - rowMatchedByID: a row with the same id is in Kafka, but it may be a different row.
-//   - rowNeedsRepair: the row cannot be sent in its dead letter's place, and is published separately beforehand.
-//   - rowPostponed: like rowNeedsRepair, but older dead letters with the row's new key must be resolved first.
-//   - rowNeedsProblemID: Kafka has other values under the row's id, so the operator must give fix the problem's id.
-//   - rowRecordNotBuilt: the row is left for the next round or has just changed.
-//
-// plan.mayDiscard reports whether fix has no other way left to publish the row of a dead letter that fails. It is false
-// for a dead letter that is not in the plan.
+// fix works in rounds, to limit its memory. Each round looks up the rows of a batch of dead letters, makes a
+// deadLetterPlan, and has DeadLetters.Publish apply the plan. Publish goes through all pending dead letters in order,
+// including those beyond the batch, whose rows the plan has not looked up.
 
 // resolveDeadLetters resolves the pending dead letters of the problem's topic.
 func (pr *problemRun) resolveDeadLetters(ctx context.Context) error {
@@ -113,7 +91,7 @@ type deadLetterRound struct {
 	// These fields describe the latest call of applyPlan, which may be a dry run. In contrast, problemRun.result has the
 	// totals for the whole problem.
 	lastResult   deadletter.Result
-	failed       []*deadletter.Entry // the dead letters that were tried and failed; at most maxBatchSize
+	failed       []*deadletter.Entry // dead letters that were rejected or are incomplete; at most maxBatchSize
 	firstFailure error               // why failed[0] has failed
 }
 
@@ -269,8 +247,9 @@ func (r *deadLetterRound) discardFailed(ctx context.Context) error {
 const asDryRun, forReal = true, false
 
 // applyPlan tries to resolve each pending dead letter in order, and records the outcome in r. With dryRun, it only
-// predicts the outcome, and changes nothing. A round calls applyPlan up to three times: as a dry run, after the
-// operator has confirmed the plan, and after the operator has agreed to resolve or discard failed dead letters.
+// predicts the outcome, and changes nothing. A round calls applyPlan up to three times: as a dry run (with or without
+// --dry-run), after the operator has confirmed the plan, and after the operator has agreed to resolve or discard failed
+// dead letters.
 func (r *deadLetterRound) applyPlan(ctx context.Context, dryRun bool) error {
 	var discarded []*deadletter.Entry
 	r.failed, r.firstFailure = nil, nil

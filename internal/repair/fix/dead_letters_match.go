@@ -30,12 +30,14 @@ type tableRows map[rowID]*tableRow
 
 // tableRow describes one row and its state in Kafka. A nil *tableRow means that no row with the id was found.
 type tableRow struct {
-	topic, key, valueHash, idempotencyKey string // from the record that the rules build for the row
+	topic, key, valueHash, idempotencyKey string // from the record that the rules build for the row now
 
 	finding      verify.Finding // the result of comparing the row with Kafka
 	findingCount int            // more than 1 if several rows share the id
 
-	tableVersion *router.Record // the record that a repair would publish; nil if it was not built
+	// tableVersion is the record that a repair would publish, or nil if it was not built. A batch keeps these records only
+	// up to maxTableVersionBytes, so tableVersion can be nil although the row can be published.
+	tableVersion *router.Record
 }
 
 func (t tableRows) getOrAdd(id rowID) *tableRow {
@@ -83,12 +85,6 @@ const (
 
 // match decides whether r is the row of the dead letter e. latest is the newest dead letter with the same row id, which
 // may be e itself.
-//
-// The inputs are:
-//   - e.Position, e.Key, e.Hash and e.IdempotencyKey, which describe the row when it failed: its position, its record's
-//     key, the hash of its value, and its idempotency_key header.
-//   - r.finding.PublishedByRelay, which is set if the row is in Kafka and its first record came from the relay itself,
-//     not from a repair or a replay. Origin is then the hash of that record's binlog position.
 //
 // The first test that applies decides. Idempotency keys and positions come first, because they identify an event,
 // whereas two events can have equal values. For example, e is for row 7 at A:10#0, and the relay has published a row 7

@@ -11,25 +11,9 @@ import (
 // letter of an oversized row may not contain the value, and then cannot be redriven. If the operator has since made the
 // row smaller, fix can publish the table's version in its place. The file only makes decisions, and does no I/O.
 //
-// The input comes from dead_letters_lookup.go: a deadLetterBatch has the dead letters, and a rowLookup has a tableRow
-// for each row that was found, with the result of comparing that row with Kafka. dead_letters.go applies the plan in
-// one "round" for each batch.
-//
 // A round sends the dead letters in the order of their topic, and a dead letter's "turn" is its place in that order.
 // The table's version can be sent in that turn, which keeps the row's order. A "repair" instead publishes the row
 // separately, as verify --repair would. In its turn, a dead letter's own record is preferred to the table's version.
-//
-// The decisions use these fields of a dead letter:
-//   - Topic and Key are those of the row's record when the row failed.
-//   - Unpublishable is set if the dead letter does not contain the complete record, so that only its row can resolve
-//     it. Otherwise the dead letter is "complete".
-//   - ParksKey is set while its key is "parked": the relay turns all later rows with that key into dead letters too.
-//
-// They also use these fields of a tableRow:
-//   - topic and key are those of the record that the rules build for the row now.
-//   - finding is the result of comparing the row with Kafka, and findingCount is the number of rows with the id.
-//   - tableVersion is the whole record that a repair would publish. The lookup keeps these records only up to a total
-//     size, so tableVersion can be nil although the row can be published.
 
 // rowState says how a dead letter's row can help to resolve the dead letter. The order of the constants matters to
 // mayDiscard.
@@ -219,9 +203,7 @@ func (p *deadLetterPlan) mayDiscard(e *deadletter.Entry) bool {
 }
 
 // repairOptionsFor tells the package deadletter what it may do for a dead letter besides sending the dead letter's own
-// record. It is used as deadletter.Plan.RepairOptions. Delivered resolves the dead letter without sending anything, and
-// Postponed leaves it pending. Corrected is the record to send if the dead letter's own cannot be published. GiveUp
-// discards the dead letter if neither record can be published.
+// record. It is used as deadletter.Plan.RepairOptions.
 func (p *deadLetterPlan) repairOptionsFor(e *deadletter.Entry) deadletter.RepairOptions {
 	state, planned := p.states[e.Location]
 	unknown := p.postponesBeyondBatch && !planned

@@ -27,9 +27,12 @@ const (
 	deadLetterCountTimeout = 20 * time.Second       // how long a new relay may take to count its dead letters
 )
 
-// resolver is a function that works on one problem. It must call problemRun.confirm before it changes anything. It
-// returns nil if the problem is resolved, an error made by staysOpen if the operator has to act, and any other error if
-// the work has failed.
+// resolver is a function that works on one problem. It must call problemRun.confirm before it changes anything, and
+// adds its counts to the run's result. It returns one of these:
+//   - nil: the problem is resolved.
+//   - An *openError: the problem stays open, and the operator gets a reason and steps. A dry run ends in this way too.
+//   - A staleIDError: the problem may have gained rows, and the resolver is then called again with the new id.
+//   - Any other error: fix has failed.
 type resolver func(*problemRun, context.Context) error
 
 // resolvers has the resolver for each problem code that the package problem declares as Fixable.

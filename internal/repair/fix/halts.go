@@ -18,16 +18,9 @@ import (
 //
 // The halts differ in what the operator must do, besides confirming the plan, before fix skips them:
 //   - binlog_purged (resolvePurgedBinlog) needs nothing more.
-//   - server_copied (resolveCopiedServer) requires the problem's id.
+//   - server_copied (resolveCopiedServer) requires the problem's id (chosenByID).
 //   - halted on a restored server (continueOnRestoredServer) requires the problem's id.
 //   - Any other problem with the code halted (resolveHalt) needs --give-up.
-//
-// "Requires the problem's id" means that the operator has named this problem (chosenByID), instead of running fix for
-// all problems.
-//
-// The methods belong to problemRun, the state of the work on one problem. pr.status is the status that was last fetched
-// from the relay. refreshStatus replaces the pointer, so a status that was saved earlier does not change.
-// leaveToOperator and staysOpen return errors that keep the problem open and carry the steps for the operator.
 
 const waitingForRelay = "waiting for the relay to continue"
 
@@ -178,7 +171,8 @@ func (pr *problemRun) skipHalt(ctx context.Context) error {
 	}
 }
 
-// refreshStatus pauses briefly and then updates pr.status. Because of the pause, callers can poll with it in a loop.
+// refreshStatus pauses briefly and then updates pr.status. Because of the pause, callers can poll with it in a loop. It
+// replaces the pointer, so a status that was saved earlier does not change.
 func (pr *problemRun) refreshStatus(ctx context.Context) error {
 	if err := backoff.Sleep(ctx, statusInterval); err != nil {
 		return err

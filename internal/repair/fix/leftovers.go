@@ -16,24 +16,11 @@ import (
 
 // With action: delete, rows that were part of a problem can stay in their table after they have reached Kafka. This
 // file deletes such leftover rows. It compares the rows that are due, which means that the relay should have deleted
-// them by now, with Kafka. The comparison divides those rows into two groups:
-//   - Deletable rows (DeletableCount) were found in Kafka. DeleteDelivered deletes them, unless they have changed
-//     since.
-//   - Remaining rows (Remaining) are the pending rows that cannot be deleted, for example because their records are
-//     missing. They are deleted only if the operator discards them with --give-up.
+// them by now, with Kafka. A row that is found there is deletable, unless it changes before the DELETE. The other
+// pending rows remain, and are deleted only if the operator discards them with --give-up.
 //
 // In poll mode, the pending rows belong to the poller, so only the rows that are marked as failed are compared. The
 // poller never returns to a failed row, so the row would otherwise stay after fix has published it.
-//
-// The methods belong to problemRun, the state of the work on one problem. deleteLeftovers has two callers. The resolver
-// for rows_pending passes the flag --give-up as giveUp. cleanUp runs after any problem has been resolved, and never
-// discards rows. pr.result.GaveUp is not the flag: it records that this or an earlier step has gone ahead with
-// discarding rows.
-//
-// A plan is the description of an action that fix prints and asks the operator to confirm. pr.confirm does that, and
-// returns an error if the operator declines or if this is a dry run. One problem can need several plans, and
-// pr.confirmed is set once the operator has agreed to any of them. The first plan of each problem also says that fix
-// may delete delivered rows.
 
 // deleteLeftovers deletes the deletable rows and, if giveUp is set, the remaining rows too. It covers one table, or all
 // tables if table is the zero value. The result describes the rows that remain after the last comparison. An empty
@@ -74,7 +61,6 @@ func (pr *problemRun) deleteLeftoverBatch(
 	ctx context.Context, table router.TableName, giveUp bool,
 ) (verify.RemainingRows, error) {
 	done := pr.Operator.ShowProgress("")
-	// A resolver can set cleanupRows to limit the deletion to the rows that it has published. nil means all rows.
 	r, err := pr.Source.CompareLeftovers(ctx, table, pr.cleanupRows)
 	done()
 	// CompareLeftovers returns ErrBlocked while a possible loss is open. The normal cleanup is then skipped silently. But

@@ -17,20 +17,10 @@ import (
 // Closing a problem is dangerous, because afterwards nothing reports its rows and the cleanup may delete them. This
 // file decides whether a problem may be closed. verifyComparison turns a comparison of rows with Kafka into a lossRisk,
 // which is a reason why rows may still be missing. closeProblem closes the problem if there is no risk, or if the
-// operator rules the risk out or accepts it. The resolvers call both through problemRun, the state of the work on one
-// problem.
+// operator rules the risk out or accepts it.
 //
 // For example, a table has the ids 16 and 18, both rows are in Kafka, and the binlog of that time is gone. Row 17 was
 // either rolled back or deleted, so fix asks the operator whether anything could have deleted rows.
-//
-// There are three kinds of runs:
-//   - A real run shows each plan, which is one sentence that says what fix will do, and asks the operator to agree.
-//   - A dry run (pr.DryRun) normally stops at its first plan, with errDryRun.
-//   - A preview (pr.previewsAllSteps()) is a dry run for skipped rows. It sends nothing either, but continues as if
-//     each repair had succeeded, because only the last step shows which rows would be discarded.
-//
-// pr.GiveUp and pr.NothingDeleted are the flags --give-up and --nothing-deleted. The similar fields of pr.result say
-// whether fix has actually relied on such a statement from the operator.
 
 // lossRisk describes why rows may still be missing from Kafka after fix has done what it can. The zero value means that
 // there is no risk.
@@ -121,10 +111,6 @@ func (pr *problemRun) closeProblem(ctx context.Context, risk lossRisk) error {
 // confirmRisk decides whether an action may go ahead despite a risk, and asks the operator where necessary. action
 // describes the action for the plan, for example "resolve the problem". The error is nil if the action may go ahead.
 // gaveUp is set if the action relies on --give-up. It is set even if the plan is then declined, so check the error too.
-//
-// pr.confirm prints a plan and adds it to pr.result.Plan. If the operator agrees, it sets pr.confirmed and returns nil.
-// It returns errDeclined after a refusal, and errDryRun in any dry run, where pr.confirmed is therefore never set.
-// staysOpen returns an error that leaves the problem open, with the steps that the operator can take.
 //
 // The cases form four groups, in this order:
 //  1. There is no risk. The operator must only have agreed to some plan for this problem.

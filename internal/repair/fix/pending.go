@@ -21,11 +21,7 @@ import (
 // The command has three forms, which differ in what happens to the rows that are missing from Kafka:
 //   - Plain "fix" leaves the rows pending, because they may have been left out on purpose.
 //   - "fix ID" publishes the rows. This is the only form in which pr.isCleanupOnly() is false.
-//   - "fix ID --give-up" deletes the rows if their rule has action: delete. pr.GiveUp is the flag, while
-//     pr.result.GaveUp means that this run has gone ahead with discarding rows.
-//
-// Job is one run of the fix command, and problemRun is its work on one problem. pr.status is the relay's status as last
-// fetched. The deletion is in leftovers.go.
+//   - "fix ID --give-up" deletes the rows if their rule has action: delete.
 
 // shouldFindLeftovers reports whether this run should search the tables for leftover rows. selected has the problems
 // that the relay lists, or only the problem with the operator's id (j.ID) if an id was given.
@@ -60,9 +56,7 @@ func (j *Job) findLeftoverProblems(ctx context.Context) ([]problem.Problem, erro
 	return problem.List(j.Config.Name, found), nil
 }
 
-// resolvePendingRows resolves rows_pending by marking or deleting the pending rows that are in Kafka. It returns nil if
-// the problem is resolved. The errors from staysOpen, including errDryRun, are not failures: they tell the operator why
-// the problem stays open and which steps remain.
+// resolvePendingRows resolves rows_pending by marking or deleting the pending rows that are in Kafka.
 func (pr *problemRun) resolvePendingRows(ctx context.Context) error {
 	table, err := router.ParseTableName(pr.problem.Rows.Table)
 	if err != nil {

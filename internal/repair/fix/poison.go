@@ -24,19 +24,8 @@ import (
 //     the next run finds the record in Kafka and only skips.
 //  3. It makes the relay retry the INSERT, in case a rule or a topic has changed (poison_retry.go).
 //
-// Afterwards, fix removes the published rows from the row lists in the checkpoint. Checkpoint.Skipped lists the rows
-// whose INSERT was skipped, and Checkpoint.Filled lists the changed rows, which an UPDATE has modified. A long list
-// stores only its first ids, and counts the other rows in Unlisted.
-//
-// The flags select one of three modes:
-//   - By default, publishHaltByHalt uses the three methods, and nothing is discarded.
-//   - With --give-up (GiveUp && !All), giveUpRow discards the row of the halt.
-//   - With --give-up --all (All), giveUpAll replaces publishHaltByHalt, and also discards the uncorrected rows.
-//
-// A problemRun (pr) is the state of the work on any one problem, and a poisonRun (c) embeds it. The field status is the
-// relay's status as of the last call of refreshStatus, which also pauses briefly so that loops can poll with it.
-// status.Halt is nil unless the relay is halted. staysOpen returns an error which tells the operator why the problem
-// remains.
+// Afterwards, fix removes the published rows from the checkpoint's lists of skipped and changed rows, where the skip
+// and the operator's UPDATE have put them.
 
 // earlierRowsTimeout is how long fix waits for Kafka to acknowledge the rows that precede a halt. It also limits other
 // waits for the relay.
@@ -46,12 +35,13 @@ const earlierRowsTimeout = 30 * time.Second
 // later rows by then, and the relay's next session publishes those rows again.
 const duplicatesWarning = "later rows that already reached other partitions will be duplicated"
 
-// rejectedByKafka reports whether Kafka, and not a rule, has rejected the row of a halt, for example for its size. fix
-// assumes that whenever a change to the topic could make the row acceptable.
+// rejectedByKafka reports whether Kafka, and not a rule, has rejected the row of a halt, for example for its size. That
+// is taken to be the case whenever a change to the topic could make the row acceptable.
 func rejectedByKafka(halt *relay.HaltStatus) bool { return problem.TopicCanHelp(halt.PoisonReason) }
 
-// resolvePoisonRow resolves poison_row. It publishes the row if that has become possible, or discards the row with
-// --give-up. Either way, it plans the work, asks the operator to confirm, acts, verifies and closes the problem.
+// resolvePoisonRow resolves poison_row. It publishes the row if that has become possible, and by default discards
+// nothing. With --give-up it discards the row of the halt, and with --give-up --all also the uncorrected rows that
+// follow.
 func (pr *problemRun) resolvePoisonRow(ctx context.Context) error {
 	if err := pr.checkHaltSkippable(); err != nil {
 		return err
@@ -208,8 +198,6 @@ func (pr *problemRun) earlierRowsError() error {
 // poisonRun is the state of the work on a halt at a poison row, and on the halts that follow it.
 type poisonRun struct {
 	*problemRun
-	// permitState records the work of permits (poison_permit.go). This file uses deliveredRows, the permits' rows that
-	// are in Kafka, and resumesEarlierPermit, which is set if a permit of an earlier run has covered some of the rows.
 	permitState
 
 	// correctedIDs has, for each table, the ids of the corrected rows that fix has published without a permit.

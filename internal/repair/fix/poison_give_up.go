@@ -17,16 +17,6 @@ import (
 // This file implements "fix ID --give-up" for a halt at a poison row. It makes the relay skip that one row. The relay
 // then puts the row on its list of skipped rows, which would be a new problem, so fix also removes the row from that
 // list. A row that the operator has corrected is published instead of being discarded.
-//
-// resolvePoisonRow (poison.go) calls giveUpRow. poisonRun and the problemRun that it embeds are the state of that work.
-// Their field status is the relay's status as it was last fetched, and refreshStatus replaces it after a short pause.
-// An openError, which staysOpen creates, is not a failure: it says why the problem stays open, and which steps the
-// operator can take.
-//
-// A halt (relay.HaltStatus) identifies its row by three fields:
-//   - Position is what a skip refers to. Two halts with the same Position are at the same row.
-//   - GTID is the row's transaction. It is empty if the relay has read the row from its table instead of the binlog.
-//   - ID is the row's own id, and may be empty. It is not the id of a problem, which is what Relay.Dismiss takes.
 
 // giveUpRow discards the row at which the relay is halted, unless the row has been corrected and can be published. The
 // relay must be halted at a poison row. Nothing is discarded until the operator has confirmed the text in plan, so that
@@ -108,14 +98,7 @@ func (c *poisonRun) isCorrected(ctx context.Context, halt *relay.HaltStatus) (bo
 // The relay lists the row only when its next session reads the row again, so the function polls the checkpoint until
 // then. If the row has become publishable in the meantime, the relay publishes the row and never lists it.
 //
-// The checkpoint has one list of skipped rows for each table:
-//   - Each addition is an entry, numbered from 1. list.Last is the newest entry.
-//   - list.IDs maps a row's id, as encoded by loss.ID, to the number of its entry. If list.Key is set, the list
-//     identifies its rows by those columns, so it may not have the row under the halt's id.
-//   - list.Unlisted rows are only counted, without their ids. list.LastUnlisted is the newest entry of that kind.
-//
-// Dismissing list.RowID(id) removes one row. Dismissing list.ID() removes all rows so far, which must not happen to
-// rows that the operator may still want to repair. So the cases are:
+// Dismissing the table's whole list could discard rows that the operator still wants to repair. So the cases are:
 //  1. The list has the row's id. Only that row is dismissed.
 //  2. The list has a single row and began after the halt, so that row is the discarded one, whatever its id. The whole
 //     list is dismissed.
@@ -139,7 +122,7 @@ func (pr *problemRun) dismissDiscardedRow(ctx context.Context, before *relay.Sta
 
 		if list := c.Skipped.Of(halt.Table); list != nil {
 			hasOneRowWithoutID := list.Count() == 1 && (list.Unlisted == 1 || list.Key != nil)
-			// The newest entry was counted without its id, or the list uses other ids than the halt.
+			// The newest entry was counted without its id, or the list identifies its rows by other columns than the halt.
 			mayHideRow := list.LastUnlisted == list.Last || list.Key != nil
 			switch {
 			case list.IDs[id] > 0:

@@ -14,21 +14,6 @@ import (
 
 // One faulty deploy can write thousands of poison rows. This file builds what fix prints about them: a summary of the
 // rows, the plan, and the steps that resolve many halts at once. It changes nothing in the relay, MySQL or Kafka.
-//
-// The input is a poisonrows.Count, called "the count". It lists the poison rows in the binlog after the checkpoint, in
-// commit order. A row's Reason says why the inserted version is poison. Its State describes the version that is in the
-// table today: Corrected, AlreadyPublished (a command has published the corrected row), StillPoison, or Gone (deleted).
-// Rows.In filters by state. Rows.Lost returns the rows that are StillPoison or Gone, and Rows.Index returns the index
-// of the row at a binlog position, or -1.
-//
-// A problemRun is the state of fix's work on one problem, here a poison row or a stalled topic. A poisonRun extends it
-// for a series of halts at poison rows, which fix resolves in one of two ways:
-//   - With a permit, which covers many rows at once. That is possible if indexOfHaltedRow finds the halt's row in the
-//     count.
-//   - One halt at a time. That is necessary if the relay read the row from its table (halt.GTID == ""), if the count
-//     did not predict the halt, if counting failed (countErr), or if the relay has left too many permits unused.
-//
-// poisonRun.count is nil until the rows are counted, and again after each permit.
 
 // printCount summarizes the rows of a count, starting at the index first, which is that of the first row that is still
 // waiting. description completes a heading such as "500 rows ...". Nothing is printed for a single row that still

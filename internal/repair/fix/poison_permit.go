@@ -19,26 +19,11 @@ import (
 // result is "the count" (poisonrows.Count). fix then sends the counted rows to the relay as a permit, and the relay
 // publishes each corrected row in place of its INSERT. Finally, fix verifies how far the relay has got.
 //
-// This works for rows that are rejected by a rule, a schema or a size limit. poisonRun (poison.go) is the state of the
-// work on the halts. publishWithPermit has two callers:
-//   - publishHaltByHalt (poison.go) calls it first at each halt, and handles the row individually if no permit is sent.
-//   - giveUpAll calls it once, for --give-up --all (c.All).
+// This works for rows that are rejected by a rule, a schema or a size limit. A permit discards the rows on it that are
+// still poison or were deleted, so it lists such rows only with --give-up --all.
 //
-// Each counted row has one of four states:
-//   - Corrected: the table's version can be published.
-//   - AlreadyPublished: the row is corrected, and a command such as replay has already published that version.
-//   - StillPoison: the table's version cannot be published either.
-//   - Gone: the row was deleted.
-//
-// Rows.Lost returns the rows in the last two states. A permit discards such rows, so it lists them only with --all. A
-// row's Insert identifies its INSERT in the binlog, and is the key of the maps in this file.
-//
-// A row is "waiting" if the relay has not moved past it. The first waiting row is normally the halt's row. However,
-// several partitions can each stop at an oversized row, and the halt need not report the earliest. If the halt's row is
-// oversized, FirstWaitingIndex therefore returns the first oversized row of the count.
-//
-// c.status is the relay's status as last fetched. refreshStatus pauses briefly and fetches it again, and the await
-// methods update it too. staysOpen returns an openError, which ends the work and leaves the problem open.
+// A row is "waiting" if the relay has not moved past it. The first waiting row need not be the halt's row: see
+// Count.FirstWaitingIndex.
 
 const (
 	// maxComparedIDs limits the number of ids in the SQL statement of one comparison.

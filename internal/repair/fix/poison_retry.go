@@ -14,9 +14,6 @@ import (
 // A poison row can become publishable without being changed, for example after its topic's size limit was raised. This
 // file makes a halted relay retry the row. The request returns before the outcome is known, so fix then polls the
 // relay's status until the row is published or the relay has halted again.
-//
-// The main caller is poison.go. poisonRun and the problemRun that it embeds are the state of the work on the halt.
-// Their field status is the relay's latest status, which refreshStatus updates after a short pause.
 
 // confirmAndRetry asks the operator to confirm, and then makes the relay retry the row of its halt. It returns nil if
 // the relay is no longer halted at that row. Otherwise the problem stays open.

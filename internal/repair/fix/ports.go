@@ -76,7 +76,8 @@ type Source interface {
 // Comparison is the result of comparing rows with Kafka. It can also publish the missing rows, and mark or delete the
 // delivered rows. Apart from Totals, its methods are those of verify.Report, which documents them in full.
 type Comparison interface {
-	// Totals returns the counts. Use only the report's fields, because its methods would bypass this interface.
+	// Totals returns the counts of all compared rows. Use only the report's fields, because its methods would bypass this
+	// interface.
 	Totals() *verify.Report
 	// Each visits the finding of each row whose status is among the request's ListedStatuses.
 	Each(ctx context.Context, visit func(verify.Finding) error) error

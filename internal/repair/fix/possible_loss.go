@@ -14,16 +14,8 @@ import (
 // This file resolves the problems possible_loss and audit_unknown, which both mean that some committed rows may be
 // missing from Kafka. fix compares the rows with Kafka, publishes the missing rows, and closes the problem.
 //
-// The methods belong to problemRun, the state of the work on one problem. The work has five steps. publishAndVerify
-// (publish.go) performs the first four: it plans by comparing the rows with Kafka, asks the operator to confirm,
-// publishes the missing rows, and verifies them by comparing again. Its result embeds a lossRisk, which says why rows
-// could still be missing, and is zero if none can be. The fifth step is closeProblem (loss_risk.go). It dismisses the
-// problem if the risk is zero, or if the operator rules out or accepts the risk. Otherwise it returns an error.
-//
-// The audit opens possible losses of its own, which can overlap the loss that fix is resolving:
-//   - loss.Audit has rows that the audit found missing or different. closeAuditLosses compares the rows of these losses
-//     again, and dismisses each loss whose rows are all in Kafka.
-//   - loss.Unaudited has rows that the audit could not check. closeUnauditedLosses handles these losses.
+// The audit opens possible losses of its own, for rows that it has found missing or could not check. Those can overlap
+// the loss that fix is resolving, so fix closes them too where its work has covered their rows.
 
 // deliberateLossReasons are the reasons of the possible losses that an operator causes, for example by skipping
 // transactions. The operator may have meant to leave those rows out.

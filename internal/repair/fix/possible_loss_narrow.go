@@ -12,8 +12,6 @@ import (
 // only some of those rows can be repaired, the loss stays open, and would keep reporting rows that are no longer
 // missing. This file removes the repaired rows from the loss. For example, if the loss lists the ids 4, 5 and 6, and
 // row 5 cannot be published, the loss afterwards lists only row 5.
-//
-// Job, which is one run of the fix command, calls narrowLoss whenever it has compared a loss and could not close it.
 
 // narrowLoss removes the repaired rows from a possible loss that stays open. totals is the result of an earlier
 // comparison of the loss's rows with Kafka. Errors are ignored, because they only leave the loss as it is.

@@ -13,17 +13,8 @@ import (
 	"outbox-relay/relay"
 )
 
-// This file has what is common to the work on every problem. Job.Run (fix.go), which is one run of the fix command,
-// creates a problemRun for each problem and calls execute. execute calls the resolver, which is the function that
-// handles the problem's code. It then closes other problems that the same rows have resolved, and reports the outcome.
-//
-// A resolver calls confirm before it changes anything, adds its counts to pr.result, and returns one of four results:
-//   - nil: the problem is resolved.
-//   - An *openError: the problem stays open, and the operator gets a reason and steps. A dry run ends in this way too.
-//   - A staleIDError: the problem may have gained rows, because the relay keeps running meanwhile. Its id then changes,
-//     and the relay refuses to dismiss the old id. runResolver starts again with the new id, so that no row is closed
-//     without having been checked.
-//   - Any other error: fix has failed.
+// This file has what is common to the work on every problem: calling the resolver for the problem's code, asking the
+// operator to confirm, and reporting the outcome.
 
 // problemRun is the state of the work on one problem. The embedded Job has the interfaces to the relay, to the source's
 // data and to the operator. It also has the operator's arguments, two of which resemble other names:
@@ -38,7 +29,7 @@ type problemRun struct {
 	result   Result
 	followUp *followUp // nil if the work has revealed no other problem
 
-	confirmed   bool                    // the operator has agreed to at least one plan
+	confirmed   bool                    // the operator has agreed to at least one plan; never set in a dry run
 	cleanupRows *outboxread.IDSelection // the rows that cleanUp may delete once they are due; nil means all
 
 	discarded int64               // the number of rows that are known to have been discarded
@@ -95,8 +86,9 @@ var (
 	errDeclined = staysOpen("you declined the plan")
 )
 
-// staleIDError wraps an error from an operation that needed the problem's id. The cause may be that the problem has
-// gained rows and therefore has a new id, so runResolver looks the problem up again.
+// staleIDError wraps an error from an operation that needed the problem's id. The relay keeps running while fix works,
+// so the problem may have gained rows. Its id then changes, and the relay refuses to dismiss the old id. runResolver
+// starts again with the new id, so that no row is closed without having been checked.
 type staleIDError struct{ error }
 
 func (e staleIDError) Unwrap() error { return e.error }
@@ -219,10 +211,12 @@ func (pr *problemRun) printf(format string, args ...any) {
 }
 
 // chosenByID reports whether the operator has selected this problem by its id, instead of running fix for all problems.
+// The riskier repairs require that.
 func (pr *problemRun) chosenByID() bool { return pr.ID != "" }
 
-// confirm shows a plan and asks the operator to agree. It returns nil if the plan may go ahead, errDryRun in a dry run,
-// errDeclined if the operator refuses, and another error if there is nobody to ask.
+// confirm shows a plan, which is one sentence that says what fix will do, and asks the operator to agree. It returns
+// nil if the plan may go ahead, errDryRun in a dry run, errDeclined if the operator refuses, and another error if there
+// is nobody to ask.
 func (pr *problemRun) confirm(ctx context.Context, format string, args ...any) error {
 	plan := fmt.Sprintf(format, args...)
 	pr.result.Plan = append(pr.result.Plan, plan)

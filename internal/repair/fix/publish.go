@@ -18,20 +18,10 @@ import (
 // This file publishes the rows of a problem that are missing from Kafka. Its main function is publishAndVerify, which
 // most resolvers call with a verify.Request that selects their rows. A problem must not be closed merely because its
 // rows were sent, so the rows are compared with Kafka again after they have been published. Whatever that comparison
-// cannot confirm is returned as a lossRisk, which is a reason why rows may still be missing.
+// cannot confirm is returned as a lossRisk.
 //
-// The methods belong to problemRun, the state of the work on one problem. These modes change what a run does:
-//   - chosenByID(): the operator has named this problem, instead of running fix for all problems. The riskier repairs
-//     require that.
-//   - isCleanupOnly(): nothing is published, but delivered rows are still marked.
-//   - DryRun: pr.confirm shows the plan and returns errDryRun, which ends the run before anything is changed. Otherwise
-//     pr.confirm asks the operator, and returns nil or, after a refusal, errDeclined.
-//   - previewsAllSteps(): a dry run that continues after errDryRun.
-//
-// A Comparison (ports.go) has a finding for each row. Totals counts all compared rows, but Each visits only the
-// findings whose status is in the request's ListedStatuses. Repair publishes the missing and different rows, which
-// Totals().Repairable counts, and marks them as published. Both statuses must be listed for that. Below, "missing"
-// includes the different rows.
+// In this file, "missing" includes the rows whose records in Kafka have different values, because a repair publishes
+// both kinds together.
 
 // maxShownRows is the number of rows that a message lists individually.
 const maxShownRows = 5
@@ -90,8 +80,8 @@ func (pr *problemRun) compareAndSummarize(ctx context.Context, q verify.Request)
 // then verifies their delivery, and marks the delivered rows. The lossRisk in the result is zero if every row is
 // accounted for.
 func (pr *problemRun) publishAndVerify(ctx context.Context, q verify.Request) (found comparisonSummary, err error) {
-	// Request the findings that would keep the problem open, which always include Missing and Different. PreparesMarking
-	// collects the delivered rows that are not marked yet, for confirmAndMark.
+	// Request the findings that would keep the problem open, which always include Missing and Different, as Repair
+	// requires. PreparesMarking collects the delivered rows that are not marked yet, for confirmAndMark.
 	//
 	// For rows that are selected by id, also request the delivered rows, so that the caller can check for reused ids. That
 	// is not done if a possible loss could not keep its exact ids and has only a range around them (Wide), because the
@@ -134,7 +124,8 @@ func (pr *problemRun) isCleanupOnly() bool {
 }
 
 // previewsAllSteps reports whether a dry run continues as if each repair had succeeded, instead of stopping at the
-// first plan. Skipped rows are repaired in several steps, and only the last step shows which rows would be discarded.
+// first plan. Such a run is called a preview. Skipped rows are repaired in several steps, and only the last step shows
+// which rows would be discarded.
 func (pr *problemRun) previewsAllSteps() bool {
 	return pr.DryRun && pr.problem.Code == problem.RowsSkipped
 }
@@ -199,8 +190,7 @@ func (pr *problemRun) confirmAndPublishRows(
 	ctx context.Context, r Comparison, first []verify.Finding,
 ) (rejected, err error) {
 	// The values may have been changed on purpose, so publishing them needs the operator to give the problem's id. Repair
-	// publishes the missing and different rows together, so nothing is published here. staysOpen returns an error that
-	// leaves the problem open, with this reason and step.
+	// publishes the missing and different rows together, so nothing is published here.
 	if n := r.Totals().Counts[verify.Different]; n > 0 && !pr.chosenByID() {
 		return nil, staysOpen("Kafka has different values for "+quote.Count(n, "row")+
 			", which happens after an UPDATE or when an id is reused",

@@ -21,29 +21,11 @@ import (
 //     missing from Kafka.
 //   - rows_updated has rows whose event was written with an UPDATE. fix publishes them even if Kafka has equal records.
 //
-// The last two have "changed rows", whose UPDATE the relay does not publish. A list stores the ids of some rows (IDs),
-// and only counts the others (Unlisted). Its Count includes both.
-//
-// The methods belong to problemRun, the state of the work on one problem. They follow five steps: plan by comparing the
-// rows with Kafka, have the operator confirm, publish the rows' current values, verify them, and close the list.
-// compareAndSummarize only compares. publishAndVerify performs the first four steps for the rows that are missing. A
-// request reads the rows from their tables (FromTable), or also from the binlog if that can be used (FromAuto).
-//
-// A lossRisk is a reason why rows may still be missing, and its zero value means that there is none. closeProblem
-// closes a list despite a risk only with --give-up, or if the risk has a question by which the operator rules it out.
-// Otherwise it returns an openError (isOpenError), which leaves the problem open and has the steps to take, as do
-// staysOpen and requireProblemID. Even without a risk, closeProblem needs a confirmed plan, and asks if there is none.
+// The last two have "changed rows", whose UPDATE the relay does not publish.
 //
 // The hazard is that ids can be reused. If row 7 is skipped, the table is truncated, and the relay publishes a new row
 // 7, then the listed row seems to be in Kafka. So a delivered row counts as the listed row only if a repair has
 // published it, or if the binlog shows that the id was not reused. Otherwise fix asks the operator.
-//
-// The variable found is the summary of a comparison. After publishAndVerify, it embeds the lossRisk that remains:
-//
-//   - found.totals.Rows is the number of rows that were compared.
-//   - found.publishedByRelay has the delivered rows whose ids may have been reused.
-//   - found.hasPoisonRows is set if some rows cannot be published until they are corrected.
-//   - found.binlogReaches(list.Since) says whether the binlog that was read goes back to the start of the list.
 
 // rowListKind describes one of the three kinds of row list.
 type rowListKind struct {

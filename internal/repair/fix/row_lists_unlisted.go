@@ -15,29 +15,13 @@ import (
 	"outbox-relay/router"
 )
 
-// A row list (rowlist.TableRows) stores only its first ids. For the other rows, called unlisted rows, it stores their
-// number and a field Trail, which has the range of their ids and a checksum of the ids. This file finds the unlisted
-// rows by searching their table, and publishes them. Its main caller is repairRowList. The methods belong to Job and
-// problemRun, which are one run of fix and its work on one problem. A lossRisk is a reason why rows may still be
-// missing.
+// A row list stores only its first ids. For the other rows, called unlisted rows, it stores their number, the range of
+// their ids and a checksum of the ids. This file finds the unlisted rows by searching their table, and publishes them.
 //
 // For example, rows 1 to 150 are skipped, and the list stores the ids 1 to 100. fix compares the range 101 to 150 with
 // Kafka, and publishes the missing rows. If the ids of the repaired rows match the checksum, they are exactly the
 // unlisted rows. UUIDs have no range, so fix then searches the whole table. That search also finds rows which were
 // discarded earlier, and only the checksum tells the two groups apart.
-//
-// There are two kinds of lists:
-//   - Skipped rows (problem.RowsSkipped) were not published. fix publishes the missing rows that it finds even if the
-//     checksum does not match, after a note to the operator.
-//   - Changed rows (any other code) may differ from their records. A row may have been changed on purpose, so fix
-//     publishes these rows only if the checksum identifies them.
-//
-// All ids here are in the encoded form in which lists store them (Finding.ListedID). The code asks a list three things:
-//   - Trail.IsOf reports whether the given ids together are exactly the unlisted rows. It adds up their hashes, so the
-//     order does not matter, but no id may be given twice. It is always false if the list has no checksum (Trail.Sum is
-//     0).
-//   - Trail.Span returns the range of the unlisted ids, which is zero if there is no range.
-//   - MayBeUnlisted reports whether an id is not stored in the list, and is within the range if there is one.
 
 // maxUnlisted limits the length of each slice of ids in unlistedCandidates, and so the memory of a search. If an
 // unlisted row is left out because of the limit, the checksum does not match.
@@ -45,7 +29,7 @@ const maxUnlisted = 100_000
 
 // unlistedCandidates is the result of a search: the ids of the rows that may be a list's unlisted rows. The search has
 // examined the rows in unverified, but cannot tell whether they should be in Kafka. It has not examined the rows that
-// unchecked is about.
+// unchecked is about. The ids are encoded as a list stores them (Finding.ListedID).
 type unlistedCandidates struct {
 	missing  []string // rows that are missing from Kafka
 	repaired []string // rows that fix, replay or verify --repair has published
@@ -63,6 +47,10 @@ type unlistedCandidates struct {
 
 // publishUnlistedRows publishes the unlisted rows of a list of skipped or changed rows, and returns the risk that
 // remains. A zero lossRisk means that the unlisted rows do not keep the problem open.
+//
+// Skipped rows were never published, so the missing rows that the search finds are published even if the checksum does
+// not match, after a note to the operator. A changed row may have been changed on purpose, so changed rows are
+// published only if the checksum identifies them.
 func (pr *problemRun) publishUnlistedRows(ctx context.Context, list *rowlist.TableRows) (lossRisk, error) {
 	// No search is possible for the list that collects the rows of many tables, which has no table name. Changed rows also
 	// need a checksum.

@@ -24,28 +24,11 @@ import (
 // Unlike at a halt, fix publishes the corrected rows itself. Having the relay publish them would not restore the order,
 // because later rows have already reached the right topic.
 //
-// What fix does depends on the mode:
-//   - In binlog mode, resolveStalledTopic takes the steps above.
-//   - In poll mode (pr.Config.Source.Polls()), the relay reads corrected rows by itself after a restart. So fix acts
-//     only with --give-up, in giveUpPolledStall.
-//
-// problemRun is the state of the work on one problem. A lossRisk is a reason why rows may still be missing from Kafka,
-// and is zero if there is none. staysOpen returns an error that leaves the problem open, with a reason and steps for
-// the operator. leaveToOperator does the same with the relay's own steps. confirmTopicSkip returns an error in a dry
-// run or if the operator declines, and nothing is changed before that call.
+// In poll mode, the relay reads corrected rows by itself after a restart, so fix acts only with --give-up.
 
 // resolveStalledTopic resolves topic_stalled if all waiting rows have been corrected. With --give-up, it discards the
 // uncorrected rows. Often the topic's name is right and the topic only has to be created, in which case a skip would be
 // a mistake. So fix requires the problem's id, and examines the waiting rows before it skips them.
-//
-// In binlog mode it takes these steps:
-//  1. Plan. count.Rows has the waiting INSERTs, each with the state of its row in the table: Corrected if the row can
-//     be published to another topic, StillPoison if it cannot, and Gone if it was deleted or its key was reused.
-//  2. Confirm. before is the checkpoint from before the skip. Later steps use it to tell which row lists are new.
-//  3. Skip the topic. The relay drops the waiting INSERTs, and lists their rows as skipped.
-//  4. Publish the corrected rows from their tables, and verify that Kafka has them.
-//  5. Close the new lists of skipped rows, but only if step 4 has left no error and no lossRisk.
-//  6. Finish any cleanup that an earlier fix had to postpone, and report what is still open.
 func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 	switch {
 	// During a snapshot, waiting rows may have been read from their tables, and fix would not find those in the binlog.
@@ -79,7 +62,8 @@ func (pr *problemRun) resolveStalledTopic(ctx context.Context) error {
 		return err
 	}
 
-	// Confirm.
+	// Confirm. Nothing has been changed so far. before is the checkpoint from before the skip, by which the later steps
+	// tell which row lists are new.
 	before, err := pr.confirmTopicSkip(ctx, describeStallPlan(count))
 	if err != nil {
 		return err

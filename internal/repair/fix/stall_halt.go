@@ -10,20 +10,15 @@ import (
 )
 
 // One faulty deploy can cause a stall and a halt at the same time. This file has the helpers with which the resolvers
-// for poison rows and for stalls allow for each other. They are methods of problemRun, the state of the work on one
-// problem, whose field status is the relay's latest status.
+// for poison rows and for stalls allow for each other.
 //
 // The halt is normally resolved first, because a halted relay may not reach all rows of the stalled topic. The work on
 // the halt must therefore not wait for the held rows. A permit still keeps the order of the rows, because the relay
 // itself publishes them. With exactly-once delivery, the stall has to be resolved first (see haltAwaitsStall).
 //
-// In binlog mode, resolving the halt first can postpone the cleanup of the corrected rows:
-//  1. fix resolves the halt with a permit, and the relay publishes the corrected rows. The stall keeps the checkpoint's
-//     position before those rows.
-//  2. If the relay will have to read those rows again (skipRereadsPermitRows), fix does not mark or delete them.
-//  3. fix later resolves the stall by skipping the topic's held rows. It calls rowsWithDeferredCleanup before that
-//     skip, because the skip lets the checkpoint advance past the corrected rows.
-//  4. After the skip, markDeferred marks the corrected rows.
+// In binlog mode, resolving the halt first can postpone the cleanup of the corrected rows. The stall keeps the
+// checkpoint before those rows, so the relay may have to read them again (skipRereadsPermitRows). fix then marks them
+// only after it has resolved the stall too (rowsWithDeferredCleanup, markDeferred).
 
 // nonBlockingHeldRows returns the number of held rows that the work on a halt must not wait for, because they stay in
 // flight until an operator resolves their stall. A result above 0 therefore also means that a stall will outlast the

@@ -19,22 +19,9 @@ import (
 // rows in its checkpoint, in one list of skipped rows for each table. This file sends the skip, waits for those lists,
 // and closes them once fix has published or discarded their rows.
 //
-// The checkpoint has the instruction to skip a topic in TopicSkips, and the resulting lists in Skipped.
-// Skipped.Of(table) returns the list that may have the table's rows, or nil. That may be the list which is shared by
-// all tables for which there was no room.
-//
 // Closing a list discards whatever is on it. So a list is closed only if it did not exist before the skip, and contains
 // only rows of the plan. Those are the waiting rows that fix has read from the binlog and counted for the operator. The
 // plan has them in commit order, each as corrected, still poison or gone from its table.
-//
-// The methods belong to problemRun, the state of the work on one problem. resolveStalledTopic calls them in this order:
-//  1. confirmTopicSkip gets the operator's consent, and returns the checkpoint that the later steps receive as before.
-//  2. skipTopic sends the skip and waits. The caller then publishes the corrected rows from their tables.
-//  3. closeStallLists closes the lists. It is called only if all corrected rows are known to be in Kafka.
-//  4. reportStallRemainder reports what is still open, whether or not step 3 has run.
-//
-// That is the order in binlog mode. In poll mode, giveUpPolledStall calls steps 1, 2 and 4, and closes the lists
-// itself.
 
 // skippedCount returns the total number of rows in the checkpoint's lists of skipped rows.
 func skippedCount(c *checkpoint.Checkpoint) (rows int64) {

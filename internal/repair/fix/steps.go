@@ -12,9 +12,6 @@ import (
 // When fix cannot resolve a problem, it prints steps that tell the operator what to do next. A step is a sentence,
 // usually with a command. The problem's own steps often say "run fix", which would send the operator in a circle after
 // fix has just run. This file builds the steps, and removes any step that would only repeat the run.
-//
-// A resolver (the function that handles one kind of problem) passes its steps to staysOpen, which wraps them in an
-// openError. problemRun, the state of the work on one problem, then prints the result of nextSteps.
 
 const correctRowAdvice = "correct the row, its rule or its topic; if the row has been deleted, " +
 	"you can insert the event again with a new id and discard the old row"
