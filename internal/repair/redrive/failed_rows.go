@@ -22,7 +22,7 @@ import (
 
 // This file applies after_publish to the outbox rows of redriven dead letters. When a row becomes a dead letter, the
 // relay leaves the row in its table, usually marked as failed. After the redrive, the row should be marked as published
-// or deleted. The commands call MarkRows for that, on the Queue (queue.go) through which they have published.
+// or deleted.
 //
 // A dead letter does not contain its row's primary key, so rows are matched by content. Each failed row is routed
 // again, and counts as published if the resulting record equals that of a dead letter which Kafka has acknowledged.
@@ -30,17 +30,8 @@ import (
 // fingerprint, and then compares their headers. A wrong match could delete an unpublished row, so a row stays failed if
 // in doubt.
 //
-// markRowsOnce works in four steps:
-//  1. readDeadLetters indexes the dead letters by fingerprint.
-//  2. findCandidateRows rebuilds the record of each failed row, and keeps the rows whose fingerprint is in the index.
-//  3. matchRows decides, for each fingerprint, which of those rows were published.
-//  4. The published rows are marked or deleted, and storeMatchedOffsets records which dead letters are used up.
-//
-// A dead letter's position says where the relay read its row, so dead letters with one position are of the same row.
-//
-// A dead letter must not confirm a second row after its own. Two things record that it is used up. The map matched has
-// the positions that the current call of MarkRows has used. The field alreadyMatched comes from the offsets that step 4
-// has stored, so it also covers earlier runs.
+// A dead letter must not confirm a second row after its own, so the dead letters that are used up are recorded: in
+// memory during one call of MarkRows, and in the consumer group for later runs (storeMatchedOffsets).
 
 // Outbox gives access to the tables whose rows have become dead letters, and to the rules that build their records.
 type Outbox struct {
@@ -91,7 +82,7 @@ func rowIdentityOf(rec *router.Record) string {
 // deadLetter has the properties of a dead letter that are needed to match it to a row.
 type deadLetter struct {
 	location        deadletter.Location
-	position, table string // of its row; the table is in lower case
+	position, table string // of its row, so equal positions mean the same row; the table is in lower case
 
 	// published is set if Kafka has acknowledged the redriven record, and publishedNow if that happened through this
 	// Queue instead of in an earlier run.
@@ -224,9 +215,9 @@ func allRowsArePublished(equal []deadLetter, rows int) bool {
 }
 
 // matchRows takes the dead letters (equal) and the failed rows that share one fingerprint. It returns the rows that
-// have published dead letters with matching headers, and the dead letters that it has used for them. It applies
-// allRowsArePublished twice: to all the rows, and then to each group of identical rows with the dead letters that are
-// still available for that group.
+// have published dead letters with matching headers, and the dead letters that it has used for them. matched has the
+// positions that this call of MarkRows has already used. It applies allRowsArePublished twice: to all the rows, and
+// then to each group of identical rows with the dead letters that are still available for that group.
 //
 // A dead letter without a row id would also match every later row with the same content. It is therefore used only in
 // the run that has published it, and only once.
