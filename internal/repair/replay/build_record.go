@@ -20,22 +20,6 @@ import (
 //  1. The corrected row, which is the row as the operator has since updated it in its table.
 //  2. The INSERT under the current rules.
 //  3. The INSERT under the rules of its time, if it predates a column that the current rules use.
-//
-// The Replayer (replay.go) reads the rows up to three times, and calls buildOriginalOrCorrected for each row each time:
-//  1. Replayer.Plan counts the rows without publishing. This read collects the unpublishable INSERTs in s.corrected.
-//  2. If there are any, Plan looks their rows up in the tables, and counts again. Only after that lookup can
-//     s.corrected return a corrected row, and it then collects no more INSERTs.
-//  3. Replayer.Run publishes the records. s.corrected is nil if Plan was not called first.
-//
-// s is the selector of the current read (selector.go). It has the request and the result, and caches the descriptions
-// of topics. Two fields of the request name a topic: s.OnlyTopic selects the rows that the rules send to that topic,
-// and s.Topic redirects all selected records to another topic.
-//
-// s.selectRow receives the results of buildOriginalOrCorrected, and looks at the error before routed:
-//   - A *router.Poison or an unroutableError leaves the row out. The row is counted under rec.Table, unless OnlyTopic
-//     excludes rec.Topic. An empty rec.Topic means that the topic is unknown, so OnlyTopic does not exclude the row.
-//   - Any other error ends the replay.
-//   - Without an error, rec can be published if routed is true. Otherwise the rules ignore the row.
 
 // unroutableError is the error of a row that is not a poison row, but whose columns do not fit the rules or whose topic
 // does not exist.

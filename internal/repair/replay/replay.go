@@ -7,9 +7,6 @@
 // Both use forEachRecord, which builds each row's record (build_record.go) and asks a selector (selector.go) whether to
 // publish it. If an INSERT cannot be published but the row was corrected in its table, the corrected row is published
 // instead (corrected_rows.go).
-//
-// Each reading of the rows has a new selector, which holds the Request and collects the Result. Request.From is what
-// the operator has asked for. newSelector turns it into the actual choice, Result.From, which is "binlog" or "table".
 package replay
 
 import (
@@ -91,7 +88,7 @@ type Replayer struct {
 
 // Result counts the rows of a replay.
 type Result struct {
-	From      string           `json:"from"`      // "binlog" or "table"
+	From      string           `json:"from"`      // what was read, "binlog" or "table"; see newSelector
 	Records   int64            `json:"records"`   // the rows that are selected for publishing
 	Topics    map[string]int64 `json:"topics"`    // Records, by topic
 	Published int64            `json:"published"` // the records that Kafka has acknowledged

@@ -18,27 +18,16 @@ import (
 // This file decides where a replay reads its rows, and which of them it publishes. An operator who asks for a replay
 // assumes that it is complete, so rows must not be left out silently. They can be missing because they cannot be
 // published, because the cleanup has deleted them from their table, or because their time is unknown. The selector
-// counts such rows, and reacts in one of three ways. Result.warn adds a warning, unless the Result has the same text
-// already. Result.warnIncomplete also sets Result.Incomplete. An error fails the replay.
-//
-// The selector embeds the Request, which has the command's flags. Some of its fields look alike:
-//   - s.From is the flag --from, and is FromAuto if the operator has left the choice to the replay. s.result.From is
-//     what is really read, "binlog" or "table". FromAuto reads the binlog only with --since, without --where, and not
-//     in poll mode.
-//   - s.OnlyTopic is a filter: only the rows that their rule sends to that topic are replayed. s.Topic is a
-//     destination: all records go there instead of to the topics of their rules.
-//   - s.IDs lists rows by id. s.IDColumn and s.ID are the two sides of a --where of the form column = 'value'. The
-//     server cannot evaluate SQL on the binlog, so the replay compares that column itself.
-//
-// The Replayer (replay.go) creates a selector for each read of the rows. It calls selectRow for each row and finish at
-// the end. For a table, it also calls beginTable, inRange and endTable.
+// counts such rows, and either adds a warning, marks the result as incomplete too, or fails the replay.
 
 const (
 	maxTopics       = 10_000 // a replay fails if its rows have more topics
 	maxPoisonListed = 20     // the number of poison rows that get a warning with their full error
 )
 
-// selector decides which rows of one read are published, and counts the others. It does no I/O.
+// selector decides which rows of one read are published, and counts the others. It does no I/O. The Replayer creates a
+// selector for each read, and calls selectRow for each row and finish at the end. For a table, it also calls
+// beginTable, inRange and endTable.
 type selector struct {
 	Request
 
@@ -46,7 +35,7 @@ type selector struct {
 	result     Result
 	unsent     unsentCollector // the rows that could not be published
 
-	corrected *correctedRows             // the states of the poison rows in their tables; may be nil
+	corrected *correctedRows             // the states of the poison rows in their tables; nil unless Plan was called
 	topics    map[string]kafkaread.Topic // caches the descriptions of topics for Replayer.checkTopic
 
 	rowsFound           int64                          // the number of calls of selectRow
@@ -135,8 +124,8 @@ func (s *selector) selectRow(row *outboxread.Row, rec *router.Record, routed boo
 	return true, nil
 }
 
-// listedName returns the name under which a row is listed if it cannot be published. That is listedName(row), which has
-// the row's id or else its binlog position. A prefix is added if the row is known to be deleted, because no command can
+// listedName returns the name under which a row is listed if it cannot be published. That is nameOf(row), which has the
+// row's id or else its binlog position. A prefix is added if the row is known to be deleted, because no command can
 // then publish it from its table.
 func (s *selector) listedName(row *outboxread.Row) rowName {
 	if s.corrected.hasState(row, poisonrows.Gone) {

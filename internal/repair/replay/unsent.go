@@ -62,8 +62,8 @@ type rowName string
 // an id, because ids are percent-encoded.
 const deletedPrefix = "\x00"
 
-// listedName returns the rowName of a row. rowid.Of finds the row's id in its primary key or its column id, and needs
-// no table name for that. loss.ID percent-encodes its arguments, so the id, the key and the position contain no spaces.
+// nameOf returns the rowName of a row. rowid.Of finds the row's id in its primary key or its column id, and needs no
+// table name for that. loss.ID percent-encodes its arguments, so the id, the key and the position contain no spaces.
 func nameOf(row *outboxread.Row) rowName {
 	if named, ok := rowid.Of("", row.Table.Columns, row.Cells); ok {
 		return rowName(named.IDs.String() + " " + loss.ID(named.Key...))
