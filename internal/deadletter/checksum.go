@@ -10,17 +10,12 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// A dead letter is pending, redriven (published to its original topic), discarded or repaired. A consumer group stores
-// these states for each partition. The publishable dead letters before the group's committed offset count as redriven,
-// unless the commit's metadata lists them as discarded.
-//
 // This file checks that the stored states still belong to the messages in the dead-letter topic. Offsets can mislead:
 // another tool can move the group's offset, and after a truncation Kafka gives old offsets to new messages. A dead
 // letter could then appear to be redriven although it was never published, and redrive would delete its outbox row.
 //
-// So each partition's state (partitionState, in progress.go) also has two checksums: one of the redriven dead letters
-// and one of the discarded dead letters. Open verifies both when it creates a Queue, which is the type that reads and
-// changes the states. Package redrive asks AckStatus before it marks or deletes a row.
+// So each partitionState also has two checksums: one of the redriven dead letters and one of the discarded dead
+// letters. Open verifies both, and package redrive asks AckStatus before it marks or deletes a row.
 
 // digest is a hash of a message's partition, offset and content. A different message at the same offset has a different
 // digest.

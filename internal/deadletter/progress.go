@@ -9,22 +9,16 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// This file defines how the states of dead letters are stored. A dead letter is pending until it is resolved in one of
-// three ways. It is redriven if Kafka has acknowledged its record in the original topic, repaired if its row has
-// reached Kafka in another way, and discarded if an operator has decided not to publish it. In the names of the stored
-// fields, "Published" means redriven.
+// This file defines how the states of dead letters are stored. A consumer group offers only one committed offset and
+// about 4 KB of metadata for each partition. So the offset says how far the dead letters are redriven, and JSON in the
+// metadata lists the exceptions. The offset does not affect the state of an unpublishable dead letter, because such a
+// dead letter cannot be redriven.
 //
-// A consumer group offers only one committed offset and about 4 KB of metadata for each partition. So the offset says
-// how far the dead letters are redriven, and JSON in the metadata lists the exceptions. A dead letter is "complete" if
-// it contains its whole record. Otherwise it is "unpublishable", and the offset does not affect its state, because it
-// cannot be redriven.
-//
-// The committed offset has a second use. With park_keys, a pending dead letter of either kind parks its key, and the
-// relay reads only the committed offset to learn when to release the key.
+// The committed offset has a second use. With park_keys, any pending dead letter can park its key, and the relay reads
+// only the committed offset to learn when to release the key.
 //
 // For example, a partition has complete dead letters at the offsets 0 to 4. With the committed offset 3 and the
-// metadata {"discarded":[1,4]}, 0 and 2 are redriven, 1 and 4 are discarded, and 3 is pending. stateOf decodes the
-// state of one dead letter, and withResolved encodes the states of a partition when Queue (queue.go) saves a change.
+// metadata {"discarded":[1,4]}, 0 and 2 are redriven, 1 and 4 are discarded, and 3 is pending.
 
 // Progress has the stored states of the dead letters in one topic. All code that needs the state of a dead letter gets
 // it from Classify.
@@ -34,7 +28,7 @@ type Progress struct {
 }
 
 // partitionState is what the consumer group stores for one partition. The exported fields are the JSON in the metadata
-// ([kafka.Place.Note]).
+// ([kafka.Place.Note]). In their names, "Published" means redriven.
 type partitionState struct {
 	// offset is the committed offset. Every complete dead letter before it is redriven, unless it is listed as discarded.
 	// The relay releases a parked key once this offset is past the key's last dead letter.

@@ -2,25 +2,12 @@ package deadletter
 
 import "outbox-relay/router"
 
-// This file decides, for one pending dead letter at a time, whether it may be published yet. RedriveRun
-// (redrive_run.go) calls process for each pending dead letter, in offset order, on behalf of one of two commands:
-//   - A plain redrive can send only the dead letter's own record. Its RepairOptions are zero.
-//   - fix can also supply Corrected, which is the record of the row as the row is in its table now. It can also ask to
-//     send nothing (Delivered, Postponed), or to discard a dead letter that cannot be published (GiveUp).
-//
-// A dead letter leaves the state Pending as Redriven (its own record was published), Repaired (the row has reached
-// Kafka in another way) or Discarded. One that stays pending blocks later dead letters, for two separate reasons:
-//   - By key, so that consumers get a key's events in order. For example, if Kafka refuses offset 3 with key A, then
-//     offset 4 with key A is not sent. This applies only under park_keys, the poison policy that keeps a key's rows in
-//     order. Without that policy, the relay has not kept the key's later rows back either.
+// This file decides, for one pending dead letter at a time, whether it may be published yet. A dead letter that stays
+// pending blocks later dead letters, for two separate reasons:
+//   - By key (orderKey), so that consumers get a key's events in order. For example, if Kafka refuses offset 3 with key
+//     A, then offset 4 with key A is not sent. This applies only under park_keys, the poison policy that keeps a key's
+//     rows in order. Without that policy, the relay has not kept the key's later rows back either.
 //   - By topic, because of the way in which progress is stored. See partitionTopic.
-//
-// The decisions use these properties of a dead letter:
-//   - It is "complete" if it contains its whole record. Its Unpublishable is then nil.
-//   - Its orderKey is its original topic and its key, or zero if either is unknown. "Key" in this file means that pair.
-//   - It is "parked" (IsParked) if its row was valid, and became a dead letter only because park_keys kept the row
-//     behind an earlier dead letter with the same key. IsParked tells what happened when the dead letter was written,
-//     whereas publishOrder.parksKeys describes the current rules.
 
 // attempt is a pending dead letter (the Entry), together with the records that may be published for it.
 type attempt struct {
@@ -58,6 +45,7 @@ type publishOrder struct {
 // process publishes a dead letter with send unless the dead letter is blocked, and returns its next state. send returns
 // nil once Kafka has acknowledged the record, and a RefusedError (isRefusal) if no retry can publish the record.
 // process must change nothing but o, because RedriveRun also calls it on a copy of o to predict what a batch will send.
+// It remembers what a pending dead letter blocks, so it must be called once for each dead letter, in offset order.
 //
 // failure says why the dead letter could not be published. It is nil after a success, and also if nothing was tried.
 // err is an error that is not specific to the dead letter, such as an outage, and the caller must then stop.

@@ -11,25 +11,9 @@ import (
 	"outbox-relay/relay/kafka"
 )
 
-// This file has Queue, through which the dead-letter commands and fix read dead letters and change their states. A dead
-// letter starts as Pending, and changes to one of these states:
-//
-//   - Redriven: Kafka has acknowledged the dead letter's own record. A redrive stores this with saveProgress. It is
-//     final.
-//   - Repaired: the row has reached Kafka in another way, usually from its table. This state is final too.
-//   - Discarded: an operator has decided not to publish the row. This state can still change to Repaired.
-//
-// A dead letter is "complete" if it contains the whole record and can be redriven. Otherwise it is "unpublishable", and
-// Entry.Unpublishable says why. A pending dead letter "parks its key" if the relay sends later rows with that key to
-// the dead-letter topic too. In the code, a kafka.Letter is a raw message of the topic, an Entry is a decoded dead
-// letter with its state, and an entrySummary is the part of an Entry that is needed to store that state.
-//
-// The states of each partition are stored in a consumer group, as one committed offset and a JSON note in that offset's
-// metadata (partitionState, in progress.go). The offset stops at the first pending dead letter that is complete or
-// parks its key. A complete dead letter before the offset is redriven, unless the note lists it as discarded or
-// repaired. For example, if 0 and 2 are redriven, 1 is discarded and 3 is pending and complete, the offset is 3 and the
-// note lists 1. The note also has the states that the offset cannot show: those of unpublishable dead letters, and of
-// dead letters after the offset.
+// This file has Queue, through which the dead-letter commands and fix read dead letters and change their states. The
+// states of a partition are stored in a consumer group, as one committed offset and a JSON note in that offset's
+// metadata (see progress.go).
 //
 // A commit replaces the whole note. Queue therefore keeps a summary of every dead letter that it has read, and rebuilds
 // the note from those summaries for each change. A dead letter without a summary would lose its state, so Open reads

@@ -11,27 +11,10 @@ import (
 	"outbox-relay/router"
 )
 
-// This file publishes the pending dead letters of a Queue (queue.go). A run takes them in offset order, which is the
-// order in which their rows were committed. There are three kinds of run:
-//   - A plain redrive (Plan.RepairOptions is nil) sends only each dead letter's "own record", which is the record that
-//     the dead letter contains.
-//   - A repair, which fix runs, sets Plan.RepairOptions. If the own record fails, a repair can send the corrected row
-//     instead, or discard the dead letter.
-//   - A dry run (Plan.DryRun) simulates either of those.
-//
-// The run moves a dead letter from the state Pending to one of three states:
-//   - Redriven: Kafka has acknowledged the own record.
-//   - Repaired: the row has reached Kafka in another way, usually as the corrected row.
-//   - Discarded: no record could be published, and the operator has allowed the run to discard the row.
-//
-// The states are stored in a consumer group, as a committed offset and its metadata for each partition. Redriven is
-// stored as one offset for all dead letters of a partition that have the same original topic, whereas Repaired is
-// stored for each dead letter. So an own record that goes ahead of a pending one of its topic is stored as Repaired.
-//
-// A dead letter that stays pending can block later ones, and publishOrder (publish_order.go) decides which:
-//   - Under park_keys, it blocks those with its key, so that the key's rows stay in order.
-//   - If it has a complete own record, it blocks the complete ones of its partition and original topic, because of that
-//     single offset. A repair that has their corrected rows can let up to maxOutOfOrder of them go ahead.
+// This file publishes the pending dead letters of a Queue. A run takes them in offset order, which is the order in
+// which their rows were committed. It first tries each dead letter's "own record", which is the record that the dead
+// letter contains. If that fails, a repair, which fix runs, can send the corrected row instead, or discard the dead
+// letter. A dead letter that stays pending can block later ones, and publishOrder decides which.
 //
 // For example, under park_keys one key has the dead letters 1 (invalid headers), 2 (valid), 3 (too large) and 4
 // (valid), and the operator has corrected only row 1. A repair sends the corrected row 1 and the own record of 2. Kafka
@@ -74,11 +57,11 @@ type RepairOptions struct {
 	GiveUp    bool // discard the dead letter if neither its own record nor Corrected can be published
 }
 
-// Plan configures a run. The zero value is a plain redrive. Each function may be nil.
+// Plan configures a run. The zero value is a plain redrive, which sends only own records. Each function may be nil.
 type Plan struct {
 	// DryRun sends and stores nothing, and assumes that Kafka would accept each record that Prepare accepts.
 	DryRun bool
-	// RepairOptions is called for each pending dead letter.
+	// RepairOptions makes the run a repair. It is called for each pending dead letter.
 	RepairOptions func(*Entry) RepairOptions
 	// OnFailure is called for each dead letter that cannot be published, whether or not it is then discarded.
 	OnFailure func(e *Entry, failure error)
@@ -175,10 +158,6 @@ func (p *RedriveRun) Run(ctx context.Context, what kafka.Reading) error {
 
 // addToBatch prepares the records of a pending dead letter and adds it to the batch. It first flushes the batch if that
 // is full or belongs to another partition.
-//
-// The batch holds an attempt for each dead letter. An attempt has the Entry, its RepairOptions, and the records to try
-// in order: the dead letter's own record, then the corrected row. A record that is incomplete or that Prepare refuses
-// is left out, and prepareErr says why.
 func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Letter) error {
 	if !e.State.IsPending() {
 		return nil
@@ -218,13 +197,6 @@ func (p *RedriveRun) addToBatch(ctx context.Context, e *Entry, message kafka.Let
 
 // flush publishes the batch, and stores the new states of its dead letters. It also stores the states that were reached
 // before an error.
-//
-// For each dead letter, p.order.process decides whether it is blocked, and otherwise sends its records until Kafka
-// accepts one. A Delivered dead letter becomes Repaired even if it is blocked. process remembers what a pending dead
-// letter blocks, so it must be called once for each dead letter, in offset order. It has three results:
-//   - state is the dead letter's next state.
-//   - failure says why this dead letter could not be published. It is nil after a success, and if nothing was tried.
-//   - err is an error that is not about this dead letter, such as an outage. It ends the run.
 func (p *RedriveRun) flush(ctx context.Context) (failed error) {
 	batch := p.batch
 	p.batch, p.valueBytes = nil, 0

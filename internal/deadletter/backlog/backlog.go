@@ -99,9 +99,6 @@ func summaryOf(e *deadletter.Entry) pendingSummary {
 
 // partitionCount summarizes the pending dead letters in the part of a partition that has been read. Its field rows
 // hides the field of the same name in pendingSummary, which is unused here.
-//
-// A pendingRows lists the ids of the first maxListedRows rows, and counts all rows by table. Its method expiredRows
-// returns the rows that it has but that its argument lacks.
 type partitionCount struct {
 	pendingSummary
 

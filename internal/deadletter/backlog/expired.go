@@ -15,10 +15,10 @@ import (
 // letter was the only sign that its row is unpublished, so the problem would otherwise disappear as if it were
 // resolved.
 //
-// The Backlog, which periodically counts the pending dead letters (backlog.go), therefore remembers their rows for each
-// partition. If it reads a partition again and rows are missing although no command has resolved them, it passes them
-// to the OnExpired callback, and the relay lists them as skipped. For example, if one count finds the rows 7, 8 and 9
-// of a table and the next finds only row 9, then the rows 7 and 8 are reported.
+// The Backlog therefore remembers their rows for each partition. If it reads a partition again and rows are missing
+// although no command has resolved them, it passes them to the OnExpired callback, and the relay lists them as skipped.
+// For example, if one count finds the rows 7, 8 and 9 of a table and the next finds only row 9, then the rows 7 and 8
+// are reported.
 
 // reasonExpired is the reason with which the row of an expired dead letter is listed as skipped.
 const reasonExpired = "dead_letter_expired"

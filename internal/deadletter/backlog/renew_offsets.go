@@ -9,8 +9,8 @@ import (
 
 // This file keeps the states of dead letters from expiring. The states are stored as the committed offsets and metadata
 // of a consumer group, which Kafka deletes after offsets.retention.minutes without a commit. Dead letters that were
-// redriven or discarded would then be pending again. The Backlog, which periodically counts the pending dead letters
-// (backlog.go), therefore commits the same values again from time to time.
+// redriven or discarded would then be pending again. The Backlog therefore commits the same values again from time to
+// time.
 
 // renewalIntervals is the time between two renewals, as a multiple of the interval of Backlog.Run. With the default
 // settings, that is about an hour.
