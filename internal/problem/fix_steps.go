@@ -13,13 +13,7 @@ import (
 // problem. For the error of a halt, the relay calls FixRow and GiveUpRowStep directly. In each of these functions, the
 // parameter complete adds the running relay's flags, such as --config, to a command.
 //
-// Do makes a step of the kind Fix without a command, and Run makes a step with a command. A step has these properties:
-//   - Kind is Fix (removes the cause), Find (only reads), Publish, Finish (clears the problem) or GiveUp (discards
-//     rows). GiveUp steps come last. The kind Fix is unrelated to the command `fix`, whose steps have several kinds.
-//   - Restarts, which Restarting sets, means that the step ends the relay's session. The relay omits such a step while
-//     ending the session would lose rows.
-//   - ByHand hides the step on the screen but keeps it in JSON. A manual step that `fix` replaces usually gets ByHand
-//     instead of being removed.
+// A manual step that `fix` replaces is usually hidden (ByHand) instead of being removed, so it stays in the JSON.
 
 // Restart is the step that follows a change which the running relay does not detect.
 var Restart = Do("then restart").Restarting()

@@ -12,15 +12,9 @@ import (
 
 // One fault usually makes several parts of the relay report a problem. For example, when Kafka is down, the publisher
 // reports the outage, and the audit reports that it cannot run. An operator should see one problem with one remedy, so
-// this file merges the reported problems: the outage is listed, and the audit's problem becomes one of its effects. The
-// relay calls List whenever it builds its status.
+// this file merges the reported problems: the outage is listed, and the audit's problem becomes one of its effects.
 //
-// An entry is a problem in the merged list. Another problem joins an entry through addEffect, and then loses its own id
-// and steps. A latent problem (Latent) may still turn out to be brief, so it is shown only if a problem that is not
-// latent joins it.
-//
-// An entry begins as a shallow copy of the caller's problem. Its slices are therefore clipped or copied before every
-// change.
+// A problem in the merged list is called an entry.
 
 // List merges the problems that were found in the named relay into a list that has each cause once. A problem that has
 // the same cause as a listed problem, or is caused by it, becomes an effect of the listed problem, and its rows are
@@ -28,25 +22,13 @@ import (
 //
 // Every problem in the result has an id and at least one step. Problems that block publishing come first. The result is
 // never nil.
-//
-// List visits the problems in the order of their codes in the table of codes (urgencyRank), and applies the first case
-// that fits each problem:
-//  1. A code that can cause the problem (Follows) was seen earlier. The problem joins the entry of that code.
-//  2. A failed MySQL login (Login) has caused the problem, and that user has an entry. The problem joins that entry.
-//  3. The problem is the first with that user's failed login, and starts an entry for the login.
-//  4. The problem is a failing table that already has an entry. The two are combined.
-//  5. The problem waits for a MySQL lock (Locked), as an entry does. The problem joins that entry.
-//  6. One action resolves both the problem and an entry. The problem joins that entry.
-//  7. Otherwise the problem starts its own entry.
-//
-// So a known cause takes precedence over a shared table, lock or remedy. For example, if one failed login makes the
-// work on two tables fail, cases 3 and 2 give one entry for the login, instead of an entry for each table.
 func List(relay string, found []Problem) []Problem {
 	// A cause has a more urgent code than its effects, so this order puts each cause into the list before its effects. A
 	// code in Follows that is less urgent than the problem's own code is never found.
 	found = slices.Clone(found)
 	slices.SortStableFunc(found, func(a, b Problem) int { return cmp.Compare(urgencyRank(a.Code), urgencyRank(b.Code)) })
 
+	// An entry begins as a shallow copy of the caller's problem, so its slices are clipped or copied before every change.
 	// In all three maps, the integers are indexes into list.
 	list := []Problem{}
 	firstByCode := map[Code]int{}     // the entry that is, or includes, the first problem of each code
@@ -54,7 +36,9 @@ func List(relay string, found []Problem) []Problem {
 	otherTopics := map[int][]string{} // for a stalled topic's entry, the other topics that stall for the same reason
 
 	for _, p := range found {
-		// Each case sets at to the entry that p joins or starts.
+		// Each case sets at to the entry that p joins or starts. A known cause takes precedence over a shared table, lock or
+		// remedy. For example, if one failed login makes the work on two tables fail, the list has one entry for the login,
+		// instead of an entry for each table.
 		at, explained := indexOfCause(p, firstByCode)
 		sameLock := slices.IndexFunc(list, func(other Problem) bool { return p.Locked && other.Locked })
 		sameFix := slices.IndexFunc(list, p.hasSameFix)
@@ -62,31 +46,31 @@ func List(relay string, found []Problem) []Problem {
 
 		switch same, listed := tables[p.Subject]; {
 		case explained:
-			// Case 1. The code may belong to a problem that has itself joined the entry, so a chain of causes gives one entry.
+			// A code that can cause p was seen earlier. It may belong to a problem that has itself joined the entry, so a chain
+			// of causes gives one entry.
 			list[at].addEffect(p)
 		case sameLogin >= 0:
-			// Case 2.
 			at = sameLogin
 			list[at].addEffect(p)
 		case p.Login != nil:
-			// Case 3. The new entry keeps Login, by which case 2 finds it.
+			// p is the first problem with this user's failed login. The new entry keeps Login, by which later problems find it.
 			at, list = len(list), append(list, p.asFailedLogin())
 		case listed && p.Code == TableFailing:
-			// Case 4. p.Subject is the table's name. When several kinds of work fail on one table, they usually have a single
-			// cause. So unlike addEffect, this case takes p's Effects instead of p's own text, and does not add p's rows.
+			// p.Subject is the table's name. When several kinds of work fail on one table, they usually have a single cause. So
+			// unlike addEffect, this case takes p's Effects instead of p's own text, and does not add p's rows.
 			at = same
 			list[at].Includes = append(slices.Clip(list[at].Includes), p.Code)
 			list[at].Blocks = list[at].Blocks || p.Blocks
 			list[at].Effects = slices.Concat(list[at].Effects, p.Effects)
 		case sameLock >= 0:
-			// Case 5. The locks are not compared, because a backup locks all tables, and so blocks several kinds of work on each
-			// table.
+			// The locks are not compared, because a backup locks all tables, and so blocks several kinds of work on each table.
 			at = sameLock
 			list[at].addEffect(p.asEffectOfLock())
 		case sameFix >= 0:
-			// Case 6. For example, one missing ACL stalls every topic and also makes the audit fail. The entry is not p's cause,
-			// so AsEffect, which omits the cause, is cleared and p is shown with its full What. A further stalled topic gets no
-			// text of its own (Implied), because its name is added to the entry's What after the loop.
+			// One action resolves both p and the entry. For example, one missing ACL stalls every topic and also makes the audit
+			// fail. The entry is not p's cause, so AsEffect, which omits the cause, is cleared and p is shown with its full
+			// What. A further stalled topic gets no text of its own (Implied), because its name is added to the entry's What
+			// after the loop.
 			at, p.AsEffect = sameFix, ""
 			if p.stallsLike(list[at]) {
 				p.AsEffect, otherTopics[at] = Implied, append(otherTopics[at], p.Topic)
@@ -99,7 +83,6 @@ func List(relay string, found []Problem) []Problem {
 			}
 			list[at].addEffect(p)
 		default:
-			// Case 7.
 			at, list = len(list), append(list, p)
 			if p.Code == TableFailing || p.Code == TableRenamed {
 				tables[p.Subject] = at
@@ -257,9 +240,9 @@ func (p Problem) asEffectOfLock() Problem {
 	return p
 }
 
-// addEffect merges another problem into p as an effect. A latent effect is dropped. Any other effect shows that p has
-// real consequences, so p stops being latent. p.Includes collects the codes of the merged problems. The effect's own
-// Effects are not copied.
+// addEffect merges another problem into p as an effect, which loses its own id and steps. A latent effect is dropped.
+// Any other effect shows that p has real consequences, so p stops being latent. p.Includes collects the codes of the
+// merged problems. The effect's own Effects are not copied.
 //
 // The effect is shown with its text AsEffect, which omits the cause, or else with What. The special text Implied means
 // that p already describes the effect, and is not shown.

@@ -140,7 +140,8 @@ func (p Problem) Completed(complete func(command string) string) Problem {
 	return p
 }
 
-// Kind says what a step does. It is also printed as the step's label.
+// Kind says what a step does. It is also printed as the step's label. The kind Fix is unrelated to the command `fix`,
+// whose steps have several kinds.
 type Kind string
 
 // The kinds of steps.

@@ -3,17 +3,12 @@
 // relay continues past those rows, so the checkpoint stores their ids until `fix` publishes them or an operator
 // dismisses them.
 //
-// A checkpoint has three values of the type List: Updated, Skipped and Filled (see FilledLater). Each has one TableRows
-// for each table, and each Entry adds rows to one TableRows.
-//
 // There are two kinds of id. A row id identifies a row in its table, as in Entry.ID and the keys of TableRows.IDs. A
 // problem id identifies rows of a TableRows, and is the result of TableRows.ID, ListedID or RowID.
 //
 // More rows may be added while an operator is looking at the problem, and a dismissal must not remove those unseen
 // rows. A table's entries are therefore numbered, and the problem id ends with the latest number. For example, `status`
 // shows the id 3ecad80a-2, and then a third row is added. Dismissing 3ecad80a-2 removes only the first two rows.
-// `status` shows the id 3ecad80a-2, and then a third row is added. Dismissing 3ecad80a-2 removes only the first two
-// rows.
 package rowlist
 
 import (
@@ -193,8 +188,9 @@ func (t *TableRows) VerifyCommand() string {
 	return "outbox-relay verify --from table --table " + quote.Shell(t.Table)
 }
 
-// List has the row lists of all tables, with at most one element for each table. It is immutable: With and Without
-// change a copy, and callers must not modify the result of Of.
+// List has the row lists of all tables, with at most one element for each table. A checkpoint has three: Updated,
+// Skipped and Filled (see FilledLater). A List is immutable: With and Without change a copy, and callers must not
+// modify the result of Of.
 type List []TableRows
 
 // Of returns the element that may have rows of a table, or nil. It looks for the exact name first, and then ignores

@@ -16,9 +16,6 @@ import (
 // For example, if the rows 1001, 1005 and 1009 are unlisted, the summary has the range 1001..1009 and the sum of the
 // three ids' hashes. `fix` searches that range, and checks that the hashes of the ids that it has found have the same
 // sum.
-//
-// An Entry is what gets added to a row list: either one row with its ID, or several merged rows without ids. Entry and
-// TableRows keep the summary in a field named Trail.
 
 // UnlistedChecksum summarizes any number of row ids in a few bytes. The zero value means that nothing is known about
 // the ids.
@@ -91,8 +88,8 @@ func (t *TableRows) MayBeUnlisted(id string) bool {
 	return t.IDs[id] == 0 && (t.Trail.Highest == 0 || t.Trail.Span().Has(id))
 }
 
-// IsOf reports whether c is the checksum of exactly the ids in all the groups together, in any order. It returns false
-// if the sum is unknown.
+// IsOf reports whether c is the checksum of exactly the ids in all the groups together, in any order. An id that is
+// given twice counts twice. It returns false if the sum is unknown.
 func (c UnlistedChecksum) IsOf(groups ...[]string) bool {
 	var sum uint64
 	for _, id := range slices.Concat(groups...) {

@@ -19,22 +19,8 @@ import (
 // rows. This file converts those facts to problem.Problem values, with a description and steps. A running relay and the
 // commands that read a checkpoint directly both use these functions, so they print the same text.
 //
-// There are six kinds of stored problems:
-//   - A possible loss is a period in which rows may not have reached Kafka (OfLoss).
-//   - Skipped rows were not published at all (OfSkipped).
-//   - Updated rows got their event through an UPDATE, which was not published (ofUpdated).
-//   - Filled rows were published, but were changed soon after their INSERT, so Kafka may have a placeholder (ofFilled).
-//   - A lost checkpoint or a restored server is stored as a complete problem (withFinishStep).
-//   - An unwatched rename has left a table without a rule (OfUnwatchedRenames).
-//
-// Skipped, updated and filled rows are stored in one row list (rowlist.TableRows) for each table. A list's IDs are the
-// rows whose ids are stored, Unlisted counts the other rows, and Count is the total. Once too many tables are listed,
-// one list with an empty Table counts the rows of all further tables.
-//
-// The steps here are the manual ones. A running relay later adds the `fix` command with Problem.WithFix. A step's kind
-// says what the step does: Fix removes the cause, Find only reads, Publish publishes rows, Finish clears the problem
-// after the other steps, and GiveUp discards rows. So the same dismiss command is Finish in one problem and GiveUp in
-// another. Restarting marks a step that ends the relay's session, which the relay omits while that would lose rows.
+// The steps here are the manual ones. A running relay later adds the `fix` command with Problem.WithFix. The same
+// dismiss command is a Finish step where it follows the repair, and a GiveUp step where it takes the repair's place.
 
 // Commands has the commands of a stored problem individually, because /status also reports them as separate fields.
 // Rewind sets the checkpoint back, Find looks for the affected rows, Publish publishes them, and Dismiss clears the
