@@ -11,10 +11,8 @@ import (
 	"outbox-relay/internal/kafka/recordsize"
 )
 
-// This file builds the permit that fix sends to a halted relay, and carries it from the HTTP request to the relay. fix
-// starts from a Count, which lists the poison rows after the checkpoint. Each Row (row.go) has a state that says
-// whether the operator has corrected it in its table. A "lost" row has no version that can be published, so the relay
-// can move past it only by discarding it, and the operator must ask for that.
+// This file builds the permit that fix sends to a halted relay, and carries it from the HTTP request to the relay. The
+// relay can move past a lost row (State.IsLost) only by discarding it, and the operator must ask for that.
 //
 // For example, a count has the rows 1 (corrected), 2 (corrected), 3 (still poison) and 4 (corrected). The permit
 // normally lists only 1 and 2, so the relay publishes those and halts again at 3. If the operator has chosen to discard

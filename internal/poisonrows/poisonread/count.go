@@ -15,14 +15,9 @@ import (
 	"outbox-relay/router"
 )
 
-// This file counts the rows that block a relay, so that fix can show them all and resolve them with one permit. There
-// are two kinds of count:
-//   - A poison count (CountPoisonRows) collects the INSERTs at which the relay would halt. counter.stalledTopic is "".
-//   - A stall count (CountStalledRows) collects the INSERTs that wait for counter.stalledTopic.
-//
-// Both have two steps. The first reads the binlog after the checkpoint, and collects the INSERTs. The second looks up
-// the table's version of each, which is the row that the table has under the same primary key. That gives each INSERT a
-// state: Corrected if the version can be published, StillPoison if it cannot, and Gone if there is no version.
+// This file counts the rows that block a relay, at a halt or in a stall, so that fix can show them all and resolve them
+// at once. A count first reads the binlog after the checkpoint, and collects the INSERTs. It then sets the state of
+// each from the table's version, which is the row that the table has under the same primary key.
 //
 // A primary key can be used again, for example after a TRUNCATE. If a poison row has id 7 and a later INSERT also has
 // id 7, the table's row 7 is not a correction of the poison row. The poison row then counts as Gone.
