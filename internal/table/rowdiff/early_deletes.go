@@ -14,8 +14,8 @@ import (
 // `fix` can recover rows only from their table, and a missing id may be either a rolled-back INSERT or a lost row. If
 // the relay has seen early deletions in the table, `fix` does not offer to treat missing ids as rollbacks.
 //
-// The binlog reader calls WantsDeletes and Delete on the transactionWatch, which collects the changes of one
-// transaction. At the commit, each table with an early deletion is reported to Detector.OnEarlyDelete.
+// The binlog reader calls WantsDeletes and Delete on the transactionWatch. At the commit, each table with an early
+// deletion is reported to Detector.OnEarlyDelete.
 //
 // A deletion is early in two cases:
 //   - The relay marks the table's rows, and the deleted row was still pending. Delete sees that in the row itself.

@@ -26,13 +26,7 @@ import (
 // with the payload {} and then updates the payload. Add cannot tell that row 7 is new, so it saves the change. Compare
 // finds row 7 among the inserted rows, applies the change, gets a different record, and reports a placeholder.
 //
-// A row image has one cell for each column. A cell is "absent" if the binlog omits the column, and the zero Cell is
-// absent. mayChange is true if the after image has the column, and the before image has another value or omits it.
-// sameRecord routes two versions of a row, and compares the records. A poison row equals only a row that is poison for
-// the same reason.
-//
-// The watch also reports "early" deletions: of a row that was still waiting to be marked, or that the same transaction
-// has inserted. early_deletes.go collects the candidates, and Compare confirms those of the second kind.
+// The watch also reports early deletions; see early_deletes.go.
 
 const (
 	// maxChangeBytes is the size of the saved changes at which Add asks the reader to call Compare early.
@@ -63,7 +57,7 @@ type transactionWatch struct {
 
 // rowChange combines all updates of one row in a transaction that may also have inserted the row.
 type rowChange struct {
-	cells []event.Cell // the new values of the changed columns; the cells of the other columns are absent
+	cells []event.Cell // the new values of the changed columns; the other cells are zero, which means absent
 	// entryIfOlder is the entry to report if the row turns out to have been inserted by an earlier transaction. It is nil
 	// if the updates are harmless in that case.
 	entryIfOlder *rowlist.Entry
