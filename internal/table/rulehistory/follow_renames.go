@@ -16,14 +16,6 @@ import (
 // this file edit the checkpoint before the next session starts (see Options.FollowRenames). They move the position
 // back, so that the relay reads these transactions again for the renamed table alone, which is called a catch-up. They
 // also rewrite the stored History to use the new name, so that the table does not count as a new table.
-//
-// The rename itself was recorded earlier, as a TableRename in History.Renames. In binlog mode, that entry goes through
-// these states:
-//  1. Waiting for a rule. Read has the transactions up to and including the rename. Resume is a position before the
-//     rename, and Layout has the table's columns just after the rename, if they are known.
-//  2. Followed. FollowRenames sets Followed and clears those three fields. If a catch-up is needed, Passed has the
-//     transactions to read again, and Unread has the part of Passed in which the table's rows are still unpublished.
-//  3. Caught up. CaughtUp is set once a checkpoint contains all of Passed.
 
 // FollowRenames changes c so that renamed tables continue under their new names, and returns their renames. names maps
 // each old name to the new name. watched are the tables and patterns of the new rules. oldest is the position at which

@@ -22,16 +22,6 @@ import (
 //
 // Three functions return the side of a boundary, and each builds on the previous one. sideAt uses only a time. sideOf
 // prefers the GTID. sideInTable, which applies only to a Start, also uses the contents of the row's table.
-//
-// The functions decide by these fields of a Boundary. All times are in Unix milliseconds.
-//   - Position has the transactions before the boundary. It may be nil, as in poll mode. Begun lists the transactions
-//     that were partly published, each with the number of its published rows.
-//   - EarliestAt and At are 11:50 and 12:00 in the example. A row that was written at or before EarliestAt is before
-//     the boundary, and a row that was written after At is after it. EarliestAt is 0 if it is unknown.
-//
-// A Start is a Boundary with more fields, and the Move is a Start too. Polled means that the relay ran in poll mode.
-// Contents has an entry for each table that could be read at the start: whether the table was Empty, the greatest
-// value (Last) of its AUTO_INCREMENT Column, and whether it had Pending rows, with the lowest such id (FirstPending).
 
 const (
 	// commitSlackMillis allows for the difference between the clocks of MySQL and the relay. If a transaction's GTID is

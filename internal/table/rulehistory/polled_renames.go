@@ -12,16 +12,7 @@ import (
 // pending without anyone noticing. The poller therefore reports what it observes to the Recorder, which keeps the list
 // of renames (TableRename) in the checkpoint, so that the relay can report a problem for such a table.
 //
-// The entry of a polled table goes through these states:
-//  1. Waiting for a rule: no rule matches the new name, To. Read != nil marks this state. In binlog mode, Read is the
-//     position from which to catch up. Polled rows stay in their table, so here Read is just an empty set.
-//  2. Waiting with pending rows: NotePending has set Written, and the relay reports the problem unless the operator has
-//     dismissed it. NotePending clears Written again if the table no longer has pending rows.
-//  3. Followed: the table's rule has been changed to the new name. follow_renames.go sets Followed and clears Read.
-//
-// KeepPolled removes a waiting entry that has become pointless. Entries are removed here with dropUnfollowed, which
-// never removes a followed entry. renamesChanged means that the list must be saved. All methods in this file are safe
-// for concurrent use.
+// All methods in this file are safe for concurrent use.
 
 // NotePolledRename records that a polled table was renamed. watched are the tables and patterns of the rules, and
 // foldCase says whether the server ignores the case of table names.

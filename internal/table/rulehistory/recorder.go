@@ -22,19 +22,8 @@ import (
 // the history does not have. While the session runs, a Recorder collects renames and commit times, and Recorder.State
 // returns the updated history for each save of the checkpoint.
 //
-// The history (history.go) consists mostly of boundaries. A Boundary divides the rows into earlier and later rows:
-//   - An INSERT from the binlog is earlier if Position contains its transaction, or if it is among the published rows
-//     of a partly published transaction in Begun. Position is nil in poll mode.
-//   - Any other row is earlier if it was written by EarliestAt, and later if it was written after At. A row in between
-//     may be on either side. Both times are in milliseconds.
-//
-// Each Period except the current one ends at a boundary. A Start is the boundary at which the relay began to publish
-// some tables, and History.Move is the one at which it changed to another Kafka cluster. verify does not expect Kafka
-// to have the rows before these two, so a start or a move that is recorded too late can hide missing rows. A move is
-// planned if "checkpoint move" has recorded it (Options.Moved), and unplanned if Recorder.State has noticed it.
-//
-// In poll mode (Options.Polls, Recorder.polls), boundaries have only times, and the history gets no skips. Rewinding,
-// backdating and catch-ups need positions or commit times, so they happen only in binlog mode.
+// verify does not expect Kafka to have the rows before a Start, or before the Move to another Kafka cluster. A start or
+// a move that is recorded too late can therefore hide missing rows.
 
 const (
 	// keptChanges is the number of ended periods that are kept. More are kept while the audit still needs them.
@@ -50,7 +39,7 @@ const (
 // Options has the configuration and the callbacks that a relay needs to keep a history.
 type Options struct {
 	Rules Rules // the configured rules
-	Polls bool  // the relay runs in poll mode
+	Polls bool  // the relay runs in poll mode, so boundaries have only times, and the history gets no skips
 	// Snapshots reports whether a snapshot publishes all existing rows of a table or pattern when it gets its rules.
 	// firstStart is set if the relay has no stored checkpoint yet.
 	Snapshots func(table string, firstStart bool) bool
@@ -343,6 +332,7 @@ func (r *Recorder) State(c *checkpoint.Checkpoint) string {
 	}
 	r.rememberCheckpoint(c)
 
+	// Both corrections need positions or commit times, which poll mode does not have.
 	if !r.polls {
 		changed = r.history.rewind(c.GTIDSet) || changed
 		changed = r.history.backdateStarts(r.oldestCommitMicros.Load()/1000) || changed

@@ -44,8 +44,9 @@ type Renames struct {
 //   - A replacement (Replaced), which NoteReplacements records. No table has changed its name.
 //   - A table that kept its name but lost its rule, because it matches a vacated pattern (LeftBehind, From == To).
 //
-// The last two kinds are listed because their tables, too, have rows that no rule has published. An entry is dropped if
-// another table takes the old name before a rule has followed the rename, as happens in a copy-and-swap migration.
+// The last two kinds are listed because their tables, too, have rows that no rule has published. Until a rule has
+// followed the rename, an entry is removed if its table is dropped or renamed again, or if another table takes the old
+// name, as happens in a copy-and-swap migration.
 //
 // If a rule already matches the new name of a real rename, the entry only records the rename, and none of the fields
 // from Read on is set. Any other entry goes through these states:
@@ -74,7 +75,8 @@ type TableRename struct {
 	// Layout has the table's columns just after the rename, which a catch-up needs to decode the rows. It is set only
 	// while the table waits, and only if the binlog reader had the columns.
 	Layout json.RawMessage `json:"layout,omitempty"`
-	// Written is set once the waiting table has received a row. The relay then reports a problem.
+	// Written is set once the waiting table has received a row. The relay then reports a problem. In poll mode, Written is
+	// cleared again when the table has no pending rows.
 	Written bool `json:"written,omitempty"`
 	// Dismissed is set if the operator has dismissed that problem, and so does not want the table's rows.
 	Dismissed bool `json:"dismissed,omitempty"`
@@ -87,7 +89,7 @@ type TableRename struct {
 	Unread *gtid.Set `json:"unread,omitempty"`
 	// CaughtUp is set once a checkpoint contains all of Passed.
 	CaughtUp bool `json:"caught_up,omitempty"`
-	// Followed is set once a rule has followed the rename.
+	// Followed is set once a rule has followed the rename, even if the problem was dismissed.
 	Followed bool `json:"followed,omitempty"`
 }
 

@@ -10,19 +10,9 @@ import (
 
 // If a table is renamed to a name that no rule matches, the relay no longer publishes its rows. That is harmless if the
 // table was only set aside, for example as a backup. But if the application inserts into the renamed table, an operator
-// must add a rule or dismiss the problem. This file selects such tables from Renames, the list of renames that the
-// checkpoint stores, so that the relay and the status command can report them as one problem. It also has the methods
-// with which a session's Recorder, which owns that list, records the first INSERT and the dismissal.
-//
-// Each entry of the list is a TableRename, with the old name in From and the new name in To. The entry of an unwatched
-// table has these states:
-//  1. Waiting for a rule. The entry is created with Read set to the transactions up to and including the rename. Read
-//     is set only while the table waits, so Read != nil is the test for waiting.
-//  2. Waiting and reported. NoteInsert sets Written at the table's first new row.
-//  3. Waiting and dismissed. Dismiss sets Dismissed, and the table is no longer reported.
-//  4. Followed. A rule matches the new name, and follow_renames.go clears Read. This can happen in any earlier state.
-//
-// A waiting entry is removed if its table is dropped or renamed again, or if another table takes the old name.
+// must add a rule or dismiss the problem. This file selects such tables from Renames, so that the relay and the status
+// command can report them as one problem. It also has the methods with which a session's Recorder records the first
+// INSERT and the dismissal.
 
 // UnwatchedRenames lists the renames that have left their tables without a rule.
 type UnwatchedRenames []TableRename

@@ -13,17 +13,10 @@ import (
 // the rule when only half are done. The remaining tables still receive rows, but have no rule, and their rows would be
 // lost unnoticed. The old pattern is then called "vacated", and the checkpoint keeps it in Renames.Vacated.
 //
-// The relay watches for INSERTs into the tables of a vacated pattern, and reports them to the Recorder, which keeps the
-// session's list of renames. The Recorder adds such a table as a TableRename from its name to the same name. From then
-// on it is handled like any table that was renamed away from its rule: the relay reports a problem, and once the table
-// has a rule again, the relay reads the binlog again for the rows that it did not publish.
-//
-// Such a TableRename goes through three states:
-//  1. Waiting: the table has no rule. NoteLeftBehind sets Read, Resume and Written. Read != nil marks this state, and
-//     Written makes the relay report the problem.
-//  2. Catching up: the table has a rule again, and the relay has gone back to Resume. Read and Resume are nil, and
-//     Passed has the transactions that the relay reads a second time for this table's rows.
-//  3. Caught up: a checkpoint contains all of Passed, and CaughtUp is set.
+// The relay watches for INSERTs into the tables of a vacated pattern, and reports them to the Recorder. The Recorder
+// adds such a table as a TableRename from its name to the same name. From then on it is handled like any table that was
+// renamed away from its rule: the relay reports a problem, and once the table has a rule again, the relay reads the
+// binlog again for the rows that it did not publish.
 
 // keptVacated limits the length of Renames.Vacated.
 const keptVacated = 16
