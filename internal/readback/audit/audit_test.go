@@ -158,7 +158,7 @@ func TestStoredProgressIsBoundedAndSaysWhatItForgot(t *testing.T) {
 	text := encodeState(state{Cursors: map[string]*cursor{"a.b": c}}, &k)
 	s, restored := decodeState(text, nil, now)
 	if c := s.Cursors["a.b"]; len(text) > 8<<10 || len(c.idGaps) != maxStoredIDGaps || c.Overflow != "1001+18998" ||
-		s.Unknown.Rows != 0 || restored.overflowedAt.IsZero() {
+		s.Unknown.Rows != 0 || restored.incompleteAt.IsZero() {
 		t.Errorf("%d bytes restore %d holes, %q, %+v and %+v", len(text), len(c.idGaps), c.Overflow, s.Unknown, restored)
 	}
 	text = encodeState(state{Position: new(gtid.Set), Cursors: map[string]*cursor{"a.b": c}}, &k)
@@ -368,7 +368,7 @@ func TestOtherTablesMakeThePositionsOfSkippedRowsUncertain(t *testing.T) {
 	for table, certain := range map[string]bool{"a.b": true, "a.c": false} {
 		today := map[string]Fingerprint{"a.b": rules["a.b"]}
 		today[table] = rules["a.b"]
-		if _, k := decodeState(a.State(), today, time.Now()); k.overflowedAt.IsZero() != certain {
+		if _, k := decodeState(a.State(), today, time.Now()); k.incompleteAt.IsZero() != certain {
 			t.Errorf("with the table %s: %+v", table, k)
 		}
 	}

@@ -265,7 +265,7 @@ func (c *passComparison) classifyFindings(ctx context.Context) error {
 	// rows if the list has overflowed, or if the list has entries and a part of the binlog was unreadable.
 	var skipsIncomplete bool
 	c.withLock(func() {
-		skipsIncomplete = !c.skips.overflowedAt.IsZero() || c.binlogIncomplete && len(c.skips.positions) > 0
+		skipsIncomplete = !c.skips.incompleteAt.IsZero() || c.binlogIncomplete && len(c.skips.positions) > 0
 	})
 
 	c.result = &passResult{

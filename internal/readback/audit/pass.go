@@ -45,7 +45,7 @@ import (
 // Auditor. These parts of the Auditor matter here, and the first two need its lock (withLock):
 //   - state is the progress. It has the time Through up to which committed rows have been audited, the audited Position
 //     in the binlog, and the tables' Cursors. Its maps and sets are replaced instead of modified, so a copy is safe.
-//   - skips has the binlog positions of the rows that the relay deliberately did not publish. Its overflowedAt is set
+//   - skips has the binlog positions of the rows that the relay deliberately did not publish. Its incompleteAt is set
 //     if the list is incomplete. pass.skipped has the ids of such rows, once readBinlog has found their INSERTs.
 //   - tail is the audit's own binlog reader, or nil if that is closed.
 //   - relay has callbacks into the session, none of which blocks. Lost opens a possible loss, and Settled resolves one.

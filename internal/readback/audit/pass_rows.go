@@ -59,7 +59,7 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	// The row's expected record cannot be built, so apply the five cases above.
 	var skips int
 	var skipsIncomplete bool
-	p.withLock(func() { skips, skipsIncomplete = len(p.skips.positions), !p.skips.overflowedAt.IsZero() })
+	p.withLock(func() { skips, skipsIncomplete = len(p.skips.positions), !p.skips.incompleteAt.IsZero() })
 	switch id := p.idOf(row); {
 	case row.State == outboxread.Failed && p.reader.Binlog == nil: // an operator may set it back to pending
 		p.failed[id.table] = addFailedID(p.failed[id.table], row.Serial)
@@ -92,7 +92,7 @@ func (p *pass) withoutFailedStatus(row *outboxread.Row) *outboxread.Row {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.skips.overflowedAt.IsZero() {
+	if p.skips.incompleteAt.IsZero() {
 		row = new(*row)
 		row.State = outboxread.Unmarked
 	}

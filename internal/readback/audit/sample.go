@@ -91,7 +91,7 @@ type keyScan struct {
 // skipped. Without that list, the only sign of a skip may be the failed status in the table's row.
 func (p *pass) newSample(tempDir string) *sample {
 	var skipsIncomplete bool
-	p.withLock(func() { skipsIncomplete = !p.skips.overflowedAt.IsZero() })
+	p.withLock(func() { skipsIncomplete = !p.skips.incompleteAt.IsZero() })
 	// Without a previous position, the pass reads no INSERTs. CatchUp has old transactions that the relay reads again to
 	// publish the rows of a renamed table. Their INSERTs may be before that position, where this pass does not read.
 	if !p.comparesInserts() || p.previous.Position == nil || p.previous.CatchUp != nil || skipsIncomplete {

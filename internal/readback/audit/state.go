@@ -27,7 +27,7 @@ import (
 // A checkpoint has limited room, so it may omit part of either list. It then records that something was omitted, and
 // after a restart the affected rows are reported as unknown, meaning that they could not be checked. The exception is
 // the id gaps in poll mode, for which one wider range (cursor.Overflow) is read again. The similar name
-// skippedRows.overflowedAt is unrelated to that range, and marks the list of skipped rows as incomplete.
+// skippedRows.incompleteAt is unrelated to that range, and marks the list of skipped rows as incomplete.
 //
 // The JSON keys cannot change, so some differ from the names of their fields.
 
@@ -144,7 +144,7 @@ type storedState struct {
 // encodeState returns the value of Checkpoint.Audit for a state and its skipped rows. It modifies neither: the map of
 // cursors is cloned, and withOverflow returns a copy of its cursor.
 func encodeState(s state, skips *skippedRows) json.RawMessage {
-	out := storedState{state: s, IDGaps: map[string]string{}, SkipsIncomplete: !skips.overflowedAt.IsZero()}
+	out := storedState{state: s, IDGaps: map[string]string{}, SkipsIncomplete: !skips.incompleteAt.IsZero()}
 	out.Cursors = maps.Clone(s.Cursors)
 
 	// Store the id gaps that contain a row, as far as they fit. All tables share the room.
@@ -219,7 +219,7 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 	in.Rules = commonRules(in.Rules, rules)
 	tablesChanged := !slices.Equal(slices.Sorted(maps.Keys(in.Rules)), slices.Sorted(maps.Keys(rules)))
 	if in.SkipsIncomplete || tablesChanged && in.Skips != "" {
-		skips.overflowedAt = now
+		skips.incompleteAt = now
 	}
 	in.Targets = slices.DeleteFunc(in.Targets, func(target passTarget) bool {
 		return tablesChanged ||
@@ -265,9 +265,9 @@ func SwitchMode(text json.RawMessage, position *gtid.Set) json.RawMessage {
 // are expected to be absent from Kafka.
 type skippedRows struct {
 	positions map[string]bool // each has the form "GTID#row number"
-	// overflowedAt is the last time that the list became incomplete. While it is set, an absent row may have been skipped,
+	// incompleteAt is the last time that the list became incomplete. While it is set, an absent row may have been skipped,
 	// so it is unknown instead of missing. It is zero once all the omitted rows have been audited.
-	overflowedAt time.Time
+	incompleteAt time.Time
 }
 
 // transactionOf returns the GTID in a row's position. It fails if the row was not read from the binlog.
@@ -283,7 +283,7 @@ func (skips *skippedRows) add(position string, now time.Time) {
 	// rows of a snapshot are not new, so they are not audited.
 	case err != nil:
 	case len(skips.positions) >= maxSkips:
-		skips.overflowedAt = now
+		skips.incompleteAt = now
 	case skips.positions == nil:
 		skips.positions = map[string]bool{position: true}
 	default:
@@ -300,7 +300,7 @@ func (skips *skippedRows) dropAudited(position *gtid.Set, began time.Time) {
 		return position == nil || position.Contains(id)
 	})
 	// The omitted rows were all skipped before the pass began, so the pass has audited them too.
-	if skips.overflowedAt.Before(began) {
-		skips.overflowedAt = time.Time{}
+	if skips.incompleteAt.Before(began) {
+		skips.incompleteAt = time.Time{}
 	}
 }
