@@ -163,7 +163,7 @@ func (m *Marker) nextSegment() *binlogSegment {
 	works := func(name binlog.TableName) bool { return m.failingTables[name] == nil }
 	for _, s := range m.progress.Segments {
 		// There is work if no table was postponed, if the other tables are not finished, or if a waiting table works again.
-		if s.PartlyDone == nil || !s.isDoneAt(s.PartlyDone) || slices.ContainsFunc(s.WaitingTables, works) {
+		if s.PartlyDone == nil || !s.endsWithin(s.PartlyDone) || slices.ContainsFunc(s.WaitingTables, works) {
 			return s
 		}
 	}

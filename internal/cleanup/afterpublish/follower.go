@@ -28,7 +28,7 @@ import (
 //     the segment's end.
 //
 // The follower decides by these fields of its segment:
-//   - Published is the position of the segment's last stored checkpoint. isDoneAt(set) reports whether set includes all
+//   - Published is the position of the segment's last stored checkpoint. endsWithin(set) reports whether set includes all
 //     of Published, and has nothing to do with f.done.
 //   - Marked is the part of Published that needs no more work. Each follower starts there.
 //   - LatestCommit is the latest commit time that the relay has read.
@@ -118,7 +118,7 @@ func (f *follower) run(ctx context.Context) error {
 		}
 
 		f.m.mu.Lock()
-		reachedCheckpoint := f.segment.isDoneAt(f.read)
+		reachedCheckpoint := f.segment.endsWithin(f.read)
 		f.m.mu.Unlock()
 		nothingToWrite := f.batchedRows == 0 && f.pendingWrite == nil
 		// Flush if the follower has read everything that is published, if there is nothing to write, or if the batches are

@@ -74,7 +74,7 @@ func (f *follower) detachBatches() func(context.Context) error {
 		// oldestUnmarked is the commit time of the oldest row that still has to be written. Clear it if no such row is left:
 		// the follower is in the open segment, and has finished all published transactions. The comparison with LatestCommit
 		// rules out rows that the relay has read but that no checkpoint includes yet.
-		if !f.segmentIsClosed && micros >= f.segment.LatestCommit && f.segment.isDoneAt(read) {
+		if !f.segmentIsClosed && micros >= f.segment.LatestCommit && f.segment.endsWithin(read) {
 			f.m.oldestUnmarked = time.Time{}
 		}
 		return nil

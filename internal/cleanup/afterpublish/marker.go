@@ -48,7 +48,7 @@ import (
 // segment, called the open segment, grows. The follower works through the segments in order. nextSegment returns the
 // oldest segment that has work, or else the open segment. These are the main fields of a segment:
 //   - Published is the position of the segment's last stored checkpoint. The follower must not write rows beyond it.
-//     isDoneAt(position) reports whether position contains all of Published.
+//     endsWithin(position) reports whether position contains all of Published.
 //   - Marked is the part of Published that needs no more work. recordFollowerProgress(limit) advances Marked over the
 //     transactions within limit that the follower has finished for all tables, and sets Marker.dirty if Marked moves.
 //   - Failed lists the failed rows, and has a limited size.
@@ -177,7 +177,7 @@ func New(o *Options, c *checkpoint.Checkpoint) (*Marker, error) {
 
 	// Rows are waiting if Marked has not reached the end of the oldest segment. Their commit time is not known yet. Use
 	// the checkpoint's time for the lag.
-	if first := progress.Segments[0]; !first.isDoneAt(first.Marked) {
+	if first := progress.Segments[0]; !first.endsWithin(first.Marked) {
 		m.oldestUnmarked = c.Time
 	}
 	return m, nil
@@ -345,7 +345,7 @@ func (m *Marker) isBehind() bool {
 		return true
 	}
 	// Marked is updated only from time to time, so also look at the running follower's own progress.
-	isDone := s.isDoneAt(s.Marked) || m.cursor != nil && s.isDoneAt(m.cursor.done)
+	isDone := s.endsWithin(s.Marked) || m.cursor != nil && s.endsWithin(m.cursor.done)
 	return !isDone
 }
 

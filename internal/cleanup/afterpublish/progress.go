@@ -136,7 +136,7 @@ func loadProgress(
 
 		// The usual case: neither the position nor the rules have changed, so the open segment continues. The first two terms
 		// together test that Published equals the checkpoint's position.
-		if s.Published.ContainsSet(c.GTIDSet) && s.isDoneAt(c.GTIDSet) && reflect.DeepEqual(s.Selectors, selectors) {
+		if s.Published.ContainsSet(c.GTIDSet) && s.endsWithin(c.GTIDSet) && reflect.DeepEqual(s.Selectors, selectors) {
 			s.BegunAtEnd = nil
 			return p, nil
 		}
@@ -153,7 +153,7 @@ func loadProgress(
 	// Drop the segments that are finished, and open a new one. A segment is finished if Marked has reached Published, and
 	// it does not end with a partially published transaction, whose rows Marked does not cover.
 	p.Segments = slices.DeleteFunc(p.Segments,
-		func(s *binlogSegment) bool { return s.isDoneAt(s.Marked) && len(s.BegunAtEnd) == 0 })
+		func(s *binlogSegment) bool { return s.endsWithin(s.Marked) && len(s.BegunAtEnd) == 0 })
 	start := c.GTIDSet.Clone()
 	p.Segments = append(p.Segments, &binlogSegment{
 		Selectors: selectors, Published: start, Marked: start, Columns: c.Columns, BegunAtStart: c.Begun,
@@ -269,8 +269,8 @@ func (s *binlogSegment) exclude(id gtid.GTID) {
 	s.Excluded.AddRange(r)
 }
 
-// isDoneAt reports whether a reader at the position read has read all of Published. It disregards BegunAtEnd.
-func (s *binlogSegment) isDoneAt(read *gtid.Set) bool { return read.ContainsSet(s.Published) }
+// endsWithin reports whether a reader at the position read has read all of Published. It disregards BegunAtEnd.
+func (s *binlogSegment) endsWithin(read *gtid.Set) bool { return read.ContainsSet(s.Published) }
 
 // coversRow reports whether the relay processed row n of transaction id before the end of the segment, whether or not
 // the row failed. Rows count from 0. It returns false for the rows in BegunAtStart, which belong to the previous
