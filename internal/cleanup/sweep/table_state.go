@@ -85,12 +85,12 @@ type probedRow struct {
 }
 
 // probe reads the first maxProbedRows leftover rows of source, and records them in t. After an error, the rows of the
-// previous probe stay. before is the time up to which the marker has cleaned the table, less a margin.
+// previous probe stay. dueBefore is the time up to which the marker has cleaned the table, less a margin.
 //
 // ReadLeftovers reads in key order. It returns the rows that are not marked as published, are not ignored by the rules,
 // and either are older than the given time or have no time.
 func (t *tableState) probe(
-	ctx context.Context, rows *outboxread.Reader, source *outboxread.Table, before time.Time, s *outboxread.ConnCache,
+	ctx context.Context, rows *outboxread.Reader, source *outboxread.Table, dueBefore time.Time, s *outboxread.ConnCache,
 ) error {
 	found, now := map[uint64]probedRow{}, time.Now()
 
@@ -101,9 +101,9 @@ func (t *tableState) probe(
 	scanOptions := outboxread.Scan{ConnCache: s, ChunkRows: probeChunk, OnlyNeededColumns: true}
 	// Only the first probe sets comparedThrough. isLeftToCommand uses that time to recognize a failed row that comparisons
 	// have already seen for a whole grace period.
-	t.comparedThrough = cmp.Or(t.comparedThrough, before)
+	t.comparedThrough = cmp.Or(t.comparedThrough, dueBefore)
 
-	_, err := rows.ReadLeftovers(ctx, source, before.Add(-t.timeSkew), maxProbedRows,
+	_, err := rows.ReadLeftovers(ctx, source, dueBefore.Add(-t.timeSkew), maxProbedRows,
 		scanOptions, func(row *outboxread.Row) error {
 			hash := hashRowValues(row)
 			probed, known := t.probedRows[hash]
@@ -113,7 +113,7 @@ func (t *tableState) probe(
 
 			// A row with a time (Micros) is due, because ReadLeftovers returns such a row only if it is old enough. A row
 			// without a time was written before a probe first saw it, so it is due once firstSeen is old enough.
-			probed.isDue = probed.isDue || row.Micros != 0 || presumeDue || probed.firstSeen.Before(before)
+			probed.isDue = probed.isDue || row.Micros != 0 || presumeDue || probed.firstSeen.Before(dueBefore)
 			probed.isPending, probed.isMarkedSent = row.State != outboxread.Failed, row.LooksSent
 			probed.isLeftToCommand = t.isLeftToCommand(row)
 			probed.hasDeadLetter = t.hasDeadLetter != nil && t.hasDeadLetter(string(row.ID))
