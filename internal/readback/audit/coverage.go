@@ -38,6 +38,8 @@ const (
 	statementTimeout = 30 * time.Second
 	// maxWalkedTables is the most tables that are walked. Each needs a cursor in the checkpoint, whose size is limited.
 	maxWalkedTables = 1000
+	// keyOrder is the orderBy of a rowscan.Plan that reads a table in the order of its key.
+	keyOrder = ""
 )
 
 // walkKey describes the column along which a table is walked, or why the table has no such column.
@@ -65,9 +67,8 @@ func findWalkKey(ctx context.Context, c *mysqlconn.Conn, t *outboxread.Table,
 		return walkKey{whyNoColumn: fmt.Sprintf("the audit reads at most %d tables", maxWalkedTables)}, nil
 	}
 
-	// The plan describes the table's columns and its key. The empty argument asks for no other order than the key's.
 	// NewPlan returns nil without an error if the account cannot see the table.
-	plan, err := rowscan.NewPlan(ctx, c, t.Name, "")
+	plan, err := rowscan.NewPlan(ctx, c, t.Name, keyOrder)
 
 	switch {
 	case errors.Is(err, rowscan.ErrNoKey):

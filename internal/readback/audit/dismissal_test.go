@@ -32,7 +32,7 @@ func TestUnreadablePartsOfTheBinlogAreNotCountedAsRows(t *testing.T) {
 		now := time.Now()
 		p := &pass{Auditor: a, previous: a.state, reader: new(outboxread.Reader), began: now, through: now}
 		p.recordUnreadBinlog("it was purged")
-		p.unchecked.add(step.rows, "their records have expired", false)
+		p.unchecked.add(step.rows, "their records have expired", allowCleanup)
 		p.commitProgress(new(passResult))
 
 		a = New(o, a.State(), hooks)

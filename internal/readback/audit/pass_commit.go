@@ -33,7 +33,8 @@ func (p *pass) commitProgress(result *passResult) {
 		room = max(room-len(idGaps), 0)
 		if lost > 0 {
 			// Only poll mode blocks the cleanup for this. Binlog mode still audits the rows through their INSERTs.
-			p.unchecked.add(lost, whyTooManyIDGaps, p.position == nil)
+			blocksCleanup := p.position == nil
+			p.unchecked.add(lost, whyTooManyIDGaps, blocksCleanup)
 		}
 		failed := keepNewestFailed(sortedRanges(p.failed[name], result.failed[name]), &failedRoom)
 		// The key may have changed after this target, so the next pass must notice the change too. Keep the old primary key

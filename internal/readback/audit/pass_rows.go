@@ -66,11 +66,10 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	case p.skipped[id], row.State == outboxread.Failed: // no record is expected
 	case isColumnMismatch && p.reader.Binlog == nil: // the poller also waits until the rule fits the table
 		return err
-	// A retry would not help: the row does not fit the rules, or nothing can show whether it was skipped. Report one
-	// unknown row, and block the cleanup (true).
+	// A retry would not help: the row does not fit the rules, or nothing can show whether it was skipped.
 	case isColumnMismatch, skipsIncomplete:
 		p.sawColumnMismatch = p.sawColumnMismatch || isColumnMismatch
-		p.unchecked.add(1, fmt.Sprintf("a row of %s: %v", name, err), true)
+		p.unchecked.add(1, fmt.Sprintf("a row of %s: %v", name, err), blockCleanup)
 	case len(p.schemaErrors) < skips: // the row may be one of the skipped rows; runPass checks that later
 		p.schemaErrors[id] = err
 	default:
@@ -142,9 +141,9 @@ func (p *pass) tolerateMalformed(w *tableWalk, err error) error {
 		return err
 	}
 
-	// The number of rows is not known, so count one, and block the cleanup (true). The ids that the walk did not reach
-	// must not become id gaps, or the next pass would read them again.
-	p.unchecked.add(1, "a table: "+err.Error(), true)
+	// The number of rows is not known, so count one. The ids that the walk did not reach must not become id gaps, or the
+	// next pass would read them again.
+	p.unchecked.add(1, "a table: "+err.Error(), blockCleanup)
 	w.idGaps = idGapFinder{}
 	return nil
 }

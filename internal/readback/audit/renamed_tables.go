@@ -81,9 +81,10 @@ func WasRenamed(
 			continue
 		}
 
-		// Choose the column as poll mode does (true), ignoring the limit on the number of tables (0). The ids are comparable
-		// only if that is the column of the old table's cursor.
-		key, err := findWalkKey(ctx, rows.Conn, &t, true, 0)
+		// Choose the column as poll mode does, ignoring the limit on the number of tables. The ids are comparable only if
+		// that is the column of the old table's cursor.
+		const polling, walked = true, 0
+		key, err := findWalkKey(ctx, rows.Conn, &t, polling, walked)
 		if err != nil || key.column != c.Column {
 			return false, err
 		}

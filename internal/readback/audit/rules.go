@@ -80,11 +80,12 @@ func (p *pass) relevantRuleHistory() *rulehistory.History {
 // hadRules reports whether a table had rules at the last pass.
 func (p *pass) hadRules(table binlog.TableName) bool { return anyRuleCovers(p.previous.Rules, table) }
 
-// anyRuleCovers reports whether one of the table names or patterns in rules matches a table, ignoring case (true).
+// anyRuleCovers reports whether one of the table names or patterns in rules matches a table, ignoring case.
 func anyRuleCovers(rules map[string]Fingerprint, table binlog.TableName) bool {
+	const foldCase = true
 	for rule := range rules {
 		name, err := router.ParseTableName(rule)
-		if err == nil && name.Covers(router.TableName(table), true) {
+		if err == nil && name.Covers(router.TableName(table), foldCase) {
 			return true
 		}
 	}

@@ -199,9 +199,8 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 	defer w.idGaps.finish()
 
 	cells := make([][]byte, len(k.columns))
-	// Walk.Each splits the range into parts, and calls the function with the FROM and WHERE clauses of each part. The
-	// argument nil means that there are no further conditions.
-	return (&rowscan.Walk{Plan: plan, Bounds: k.remainingRange()}).Each(ctx, p.conn, nil, func(from string) error {
+	walk := rowscan.Walk{Plan: plan, Bounds: k.remainingRange()}
+	return walk.Each(ctx, p.conn, noConditions, func(from string) error {
 		statement := "SELECT " + strings.Join(quoted, ", ") + from + " ORDER BY 1"
 		result, err := p.conn.Select(ctx, statementTimeout, statementTimeout, statement)
 		if err != nil {

@@ -96,7 +96,8 @@ func (a *Auditor) Status() relay.AuditStatus {
 		!st.Through.IsZero() || st.Missing > 0)
 	// Qualified is an alternative summary that never says "verified". The relay shows it while other problems keep rows
 	// from Kafka.
-	st.Qualified = formatSummary(&st, false, len(tables), len(uncovered), len(binlogOnly), now, st.Missing > 0)
+	const notVerified = false
+	st.Qualified = formatSummary(&st, notVerified, len(tables), len(uncovered), len(binlogOnly), now, st.Missing > 0)
 
 	// Collect the problems. p.Following(codes, text) marks p as an effect: if a problem with one of the codes is open too,
 	// p is listed under that problem, and otherwise on its own. text is the wording for the effect, and may be empty.

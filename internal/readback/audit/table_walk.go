@@ -41,6 +41,9 @@ const (
 // keyValuePattern matches a non-negative number or a time, as MySQL prints them. Such a value is safe to put into SQL.
 var keyValuePattern = regexp.MustCompile(`^\d[\d :.-]*$`)
 
+// noConditions makes rowscan.Walk.Each visit all rows within the bounds.
+var noConditions []string
+
 // cursor records how far a table has been audited. Rows after the cursor or in its id gaps are still to be audited.
 // Cursors are stored in the checkpoint, whose JSON keys cannot change, so some keys differ from the names of their
 // fields.
@@ -381,8 +384,8 @@ func (w *tableWalk) hasUncommitted(ctx context.Context, c *mysqlconn.Conn) (open
 		return false, err
 	}
 
-	// Each splits the range into parts, and passes the FROM and WHERE clauses of each part. nil adds no conditions.
-	err = (&rowscan.Walk{Plan: plan, Bounds: w.rangeConditions()}).Each(ctx, c, nil, func(from string) error {
+	walk := rowscan.Walk{Plan: plan, Bounds: w.rangeConditions()}
+	err = walk.Each(ctx, c, noConditions, func(from string) error {
 		committed, err := c.Query(ctx, statementTimeout, "SELECT COUNT(*)"+from)
 		if err != nil {
 			return err
@@ -428,7 +431,7 @@ func (w *tableWalk) findRowsInIDGaps(ctx context.Context, login mysqlconn.Login)
 			idGaps[i].hasRow = false
 		}
 		ids := rowscan.Walk{Plan: plan, Bounds: []string{rangesCondition(column, idGaps)}}
-		err := ids.Each(ctx, c, nil,
+		err := ids.Each(ctx, c, noConditions,
 			func(from string) error { return flagRangesWithRows(ctx, c, "SELECT "+column+from, idGaps) })
 		if err != nil {
 			return err

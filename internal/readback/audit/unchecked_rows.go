@@ -44,6 +44,9 @@ type uncheckedRows struct {
 	oldest time.Time
 }
 
+// These are the values of blocksCleanup in uncheckedRows.add.
+const blockCleanup, allowCleanup = true, false
+
 // add counts unchecked rows. blocksCleanup is set if they must not be deleted until an operator has dealt with them.
 func (u *uncheckedRows) add(rows int64, why string, blocksCleanup bool) {
 	u.rows, u.firstReason = u.rows+rows, cmp.Or(u.firstReason, why)
@@ -55,11 +58,11 @@ func (u *uncheckedRows) add(rows int64, why string, blocksCleanup bool) {
 // addFinding counts a row that was compared with Kafka, but could not be shown to be either delivered or missing.
 func (u *uncheckedRows) addFinding(f verify.Finding) {
 	u.oldest = earliest(u.oldest, f.Written)
-	u.add(1, fmt.Sprintf("%s id %s: %s", f.Table, displayID(f), f.Detail), true)
+	u.add(1, fmt.Sprintf("%s id %s: %s", f.Table, displayID(f), f.Detail), blockCleanup)
 }
 
 func (u *uncheckedRows) merge(other uncheckedRows) {
-	u.add(other.rows, other.firstReason, false)
+	u.add(other.rows, other.firstReason, allowCleanup)
 	u.blockingReason, u.oldest = cmp.Or(u.blockingReason, other.blockingReason), earliest(u.oldest, other.oldest)
 }
 
@@ -86,10 +89,9 @@ func (p *pass) recordUnreadBinlog(why string) {
 	read := p.tablesReadFromCursor()
 	p.binlogIncomplete = true
 	p.unchecked.unreadParts++
-	p.unchecked.add(1, "a part of the binlog: "+why, slices.ContainsFunc(p.reader.Tables,
-		func(t outboxread.Table) bool {
-			return t.Policy.Deletes() && !read[t.Name]
-		}))
+	blocksCleanup := slices.ContainsFunc(p.reader.Tables,
+		func(t outboxread.Table) bool { return t.Policy.Deletes() && !read[t.Name] })
+	p.unchecked.add(1, "a part of the binlog: "+why, blocksCleanup)
 }
 
 // recordReplacedBinlog handles a reset of the binlog, or a move to another server, since the last pass. The server may
@@ -110,7 +112,7 @@ func (p *pass) recordReplacedBinlog() {
 	// No open loss reaches into the period of this pass, so an operator has dismissed it. Block the cleanup again.
 	case i < 0:
 		p.binlogIncomplete = true
-		p.unchecked.add(1, "the first rows after the server was reset or replaced", true)
+		p.unchecked.add(1, "the first rows after the server was reset or replaced", blockCleanup)
 	// The loss is open. Normally nothing is needed here: the server rejects the old position, and readBinlog then calls
 	// recordUnreadBinlog. But every server accepts an empty GTID set, so in that case the call is made here.
 	case p.previous.Position.IsEmpty():
@@ -125,7 +127,7 @@ func (p *pass) recordReplacedBinlog() {
 // merge, the only other code that sets the field.
 func (p *pass) recordLateStart() {
 	if since := p.previous.FirstStartFailedAt; !since.IsZero() && p.began.Sub(since) > p.opts.Delay {
-		p.unchecked.add(1, "the rows that were inserted before the audit could first run", true)
+		p.unchecked.add(1, "the rows that were inserted before the audit could first run", blockCleanup)
 		p.unchecked.oldest = since
 	}
 }
@@ -151,15 +153,15 @@ func (p *pass) recordUnreadTables() {
 			// The cleanup deletes nothing from a polled table that has no cursor (see ReleasedThrough). The new cursor would let
 			// retention delete the unchecked rows. They can be of any age, so the possible loss starts at the Unix epoch.
 			if p.coverage[i].Covered && t.Policy.Retention > 0 {
-				p.unchecked.add(1, "the rows of table "+name+" from before it was covered", true)
+				p.unchecked.add(1, "the rows of table "+name+" from before it was covered", blockCleanup)
 				p.unchecked.oldest = time.Unix(0, 0)
 			}
 		// The pass reads no binlog from before the switch, so only the table could have shown those rows.
 		case p.previous.ModeSwitched:
-			p.unchecked.add(1, "the last rows of table "+name+" before switch-mode", true)
+			p.unchecked.add(1, "the last rows of table "+name+" before switch-mode", blockCleanup)
 		case p.walkKeys[t.Name].tableIsAbsent, p.excludedTables[t.Name]:
 		case p.position == nil && p.previous.Cursors[name] != nil:
-			p.unchecked.add(1, "table "+name+", which can no longer be read along the same column", true)
+			p.unchecked.add(1, "table "+name+", which can no longer be read along the same column", blockCleanup)
 		}
 	}
 }
