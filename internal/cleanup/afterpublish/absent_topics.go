@@ -207,7 +207,7 @@ func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch,
 		return nil
 	}
 
-	err := w.topicCheckReader.read(ctx, rows, visit, func(*row, error) error { return nil })
+	err := w.topicCheckReader.read(ctx, rows, visit, ignoreUnreadable)
 	return slices.DeleteFunc(slices.Clone(rows), func(r *row) bool { return !topicExists[keyOf(r)] }), err
 }
 

@@ -29,6 +29,9 @@ const (
 	minReportedWait = 10 * time.Second
 )
 
+// topicsNeverChecked is the topicsCheckedAt of rows whose topics are not known to exist.
+var topicsNeverChecked time.Time
+
 // askGate completes the facts about some rows, and returns the gate's decision. It does not block. If the decision
 // needs a recent topic survey, askGate requests one, and the gate answers "wait" until the survey has finished.
 //

@@ -80,9 +80,12 @@ const (
 	checksumUnknown = -2 // the value is not available, so its column is not compared
 )
 
-// newBatch returns an empty batch for rows with the columns of t. key has the names of the primary key's columns, for a
-// caller that has asked the server for them. If key is nil, the batch uses the primary key of t.
-func newBatch(t *event.Table, key []string) *batch {
+// newBatch returns an empty batch for rows with the columns and the primary key of t.
+func newBatch(t *event.Table) *batch { return newBatchWithKey(t, nil) }
+
+// newBatchWithKey returns an empty batch for rows with the columns of t. key has the names of the primary key's
+// columns, for a caller that has asked the server for them. If key is nil, the batch uses the primary key of t.
+func newBatchWithKey(t *event.Table, key []string) *batch {
 	b := &batch{Table: tableNameOf(t), Key: key, source: t}
 	for i := range t.Columns {
 		c := &t.Columns[i]

@@ -104,7 +104,7 @@ func (f *FailedRows) Each(ctx context.Context, table binlog.TableName, visit fun
 				// A template describes one set of columns, so a new one is needed whenever the reader has described the table
 				// again.
 				if failed.batchTemplate == nil || failed.batchTemplate.source != r.Table {
-					failed.batchTemplate = newBatch(r.Table, t.KeyNames())
+					failed.batchTemplate = newBatchWithKey(r.Table, t.KeyNames())
 				}
 				failed.Row, failed.Name = r, from.AppendPosition(failed.Name[:0])
 				return visit(&failed)

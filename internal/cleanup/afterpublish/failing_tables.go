@@ -64,8 +64,7 @@ func (t *failingTable) dropRows() {
 // writeOrPostpone writes a batch of rows from the binlog. If the batch's table is already failing, or fails now, it
 // postpones the batch and returns nil. It returns errors that are not specific to the table, such as a lost connection.
 func (f *follower) writeOrPostpone(ctx context.Context, b *batch) error {
-	// With a nil error, postponeBatch takes the batch only if the table is already failing.
-	if f.postponeBatch(b, nil) {
+	if f.postponeIfFailing(b) {
 		return nil
 	}
 
@@ -79,6 +78,9 @@ func (f *follower) writeOrPostpone(ctx context.Context, b *batch) error {
 	}
 	return err
 }
+
+// postponeIfFailing postpones b only if its table is already failing, and reports whether it did.
+func (f *follower) postponeIfFailing(b *batch) bool { return f.postponeBatch(b, nil) }
 
 // postponeBatch postpones b if its table is already failing, or if err is not nil, which makes the table a failing
 // table. It reports whether b was postponed.

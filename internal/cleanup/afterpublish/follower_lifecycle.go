@@ -79,14 +79,15 @@ func (m *Marker) restartFollower() {
 // still failing has none. runFollower returns nil if it should be called again at once. If the server has purged binlog
 // files that the follower needs, their rows are abandoned (they stay unmarked), and the follower continues after them.
 func (m *Marker) runFollower(ctx context.Context) error {
-	err := m.followNextSegment(ctx, false)
+	const haltAtGap, skipGap = false, true
+	err := m.followNextSegment(ctx, haltAtGap)
 	if halt, ok := errors.AsType[*binlog.SourceError](err); ok && halt.Reason == binlog.ReasonPurged {
 		m.mu.Lock()
 		// Do not log the reader's error. Its text says that rows were never published, which is not true here.
 		m.reportAbandoned(reasonPurged,
 			"detail", "the binlog of published rows was purged before they were marked or deleted")
 		m.mu.Unlock()
-		return m.followNextSegment(ctx, true)
+		return m.followNextSegment(ctx, skipGap)
 	}
 	return err
 }

@@ -106,14 +106,13 @@ func (f *follower) lookUpTable(ctx context.Context, source *event.Table) (*follo
 		if err := f.awaitPendingWrite(); err != nil {
 			return nil, err
 		}
-		// With a nil error, postponeBatch takes the batch only if the table is already failing. With an error, as below, it
-		// makes the table a failing one. In both cases the empty batch records that the table's rows must be read again.
-		if f.postponeBatch(f.newBatch(source, nil), nil) {
+		// Here and below, the empty batch records that the table's rows must be read again.
+		if f.postponeIfFailing(f.newBatch(source, nil)) {
 			return nil, nil
 		}
 
 		// This batch is never written. It only supplies the columns to compare, and a key that the server's key replaces.
-		all := newBatch(source, nil)
+		all := newBatch(source)
 		// Compare only the columns that the current rules read. In a closed segment all columns are compared, because the
 		// rules of that segment may have read other columns.
 		if !f.segmentIsClosed {

@@ -63,10 +63,10 @@ func (waiting waitingTransaction) dueAt(delay time.Duration) time.Time {
 // safe because askGate does not block.
 func (m *Marker) isBlockedByGate() bool {
 	// Waiting before a transaction, without a delay: ask the gate again, because the reason may have gone while the
-	// follower was sleeping. The arguments are the same as in reasonToWait.
+	// follower was sleeping.
 	if m.waitingAt != nil && m.delay == 0 {
 		return isLeftToNextSession(
-			m.o.askGate(cleanup.Stored, m.deletePolicy, m.transactionFacts(*m.waitingAt), time.Time{}).Reason())
+			m.o.askGate(cleanup.Stored, m.deletePolicy, m.transactionFacts(*m.waitingAt), topicsNeverChecked).Reason())
 	}
 	// With a delay, any wait before a transaction counts. A working follower is blocked only if its writer is waiting.
 	return m.waitingAt != nil || isLeftToNextSession(m.followerTask.wait.get())
@@ -101,9 +101,8 @@ func (f *follower) reasonToWait(waiting waitingTransaction) cleanup.Reason {
 		return ""
 	}
 	// The gate answers Delete, Wait or Keep. Keep leaves the rows in their table, and so does not stop the follower. The
-	// zero time says that the rows' topics were never checked. That argument only decides between Delete and Keep, so it
-	// makes no difference here.
-	if d := m.o.askGate(cleanup.Stored, m.deletePolicy, rows, time.Time{}); d.Result() == cleanup.Wait {
+	// rows' topics only decide between Delete and Keep, so they need no check here.
+	if d := m.o.askGate(cleanup.Stored, m.deletePolicy, rows, topicsNeverChecked); d.Result() == cleanup.Wait {
 		return d.Reason()
 	}
 

@@ -20,6 +20,9 @@ import (
 // maxScanRows is the number of rows in a full page.
 const maxScanRows = 500
 
+// keyOrder is the orderBy of a rowscan.Plan that reads a table in the order of its primary key.
+const keyOrder = ""
+
 // keyScan is the position of a scan in its table. It holds no connection, so a scan can continue after a reconnect. The
 // zero value is at the beginning of the table.
 type keyScan struct {
@@ -40,8 +43,7 @@ type scanQuery struct {
 // A page can be empty although later windows have matching rows. selectNext does not advance the scan; the caller does
 // that with advancePast or advanceWindow.
 func (k *keyScan) selectNext(ctx context.Context, w *writer, t *Table, s scanQuery) (found [][]string, err error) {
-	// A plan says along which index the table is read. Without a column to order by (""), the order is that of the key.
-	plan, err := rowscan.PlanOf(t.Described, "")
+	plan, err := rowscan.PlanOf(t.Described, keyOrder)
 	if err != nil {
 		return nil, fmt.Errorf("it %w", err) // the error's text continues a sentence about the table
 	}
@@ -82,8 +84,7 @@ func (k *keyScan) advanceWindow() (more bool, err error) {
 		return false, nil
 	}
 
-	// After is the last key of the finished window. With no upper bound (nil), Between returns the single condition "key >
-	// After".
+	// With only a lower bound, Between returns a single condition.
 	after, err := k.windows.Plan.Between(k.windows.After, nil)
 	if err != nil {
 		return false, err

@@ -100,14 +100,13 @@ func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bo
 		return false, false, err
 	}
 
-	// The pause is proportional to the time spent on the batch. Time spent waiting for the gate does not count. With the
-	// factor 0, there is no pause unless the server is busy.
-	return changed && exists, exists, w.pause(ctx, began.Add(w.timeAtGate), 0)
+	// The pause is proportional to the time spent on the batch. Time spent waiting for the gate does not count.
+	return changed && exists, exists, w.pauseIfBusy(ctx, began.Add(w.timeAtGate))
 }
 
 // markOrDeleteBisecting writes a group like markOrDeleteGroup, but keeps a single row from failing the whole group. If
 // the server rejects the statement because of a row (mysqlconn.RowRefused), WriteBisecting halves the group until that
-// row is alone, and then passes the row and its error to the second callback. That callback has two remedies:
+// row is alone, and then passes the row and its error to handleRefused, which has two remedies:
 //   - If the server cannot compute the checksum of one of the row's values, the row is written again without comparing
 //     that value.
 //   - If the server refuses to delete the row, for example because of a foreign key, the row is marked as published
@@ -122,7 +121,7 @@ func (w *writer) markOrDeleteBisecting(ctx context.Context, t *Table, b *batch, 
 	}
 
 	action := t.Policy.Action
-	err := WriteBisecting(group, func(rows []*row) error { return write(action, rows...) }, func(r *row, err error) error {
+	handleRefused := func(r *row, err error) error {
 		switch mysqlconn.Code(err) {
 		case mysqlconn.CodeCannotConvert: // MariaDB cannot convert a character to UTF-8, so omit converted columns
 			r = withoutChecksums(t, b, r,
@@ -150,7 +149,9 @@ func (w *writer) markOrDeleteBisecting(ctx context.Context, t *Table, b *batch, 
 		w.o.Metrics.Refused.Inc()
 		w.refusals.Warn(w.o.Logger, t.Name, strings.Join(r.Key, ", "), err)
 		return nil
-	})
+	}
+
+	err := WriteBisecting(group, func(rows []*row) error { return write(action, rows...) }, handleRefused)
 	return changed, err
 }
 

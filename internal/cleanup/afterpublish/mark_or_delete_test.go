@@ -25,7 +25,7 @@ import (
 
 // batchOf returns a batch of rows that are identified by their id.
 func batchOf(rows ...*binlog.Row) *batch {
-	b := newBatch(insertedColumns, nil)
+	b := newBatch(insertedColumns)
 	for _, r := range rows {
 		b.Rows = append(b.Rows, new(rowIdentifier).identify(r, b.Key))
 	}
@@ -335,7 +335,7 @@ func TestTheKeyAndTheColumnsOfTheRecordAreAlwaysCompared(t *testing.T) {
 			r.Table.Columns = append(r.Table.Columns, event.Column{Name: column, Type: event.ColumnTiny, PrimaryKey: i < 2})
 			r.Cells = append(r.Cells, event.Cell{State: event.CellValue, Raw: []byte{1}})
 		}
-		o, b, table := new(world).options(c.policy), newBatch(r.Table, nil), tableWith(c.policy)
+		o, b, table := new(world).options(c.policy), newBatch(r.Table), tableWith(c.policy)
 		rule := router.Rule{Table: "app.o", Preset: "none", Topic: "t", Key: "k", Value: c.value}
 		o.Routes = &router.Options{Rules: []router.Rule{rule}}
 		o.limitToRecordColumns(b)
@@ -355,7 +355,7 @@ func TestTheKeyAndTheColumnsOfTheRecordAreAlwaysCompared(t *testing.T) {
 
 func TestAKeyWithoutAChecksumStillIdentifiesItsRow(t *testing.T) {
 	columns := &event.Table{Columns: []event.Column{{Name: "id", Type: event.ColumnYear, PrimaryKey: true}}}
-	b, table := newBatch(columns, nil), tableWith(retains)
+	b, table := newBatch(columns), tableWith(retains)
 	table.Stable = []*event.Column{&columns.Columns[0]}
 
 	r := (&rowIdentifier{columns: b.Columns}).identify(

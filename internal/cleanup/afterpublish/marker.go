@@ -81,9 +81,9 @@ type Options struct {
 	Earlier     []EarlierRules
 	ReadHistory func(*checkpoint.Checkpoint) []EarlierRules
 	// Evident returns a classifier that recognizes a failed row from the row itself, so that the row need not be listed.
-	// Such rows are reported with Marker.RecordReproducibleFailure. The argument is the topic skips that applied when the
-	// rows failed. Evident may be nil.
-	Evident func([]checkpoint.TopicSkip) FailureClassifier
+	// Such rows are reported with Marker.RecordReproducibleFailure. skips are the topic skips that applied when the rows
+	// failed. Evident may be nil.
+	Evident func(skips []checkpoint.TopicSkip) FailureClassifier
 	// Fingerprint identifies everything else that the classifier depends on: the rules and the relay's version.
 	Fingerprint string
 	// CatchUps are the transactions that the relay reads, or has read, a second time for a renamed table. The follower is

@@ -327,7 +327,7 @@ func (s *binlogSegment) advanceMarked(marked *gtid.Set, columns json.RawMessage)
 
 // recordPartlyDone records that the follower has finished the transactions in done, except for the rows of the tables
 // in except, which become WaitingTables. If except is empty, it clears both fields. It sorts except in place, keeps
-// both arguments, and reports whether the segment has changed.
+// done and except without copying them, and reports whether the segment has changed.
 func (s *binlogSegment) recordPartlyDone(done *gtid.Set, except []binlog.TableName) bool {
 	// A restarted follower is reading the transactions again. Keep the old record until that follower has caught up.
 	if s.PartlyDone != nil && !done.ContainsSet(s.PartlyDone) {

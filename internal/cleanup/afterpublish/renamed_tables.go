@@ -25,9 +25,9 @@ import (
 
 // Renames provides the renames of tables and columns that the relay has read. It must be safe for concurrent use.
 type Renames interface {
-	// RenamedTo returns the new name of a table, or its argument if the table was not renamed. awaited is set if the new
+	// RenamedTo returns the new name of a table, or the same name if the table was not renamed. awaited is set if the new
 	// name comes from the configured rules, which were changed first. The RENAME TABLE may then not have happened yet.
-	RenamedTo(binlog.TableName) (now binlog.TableName, awaited bool)
+	RenamedTo(table binlog.TableName) (now binlog.TableName, awaited bool)
 	// KnownThrough reports whether the relay has read all renames up to the given time, or will not read any further.
 	KnownThrough(time.Time) bool
 	// Bind is like Router.Bind, but also finds a renamed column under its other name.

@@ -131,7 +131,7 @@ func (r *topicRules) sameTopicSQL(example *binlog.Row, period *cleanup.RulePerio
 	}
 
 	var terms []string
-	key := newBatch(example.Table, nil).Key
+	key := newBatch(example.Table).Key
 	for i, cell := range example.Cells {
 		c := &example.Table.Columns[i]
 

@@ -82,9 +82,8 @@ func (w *writer) countUnmatched(ctx context.Context, t *Table) (int, error) {
 	}
 
 	// Use the filter's own count of the rows that it has read and rejected. The number of expired rows minus the number of
-	// matching rows would be too high, because retention may have deleted some of the rows in the meantime. The callback
-	// ignores the rows that cannot be decoded.
-	_, err = filter.matchingRows(ctx, expired, func(*row, error) error { return nil })
+	// matching rows would be too high, because retention may have deleted some of the rows in the meantime.
+	_, err = filter.matchingRows(ctx, expired, ignoreUnreadable)
 	return filter.unmatched, err
 }
 

@@ -41,9 +41,11 @@ func NewMarkQueue(o *Options, foldCase bool) *RowQueue {
 	if o == nil {
 		return nil
 	}
-	// The argument false (not poll mode) affects only FailedRows.Each, which a queue never calls.
+	// The mode affects only FailedRows.Each, which a queue never calls.
+	const polling = false
 	return &RowQueue{
-		finisher: NewFailedRows(o, false), foldCase: foldCase, action: outbox.Mark, batchTemplates: map[*event.Table]*batch{},
+		finisher: NewFailedRows(o, polling), foldCase: foldCase, action: outbox.Mark,
+		batchTemplates: map[*event.Table]*batch{},
 	}
 }
 
@@ -85,7 +87,7 @@ func (q *RowQueue) newBatchTemplate(
 	policy, _ := w.o.Rules.PolicyOf(table, q.foldCase)
 	if policy.Action == q.action {
 		_, err = w.withTable(ctx, table, func(t *Table) error {
-			template = newBatch(as, t.KeyNames())
+			template = newBatchWithKey(as, t.KeyNames())
 			template.Table = table
 			return nil
 		})

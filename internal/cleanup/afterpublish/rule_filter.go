@@ -200,6 +200,9 @@ func (s periodSelector) appliesTo(rows *rowscan.Rows) bool {
 	return err == nil && age >= time.Since(s.until).Seconds() && age <= time.Since(s.since).Seconds()
 }
 
+// ignoreUnreadable makes rowReader.read leave out a row that cannot be decoded, without reporting it.
+func ignoreUnreadable(*row, error) error { return nil }
+
 // rowReader reads whole rows of a table by their keys. It opens its own connection on first use, because package
 // rowscan needs special session settings.
 type rowReader struct {
@@ -237,8 +240,8 @@ func (f *rowReader) open(ctx context.Context) (err error) {
 		}
 	}
 
-	// The empty argument leaves the rows in the order of the primary key. The plan is nil if the table no longer exists.
-	if f.plan, err = rowscan.NewPlan(ctx, f.conn, f.t.Name, ""); err != nil {
+	// The plan is nil if the table no longer exists.
+	if f.plan, err = rowscan.NewPlan(ctx, f.conn, f.t.Name, keyOrder); err != nil {
 		return err
 	}
 	if f.plan == nil || len(f.plan.Layout().Columns) != len(f.t.Columns) {

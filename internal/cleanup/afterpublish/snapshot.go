@@ -83,12 +83,11 @@ func (m *Marker) StageSnapshotRow(seq uint64, position []byte, r *binlog.Row) {
 	defer m.mu.Unlock()
 
 	s := &m.snapshot
-	// At the first row, and whenever the table or its columns change, describe the table again. With a nil key, newBatch
-	// uses the table's primary key. The checksums are then limited to the columns that the rules read, so that a change to
-	// another column does not keep a row from being marked.
+	// At the first row, and whenever the table or its columns change, describe the table again. The checksums are limited
+	// to the columns that the rules read, so that a change to another column does not keep a row from being marked.
 	if s.batchTemplate == nil || s.batchTemplate.source != r.Table {
 		policy, _ := m.o.Rules.PolicyOf(tableNameOf(r.Table), r.Table.FoldCase)
-		s.batchTemplate = newBatch(r.Table, nil)
+		s.batchTemplate = newBatch(r.Table)
 		m.o.limitToRecordColumns(s.batchTemplate)
 		s.id.columns = s.batchTemplate.Columns
 		s.hasAction, s.isSwept = policy.Action != outbox.None, policy.Swept

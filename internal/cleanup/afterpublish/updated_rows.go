@@ -89,9 +89,9 @@ type RowVersions struct {
 
 // Add appends the version of r to Rows. r must have been selected with all its columns.
 func (v *RowVersions) Add(r *binlog.Row) {
-	// Start a new template when the table or its columns change. With a nil key, newBatch uses the table's primary key.
+	// Start a new template when the table or its columns change.
 	if v.batchTemplate == nil || v.batchTemplate.source != r.Table {
-		v.batchTemplate = newBatch(r.Table, nil)
+		v.batchTemplate = newBatch(r.Table)
 	}
 	v.Rows = append(v.Rows, RowVersion{v.id.identify(r, v.batchTemplate.Key), v.batchTemplate, r.Size})
 }

@@ -183,12 +183,12 @@ func (w *writer) exec(ctx context.Context, statements ...string) (int, error) {
 	return n, err
 }
 
-// pause sleeps factor times as long as the work since began took, so that a slow server gets fewer statements. If the
-// server is busy, busyPauseFactor is added to factor. The pause is at most maxPause.
-func (w *writer) pause(ctx context.Context, began time.Time, factor int) error {
-	took := time.Since(began)
+// pauseIfBusy sleeps busyPauseFactor times as long as the work since began took, if the server is busy, so that the
+// server gets fewer statements. The pause is at most maxPause.
+func (w *writer) pauseIfBusy(ctx context.Context, began time.Time) error {
+	took, factor := time.Since(began), 0
 	if w.isBusy(ctx) {
-		factor += busyPauseFactor
+		factor = busyPauseFactor
 	}
 	return backoff.Sleep(ctx, min(took*time.Duration(factor), maxPause))
 }

@@ -24,7 +24,7 @@ func TestWriterRestsWhileTheServerIsBusy(t *testing.T) {
 	restUntil := func(busy bool) time.Duration {
 		for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); time.Sleep(work) {
 			now := time.Now()
-			if err := w.pause(t.Context(), now.Add(-work), 0); err != nil {
+			if err := w.pauseIfBusy(t.Context(), now.Add(-work)); err != nil {
 				t.Fatal(err)
 			}
 			if w.load.busy == busy {
