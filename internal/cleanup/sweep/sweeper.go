@@ -179,9 +179,9 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		}
 
 		if !t.needsComparison(time.Now()) {
-			// hasRowsToCompare(false) is true if the probe has found a new row that still waits for its first comparison.
-			// Without such a row, the table counts as compared up to dueBefore.
-			if !t.hasRowsToCompare(false) {
+			// The table counts as compared up to dueBefore, unless a new row still waits for its first comparison.
+			const includeCompared = false
+			if !t.hasRowsToCompare(includeCompared) {
 				t.comparedThrough = dueBefore
 			}
 			return nil
