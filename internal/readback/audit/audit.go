@@ -5,16 +5,9 @@
 // compare them with Kafka, reports missing rows as a possible loss, and advances the stored progress. A row is
 // "unknown" if the comparison cannot tell whether Kafka has it.
 //
-// A pass normally ends at the present. The audit also regularly records a "target", which is the ends of the binlog and
-// of the tables at one moment. After an outage, each pass ends at one of those targets, so that no pass is too long.
-//
 // In binlog mode, a pass reads new rows from the binlog, and also with SELECT from the tables that have a cursor. In
-// poll mode (state.Position is nil), a pass has only the cursors. A cursor is a table's greatest audited id or time.
-//
-// This file has the Auditor. The relay creates one for each session, runs it, and stores its State in every checkpoint.
-// The cleanup calls Releases, ReleasedThrough and Unread, so that it deletes only rows that have been audited. These
-// methods report only how far the audit has come, and the audit also moves past missing rows. Those rows are safe
-// because the gate blocks the DELETE while their possible loss is open (cleanup.LossesVoidingAudit).
+// poll mode, a pass has only the tables. DESIGN.md has a worked example, and defines the terms walk, cursor, id gap and
+// target.
 package audit
 
 import (
@@ -64,7 +57,7 @@ type Options struct {
 	Repair bool
 	// Rules maps each configured table or table pattern to the fingerprint of its rules.
 	Rules map[string]Fingerprint
-	// Deletes is set if after_publish removes rows.
+	// Deletes is set if after_publish removes rows. The cleanup then waits for the audit.
 	Deletes bool
 	// OpenRows finds the MySQL server and lists the outbox tables. The list also includes the tables of the given rules,
 	// which have been removed from the configuration. If the reader has a connection, it is closed when the context ends.
@@ -82,18 +75,15 @@ type Options struct {
 	Name  string
 }
 
-// Auditor is the audit of one session. It implements relay.Auditor, and its exported methods are safe for concurrent
-// use. Its progress is in the field state, which has three main parts:
-//   - Through is the time up to which committed rows have been audited. It is zero until the first pass has succeeded.
-//     That pass checks nothing, and only stores the starting point.
-//   - Position is the audited part of the binlog. Columns describes the tables' columns at that position.
-//   - Cursors has the cursors by table name.
+// Auditor is the audit of one session. The relay runs it, and stores its State in every checkpoint. It implements
+// relay.Auditor, and its exported methods are safe for concurrent use.
 //
-// A pass replaces the position and the maps of state instead of modifying them. So a position or a cursor that was
-// obtained under mu may still be read after mu is released.
+// The cleanup calls Releases, ReleasedThrough and Unread, so that it deletes only rows that have been audited. These
+// methods report only how far the audit has come, and the audit also moves past missing rows. Those rows are safe
+// because the gate blocks the DELETE while their possible loss is open (cleanup.LossesVoidingAudit).
 type Auditor struct {
 	opts        *Options
-	relay       relay.AuditHooks // callbacks into the session
+	relay       relay.AuditHooks // callbacks into the session, none of which blocks
 	created     time.Time
 	ruleHistory *rulehistory.History // from the session's first checkpoint; may be nil
 
@@ -335,8 +325,7 @@ func (a *Auditor) Releases(id gtid.GTID) bool {
 	position, through, catchUp := a.state.Position, a.state.Through, a.state.CatchUp
 	a.mu.Unlock()
 
-	// CatchUp has the transactions that the relay reads again to publish the rows of a renamed table. The position can
-	// include those transactions although that table's rows have not been audited yet.
+	// The position can include a transaction in which the rows of a renamed table have not been audited yet.
 	if catchUp != nil && catchUp.Contains(id) {
 		return false
 	}
@@ -355,9 +344,6 @@ func (a *Auditor) ReleasedThrough(table binlog.TableName) time.Time {
 	//   - In poll mode, the audit does not read the binlog.
 	//   - From switch-mode until the next pass ends (ModeSwitched), the last rows may have been polled.
 	//   - The cursor may be absent only because the table cannot be read.
-	//
-	// A cursor's SuspendedAt is zero, which earliest ignores, unless the table is unreadable or absent. It is then the
-	// time through which that table was audited.
 	isUnaudited := c == nil && (a.state.Position == nil || a.state.ModeSwitched || a.failingTables.Has(table))
 	if c != nil {
 		through = earliest(through, c.SuspendedAt)

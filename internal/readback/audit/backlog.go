@@ -2,9 +2,9 @@ package audit
 
 import "context"
 
-// The audit reads every new row from the same MySQL server as the relay, so a large pass (one round of the audit) can
-// slow publishing down. This file has two ways in which a pass reduces that load: it lets the relay publish a backlog
-// first, and it selects fewer columns when it can take the rows' values from the binlog.
+// The audit reads every new row from the same MySQL server as the relay, so a large pass can slow publishing down. This
+// file has two ways in which a pass reduces that load: it lets the relay publish a backlog first, and it selects fewer
+// columns when it can take the rows' values from the binlog.
 
 // largeBacklogRows is the number of new ids from which reading the tables would slow the relay down.
 const largeBacklogRows = 20_000
@@ -22,7 +22,6 @@ func (p *pass) awaitLargeBacklog(ctx context.Context) error {
 // last pass.
 func (p *pass) countNewIDs() (n uint64) {
 	for _, w := range p.walks {
-		// A walk is the range of one table that the pass reads. It has no rows if the table has no cursor (w.from) yet.
 		if w.isAutoIncrement && w.from != nil {
 			after, last := w.idBounds()
 			n += max(last, after) - after

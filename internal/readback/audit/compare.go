@@ -17,25 +17,19 @@ import (
 	"outbox-relay/router"
 )
 
-// This file has the last step of a pass (one round of the audit). The pass has collected the new rows in a
-// verify.Window, and compareAndRepair now looks for their records in Kafka. Reading Kafka is expensive and a false
-// alarm blocks the cleanup, so the first search reads as few records as possible, and wider searches follow only if
-// rows were not found.
+// This file has the last step of a pass. The pass has collected the new rows in a verify.Window, and compareAndRepair
+// now looks for their records in Kafka. Reading Kafka is expensive and a false alarm blocks the cleanup, so the first
+// search reads as few records as possible, and wider searches follow only if rows were not found.
 //
 // After each search, classify sorts the rows that were not delivered into four kinds: absent for a good reason, to be
 // read again by the next pass, unknown (the audit cannot tell), and missing. Missing rows are reported as a possible
 // loss, and with on_missing: repair they are also published.
-//
-// A pass covers the period from previous.Through to began. Passes differ in two independent ways:
-//   - In binlog mode (position != nil), the pass reads INSERTs up to position with tail, the audit's own binlog reader,
-//     and also reads new rows from the tables. In poll mode (position == nil), it reads only the tables.
-//   - A normal pass ends at the present. A pass that is catching up (isCatchingUp) ends at a stored, earlier time, its
-//     target. began and position are then those of the target.
 
 const (
-	// A search by time starts somewhat before the rows were written, because clocks differ and a row can reach Kafka
-	// before SELECT shows it. The first search uses narrowSearchMargin, for partitions whose start offset is not known.
-	// Before a row is reported as missing, every partition is searched again with wideSearchMargin.
+	// narrowSearchMargin and wideSearchMargin make a search by time start before the rows were written, because clocks
+	// differ and a row can reach Kafka before SELECT shows it. The first search uses narrowSearchMargin, for partitions
+	// whose start offset is not known. Before a row is reported as missing, every partition is searched again with
+	// wideSearchMargin.
 	narrowSearchMargin, wideSearchMargin = 10 * time.Second, 15 * time.Minute
 	// wideSearchDelay is the pause before that second search.
 	wideSearchDelay = time.Second
@@ -48,7 +42,7 @@ const (
 	maxTopics = 10_000
 	// maxRecheckedRows limits the sets of row ids that are kept in memory for a further check.
 	maxRecheckedRows = 100_000
-	// The message of a possible loss lists at most this many tables, and this many ids for each table.
+	// maxListedTables and maxListedIDs limit the tables, and the ids of each table, in the message of a possible loss.
 	maxListedTables, maxListedIDs = 3, 5
 )
 
@@ -79,12 +73,7 @@ type missingRows struct {
 	allIDs     *missingIDCollector // for the command that repairs the rows
 }
 
-// passComparison has the working data of compareAndRepair. It also uses these fields of the pass:
-//   - startOffsets are Kafka offsets before which the rows have no records.
-//   - walks are the ranges of the tables that were read.
-//   - skipped has the rows that the relay deliberately did not publish.
-//   - readFromStart has the polled tables that are new or reuse ids, so that all their rows were read.
-//   - binlogIncomplete means that a part of the binlog was unreadable.
+// passComparison has the working data of compareAndRepair.
 //
 // A row can reach the next pass in two ways. If it is in leftToNextPass, that pass finds its INSERT in the binlog. If
 // it is in result.pending, that pass reads it from its table by id. A row can be in both. Every search replaces result,
@@ -146,10 +135,6 @@ func (c *passComparison) closeReport() {
 
 // search reads the records within the given bounds, and replaces c.report and c.result. The report lists only rows
 // whose delivery the search has not confirmed.
-//
-// A partition is read from its offset in From or, if it has none, from the time Since. The read stops at the offset in
-// To, at the time Until, or otherwise at the partition's end. Wide reads from the earlier of From and Since, and also
-// reads compacted topics past Until. Shared supplies records that were already fetched.
 func (c *passComparison) search(ctx context.Context, search verify.ReadBounds) error {
 	report, err := c.window.Compare(ctx, search)
 	if err != nil {
@@ -184,9 +169,7 @@ func (p *pass) quickSearches(ends verify.Offsets) []verify.ReadBounds {
 	return []verify.ReadBounds{search}
 }
 
-// runFirstSearch tries the quick searches. If none of them finds every row, it runs firstSearch. That search reads from
-// startOffsets, or from narrowSearchMargin before earliestPublishTime, up to ends. earliestPublishTime is the start of
-// the pass's period, or is earlier if the pass resumes a table that was absent or unreadable.
+// runFirstSearch tries the quick searches. If none of them finds every row, it runs firstSearch.
 func (c *passComparison) runFirstSearch(ctx context.Context, ends verify.Offsets) error {
 	for _, search := range c.quickSearches(ends) {
 		if err := c.search(ctx, search); err != nil || c.result.missing+c.result.unknown.rows == 0 {
@@ -232,9 +215,8 @@ func (c *passComparison) searchForOldRows(ctx context.Context) error {
 		return err
 	}
 
-	// Collect the rows that this search has not found either. A row in an overflow range (ids that are read again after a
-	// restart; see id_gaps_overflow.go) may have been audited before. If its record has expired since, it does not count
-	// as absent.
+	// Collect the rows that this search has not found either. A row in an overflow range may have been audited before. If
+	// its record has expired since, it does not count as absent.
 	absent := map[rowID]bool{}
 	err = c.report.Each(ctx, func(f verify.Finding) error {
 		if len(absent) <= maxRecheckedRows && (f.Status != verify.Expired || !c.isInOverflowRange(f)) {
@@ -302,11 +284,7 @@ func (p *pass) withFallbackTime(f verify.Finding) verify.Finding {
 }
 
 // classify adds the finding for a row that was not delivered to c.result. skipsIncomplete is set if the audit does not
-// have the full list of rows that the relay deliberately skipped. These fields of the finding matter besides Status:
-//   - HasNoInsert: the row was read from its table, and the pass has not read its INSERT from the binlog.
-//   - TopicOrKeyChanged: the pass has read the INSERT, but the INSERT has another topic or key than the row.
-//   - EqualRecordsAreTaken: Kafka has records equal to the row's, but all were matched with other, equal rows.
-//   - Written: when the row was written. If that is unknown, it is zero or the epoch from withFallbackTime.
+// have the full list of rows that the relay deliberately skipped.
 //
 // The first case that applies decides. The cases form these groups, so that a row is reported only as a last resort:
 //  1. The absence is explained, or the next pass checks the row. The row is not reported.
@@ -339,7 +317,7 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		r.failed[f.Table] = addFailedID(r.failed[f.Table], f.Serial)
 		return nil
 	// Remember the row's id, so that the next pass reads the row again. That needs an id and room in the list.
-	case isPending && f.Serial > 0 && len(r.pending[f.Table]) < maxIDGaps: // Serial is the row's AUTO_INCREMENT value
+	case isPending && f.Serial > 0 && len(r.pending[f.Table]) < maxIDGaps:
 		r.checked--
 		r.pending[f.Table] = addPendingID(r.pending[f.Table], f.Serial)
 		return nil
@@ -366,8 +344,7 @@ func (c *passComparison) classify(f verify.Finding, skipsIncomplete bool) error 
 		f.Detail = "its table is new to the audit or reuses its ids, and Kafka has no recent record of the row"
 		r.unknown.addFinding(f)
 		r.hasNewTableRow = true
-	// An overflow range stands for the id gaps that did not fit into the checkpoint. After a restart the whole range is
-	// read again, including rows that were audited long ago.
+	// After a restart the whole overflow range is read again, including rows that were audited long ago.
 	case f.Written.Unix() <= 0 && c.isInOverflowRange(f):
 		f.Detail = "the row has no time of creation and no recent record in Kafka, so it may have been audited " +
 			"before a restart"

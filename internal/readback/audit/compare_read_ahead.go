@@ -13,9 +13,6 @@ import (
 // updated in between appears in its table, but its INSERT or UPDATE is after the end of the pass. Such a row can look
 // lost although it is not. So before compareAndRepair reports a row as missing, it calls readBinlogAhead to read
 // further.
-//
-// passComparison (compare.go) is the state of that comparison, and passResult is its result so far. c.tail is the
-// audit's own binlog reader, and c.window has the rows that are being compared.
 
 // needsReadAhead reports whether the binlog after the end of the pass could explain why a row was not found in Kafka.
 // It could have the INSERT of a row that has none so far, the UPDATE that changed a row's topic or key, or the INSERT
@@ -24,10 +21,9 @@ func (r *passResult) needsReadAhead() bool {
 	return len(r.withoutInsert) > 0 || r.hasChangedKey || r.hasTooFewRecords
 }
 
-// readBinlogAhead reads the binlog from the end of the pass through c.executed. That is the server's GTID set from
-// after the tables were read, so it includes the transaction of every row. It then classifies the rows again. An
-// undelivered row whose INSERT it finds is left to the next pass. If it finds an UPDATE, rows whose topic or key
-// differs from their INSERT are not reported.
+// readBinlogAhead reads the binlog from the end of the pass through c.executed, which includes the transaction of every
+// row. It then classifies the rows again. An undelivered row whose INSERT it finds is left to the next pass. If it
+// finds an UPDATE, rows whose topic or key differs from their INSERT are not reported.
 //
 // Rows whose records are equal and carry no id need more care. Any of these records can be matched to any of the rows,
 // so a loss shows only as too few records. Suppose that rows A and B are equal, and only the INSERT of B is after the

@@ -8,8 +8,8 @@ import (
 	"outbox-relay/internal/mysql/mysqlconn"
 )
 
-// This file opens the connections that a pass (one round of the audit) needs. Each pass logs in to MySQL again, while
-// the connections to Kafka are reused from one pass to the next.
+// This file opens the connections that a pass needs. Each pass logs in to MySQL again, while the connections to Kafka
+// are reused from one pass to the next.
 
 // connect finds the source's MySQL server, lists its outbox tables, and sets p.reader and p.conn. The connection is
 // closed when ctx ends.

@@ -21,15 +21,13 @@ import (
 
 // To find a table's new rows without scanning the whole table, the audit needs an indexed column whose values grow with
 // each INSERT. Reading a table along that column is called a walk. This file chooses the column. The choice depends on
-// the source's mode, which the outboxread.Reader shows:
-//   - In binlog mode (rows.Binlog != nil), the column is an AUTO_INCREMENT column if possible, and otherwise the
-//     creation time. A table with neither is audited only through the binlog, so a row that bypasses the binlog goes
-//     unnoticed.
-//   - In poll mode (rows.Binlog == nil, passed on as polling), only an AUTO_INCREMENT column will do. A table without
-//     one is not audited at all. Nor is a table with action: delete, because its published rows are gone.
+// the source's mode:
+//   - In binlog mode, the column is an AUTO_INCREMENT column if possible, and otherwise the creation time. A table with
+//     neither is audited only through the binlog, so a row that bypasses the binlog goes unnoticed.
+//   - In poll mode, only an AUTO_INCREMENT column will do. A table without one is not audited at all. Nor is a table
+//     with action: delete, because its published rows are gone.
 //
-// The creation time is the column that poll.created_at names, or else created_at. Table.CreatedAt has that name in both
-// modes.
+// The creation time is the column that poll.created_at names, or else created_at.
 //
 // pass.planWalk makes this choice for the running audit. Check makes the same choice for "outbox-relay check".
 

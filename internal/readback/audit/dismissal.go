@@ -59,8 +59,7 @@ func (a *Auditor) lossCoversUnknown(l loss.Loss, u unknownRows) bool {
 	return slices.Contains(unknownRowReasons, l.Reason) && (l.From.IsZero() || !u.From.Before(a.unknownPeriodStart(l)))
 }
 
-// reportableUnknown returns u, or the zero value if u was dismissed or is too old to show. u counts u.Rows unknown
-// rows, which were written after u.From, and of which the last was counted at u.At.
+// reportableUnknown returns u, or the zero value if u was dismissed or is too old to show.
 func (a *Auditor) reportableUnknown(u unknownRows, now time.Time) unknownRows {
 	if a.isPeriodDismissed(u.From, u.At) {
 		return unknownRows{}

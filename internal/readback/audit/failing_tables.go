@@ -20,17 +20,13 @@ import (
 // other tables. A pass of the audit therefore excludes such a table and continues. In binlog mode it still compares the
 // table's INSERTs with Kafka.
 //
-// A table's cursor records how far the table has been read. For a table that fails, the steps are:
+// For a table that fails, the steps are:
 //  1. tryExcludeTable adds the table to p.excludedTables, which lasts for this pass. It also records the error in
 //     p.failingTables, which lasts from one pass to the next.
-//  2. At the end of the pass, keepExcludedCursors leaves the cursor where it was and suspends it. SuspendedAt and
-//     SuspendedPosition get the time and the binlog position up to which the table was audited. The cleanup treats
+//  2. At the end of the pass, keepExcludedCursors leaves the cursor where it was and suspends it. The cleanup treats
 //     rows that were published after SuspendedAt as unaudited.
 //  3. Each later pass tries the table again, after prepareResumedTables has run. The pass reads from the suspended
 //     cursor, and searches Kafka from SuspendedAt (firstSearch).
-//
-// p.previous is the progress that the previous pass stored. That pass had audited the rows up to the time Through, and
-// the binlog up to Position. A tableWalk is the range of one table that a pass reads, starting at the cursor w.from.
 
 // tableLockWait is how long a statement waits for a lock on a table, if the audit has other tables to read.
 const tableLockWait = 2 * time.Second
@@ -51,7 +47,7 @@ func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err 
 	case !trouble.OfTable(err), errors.As(err, new(comparisonError)), len(p.excludedTables)+1 >= len(p.reader.Tables):
 		return err
 	// A migration is probably under way. Let the pass fail and be retried a few times before the table is reported, unless
-	// an earlier pass has already excluded the table. p.failures counts the consecutive failed passes.
+	// an earlier pass has already excluded the table.
 	case mayBeSchemaChange(err) && p.failures < maxQuietFailures && !p.failingTables.Has(table):
 		return err
 	}
@@ -62,8 +58,7 @@ func (p *pass) tryExcludeTable(ctx context.Context, table binlog.TableName, err 
 	}
 
 	p.excludedTables[table] = true
-	// Failed records the error, and returns true only once, when the table becomes a problem. omitsTableWarnings is set
-	// only in the goroutine that runs beside the passes (addTargetsPeriodically), so that nothing is logged twice.
+	// Failed records the error, and returns true only once, when the table becomes a problem.
 	if p.failingTables.Failed(table, err) && !p.omitsTableWarnings {
 		p.opts.Logger.Warn("the audit cannot read a table; retrying, and auditing the others",
 			trouble.LogAttrs(table, err)...)

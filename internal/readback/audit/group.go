@@ -11,11 +11,12 @@ import (
 // One process can run several sources, each with its own audit. If they publish to the same topic, each audit would
 // fetch the same records from Kafka. A Group lets them share the fetched records instead.
 //
-// An audit works in passes, and a pass may use only records that were fetched after its audit.delay had ended. Sharing
-// therefore works only if the passes read Kafka at about the same moment, so each pass waits for the Group's next
-// "tick". The ticks come from the clock, so a source whose MySQL server hangs does not delay the others.
+// A pass may use only records that were fetched after its audit.delay had ended. Sharing therefore works only if the
+// passes read Kafka at about the same moment, so each pass waits for the Group's next "tick". The ticks come from the
+// clock, so a source whose MySQL server hangs does not delay the others.
 
-// These limits keep the wait for a tick well below five minutes, the extra lag that the alerts tolerate.
+// maxTickSlack and maxTickInterval keep the wait for a tick well below five minutes, the extra lag that the alerts
+// tolerate.
 const maxTickSlack, maxTickInterval = 15 * time.Second, 75 * time.Second
 
 // Group coordinates the audits of one process, so that they read Kafka at the same times and share the responses.

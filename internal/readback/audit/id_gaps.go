@@ -17,9 +17,10 @@ import (
 // pass.commitProgress uses it to decide which ranges to keep.
 
 const (
-	// An id gap without a row, even an uncommitted one, usually comes from a rollback. But its id may also belong to an
-	// INSERT that is waiting for a lock, or to a transaction that is open on another server. So it is read again for
-	// emptyIDGapLifetime, as long as it is among the newest maxEmptyIDGaps of its table.
+	// emptyIDGapLifetime is how long an id gap without a row is read again, as long as it is among the newest
+	// maxEmptyIDGaps of its table. Such an id gap, which has not even an uncommitted row, usually comes from a rollback.
+	// But its id may also belong to an INSERT that is waiting for a lock, or to a transaction that is open on another
+	// server.
 	emptyIDGapLifetime = 10 * time.Minute
 	maxEmptyIDGaps     = 1000
 	// maxFailedRows is the most failed rows that are read again in each pass. A range counts as at least

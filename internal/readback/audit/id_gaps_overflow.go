@@ -10,10 +10,8 @@ import (
 	"outbox-relay/router"
 )
 
-// A table's cursor records the greatest id that the audit has read, and lists the id gaps: the lower ids that must be
-// read again, because their rows were uncommitted or still pending. A checkpoint has room for only 500 id gaps. In poll
-// mode no binlog would show the rows of the others, so the checkpoint stores one "overflow range" that contains them
-// all.
+// A checkpoint has room for only 500 id gaps. In poll mode no binlog would show the rows of the others, so the
+// checkpoint stores one "overflow range" that contains them all.
 //
 // For example, if the id gaps 700, 850 and 990 do not fit, cursor.Overflow is 700-990. The first pass after a restart
 // reads that whole range. Most of its rows were audited before, and their records may be old or expired, so the pass
@@ -57,8 +55,7 @@ func rangesContain(ranges []idRange, id uint64) bool {
 	return slices.ContainsFunc(ranges, func(r idRange) bool { return r.from <= id && id <= r.to })
 }
 
-// loadOverflowRanges sets p.overflowRanges from the cursors of the tables that the pass reads. A walk is the read of
-// one table, and w.from is its cursor, or nil.
+// loadOverflowRanges sets p.overflowRanges from the cursors of the tables that the pass reads.
 func (p *pass) loadOverflowRanges() {
 	p.overflowRanges = map[binlog.TableName][]idRange{}
 	for _, w := range p.walks {
@@ -71,14 +68,12 @@ func (p *pass) loadOverflowRanges() {
 // wasAudited reports whether a row is in an overflow range and was marked as published well before the last pass. That
 // row was no longer pending then, so an earlier pass has already audited it.
 func (p *pass) wasAudited(row *outboxread.Row) bool {
-	// row.Serial is the row's AUTO_INCREMENT id, and Published means that its status columns mark it as published.
 	if len(p.overflowRanges) == 0 || row.State != outboxread.Published ||
 		!rangesContain(p.overflowRanges[p.reader.TableOf(row)], row.Serial) {
 		return false
 	}
 
-	// marked is 0 if the row does not record when it was marked. earliestPublishTime is the end of the previous pass, or
-	// earlier if a table could not be read then.
+	// marked is 0 if the row does not record when it was marked.
 	marked := row.MarkedMillis()
 	return marked > 0 && time.UnixMilli(marked).Before(p.earliestPublishTime().Add(-markSlack))
 }

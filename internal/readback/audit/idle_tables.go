@@ -13,11 +13,10 @@ import (
 // Each pass of the audit asks every table for its greatest id or time, to find the rows that are new since the table's
 // stored cursor. With hundreds of mostly idle tables, that would take hundreds of statements. This file asks many
 // tables in one statement, so that pass.findCurrentEnds queries individually only the tables that have changed.
-//
-// A tableWalk describes the range of one table that a pass reads. The walk of an idle table is empty.
 
 const (
-	// Batching is used with at least minTablesToBatch tables. One statement covers up to tablesPerStatement tables.
+	// minTablesToBatch is the number of tables from which they are batched. One statement covers up to tablesPerStatement
+	// tables.
 	minTablesToBatch, tablesPerStatement = 20, 100
 )
 
@@ -63,8 +62,8 @@ func (p *pass) findIdleWalks(ctx context.Context) map[binlog.TableName]*tableWal
 
 // walkIfIdle returns the walk that a table would have if it had no new rows: one that starts and ends at the table's
 // cursor. It returns nil if the table must be queried individually anyway. That is the case if it has no cursor for the
-// column by which it is now read, or if it has id gaps (lower ids to read again). It is also the case if the last pass
-// did not read the table, which a suspended cursor or a recorded error shows.
+// column by which it is now read, or if it has id gaps. It is also the case if the last pass did not read the table,
+// which a suspended cursor or a recorded error shows.
 func (p *pass) walkIfIdle(t outboxread.Table) *tableWalk {
 	key, c := p.walkKeys[t.Name], p.previous.Cursors[t.Name.String()]
 	if c == nil || key.column != c.Column || len(c.idGaps) > 0 || !c.SuspendedAt.IsZero() || p.failingTables.Has(t.Name) {

@@ -10,17 +10,12 @@ import (
 	"outbox-relay/router"
 )
 
-// Each pass of the audit reads a table from its cursor, the greatest id or time that the previous pass reached. That
-// read is called a walk. A tableWalk w follows the column w.column, from the cursor w.from to the column's greatest
-// value, w.last. This file decides where the walk starts when a table has no usable cursor:
+// A table's walk normally starts at its cursor. Without a usable cursor, a late start would overlook rows, and an early
+// start would search Kafka for rows that were published long ago. This file decides where such a walk starts:
 //
 //   - A table that has just got its first rule starts at its end, because the audit checks only new rows.
 //   - A polled table that has appeared under an existing rule, or that reuses ids after a TRUNCATE, is read from its
 //     first row. All its rows may be new, and poll mode has no binlog that would show them.
-//
-// p.previous is the progress that the previous pass stored, including the cursors and the rules of that time.
-// p.hadRules reports whether one of those rules covered a table. runPass calls initNewTables, and planWalk calls
-// findWalkStart after it has set w.last.
 
 // initNewTables stores a cursor at the end of each table that has just got its first rule. It does so before the main
 // work of the pass, which can fail or take long. If the cursor were stored only after a successful pass, the rows
@@ -44,7 +39,7 @@ func (p *pass) isNewTable(t outboxread.Table) bool {
 	return p.previous.Cursors[t.Name.String()] == nil && !p.hadRules(t.Name)
 }
 
-// findWalkStart sets w.from to one of these starts:
+// findWalkStart requires that w.last is set. It sets w.from to one of these starts:
 //  1. The stored cursor, if it is usable. This is the normal case.
 //  2. A cursor without a value, which stands for the first row. This is for a polled table that has just appeared or
 //     that reuses ids. If the table is really an audited table under a new name, the old name's cursor is used.
@@ -94,7 +89,6 @@ func (p *pass) appearedUnderExistingRule(t outboxread.Table) bool {
 
 // uncoveredTables returns the polled tables that exist but cannot be audited, for the next state.UncoveredTables.
 func (p *pass) uncoveredTables() (names []string) {
-	// p.coverage has one entry for each of p.reader.Tables, in the same order.
 	for i, t := range p.coverage {
 		if !t.Covered && !p.walkKeys[p.reader.Tables[i].Name].tableIsAbsent && len(names) < maxWalkedTables {
 			names = append(names, t.Table)
@@ -114,8 +108,8 @@ func (p *pass) storeNewCursors(walks []*tableWalk) {
 
 		// Start at the current end, unless the rule history knows where the table ended when the rule took effect. Starting
 		// there also audits the rows that were inserted since. atRuleStart.Last is the greatest id at that time, and is
-		// usable only if the walk follows the same column. c.After is the cursor's id. c.CreatedAt is the created_at of the
-		// row with that id, so it is cleared when the id is replaced.
+		// usable only if the walk follows the same column. c.CreatedAt belongs to the row at the cursor, so it is cleared
+		// when the id is replaced.
 		c := w.endCursor()
 		atRuleStart, known := p.relevantRuleHistory().ContentAtStart(router.TableName(w.table.Name))
 		if known && atRuleStart.Column == w.column {

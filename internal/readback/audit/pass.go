@@ -21,34 +21,11 @@ import (
 // the new rows from the tables, waits until the relay has published them, reads their INSERTs from the binlog, and only
 // then looks for their records in Kafka. The progress advances last, so a failed pass is repeated.
 //
-// A tableWalk reads the new rows of one table, in the order of an AUTO_INCREMENT or time column, from the table's
-// stored cursor. The cursor also lists ids that the next pass reads again: the id gaps, which an open transaction may
-// still fill, and in poll mode the failed rows. A verify.Window collects the rows and compares them with Kafka. If the
-// Window gets both a row and its INSERT, it compares the INSERT.
-//
-// The code distinguishes these kinds of passes, which can be combined:
-//   - The first pass (p.previous.Through is zero) checks nothing, and only stores where the next pass starts.
-//   - A pass in poll mode (p.reader.Binlog is nil, and so is p.position) reads only the tables.
-//   - In the pass after switch-mode (p.previous.ModeSwitched), a row may have been published in either mode.
-//   - A pass that is catching up (p.isCatchingUp) ends at an earlier target, so that no pass is too long. The Auditor
-//     keeps recording targets while it is behind, for example after an outage (targets.go).
-//
-// A pass can advance despite two kinds of failures:
-//   - A table cannot be read. The pass "excludes" the table, but still compares its INSERTs from the binlog. The first
-//     pass that can read the table again "resumes" it from its old cursor, and does not read those INSERTs again. If a
-//     step of eachWalk fails, eachWalk excludes the table if it can, and otherwise returns the error.
-//   - A row cannot be checked. The pass counts the row as "unknown" in p.unchecked, and advances past it. If the last
-//     argument of unchecked.add is true, commitProgress also opens a possible loss, which keeps the cleanup from
-//     deleting the row.
+// A pass can advance despite two kinds of failures: a table that cannot be read is left to a later pass
+// (failing_tables.go), and a row that cannot be checked is reported as unknown (unchecked_rows.go).
 
 // pass has the working data of one pass, and only one goroutine uses it. Data that outlives the pass is in the embedded
-// Auditor. These parts of the Auditor matter here, and the first two need its lock (withLock):
-//   - state is the progress. It has the time Through up to which committed rows have been audited, the audited Position
-//     in the binlog, and the tables' Cursors. Its maps and sets are replaced instead of modified, so a copy is safe.
-//   - skips has the binlog positions of the rows that the relay deliberately did not publish. Its incompleteAt is set
-//     if the list is incomplete. pass.skipped has the ids of such rows, once readBinlog has found their INSERTs.
-//   - tail is the audit's own binlog reader, or nil if that is closed.
-//   - relay has callbacks into the session, none of which blocks. Lost opens a possible loss, and Settled resolves one.
+// Auditor, whose lock the pass must take (withLock) for the fields that Auditor.mu guards.
 type pass struct {
 	*Auditor
 	insertPairing
@@ -56,7 +33,7 @@ type pass struct {
 	previous     state              // the progress at the start of this pass
 	reader       *outboxread.Reader // lists and reads the tables; reader.Binlog is nil in poll mode
 	conn         *mysqlconn.Conn
-	window       *verify.Window
+	window       *verify.Window     // compares the rows with Kafka, preferring a row's INSERT if it has both
 	removedRules rulehistory.Rules  // rules removed since the last pass, whose tables are audited one last time
 	walks        []*tableWalk       // one for each table that has a walk column and can be read
 	coverage     []relay.AuditTable // one for each of reader.Tables, in the same order
@@ -85,7 +62,7 @@ type pass struct {
 	// sawColumnMismatch is set if a row's columns did not fit the rules.
 	sawColumnMismatch bool
 
-	skipped      map[rowID]bool       // rows that the relay deliberately did not publish
+	skipped      map[rowID]bool       // the ids of the skipped rows; readBinlog adds those of Auditor.skips
 	schemaErrors map[rowID]error      // rows whose schema cannot be loaded; the pass fails unless they were skipped
 	failed       map[string][]idRange // polled rows that are marked as failed and whose record cannot be built, by table
 	unchecked    uncheckedRows        // the rows that will be reported as unknown

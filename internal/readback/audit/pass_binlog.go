@@ -12,6 +12,9 @@ import (
 	"outbox-relay/internal/readback/outboxread"
 )
 
+// This file reads the INSERTs of a pass from the binlog. They have the values that the relay published, even if their
+// rows were updated or deleted since.
+
 const (
 	// columnsTimeout is how long storeColumns may delay a pass.
 	columnsTimeout = 15 * time.Second
@@ -100,7 +103,7 @@ func (p *pass) readBinlog(ctx context.Context) (err error) {
 		return err
 	}
 
-	// Updated reports whether the part that was just read has an UPDATE or DDL for an outbox table, and resets that fact.
+	// Updated also resets its result, so a later call covers only what is read after this point.
 	p.window.HasUpdates = p.tail.Updated()
 	// A record without an id is attributed to a row by its GTID, so list the transactions of this pass. If anything is
 	// unchecked, the binlog may have been replaced and its GTIDs reused, so the list is left unset. No such record then

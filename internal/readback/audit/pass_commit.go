@@ -8,6 +8,9 @@ import (
 	"outbox-relay/router"
 )
 
+// This file ends a successful pass. The cleanup may delete rows as soon as the progress has advanced past them, so any
+// possible loss must be opened first.
+
 // commitProgress ends a successful pass. It advances the progress past the rows, reports the rows that could not be
 // checked, updates the counters, and asks the relay to save a checkpoint.
 func (p *pass) commitProgress(result *passResult) {
@@ -17,8 +20,8 @@ func (p *pass) commitProgress(result *passResult) {
 	next.Columns = p.columns
 	next.ModeSwitched = false
 	next.CatchUp = nil
-	// next.Rules has fingerprints of the rules under which the unaudited rows were published. Keep the old fingerprints if
-	// the target is from before this session began (p.created), because an earlier session may have published later rows.
+	// Keep the old fingerprints of the rules if the target is from before this session began (p.created), because an
+	// earlier session may have published later rows.
 	if !p.isCatchingUp || p.began.After(p.created) {
 		next.Rules = p.opts.Rules
 	}
@@ -66,8 +69,7 @@ func (p *pass) commitProgress(result *passResult) {
 		p.opts.Logger.Warn("the audit could not check some rows", "rows", p.unchecked.rows-p.unchecked.unreadParts,
 			"detail", p.unchecked.firstReason)
 	}
-	// Open a possible loss if some unchecked rows must not be deleted, and the cleanup does delete rows. forgottenReason
-	// is set if the checkpoint from which this session started did not identify all unaudited rows.
+	// Open a possible loss if some unchecked rows must not be deleted, and the cleanup does delete rows.
 	p.unchecked.blockingReason = cmp.Or(p.unchecked.blockingReason, next.forgottenReason)
 	next.forgottenReason = ""
 	if p.unchecked.blockingReason != "" && p.opts.Deletes && !isDismissed {

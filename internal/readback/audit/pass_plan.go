@@ -11,6 +11,8 @@ import (
 	"outbox-relay/relay"
 )
 
+// This file plans a pass: it finds the current ends of the binlog and of the tables, and the new rows of each table.
+
 const (
 	// walkKeyLifetime is how long a table's walk column is cached before its indexes are looked up again.
 	walkKeyLifetime = 10 * time.Minute

@@ -14,6 +14,9 @@ import (
 	"outbox-relay/router"
 )
 
+// This file reads the new rows of a pass from their tables, and adds rows from the tables and from the binlog to the
+// comparison.
+
 // addRow adds a row, from a table or from the binlog, to the comparison.
 //
 // Window.Add leaves the row out if it cannot build the row's expected record. It then returns ErrColumnMismatch if the
@@ -41,7 +44,6 @@ func (p *pass) addRow(row *outboxread.Row) error {
 	maybeUpdated := mayHaveNoInsert && (len(p.readFromStart) == 0 || !p.readFromStart[router.TableName(name).String()])
 
 	if p.reader.Binlog != nil {
-		// Fill earlierTransactions, the transactions whose INSERTs an earlier pass has read and whose rows this pass reads.
 		p.trackInsertPairing(row)
 	}
 	// matchInsert records the INSERT for the sample. isKeyOnly is set if its row is not also read from the table.

@@ -11,6 +11,9 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
+// This file makes a pass wait until the relay has published its rows. A row that is still on its way to Kafka would
+// otherwise look missing.
+
 // awaitRelay waits until the relay has published or skipped the rows of the pass. A pass that is catching up waits only
 // up to its earlier target.
 func (p *pass) awaitRelay(ctx context.Context) error {
@@ -39,8 +42,8 @@ func (p *pass) awaitRelayCaughtUp(ctx context.Context) (err error) {
 // poll mode, it waits until the relay has published the rows that were due at p.began.
 func (p *pass) awaitRelayAtTarget(ctx context.Context) error {
 	// Without a previous position, the pass reads no INSERTs, and waits only for the transactions after its own position.
-	// CatchUp has the transactions that the relay reads again for a renamed table. They count as unaudited even if the
-	// previous position includes them.
+	// The transactions that the relay reads again for a renamed table count as unaudited even if the previous position
+	// includes them.
 	var unaudited *gtid.Set
 	if p.position != nil {
 		unaudited = gtid.Minus(p.executed, cmp.Or(p.previous.Position, p.position))

@@ -15,17 +15,8 @@ import (
 
 // A table can leave the audit while its last rows are still unchecked: its rule is removed, or the table is dropped or
 // renamed. This file keeps those rows from being overlooked. If the rule is removed, one more pass of the audit reads
-// the table under the old rule. If the table disappears, its cursor (the greatest id or time that was audited) is kept,
-// so that the audit can continue from there if the table comes back, possibly under another name. In binlog mode, that
-// is done only for a renamed table.
-//
-// A pass audits the rows that were written since the previous pass. The code uses these parts of it:
-//   - p.previous is the progress that the previous pass stored. Its field Through is the time up to which rows have
-//     been audited, and is zero before the first pass. Its field Cursors has the cursors by table name.
-//   - A cursor's After is the greatest audited value. Its SuspendedAt is the time through which an absent or unreadable
-//     table was audited, and is zero for other tables. The function earliest ignores a zero time.
-//   - A tableWalk is the range of one table that the pass reads, starting at the cursor w.from.
-//   - p.isCatchingUp means that the audit is behind, so the pass ends at an earlier point instead of the present.
+// the table under the old rule. If the table disappears, its cursor is kept, so that the audit can continue from there
+// if the table comes back, possibly under another name. In binlog mode, that is done only for a renamed table.
 
 // absentCursorLifetime is how long the cursor of a polled table is kept after the table has disappeared. A migration
 // may rename a table and later rename it back.

@@ -13,22 +13,16 @@ import (
 	"outbox-relay/router"
 )
 
-// The audit stores its progress by table name, including a cursor with the greatest id or time that it has read. When
-// an outbox table is renamed and its rule follows, the progress must move to the new name, or the table's latest rows
-// would never be audited. Package inspect calls Rename to do that in the checkpoint. In poll mode no binlog shows the
-// rename, so inspect uses WasRenamed to recognize the table.
+// The audit stores its progress by table name. When an outbox table is renamed and its rule follows, the progress must
+// move to the new name, or the table's latest rows would never be audited. Package inspect calls Rename to do that in
+// the checkpoint. In poll mode no binlog shows the rename, so inspect uses WasRenamed to recognize the table.
 //
-// The audit runs in passes, and each pass compares the rows written since the previous pass with Kafka. A pass calls
-// loadRenames before it reads rows and reloadRenames afterwards, to use the renames that the relay has read from the
-// binlog.
+// A pass calls loadRenames before it reads rows and reloadRenames afterwards, to use the renames that the relay has
+// read from the binlog.
 
 // Rename returns text, a value of Checkpoint.Audit, with a table's progress moved from its old name to its new name.
 // unread has the transactions that the relay will read again to publish the rows inserted under the new name. It may be
 // nil.
-//
-// text is the JSON of a storedState. Its field Through is the time up to which rows have been audited. Three of its
-// maps are keyed by table name: the cursors, the id gaps that may still contain a row, and the fingerprints of the
-// rules under which the unaudited rows were published.
 func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) json.RawMessage {
 	var s storedState
 	if json.Unmarshal(text, &s) != nil || s.Through.IsZero() {
@@ -54,7 +48,7 @@ func Rename(text json.RawMessage, from, to router.TableName, unread *gtid.Set) j
 		s.CatchUp = unread
 	}
 
-	// The targets, which are the recorded points at which a pass can end, list the table under its old name.
+	// The targets list the table under its old name.
 	s.Targets = nil
 	text, _ = json.Marshal(s) // cannot fail for plain values
 	return text
@@ -73,7 +67,7 @@ func renameMapKey[T any](values map[string]T, from, to string) {
 func WasRenamed(
 	ctx context.Context, text json.RawMessage, rows *outboxread.Reader, from, to router.TableName,
 ) (bool, error) {
-	// Only the cursors are needed, so no current rules are passed. c.After is the id of the last audited row.
+	// Only the cursors are needed, so no current rules are passed.
 	s, _ := decodeState(text, nil, time.Now())
 	c := s.Cursors[binlog.TableName(from).String()]
 	for _, t := range rows.Tables {
@@ -109,8 +103,7 @@ func (p *pass) loadRenames() {
 // If the pass saw such rows and the renamed columns have changed since, reloadRenames returns an error so that the pass
 // is repeated.
 func (p *pass) reloadRenames(ctx context.Context) error {
-	// If the audit is behind (isCatchingUp), the pass ends at an earlier target instead of the present. The pass has
-	// waited for the relay only up to that target, which may be before the rename.
+	// A pass that is catching up has waited for the relay only up to its earlier target, which may be before the rename.
 	if p.sawColumnMismatch && p.isCatchingUp {
 		if err := p.awaitRelayCaughtUp(ctx); err != nil {
 			return err

@@ -20,7 +20,7 @@ import (
 // For example, with PRIMARY KEY (id, tenant, region), the row (7, "acme", "eu") gets the id "7\x00acme\x1feu". Without
 // an id column, it would get "acme\x1feu". This file builds composite ids, and takes them apart again for reports.
 
-// In a composite id, idSeparator follows the value of the id column, and valueSeparator separates the other values.
+// idSeparator follows the value of the id column in a composite id, and valueSeparator separates the other values.
 const idSeparator, valueSeparator = "\x00", "\x1f"
 
 // rowID identifies a row within a pass. Its fields equal the Table and ID of the row's verify.Finding.

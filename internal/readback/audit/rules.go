@@ -13,10 +13,6 @@ import (
 // comparison under the current rules would raise a false alarm. The audit therefore stores a fingerprint of each
 // table's rules with its progress. If the fingerprints differ from the current ones, the pass gives package verify the
 // rule history, from which verify builds the records that were expected at the time.
-//
-// A pass (pass.go) is one round of the audit, and p.previous is the progress that the previous pass stored.
-// p.previous.Through is the time up to which rows have been audited, p.previous.Rules has the stored fingerprints, and
-// p.opts.Rules has the current ones.
 
 // Fingerprint identifies the rules of one table or table pattern by hashes. In the stored progress, a field is emptied
 // when the settings behind it change.
@@ -68,8 +64,8 @@ func (p *pass) relevantRuleHistory() *rulehistory.History {
 		return nil
 	}
 
-	// removedRules has the rules of the tables that have lost all their rules since the last pass. Move is set if the
-	// relay has made a planned move to another Kafka cluster since then. Skips has only the skips of whole topics.
+	// Move is set if the relay has made a planned move to another Kafka cluster since the last pass. Skips has only the
+	// skips of whole topics.
 	sameRules := len(p.removedRules) == 0 && maps.EqualFunc(p.previous.Rules, p.opts.Rules, same)
 	if sameRules && recent.Move == nil && len(recent.Permits)+len(recent.Skips) == 0 {
 		return nil

@@ -30,18 +30,7 @@ import (
 //  2. While the pass reads the binlog, matchInsert records the key of each INSERT.
 //  3. completeSample pairs the keys with the INSERTs. If key 4000 has no INSERT, it reads that row in full.
 //
-// Sampling saves only reads of the table: a key-only row is still compared with Kafka, through its INSERT. A pass whose
-// p.sample is nil reads every row in full (see newSample).
-//
-// A tableWalk w reads the new rows of one table in the order of w.column, from the cursor w.from up to the value
-// w.last. w.from.After is the greatest value that the column had at the last pass. w.from is nil if the table has no
-// usable cursor, and the walk then yields no rows. There are two kinds of walk:
-//   - A walk by id (w.isAutoIncrement) follows an AUTO_INCREMENT column. It first reads the id gaps of earlier passes
-//     again, because a row may have been committed there since. It collects the ids that have no row in w.idGaps.
-//   - A walk by time follows the creation time. Several rows can have the same time, so its keys need more columns.
-//
-// p.previous is the audit's progress at the start of the pass, and p.previous.Position is its place in the binlog.
-// p.window is the comparison with Kafka, to which p.addTableRow adds a row.
+// Sampling saves only reads of the table: a key-only row is still compared with Kafka, through its INSERT.
 
 const (
 	// sampledRows is how many new rows of each table a pass reads in full.
@@ -92,8 +81,8 @@ type keyScan struct {
 func (p *pass) newSample(tempDir string) *sample {
 	var skipsIncomplete bool
 	p.withLock(func() { skipsIncomplete = !p.skips.incompleteAt.IsZero() })
-	// Without a previous position, the pass reads no INSERTs. CatchUp has old transactions that the relay reads again to
-	// publish the rows of a renamed table. Their INSERTs may be before that position, where this pass does not read.
+	// Without a previous position, the pass reads no INSERTs. The INSERTs of a renamed table (CatchUp) may be before that
+	// position, where this pass does not read.
 	if !p.comparesInserts() || p.previous.Position == nil || p.previous.CatchUp != nil || skipsIncomplete {
 		return nil
 	}
@@ -191,10 +180,9 @@ func (p *pass) scanRemainingKeys(ctx context.Context, w *tableWalk, after string
 		quoted[i] = sqlname.Quote(name)
 	}
 
-	// An idGapFinder starts with the ids to read in remaining. The ids that turn out to have no row are the id gaps, which
-	// it collects in found. When the sample stopped early, all unread ids were taken for id gaps too, so examine those
-	// ranges again. For ids 1 to 5000 and a sample that has read up to 101 without seeing 7, they are 7 and 102 to 5000.
-	// recordID removes each id that this scan lists, and finish leaves the real id gaps in found.
+	// When the sample stopped early, all unread ids were taken for id gaps too, so examine those ranges again. For ids 1
+	// to 5000 and a sample that has read up to 101 without seeing 7, they are 7 and 102 to 5000. recordID removes each id
+	// that this scan lists, and finish leaves the real id gaps in found.
 	w.idGaps = idGapFinder{remaining: w.idGaps.found}
 	defer w.idGaps.finish()
 
@@ -295,10 +283,8 @@ func (p *pass) completeSample(ctx context.Context) error {
 	// of another pass's row does not count, the comparison accepts such a record only if its GTID is in
 	// window.Transactions. If that set is nil, it accepts none. readBinlog has built the set from two parts, and both are
 	// added again because they may have grown since:
-	//   - The transactions since the previous pass, up to p.executed. That is the server's GTID set, which awaitRelay may
-	//     have read again.
-	//   - p.earlierTransactions, whose INSERTs an earlier pass has read, but whose table rows this pass reads. Adding a
-	//     row in readUnmatched may have added its transaction.
+	//   - The transactions since the previous pass, up to p.executed, which awaitRelay may have read again.
+	//   - p.earlierTransactions, to which a row from readUnmatched may have added its transaction.
 	if transactions := p.window.Transactions; transactions != nil {
 		transactions.AddSet(gtid.Minus(p.executed, p.previous.Position))
 		transactions.AddSet(&p.earlierTransactions)
@@ -333,7 +319,6 @@ func (p *pass) readUnmatched(ctx context.Context) (found bool, err error) {
 
 	var connCache outboxread.ConnCache
 	defer connCache.Close()
-	// If a table cannot be read, eachWalk may exclude that table from the pass and continue with the others.
 	err = p.eachWalk(ctx, func(w *tableWalk) error {
 		i := slices.IndexFunc(s.keyScans, func(k *keyScan) bool { return k.tableWalk == w })
 		if i < 0 || len(s.keyScans[i].unmatched) == 0 {

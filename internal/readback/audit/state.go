@@ -14,25 +14,15 @@ import (
 // checked. This file defines its progress (state) and the JSON form that the relay stores as Checkpoint.Audit
 // (storedState). Auditor.State calls encodeState, and New calls decodeState.
 //
-// The audit works in passes, each of which compares the rows that are new since the previous pass with Kafka. In binlog
-// mode (state.Position != nil), a pass reads the INSERTs in the binlog as well as the tables. In poll mode
-// (state.Position == nil), a pass reads only the tables. Before the first pass, the audit's "first start" finds the
-// ends of the tables.
-//
-// Two lists carry over between passes:
-//   - The id gaps (cursor.idGaps) are ranges of ids that a later pass must read again. An id gap with hasRow contains
-//     an uncommitted or pending row. The other id gaps were found empty, and are never stored.
-//   - The skipped rows are those that the relay left out on purpose, and that must not count as missing.
-//
-// A checkpoint has limited room, so it may omit part of either list. It then records that something was omitted, and
-// after a restart the affected rows are reported as unknown, meaning that they could not be checked. The exception is
-// the id gaps in poll mode, for which one wider range (cursor.Overflow) is read again. The similar name
-// skippedRows.incompleteAt is unrelated to that range, and marks the list of skipped rows as incomplete.
+// A checkpoint has limited room, so it may omit some of the id gaps and of the skipped rows. It then records that
+// something was omitted, and after a restart the affected rows are reported as unknown. The exception is the id gaps in
+// poll mode, for which one wider range is read again (id_gaps_overflow.go).
 //
 // The JSON keys cannot change, so some differ from the names of their fields.
 
 const (
-	// These are the most id gaps and skipped rows that are kept in memory, and the most that a checkpoint stores.
+	// maxIDGaps and maxSkips are the most id gaps and skipped rows that are kept in memory. maxStoredIDGaps and
+	// maxStoredSkips are the most that a checkpoint stores.
 	maxIDGaps, maxStoredIDGaps = 50_000, 500
 	maxSkips, maxStoredSkips   = 100_000, 200
 	// unknownRowsLifetime is how long the warning about unknown rows stays after the last such row was counted.
@@ -40,17 +30,18 @@ const (
 )
 
 // state is the audit's progress. A pass replaces the maps and the position instead of modifying them, so a shallow copy
-// of a state is safe to read without a lock.
+// of a state, or a position or cursor that was obtained under Auditor.mu, is safe to read without the lock.
 type state struct {
-	// Rows committed up to Through have been audited. Through is zero until the first start has found the ends of the
-	// tables. None of the rows between Since and Through was missing or unknown.
-	Since   time.Time `json:"since,omitzero"`
+	// Since starts the period, up to Through, in which no row was missing or unknown.
+	Since time.Time `json:"since,omitzero"`
+	// Through is the time up to which committed rows have been audited. It is zero until the "first start" has succeeded,
+	// which is a pass that checks nothing and only stores the ends of the binlog and the tables.
 	Through time.Time `json:"through,omitzero"`
 	Passes  int64     `json:"passes,omitempty"` // completed passes, not counting the first start
 	// FirstStartFailedAt is when the audit's first start began to fail. It is cleared when a start succeeds.
 	FirstStartFailedAt time.Time `json:"unbegun,omitzero"`
 	// Position is where the next pass starts to read the binlog, and Columns describes the tables' columns at that
-	// position. Both are nil in poll mode.
+	// position. Both are nil in poll mode. An empty Position means that the server had not executed any transaction yet.
 	Position *gtid.Set       `json:"position,omitempty"`
 	Columns  json.RawMessage `json:"columns,omitempty"`
 	// Cursors records how far each table has been read, by table name.
@@ -63,9 +54,7 @@ type state struct {
 	CatchUp *gtid.Set `json:"catch_up,omitempty"`
 	// UncoveredTables lists the polled tables that exist but that the audit cannot cover, so they have no cursor.
 	UncoveredTables []string `json:"unwalked,omitempty"`
-	// Rules has the fingerprints of the rules under which the unaudited rows were published, by table or pattern. A
-	// Fingerprint has three parts, which are hashes of the routing, of all settings, and of the rules' conditions. A part
-	// is empty if its settings have changed since the last pass.
+	// Rules has the fingerprints of the rules under which the unaudited rows were published, by table or pattern.
 	Rules map[string]Fingerprint `json:"rules,omitempty"`
 	// Targets, BinlogReplacedAt and Dismissed are set only for encoding and decoding. While the audit runs, the Auditor
 	// keeps them in fields of its own.
@@ -209,8 +198,8 @@ func decodeState(text json.RawMessage, rules map[string]Fingerprint, now time.Ti
 		skips.add(position, now)
 	}
 
-	// commonRules empties the parts of the stored fingerprints that differ from the current rules. It neither adds nor
-	// removes a table, so the keys of in.Rules are still the tables that were watched at the last pass.
+	// commonRules neither adds nor removes a table, so the keys of in.Rules are still the tables that were watched at the
+	// last pass.
 	//
 	// A change in the set of watched tables invalidates two things. A skipped row is identified by its number among the
 	// watched rows of its transaction, so the stored numbers may now mean other rows, and the list counts as incomplete.

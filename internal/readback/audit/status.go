@@ -15,28 +15,16 @@ import (
 	"outbox-relay/relay"
 )
 
-// This file reports the state of the Auditor, which checks in repeated passes that new rows have reached Kafka. Status
-// builds the audit's part of "outbox-relay status", including its problems, and Collect exports the same numbers to
-// Prometheus. Neither changes anything.
+// This file reports the state of the Auditor. Status builds the audit's part of "outbox-relay status", including its
+// problems, and Collect exports the same numbers to Prometheus. Neither changes anything.
 //
 // A row is "missing" if it is absent from Kafka or its record differs, and "unknown" if the audit could not check it.
 // The audit reports missing rows as a possible loss, which stays open until it is resolved or dismissed.
-//
-// The audit treats each table (relay.AuditTable) in one of three ways:
-//   - Read (Covered && !BinlogOnly): the audit reads the new rows from the table itself.
-//   - Binlog only (BinlogOnly): the audit sees only the INSERTs, so a row that bypasses the binlog goes unnoticed.
-//   - Uncovered (!Covered): the audit cannot check the table's rows. Coverage says why.
-//
-// Apart from that, a table is "failing" (a.failingTables) if the last pass could not read it. The audit of the other
-// tables continues.
-//
-// opts.Deletes is set if after_publish deletes rows. The cleanup then waits for the audit, so the audit's problems also
-// say that rows are not being deleted.
 
 const (
 	maxShownTables = 100
-	// A row is normally audited within twice audit.delay. Status warns when the lag exceeds three times audit.delay plus
-	// lagWarningMargin.
+	// lagWarningMargin is how far the lag may exceed three times audit.delay before Status warns. A row is normally
+	// audited within twice audit.delay.
 	lagWarningMargin = 5 * time.Minute
 )
 
@@ -56,10 +44,6 @@ func (a *Auditor) Status() relay.AuditStatus {
 
 	// Read the possible losses after the state. A pass reports missing rows before it advances the state, so in this order
 	// a period is never shown as audited without the loss that was found in it.
-	//
-	// hasOpenLoss is about the losses that the audit itself has reported for missing rows. blockingLosses has those and
-	// the other losses that keep the cleanup from relying on the audit: unchecked rows, a replaced binlog or server, and
-	// records that Kafka has lost.
 	hasOpenLoss, blockingLosses, now := len(a.missingRowLosses()) > 0, a.lossesBlockingCleanup(), time.Now()
 
 	// unknown counts no rows if an operator has dismissed them, or if a day has passed without a new unknown row.
@@ -99,8 +83,8 @@ func (a *Auditor) Status() relay.AuditStatus {
 	const notVerified = false
 	st.Qualified = formatSummary(&st, notVerified, len(tables), len(uncovered), len(binlogOnly), now, st.Missing > 0)
 
-	// Collect the problems. p.Following(codes, text) marks p as an effect: if a problem with one of the codes is open too,
-	// p is listed under that problem, and otherwise on its own. text is the wording for the effect, and may be empty.
+	// Collect the problems. The cleanup waits for the audit, so they also say that rows are not being deleted. Following
+	// lists a problem under its cause, if that cause is an open problem too.
 	cleanupNote := ""
 	if a.opts.Deletes {
 		cleanupNote = "; published rows are not deleted in the meantime"

@@ -29,8 +29,7 @@ func Unaudited(text json.RawMessage, tables []outboxread.Table) (rows []outboxre
 		rows = append(rows, outboxread.Selection{Since: s.Through.Add(-narrowSearchMargin)})
 	}
 
-	// In both modes, select the rows that each table's cursor shows as not yet read: those after the greatest audited id
-	// or time, and those with lower ids that were uncommitted or pending.
+	// In both modes, select the rows that each table's cursor shows as not yet read.
 	for _, t := range tables {
 		if c := s.Cursors[t.Name.String()]; c != nil {
 			rows = append(rows, outboxread.Selection{Table: router.TableName(t.Name), Where: c.unreadCondition()})

@@ -21,11 +21,11 @@ import (
 // The audit reads new rows from the outbox tables themselves, so that it also finds rows that never reached the binlog.
 // A "walk" reads one table along an indexed column. It starts at the cursor that the previous pass of the audit stored,
 // and ends at the column's greatest value. There are two kinds:
-//   - A walk by id (w.isAutoIncrement) follows an AUTO_INCREMENT column. Ids are assigned before the commit, so a row
-//     can appear behind the cursor. For example, a walk from cursor 100 finds 101 and 103, while the transaction of 102
-//     is still open. The cursor moves to 103 and keeps 102 as an id gap, which the next pass reads again.
-//   - A walk by time (!w.isAutoIncrement) follows a creation time. Times have no such gaps, so the pass first waits
-//     until hasUncommitted is false.
+//   - A walk by id follows an AUTO_INCREMENT column. Ids are assigned before the commit, so a row can appear behind the
+//     cursor. For example, a walk from cursor 100 finds 101 and 103, while the transaction of 102 is still open. The
+//     cursor moves to 103 and keeps 102 as an id gap, which the next pass reads again.
+//   - A walk by time follows a creation time. Times have no such gaps, so the pass first waits until hasUncommitted is
+//     false.
 //
 // A "polled table" is a table of a relay in poll mode, where the audit has no binlog to show a TRUNCATE or an ALTER
 // TABLE. Only in that mode does the pass call createdAtOf, describePrimaryKey and reusesIDs to detect such changes. In
@@ -113,12 +113,11 @@ func sqlLiteral(value string) string {
 //  3. In a walk by id, findRowsInIDGaps looks for rows that have appeared in the id gaps meanwhile.
 //  4. The pass stores endCursor, with the remaining id gaps, as the start of the next walk.
 //
-// The embedded walkKey has the fields column, isAutoIncrement and hasCreatedAt. reusesIDs, idBounds and unreadIDRanges
-// require that from is not nil. If from.After is empty, the walk starts at the table's first row.
+// reusesIDs, idBounds and unreadIDRanges require that from is not nil. If from.After is empty, the walk starts at the
+// table's first row.
 //
-// from.idGaps has the id gaps that the previous pass left, whereas w.idGaps finds those for the next pass. It starts
-// with the ranges to read in remaining, and moves each id that turns out to have no row to found. An old id gap that is
-// still empty is thus found again. An id gap without hasRow expires after a while.
+// from.idGaps has the id gaps that the previous pass left, whereas w.idGaps finds those for the next pass. An old id
+// gap that is still empty is found again, until it expires.
 type tableWalk struct {
 	walkKey // the column to walk along
 
@@ -175,8 +174,7 @@ func (w *tableWalk) canResumeFrom(c cursor) bool {
 }
 
 // createdAtOf returns the created_at of the row with the given id or, if that row is gone, of the nearest row before
-// it. It returns "" if there is no such row, or the table has no usable created_at. id is a value of w.column, and
-// w.table.CreatedAt is the name of the created_at column.
+// it. It returns "" if there is no such row, or the table has no usable created_at. id is a value of w.column.
 func (w *tableWalk) createdAtOf(ctx context.Context, c *mysqlconn.Conn, id string) (string, error) {
 	if !w.hasCreatedAt || !keyValuePattern.MatchString(id) {
 		return "", nil
@@ -368,9 +366,8 @@ func (w *tableWalk) recordID(ctx context.Context, login mysqlconn.Login, id uint
 	if err := w.findRowsInIDGaps(ctx, login); err != nil {
 		return err
 	}
-	// pruneIDGaps keeps up to limit id gaps that contain a row, and a limited number of the newest empty ones. Its second
-	// result counts the id gaps with a row that did not fit. That is 0 here, unless this call has found several id gaps at
-	// once and more than limit contain a row.
+	// No id gap with a row is lost here, unless this call has found several id gaps at once and more than limit contain a
+	// row.
 	w.idGaps.found, _ = pruneIDGaps(w.idGaps.found, limit, time.Now())
 	w.keptIDGaps = len(w.idGaps.found)
 	return nil

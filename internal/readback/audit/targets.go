@@ -83,8 +83,8 @@ func (a *Auditor) addTargetsPeriodically(ctx context.Context) {
 		}
 		a.mu.Unlock()
 
-		// state.Through is the time up to which rows have been audited. While it is zero, the audit has no starting point
-		// yet, and a target would be of no use. Otherwise add a target if the newest one is old enough.
+		// While Through is zero, the audit has no starting point yet, and a target would be of no use. Otherwise add a target
+		// if the newest one is old enough.
 		if !p.previous.Through.IsZero() && time.Since(newest) >= 2*a.opts.Delay && a.addCurrentTarget(ctx, p) != nil {
 			background.walkKeys = nil // look the columns up again next time; reporting errors is left to the passes
 		}
@@ -170,8 +170,8 @@ func (p *pass) chooseTarget(ctx context.Context) error {
 // source.mode or the binlog have changed since the target was recorded, or if the audit is already past the target. p
 // must have the current ends.
 func (p *pass) isTargetOutdated(target passTarget) bool {
-	// A walk is the range of one table that the pass reads. The target must have an end for exactly the tables that are
-	// walked now, for the same columns. It is also useless if a table is new or reuses ids (readFromStart).
+	// The target must have an end for exactly the tables that are walked now, for the same columns. It is also useless if
+	// a table is new or reuses ids (readFromStart).
 	otherKey := func(w *tableWalk) bool { return !w.canResumeFrom(target.TableEnds[w.table.Name.String()]) }
 	tablesChanged := len(target.TableEnds) != len(p.walks) || slices.ContainsFunc(p.walks, otherKey) ||
 		len(p.readFromStart) > 0

@@ -18,20 +18,6 @@ import (
 // has checked. This file counts those rows and detects several of the causes. At the end of the pass, commitProgress
 // reports the rows as "unknown". If deleting them would be unsafe, it also opens a possible loss, which blocks the
 // cleanup.
-//
-// A pass is one round of the audit. It checks the rows that are new since the previous pass, and finds them in two
-// ways: in the binlog, and by reading each table from its cursor, which records how far that table has been audited.
-// p.position is the pass's end in the binlog, and is nil in poll mode. p.previous is the progress that the previous
-// pass stored:
-//   - Through is the time up to which rows have been audited.
-//   - Position is the GTID set at which this pass starts in the binlog. It is nil in poll mode, whereas an empty set
-//     means that the server had not executed any transaction yet.
-//   - Cursors has the cursor of each table that is read directly.
-//   - UncoveredTables lists the tables that were not "covered", that is, not audited at all. That happens only in poll
-//     mode, for example if a table has no column by which it can be read in order.
-//   - ModeSwitched is set if switch-mode has changed between binlog mode and poll mode since that pass.
-//
-// Two functions also set p.binlogIncomplete, which tells the comparison that it may have missed INSERTs and UPDATEs.
 
 // uncheckedRows counts the rows that a pass could not check.
 type uncheckedRows struct {
@@ -44,7 +30,7 @@ type uncheckedRows struct {
 	oldest time.Time
 }
 
-// These are the values of blocksCleanup in uncheckedRows.add.
+// blockCleanup and allowCleanup are the values of blocksCleanup in uncheckedRows.add.
 const blockCleanup, allowCleanup = true, false
 
 // add counts unchecked rows. blocksCleanup is set if they must not be deleted until an operator has dealt with them.
@@ -101,8 +87,7 @@ func (p *pass) recordUnreadBinlog(why string) {
 // loss is open, because otherwise it would report its period as fully audited, and would match records to rows by GTIDs
 // that may have been reused (see readBinlog).
 func (p *pass) recordReplacedBinlog() {
-	// lastBinlogReplacement returns the time of the last such event, or zero. It remembers that time even after the
-	// possible loss has been dismissed.
+	// The time of the last such event is known even after its possible loss has been dismissed.
 	if !p.lastBinlogReplacement().After(p.previous.Through) {
 		return
 	}
@@ -170,7 +155,6 @@ func (p *pass) recordUnreadTables() {
 // out. That includes a table that cannot be read now, if it keeps its cursor for a later pass.
 func (p *pass) tablesReadFromCursor() map[binlog.TableName]bool {
 	read := map[binlog.TableName]bool{}
-	// excludedTables are the tables that cannot be read now. A walk is the read of one table, from the cursor w.from.
 	for table := range p.excludedTables {
 		read[table] = p.previous.Cursors[table.String()] != nil && !p.previous.ModeSwitched
 	}
