@@ -22,9 +22,6 @@ import (
 // Instead, while any topic is absent, writer.deletableRows calls rowsWithExistingTopics before each DELETE. That method
 // reads the rows from their table and routes them again to find their topics. The rules may have changed since a row
 // was published, so it tries the rules of every rule period in which the row could have been published.
-//
-// Options.Eras lists the rule periods, newest first. A period "covers" a row unless the period ended before the row was
-// written. The period's start does not matter, because an older row may have been published late.
 
 // Topics gives the results of the topic survey. Its methods do not block, and are safe for concurrent use.
 type Topics interface {
@@ -140,7 +137,8 @@ func (r *topicRules) findAbsentTopic(
 	var matchedPeriod *cleanup.RulePeriod // the period in which a rule has certainly matched the row
 	for _, rule := range r.rules {
 		// Skip the remaining rules of a period once one has certainly matched, because the first match decides. Also skip a
-		// period that ended before the row was written (Covers is false).
+		// period that ended before the row was written. The period's start does not matter, because an older row may have
+		// been published late.
 		if rule.period == matchedPeriod || !rule.period.Covers(written) {
 			continue
 		}
@@ -166,14 +164,10 @@ func (r *topicRules) findAbsentTopic(
 	return nil
 }
 
-// rowsWithExistingTopics reads the given rows of batch b from table t, and returns those whose possible topics all
-// exist. The caller may delete only the returned rows, so a row that cannot be read is left out. Rows with an absent
-// topic are counted in b.absentTopicRows, if the batch has that counter.
-//
-// A row (the type) has only a primary key and checksums, which is why the columns must be read again. b.Key has the
-// names of the key's columns, and row.Key has their values.
+// rowsWithExistingTopics reads the values of the given rows of batch b from table t, and returns those whose possible
+// topics all exist. The caller may delete only the returned rows, so a row that cannot be read is left out. Rows with
+// an absent topic are counted in b.absentTopicRows, if the batch has that counter.
 func (w *writer) rowsWithExistingTopics(ctx context.Context, t *Table, b *batch, rows []*row) ([]*row, error) {
-	// topicCheckReader selects whole rows by their keys. It also selects its extraSQL, whose value from.Extra returns.
 	w.topicCheckReader.switchTable(w, t)
 	// Retention's batches (evidence Expired) do not come from the binlog and have no commit time, so select the age of
 	// each row's mark.

@@ -12,15 +12,9 @@ import (
 
 // This file connects the package to the gate, cleanup.Decide, which must allow every DELETE of outbox rows. The gate
 // does no I/O. The functions here collect the facts that it needs from the relay, the audit and the topic survey, and
-// act on its answer: delete the rows, wait, or keep them. A fact is Met, Unmet or DoesNotApply. RowFacts are about the
-// rows, and Options.Process returns the facts about the relay, such as its open possible losses.
+// act on its answer: delete the rows, wait, or keep them.
 //
-// A writer (a connection to the primary) calls deletableRows just before each DELETE. The writer's evidence says why
-// its rows may be deleted. This file distinguishes these kinds:
-//   - Stored: the marker has found the rows in the binlog, before the stored checkpoint.
-//   - Acknowledged: a snapshot, a redrive or a repair has published the rows, and Kafka has acknowledged them.
-//   - Expired: retention has found the rows in their table, where they are marked as published.
-//   - The others, such as ReadBack: a comparison has just found the rows' records in Kafka.
+// A writer calls deletableRows just before each DELETE.
 
 const (
 	// minGateRetryDelay is the first wait before the gate is asked again. A topic survey usually finishes within it.
@@ -47,8 +41,6 @@ func (o *Options) askGate(
 		return cleanup.Decide(e, p, rows, o.Process())
 	}
 
-	// confirmed means that a survey has finished within the last few seconds. If none has, Surveyed requests one.
-	// topicIsAbsent means that some topic is absent, and was first found missing after topicsCheckedAt.
 	confirmed, topicIsAbsent := o.Topics.Surveyed(topicsCheckedAt)
 	// The process facts must be read after the survey's result, because a survey can open a possible loss.
 	process := o.Process()
@@ -81,7 +73,6 @@ func (o *Options) auditFact(isAudited func(AuditProgress) bool) cleanup.Fact {
 // those rows the call waits only for a topic survey, and otherwise returns an error that wraps cleanup.ErrBlocked.
 func (w *writer) deletableRows(ctx context.Context, t *Table, b *batch, rows []*row) ([]*row, cleanup.Decision, error) {
 	mustBlock := w.evidence == cleanup.Stored || w.evidence == cleanup.Acknowledged
-	// comparedAt is when the rows were found in Kafka, and is zero if they were not compared.
 	topicsCheckedAt := w.comparedAt
 	defer w.wait.set("")
 

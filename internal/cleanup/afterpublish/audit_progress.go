@@ -11,8 +11,7 @@ import (
 // This file keeps the cleanup behind the audit. If the audit finds that a row is missing from Kafka, the row must still
 // be in its table so that it can be published again. So with the audit enabled, a row is deleted only after the audit
 // has checked ("released") it. The marker asks by transaction. Retention finds its rows by scanning a table, so it asks
-// by time, with the two methods below. Their receiver, retentionTurn, is one period of work on one table. Its filter is
-// nil if that table is an archive, whose rows were already released before they were archived.
+// by time, with the two methods below.
 
 // AuditProgress reports how far the audit has checked the published rows. Its methods do not block, and are safe for
 // concurrent use.
@@ -32,7 +31,7 @@ type AuditProgress interface {
 // It returns "" if nothing has to be excluded. A limit on the time is not enough for those rows, because another
 // program may have given them any published_at.
 func (s *retentionTurn) exceptUnaudited() string {
-	// The condition is needed only if the audit is on and the table is not an archive.
+	// An archive, which has no filter, needs no condition: its rows were released before they were archived.
 	if s.c.o.Audit != nil && s.filter != nil {
 		if unread := s.c.o.Audit.Unread(s.t.Name); unread != "" {
 			return " AND (" + unread + ") IS NOT TRUE"

@@ -27,17 +27,8 @@ import (
 // the server compute the same checksums. For example: DELETE ... WHERE id IN (7, 8) AND <weighted sum of the columns'
 // CRC32> IN (<sum for row 7>, <sum for row 8>). writer.markOrDelete builds one such statement for each of
 // statementGroups, from keyIn and unchangedSQL. A row that no longer matches is left as it is.
-//
-// Two types describe a table, and an ALTER TABLE can make them disagree:
-//   - An event.Table has the columns as they were when the rows were read. The checksums are computed from these.
-//   - A Table has the cleanup policy, and the columns as the server describes them when the statement is built.
-//
-// A batch compares one of two sets of columns:
-//   - All columns that have a textFormat. newBatch returns such a batch.
-//   - Only the record's columns, after limitToRecordColumns. The marker uses this set, both to mark and to delete, for
-//     the rows of a snapshot and for the binlog rows that were published under the current rules.
 
-// A batch is full once it has maxBatchRows rows, or once the total size of its rows reaches maxBatchBytes.
+// These limits make a batch full: the number of its rows, and their total size.
 const (
 	maxBatchRows  = 500
 	maxBatchBytes = 1 << 20
@@ -45,6 +36,9 @@ const (
 
 // batch lists rows of one table that have yet to be marked as published, marked as failed, or deleted. The batches of a
 // snapshot are stored in the checkpoint, which keeps only the exported fields.
+//
+// A batch describes the columns as they were when the rows were read, and its checksums are computed from those. After
+// an ALTER TABLE, they can differ from the columns of the Table for which a statement is built.
 type batch struct {
 	Table   binlog.TableName `json:"table"`
 	Key     []string         `json:"key"` // the names of the primary key's columns
@@ -64,7 +58,8 @@ type checksumColumn struct {
 	Format string `json:"form"` // the result of textFormat; empty if the column is not compared
 }
 
-// row identifies one outbox row by its key and the checksums of its values.
+// row identifies one outbox row by its key and the checksums of its values. Unlike a binlog.Row, it does not have the
+// values themselves.
 type row struct {
 	// Key has an SQL literal for each column of batch.Key. An unknown value is NULL, which matches no row.
 	Key []string `json:"key"`
@@ -80,7 +75,8 @@ const (
 	checksumUnknown = -2 // the value is not available, so its column is not compared
 )
 
-// newBatch returns an empty batch for rows with the columns and the primary key of t.
+// newBatch returns an empty batch for rows with the columns and the primary key of t. The batch compares all columns
+// that have a textFormat.
 func newBatch(t *event.Table) *batch { return newBatchWithKey(t, nil) }
 
 // newBatchWithKey returns an empty batch for rows with the columns of t. key has the names of the primary key's
@@ -99,7 +95,9 @@ func newBatchWithKey(t *event.Table, key []string) *batch {
 
 // limitToRecordColumns restricts the comparison of b's rows to the primary key and the columns that the rules read. A
 // migration may fill in other columns at any time, which should not keep a row from being marked. It is also harmless
-// to mark a new row that has the same key and the same record as the published row.
+// to mark a new row that has the same key and the same record as the published row. The marker uses this restriction,
+// both to mark and to delete, for the rows of a snapshot and for the binlog rows that were published under the current
+// rules.
 //
 // With a delayed delete, however, such a new row would be deleted before its own delay is over, so the creation time is
 // compared too. If the rules are unknown or do not fit the table, all columns remain in the comparison.

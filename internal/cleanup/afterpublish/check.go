@@ -14,8 +14,7 @@ import (
 
 // This file has the after_publish part of the check command. A missing privilege or archive table would otherwise be
 // noticed only when the relay first tries to mark or delete a row. The check runs EXPLAIN on each kind of statement
-// that the table's policy needs, which makes the server check the privileges and columns without changing a row. A
-// Table is an outbox table's definition together with its after_publish policy.
+// that the table's policy needs, which makes the server check the privileges and columns without changing a row.
 
 // Check tests whether the after_publish policy of each table can be carried out on the primary. For each table it
 // returns either a failure, or a summary of the policy followed by any warnings. It skips tables that do not exist.

@@ -9,13 +9,13 @@ import (
 
 // This file slows down a delayed delete that is on schedule. Its rows become due in bursts, either once a second or
 // after each pass of the audit. If a burst were deleted at full speed, it would occupy one of the server's processors
-// and delay the application's queries. So the follower (the marker's binlog reader) deletes the rows in small portions,
-// and pauses after each portion. It still deletes twice as fast as the rows were inserted, and it stops pausing when it
-// is late, so the pauses cannot make it fall behind.
+// and delay the application's queries. So the follower deletes the rows in small portions, and pauses after each
+// portion. It still deletes twice as fast as the rows were inserted, and it stops pausing when it is late, so the
+// pauses cannot make it fall behind.
 
 const (
-	// A portion has at least minPortionRows rows per table on average, which were committed over at least
-	// minPortionPeriod. Smaller portions would only add commits.
+	// minPortionRows is the fewest rows of a portion, per table on average, and minPortionPeriod is the shortest time over
+	// which they were committed. Smaller portions would only add commits.
 	minPortionRows, minPortionPeriod = 100, 100 * time.Millisecond
 	// deleteSpeedFactor is how many times faster the rows are deleted than they were inserted.
 	deleteSpeedFactor = 2

@@ -11,7 +11,7 @@ import (
 
 // This file protects new rows after a TRUNCATE or DROP TABLE during a delayed delete. Suppose that row 1 is inserted on
 // Monday with a delay of one day, the table is truncated, and a new row gets id 1 and the same values. On Tuesday the
-// follower (the marker's binlog reader) reaches the old INSERT, and would delete the new row too early.
+// follower reaches the old INSERT, and would delete the new row too early.
 //
 // The follower is a day behind, so it has not seen the TRUNCATE yet. The relay's own reader has, and reports it to the
 // Marker. The Marker stores the position of the statement in the checkpoint, and the follower skips that table's

@@ -17,24 +17,19 @@ import (
 )
 
 // This file keeps one failing table, such as a table with a missing privilege, from stopping the cleanup of all others.
-// The follower (the marker's binlog reader) postpones that table's batches of rows and reads on. Another goroutine,
-// retryFailingTables, retries the postponed batches, and returns the table to the follower once they are written.
+// The follower postpones that table's batches of rows and reads on. Another goroutine, retryFailingTables, retries the
+// postponed batches, and returns the table to the follower once they are written.
 //
-// Three sets of transactions describe the progress:
-//   - done has the transactions whose rows the follower has written or postponed. f.done and m.cursor.done are the same
-//     field. The set is replaced and never modified, so a reference to it is a snapshot.
-//   - doneBefore is such a snapshot, from when the follower first postponed a batch of a table.
-//   - Marked is the stored position at which a new follower starts. It stays before the first postponed row.
-//
-// For example, if a table fails at transaction 101 and the follower reads on to 200, done reaches 200, but doneBefore
-// and Marked stay at 100. So postponed rows can be dropped from memory at any time: a new follower then reads them from
-// the binlog again. Writing a batch, which means marking or deleting its rows, is safe to repeat.
+// The segment's Marked position must stay before the first postponed row. For example, if a table fails at transaction
+// 101 and the follower reads on to 200, Marked stays at 100. So postponed rows can be dropped from memory at any time:
+// a new follower then reads them from the binlog again, and writing a batch is safe to repeat.
 
 // maxWaitingRows limits the postponed rows in memory, over all failing tables. The table whose batch exceeds the limit
 // drops its rows.
 const maxWaitingRows = 20_000
 
-// failingTable is the state of a table whose batches are being postponed. Marker.mu guards it. A table goes through
+// failingTable is the state of a table whose batches are being postponed, after an error that concerns only that table.
+// Marker.mu guards it. (A failed row is something else: a row that the relay did not publish.) A table goes through
 // these states:
 //  1. Keeping rows. postponeBatch adds the table to Marker.failingTables, and appends each of its batches.
 //  2. Rows dropped (needsReread). This state is reached only if the rows exceed maxWaitingRows, if the follower could
@@ -45,8 +40,8 @@ const maxWaitingRows = 20_000
 // Only the retry goroutine removes a table or its first batch. So that goroutine can write the first batch without
 // holding mu, while other goroutines append further batches or call dropRows.
 type failingTable struct {
-	// doneBefore is the limit for Marked. Starting a new follower resets doneBefore to nil, until that follower postpones
-	// a batch of the table too.
+	// doneBefore is the follower's set done from when it first postponed a batch of the table, and is the limit for
+	// Marked. Starting a new follower resets doneBefore to nil, until that follower postpones a batch of the table too.
 	doneBefore   *gtid.Set
 	oldestCommit time.Time // the commit time of the first postponed row
 	// batches are the postponed batches, oldest first. There is always at least one, but it may have no rows.
@@ -155,10 +150,6 @@ func (m *Marker) doneForAllTables() (done *gtid.Set, postponed []binlog.TableNam
 
 // nextSegment returns the segment that a new follower should read. mu must be held.
 //
-// A segment is a stretch of the binlog that the relay published under the same rules. Each has its own Marked position.
-// Only the newest segment, the open one, still grows. If tables were postponed in a segment, WaitingTables lists them,
-// and PartlyDone says how far the segment is finished for all other tables. Otherwise PartlyDone is nil.
-//
 // The result is the oldest segment with work to do, or else the newest segment. A segment has no work if it was read to
 // its end and only waits for tables that are still failing.
 func (m *Marker) nextSegment() *binlogSegment {
@@ -175,7 +166,6 @@ func (m *Marker) nextSegment() *binlogSegment {
 // retryFailingTables retries each failing table whenever its backoff is over. It returns an error if the failure is not
 // specific to a table. Once no table is failing, it blocks until one fails, and returns nil to be called again.
 func (m *Marker) retryFailingTables(ctx context.Context) error {
-	// cleanup.Stored is the evidence for the gate: a stored checkpoint covers the rows.
 	w := m.retryTask.newWriter(cleanup.Stored)
 	defer w.close()
 
@@ -261,8 +251,7 @@ func (m *Marker) dropWrittenBatch(name binlog.TableName, t *failingTable) bool {
 
 	if t.needsReread {
 		// Restart before the table is removed. restartFollower records the follower's progress, and only the table's entry
-		// keeps Marked from advancing past the dropped rows. restartFollower needs mu, and cancels the follower without
-		// waiting for it. It also drops the rows of the other failing tables.
+		// keeps Marked from advancing past the dropped rows.
 		m.restartFollower()
 	}
 	delete(m.failingTables, name)

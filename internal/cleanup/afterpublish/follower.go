@@ -20,32 +20,13 @@ import (
 // relay, and marks or deletes the rows that the stored checkpoint covers. That way the relay needs no queue of
 // published rows, which a crash would lose. Marker.Run calls runFollower in a loop.
 //
-// The marker's progress is a list of segments (binlogSegment). A segment is a stretch of the binlog that the relay
-// published under the same rules, without a jump of its position. A follower reads one segment, of either kind:
-//   - The open segment is the last one, and grows with each checkpoint. The follower waits at an unpublished
-//     transaction.
-//   - A closed segment (f.segmentIsClosed) cannot grow. The follower ignores unpublished transactions, and returns at
-//     the segment's end.
-//
-// The follower decides by these fields of its segment:
-//   - Published is the position of the segment's last stored checkpoint. endsWithin(set) reports whether set includes all
-//     of Published, and has nothing to do with f.done.
-//   - Marked is the part of Published that needs no more work. Each follower starts there.
-//   - LatestCommit is the latest commit time that the relay has read.
-//   - BegunAtEnd lists the transactions of which only the first rows were published when the segment ended.
-//
 // The follower waits until each transaction is published and the gate allows it, and adds the rows to one batch per
-// table. To "write" a batch is to mark or delete its rows. For example, with Marked 1-100 and Published 1-120, the
-// follower writes the rows of transactions 101 to 120, and then waits at 121. A transaction enters three sets in turn:
-//   - f.read, when its rows are in batches.
-//   - f.done, when those batches are written or postponed.
-//   - Marked, when recordFollowerProgress finds that none of its rows is postponed.
-//
-// A table is "failing" after an error that concerns only that table, such as a missing privilege. The follower then
-// postpones the table's batches and continues with the other tables. retryFailingTables retries those batches. If too
-// many rows are postponed, they are dropped from memory, and a later follower reads them again. Marked therefore stays
-// before the first postponed row. The segment's PartlyDone records how far the other tables have come, and its
-// WaitingTables names the failing ones. A "failed row" is something else: a row that the relay did not publish.
+// table. To "write" a batch is to mark or delete its rows. For example, if transactions 1-100 are marked and the stored
+// checkpoint is at 1-120, the follower writes the rows of transactions 101 to 120, and then waits at 121. A transaction
+// enters three sets in turn:
+//  1. follower.read, when its rows are in batches.
+//  2. followerCursor.done, when those batches are written, or postponed because their table is failing.
+//  3. The segment's Marked, when recordFollowerProgress finds that none of its rows is postponed.
 
 // maxBatchAge is how long the follower collects rows before it writes batches that are not full.
 const maxBatchAge = time.Second
@@ -61,6 +42,9 @@ type followerCursor struct {
 }
 
 // follower reads one segment of the binlog, and marks or deletes its rows. It is not safe for concurrent use.
+//
+// In the open segment, the follower waits at an unpublished transaction. A closed segment cannot grow, so there the
+// follower ignores unpublished transactions, and returns at the segment's end.
 type follower struct {
 	*followerCursor
 
@@ -183,9 +167,8 @@ func (f *follower) isPublished(id gtid.GTID, commitMicros int64) bool {
 	// committed later than any that the relay has read.
 	reusesGTID := commitMicros > s.LatestCommit
 	if s.Published.Contains(id) {
-		// Excluded has the transactions in which it is unknown which rows were published. Such a transaction may have been
-		// skipped unread, so its commit time says nothing. It is safe to process, because rowOutcome never treats its rows as
-		// published.
+		// An excluded transaction may have been skipped unread, so its commit time says nothing. It is safe to process,
+		// because rowOutcome never treats its rows as published.
 		return s.Excluded.Contains(id) || !reusesGTID
 	}
 	return begunRows(s.BegunAtEnd, id) > 0 && !reusesGTID

@@ -16,6 +16,9 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
+// This file starts and stops followers, and records their progress in their segment. Only one follower runs at a time,
+// and each starts at the Marked position of its segment.
+
 // reconnectGracePeriod is how long the binlog reader may try to reconnect before the follower reports a failure.
 const reconnectGracePeriod = 3 * time.Second
 
@@ -32,9 +35,7 @@ func (m *Marker) recordFollowerProgress(position *gtid.Set) {
 		position = c.segment.Published
 	}
 
-	// doneForAllTables returns the part of c.done that precedes every postponed row, and the tables that have such rows
-	// (waiting). partCoveredBy intersects two sets, except that a GTID position also covers all file offsets from before
-	// the switch to GTIDs.
+	// Marked must stay before every postponed row.
 	done, waiting := m.doneForAllTables()
 	marked := partCoveredBy(position, done)
 	if !c.segment.Marked.ContainsSet(marked) {
@@ -162,15 +163,15 @@ func (m *Marker) newFollower(skipGap bool, cancel func()) (*follower, error) {
 		return nil, nil
 	}
 
-	// The new follower starts at Marked, so it reads the postponed rows of failing tables again. doneBefore is the value
-	// of f.done when a follower first postponed rows of the table. While it is nil, the table does not keep Marked back.
+	// The new follower starts at Marked, so it reads the postponed rows of failing tables again. Until it postpones them
+	// too, such a table does not keep Marked back.
 	for _, t := range m.failingTables {
 		t.doneBefore = nil
 		t.dropRows()
 	}
 
 	s := m.nextSegment()
-	// Selectors are the tables and conditions of the segment's rules, which may differ from today's rules.
+	// The segment's rules may differ from today's rules.
 	rules, err := outbox.SelectingRouter(s.Selectors)
 	if err != nil {
 		return nil, err

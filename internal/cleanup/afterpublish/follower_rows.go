@@ -11,6 +11,9 @@ import (
 	"outbox-relay/router"
 )
 
+// This file decides which rows of a published transaction the follower has to mark or delete, and adds them to their
+// tables' batches.
+
 // maxBatchedRows limits the total number of rows in the batches of all tables. It is large because each table's batch
 // costs two round trips and a commit: a follower that is behind on 100 tables still gets 250 rows into each statement.
 const maxBatchedRows = 50 * maxBatchRows

@@ -12,27 +12,19 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// This file makes the follower (the marker's binlog reader) wait before a transaction until the gate allows deleting
-// its rows. The usual reasons are that the audit has not checked the rows yet, or that the delay of a delayed delete is
-// not over. For example, with a delay of one hour, a transaction committed at 10:00 waits until 11:00. The follower
-// reads the binlog in order, so all later rows wait too, including failed rows and the rows of other tables.
+// This file makes the follower wait before a transaction until the gate allows deleting its rows. The usual reasons are
+// that the audit has not checked the rows yet, or that the delay of a delayed delete is not over. For example, with a
+// delay of one hour, a transaction committed at 10:00 waits until 11:00. The follower reads the binlog in order, so all
+// later rows wait too, including failed rows and the rows of other tables.
 //
-// The follower calls awaitGate for each transaction, once a stored checkpoint covers the transaction. That checkpoint
-// is the evidence cleanup.Stored. The follower is in one of three states:
+// The follower calls awaitGate for each transaction, once a stored checkpoint covers the transaction. It can wait in
+// three ways:
+//  1. Before the transaction, in awaitGate.
+//  2. Disconnected, if more than maxConnectedWait of the delay remains. Afterwards, a new follower reads the same
+//     transaction again.
+//  3. In its writer, which asks the gate again before each DELETE.
 //
-//  1. Working. m.waitingAt is nil. The follower adds rows to batches, and its writer marks or deletes them. The writer
-//     asks the gate again before each DELETE. If the writer has to wait, only m.followerTask.wait is set, to the
-//     reason.
-//  2. Waiting before a transaction. awaitGate sets m.waitingAt and m.followerTask.wait, and clears both when it
-//     returns.
-//  3. Waiting disconnected, if more than maxConnectedWait of the delay remains. m.waitingAt is set, and m.binlogFile is
-//     empty. Afterwards, a new follower reads the same transaction again.
-//
-// m.delay is the delay that all tables share, or 0. m.deletePolicy is the policy of the first rule with action: delete,
-// and stands for all tables here. If there is no such rule, the follower never waits before a transaction.
-//
-// The methods at the end of the file say how far the follower has come. Describe serves the status, OldestWaiting the
-// topic survey, and CleanedThrough the sweeper.
+// The methods at the end of the file say how far the follower has come.
 
 // dueCheckInterval is how often the follower checks whether a delay is over. The rows that become due within one
 // interval are deleted together.
@@ -183,8 +175,7 @@ func (f *follower) waitDisconnected(ctx context.Context, until time.Time) error 
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	// restartFollower records the progress, cancels this follower's context, and wakes the task that starts the next
-	// follower. The error below reports that cancellation.
+	// restartFollower cancels this follower's context, which the error below reports.
 	m.restartFollower()
 	return context.Canceled
 }
@@ -192,7 +183,7 @@ func (f *follower) waitDisconnected(ctx context.Context, until time.Time) error 
 // Describe adds to st what the marker has been waiting for, if the wait is long. With a delayed delete, it also adds
 // the binlog file that the follower's connection keeps the server from purging.
 func (m *Marker) Describe(st *cleanup.Status) {
-	// retryTask writes the rows that the follower has postponed because their table is failing. It asks the gate too.
+	// Retrying the postponed rows of a failing table can wait for the gate too.
 	m.retryTask.wait.addToStatus(st)
 	m.followerTask.wait.addToStatus(st)
 

@@ -7,6 +7,9 @@ import (
 	"outbox-relay/internal/support/async"
 )
 
+// This file writes the follower's batches. A transaction counts as done only once all its rows are written or
+// postponed.
+
 // flush writes all batches and waits for the result. Afterwards, every transaction that was read is done.
 func (f *follower) flush(ctx context.Context) error {
 	if err := f.awaitPendingWrite(); err != nil {
@@ -71,9 +74,9 @@ func (f *follower) detachBatches() func(context.Context) error {
 		f.m.mu.Lock()
 		defer f.m.mu.Unlock()
 		f.done = read
-		// oldestUnmarked is the commit time of the oldest row that still has to be written. Clear it if no such row is left:
-		// the follower is in the open segment, and has finished all published transactions. The comparison with LatestCommit
-		// rules out rows that the relay has read but that no checkpoint includes yet.
+		// Clear oldestUnmarked if no row is left to write: the follower is in the open segment, and has finished all
+		// published transactions. The comparison with LatestCommit rules out rows that the relay has read but that no
+		// checkpoint includes yet.
 		if !f.segmentIsClosed && micros >= f.segment.LatestCommit && f.segment.endsWithin(read) {
 			f.m.oldestUnmarked = time.Time{}
 		}

@@ -7,13 +7,10 @@ import (
 	"outbox-relay/binlog/gtid"
 )
 
-// This file handles a server that switches to GTIDs while the follower, which is the marker's binlog reader, is behind
-// the relay. With a delayed delete, the follower can be a day behind. It then still needs binlog files whose
-// transactions have no GTID (anonymous transactions), and with gtid_mode=ON the server refuses to send those files. The
-// follower would fail for ever, so it skips each refused file.
-//
-// A gtid.Set can hold both kinds of position. A range of KindFile stands for offsets in one binlog file. A
-// binlogSegment is a stretch of the binlog, and its Marked set is how far the follower has finished.
+// This file handles a server that switches to GTIDs while the follower is behind the relay. With a delayed delete, the
+// follower can be a day behind. It then still needs binlog files whose transactions have no GTID (anonymous
+// transactions), and with gtid_mode=ON the server refuses to send those files. The follower would fail for ever, so it
+// skips each refused file.
 
 // skipAnonymousFile checks whether err is the server's refusal to send a file with anonymous transactions. If so, it
 // advances Marked past that file and returns true. The file's rows stay in their tables, as they do after a purge.

@@ -13,8 +13,7 @@ import (
 // This file builds the condition on the primary key for an UPDATE or DELETE of many rows. The server reads a range of
 // keys faster than a list, for which it looks up each row. So ids 1 to 500 become "id BETWEEN 1 AND 499 OR id IN
 // (500)". The drawback is that a range can lock rows outside the batch, and may then wait for one of the application's
-// uncommitted INSERTs. After a lock conflict, the writer (the connection that marks and deletes rows) therefore goes
-// back to plain lists for a while.
+// uncommitted INSERTs. After a lock conflict, the writer therefore goes back to plain lists for a while.
 
 // rangePause is how long a writer uses lists instead of ranges after a lock conflict.
 const rangePause = time.Minute

@@ -17,9 +17,8 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// This file writes the outcome of a batch of rows to their table. A batch lists rows of one table, each with its key,
-// its column checksums and, if the row was not published, its failure message. The outcome is one of these:
-//   - Failed (row.Failure != ""): the row is marked as failed, if the table has a column for that.
+// This file writes the outcome of a batch of rows to their table. The outcome is one of these:
+//   - Failed: the row is marked as failed, if the table has a column for that.
 //   - Published, with the action Mark: the row is marked as published.
 //   - Published, with the action Delete: the row is deleted, if the gate allows it.
 //
@@ -29,9 +28,6 @@ import (
 // Such a "changed" row holds an event that is not in Kafka. Every statement therefore also compares the row with the
 // checksums of its published values (unchangedSQL), and leaves changed rows alone. Every UPDATE also excludes the rows
 // that are already marked, so a batch can safely be written twice.
-//
-// The methods belong to writer, a connection to the primary. The entry point is markOrDelete. Its callers are the
-// Marker, which reports changed rows as abandoned, and FailedRows, which writes the rows that a command has published.
 
 // ErrNoEffect is returned if a statement succeeds but its row is still unmarked or still present. A trigger can cause
 // that.
@@ -55,12 +51,14 @@ func (r *RefusedDeleteLog) Warn(log *slog.Logger, table binlog.TableName, key st
 // whether some rows were left alone because they no longer match what was published, or cannot be found by their key.
 // Rows that the gate or the server refuses to delete do not count as changed. exists is false if the table was not
 // found. After an error, some of the rows may already be written.
+//
+// The Marker reports changed rows as abandoned. FailedRows uses the method for the rows that a command has published.
 func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bool, err error) {
 	began := time.Now()
 	w.timeAtGate = 0
 
-	// withTable passes write the table's cached description, and may call write again after an error such as a lock
-	// conflict. If the table does not exist, write is not called.
+	// withTable may call write again after an error such as a lock conflict. If the table does not exist, write is not
+	// called.
 	write := func(t *Table) error {
 		if len(b.Rows) == 0 {
 			return nil
@@ -75,7 +73,6 @@ func (w *writer) markOrDelete(ctx context.Context, b *batch) (changed, exists bo
 			return err
 		}
 
-		// The rows of a group have the same failure message, or none, and the same columns with unknown checksums.
 		for _, group := range b.statementGroups() {
 			left, err := w.markOrDeleteBisecting(ctx, t, b, group)
 			if err != nil {

@@ -34,28 +34,8 @@ import (
 //  3. State, to get the marker's part of a checkpoint.
 //  4. Stored, once that checkpoint is durable.
 //
-// The follower, which is the marker's own binlog reader, then reads up to the stored position and writes the rows. The
-// rows of a snapshot are not in the binlog, so the checkpoint lists them, and a separate task writes them.
-//
-// A position of the type *gtid.Set is a checkpoint's position. A position of the type string names one row, such as
-// "uuid:413#0" for a row of the binlog. The position of a snapshot row begins with snapshotPrefix.
-//
-// A failed row is a row that the relay has skipped or sent to the dead-letter topic. A failing table is unrelated: the
-// marker cannot write to that table, so it postpones the table's rows and continues with the other tables.
-//
-// The marker's progress (markingProgress) is a list of segments, oldest first, and is never empty. A segment is a
-// stretch of the binlog. New adds a segment if the rules have changed or the checkpoint was moved. Only the last
-// segment, called the open segment, grows. The follower works through the segments in order. nextSegment returns the
-// oldest segment that has work, or else the open segment. These are the main fields of a segment:
-//   - Published is the position of the segment's last stored checkpoint. The follower must not write rows beyond it.
-//     endsWithin(position) reports whether position contains all of Published.
-//   - Marked is the part of Published that needs no more work. recordFollowerProgress(limit) advances Marked over the
-//     transactions within limit that the follower has finished for all tables, and sets Marker.dirty if Marked moves.
-//   - Failed lists the failed rows, and has a limited size.
-//   - Unlisted has the transactions of failed rows that were left out of Failed to save room. The follower recognizes
-//     those rows by classifying them again (Options.Evident).
-//   - Excluded has the transactions in which it is unknown which rows were published. Their rows are left alone, except
-//     for those in Failed.
+// The follower then reads up to the stored position and writes the rows. The rows of a snapshot are not in the binlog,
+// so the checkpoint lists them, and a separate task writes them.
 
 // Options configure a Marker, a RetentionCleaner, and the commands that mark or delete rows.
 type Options struct {
@@ -102,15 +82,16 @@ type Options struct {
 // Marker marks or deletes the rows that one session publishes, and the rows that earlier sessions left unfinished. Its
 // methods are safe for concurrent use, and only Run and Drain block.
 type Marker struct {
-	o            *Options
-	servers      json.RawMessage        // the checkpoint's Servers, for the follower's reader
-	skips        []checkpoint.TopicSkip // the topic skips that this session applies
-	delay        time.Duration          // the delay of the delayed delete, which all tables share; 0 for none
-	deletePolicy *outbox.Policy         // the policy of the first rule with action: delete, or nil
+	o       *Options
+	servers json.RawMessage        // the checkpoint's Servers, for the follower's reader
+	skips   []checkpoint.TopicSkip // the topic skips that this session applies
+	delay   time.Duration          // the delay of the delayed delete, which all tables share; 0 for none
+	// deletePolicy is the policy of the first rule with action: delete, and stands for all tables when the follower asks
+	// the gate about a transaction. If there is no such rule, it is nil, and the follower does not ask.
+	deletePolicy *outbox.Policy
 
 	// Each task is a goroutine with its own wake channel. followerTask runs the follower, snapshotTask writes the rows of
-	// a snapshot, and retryTask retries the tables in failingTables. A task's errAfter(n) returns the latest error if the
-	// last n attempts have all failed, and otherwise nil.
+	// a snapshot, and retryTask retries the tables in failingTables.
 	followerTask, snapshotTask, retryTask retryingTask
 
 	wakeFollower chan struct{}
@@ -135,10 +116,13 @@ type Marker struct {
 
 	missingSince map[binlog.TableName]time.Time // when each missing table was first found missing
 
-	waitingAt   *waitingTransaction // the transaction at which the follower waits for the gate, or nil
-	binlogFile  string              // the file in which the follower last waited; empty once it has disconnected
-	doneThrough time.Time           // the follower has processed all commits before this time
-	caughtUpAt  time.Time           // when CleanedThrough first found the relay at the end of the binlog
+	// waitingAt is the transaction before which the follower waits for the gate, connected or not. It is nil while the
+	// follower is working, even if its writer waits for the gate. followerTask.wait has the reason in both cases, except
+	// during a disconnected wait.
+	waitingAt   *waitingTransaction
+	binlogFile  string    // the file in which the follower last waited; empty once it has disconnected
+	doneThrough time.Time // the follower has processed all commits before this time
+	caughtUpAt  time.Time // when CleanedThrough first found the relay at the end of the binlog
 }
 
 // New returns a Marker that continues from the progress stored in checkpoint c. It does no I/O.
@@ -244,6 +228,9 @@ func (m *Marker) Read(commitMicros int64) {
 // RecordFailure records that the row at position was skipped or sent to the dead-letter topic, so that the row is
 // marked as failed. It must be called before the row counts as acknowledged. message becomes the row's last_error. If
 // many failed rows are waiting, the shorter reason is stored instead.
+//
+// position names one row, such as "uuid:413#0" for a row of the binlog. The position of a snapshot row begins with
+// snapshotPrefix.
 func (m *Marker) RecordFailure(position, reason, message string) {
 	message = outbox.ErrorText(message, outbox.MaxErrorLength)
 

@@ -17,23 +17,16 @@ import (
 	"outbox-relay/internal/table/outbox"
 )
 
-// This file defines the state that the marker stores in the checkpoint. The follower, which is the marker's own binlog
-// reader, finds published rows by reading the binlog a second time. But the binlog does not show which rows failed,
-// which were skipped, or which rules applied. Without that information, the follower would mark or delete rows that are
-// not in Kafka.
+// This file defines the state that the marker stores in the checkpoint. The follower finds published rows by reading
+// the binlog a second time. But the binlog does not show which rows failed, which were skipped, or which rules applied.
+// Without that information, the follower would mark or delete rows that are not in Kafka.
 //
 // The state is a list of segments. For example, the relay has published transactions 1-100 and marked 1-90, when an
 // operator moves the checkpoint to 150. The first segment keeps Published 1-100, so the follower still finishes 91-100.
-// A second segment starts with both Published and Marked at 1-150, so the rows of 101-150 are left alone. The last
-// segment is called open, because it grows with each checkpoint. The others are closed.
+// A second segment starts with both Published and Marked at 1-150, so the rows of 101-150 are left alone.
 //
-// "Marked" also means deleted in this file. A segment records rows that were not published in three ways:
-//   - Failed lists single rows. The follower knows the outcome of every row in their transactions.
-//   - Unlisted has only the transactions of failed rows. The follower classifies their rows again to find the failures.
-//   - Excluded has transactions in which the failed rows cannot be identified. The follower leaves their rows alone.
-//
-// A mistake must leave a published row unmarked, and never mark an unpublished row. Marker.mu guards all this state.
-// Only LearnColumns takes that lock itself.
+// A mistake must leave a published row unmarked, and never mark an unpublished row. "Marked" also means deleted in this
+// file.
 
 // These limits keep a checkpoint well below the maximum size of a Kafka record.
 const (
@@ -42,10 +35,11 @@ const (
 	maxSegments        = 32
 )
 
-// markingProgress describes the rows that remain to be marked or deleted. It is stored as Checkpoint.Marking. Its
-// methods do no I/O.
+// markingProgress describes the rows that remain to be marked or deleted. It is stored as Checkpoint.Marking. Marker.mu
+// guards it and its segments. Their methods take no lock and do no I/O.
 type markingProgress struct {
-	// Segments are ordered from oldest to newest. After loadProgress there is always at least one.
+	// Segments are ordered from oldest to newest. After loadProgress there is always at least one. The last segment is
+	// called open, because it grows with each checkpoint. The others are closed.
 	Segments []*binlogSegment `json:"spans"`
 	// SnapshotBatches list the rows of a snapshot that remain to be marked. Those rows cannot be found in the binlog.
 	SnapshotBatches compressedJSON[[]*batch] `json:"selected,omitzero"`
@@ -61,7 +55,7 @@ type markingProgress struct {
 type binlogSegment struct {
 	// Selectors are the tables and conditions of the rules, which decide whether a row was published or ignored.
 	Selectors []outbox.Selector `json:"rules"`
-	// Published is the position of the last stored checkpoint in this segment.
+	// Published is the position of the last stored checkpoint in this segment. The follower must not write rows beyond it.
 	Published *gtid.Set `json:"published"`
 	// Marked is the part of Published that needs no more work. A new follower starts there.
 	Marked *gtid.Set `json:"marked"`
@@ -82,8 +76,8 @@ type binlogSegment struct {
 	// for those in Failed. The stored form also includes the transactions of Unlisted (see MarshalJSON). loadUnlisted
 	// takes those out again after loadProgress has run.
 	Excluded *gtid.Set `json:"excluded"`
-	// Unlisted describes failed rows that were left out of Failed to save room. It is usually nil. Its method without
-	// removes transactions in place, accepts nil, and returns nil if no transaction is left.
+	// Unlisted describes failed rows that were left out of Failed to save room. It is usually nil. It has only their
+	// transactions, whose rows the follower classifies again to find the failures.
 	Unlisted *unlistedFailures `json:"unlisted,omitempty"`
 	// PartlyDone lets the other tables make progress while marking or deleting fails in WaitingTables. Marked cannot
 	// advance then, so PartlyDone is ahead of it, and has the transactions that are finished for all other tables. It is
@@ -269,7 +263,7 @@ func (s *binlogSegment) exclude(id gtid.GTID) {
 	s.Excluded.AddRange(r)
 }
 
-// endsWithin reports whether a reader at the position read has read all of Published. It disregards BegunAtEnd.
+// endsWithin reports whether the set read contains all of Published. It disregards BegunAtEnd.
 func (s *binlogSegment) endsWithin(read *gtid.Set) bool { return read.ContainsSet(s.Published) }
 
 // coversRow reports whether the relay processed row n of transaction id before the end of the segment, whether or not

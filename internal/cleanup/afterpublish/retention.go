@@ -22,21 +22,12 @@ import (
 // without limit. The RetentionCleaner deletes or archives those rows once after_publish.retention has passed, and
 // deletes the rows of an archive after archive_retention. Each session of the relay runs one cleaner.
 //
-// The cleaner works on two kinds of table (retentionTarget). The field name is always the table to clean:
-//   - An outbox table has name == outbox.
-//   - An archive has name != outbox, where outbox is a table whose rows are copied to the archive.
-//
 // The work has three levels:
-//   - A scan (retentionScan) reads one table's published rows in key order, and deletes the expired rows. A scan is in
-//     progress exactly while its remainingSQL, the condition for the keys that it has yet to read, is not empty.
+//   - A scan (retentionScan) reads one table's published rows in key order, and deletes the expired rows.
 //   - A turn continues one scan for about 10 seconds at most. If the gate refuses a DELETE, the turn abandons the scan
 //     without an error, and the next scan finds the same rows.
 //   - A round gives each table a turn. Rounds follow each other until no scan is in progress. The cleaner then sleeps
 //     for up to a minute, and starts new scans.
-//
-// Failures are reported in two ways. An error that concerns only one table goes to c.tableErrors, and Problems reports
-// it. Any other error, such as a lost connection, is the error of the round, and Err reports it. So is MySQL's refusal
-// to delete particular rows.
 
 const (
 	// maxRunInterval is the longest time that the cleaner sleeps after all scans have ended.
@@ -47,6 +38,9 @@ const (
 
 // RetentionCleaner deletes or archives the published rows whose retention has passed. It stores nothing in the
 // checkpoint, because a new scan finds the remaining rows again.
+//
+// It reports failures in two ways. Problems reports an error that concerns only one table. Err reports any other error,
+// such as a lost connection, and also MySQL's refusal to delete particular rows.
 type RetentionCleaner struct {
 	task           retryingTask // runs the work while it is allowed, and keeps the latest error
 	o              *Options
@@ -142,7 +136,6 @@ func (c *RetentionCleaner) Describe(st *cleanup.Status) { c.task.wait.addToStatu
 // Err returns an error if the latest round failed, if MySQL refused to delete some rows, or if rows are kept because
 // they have no valid published_at. It does not include what Problems returns. Any goroutine may call it.
 func (c *RetentionCleaner) Err() error {
-	// errAfter(1) is the error of the latest round, or nil if that round succeeded.
 	err, undated := c.task.errAfter(1), c.undatedWarning.Load()
 	switch {
 	case undated == nil:
@@ -240,7 +233,6 @@ func (c *RetentionCleaner) runRound(ctx context.Context, rules outbox.Rules, fir
 		if target.name == target.outbox && scan.oldestWaiting.Before(result.oldestWaiting) {
 			result.oldestWaiting = scan.oldestWaiting
 		}
-		// kept has the rows that the scan could not delete, for example because MySQL refused or published_at is invalid.
 		kept := scan.knownKeptRows()
 		c.o.Metrics.retention.setKept(target.name, kept)
 		unfinished = unfinished || scan.remainingSQL != ""

@@ -17,8 +17,7 @@ import (
 // This file applies retention to archives. An archive is a table to which the cleanup copies each outbox row before it
 // deletes the row. With archive_retention, the archived rows expire too. The RetentionCleaner scans an archive with the
 // same code as an outbox table. To make that possible, this file lists the archives among the tables to clean, and
-// describes each archive as a Table (the columns and the cleanup policy of one table) in which every row counts as
-// published.
+// describes each archive as a Table in which every row counts as published.
 
 // retentionTarget is a table that the RetentionCleaner cleans: an outbox table, or the archive of an outbox table.
 type retentionTarget struct {

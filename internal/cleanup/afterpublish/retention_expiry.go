@@ -17,8 +17,6 @@ import (
 // than the retention, but published_at cannot always be trusted. For example, some applications write a zero time for
 // "not published yet". Such a row looks decades old, and deleting it would lose its event. So retention deletes a row
 // only if its published_at is plausible, and reports the other rows as "undated".
-//
-// The methods are on Table, which has the columns and the cleanup policy of one table. Retention's scan calls them.
 
 const (
 	// maxBeforeCreation is how much earlier than created_at a valid published_at can be. The application may write

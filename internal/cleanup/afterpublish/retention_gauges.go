@@ -38,8 +38,8 @@ type retentionGauges struct {
 type tableGauges struct {
 	// lag is how long ago the rows that retention is deleting expired.
 	lag time.Duration
-	// These are the numbers of kept rows, by reason: MySQL refused the DELETE, published_at is not valid, no rule matches
-	// the row, or the row's topic is absent from Kafka.
+	// refused, undated, unmatched and absentTopic count the kept rows by reason: MySQL refused the DELETE, published_at is
+	// not valid, no rule matches the row, or the row's topic is absent from Kafka.
 	refused, undated, unmatched, absentTopic int
 }
 

@@ -23,15 +23,16 @@ import (
 // pause is 1,800 ms. replicaLagWatcher measures the lag of the replicas.
 
 const (
-	// These are the pause factors for normal operation, for catching up, and for a busy server or a lagging replica.
+	// defaultPauseFactor is for normal operation, minPauseFactor for catching up, and overloadPauseFactor for a busy
+	// server or a lagging replica.
 	defaultPauseFactor  = 9.0
 	minPauseFactor      = 0.1
 	overloadPauseFactor = defaultPauseFactor + busyPauseFactor
 	// pauseFactorStep is the number by which one batch multiplies or divides the pause factor.
 	pauseFactorStep = 4
 
-	// A DELETE is slow if it takes more than slowFactor times the usual time, and also more than minSlowDelete. A DELETE
-	// that takes at least alwaysSlowDelete is slow whatever the usual time is.
+	// slowFactor is how many times its usual time a DELETE must exceed to be slow. It must also exceed minSlowDelete. A
+	// DELETE that takes at least alwaysSlowDelete is slow whatever the usual time is.
 	slowFactor       = 4
 	minSlowDelete    = 100 * time.Millisecond
 	alwaysSlowDelete = time.Second

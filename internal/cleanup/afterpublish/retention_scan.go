@@ -18,26 +18,14 @@ import (
 // primary key, in batches of up to 500, and deletes the expired rows by their keys. The RetentionCleaner runs a scan in
 // turns of about 10 seconds, so that the tables can alternate.
 //
-// One SELECT reads only within a window, which is a limited range of keys. A batch that is not full therefore ends its
-// window, and not necessarily the table.
-//
 // There are two kinds of scan:
 //   - A quick scan (isQuick) ends after 10,000 consecutive rows that have not expired. Old rows usually come first, so
 //     most scans are quick. With a retention of 10 days, for example, one runs every minute.
 //   - A full scan continues to the end of the table. It runs ten times per retention, which is once a day in the
 //     example.
 //
-// There are also two kinds of table:
-//   - In an outbox table (filter != nil), an expired row is deleted only if a rule matches the row, and the audit, if
-//     there is one, has checked the row.
-//   - An archive (filter == nil) is a table to which the cleanup moves published rows. Its rows need no matching rule,
-//     and minSecondsExpired does not delay them.
-//
-// A scan "keeps" a published row if it moves past the row and cannot delete it. keptRows counts four kinds:
-//   - refused: the row was locked, or could not be read, deleted or archived.
-//   - undated: the row has no valid published_at, so its age is unknown.
-//   - unmatched: the row has expired, but matches no rule and may belong to another program.
-//   - absentTopic: the row has expired, but its topic is absent from Kafka.
+// In an outbox table, an expired row is deleted only if a rule matches the row, and the audit, if there is one, has
+// checked the row. The rows of an archive need neither. The scan moves past the rows that it cannot delete (keptRows).
 
 const (
 	// quickScanRows is the number of consecutive unexpired rows after which a quick scan ends.
@@ -158,9 +146,8 @@ func (s *retentionTurn) recordScanEnd(sawAllExpired bool) {
 
 // beginScan starts a new scan, and decides whether the scan is quick or full and where it begins.
 func (s *retentionTurn) beginScan(ctx context.Context) {
-	// A row is due once its retention is over and the audit, if there is one, has checked the row. ReleasedThrough is the
-	// time up to which the audit has checked the table's rows. dueBefore serves only to compute oldestWaiting. readBatch
-	// selects the rows by their age on the server's clock instead.
+	// A row is due once its retention is over and the audit, if there is one, has checked the row. dueBefore serves only
+	// to compute oldestWaiting. readBatch selects the rows by their age on the server's clock instead.
 	s.dueBefore = time.Now().Add(-s.t.Policy.Retention)
 	if audit := s.c.o.Audit; audit != nil && audit.ReleasedThrough(s.t.Name).Before(s.dueBefore) {
 		s.dueBefore = audit.ReleasedThrough(s.t.Name)
@@ -188,7 +175,8 @@ func (s *retentionTurn) beginScan(ctx context.Context) {
 	s.isAtHead = true
 }
 
-// scannedBatch is the result of one SELECT of a scan.
+// scannedBatch is the result of one SELECT of a scan. A SELECT reads only within one window of the keyScan, so a batch
+// that is not full ends its window, and not necessarily the table.
 type scannedBatch struct {
 	expired []*row
 	// medianLag is the median time since the expired rows expired. Unlike the maximum, the median is not distorted by one

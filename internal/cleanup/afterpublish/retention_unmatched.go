@@ -17,9 +17,6 @@ import (
 // shares the table. If no other program deletes those rows, they accumulate unnoticed. This file has the preflight
 // check that warns about them. For example, if the only rule has the condition type = 'order', the check warns about
 // expired rows with type = 'invoice'.
-//
-// The check uses a writer (a connection to the primary) and a ruleFilter, which reads rows and tests them against the
-// rules.
 
 // WarnOfUnmatchedRows returns a warning for each table in which retention keeps expired rows because no rule matches
 // them. It examines only the first published rows of each table, because kept rows accumulate there as the rows around

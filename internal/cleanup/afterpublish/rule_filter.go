@@ -23,10 +23,6 @@ import (
 // Not every condition of a rule can be written in SQL, so ruleFilter reads the whole rows and tests them with a router.
 //
 // The file also has rowReader, which reads whole rows by their keys for the filter and for other parts of the package.
-//
-// Two types stand for a row. A *row has only the primary key and checksums of the values, and a *binlog.Row has the
-// values themselves. A rule's conditions are its maps When and WhenNot. w.o.Rules are the current rules, and
-// w.o.Earlier the earlier ones.
 
 // markTimeTolerance is added to both ends of the time in which earlier rules applied. A row is marked a little after it
 // is published, and the clocks of the relay and the server can differ.

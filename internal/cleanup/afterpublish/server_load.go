@@ -14,7 +14,7 @@ import (
 // always gets time to work.
 
 const (
-	// A server is busy if it has at least busyThreads running threads, and at least busyFactor times the average.
+	// busyThreads running threads or more make a server busy, if they are also at least busyFactor times the average.
 	busyThreads, busyFactor = 32, 2
 	// loadAveragePeriod is roughly the time that the average covers. A sample is weighted by the time since the previous
 	// sample, up to maxSampleWeight, so that one sample after a long idle time cannot replace the average.

@@ -14,27 +14,10 @@ import (
 
 // This file marks or deletes the rows that a snapshot publishes. The marker finds other rows by reading the binlog
 // again, but a snapshot cannot be repeated: a second SELECT may return rows that the first did not, and that were never
-// published. So the marker remembers each row's key and checksums (a row), and stores them in the checkpoint, in lists
-// of one table's rows (a batch). The checksums let the marker leave a row alone if it has changed since it was
-// published.
+// published. So the marker remembers each row's key and checksums, and stores them in the checkpoint, in batches. The
+// checksums let the marker leave a row alone if it has changed since it was published.
 //
-// A row goes through four stages, each of which is a field of snapshotRows:
-//  1. staged: the pump is routing the row (StageSnapshotRow).
-//  2. inFlight: the sink has accepted the row (SnapshotRowEnqueued), or routing has failed (recordFailure).
-//  3. beingSaved: the row is acknowledged, and is in a batch of the checkpoint that is being saved. Marker.State, which
-//     encodes the marker's part of a checkpoint, calls batchesForCheckpoint.
-//  4. stored: that checkpoint is durable, and Marker.Stored has called checkpointStored. markSnapshotRows then "writes"
-//     the batch, which means that it marks or deletes the rows. A new Marker starts with the batches of the loaded
-//     checkpoint in this stage.
-//
-// A row that was skipped or dead-lettered also counts as acknowledged, but only after its Failure has been set. Such a
-// row goes through the same stages, and is marked as failed.
-//
-// Two kinds of row never reach a batch. If the table has no after_publish action (!hasAction), its rows are not even
-// staged. If the table deletes rows only after the audit or a delay (isSwept), Kafka's acknowledgement is not enough
-// for a DELETE. Its published rows are forgotten after stage 2, and the sweeper deletes them later.
-//
-// To keep the checkpoint small, the snapshot waits whenever too many rows are in these stages (SnapshotFull).
+// To keep the checkpoint small, the snapshot waits whenever too many rows are remembered (SnapshotFull).
 
 const (
 	// snapshotPrefix is the prefix of a snapshot row's position, which distinguishes it from a position in the binlog.
@@ -45,7 +28,17 @@ const (
 	maxSnapshotWait = 30 * time.Second
 )
 
-// snapshotRows remembers the rows of a snapshot until they are marked or deleted. Marker.mu guards it.
+// snapshotRows remembers the rows of a snapshot until they are marked or deleted. Marker.mu guards it. A row goes
+// through four stages, each of which is a field:
+//  1. staged: the pump is routing the row (StageSnapshotRow). The rows of a table without an action are not staged.
+//  2. inFlight: the sink has accepted the row (SnapshotRowEnqueued), or routing has failed (recordFailure).
+//  3. beingSaved: the row is acknowledged, and Marker.State has put it into a batch of the checkpoint that is being
+//     saved.
+//  4. stored: that checkpoint is durable (Marker.Stored), so markSnapshotRows marks or deletes the rows. A new Marker
+//     starts with the batches of the loaded checkpoint in this stage.
+//
+// A row that was skipped or dead-lettered also counts as acknowledged, but only after its Failure has been set. Such a
+// row goes through the same stages, and is marked as failed.
 type snapshotRows struct {
 	id            rowIdentifier
 	batchTemplate *batch // an empty batch that describes the table of the latest row
@@ -72,7 +65,9 @@ type snapshotRow struct {
 	isSwept       bool   // the row is left to the sweeper unless it fails to publish
 }
 
-// isLeftToSweeper reports whether the row can be forgotten once Kafka has acknowledged it.
+// isLeftToSweeper reports whether the row can be forgotten once Kafka has acknowledged it. If its table deletes rows
+// only after the audit or a delay, that acknowledgement is not enough for a DELETE, so the sweeper deletes the row
+// later.
 func (r *snapshotRow) isLeftToSweeper() bool { return r.isSwept && r.Failure == "" }
 
 // StageSnapshotRow must be called for each snapshot row before the row is routed. The marker keeps the row only if
@@ -133,8 +128,8 @@ func (m *Marker) SnapshotFull() bool {
 
 	s := &m.snapshot
 	full := s.storedSize() >= maxSnapshotBytes
-	// The wait is timed only while the list is full and marking is failing. errAfter(1) returns an error if the latest
-	// attempt of markSnapshotRows has failed. As long as marking works, it will make room, so the wait needs no limit.
+	// The wait is timed only while the list is full and marking is failing. As long as marking works, it will make room,
+	// so the wait needs no limit.
 	if !full || m.snapshotTask.errAfter(1) == nil {
 		s.waitingSince = time.Time{}
 	} else if s.waitingSince.IsZero() {

@@ -17,8 +17,7 @@ import (
 
 // This file builds the UPDATE and DELETE statements for an outbox table. The marker, retention and the poller all use
 // it. A deleted row cannot be published again, so a DELETE that matches rows is available only from DeleteStatements,
-// which requires a decision of the gate. The embedded outbox.Table provides the table's columns, its after_publish
-// policy and SQL fragments such as ByKey, the table's name for a statement that finds rows by primary key.
+// which requires a decision of the gate.
 
 // statementTimeout is how long a query waits for the server's response.
 const statementTimeout = 30 * time.Second

@@ -30,8 +30,8 @@ type retryingTask struct {
 	load serverLoad
 }
 
-// newWriter returns a writer (a connection to the primary that opens on demand) for one attempt at the work. evidence
-// tells the gate why the rows that the writer deletes count as delivered.
+// newWriter returns a writer for one attempt at the work. evidence tells the gate why the rows that the writer deletes
+// count as delivered.
 func (t *retryingTask) newWriter(evidence cleanup.Evidence) *writer {
 	w := newWriter(t.o)
 	w.evidence, w.wait, w.load = evidence, &t.wait, &t.load

@@ -14,9 +14,9 @@ import (
 // limited to maxFailures rows, and one "skip --topic" can fail millions of rows.
 //
 // If a rule or a topic skip causes a failure, routing the row again gives the same result. So once the list is nearly
-// full, the marker stores only the range of transactions that contain such failures, in the binlogSegment (the stretch
-// of the binlog) to which they belong. The follower, which is the marker's binlog reader, classifies the rows of that
-// range again. If the rules or the relay's version have changed by then, it leaves all rows of the range unmarked.
+// full, the marker stores only the range of transactions that contain such failures, in the segment to which they
+// belong. The follower classifies the rows of that range again. If the rules or the relay's version have changed by
+// then, it leaves all rows of the range unmarked.
 
 // maxListedReproducible is the length of the list at which reproducible failures are no longer added to it. The
 // remaining room is for failures that cannot be reproduced, such as a rejection by a broker.
@@ -56,7 +56,7 @@ func (m *Marker) leaveUnlisted(position string) bool {
 		return false
 	}
 
-	// The failure belongs to the newest segment. m.skips are the topic skips that this session applies.
+	// The failure belongs to the newest segment.
 	s := m.progress.openSegment()
 	if s.Unlisted == nil {
 		s.Unlisted = &unlistedFailures{Transactions: &gtid.Set{}, Fingerprint: m.o.Fingerprint, Skips: m.skips}

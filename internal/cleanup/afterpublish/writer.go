@@ -24,7 +24,8 @@ const (
 	// lockAttempts is how many times withConnection tries its work before it returns the error of a deadlock, a lock wait
 	// timeout or a concurrent migration.
 	lockAttempts = 5
-	// While the server is busy, the writer pauses busyPauseFactor times as long as its last batch took, up to maxPause.
+	// busyPauseFactor is how many times as long as its last batch the writer pauses while the server is busy. maxPause
+	// limits that pause.
 	busyPauseFactor = 9
 	maxPause        = 5 * time.Second
 	// maxCachedTables limits the size of the package's caches that have an entry per table. A full cache is cleared.
