@@ -16,7 +16,7 @@ import (
 // This file reports the leftover rows that the Sweeper could not delete. The Sweeper deletes a leftover row only if it
 // finds the row's record in Kafka. A row that remains may never have been published, so an operator must be told. The
 // relay calls Problems for its status, and Leftovers for its backlog metrics. Both methods only read the result that
-// the Sweeper's latest round has stored for each table (a tableState), so they do no I/O.
+// the Sweeper's latest round has stored for each table, so they do no I/O.
 
 // Problems returns a problem for each table that has leftover rows which the Sweeper could not delete, or could not
 // compare with Kafka. It returns nil unless Run is running.

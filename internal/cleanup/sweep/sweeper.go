@@ -27,27 +27,16 @@ import (
 	"outbox-relay/router"
 )
 
-// Two callers work on the tables, possibly at the same time, and both use probeEachTable. Run runs the rounds. Recount
-// only probes, after a command has deleted rows. Each caller changes its own copy of a table's state and then stores
-// the copy, so the later store wins. storeOrProbeAgain keeps such a store from undoing a recount of the rows.
-//
-// Three times of a table look alike:
-//   - cleanedThrough comes from the marker, which has finished with the rows that were committed before that time.
-//   - dueBefore is cleanedThrough minus a margin. A row that was written before dueBefore is due: it should be gone.
-//   - tableState.comparedThrough is an earlier value of dueBefore, up to which all rows count as compared with Kafka.
-//     Comparisons leave out a row that is marked as failed once it is older than this time by a grace period. So the
-//     time must not advance past a row that was not compared.
-
 const (
-	// The interval between rounds is half of Options.UsualRowLifetime, but at least minInterval and at most maxInterval.
+	// minInterval and maxInterval limit the interval between rounds, which is otherwise half of Options.UsualRowLifetime.
 	// While there is a problem, the interval is at most problemInterval, so that the status soon shows when the rows are
 	// gone.
 	minInterval, maxInterval, problemInterval = time.Second, time.Hour, time.Minute
 	// readyPollInterval is how often Run checks whether the marker is ready, when a round is due but cannot start yet.
 	readyPollInterval = 250 * time.Millisecond
-	// These limit the load from rounds that delete nothing. If such a round works for longer than workWithoutPause, the
-	// next round waits pauseFactor times the excess. For example, 8 seconds of work are followed by a pause of 300
-	// seconds.
+	// workWithoutPause and pauseFactor limit the load from rounds that delete nothing. If such a round works for longer
+	// than workWithoutPause, the next round waits pauseFactor times the excess. For example, 8 seconds of work are
+	// followed by a pause of 300 seconds.
 	workWithoutPause, pauseFactor = 5 * time.Second, 100
 	// comparisonTimeDivisor makes only a tenth of the time of comparisons count as work for that pause. A comparison may
 	// spend its time waiting for Kafka or for locks, and repeated comparisons of the same rows already have their own
@@ -73,6 +62,10 @@ type Options struct {
 
 // Sweeper deletes and reports the leftover rows of the tables whose policy has Swept set. Its methods are safe for
 // concurrent use.
+//
+// Run and Recount may work on the tables at the same time, both through probeEachTable. Each changes its own copy of a
+// table's state and then stores the copy, so the later store wins. storeOrProbeAgain keeps such a store from undoing a
+// recount of the rows.
 type Sweeper struct {
 	o        Options
 	interval time.Duration // the usual time between two rounds
@@ -163,14 +156,8 @@ func (s *Sweeper) setCleanedThrough(cleanedThrough cleanedThroughFunc) {
 	s.cleanedThrough = cleanedThrough
 }
 
-// runRound probes each table, and sweeps the tables that have new leftover rows or whose retry is due. It decides by
-// the table's state t (table_state.go), which has:
-//   - The rows that the probe has found. needsComparison is true if a scan is unfinished, if the probe has found a new
-//     row, or if the time for comparing the known rows again (retryAt) has come. However, a new row waits until the
-//     usual interval has passed since the last scan.
-//   - leftovers, the rows that comparisons could not delete. They are reported as a problem.
-//   - scan, the progress of comparing the table from its first key to its last. Each round compares a limited number of
-//     rows, so a scan can take several rounds.
+// runRound probes each table, and sweeps the tables that have an unfinished scan, new leftover rows or a retry that is
+// due.
 func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (done roundStats, _ error) {
 	err := s.probeEachTable(ctx, func(name binlog.TableName, t *tableState, dueBefore time.Time) error {
 		// Keep the topic survey running while rows remain, so that the relay notices if their topic is created again.
@@ -190,7 +177,6 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		began := time.Now()
 		n, err := s.sweepTable(ctx, marking, name, t, dueBefore)
 		done.comparisonTime += time.Since(began)
-		// resumeAfter is set if the comparison has stopped at its row limit, before the end of the table.
 		done.reachedRowLimit = done.reachedRowLimit || err == nil && t.scan.resumeAfter != nil
 		if err != nil { // start the scan again, because a changed primary key would make its position invalid
 			t.scan = tableScan{}
@@ -206,7 +192,6 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 		if errors.Is(err, cleanup.ErrBlocked) || ctx.Err() != nil {
 			return err
 		}
-		// recordAttempt counts the consecutive failures, and returns true once, when the error starts to be reported.
 		if t.recordAttempt(err) {
 			s.o.Logger.Warn("cannot delete leftover rows; retrying",
 				"table", name.String(), "err", err.Error())
@@ -217,9 +202,9 @@ func (s *Sweeper) runRound(ctx context.Context, marking *afterpublish.Options) (
 }
 
 // probeEachTable probes each swept table for which the marker is ready, calls work, and stores the table's new state,
-// even if work fails. work receives a copy of the state, which it may change, and the time dueBefore. If the probe
-// fails, work is not called and the stored state stays as it was. An error in one table does not stop the others, and
-// the result joins all errors.
+// even if work fails. work receives a copy of the state, which it may change, and the time dueBefore. A row that was
+// written before that time is due: the marker should have deleted it. If the probe fails, work is not called and the
+// stored state stays as it was. An error in one table does not stop the others, and the result joins all errors.
 func (s *Sweeper) probeEachTable(ctx context.Context, work func(binlog.TableName, *tableState, time.Time) error) error {
 	rows, err := s.o.OpenRows(ctx)
 	if err != nil {
@@ -319,8 +304,7 @@ func (s *Sweeper) sweepTable(
 	// While the comparison runs, skippedSeen collects the skipped rows that are still in the table. If some are gone, the
 	// reported count is outdated, and recordRound makes the next scan compare all rows.
 	//
-	// timeSkew is how much older the table's rows look than they are, for example because of a time zone. Each comparison
-	// measures it for the next. Rows from before the relay's first start are kept, unless a snapshot has published them.
+	// Rows from before the relay's first start are kept, unless a snapshot has published them.
 	round, skippedSeen := t.nextRound(time.Now())
 	report, err := v.CompareLeftovers(ctx, verify.LeftoverRequest{
 		Table: router.TableName(name), Before: dueBefore, TimeSkew: t.timeSkew, KeepsRowsBeforeStart: true,

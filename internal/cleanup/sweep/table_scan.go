@@ -9,9 +9,8 @@ import (
 	"outbox-relay/internal/readback/verify"
 )
 
-// This file chooses the rows that the sweeper compares with Kafka in one round. Its methods are on tableState, the
-// sweeper's state for one table. A round compares at most a million rows, so a scan of the whole table (tableScan) can
-// take several rounds.
+// This file chooses the rows that the sweeper compares with Kafka in one round. A round compares at most a million
+// rows, so a scan of the whole table (tableScan) can take several rounds.
 //
 // Finding a record in Kafka is usually cheap, but showing that a record is missing means reading the whole topic. A
 // single row without a record would make every scan that expensive. So a scan skips the rows that earlier scans could
@@ -21,13 +20,6 @@ import (
 //
 // In each round, Sweeper.sweepTable calls nextRound, compares the selected rows, deletes the delivered rows, and calls
 // recordRound. If the round fails, recordRound is not called, so the scan does not advance.
-//
-// Besides t.scan, this file uses these fields of tableState:
-//   - comparedThrough: rows that are older than this time count as compared. When a scan ends, sweepTable sets it to
-//     the time before which a row had to be written to be due for deletion.
-//   - timeSkew: how much older the table's rows look than they are, for example because of a wrong time zone.
-//   - retryAt: when to compare the remaining rows again. The zero time means in the next round.
-//   - hints: where earlier comparisons found records in Kafka.
 
 const (
 	// maxRowsPerRound limits the rows of one table that a round compares, and so the memory that the round needs.
@@ -52,8 +44,8 @@ type tableScan struct {
 	leftovers     verify.RemainingRows // describes the rows to report, both skipped and compared
 	idsIncomplete bool                 // some remaining rows are in neither list of hashes
 
-	// retryAt is when the skipped rows must be compared again, and retryDelay is the delay from which retryAt was
-	// computed. Unlike tableState.retryAt, this time is not postponed by scans for new rows.
+	// retryDelay is the delay from which retryAt was computed, and retryAt is when the skipped rows must be compared
+	// again. Unlike tableState.retryAt, this time is not postponed by scans for new rows.
 	retryDelay time.Duration
 	retryAt    time.Time
 }

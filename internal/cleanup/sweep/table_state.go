@@ -19,16 +19,6 @@ import (
 // For example, with a one-hour interval, a probe finds row 7, and the comparison shows that its record is missing.
 // Later probes find only row 7, so the next comparisons follow after 4, 16 and then every 24 hours. A new row 9 is
 // compared without waiting for that retry.
-//
-// In each round, Sweeper.runRound (sweeper.go) takes a table through these steps:
-//  1. probe reads the rows, and needsComparison decides whether the round continues with this table.
-//  2. The sweeper compares a limited number of rows with Kafka, and deletes the delivered rows. At the limit,
-//     scan.resumeAfter has the last key that it has read, and the next round continues there.
-//  3. If the comparison has reached the end of the table, recordComparison stores what remains, and when to retry.
-//  4. recordAttempt records whether step 2 has failed.
-//
-// Two times limit the comparisons. nextScanAt is one interval after the last comparison, and delays new rows. retryAt
-// delays the rows that were already compared, by a growing time of at most maxPause (24 hours).
 
 const (
 	// maxProbedRows is the most rows that a probe reads. If that many rows cannot be deleted, they hide any later rows
@@ -60,12 +50,15 @@ type tableState struct {
 
 	leftovers  verify.RemainingRows // the rows that could not be deleted, which are reported as a problem
 	retryDelay time.Duration        // the delay from which retryAt was computed
-	retryAt    time.Time            // when to compare the same rows again; zero for the next round
+	retryAt    time.Time            // when to compare the same rows again, after a growing delay; zero for the next round
 
-	scan            tableScan          // the progress of a comparison, which can take several rounds
-	nextScanAt      time.Time          // new rows do not start a comparison before this time
-	comparedThrough time.Time          // older rows count as compared; the first probe sets it, and rounds advance it
-	hints           verify.OffsetHints // where earlier comparisons found records in Kafka
+	scan       tableScan          // the progress of a comparison, which can take several rounds
+	nextScanAt time.Time          // one interval after the last comparison; new rows do not start one earlier
+	hints      verify.OffsetHints // where earlier comparisons found records in Kafka
+	// comparedThrough is an earlier value of dueBefore, up to which all rows count as compared with Kafka. The first probe
+	// sets it, and rounds advance it. Comparisons leave out a row that is marked as failed once it is older than this time
+	// by failedRowGracePeriod, so the time must not advance past a row that was not compared.
+	comparedThrough time.Time
 
 	hasDeadLetter func(id string) bool // reports whether a row may have a pending dead letter; may be nil
 
@@ -99,8 +92,6 @@ func (t *tableState) probe(
 	// comparison still checks their age, by the timestamps of their records.
 	presumeDue := t.probedRows == nil && source.Policy.Delay > 0
 	scanOptions := outboxread.Scan{ConnCache: s, ChunkRows: probeChunk, OnlyNeededColumns: true}
-	// Only the first probe sets comparedThrough. isLeftToCommand uses that time to recognize a failed row that comparisons
-	// have already seen for a whole grace period.
 	t.comparedThrough = cmp.Or(t.comparedThrough, dueBefore)
 
 	_, err := rows.ReadLeftovers(ctx, source, dueBefore.Add(-t.timeSkew), maxProbedRows,
