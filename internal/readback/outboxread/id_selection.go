@@ -18,25 +18,16 @@ import (
 // problem. This file selects such rows, in two steps. For a table, conditions builds SQL that lets the server find the
 // rows by index, but that may match too many. MatchesIDs then tests each row exactly, and is the only test for a row
 // from the binlog.
-//
-// The ids of one table arrive as a loss.Rows, which is called the table's entry. The entry keeps numeric ids as ranges
-// (IDs.Spans) and all other ids as text (IDs.Texts). An id of several columns joins their values with slashes, such as
-// eu/17 for the key (region, seq), and is always a text. There are three kinds of entry:
-//   - An exact entry (Wide is false) has only the wanted ids.
-//   - A widened entry (Wide, with IDs) also has ids that lie between the wanted ones, because those were too many to
-//     store.
-//   - An entry without ids (IDs.IsZero()) selects by time instead. It stands for all rows since the problem began.
-//
-// findIDField locates one part of an id in a table's columns. In its result, column is the column's index, or -1 if the
-// table has no such column. path is empty unless the part is a member of a JSON document in that column.
 
-// IDSelection selects rows by their ids. When a table is read, the rows with these ids are selected even if they are
-// outside the Selection's time range. The range still applies to an entry without ids.
+// IDSelection selects rows by their ids, and has one entry for each table. When a table is read, the rows with these
+// ids are selected even if they are outside the Selection's time range. The range still applies to an entry without
+// ids.
 type IDSelection struct {
 	tables []tableIDs
 }
 
-// tableIDs has the selected ids of one table.
+// tableIDs has the selected ids of one table, and is called the table's entry. An entry without ids selects by time
+// instead: it stands for all rows since the problem began.
 type tableIDs struct {
 	loss.Rows
 
@@ -105,7 +96,6 @@ func (s *Selection) MatchesIDs(row *Row) bool {
 
 	table := binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name}
 	// Covers is false for a table that s.Table excludes or that has no entry, so t is not nil in the later cases.
-	// row.Micros is the row's time, or 0 if it has none.
 	switch t := s.IDs.forTable(table); {
 	case !s.Covers(table):
 		return false
@@ -193,8 +183,6 @@ func (t *tableIDs) columnConditions(columns []event.Column, field idField, n int
 	for _, idRange := range t.IDs.Spans {
 		terms = append(terms, fmt.Sprintf("%s BETWEEN %d AND %d", sqlname.Quote(c.Name), idRange.First, idRange.Last))
 	}
-	// Column returns the distinct nth parts of IDs.Texts. field.condition returns SQL that is true for every row with that
-	// value, and possibly for others. For a JSON member, that is a LIKE, or TRUE if the document may escape the value.
 	for _, value := range t.IDs.Column(n) {
 		terms = append(terms, field.condition(columns, value))
 	}

@@ -23,14 +23,6 @@ import (
 // It uses the relay's own binlog reader (a relay.Source), which is built to run forever. To make the read finite,
 // readAndAdvance first notes which transactions the server has committed, and stops when it has read them. It also
 // stops at the end of the selected time range, or if the server stays unreachable.
-//
-// A read has one of two modes, which differ at DDL that may have changed an outbox table:
-//   - followDDL: the read continues with the new columns. ReadBinlog and ReadAfter use this mode.
-//   - stopAtDDL: the read fails with ErrReadAgain. readWithCurrentColumns uses this mode when it assumes that the
-//     tables have had their current columns all along, because such DDL disproves the assumption.
-//
-// A checkpoint.Checkpoint is only a cursor here, and is never saved. GTIDSet is the position, and Columns has the
-// tables' columns at the start of the read. If Columns is nil, the binlog reader works out the columns itself.
 
 // clockSlack is how far a read continues past the end of a time range. Commit times are not strictly increasing in the
 // binlog, so a transaction in the range can follow a transaction that is after the range.
@@ -56,8 +48,7 @@ func (r *Reader) ReadBinlog(ctx context.Context, s Selection, visit func(*Row) e
 	}
 
 	// A missing file in source.binlog_dir makes the read fail with a SourceError. If the caller accepts reports of
-	// unreadable transactions, report the gap and continue after it. Each function in ResumeAfterGaps returns a position
-	// to continue from, and the oldest position comes first. A position is used only if it is ahead of read.
+	// unreadable transactions, report the gap and continue after it. A position is used only if it is ahead of read.
 	for _, find := range r.Binlog.ResumeAfterGaps {
 		halt, halted := errors.AsType[*binlog.SourceError](err)
 		if !halted || r.OnUnreadable == nil {
@@ -90,8 +81,10 @@ func (r *Reader) openBinlog(start *gtid.Set, hooks relay.SourceHooks) (relay.Sou
 
 // readAndAdvance calls visit for each selected row after the position c.GTIDSet. Even if it fails, it replaces
 // c.GTIDSet with a copy that includes the transactions that it has finished, so that the caller can continue after an
-// error. The transaction at which the loop breaks is not included, although its rows may have been visited. c.Columns
-// is not advanced, so a caller that continues must reset it.
+// error. The transaction at which the loop breaks is not included, although its rows may have been visited.
+//
+// c is only a cursor, and is never saved. c.Columns has the tables' columns at the start of the read, or is nil if the
+// binlog reader is to work them out. It is not advanced, so a caller that continues must reset it.
 func (r *Reader) readAndAdvance(
 	ctx context.Context, c *checkpoint.Checkpoint, s Selection, mode onDDL, visit func(*Row) error,
 ) error {
@@ -128,7 +121,6 @@ func (r *Reader) readAndAdvance(
 	defer source.Close()
 	go func() { cancel(awaitOutage(ctx, source)) }()
 
-	// Ordered tells visit that the rows of each table come in the order in which they were written.
 	row := Row{FromBinlog: true, Ordered: true}
 	for c.GTIDSet = c.GTIDSet.Clone(); !c.GTIDSet.ContainsSet(end); {
 		tx, err := source.Next(ctx)

@@ -27,9 +27,7 @@ import (
 //   - By time and Selection.Where, both of which are optional. The other two ways ignore both.
 //
 // Package rowscan builds and runs the statements. It reads each chunk in a separate short transaction, so a slow caller
-// does not keep a transaction open on the server. It reads in the order of the plan's key, which is the column
-// tableScan.orderBy, if any, followed by the primary key. rowscan takes two kinds of SQL condition. Bounds limit the
-// part of the key's index that is read, whereas Query.Conditions are tested on each row of that part.
+// does not keep a transaction open on the server.
 
 // Scan has the options of ReadTable and ReadLeftovers.
 type Scan struct {
@@ -198,9 +196,6 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	columns := described.EventColumns()
 
 	// Find the time column, and decide which rows before the time range to include (see Scan.IncludeBackdated).
-	// includesBackdated selects all earlier rows, and includesOtherZones those that another zone would put into the range.
-	// A column that is only assumed to be in the server's zone (usesServerZone) does not need includesOtherZones, because
-	// its condition always allows for every zone.
 	if s.time, err = findTimeColumn(ctx, c, s.table, columns, &s.selection); err != nil {
 		return err
 	}
@@ -268,8 +263,9 @@ func (s *tableScan) prepare(ctx context.Context) error {
 	return nil
 }
 
-// chooseBounds decides which conditions go into s.bounds, so that the scan need not examine every row. A condition
-// qualifies if it is on the first column of the plan's key.
+// chooseBounds decides which conditions go into s.bounds, so that the scan need not examine every row. Bounds limit the
+// part of the index that is read, whereas the other conditions are tested on each row of that part. A condition
+// qualifies if it is on the first column of the plan's key, which is s.orderBy, if any, followed by the primary key.
 func (s *tableScan) chooseBounds(columns []event.Column) {
 	// A selection by list has at most one condition for each column of the id, and no other conditions. So if the id has
 	// one column, all conditions can be moved.
@@ -445,10 +441,9 @@ func (s *tableScan) visitChunk(rows *rowscan.Rows) (droppedLowerBound bool, err 
 			continue
 		}
 
-		// TimeMatch tells the caller why the row is visited: it is in the range, has no time, may be in the range in another
-		// zone, or may be backdated. classify assumes that the row meets the SQL for the time range. With IncludeUnpublished
-		// that need not be so, and excludes detects the rows that are certainly outside. A row that is selected by
-		// Selection.ID was read regardless of the time range, so it is not classified.
+		// classify assumes that the row meets the SQL for the time range. With IncludeUnpublished that need not be so, and
+		// excludes detects the rows that are certainly outside. A row that is selected by Selection.ID was read regardless of
+		// the time range, so it is not classified.
 		if s.selection.HasTimeRange() && s.selection.ID == "" {
 			row.TimeMatch = s.time.classify(row.Micros)
 			if s.how.IncludeUnpublished && s.time.excludes(row.Micros) {

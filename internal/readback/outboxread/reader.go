@@ -6,10 +6,6 @@
 // A caller passes a Selection to Reader.ReadTable (read_table.go) or Reader.ReadBinlog (read_binlog.go). Both call a
 // function for each selected Row. This file defines these types, and the methods that turn a Row into a record.
 //
-// Two distinctions recur. The source is in binlog mode (Reader.Binlog != nil) or in poll mode. A row is from the binlog
-// (Row.FromBinlog), and has the values and names of its INSERT, or from a table, and has those of today. Binlog mode
-// has both kinds of rows, and poll mode only rows from tables.
-//
 // A row's table can have three names. TableOf returns the name under which results are reported, currentTableName
 // applies only the renames, and RoutedName returns only the spelling that goes into a record.
 package outboxread
@@ -153,8 +149,9 @@ func (s *Selection) Covers(table binlog.TableName) bool {
 	return s.Table == router.TableName{} || s.Table.Covers(router.TableName(table), false)
 }
 
-// Row is an outbox row, read from its table or from the binlog. A Reader reuses the Row and its slices, so they are
-// valid only during the call that receives them.
+// Row is an outbox row. A row from the binlog has the values and names of its INSERT, and a row from a table has those
+// of today. Binlog mode has both kinds of rows, and poll mode only rows from tables. A Reader reuses the Row and its
+// slices, so they are valid only during the call that receives them.
 type Row struct {
 	binlog.Row
 

@@ -19,18 +19,6 @@ import (
 // failed. The other is which columns the relay may have changed, because a record that is rebuilt from those columns
 // can differ from the published record.
 //
-// A table records the outcome in one of three ways:
-//   - With a status column (s.status >= 0), the status decides.
-//   - Without one, a row is published if published_at has a time (s.status < 0 && s.publishedAt >= 0).
-//   - With neither column, no row is ever Published.
-//
-// In all three, an error text in last_error marks a failure if there is no failed status. Independently of that, the
-// relay is in poll mode if Table.ClaimedStatus, which is copied to s.claimed, is not empty.
-//
-// "Published" always refers to the columns and values of the relay's policy. "Sent" is only a guess, from a column's
-// name and values, that an existing publisher has sent the row. A sent row is still Unmarked.
-//
-// A table scan calls findStatusColumns once. It then calls state for each row, and looksSent for each Unmarked row.
 // Package outbox defines the same states as SQL conditions (outbox.Layout), and the two definitions must agree.
 
 // State is the outcome of publishing that a row's status columns record.
@@ -142,8 +130,9 @@ func findStatusColumns(t *Table, described *catalog.Table) (*statusColumns, erro
 	return s, nil
 }
 
-// looksSent reports whether an existing publisher seems to have marked the row as sent. It is the Go equivalent of the
-// SQL in outbox.SentMark.Condition.
+// looksSent reports whether an existing publisher seems to have marked the row as sent. That is only a guess from a
+// column's name and values, whereas Published refers to the columns and values of the relay's policy, so such a row is
+// still Unmarked. The method is the Go equivalent of the SQL in outbox.SentMark.Condition.
 func (s *statusColumns) looksSent(row *Row) bool {
 	switch {
 	case s.sentIndicator == nil:
@@ -161,7 +150,14 @@ func (s *statusColumns) looksSent(row *Row) bool {
 }
 
 // state returns the row's State. It is the Go counterpart of the SQL conditions Published and Failed of outbox.Layout.
-// Published is tested first, so a published row that still has an old error text does not count as failed.
+//
+// A table records the outcome in one of three ways:
+//   - With a status column, the status decides.
+//   - Without one, a row is published if published_at has a time.
+//   - With neither column, no row is ever Published.
+//
+// In all three, an error text in last_error marks a failure if no failed status is configured. Published is tested
+// first, so a published row that still has an old error text does not count as failed.
 func (s *statusColumns) state(row *Row) State {
 	// A NULL has no bytes, so it is not set, and a NULL status equals none of the configured statuses.
 	isSet := func(i int) bool { return i >= 0 && len(row.Cells[i].Raw) > 0 }
@@ -185,7 +181,6 @@ func (s *statusColumns) state(row *Row) State {
 			return UnknownStatus
 		}
 	case hasStatus(s.failed), len(s.failed) == 0 && isSet(s.lastError):
-		// If no failed status is configured, an error text in the row is what marks the failure.
 		return Failed
 	case len(s.claimed) > 0 && s.status >= 0 && !hasStatus(s.pending) && !hasStatus(s.claimed):
 		// The poller selects only pending and claimed rows, so it will not publish a row with any other status.

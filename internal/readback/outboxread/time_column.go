@@ -24,26 +24,6 @@ import (
 //
 // For example, the range is 10:00 to 11:00 UTC, and created_at is a DATETIME on a server in UTC. A row with 10:30 is
 // TimeInRange. A row with 19:30 is also read, as TimeInOtherZone, because the application may write times in UTC+9.
-//
-// A column is read in one of two ways:
-//   - In a fixed zone (!usesServerZone). That is UTC for a TIMESTAMP or an integer, and comes from the configuration
-//     for a DATETIME. Unless an option below applies, the SQL has the exact bounds of the range.
-//   - In an assumed zone (usesServerZone), as in the example. The SQL widens both bounds to allow for every zone.
-//
-// Scan.IncludeBackdated, which verify sets during a possible loss, adds the rows whose time is before the range, but
-// that may have been written during it. The scan then sets up to three flags of timeColumn. They affect only the lower
-// bound. In the SQL, either of the first two overrides the third:
-//   - includesBackdated: the column is the rule's timestamp. That is the time of an event, which may be long before the
-//     row was written. There is no lower bound, and earlier rows are TimeBackdated.
-//   - reachedRange: a scan in AUTO_INCREMENT order has seen a row that may be in the range. The remaining rows were
-//     written after that row, so the scan continues without a lower bound. Earlier rows are TimeBackdated, unless
-//     another zone can explain their time.
-//   - includesOtherZones: the zone is fixed, but the application may write in another one, because the zone is not
-//     configured or Scan.AnyZone is set. The lower bound moves back by maxZoneDifference, and the additional rows are
-//     TimeInOtherZone.
-//
-// Scan.IncludeUnpublished adds the rows of any time that are not marked as published. These rows bypass the SQL
-// condition, so timeColumn.excludes is needed to tell whether they are outside the range.
 
 // ErrNoTimeColumn means that a time range was selected for a table that has no time column.
 var ErrNoTimeColumn = errors.New("the table has no time column created_at; specify one with --time-column")
@@ -86,16 +66,29 @@ type timeColumn struct {
 	index int            // the column's index in a row
 	zone  *time.Location // the zone in which the column's values are interpreted
 	// usesServerZone is set for a DATETIME whose zone is not configured, and is assumed to be the server's zone. The field
-	// zone then has the server's current offset, without any rules for daylight saving time.
+	// zone then has the server's current offset, without any rules for daylight saving time, and the SQL widens both
+	// bounds to allow for every zone. Otherwise the zone is fixed: it is UTC for a TIMESTAMP or an integer, and comes from
+	// the configuration for a DATETIME.
 	usesServerZone bool
 	// zoneIsConfigured is set if the configuration specifies the zone in which the application writes. The scan uses it
 	// only to decide on includesOtherZones.
 	zoneIsConfigured bool
-	// The scan sets these two flags after findTimeColumn; see the top of the file. includesOtherZones is never set
-	// together with usesServerZone, which already allows for every zone.
+
+	// The scan sets the next three flags for Scan.IncludeBackdated. They affect only the lower bound of the range. In the
+	// SQL, includesBackdated and reachedRange each override includesOtherZones.
+
+	// includesBackdated is set if the column is the rule's timestamp. That is the time of an event, which may be long
+	// before the row was written. There is no lower bound, and earlier rows are TimeBackdated.
+	//
+	// includesOtherZones is set if the zone is fixed, but the application may write in another one, because the zone is
+	// not configured or Scan.AnyZone is set. The lower bound moves back by maxZoneDifference, and the additional rows are
+	// TimeInOtherZone. It is never set together with usesServerZone, which already allows for every zone.
 	includesBackdated, includesOtherZones bool
-	// The scan sets reachedRange while it reads, and then calls condition again for the remaining rows.
+	// reachedRange is set once a scan in AUTO_INCREMENT order has seen a row that may be in the range. The remaining rows
+	// were written after that row, so the scan calls condition again and continues without a lower bound. Earlier rows are
+	// TimeBackdated, unless another zone can explain their time.
 	reachedRange bool
+
 	// from and to are Selection.Since (inclusive) and Selection.Until (exclusive), converted by setRange so that they can
 	// be compared with the results of the method micros. Only classify and excludes use them.
 	from, to int64
