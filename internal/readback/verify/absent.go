@@ -12,34 +12,6 @@ import (
 // absent row missing would raise false alarms and make repairs publish duplicates. For example, if a topic keeps
 // records for 7 days and Kafka has deleted the start of the partition, a row from 10 days ago is Expired. A row from
 // today is Missing.
-//
-// The joiner (join.go) matches rows with records, and calls classifyAbsent for the rows that remain. An entry is one
-// row, reduced to hashes and flags (entry.go, facts.go). t.candidatePartitions(e) is the partition in which the row's
-// record should be, or all partitions if that is not known. A partition with start > 0 has had its oldest records
-// deleted.
-//
-// The status decides what happens to the row. A repair can publish a Missing row, but not a row that is InFlight (the
-// relay will still publish it), Skipped (left unpublished on purpose), Expired or Unknown.
-//
-// Four kinds of comparison get special treatment:
-//   - The audit (j.window != nil) compares continuously, and reads only a part of each Kafka partition.
-//   - A request by id (j.treatsAbsentAsMissing()) lists its rows, and is strict or overlaps a loss that the audit
-//     found.
-//   - The check of a table partition (j.request.Partition != "") asks whether that MySQL partition can be dropped.
-//   - A comparison with Debezium (j.request.Debezium) looks for Debezium's records instead of the relay's.
-//
-// These inputs recur below:
-//   - e.millis is the timestamp that the row's record should have, or 0 if unknown. e.commitMillis is the row's commit
-//     time, or 0 unless its INSERT was read from the binlog. For a poison row, e.detail already says why it is poison.
-//   - isUnmarked: the row is pending. awaitsPolling: the row is pending, and the relay is known to be in poll mode.
-//   - isFailedOrSkipped: the row is marked as failed, or is a poison row whose rule has the policy skip.
-//   - j.losses has the open possible losses that overlap the selected rows. lossMayInclude tests generously whether one
-//     loss may include the row, by the row's table and time. isNearOpenLoss is true if any of j.losses passes that
-//     test.
-//   - mayHaveRecordWithoutID: the topic has records of another publisher that cannot be matched by id, and that
-//     publisher may have sent this row.
-//   - absenceMayBeExpected is a flag that this file sets. When fix repairs a possible loss, it omits a row with the
-//     flag if the row is known to be outside that loss (loss_scope.go).
 
 // classifyAbsent gives a status to a row for which nothing was found in Kafka. A missing row of a compacted topic is
 // not finished here. It goes on to the join by key, which checks whether a newer record of its key has replaced it.
@@ -200,9 +172,6 @@ func (t *topic) whyRowsWait() string {
 // Binlog mode publishes a row whatever its status is, so the row should then be in Kafka. The audit always allows for
 // this possibility in binlog mode, and just after a change of source.mode. Other comparisons do so only in binlog mode,
 // and only if an open possible loss may include the row.
-//
-// Rows.Binlog is nil if this process is configured for poll mode. isPolling is true then, and also if the checkpoint
-// shows that the relay polls although this process can read the binlog.
 func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 	if j.window != nil {
 		return j.Rows.Binlog != nil || j.window.ModeSwitched

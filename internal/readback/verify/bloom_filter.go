@@ -4,10 +4,6 @@ package verify
 // slow. So the hashes of each row are added to a Bloom filter, and the recordReader drops the records that the filter
 // rejects. A false positive only costs time, because the later comparison finds no row for that record.
 //
-// Rows and records both have the type entry, with three hashes that matter here. content is equal for identical
-// records. identity is equal for records with the same topic and id (or key), even if their values differ. key is the
-// hash of the topic and the Kafka key. A row has the hashes of its expected record.
-//
 // The number of rows is not known in advance. A growable filter therefore adds a larger bit array, called a layer,
 // whenever its newest layer gets crowded. A lookup checks every layer. Only the audit uses a filter that does not grow,
 // because the audit runs inside the relay.

@@ -18,11 +18,13 @@ import (
 type caveats struct {
 	*runParams
 
-	notes              []string // for the operator, without duplicates
-	incompleteReasons  []string // the notes that markIncomplete has added
-	incomplete         bool     // some selected rows could not be examined
-	whyProgressUnknown string   // why rows in flight cannot be told from lost rows; empty if they can
-	relayHalts         bool     // the relay will halt before it has published all rows in flight
+	notes             []string // for the operator, without duplicates
+	incompleteReasons []string // the notes that markIncomplete has added
+	incomplete        bool     // some selected rows could not be examined
+	// whyProgressUnknown says why rows in flight cannot be told from lost rows, and is empty if they can. If it is set, a
+	// row without a record is reported as unknown instead of missing.
+	whyProgressUnknown string
+	relayHalts         bool // the relay will halt before it has published all rows in flight
 }
 
 // addNote adds a note, unless the same text was added before.
@@ -108,7 +110,7 @@ func (c *caveats) warnAboutOlderRows(counts map[Status]int64) {
 
 	switch n := counts[BeforeStart]; {
 	case n == 0, c.request.ID != "":
-		// A trace (request.ID) shows the status of each row anyway.
+		// A trace shows the status of each row anyway.
 	case c.request.Partition != "":
 		c.markIncomplete("%s never published to this cluster by the relay"+remedy,
 			quote.Counted(n, "row of the partition was", "rows of the partition were"))

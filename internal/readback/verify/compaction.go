@@ -22,21 +22,6 @@ import (
 // For example, rows 5, 8 and 9 have the key "A", and Kafka has only the record of row 8. Row 9 is Missing, and can be
 // repaired. Row 5 is Compacted if the partition has an offset gap, which is an offset whose record is gone. Without an
 // offset gap, compaction has removed nothing, so row 5 is Missing too, but must not be repaired.
-//
-// Each row and record is an entry (entry.go). A record that matches a row has taken on that row's seq, and normally its
-// time. The code decides by these fields:
-//   - seq numbers the rows in the order of reading. The flag isInInsertOrder says that this is the order of the
-//     INSERTs.
-//   - millis is the timestamp of the record, or of the row's expected record. It is 0 if that is unknown.
-//   - numericID is the id, or 0 if the id is not a number.
-//   - gtidServer and gtidNumber are the two parts of the GTID. Only the audit sets them.
-//   - at is the location of a record. A row with the flag hasRecordLocation has the location of the record that
-//     explains its status. For a Different row, that is the record from which the row differs.
-//   - record, timing, routing and joined are sets of flags (facts.go). Thus e.record is not a Kafka record.
-//
-// The code serves two kinds of comparison. The audit reads only a part of each partition, from the offset windowStart
-// on. In every other comparison, windowStart is 0. In both, a partition's start is the first offset that Kafka retains,
-// and its end is the offset before which reading stops.
 
 // maxZoneDifference is the greatest difference between two time zones.
 const maxZoneDifference = 26 * time.Hour
@@ -57,9 +42,8 @@ func (r *recordReader) readReplacements(ctx context.Context, topics []*topic) (e
 			return nil
 		}
 
-		// Remember each topic's number of empty offsets in emptyBefore, and then move its ends. If that number is the same
-		// after the read, the added offsets had no gap, and the topic is done. eachAllowed drops a topic to which Kafka
-		// denies access, if the comparison can do without that topic.
+		// If a topic has the same number of empty offsets after the read, the added offsets had no gap, and the topic is
+		// done.
 		endsOf, emptyBefore := r.Cluster.OffsetsOfAll(ctx, partitionCounts(topics), sarama.OffsetNewest), map[*topic]int64{}
 		topics, err = r.topics.eachAllowed(topics, func(t *topic) error {
 			ends, err := endsOf(t.name)
@@ -123,8 +107,9 @@ func (e *entry) rowSourceFacts() recordFacts {
 // the order is not known. Each entry is a row or a record. Callers treat 0 as "either may be newer", which prevents a
 // repair.
 //
-// It goes by the first of these that applies: the order of reading, the GTIDs, and then the times and ids. Only a's
-// flag isInInsertOrder is consulted, so a should be a row.
+// A record that matches a row has taken on that row's seq, and normally its time (see matchByContent). The function
+// goes by the first of these that applies: the order of reading, the GTIDs, and then the times and ids. Only a's flag
+// isInInsertOrder is consulted, so a should be a row.
 func (j *joiner) compareAge(a, b *entry) int {
 	// Two rows from the binlog, or from one table that is read in insertion order, were read in the order of their age.
 	readInOneSequence := a.rowSourceFacts() == b.rowSourceFacts() &&
@@ -170,8 +155,7 @@ func compareTimes(a, b *entry) int {
 	return cmp.Compare(a.millis, b.millis)
 }
 
-// keyGroup is the state of the join for one key of a compacted topic. The embedded matchPool has recordCount, the
-// number of the key's records, and last, the record with the highest offset.
+// keyGroup is the state of the join for one key of a compacted topic. The embedded matchPool has the key's records.
 type keyGroup struct {
 	matchPool
 

@@ -19,25 +19,10 @@ import (
 // the row, only its original INSERT remains in the binlog. That INSERT has other content than the record, and perhaps
 // another topic, so the row would look missing.
 //
-// The joiner (join.go) matches rows with records in its joins, which give each row a preliminary status. finishRow sets
-// such deleted rows aside. After the joins, finishDeletedPoisonRows searches for a later record that has the replay
-// header and identifies the row. The record's content cannot be compared, so it never allows a DELETE. A record can
-// identify the row in two ways:
-//   - By position. With a permit, the relay publishes the corrected row itself. That record has the position of the
-//     INSERT, which no other row has.
-//   - By name, which is the row's table and id (a rowName). A command reads the corrected row from its table. For
-//     example, row 7 has the invalid topic "a b". After it is corrected, fix publishes it to "orders" with the position
-//     header snapshot:shop.outbox:7. The name is not accepted if a second row 7 was read. If another source may have a
-//     row 7, the name is accepted only if this relay has stored the row's dead letter as repaired.
-//
-// An entry e is one row, and e.seq is its number in the comparison. e.commitMillis is the commit time of its INSERT.
-// e.millis is the timestamp that its record should have, which a rule can set to another time, or 0 if that is unknown.
-// decideAndReport makes a row's status final. j.poisonRows has these indexes:
-//   - deadLetters: the dead letters, by the names of their rows.
-//   - idsInFlight: the hashed table and id of each INSERT that the relay has not reached yet.
-//   - insertPositions: the binlog position of each poison or skipped INSERT, by seq.
-//   - corrections: the search results, by seq. A row has no element before the search. Afterwards, its element is the
-//     location of the corrected row's record, or nil if no record was found.
+// finishRow sets such deleted rows aside. After the joins, finishDeletedPoisonRows searches for a later record that has
+// the replay header and identifies the row, by position or by name. For example, row 7 has the invalid topic "a b".
+// After the row is corrected, fix publishes it to "orders" with the position header snapshot:shop.outbox:7, which names
+// the row. The record's content cannot be compared, so the record never allows a DELETE.
 
 const (
 	detailCorrected = "the row was corrected and then published by a command; only the values of its original INSERT " +
@@ -56,8 +41,8 @@ type deletedPoisonRow struct {
 }
 
 // finishRow receives each row with the status that a join has found. It reports the row at once if the row is
-// delivered, in flight or ignored. It does the same in the audit (j.window != nil), which compares rows as they were
-// inserted. Any other row may have been corrected, so finishRow tries these explanations in order:
+// delivered, in flight or ignored. It does the same in the audit, which compares rows as they were inserted. Any other
+// row may have been corrected, so finishRow tries these explanations in order:
 //  1. The relay has not reached the row's INSERT yet. The row is in flight.
 //  2. A pending or discarded dead letter has the row's id. The row is dead-lettered.
 //  3. Only the row's INSERT was read, and a corrected version may be in Kafka. The row is set aside for
@@ -150,8 +135,13 @@ func (j *joiner) finishDeletedPoisonRows() error {
 
 // correctionTargets indexes the rows to search for by the two ways in which a record can identify them.
 type correctionTargets struct {
-	byName     map[rowName]*deletedPoisonRow // by table and id; only rows whose id no other row has
-	byPosition map[string]*deletedPoisonRow  // by the position of the INSERT
+	// byName has the rows by table and id, which identify the record of a command that has read the corrected row from its
+	// table. A row is left out if a second row with its name was read, or if another source may have its id (see
+	// noOtherSourceHasID).
+	byName map[rowName]*deletedPoisonRow
+	// byPosition has the rows by the position of their INSERT, which no other row has. With a permit, the relay publishes
+	// the corrected row itself, and the record then has that position.
+	byPosition map[string]*deletedPoisonRow
 }
 
 // newCorrectionTargets indexes the rows that were set aside. The joins can run several times in one comparison, so it
@@ -191,7 +181,7 @@ func (j *joiner) newCorrectionTargets() (correctionTargets, error) {
 //
 // A corrected row can be in any topic, but reading all topics is expensive. So the search normally reads only the
 // topics that the comparison already uses. It reads all topics in these cases:
-//   - The request names its rows, by a list of ids (selectsByID) or by the one id of a trace (request.ID).
+//   - The request names its rows, by a list of ids or by the one id of a trace.
 //   - A target's dead letter is repaired, so a record should exist somewhere.
 //   - A target is neither dead-lettered nor skipped, so nothing else explains why it has no record.
 func (j *joiner) findCorrections(targets correctionTargets) error {
@@ -271,9 +261,8 @@ func findRowByTableAndID(
 		}
 	}
 
-	// transactionOf returns the position header without its row number, or nil if the record has no such header. For a row
-	// that was read from its table, that is a prefix, the table and the primary key, as in snapshot:shop.outbox:7. The
-	// record can then belong only to that table, and the key is one more candidate for the id.
+	// For a row that was read from its table, the position is a prefix, the table and the primary key, as in
+	// snapshot:shop.outbox:7. The record can then belong only to that table, and the key is one more candidate for the id.
 	position := transactionOf(rec)
 	if position != nil {
 		table, _ := splitTableAndKey(trimPositionPrefix(position))

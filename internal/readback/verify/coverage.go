@@ -16,22 +16,6 @@ import (
 // unnoticed if the binlog is not read, is purged or is unreadable. This file keeps a report from hiding that. It
 // records what was read, describes it for Report.Covered, and adds a warning wherever selected rows may have been
 // missed.
-//
-// The methods belong to rowSource (rows.go), which reads the rows from the tables and the binlog. They add three kinds
-// of caveat to the report:
-//   - addNote only informs the operator.
-//   - markIncomplete also marks the report as incomplete, and stores the reason.
-//   - markDeletedUnchecked marks the report as incomplete too, but adds its text only as a note. It is for deleted rows
-//     that no readable binlog contains, because fix has another way to rule those out.
-//
-// In src.request, Since, Until, Where and From are the flags of the same names. From says where to read the rows. Its
-// default, FromAuto, reads the tables and, if possible, the binlog. The binlog is not read (readsBinlog is false) in
-// poll mode, where src.Rows.Binlog is nil, with --from table, or with --where, which only a table can evaluate.
-//
-// Besides the ordinary comparison, there are three kinds of request:
-//   - A trace (request.ID != "") comes from the trace command, and looks for the rows that have one value.
-//   - A request with listed rows (src.selectsByID) names each of its rows by id.
-//   - A partition check (request.Partition != "") asks whether a partition of a MySQL table can be dropped.
 
 // readCoverage records which tables and which part of the binlog a rowSource has read. rowSource embeds it.
 type readCoverage struct {
@@ -70,8 +54,7 @@ func (c *readCoverage) addTable(name string, dating outboxread.TimeSource, floor
 }
 
 // warnAboutDeletedRows runs after table t was read. It warns if after_publish may have deleted selected rows of t and
-// the binlog is not read. MayHaveDeleted is true if the table's policy deletes rows at once, or keeps them for less
-// time than has passed since --since.
+// the binlog is not read.
 func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 	// Listed rows that are not found get their own warning (warnAboutUnmatchedIDs). A partition check is only about the
 	// rows that the partition still has.
@@ -99,8 +82,7 @@ func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 // possible loss, and about tables that the account may not read. A possible loss makes the report incomplete if some of
 // its rows may not have been read, because an operator could otherwise dismiss the loss on the strength of this report.
 //
-// src.losses has the open possible losses that overlap the selection, and the loss that the request is for. The rows of
-// a loss l were committed between l.From, which is zero if unknown, and l.To. The first case that applies decides:
+// For each loss, the first case that applies decides:
 //  1. The loss has no id, so it cannot be dismissed and needs no warning.
 //  2. The request lists its rows. A note is enough, because each listed row is accounted for.
 //  3. No rule covers a table of the loss. The report is incomplete, wherever the rows were read from.
@@ -285,7 +267,7 @@ func (src *rowSource) describeSelection(dating outboxread.TimeSource) string {
 	return strings.TrimSpace("all rows " + strings.Join(parts, " "))
 }
 
-// warnIfPartitionOpen runs before table t is read, and applies only to a partition check. It marks the report as
+// warnIfPartitionOpen runs before table t is read, and applies only with Request.Partition. It marks the report as
 // incomplete if the partition may still receive rows, or if a replica is read, which cannot show that. Each table is
 // checked only once.
 func (src *rowSource) warnIfPartitionOpen(ctx context.Context, t *outboxread.Table) error {

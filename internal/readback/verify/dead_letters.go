@@ -14,23 +14,10 @@ import (
 	"outbox-relay/router"
 )
 
-// A comparison reduces each row, record and dead letter to an entry, which holds hashes of its id and content. The
-// joiner then matches entries with equal hashes, in steps called joins. That fails for a poison row that the operator
-// has corrected, because the row no longer equals its dead letter or its INSERT. The row would look missing, and a
-// repair could publish it out of order. So the poisonRowIndex also remembers dead letters and INSERTs by table and id.
-// It is filled while the binlog and Kafka are read, and the joiner consults it for rows without a record.
-//
-// A dead letter is Pending until its own record is published (Redriven), its row is published from the table
-// (Repaired), or the operator discards it (Discarded). ExplainsMissingRow is true for Pending and Discarded. A "parked"
-// row has a dead letter only because an earlier row with its key has one.
-//
-// The embedded runParams say what kind of comparison this is. Any other than these is an ordinary comparison:
-//   - The audit (r.window is set) compares a row as it was inserted where it has the INSERT. Its joiner does not look
-//     for corrected rows, so the audit indexes neither dead letters nor the positions of INSERTs.
-//   - The search for leftover rows (r.leftovers is set) indexes neither dead letters nor the INSERTs in flight.
-//   - A strict request (r.request.Strict) asks for absent rows to be reported as missing, so that a repair publishes
-//     them. So an equal id alone never explains a row's absence. r.selectsByID is set if the request also lists the
-//     ids.
+// The joins match a row with its dead letter or its INSERT by their hashes. That fails for a poison row that the
+// operator has corrected, because the row no longer equals either of them. The row would look missing, and a repair
+// could publish it out of order. So the poisonRowIndex also remembers dead letters and INSERTs by table and id. It is
+// filled while the binlog and Kafka are read, and the joiner consults it for rows without a record.
 
 // maxPoisonRows limits the size of each in-memory collection of dead letters, INSERTs or deleted poison rows. A full
 // collection in this file ignores further items, so only the joins can match those.
@@ -61,9 +48,11 @@ type poisonRowIndex struct {
 	indexedLocations  map[recordLocation]bool // the locations of all dead letters that were ever put into deadLetters
 	deadLettersHidden bool                    // an open Kafka transaction kept a dead-letter topic from being read
 
-	idsInFlight     map[uint64]bool     // the rowHash of each INSERT that the relay has not reached yet
-	insertPositions map[int64]string    // see rememberInsertPosition
-	corrections     map[int64]*Location // the record of a corrected row; nil if a search has found none
+	idsInFlight     map[uint64]bool  // the rowHash of each INSERT that the relay has not reached yet
+	insertPositions map[int64]string // see rememberInsertPosition
+	// corrections has an element for each deleted poison row that was searched for. The element is the location of the
+	// corrected row's record, or nil if the search has found none.
+	corrections map[int64]*Location
 	// searchTopics reads the topics that match the rules. Tests replace it.
 	searchTopics func(context.Context, topicSearch, func(*sarama.ConsumerMessage)) error
 }
@@ -111,6 +100,8 @@ func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *d
 		return nil
 	}
 
+	// The audit compares rows as they were inserted, so it does not look for corrected rows and needs no index. The search
+	// for leftover rows builds no index either.
 	byID := r.window == nil && r.leftovers == nil && d.ID != "" && len(r.indexedLocations) < maxPoisonRows
 	// A parked row was not poison, so it needed no correction. After a redrive, the joins find its record.
 	wasOnlyParked := d.IsParked() && d.State == deadletter.Redriven
@@ -140,8 +131,8 @@ func (r *poisonRowIndex) stateExplainsAbsence(s deadletter.State) bool {
 	return s.ExplainsMissingRow()
 }
 
-// findDeadLetterByID returns the dead letter that explains why row e has no record. The dead letter must be ignored
-// unless the second result is true. status is the row's preliminary status from the joins.
+// findDeadLetterByID returns the dead letter that explains why row e has no record, and reports whether there is one.
+// status is the row's preliminary status from the joins.
 //
 // The method is for a row that was corrected but not published yet. The joins miss that row's dead letter if the row's
 // topic has changed, or if its rule has no id header.
@@ -154,8 +145,7 @@ func (r *poisonRowIndex) findDeadLetterByID(e *entry, status Status) (deadLetter
 
 	l, found := r.deadLetters[r.tables.rowNameOf(e)]
 	// A row that was written after the dead letter is another row, which has reused the id. A row of unknown age is not
-	// accepted either. commitMillis is the commit time of the row's INSERT, and writtenMillis is the row's own time. Each
-	// is 0 if unknown. roundingMillis allows for a time column without fractional seconds.
+	// accepted either. roundingMillis allows for a time column without fractional seconds.
 	written := cmp.Or(e.commitMillis, e.writtenMillis)
 	older := written > 0 && written <= l.millis+roundingMillis
 	return l, found && older && l.state.ExplainsMissingRow()

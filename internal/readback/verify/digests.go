@@ -15,23 +15,6 @@ import (
 // The shortcut must never change a result. A row may count as delivered here only if the full comparison would agree,
 // and if no other row could use the row's records. So whenever the filter declines a row or a record, it also sends the
 // affected groups to the full comparison (forceFullComparison).
-//
-// The Window offers all rows (offerRow), then all records (offerRecord), and then calls forwardUnmatched. "Taken" means
-// only that the prefilter stores the item. If the item's group does not match, forwardUnmatched hands its rows and
-// records to the full comparison after all. A group of only taken records is dropped, because no row can use them.
-//
-// The filter works in two modes:
-//   - In binlog mode (d.Rows.Binlog != nil), the audit normally reads a row twice, from its table and as an INSERT.
-//   - In poll mode (d.Rows.Binlog == nil), the audit reads a row only from its table.
-//
-// Both rows and records are of the type entry. The filter decides by these fields:
-//   - identity is the hash that forms the groups, and content is the hash of the topic, key, value and headers.
-//   - ids, routing and the other fields of facts are flags, which pack combines into one number. hasID means that the
-//     entry has an id to group by, and hasUniqueID that the id alone identifies the row.
-//   - packedAlternatives has a row's further expected records, and is empty if the row has only one.
-//   - owner is the hash of a table and a primary key, which ties a record to one row. A record gets its owner from its
-//     position header. owner is 0 if the entry is matched by its id instead, for example if the id is unique or if the
-//     entry has the row's id in binlog mode (see ownerOf).
 
 // harmlessFacts is the packed set of flags that cannot change the status of a row that has an equal record. A row with
 // any other flag needs the full comparison.
@@ -46,6 +29,10 @@ var harmlessFacts = (&facts{
 
 // digestFilter keeps the rows and records of a Window until Kafka has been read for the first time. Other comparisons
 // have a nil *digestFilter, which takes nothing.
+//
+// The Window offers all rows (offerRow), then all records (offerRecord), and then calls forwardUnmatched. "Taken" means
+// only that the prefilter stores the item. If the item's group does not match, forwardUnmatched hands its rows and
+// records to the full comparison after all. A group of only taken records is dropped, because no row can use them.
 type digestFilter struct {
 	*runParams
 	topics *topicSet

@@ -20,7 +20,7 @@ type entryKind uint8
 const (
 	kindRecord      entryKind = iota // a record in Kafka
 	kindDeadLetter                   // a record in a dead-letter topic
-	kindOtherSource                  // a record that another source has published
+	kindOtherSource                  // a record of another source, or of a row that is not being compared
 	kindInFlight                     // an INSERT after the checkpoint, which the relay may not have published yet
 	kindTombstone                    // an extra entry for a row that has a null value and no record; see joinByKey
 	kindBinlogRow                    // a row that was read from the binlog
@@ -28,7 +28,8 @@ const (
 )
 
 // entry is a row, or something that can explain a row's status: a record, a dead letter or an INSERT in flight. The
-// fingerprint of a row is that of its expected record. A new field must also be added to encode and decode.
+// fingerprint of a row is that of its primary expected record, until chooseExpectedRecords picks another. A new field
+// must also be added to encode and decode.
 type entry struct {
 	fingerprint // the hashes by which entries are matched
 	facts       // flags; see facts.go
@@ -49,13 +50,13 @@ type entry struct {
 	gtidNumber, gtidServer int64
 	at                     recordLocation // where a record is; for a row, see setRecordLocation
 	id                     []byte         // a row's id as text; valid only while the entry is visited
-	detail                 string         // usually the explanation of the status, for the operator
+	detail                 string         // usually the explanation of the status; for a poison row, why it is poison
 	normalizedValue        uint64         // hash of the value as normalized JSON, or 0; see jsonNormalizer
 
 	// The remaining fields are set only for rows.
 
 	keyID              string                // identifies a row of a table that has no id column
-	periods            rulehistory.PeriodSet // the rule periods whose rules yield this expected record
+	periods            rulehistory.PeriodSet // the periods whose rules yield this expected record; 0 if it cannot be built
 	expectedPeriods    rulehistory.PeriodSet // the rule periods in which the relay may have read the row
 	historyCoverage    rulehistory.Coverage  // whether the row is from before the relay's start or rule history
 	columnCount        int32                 // the number of columns that the row has

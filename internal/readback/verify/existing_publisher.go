@@ -10,14 +10,8 @@ import (
 // can have other headers, or no id at all, so a plain comparison would call those rows different or missing. A repair
 // would then publish them all a second time.
 //
-// This file has the tests by which the joiner (join.go), which gives each row its status, recognizes such rows. An
-// entry holds the hashes of one row or record, and e is always the entry of a row. The tests use these inputs:
-//   - origin is 0 if a record has no position header. Such a record is taken to be the existing publisher's.
-//   - ids has flags for the kind of id in a record, or in a row's expected record. It is 0 if there is no id.
-//   - historyCoverage places the row in the rule history. BeforeStart: the row was written while the relay was not
-//     publishing its table. BeforeSnapshot: the same, but a snapshot followed. AroundStart: too close to tell.
-//   - j.window is set only in the audit. request.Debezium is set if the comparison checks that the relay would publish
-//     the same records as Debezium has.
+// This file has the tests by which the joiner recognizes such rows. A record without a position header is taken to be
+// the existing publisher's.
 
 // trackOtherPublisher is called for each record that is read. If the record has no position header, the kind of id that
 // it carries is added to t.otherPublisherIDs.
@@ -57,7 +51,7 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 		return true
 	}
 
-	// A trace (request.ID) only shows where the record is, so an equal key or an equal value is enough. The row must be
+	// A trace only shows where the record is, so an equal key or an equal value is enough. The row must be
 	// from before the relay's start. If it is too close to the start to tell, the record must also have no position
 	// header.
 	precedesRelay := e.mayPrecedeStart() && (byOtherPublisher || e.historyCoverage != rulehistory.AroundStart)

@@ -21,27 +21,6 @@ import (
 //
 // The primary expected record is the one that a repair would publish, normally today's. The others are its
 // alternatives. After Kafka has been read, chooseExpectedRecords picks the expected record that the row is compared by.
-//
-// The builder has these modes, of which the last two can be combined with the others:
-//   - Without a rule history (b.ruleHistory.history == nil), today's rules apply to all rows. Today's rules are those
-//     of the configuration file: b.Rules describes them, and b.Rows builds their records.
-//   - In the audit (b.window != nil), the rows are those that are new since the audit's previous pass.
-//   - In poll mode (b.isPolling()), a row's mark, and not a position, shows whether the relay has published the row.
-//
-// The result for one row is an expectedSet, called d, which embeds the primary expected record. A single expected
-// record is called f. A PeriodSet has one bit for each rule period, so a&b != 0 means that two sets share a period.
-// These are the main fields of an expected record:
-//   - periods are the periods whose rules yield this record. The set is empty if the record could not be built. In
-//     contrast, expectedPeriods describes the row, and has the periods in which the relay may have read it.
-//   - skipPolicyPeriods are those of periods in which the rule's poison policy was skip.
-//   - routing has flags for what the rules did with the row, such as matchesNoRule or isPoison.
-//   - inexact has flags for the parts in which the published record may differ from this one.
-//   - history has flags for what the rule history says about the row, such as wasSkippedByOperator.
-//
-// buildWithRules (expected_build.go) builds one expected record. A row that is poison or matches no rule is not an
-// error, and only gets a routing flag. An error means that the rules could not be applied, as when a column or a schema
-// is missing, and the expected record is then unusable. On success, periods is empty and skipPolicyPeriods has either
-// all bits or none, so the caller must set the former and narrow the latter.
 
 // RuleSet builds records under the rules of one rule period.
 type RuleSet struct {
@@ -91,7 +70,8 @@ type ruleHistoryState struct {
 	lastTransaction gtid.GTID
 }
 
-// recordBuilder builds the expected records of rows, under today's rules and under earlier rules.
+// recordBuilder builds the expected records of rows, under today's rules and under earlier rules. Today's rules are
+// those of the configuration file.
 type recordBuilder struct {
 	*runParams
 	caveats *caveats
@@ -218,14 +198,7 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 		return err
 	}
 
-	// The location has these parts:
-	//   - ExpectedPeriods are the periods in which the relay may have read the row, and in which the table had rules. If
-	//     there are none, today's rules are assumed.
-	//   - PossiblePeriods also include the later periods, in which a replay may have published the row.
-	//   - Coverage is Recorded if the history covers the row, and otherwise says why it does not. BeforeStart and
-	//     BeforeSnapshot mean that the row was written while the relay was not publishing its table.
-	//   - CoverageIsCertain means that Coverage rests on a position or an AUTO_INCREMENT value, and not only on a time.
-	//   - MayPredateStart means that the row may have been in its table when the relay began to publish that table.
+	// The relay may have read the row in the ExpectedPeriods. If there are none, today's rules are assumed.
 	table, at := b.tableHistoryOf(row), b.ruleHistory.toHistoryRow(row)
 	location := table.Locate(&at)
 	if location.ExpectedPeriods == 0 {

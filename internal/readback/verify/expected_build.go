@@ -22,14 +22,6 @@ import (
 // The record cannot always be rebuilt exactly, because marking a row as published changes some of its columns
 // (row.Mutable). For example, if a header contains updated_at, the row in the table yields another header than its
 // INSERT did. The affected parts are flagged as inexact, so that the comparison does not report the row as different.
-//
-// A row comes from its table, or from its INSERT in the binlog (row.FromBinlog). row.Micros is the value of the time
-// column in the first case, and the commit time in the second. These modes, which can be combined, change the result:
-//   - The audit (b.window != nil) is the running relay's continuous check, as opposed to a command such as verify.
-//   - In poll mode (b.isPolling()), the rows' marks show the relay's progress, instead of a binlog position.
-//   - A Debezium comparison (b.request.Debezium) compares the rows with records that Debezium has published.
-//   - A second comparison (b.normalizesJSON) also accepts values that differ only in how their JSON is printed.
-//   - A caller that will mark the delivered rows as published sets b.request.PreparesMarking.
 
 // expectedSet has all expected records of one row. Callers reuse one set for many rows, to keep its buffers.
 type expectedSet struct {
@@ -67,8 +59,11 @@ func (f *expectedRecord) setRow(row *outboxread.Row) {
 }
 
 // buildWithRules fills d with the expected record of a row under the given rules. skipsPoison reports whether the
-// poison policy of one of those rules is skip. A poison row is not an error: d then has the flag isPoison, and as
-// much of the record as could be built. After an error, d must not be used.
+// poison policy of one of those rules is skip. The caller must set d.periods, and narrow d.skipPolicyPeriods.
+//
+// A row that is poison or matches no rule is not an error. It gets a routing flag, and a poison row has as much of its
+// record as could be built. An error means that the rules could not be applied, as when a column or a schema is
+// missing, and d must then not be used.
 //
 // The steps are:
 //  1. Route the row.
@@ -76,14 +71,6 @@ func (f *expectedRecord) setRow(row *outboxread.Row) {
 //  3. Encode the value, if the rule has a schema (rec.Subject). Encoding can also find the row to be poison.
 //  4. Hash the record into d.entry. This replaces the whole entry, so its other fields must be set afterwards.
 //  5. Set the entry's flags (facts.go), by which the comparison later explains an absent or different record.
-//
-// Route has one of these outcomes:
-//   - Routed: the record is complete.
-//   - Ignored: no rule matches, and such rows are ignored. The record is empty, and the error is nil.
-//   - Rejected (a rule matches, but the row is poison) or Unmatched (no rule matches, which is poison). The error is a
-//     *router.Poison. The record has the parts that could be built, and a part that failed is null or omitted. An
-//     unmatched row is built by its table's last rule, and its rec.Rule may be router.NoRule.
-//   - 0: the rules could not be applied to the table at all. The error says why.
 func (b *recordBuilder) buildWithRules(
 	ctx context.Context, rules *outboxread.Reader, skipsPoison func(rule int) bool, row *outboxread.Row, d *expectedRecord,
 ) error {
@@ -124,14 +111,13 @@ func (b *recordBuilder) buildWithRules(
 	// record from Kafka. For a row it must be the hash of the table and id, so the first hash moves to positionHash.
 	d.positionHash, d.origin = d.origin, combineHashes(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
 	d.setRow(row)
-	// millis is the record's timestamp. It differs from the row's own time (writtenMillis) if the rule sets the timestamp.
 	d.millis = d.rec.TimestampMillis
 
+	// An Unmatched row is poison too, but its record was built by the table's last rule, and rec.Rule may be NoRule.
 	d.matchesRule = outcome == router.Routed || outcome == router.Rejected
 	d.skipPolicyPeriods = 0
-	// skipPolicyPeriods has one bit for each rule period. All bits are set here, and the caller narrows the set to the
-	// periods of these rules. The audit does not need the set, because the relay tells the audit which rows it has
-	// skipped.
+	// All periods are set here, and the caller narrows the set to the periods of these rules. The audit does not need the
+	// set, because the relay tells the audit which rows it has skipped.
 	if b.window == nil && d.matchesRule && skipsPoison(int(d.rec.Rule)) {
 		d.skipPolicyPeriods = math.MaxUint64
 	}

@@ -18,21 +18,8 @@ import (
 //
 // The entries do not fit in memory, so the lookup is done by sorting. Records and expected records each add one small
 // item, called a probe, for each level of similarity. Equal probes sort next to each other, and each match is then
-// sorted back to its row. joinByContent runs this step first if any row has alternatives.
-//
-// A row, a record and an expected record are all entry values. Here, "record" includes dead letters and INSERTs in
-// flight. The row e also holds its primary expected record, which is the one that a repair would publish, normally
-// today's. The row's other expected records are its alternatives, and are encoded in e.packedAlternatives. The choice
-// depends on these fields, where f is any expected record of e:
-//   - f.periods has the rule periods whose rules yield f, and e.expectedPeriods has the periods in which the relay may
-//     have read the row. Both have one bit per period, and later periods have higher bits. If they share a bit, f is
-//     from "the row's time". The highest bit, configuredPeriod, stands for today's configuration file.
-//   - The fingerprint has the hashes of a record. identity covers the topic and the id, key the topic and the key, and
-//     content the whole record. If there is no id, identity uses the key instead.
-//   - owner is the hash of the row's table and primary key, or 0 if it is not used.
-//   - The flags in ids, routing and inexact describe an expected record, and change with the choice. Those in state and
-//     history describe the row. hasID means that the record has any id, even an idempotency_key that several rows may
-//     share, whereas hasRowID means that it has the id of the row itself.
+// sorted back to its row. Here, "records" includes dead letters and INSERTs in flight. joinByContent runs this step
+// first if any row has alternatives.
 
 // similarity says how closely a record, a dead letter or an INSERT in flight matches an expected record. A higher value
 // is a closer match.
@@ -61,7 +48,8 @@ func (e *entry) similarityHash(level similarity) uint64 {
 }
 
 // acceptsSimilarity reports whether a match at the given level is enough reason to compare row e by its expected
-// record f. The first case that applies decides:
+// record f. f is "from the row's time" if its rules applied in a period in which the relay may have read the row. The
+// first case that applies decides:
 //  1. No rule of f's periods matches the row. No record can then come from those rules.
 //  2. The record is equal and names the row as its owner. That is enough in any period, if f has an owner.
 //  3. f is from the row's time. Any other similarity is then enough.
@@ -259,7 +247,7 @@ func (c *expectedChooser) choose(e *entry, found []similarity) {
 	// accepted, so the row is also expected under today's rules:
 	//   - The request is strict.
 	//   - In binlog mode, an open possible loss may include the row, and only the row's time column says which rules
-	//     applied, because the INSERT was not read. The argument false (not exact) allows that time to be hours off.
+	//     applied, because the INSERT was not read. That time may be hours off.
 	if c.request.Strict || !e.hasBinlogInsert() && !c.isPolling() && c.tables.isCoveredByLoss(e, false) {
 		e.expectedPeriods |= configuredPeriod
 	}

@@ -28,7 +28,7 @@ func (ts *topicSet) topicColumnMayBeEmptied(row *outboxread.Row, f *expectedReco
 		// failed or was skipped.
 		return false
 	case ts.window != nil && !ts.isPolling():
-		// In binlog mode, the audit (ts.window != nil) compares the row's INSERT instead.
+		// In binlog mode, the audit compares the row's INSERT instead.
 		return false
 	case f.rec.Topic == "":
 		// The row yields no valid topic. If it is marked as published, it must have had one.

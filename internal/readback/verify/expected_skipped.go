@@ -11,8 +11,7 @@ import (
 // A row that an operator has discarded must be reported as skipped, and not as missing. An operator can discard many
 // rows at once, with a permit or by skipping a whole topic, and the rule history then stores no ids. This file works
 // out whether such an instruction covered a row. For example, a row that is in the range of a permit was covered only
-// if it was poison or too large. buildExpected calls these functions with the row's expected records (d), the rule
-// history of its table (t), and the row's position and time (at).
+// if it was poison or too large.
 
 // wasCoveredByPermit reports whether a permit let the relay replace or discard a row. periods are the rule periods in
 // which the relay may have read the row.
@@ -35,7 +34,6 @@ func (b *recordBuilder) wasCoveredByPermit(
 
 // wasSkippedWithTopic reports whether a row that was read from its table belongs to a topic that an operator has
 // skipped, and that still does not exist. Once the topic exists, the row may instead have been published and lost.
-// MayBeSkippedWith tests whether the row may be older than a skip of the topic.
 func (b *recordBuilder) wasSkippedWithTopic(
 	ctx context.Context, t *tableRuleHistory, at *rulehistory.Row, d *expectedSet,
 ) bool {

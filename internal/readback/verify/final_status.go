@@ -2,24 +2,13 @@ package verify
 
 import "slices"
 
-// The joins (join.go) find out what Kafka has for a row, which they pass here as an entry with a status. This file
-// decides whether Kafka should have the row, and then counts the row in the report. Only the statuses Missing (no
-// record) and Different (a record with the row's id, but other content) lead to a repair. Unknown means that the
-// comparison cannot tell. Every other status says that the row is delivered, or explains why it has no record.
-//
-// decideAndReport is the entry point. Three steps can change the status, in this order:
-//   - The rule history (applyHistory) may explain a missing, different or unknown row, for example as Skipped or
-//     BeforeStart. It accepts no explanation in a strict request, or for a row that an open possible loss covers.
-//   - The time range (applyTimeRange) matters if it is uncertain whether the row is in the requested range.
-//   - The requested loss (scope.decide) matters if fix is checking one possible loss, which is then in Request.Loss. In
-//     contrast, isNearOpenLoss is about any open possible loss, and applies to every request.
+// The joins (join.go) find out what Kafka has for a row. This file decides whether Kafka should have the row, and then
+// counts the row in the report. The entry point is decideAndReport.
 //
 // For example, row 7 has no record, and the rule history does not explain that, so the row is missing. But its DATETIME
-// is in the range only if it is in another time zone, so verify calls the row unknown. If the requested loss may
-// include the row, the row is missing after all, because a duplicate is better than a lost row. If the row was marked
-// as published before that loss began, fix omits it.
-//
-// An entry has groups of flags, such as timing, state and routing. For each group, has(a|b) means a or b.
+// is in the requested time range only if it is in another time zone, so verify calls the row unknown. If fix is
+// checking a possible loss that may include the row, the row is missing after all, because a duplicate is better than a
+// lost row. If the row was marked as published before that loss began, fix omits it.
 
 // statusResult is a status with its explanation for the operator.
 type statusResult struct {
@@ -66,15 +55,7 @@ func (s *statusInputs) decide() (_ statusResult, counted bool) {
 // a row is missing or different, it usually becomes unknown, so that a repair does not publish rows that nobody asked
 // for. The results are as in decide.
 //
-// The range is that of --since and --until. A row has mayBeOutsideRange if it has any of these flags, all of which are
-// cleared if the row's INSERT was found in the binlog within the range:
-//   - hasNoTime: the row has no time at all.
-//   - isInRangeInOtherZone: the row is in the range only if its time is in another zone than was assumed.
-//   - mayBeBackdated: the row's time is before the range, but the row may have been inserted later.
-//   - timeIsOutsideRange: the row was read only to see whether it is still waiting to be polled. A row that still has
-//     this flag is dropped before the joins, so no case below handles it.
-//
-// The separate flag timeZoneIsAssumed means that the time is a DATETIME, and that poll.time_zone is not set.
+// A row that still has the flag timeIsOutsideRange is dropped before the joins, so no case below handles that flag.
 func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 	r := s.afterHistory
 	switch {
@@ -113,9 +94,15 @@ func (s *statusInputs) applyTimeRange() (_ statusResult, counted bool) {
 		true
 }
 
+// needsRepair reports whether a row with this status leads to a repair. Unknown means that the comparison cannot tell,
+// and every other status says that the row is delivered, or explains why it has no record.
 func (s Status) needsRepair() bool { return s == Missing || s == Different }
 
 // decideAndReport takes a row with the status that the joins have found, decides its final status, and reports it.
+// Three steps can change the status, in this order:
+//  1. The rule history (applyHistory) may explain a missing, different or unknown row, for example as Skipped.
+//  2. The time range (applyTimeRange) matters if it is uncertain whether the row is in the requested range.
+//  3. The requested loss (lossScope.decide) matters if fix is checking one possible loss.
 func (j *joiner) decideAndReport(e *entry, status Status, detail string) error {
 	j.Progress.Count()
 
@@ -185,9 +172,8 @@ func (j *joiner) isPending(e *entry, status Status) bool {
 	return e.state.has(isUnmarked) && !j.isDiscardedLeftover(e, status) && !j.trustsSentColumn(e, status)
 }
 
-// isRepairable reports whether a repair may publish the row: it is missing or different, its record can be built (no
-// isPoison), and its topic and key are certain (no routeMayDiffer). mustNotBeRepaired is set if the record could not be
-// rebuilt exactly, or could overwrite a newer value in a compacted topic.
+// isRepairable reports whether a repair may publish the row: it is missing or different, its record can be built and is
+// safe to publish, and its topic and key are certain.
 func (e *entry) isRepairable() bool {
 	return e.status.needsRepair() && !e.routing.has(isPoison|mustNotBeRepaired) && !e.inexact.has(routeMayDiffer)
 }

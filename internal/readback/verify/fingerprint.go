@@ -120,10 +120,9 @@ func (h *recordHasher) cacheHeaderName(n *headerName, text string) *headerName {
 	return n
 }
 
-// entryOf returns an entry for a record from Kafka, or for the expected record of a row. An entry is the comparison's
-// unit of work, and embeds a fingerprint. entryOf sets only that fingerprint and the flags that the record itself
-// shows. The order of the headers affects the hashes. For a dead letter, the caller sets rec.Topic to the topic for
-// which the row was meant, so that the hashes match the row's.
+// entryOf returns an entry for a record from Kafka, or for the expected record of a row. It sets only the fingerprint
+// and the flags that the record itself shows. The order of the headers affects the hashes. For a dead letter, the
+// caller sets rec.Topic to the topic for which the row was meant, so that the hashes match the row's.
 //
 // The row's id is the value of an id header, or the id in a CloudEvent value. The record's id is wider: it is the
 // combined hash of the row's id, the idempotency_key and ce_source headers, and the source in a CloudEvent value. The
@@ -133,11 +132,6 @@ func (h *recordHasher) cacheHeaderName(n *headerName, text string) *headerName {
 //     tables may both send a row 7 to one topic.
 //  3. The record's id alone, otherwise. This includes every id with an idempotency_key or a CloudEvents source, even if
 //     sharedIDs is set.
-//
-// The flags in e.ids tell the comparison how much an equal identity proves:
-//   - hasID: the record has some id.
-//   - hasRowID: the record's id includes the row's id. An idempotency_key is not enough, because rows may share one.
-//   - hasUniqueID: the row's id comes with an idempotency_key or a CloudEvents source, so no other table has that id.
 func (h *recordHasher) entryOf(rec *router.Record) entry {
 	var e entry
 	var headers, id uint64

@@ -13,26 +13,8 @@ import (
 // This file looks for those reasons in the rule history. For example, if the relay first started on Tuesday without a
 // snapshot, Monday's row gets the status BeforeStart instead of Missing.
 //
-// The joiner (join.go) matches rows with records, and calls these functions with e, the entry of a row. has(a|b) tests
-// for either flag (facts.go). The joiner works for the audit (j.window != nil), or else for a command such as verify or
-// fix. A command's request may have these options:
-//   - Strict: the rule history does not excuse a missing row.
-//   - OnlyUnmarked: only the pending rows are reported, so that they can be published.
-//   - Loss: the rows of that possible loss are being repaired. This differs from isCoveredByLoss, which tests in any
-//     request whether the row's table and time fall within any open possible loss. Such a row may really be lost, so
-//     the rule history does not excuse it.
-//
-// e.historyCoverage was set when the row was read, and says where the row is in the rule history. Its values belong to
-// the package rulehistory. Without that prefix, BeforeStart and BeforeHistory in the code below are statuses.
-//   - Recorded: the stored rules apply to the row.
-//   - BeforeStart: the row was written while the relay was not publishing its table.
-//   - BeforeSnapshot: the same, but a snapshot later published the row, unless the row had been deleted by then.
-//   - BeforeMove: the row's record is in the previous Kafka cluster.
-//   - AroundStart: the row may be on either side of a start or a move.
-//   - BeforeHistory and RulesForgotten: the rules of the row's time were never stored, or may have been dropped.
-//
-// The flag coverageIsCertain means that a binlog position or an AUTO_INCREMENT value confirms historyCoverage.
-// Otherwise it depends on the row's time column alone, which may be hours off.
+// No such reason is accepted in a strict request, or for a row that any open possible loss covers, because that row may
+// really be lost.
 
 // applyHistory takes a row that is missing, different or unknown. It returns another status and detail if the rule
 // history explains the row's state, and otherwise returns them unchanged.
@@ -56,9 +38,8 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 		return BeforeStart, "the previous publisher may have published the row"
 	case j.request.Strict,
 		j.tables.isCoveredByLoss(e, e.history.has(coverageIsCertain|wasSkippedByOperator) || e.hasBinlogInsert()):
-		// No explanation is accepted. The second argument of isCoveredByLoss says whether to trust the row's time, or to
-		// allow for it to be hours off. The time is trusted if the row's coverage is certain, a skip or a permit covers the
-		// row, or its INSERT was read from the binlog.
+		// No explanation is accepted. The row's time is taken as exact if the row's coverage is certain, a skip or a permit
+		// covers the row, or its INSERT was read from the binlog.
 		return status, detail
 	}
 
@@ -176,9 +157,9 @@ func (v *Verifier) exceedsSizeLimit(rec *router.Record, t *topic) bool {
 	return t.MaxMessage > 0 && size > t.MaxMessage || v.Kafka.MaxRequestSize > 0 && size > v.Kafka.MaxRequestSize
 }
 
-// isEarlierVersion takes a record that has the id of row e, and is meant for a record that differs from the expected
-// record. It reports whether the record still counts as the row's. The fields key and value of an entry are hashes, so
-// if both are equal, the difference is elsewhere, such as in the headers. There are three explanations:
+// isEarlierVersion takes a record that has the id of row e, but differs from the expected record. It reports whether
+// the record still counts as the row's. If the key and the value are both equal, the difference is elsewhere, such as
+// in the headers. There are three explanations:
 //  1. The rules of the row's time are unknown, and may have built another record.
 //  2. Only the value differs, and both values are equal as normalized JSON. This case may set j.report.valuesDiffer.
 //  3. Only the key differs, and the row's key may have changed since the row was published.

@@ -21,29 +21,10 @@ import (
 // lost. Both records have the owner "shop.outbox:7", so row 8 cannot use either of them, and is not counted as
 // delivered.
 //
-// The comparison reduces each row and each record to an entry, which has only a kind, hashes and flags. The first half
-// of this file sets entry.owner. All positions here lack the row number, such as "#0", which transactionOf removes from
-// a header.
-//
-// The joiner (join.go) then sorts the entries into groups that have the same content hash. In each group it counts the
-// records first, and each row then uses up one record. A row that finds no record goes to a second join, which groups
-// by identity instead, and so finds a record that has the row's id but other contents. The second half of this file
-// divides the groups of both joins by owner.
-//
-// Besides the owner, an entry has two similar hashes. origin stands for the whole position header, and records with the
-// same origin count as duplicates of one row. identity stands for the topic together with the id, the Kafka key or
-// both.
-//
-// The code distinguishes these situations, which can be combined:
-//   - The audit (window != nil) compares the rows of one pass.
-//   - Poll mode (Rows.Binlog == nil) reads every row with SELECT. Otherwise the relay is in binlog mode.
-//   - During a possible loss (len(losses) > 0), an open loss overlaps the selected rows, so the tests are stricter.
-//
-// The flags in entry.ids say how much a record's id proves. hasID means that the record has some id, which may be an
-// idempotency_key that several rows share. hasRowID means that it has the id of the row itself. hasUniqueID means that
-// no row of another table or source has that id.
+// The first half of this file sets entry.owner, and the second half divides the groups of the joins by owner.
 
-// recordIdentifier reads position headers to find out which row a record may count for.
+// recordIdentifier reads position headers to find out which row a record may count for. The positions that its methods
+// take have no row number, such as "#0", which transactionOf removes from a header.
 type recordIdentifier struct {
 	*runParams
 	store  *entryStore
@@ -163,7 +144,7 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 		id.identifyByOwner(e, rec.Topic)
 	case !e.ids.has(hasUniqueID) && id.sourceGTIDs.isFromOtherSource(rec),
 		id.mayEqualOtherRow(e) && id.belongsToOtherRow(e, position):
-		// kindOtherSource means that no row may use the record. Despite its name, it stands for both conditions above:
+		// No row may use the record, for one of two reasons:
 		//   - The record has no unique id, and its transaction is from another source.
 		//   - The record belongs to an equal row that is not being compared. Such a row can exist (mayEqualOtherRow) if the
 		//     record lacks the row's id or, outside the audit, if other tables or sources may use that id.
@@ -213,17 +194,15 @@ func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
 		return err == nil && !w.Transactions.Contains(g)
 	}
 
-	// needsOwnPosition is true for a record with neither a row id nor a unique id, under "--ids --strict --from table". A
-	// halt advises these flags for rows that the relay has not published from the binlog. A record with a position can
-	// then belong to those rows only if it has an owner, and identifyRecord passes only records without one.
+	// The rows were not published from the binlog (see needsOwnPosition). A record with a position can then belong to
+	// those rows only if it has an owner, and identifyRecord passes only records without one.
 	if len(position) > 0 && id.needsOwnPosition(e) {
 		return true
 	}
 
 	// A record that is older than all rows, and than the start of the selection, is rejected only during a possible loss.
-	// A clock can be wrong, but during a loss a duplicate is better than a lost row that seems delivered. e.millis is the
-	// record's timestamp. oldestMillis is 0 if some row has no time, and no record is older than that. roundingMillis
-	// allows for a time column without fractional seconds.
+	// A clock can be wrong, but during a loss a duplicate is better than a lost row that seems delivered. If some row has
+	// no time, no record is older than all rows. roundingMillis allows for a time column without fractional seconds.
 	return len(id.losses) > 0 &&
 		e.millis < min(id.store.oldestMillis-roundingMillis, id.tableSelection().Since.UnixMilli())
 }
@@ -267,9 +246,7 @@ func (e *entry) rank(tie uint64) uint64 {
 	return tie>>5<<3 | uint64(e.kind)
 }
 
-// ownerGroups divides one group of a join into subgroups, while its entries are visited in the order of rank. A
-// subgroup (joinGroup) embeds a matchPool, which counts the records that rows can still use. moveFrom moves all
-// contents of one pool to another, and requires that no row has used any of them.
+// ownerGroups divides one group of a join into subgroups, while its entries are visited in the order of rank.
 type ownerGroups struct {
 	// shared is the subgroup of the entries without an owner, and own is the subgroup of the current owner.
 	shared, own  joinGroup
@@ -317,7 +294,7 @@ func (j *joiner) subgroupOf(o *ownerGroups, e *entry, end func(*joinGroup) error
 }
 
 // eachSubgroup runs a join over the entries of s. It calls visit for each entry with its subgroup, and calls end after
-// each subgroup, which may be empty. s.each calls its second function after each group.
+// each subgroup, which may be empty.
 func (j *joiner) eachSubgroup(s *entrySorter, visit func(*joinGroup, *entry) error, end func(*joinGroup) error) error {
 	var o ownerGroups
 	return s.each(j.ctx, func(e *entry) error {

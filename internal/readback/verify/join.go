@@ -16,30 +16,7 @@ import (
 // If their topic is compacted, they can go on to the join by key (compaction.go). Each classified row goes to
 // finishRow, which reports the row, and may still refine a status other than Delivered, InFlight and Ignored.
 //
-// The join behaves differently in these situations:
-//   - The audit (j.window != nil), as opposed to a command such as verify.
-//   - During a possible loss (len(j.losses) > 0), when an old record must not hide the loss of an equal row.
-//   - A comparison with the records of Debezium (j.request.Debezium), which also compares the partitions.
-//
-// "The range" is the requested time range, from --since to --until. A row has the flag mayBeOutsideRange if its own
-// time does not place it in the range for certain.
-//
-// The joins decide by these fields of an entry:
-//   - kind is a record, a dead letter, a record of another source, an INSERT in flight, or a row. An INSERT is in
-//     flight if it is after the checkpoint, so that the relay may not have published it yet. A row, whether from the
-//     binlog or from a table, sorts after the entries that it may use.
-//   - content is the hash of the topic, key, value and headers. For a row, those are taken from its expected record.
-//   - origin tells entries with the same content apart. It is the hash of a record's position header (0 if there is
-//     none), or of a row's table and id.
-//   - owner identifies the row whose primary key a record's position header names, and is 0 if there is none.
-//   - seq numbers the rows in the order in which they were read.
-//   - millis is the Kafka timestamp of the record or expected record. writtenMillis is when a row was written. The two
-//     can differ, because a rule can take the timestamp from any column. Each is 0 if unknown.
-//   - ids, routing, timing, record, state and joined are sets of flags (facts.go). For example, hasID means that the
-//     record or expected record carries an id, such as an id header.
-//
-// A row can be read twice: from its table, and as an INSERT from the binlog. The two entries are normally merged before
-// the joins, and the merged entry has the flag isPairedWithInsert.
+// "The range" is the requested time range, from --since to --until.
 
 // joiner classifies the rows of a comparison. run.join creates a new joiner each time, because the joins are run again
 // when more of Kafka has been read.
@@ -181,8 +158,8 @@ func (j *joiner) joinByContent() error {
 		}
 	}
 
-	// The subgroups keep a row of a table from using a record that another row owns. The first function gets each entry,
-	// and the second runs after each subgroup. cmp.Or does not short-circuit, so both of its calls always run.
+	// The subgroups keep a row of a table from using a record that another row owns. At the end of a subgroup, both
+	// forwarding calls run, because cmp.Or does not short-circuit.
 	return j.eachSubgroup(entries, func(g *joinGroup, e *entry) error {
 		if e.isRow() {
 			return j.matchByContent(g, e)

@@ -8,24 +8,6 @@ package verify
 // with id 7 has the row's key and value, and only its headers differ, so the row is delivered. If the value differed
 // too, the row would be different. During a possible loss, the row is also different if it is unmarked and its id may
 // not be unique, because no marking explains the headers, and the record may be another row's.
-//
-// An entry is a row, a record, a dead letter or an INSERT in flight. A matchPool summarizes the entries of one group
-// that are not rows, and counts how many of them no row has used yet. A record arrives here only if the join by content
-// matched no row with it. Identical records arrive as one entry, so only one row can use them up.
-//
-// The join runs in three modes:
-//   - The audit (j.window != nil). Only the audit sets mayShareIDAndKey and idIsShared.
-//   - The comparison with Debezium (j.request.Debezium), which exists to show differences and so accepts none.
-//   - Any other command, such as verify or fix. Only here can isFromExistingPublisher be set.
-//
-// The decision tests these flags of the row:
-//   - hasID: the row's expected record has an id. hasUniqueID: no row of another table or source has that id.
-//   - isUnmarked: the row is pending. awaitsPolling: the row is pending in poll mode, so the relay will publish it.
-//   - headersMayDiffer, valueMayDiffer, routeMayDiffer: the published record may have other headers, another value, or
-//     another topic or key than the expected record, usually because marking has changed a column that the rule reads.
-//   - mayShareIDAndKey: another table or source may use the row's id and key, and the only reason why the value may
-//     differ is that the row may have been updated. A record with another value is then ambiguous. The field idIsShared
-//     is wider: it is set for such an id whenever the value may differ, even if marking is the reason.
 
 // idComparison has everything that decides the status of one row in this join, so that decide can be a pure function.
 // "The record" is the last record with the row's id or, if the row's expected record has no id, with its key. The zero
@@ -142,7 +124,7 @@ func (v idComparison) decideWithRecord() idResult {
 }
 
 // compareByID gathers the inputs for the decision about row e. g summarizes the records with the row's id, and g.last
-// is meaningless if there are none. An entry's key and value are hashes, and key includes the topic.
+// is meaningless if there are none.
 func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	record := &g.last
 	bothHaveSchema := e.schemaID != 0 && record.schemaID != 0
@@ -166,16 +148,13 @@ func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 	return v
 }
 
-// addByID adds an entry to the join by id. The groups are formed by e.identity, which is the hash of the topic and:
-//   - the key, if there is no id;
-//   - the key and the id, if another table or source may use the same id;
-//   - otherwise the id alone.
-//
-// rank sorts records before rows, and its argument 0 asks for no further order among them.
+// addByID adds an entry to the join by id, whose groups are formed by e.identity. Unlike the join by content, this join
+// needs no order among the records of a group, so the rank has no tie-breaker.
 func (j *joiner) addByID(e *entry) error { return j.byID.add(j.ctx, e.identity, e.rank(0), e) }
 
 // joinByID classifies the rows that have no identical record. In each group, the records, dead letters and INSERTs in
-// flight are visited before the rows.
+// flight are visited before the rows. A record is in this join only if the join by content has matched no row with it.
+// Identical records arrive as one entry, so only one row can use them up.
 func (j *joiner) joinByID() error {
 	return j.eachSubgroup(j.byID, func(g *joinGroup, e *entry) error {
 		if e.isRow() {

@@ -20,16 +20,9 @@ import (
 // CompareLeftovers, which looks for each row's record in Kafka. They then call Report.DeleteDelivered
 // (leftovers_delete.go) to delete the rows that were found, and Report.Remaining to describe the other rows.
 //
-// The methods on joiner collect those results. A joiner matches rows with records, each reduced to hashes in an entry.
-// For a row that has a record, the joiner calls setLeftoverMatch, which fills in e.match. If the row has equal records,
-// it calls dateByNewestRecord before that. Once the status of a row is final, it calls collectLeftover. The rule for
-// which rows may be deleted is in leftovers_decide.go.
-//
-// These methods use four values about a row's age. The times are Unix milliseconds.
-//   - e.writtenMillis is when the row was written, according to the row itself. It is 0 if unknown.
-//   - record.millis is the timestamp of the row's record.
-//   - dueBeforeMillis belongs to the row's table. A row that was written before that time is due to be deleted.
-//   - e.match.isTooRecent means that the record shows the row not to be due, so the row is kept.
+// The joiner collects those results in the methods below. For a row that has a record, it calls setLeftoverMatch. If
+// the row has equal records, it calls dateByNewestRecord before that. Once the status of a row is final, it calls
+// collectLeftover. The rule for which rows may be deleted is in leftovers_decide.go.
 
 // LeftoverRequest selects the leftover rows that CompareLeftovers compares. A caller can work through a large table in
 // several calls, or rounds. The embedded LeftoverRound (leftovers_round.go) limits a call to one round's rows, and

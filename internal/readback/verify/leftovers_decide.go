@@ -3,8 +3,8 @@ package verify
 import "outbox-relay/internal/table/rulehistory"
 
 // A leftover row is still in its table long after the relay should have deleted it. This file decides whether such a
-// row may be deleted, once the row has been compared with Kafka. A joiner (the type that matches rows with records)
-// gathers the facts about the row, and leftoverFacts.decide returns the action.
+// row may be deleted, once the row has been compared with Kafka. The joiner gathers the facts about the row, and
+// leftoverFacts.decide returns the action.
 //
 // A DELETE cannot be undone, so the status Delivered is not enough. For example, row 7 is published, its table is
 // truncated, and a new row 7 never reaches Kafka. The old record has the new row's id. If the rule puts no id into its

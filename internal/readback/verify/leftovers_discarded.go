@@ -13,8 +13,7 @@ import (
 // its own. Once an operator has resolved that problem, the row must not be reported again as a leftover row.
 //
 // Nothing stores which rows these are, so this file recognizes them from the result of comparing them with Kafka. They
-// are then kept without being reported, like rows that are marked as failed. An entry is a row or a record in that
-// comparison, and the joiner is the type that matches the two.
+// are then kept without being reported, like rows that are marked as failed.
 
 // wasDiscarded reports whether the relay has moved past the row e and knowingly left its current values unpublished.
 func wasDiscarded(e *entry, status Status) bool {

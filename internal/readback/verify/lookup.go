@@ -18,22 +18,7 @@ import (
 // and classifies the rows again. The search in lookup_search.go only tries to find the records cheaply beforehand, so
 // its guesses affect the cost and never a status.
 //
-// The depth is depthRecent at first. If a row is still absent, the comparison is repeated at depthAll. Where those
-// depths begin depends on the kind of request:
-//   - A halt request (haltLowerBound() > 0) comes from fix, for rows at which the relay has halted or stalled.
-//     depthRecent begins clockSkewMargin before that bound.
-//   - An audit request (auditLowerBound() > 0) comes from fix, for the rows that the audit has reported as missing.
-//     depthRecent begins lookBackMargin (an hour) before that bound.
-//   - For any other request, depthRecent begins lookBackMargin before the oldest row.
-//
-// For a halt request or an audit request, depthAll adds older records only in compacted topics.
-//
-// The decisions use these inputs from other files:
-//   - An entry is one row. Its field millis is the timestamp of its expected record, or 0 if that is unknown.
-//     store.oldestMillis is the time of the oldest row, or 0 if some row has no time.
-//   - selectsByID is true if the request lists the ids of its rows.
-//   - losses are the relay's open possible losses, and began is when the comparison started.
-//   - topic.hasOlderRecords is true if Kafka retains records from before the part that depthRecent covers.
+// The depth is depthRecent at first. If a row is still absent, the comparison is repeated at depthAll.
 
 // readDepth is how far back a full read of a topic begins. The read always continues to the end of the topic.
 type readDepth uint8
@@ -72,12 +57,11 @@ type readPlanner struct {
 }
 
 // requireFullReadIfNeeded sets needsFullRead on the topic of the row e, unless no unread record could change the row's
-// status. The joiner, which matches rows with records, calls it for each row that it classifies.
+// status. The joiner calls it for each row that it classifies.
 func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 	t := j.topics.list[e.topic]
 	// The row is confirmed if it is delivered by an identical record, and one record is enough for it. That is never
 	// assumed in a compacted topic, whose rows are also compared with the other records of their keys (compaction.go).
-	// e.joined says what the joiner has found for the row, and e.record describes the first record of a delivered row.
 	isConfirmed := status == Delivered && e.joined.has(hasEqualRecord) && e.isSearchable() && !t.Compacted
 	// fix counts a row that it lists by id as repaired only if the first record is from a repair or a replay. If the relay
 	// published it first, the row may be a newer one that has reused a lost row's id. So finding a repair's record is not
@@ -103,10 +87,8 @@ func (rp *readPlanner) topicsToRead(depth readDepth) (topics []*topic) {
 		// row may also be in any other topic.
 		forOthers := anyNeedsFullRead && (t.holdsDeadLetters || rp.builder.ruleHistory.hasAlternatives)
 
-		// A record that was published from a table, not from the binlog, names its row in the position header, such as
-		// "shop.outbox:7". That row is the record's "owner", and is used for matching where the id is not enough (ownerOf). A
-		// row prefers a dead letter that names it as the owner to an identical record that names no owner. So even a row
-		// whose record was found may turn out to be dead-lettered, and the dead letters must be read.
+		// A row prefers a dead letter that names it as the owner (see ownerOf) to an identical record that names no owner. So
+		// even a row whose record was found may turn out to be dead-lettered, and the dead letters must be read.
 		forOwners := t.holdsDeadLetters && rp.store.targets.hasOwnedRow
 
 		if t.depthRead < depth && (t.needsFullRead || forOthers || forOwners) {
@@ -153,8 +135,7 @@ func (rp *readPlanner) readFully(ctx context.Context, topics []*topic, depth rea
 	return rp.records.readReplacements(ctx, topics)
 }
 
-// firstOffsetAt returns the offset at which a full read of partition p to the given depth begins. p.start is the first
-// offset that Kafka retains, and p.recentFrom is where depthRecent begins.
+// firstOffsetAt returns the offset at which a full read of partition p to the given depth begins.
 func (rp *readPlanner) firstOffsetAt(t *topic, p partition, depth readDepth) int64 {
 	if depth == depthAll && rp.mayHaveOlderRecords(t) {
 		return p.start
@@ -169,8 +150,12 @@ func (rp *readPlanner) mayHaveOlderRecords(t *topic) bool {
 	return t.hasOlderRecords() && (t.Compacted || !bounded)
 }
 
-// recentRanges returns a function that gives, for each partition of a topic, the offsets that depthRecent covers. If
-// some row has no time and no bound applies, oldestMillis is 0, so subtracting the margin gives a negative time.
+// recentRanges returns a function that gives, for each partition of a topic, the offsets that depthRecent covers. They
+// begin a margin before the oldest row, except in two requests from fix, which have a lower bound of their own:
+//   - one for rows at which the relay has halted or stalled (haltLowerBound);
+//   - one for the rows that the audit has reported as missing (auditLowerBound).
+//
+// If some row has no time and no bound applies, oldestMillis is 0, so subtracting the margin gives a negative time.
 // offsetsSince takes that to mean the oldest record.
 func (rp *readPlanner) recentRanges(ctx context.Context, topics []*topic) rangeChooser {
 	millis := rp.store.oldestMillis - lookBackMargin.Milliseconds()
@@ -190,11 +175,8 @@ func (rp *readPlanner) haltLowerBound() int64 {
 	since := rp.request.Halted.Since
 	hasOtherRows := rp.store.rowCount > rp.request.IDs.Count()
 	// The bound holds only if the commit time is known, and only for the listed rows. The comparison may have added other
-	// rows with the same content, and those can be older. The request must also be the kind that fix makes at a halt:
-	//   - stopsAtFirstRecord: the caller needs only one record for each row, and no count of duplicates. It is false while
-	//     a possible loss is open.
-	//   - treatsAbsentAsMissing: the request lists ids and sets Request.Strict. A row without a record then counts as
-	//     missing, even if it was skipped or its record may have expired.
+	// rows with the same content, and those can be older. The request must also be the kind that fix makes at a halt,
+	// which needs only one record for each row, and counts every row without a record as missing.
 	if since.IsZero() || hasOtherRows || !rp.stopsAtFirstRecord() || !rp.treatsAbsentAsMissing() {
 		return 0
 	}

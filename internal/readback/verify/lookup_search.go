@@ -12,28 +12,13 @@ import (
 )
 
 // Commands that need only one record for each row, such as trace and fix, search for the records before they resort to
-// reading whole topics. The readPlanner, which chooses the offsets that a comparison reads, runs that search. A search
-// that fails only costs time, because the topics of the rows that it has not found are then read in full.
+// reading whole topics. A search that fails only costs time, because the topics of the rows that it has not found are
+// then read in full.
 //
 // Each partition is read with up to five cursors. Two go forward and backward from the time of the oldest row that has
 // not been found. Two go forward and backward from a hint, which is an offset where an earlier search found records.
 // One goes backward from the end, because a row that is marked as failed can only have been published later, by a
 // command. The search stays with a cursor for as long as that cursor finds rows. Otherwise the cursors take turns.
-//
-// A target is an expected record that the search looks for. rp.store.targets queues the targets by topic and partition,
-// or under router.AnyPartition if the record may be in any partition. A fetched record that matches one target marks
-// all targets of that row as found, and increases targets.foundRows.
-//
-// A partition has these offsets:
-//   - start is the first offset that Kafka retains, and end is the offset before which reading stops.
-//   - depthStart is where a full read would begin, and no backward cursor goes below it. The readDepth puts it either
-//     shortly before the oldest row or at start.
-//   - offsetsRead has the offsets that were already read. All cursors share it, so none repeats the work of another.
-//
-// A topic is searched only if one equal record is enough to confirm each of its rows. That is not so in these cases:
-//   - stopsAtFirstRecord is false: the request needs all records, or a possible loss is open.
-//   - hasUnsearchableRow is set: for example, a row has no id or no certain time, or is a poison row.
-//   - The topic is compacted.
 
 const (
 	// firstBackwardWidth is the number of offsets by which a backward cursor first moves back. Each further move is twice
@@ -79,7 +64,8 @@ func (c *searchCursor) nextRange(read offsetSet) kafkaread.Range {
 	return read.firstMissingRange(c.from, c.end)
 }
 
-// partitionSearch is the state of the search in one partition.
+// partitionSearch is the state of the search in one partition. All cursors share the partition's offsetsRead, so none
+// repeats the work of another. No backward cursor goes below depthStart, where a full read would begin.
 type partitionSearch struct {
 	*partition
 	queueID queueID // the numbers of the topic and of the partition

@@ -6,8 +6,7 @@ import (
 )
 
 // A search (lookup_search.go) reads Kafka only until it has seen a record for each row. This file keeps track of which
-// rows have been found so far, and of which row to look for next in each partition. Rows and records arrive as entry
-// values, in which content is a hash of the topic, key, value and headers.
+// rows have been found so far, and of which row to look for next in each partition.
 //
 // A target is one expected record of a row. A row has several targets if its rules have changed, and finding any of
 // them finds the row. Targets are matched by a shortened hash. A collision is harmless: it ends the search too early,
@@ -52,8 +51,7 @@ func (s *searchTargets) addRow(row *entry, t *topic) {
 	s.buffer = row.appendAllExpected(s.buffer[:0])
 	for i := range s.buffer {
 		f, number := &s.buffer[i], len(s.targets)
-		// An expected record without a timestamp of its own takes the row's. owner is the hash of the table and primary key
-		// in the position header, or 0 if the row's records are not recognized by that header.
+		// An expected record without a timestamp of its own takes the row's.
 		f.millis = cmp.Or(f.millis, row.millis)
 		s.hasOwnedRow = s.hasOwnedRow || f.owner != 0
 		if !f.isSearchable() || number > targetIndexMask {

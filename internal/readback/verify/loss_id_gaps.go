@@ -28,14 +28,7 @@ import (
 // absent, that row may have been deleted unpublished. The table must also have a row from before the loss, because a
 // TRUNCATE during the loss would have removed rows and restarted the ids without leaving an id gap.
 //
-// There are two kinds of possible loss:
-//   - A loss of published rows (Loss.OfPublishedRows): the relay has published the rows, but Kafka may not have kept
-//     them.
-//   - A loss of unread rows (mayIncludeUnreadRows): the relay may never have read the rows.
-//
-// "The loss" is Request.Loss, whereas run.losses has all open losses that overlap the selected rows. A loss begins at
-// Loss.From, and a From at or before the Unix epoch means that the start is unknown. The comparison selects the rows
-// since the start of the loss, so older rows may be in their table although they were not read.
+// "The loss" is Request.Loss. If its From is at or before the Unix epoch, its start is unknown.
 
 const (
 	maxIDRanges    = 100_000 // limits the memory for the ids of one table
@@ -118,8 +111,7 @@ func (s *autoIncrementIDs) add(row *outboxread.Row) uint64 {
 }
 
 // trackPublishedBeforeLoss updates highestBeforeLoss and highestLongBeforeLoss for the row e, which equals record. It
-// goes by the record's timestamp, because the application may write the row's own time in any time zone. e.rowSerial is
-// the row's AUTO_INCREMENT id.
+// goes by the record's timestamp, because the application may write the row's own time in any time zone.
 func (ts *tableSet) trackPublishedBeforeLoss(e, record *entry) {
 	t := ts.list[e.table]
 	// Ignore the row if its table's ids are not being collected, or if the record cannot show that the row precedes the
@@ -246,8 +238,10 @@ func (r *Report) UnverifiedTables(ctx context.Context) (gaps []UnverifiedTable, 
 //  4. The table does not have that row. The check normally starts at that row's id, which is then an id gap unless the
 //     binlog had the row.
 //
-// For example, the rows 50 to 99 were read from the table, the next id is 100, and case 1 does not fit. If the table
-// has row 49, the result is "". If row 49 was deleted, it may have been part of the loss, so the table is reported.
+// The comparison selects the rows since the start of the loss, so older rows may be in the table although they were not
+// read. For example, the rows 50 to 99 were read from the table, the next id is 100, and case 1 does not fit. If the
+// table has row 49, the result is "". If row 49 was deleted, it may have been part of the loss, so the table is
+// reported.
 func explainUnverified(
 	s *autoIncrementIDs, l loss.Loss, since time.Time, hasRow func(id uint64) (bool, error),
 ) (why string, complete bool, err error) {
@@ -326,7 +320,6 @@ func (r *run) tablesNotFullyInBinlog(
 // would still retain. For example, with 30 days of binlog and a retention of 7 days, a row that is too old for the
 // binlog would have expired from Kafka 23 days ago, so the loss cannot have affected it.
 func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
-	// binlogOldest is when the server's binlog begins. binlogReadFrom is later than that if the request has a later start.
 	h, from := r.builder.ruleHistory.history, r.source.binlogReadFrom
 	// The argument applies only to records that Kafka has lost. It needs the rule history, which lists the snapshots, and
 	// the time from which the binlog was read.
@@ -335,7 +328,7 @@ func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
 	}
 
 	for _, name := range l.Topics {
-		// false makes it an error if Kafka denies access to the topic. A retention that is not positive sets no time limit.
+		// A retention that is not positive sets no time limit.
 		n, err := r.topics.numberOf(ctx, name, false)
 		if err != nil || r.topics.list[n].Retention <= 0 {
 			return false

@@ -15,21 +15,7 @@ import (
 //
 // For example, the record of row 7 may have expired or may have been lost. If the relay marked row 7 as published
 // before the loss began, the row is left out. Otherwise it counts as missing, because a duplicate is better than a lost
-// row. The joiner, which matches rows with records, applies this as the last step in classifying a row (an entry).
-//
-// A row's entry e has up to three times, each in milliseconds and 0 if unknown:
-//   - commitMillis is the commit time. It is known only if the row's INSERT was read from the binlog.
-//   - writtenMillis is when the row was written. For a row from a table, that is the value of its time column.
-//   - millis is the timestamp of the row's expected record. It differs from writtenMillis if the rule sets a timestamp.
-//
-// e.routing, e.state, e.history, e.inexact and e.joined are sets of flags about the row, which facts.go defines.
-//
-// The loss l lasts from l.From to l.To. l.EndedBefore(t) compares t with l.To, but is false while the loss has no end
-// yet. These kinds of loss get special treatment:
-//   - A loss that lists its rows by id (j.selectsByID). Only those rows are compared.
-//   - A truncation (j.isForTruncation()), in which any partition of any topic may have lost its newest records.
-//   - An unaudited loss (l.Reason == loss.Unaudited), which consists of rows that the audit could not check.
-//   - A loss without a known start (l.From.Unix() <= 0).
+// row. The joiner applies this as the last step in classifying a row.
 
 // lossScope holds the facts about how one row relates to the possible loss in Request.Loss. statusInputs.decide handles
 // the first two fields itself. It calls lossScope.decide only if isForLoss is set and correctionMayBeLost is not.
@@ -157,8 +143,7 @@ func (j *joiner) isOutsideLoss(e *entry) bool {
 		// Only for an unaudited loss does a commit after the end of the loss rule the row out. roundingMillis allows for a
 		// time without fractional seconds.
 		return unaudited && l.EndedBefore(time.UnixMilli(e.commitMillis-roundingMillis))
-	// lossMayInclude compares the row's table and time with the loss. It widens the loss by an hour on both sides, and
-	// allows for any time zone if the row is from a table. A row that was marked before the loss is outside it too.
+	// The row's table or time is clearly outside the loss, or the row was marked as published before the loss began.
 	case !j.tables.lossMayInclude(e)(l), e.state.has(wasMarkedBeforeLoss):
 		return true
 	}

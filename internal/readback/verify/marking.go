@@ -12,17 +12,13 @@ import (
 // A row can be in Kafka although its table still shows it as pending or failed, for example after a replay. verify
 // --repair and fix mark such rows as published, so that they are not reported again as leftover rows. With
 // Request.PreparesMarking, that takes two steps:
-//  1. During the comparison, the joiner (which matches rows with records) calls collectForCleanup for each row. That
-//     method keeps a hash of the table and id of each row that needs marking.
+//  1. During the comparison, the joiner calls collectForCleanup for each row. That method keeps a hash of the table and
+//     id of each row that needs marking (see needsMark).
 //  2. Report.MarkDelivered reads the tables again, and marks the rows that have the hashes of delivered rows.
 //
 // Keeping only hashes lets a report cover millions of rows in little memory. The hash does not cover a row's other
 // columns, and ids need not be unique. So each hash of a delivered row marks at most one row, and the hash of an
 // undelivered row protects all rows with that id.
-//
-// The method needsMark says which rows need marking: failed rows and, unless the relay polls, all other rows that are
-// not marked as published. A relay that polls marks its pending rows itself. The flag needsMarking of an entry, which
-// is the joiner's summary of a row, stores the result of needsMark from step 1.
 
 // cleanupBatchSize is the number of rows that are collected in memory before they are marked or deleted.
 const cleanupBatchSize = 10_000
@@ -89,7 +85,6 @@ func rowHash(table int32, id []byte) uint64 {
 
 // collectForCleanup remembers the row e, whose final status is known, for DeleteDelivered or MarkDelivered.
 func (j *joiner) collectForCleanup(e *entry, status Status) {
-	// j.leftovers is set only in CompareLeftovers, which prepares deletions.
 	if j.leftovers != nil {
 		j.collectLeftover(e, status)
 	}

@@ -104,8 +104,7 @@ func (t *CrossSourceTally) Shortfall(ctx context.Context) (string, error) {
 
 	// The entries are grouped by content, with one entry for each source. In these entries, seq is the number of rows that
 	// the source counted as delivered, copies is the number of equal records that it saw in Kafka, and detail names one of
-	// the rows. All sources saw the same records, so rows are summed but records are not. The second function runs at the
-	// end of each group.
+	// the rows. All sources saw the same records, so rows are summed but records are not.
 	var rows, records, shortfall int64
 	var last, example string
 	err := t.deliveredCounts.each(ctx, func(e *entry) error {

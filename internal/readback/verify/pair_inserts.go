@@ -15,23 +15,8 @@ import (
 // has INSERTs of id 7 with the payloads A and B. No INSERT equals the row, so the row is paired with the newest INSERT,
 // B. The INSERT with A is compared separately, as a deleted row.
 //
-// Three kinds of comparisons are treated differently:
-//   - The audit (p.window is set) checks each row as it was inserted.
-//   - If the relay polls (p.isPolling()), it has published the table's version of a row, and not the INSERT.
-//   - Otherwise the relay is in binlog mode, and has published the INSERT.
-//
-// The code uses these fields of an entry:
-//   - content is the hash of the whole expected record, key that of its topic and key, and value that of its value.
-//   - seq numbers the entries from 1, in the order of reading, so a newer INSERT has a higher seq.
-//   - millis is the timestamp of the expected record. writtenMillis is when the row was written, which differs if the
-//     rule sets a timestamp. Both are 0 if unknown.
-//   - insertSeq and commitMillis are the seq and the commit time of the row's INSERT, or 0 if none was read.
-//   - periods are the rule periods whose rules yield the expected record. expectedPeriods are those in which the relay
-//     may have read the row. packedAlternatives has the row's other expected records.
-//   - historyCoverage says whether the row is from before the relay's first start or before its rule history.
-//   - facts embeds all groups of flags, such as routing, timing, state, history and joined.
-//   - The flag timeIsOutsideRange means that the row's time is outside the selected time range. mayBeOutsideRange
-//     includes that case, and also a time that is unknown or unreliable.
+// The version that Kafka should have depends on the relay's mode. In binlog mode, the relay has published the INSERT.
+// If the relay polls, it has published the table's version.
 
 // insertPairing pairs rows with their INSERTs, one group at a time. A group is the entries with one table and id.
 // pairRows calls visit for each entry of a group, and then endGroup. Within a group, entries are sorted by content, and
@@ -144,8 +129,7 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 	// After a schema change, the table's row may no longer yield the record that was published. Kafka may then have the
 	// record of either version, so the INSERT's expected records become alternatives of the row. A schema change shows in
 	// another number of columns, or in a key that has become empty. It is accepted as the cause only if the value is
-	// unchanged. cannotBeRebuilt means that the table's row lacks something that the rules of its time need, usually a
-	// dropped column.
+	// unchanged.
 	migrated := row.columnCount != insert.columnCount || row.routing.has(hasEmptyKey) && !insert.routing.has(hasEmptyKey)
 	onlyValueIsEqual := row.value == insert.value && row.content != insert.content
 	if row.history.has(cannotBeRebuilt) || migrated && onlyValueIsEqual {
@@ -163,8 +147,7 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 //  4. Otherwise the table's version stays. It takes the time of its INSERT if its own time is unknown or uncertain.
 func (p *insertPairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
-	// owner ties a record to a row by the primary key in its position header, and only a table's row has one. The INSERT
-	// takes it because the INSERT may replace the row below.
+	// Only a table's row has an owner. The INSERT takes it, because the INSERT may replace the row below.
 	p.paired, insert.owner = true, row.owner
 	insert.state |= row.state & needsMarking // only the table shows whether the row is marked
 	// The time of the INSERT also helps to date the earlier rows of the table. The rule history is merged only outside the
@@ -190,8 +173,7 @@ func (p *insertPairing) merge(insert *entry) {
 	case row.routing.has(matchesNoRule) && !insert.routing.has(matchesNoRule) && !p.isPolling():
 		row.copyFrom(insert)
 	// The row is unchanged. It takes the order, the times and the flags of its INSERT, so that it can be ordered among
-	// deleted rows, which only the binlog has. It keeps the flags that describe its status in the table. usesCommitOrder
-	// is set where deleted rows are likely: if after_publish deletes the table's rows, with --from both, and in a trace.
+	// deleted rows, which only the binlog has. It keeps the flags that describe its status in the table.
 	case t.usesCommitOrder && row.content == insert.content && !corrected:
 		row.kind = kindBinlogRow
 		row.seq = insert.seq

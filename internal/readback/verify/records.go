@@ -16,16 +16,6 @@ import (
 // offsets. Each message that is read is reduced to an entry, which holds hashes of the record instead of its payload.
 // Entries that cannot match any selected row are dropped at once, because a topic may have far more records than there
 // are rows. The other entries go to the entryStore, where they are later matched with the rows.
-//
-// Three kinds of comparison change how a message is treated, compared with a plain verify:
-//   - The audit (r.window != nil) first offers each entry to its prefilter, which settles rows with identical records.
-//   - A comparison with Debezium (r.request.Debezium) ignores the relay's own records.
-//   - A search (r.request.StopsAtFirstRecord) ends once each row has a record, so it tracks which records were found.
-//
-// r.topics.list has the comparison's topics, and a topic's number is its index there. The topic with the empty name is
-// a placeholder for rows without a valid topic, and has no partitions. r.topics.eachAllowed runs a step for each topic,
-// and returns the topics for which the step succeeded. Any error ends the comparison, with one exception: if Kafka
-// denies access to a topic that the comparison can do without, the topic is left out and keeps the error in deniedErr.
 
 // recordReader reads ranges of offsets, and adds the records and dead letters that may match a row to the store.
 type recordReader struct {
@@ -44,9 +34,8 @@ type recordReader struct {
 // for all of the topics. For compacted topics it then also reads the records that have arrived meanwhile, since those
 // may have replaced the records of the rows.
 //
-// ranges receives all readable topics, and returns a chooser, which gives the partitions of one topic. Each partition
-// has two offsets: recentFrom, where this read begins, and end, before which it stops. A comparison without rows reads
-// nothing.
+// ranges receives all readable topics, and returns a chooser, which gives the offsets to read in one topic. A
+// comparison without rows reads nothing.
 func (r *recordReader) readTopics(ctx context.Context, ranges func([]*topic) rangeChooser) error {
 	topics, err := r.chooseRanges(ctx, ranges)
 	if err != nil || r.store.rowCount == 0 {
@@ -220,7 +209,6 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		t.trackOtherPublisher(&e)
 		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis,
 			recordLocation{topic, n, m.Offset}
-		// wasPublishedByRelay means that the record is not from a replay or a repair. The audit does not use this flag.
 		e.record |= factIf(wasPublishedByRelay, r.window == nil && !isReplayed(&rec))
 		// This may set the entry's owner. It may also change e.kind to kindOtherSource, if the record belongs to another
 		// source or to a row that is not being compared. So the tests below use e.kind, and not what.
@@ -256,8 +244,6 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 			e.millis = 0
 		}
 
-		// r.store.digests is the audit's prefilter. It exists only for a Window's first comparison, and is otherwise nil and
-		// takes nothing.
 		if taken, err := r.store.digests.offerRecord(&e); taken || err != nil {
 			return err
 		}

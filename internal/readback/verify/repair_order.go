@@ -21,9 +21,7 @@ import (
 // its table that is in the binlog, or comes first if there is none. For example, a table has the rows 1 to 4, and the
 // binlog has the INSERT of 4 and then that of 2. The order is 1, 4, 2, 3.
 //
-// The comparison keeps no payloads, so a repair reads its rows a second time and recognizes them by a hash. An entry is
-// a row that is reduced to such hashes. Its kind says whether the row was read from its table or from the binlog. A row
-// from a table has an insertSeq too, if the comparison has also read the row's INSERT.
+// The comparison keeps no payloads, so a repair reads its rows a second time and recognizes them by a hash.
 
 // rowsToRepair is a multiset of the rows that a repair publishes. Call add for each row, then sort, and then take.
 type rowsToRepair struct {

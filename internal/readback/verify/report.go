@@ -201,7 +201,6 @@ func (r *run) newFinding(e *entry) Finding {
 	if e.joined.has(hasRecordLocation) {
 		f.Record = &Location{r.topics.list[e.at.topic].name, e.at.partition, e.at.offset}
 	}
-	// corrections has, by entry.seq, the records that were found for poison rows that were corrected and then deleted.
 	if at := r.poisonRows.corrections[e.seq]; at != nil { // the row was published as a corrected row
 		f.Record = at
 	}

@@ -11,39 +11,20 @@ import (
 
 // Whether a row without a record matters often depends on its age: the row may be older than the selected range, than
 // the topic's retention, or than a possible loss. But a row may have no time column, or a time in an unknown zone. This
-// file answers such questions for the code that classifies rows. tableSet holds what is known about each table. A row
-// is an entry, with these fields:
-//   - kind is kindTableRow if the row was read from its table instead of the binlog.
-//   - seq numbers the rows in the order of reading.
-//   - millis is the timestamp of the row's expected record, and writtenMillis is when the row was written. The two
-//     differ if the rule sets the timestamp. Each is 0 if it is unknown.
-//   - historyCoverage is BeforeStart if the row was written while the relay was not publishing its table. The flag
-//     coverageIsCertain says that this is known from a binlog position or an AUTO_INCREMENT value, and not just from
-//     the time column.
+// file answers such questions for the code that classifies rows.
 //
 // A row without a usable time is compared like any other row, and its time does not matter if its record is found.
 // Otherwise a later row can date it. For example, if a table is read in AUTO_INCREMENT order and row 9 was published
 // before --since, then row 7 is also older than --since. If no later row helps, the row is reported. This takes three
 // steps: setCutoffTimes runs once all rows are read, observeWrittenBy runs when a row is matched with its INSERT or its
 // record, and isKnownOlderThan gives the answer.
-//
-// ts.losses and j.losses are the open possible losses that overlap the selection. A loss covers the commits from its
-// From to its To. From is zero if the start is unknown, and EndedBefore is never true for a loss that has no end yet.
-// The Reason is loss.Audit if the audit has found rows missing, and loss.Skipped if the relay has skipped rows. Two
-// tests relate a row to these losses:
-//   - isNearOpenLoss always allows for an inexact time. It applies lossMayInclude, the test for one loss, to each loss.
-//   - isCoveredByLoss trusts the row's time where it can, and also uses the rule history to rule a loss out.
-//
-// The inexact test allows lookBackMargin, one hour, for the difference between a row's own time and its commit. For a
-// row from a table, it adds maxZoneDifference, 26 hours.
 
 // roundingMillis is the most by which a time can be wrong if its column has no fractional seconds.
 const roundingMillis = 1000
 
 // setCutoffTimes chooses the cutoff times for each table that has a row with an unknown or uncertain time. The cutoffs
 // are the start of the selected range, the start of each possible loss less lookBackMargin, and the retention limit of
-// each topic. table.lastSeqBefore maps each cutoff, in Unix milliseconds, to the seq of the last row that is known to
-// be older. That seq is 0 until observeWrittenBy finds such a row.
+// each topic. Each cutoff starts with the seq 0 in table.lastSeqBefore, until observeWrittenBy finds an older row.
 //
 // Tables whose rule sets the timestamp are left out, because their records do not show when a row was written.
 func (ts *tableSet) setCutoffTimes(topics []*topic) {
@@ -128,7 +109,8 @@ func (ts *tableSet) isNearOpenLoss(e *entry) bool {
 }
 
 // lossMayInclude returns a function that reports whether a possible loss may include the row e. The test is generous:
-// it widens the loss by an hour on both sides, since a row can be committed long after it was written.
+// it widens the loss by an hour on both sides, since a row can be committed long after it was written. For a row from a
+// table, it adds another 26 hours for the time zone.
 func (ts *tableSet) lossMayInclude(e *entry) func(loss.Loss) bool {
 	return func(l loss.Loss) bool {
 		slack, at := lookBackMargin, time.UnixMilli(cmp.Or(e.writtenMillis, e.millis))

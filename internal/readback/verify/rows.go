@@ -20,20 +20,6 @@ import (
 // The rows are read once for the comparison, and again for a repair, for marking or for deleting, because a Report does
 // not keep them. If some rows cannot be read, for example because the binlog was purged, the reason is added to the
 // caveats, so that the report does not claim to have checked those rows.
-//
-// There are four kinds of comparison, which the embedded runParams identifies:
-//   - By range, which is the default. The request selects rows by time, or with an SQL condition (--where).
-//   - By id (selectsByID). request.IDs lists the rows, as with --ids. The rows that equal a listed row are read too.
-//     During that second read, withEqualRows clears request.IDs, but selectsByID stays set.
-//   - A trace (request.ID != ""). The trace command looks for this one value, in the id or in request.IDColumn.
-//   - Leftovers (leftovers != nil). CompareLeftovers reads leftover rows instead of the selection, and no binlog.
-//
-// These parameters also affect what is read:
-//   - request.From is FromTable, FromBinlog, FromBoth, or FromAuto for the tables and, if it can be used, the binlog.
-//     readsBinlog() is true unless From is FromTable, the binlog is unavailable, or the request has --where.
-//   - losses has the open possible losses that overlap the selection.
-//   - isPolling() is true whenever the relay polls. pollingCheckpoint is set only in the special case that the relay
-//     polls but this comparison can still read the binlog.
 
 // rowSource reads the selected rows from the tables and the binlog, and keeps track of what it could not read.
 type rowSource struct {
@@ -50,7 +36,8 @@ type rowSource struct {
 }
 
 // eachRow visits the selected rows of the tables, and then the selected INSERTs in the binlog. A row that is in both is
-// visited twice, and a later step pairs the row with its INSERT.
+// visited twice, and a later step pairs the row with its INSERT. For CompareLeftovers, it visits only the leftover
+// rows.
 func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) error) error {
 	if src.leftovers != nil {
 		return src.eachLeftover(ctx, visit)
@@ -97,9 +84,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		}
 
 		src.Progress.Begin("reading table " + t.Name.String())
-		// floors has the first ids that eachRow has found, if it looked for them. Otherwise there are no bounds. dating
-		// describes the table's time column. During a possible loss, tableSelection starts a time range an hour early,
-		// because a loss is a range of commit times and a row's own time is earlier.
+		// floors has the first ids that eachRow has found, if it looked for them. Otherwise there are no bounds.
 		how.Bounds = src.floors[t.Name].Bounds()
 		dating, err := src.Rows.ReadTable(ctx, t, src.tableSelection(), how, visit)
 		// A table without a key cannot be searched by id. That is no error if the binlog can supply its rows, or during the
@@ -226,8 +211,7 @@ func (src *rowSource) eachLeftover(ctx context.Context, visit func(*outboxread.R
 		known.wasRead, known.dueBeforeMillis = true, src.dueBefore(t.Policy).UnixMilli()
 
 		src.Progress.Begin("reading table " + t.Name.String())
-		// TimeSkew is how much older than their records the rows looked in an earlier comparison. Subtracting it leaves out
-		// the rows that merely look due.
+		// Subtracting TimeSkew leaves out the rows that merely look due.
 		before := src.dueBefore(t.Policy).Add(-src.leftovers.TimeSkew)
 		limit, how := cmp.Or(src.leftovers.Limit, maxRepairRows), outboxread.Scan{After: src.leftovers.AfterKey}
 		next, err := src.Rows.ReadLeftovers(ctx, t, before, limit, how, visitUnlessSkipped)

@@ -108,9 +108,8 @@ func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight f
 		return nil, err
 	}
 
-	// A trace of one row (request.ID is set) and a comparison of leftover rows need the rows in flight only if some row
-	// was not found. Other reports always need them, because they also warn if the relay is going to halt at one of those
-	// rows.
+	// A trace and a comparison of leftover rows need the rows in flight only if some row was not found. Other reports
+	// always need them, because they also warn if the relay is going to halt at one of those rows.
 	onlyRows := r.leftovers != nil || r.request.ID != ""
 	for {
 		if err := r.planner.readFully(ctx, r.planner.topicsToRead(depth), depth); err != nil {

@@ -19,25 +19,17 @@ import (
 )
 
 // A row without a record is not missing if the relay has simply not reached it yet. This file finds out how far the
-// relay is, for a run (one comparison of rows with Kafka). The run reads the relay's checkpoint twice:
+// relay is. A run reads the relay's checkpoint twice:
 //   - Before it reads the rows, loadRelayState gets the possible losses and the rule history, because they affect which
 //     rows are read and which records are expected.
 //   - After it has read the rows, loadCheckpoint gets the relay's position. addInFlight later reads the binlog from
 //     that position, and the rows that it finds there count as in flight.
 //
-// The running relay may use another source.mode than this command. The checkpoint's Polling is the relay's mode, and
-// r.Rows.Binlog is nil if the command is configured for poll mode. That makes four cases:
+// The running relay may use another source.mode than this command, which makes four cases:
 //   - Both use the binlog. The rows after the checkpoint are in flight.
 //   - Both poll. There is no position, and the unmarked rows are in flight.
-//   - Only the relay polls. assumePolling sets r.pollingCheckpoint, which takes the place of the relay's position.
-//   - Only the command polls. The relay's progress is unknown.
-//
-// If the progress is unknown, caveats.whyProgressUnknown is set, and rows without a record are reported as unknown
-// instead of missing. r.caveats also collects the other qualifications of the report: addNote only informs the
-// operator, whereas markIncomplete makes verify exit with code 6.
-//
-// r.Rows reads the tables and the binlog. The "selected" rows are those that the request asks for, and r.store has
-// them. r.builder builds their expected records.
+//   - Only the relay polls. assumePolling makes a checkpoint that takes the place of the relay's position.
+//   - Only the command polls. The relay's progress is unknown, so rows without a record are reported as unknown.
 
 // replicaCatchUpTimeout is how long a comparison that reads from a replica waits for it to reach the checkpoint.
 const replicaCatchUpTimeout = 10 * time.Second
@@ -126,7 +118,7 @@ func (r *run) assumePolling(ctx context.Context) error {
 func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	// The checkpoint is not needed if the command polls, or if the records in Kafka are Debezium's and not the relay's.
 	// Without selected rows, it is still needed if the binlog is read, because addInFlight also warns about halts. That
-	// exception does not apply to a trace of one row (request.ID).
+	// exception does not apply to a trace.
 	nothingToCheck := r.store.rowCount == 0 && (!r.readsBinlog() || r.request.ID != "")
 	if r.Rows.Binlog == nil || r.request.Debezium || nothingToCheck {
 		return nil
@@ -200,8 +192,6 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 	}
 	defer func() { r.Rows.OnUnreadable = nil }()
 
-	// buildExpected fills want for each INSERT: want.rec is the expected record, and want.routing is the outcome of the
-	// rules. A poison row is not an error. It has the flag isPoison, and as much of its record as could be built.
 	var want expectedSet
 	oldest := scanned.UnixMicro() // the time of the oldest row in flight
 	s := outboxread.Selection{Table: r.request.Table, ID: r.request.ID, IDColumn: r.request.IDColumn}
@@ -237,8 +227,7 @@ func (r *run) addInFlight(ctx context.Context, c *checkpoint.Checkpoint, scanned
 			return nil
 		}
 
-		// Add the INSERT like a record that is yet to come. origin tells apart entries with the same content. For a row it is
-		// the hash of the table and id, but for a record it is the hash of the position header.
+		// Add the INSERT like a record that is yet to come, whose origin is the hash of its position header.
 		want.kind = kindInFlight
 		want.origin = want.positionHash
 		want.id = nil

@@ -11,20 +11,7 @@ import (
 )
 
 // A comparison of rows with Kafka serves several callers, and all its components must interpret a request alike. This
-// file holds the request, and the conditions that are derived from it. The conditions distinguish these cases, some of
-// which can be combined:
-//   - The audit (window != nil) supplies the rows itself.
-//   - A request by ids (selectsByID) has a list of ids for each table in request.IDs. request.ID is a different filter,
-//     which selects the rows that have one value in one column. It does not set selectsByID.
-//   - A request for a loss (request.Loss != nil) compares the rows of that possible loss, by ids or by time. The field
-//     losses has all open losses that overlap the selection, for any request, and includes request.Loss.
-//   - A strict request (request.Strict) reports a row without a record as missing even if the rule history explains its
-//     absence, for example by a skip.
-//   - A comparison with Debezium (request.Debezium) checks Debezium's records, and reads no checkpoint.
-//
-// An entry is a row or a record in the comparison. Its flags say how well the record identifies a row. hasRowID means
-// that the record has the row's id. hasUniqueID means that it also has an idempotency_key or a CloudEvents source, so
-// that no other table has the same id. ids.has is true if any of the given flags is set.
+// file holds the request, and the conditions that are derived from it.
 
 // runParams holds the request of one comparison, and what is known about the relay before the first row is read. All
 // components of the comparison embed a pointer to the same runParams. It holds none of their results.
@@ -32,13 +19,13 @@ type runParams struct {
 	*Verifier
 
 	request     Request
-	selectsByID bool          // the request lists the ids of its rows
+	selectsByID bool          // request.IDs lists the rows; stays set while withEqualRows has cleared that field
 	began       time.Time     // when the comparison began
 	window      *windowParams // nil except for the audit, which supplies the rows through a Window
 	leftovers   *leftoverRun  // nil except for CompareLeftovers
 
 	// loadRelayState sets these fields from the relay's checkpoint, before the first row is read.
-	losses            loss.List              // the open possible losses that overlap the selection
+	losses            loss.List              // the open possible losses that overlap the selection, and request.Loss
 	lossesErr         error                  // the error if the losses could not be read
 	pollingCheckpoint *checkpoint.Checkpoint // set if the relay polls but this comparison can read the binlog
 }
@@ -115,9 +102,9 @@ func (p *runParams) tablesWithoutRule(l loss.Loss) []string {
 	rules, selected := p.Rows.Router.Tables(), p.request.Table
 	return slices.DeleteFunc(slices.Clone(l.Tables), func(text string) bool {
 		name, _ := router.ParseTableName(text) // the relay wrote the name, so it is valid
-		// a.Covers(b, ignoreCase) reports whether the name or pattern a matches b. If the loss itself reports a table without
-		// a rule (UnwatchedTable), only a rule with the exact spelling counts. A table is removed from the list if a rule
-		// covers it, or if the request selects other tables.
+		// A table is removed from the list if a rule covers it, or if the request selects other tables. Case is ignored,
+		// unless the loss itself reports a table without a rule (UnwatchedTable). Only a rule with the exact spelling counts
+		// then.
 		covers := func(rule router.TableName) bool { return rule.Covers(name, l.Reason != loss.UnwatchedTable) }
 		return slices.ContainsFunc(rules, covers) || selected != router.TableName{} && !selected.Covers(name, true)
 	})
@@ -127,7 +114,7 @@ func (p *runParams) tablesWithoutRule(l loss.Loss) []string {
 func lossIncludesTable(l loss.Loss, table router.TableName) bool {
 	return len(l.Tables) == 0 || slices.ContainsFunc(l.Tables, func(text string) bool {
 		name, err := router.ParseTableName(text)
-		// To be safe, a name that cannot be parsed matches any table, and case is ignored (true).
+		// To be safe, a name that cannot be parsed matches any table, and case is ignored.
 		return err != nil || name.Covers(table, true)
 	})
 }

@@ -11,22 +11,12 @@ import (
 	"outbox-relay/internal/table/rowid"
 )
 
-// This file is the first phase of a run, which is one comparison of rows with Kafka. It turns each selected row into an
-// entry: it builds the record that the row should have, hashes that record, and works out its topic and partition. The
-// entries go to the run's store, where they are later matched with the entries of the records in Kafka. A run serves
-// the audit (r.window != nil), or else a command such as verify, trace or fix.
+// This file is the first phase of a run. It turns each selected row into an entry: it builds the record that the row
+// should have, hashes that record, and works out its topic and partition. The entries go to the run's store, where they
+// are later matched with the entries of the records in Kafka.
 //
-// Three types embed each other. An entry has the hashes and flags, and is all that the store keeps. An expectedRecord
-// is an entry with its Kafka record (rec). An expectedSet is the row's primary expectedRecord, which a repair would
-// publish, with the alternatives that other versions of the rules would build. So set.millis, set.entry.millis and
-// e.millis are one field: the timestamp of the primary record, or 0 if that is unknown.
-//
-// A row can be read twice: from its table, and as an INSERT from the binlog (row.FromBinlog). Pairing merges those two
-// entries after all rows have been read, so that the row counts once. Until then, the entries wait in r.store.unpaired.
-//
-// The run delegates to its components. r.source reads the rows, and r.builder builds their expected records. r.tables
-// and r.topics number the tables and topics, and an entry refers to them by these numbers. r.identifier ties records to
-// rows by their position header. r.caveats collects the warnings for the report.
+// A row can be read twice: from its table, and as an INSERT from the binlog. Pairing (pair_inserts.go) merges those two
+// entries after all rows have been read, so that the row counts once.
 
 // readRows reads the selected rows, and adds them to the store.
 func (r *run) readRows(ctx context.Context) error {
@@ -75,7 +65,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			lastTable, number = row.Table, r.tables.numberOf(r.Rows.TableOf(row))
 		}
 
-		// Fill in what identifies and dates the row. seq numbers the rows in the order in which they are read, from 1.
+		// Fill in what identifies and dates the row.
 		e := &set.entry
 		r.store.rowCount++
 		e.seq = r.store.rowCount
@@ -85,23 +75,17 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 			named, _ := rowid.Of("", row.Table.Columns, row.Cells)
 			r.tables.list[number].key, e.keyID = named.Key, named.IDs.String()
 		}
-		// rowSerial is the row's AUTO_INCREMENT value. autoIncrement is set if the run collects these values for the table,
-		// so that id gaps can reveal deleted rows.
+		// The run may collect the table's AUTO_INCREMENT values, so that id gaps can reveal deleted rows.
 		if s := r.tables.list[number].autoIncrement; s != nil {
 			e.rowSerial = s.add(row)
 		}
 
-		// insertSeq and commitMillis describe the INSERT, and are 0 for a row from a table. Unlike e.millis, commitMillis is
-		// always the commit time, even if the rule takes the record's timestamp from a column.
 		if row.FromBinlog {
 			e.insertSeq, e.commitMillis = e.seq, row.Micros/1000
 			r.poisonRows.rememberInsertPosition(row, e)
 		}
-		// A row that was marked as published before the request's possible loss began is not part of that loss. factIf
-		// returns the flag if the condition holds, and no flag otherwise.
+		// A row that was marked as published before the request's possible loss began is not part of that loss.
 		e.state |= factIf(wasMarkedBeforeLoss, r.markedBeforeLoss(row))
-		// mayBeOutsideRange combines all flags that put in doubt whether the row belongs to the selected time range. One of
-		// them is timeIsOutsideRange, which means that the row's own time is known to be outside.
 		if e.timing.has(mayBeOutsideRange) || e.millis == 0 {
 			r.tables.list[number].hasUndatedRow = true
 		}
@@ -143,8 +127,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		}
 
 		// A row and its INSERT are paired by their table and id. Without an id column, they are paired by their table and
-		// content, which is the hash of the expected record's topic, key, value and headers. This identity serves only for
-		// pairing. It is not e.identity, which matches the row with records.
+		// content.
 		identity := e.content
 		if len(row.ID) > 0 && !row.KeyAsID {
 			identity = maphash.Bytes(seed, row.ID)
@@ -160,10 +143,7 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, expected 
 	e := &expected.entry
 	// The audit may know further reasons why the record need not be identical. For a command, the call adds none.
 	e.inexact |= r.window.inexactFactsOf(expected)
-	// identifyRow gives a table's row its owner, which is a hash of its table and primary key. In the audit of polled
-	// tables, identifyByOwner then makes the comparison look the record up by that owner, which works even if the row's
-	// Kafka key has changed. A record has its owner in the position header, so this needs a rule that writes the header
-	// (positionHash is not 0).
+	// A record has its owner in the position header, so it can be looked up by owner only if the rule writes that header.
 	r.identifier.identifyRow(e, row.Position)
 	if expected.positionHash != 0 {
 		r.identifier.identifyByOwner(e, expected.rec.Topic)
@@ -176,8 +156,8 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, expected 
 		return err
 	}
 
-	// A record that is too large explains the row's absence only if the poison policy was skip (skipPolicyPeriods) in a
-	// rule period in which the relay may have read the row (expectedPeriods). Both sets have one bit for each period.
+	// A record that is too large explains the row's absence only if the poison policy was skip in a rule period in which
+	// the relay may have read the row.
 	e.routing |= factIf(isOversized, expected.skipPolicyPeriods&e.expectedPeriods != 0 &&
 		r.exceedsSizeLimit(&expected.rec, r.topics.list[e.topic]))
 	r.topics.setGTID(e, row.Position)

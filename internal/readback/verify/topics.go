@@ -18,11 +18,9 @@ import (
 // offsets have been read. That information decides what is read next. It also explains why a record may be absent
 // without being lost, for example because retention has deleted the start of a partition.
 //
-// Rows and records are represented as entry values, which refer to a topic by its number, the index in topicSet.list.
-//
-// The audit's comparison is called a Window (topicSet.window != nil), and reads only the offsets of one pass. Any other
-// comparison first reads the recent records. For rows that are still not found, it then searches for single records, or
-// makes a full read, which goes from an earlier offset (chosen by a readDepth) to the end of the topic.
+// The audit's comparison, a Window, reads only the offsets of one pass. Any other comparison first reads the recent
+// records. For rows that are still not found, it then searches for single records, or makes a full read, which goes
+// from an earlier offset (chosen by a readDepth) to the end of the topic.
 //
 // A comparison can do without a topic to which Kafka denies access in two cases. Any comparison can do without a former
 // topic (topic.isFormer), which the relay may have no permission to read. A Window can do without every topic but a
@@ -66,9 +64,10 @@ type topic struct {
 	depthRead          readDepth // how far back the topic has been read in full; 0 if it has not been
 }
 
-// partition holds the offsets of one partition, and the results of reading it. start describes what Kafka has, and is 0
-// until loadStartOffsets sets it. recentFrom, windowStart and depthStart say where a read begins. firstOffset says what
-// the reads have found, and can be later than all of those, because not every offset has a record.
+// partition holds the offsets of one partition, and the results of reading it. start describes what Kafka has: it is 0
+// until loadStartOffsets sets it, and a higher value means that the oldest records were deleted. recentFrom,
+// windowStart and depthStart say where a read begins. firstOffset says what the reads have found, and can be later than
+// all of those, because not every offset has a record.
 type partition struct {
 	start, end        int64 // the first offset that Kafka retains, and the offset before which reading stops
 	previousEnd       int64 // the value of end before extendEnds moved it to find newer records of compacted keys

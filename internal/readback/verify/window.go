@@ -22,21 +22,8 @@ import (
 // pass itself, and knows roughly at which offsets their records are. It creates a Window, adds the rows, and calls
 // Compare with those offsets. If some rows are not found, it calls Compare again with wider bounds.
 //
-// A Window wraps a run, which is the state of one comparison. The run reduces each row and record to an entry of
-// hashes, and matches the entries by sorting them on disk. Nearly all rows are delivered, so the first Compare starts
-// with a cheaper check of digests (digests.go), and sorts only the rows that this check does not confirm.
-//
-// A Window goes through three stages:
-//  1. Until the first Compare, Add collects the rows. The run calls onRow (see NewWindow) and inexactFactsOf for them.
-//  2. The first Compare reads Kafka. finishFirstRead then sets hasCompared, and keeps only the unconfirmed rows.
-//  3. Each later Compare drops the records that were read before, and compares those rows with a new read.
-//
-// The source is in poll mode if Verifier.Rows.Binlog is nil, and all rows then come from tables. In binlog mode, a row
-// can be added from its table, from the binlog as an INSERT, or both. A comparison is wide if ReadBounds.Wide is set.
-//
-// Entries and expected records carry flags (facts.go). The flags in ids say whether a record has an id (hasID), and
-// whether no other table or source uses that id (hasUniqueID). The flags in inexact say why a row cannot be compared
-// exactly, such as valueMayDiffer. factIf returns a flag if a condition is true, and otherwise 0.
+// Nearly all rows are delivered, so the first Compare starts with a cheap check of digests (digests.go), and sorts only
+// the rows that this check does not confirm.
 
 // Window.Add returns these errors if it cannot build a row's expected record.
 var (
@@ -47,6 +34,11 @@ var (
 // Window compares the rows that its caller supplies with recent records of their topics. The relay must have finished
 // publishing the rows. If a row is added both from its table and from the binlog, the INSERT is the version that is
 // compared. A Window is not safe for concurrent use.
+//
+// A Window goes through three stages:
+//  1. Until the first Compare, Add collects the rows. The run calls onRow (see NewWindow) and inexactFactsOf for them.
+//  2. The first Compare reads Kafka. finishFirstRead then keeps only the rows that their digests have not confirmed.
+//  3. Each later Compare drops the records that were read before, and compares those rows with a new read.
 type Window struct {
 	windowParams
 
@@ -142,15 +134,13 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	// Kafka is read by timestamp, so track the earliest timestamp that a record of the rows can have. The time of a row
 	// from a table is its record's timestamp only if a rule takes the timestamp from a column.
 	r.onRow = func(row *outboxread.Row, expected *expectedSet) error {
-		// expected.millis is the timestamp of the expected record, and expected.writtenMillis is when the row was written.
-		// Each is 0 if it is unknown. Ignore a row without a timestamp. Also ignore a row from a table if no rule takes
-		// timestamps from a column, or if the row is marked as failed, because the relay has then normally not published it.
+		// Ignore a row without a timestamp. Also ignore a row from a table if no rule takes timestamps from a column, or if
+		// the row is marked as failed, because the relay has then normally not published it.
 		if expected.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
 			return nil
 		}
 		w.oldestMillis = min(w.oldestMillis, expected.millis)
 
-		// row.Mutable has the indexes of the columns that the relay may have changed since the INSERT.
 		isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
 		if !slices.ContainsFunc(row.Mutable, isTimestamp) {
 			return nil
@@ -336,9 +326,8 @@ func (w *Window) Compare(ctx context.Context, bounds ReadBounds) (*Report, error
 				return nil, fmt.Errorf("topic %s: %w", t.name, kafkaread.ErrOpenTransaction)
 			}
 
-			// p.start is the first offset that Kafka retains, and p.recentFrom is the offset at which the read began. Setting
-			// p.start to 0 tells the classification that retention cannot have removed a row's record. That holds if Kafka
-			// retains an offset before the read, or still has everything from the caller's From offset on. Without a From
+			// Setting p.start to 0 tells the classification that retention cannot have removed a row's record. That holds if
+			// Kafka retains an offset before the read, or still has everything from the caller's From offset on. Without a From
 			// offset, from is 0, so the second test changes nothing.
 			if from, _ := bounds.From.of(t.name, int32(n)); p.start < p.recentFrom || p.start <= from {
 				p.start = 0
@@ -403,11 +392,8 @@ func (w *Window) rangesToRead(ctx context.Context, topics []*topic, bounds ReadB
 // start time of the read to the end of its partition. later has the same ranges from the time Until, or is nil if Until
 // does not apply.
 //
-// Compare reads a partition from recentFrom up to, but not including, end. narrow also sets three fields that keep the
-// classification from concluding too much from a partial read:
-//   - windowStart is where the read begins. Only offsets from there on are examined for signs of compaction.
-//   - endedEarly means that the read stops before the end of the partition.
-//   - startWasGuessed means that even a wide read may have begun after a row's record.
+// narrow also sets windowStart, endedEarly and startWasGuessed, which keep the classification from concluding too much
+// from a partial read.
 func (bounds *ReadBounds) narrow(t *topic, parts, later []partition) []partition {
 	for n := range t.Partitions {
 		p, end := &parts[n], parts[n].end
