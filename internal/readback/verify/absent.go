@@ -40,7 +40,7 @@ func (j *joiner) classifyAbsent(e *entry) error {
 		tombstone := *e
 		tombstone.kind = kindTombstone
 		// The new kind no longer shows whether the row is from a table or the binlog, which compareAge needs to know.
-		tombstone.record |= e.rowSourceFacts()
+		tombstone.provenance |= e.rowSourceFacts()
 		if err := j.addByKey(&tombstone); err != nil {
 			return err
 		}
@@ -173,8 +173,8 @@ func (t *topic) whyRowsWait() string {
 // this possibility in binlog mode, and just after a change of source.mode. Other comparisons do so only in binlog mode,
 // and only if an open possible loss may include the row.
 func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
-	if j.window != nil {
-		return j.Rows.Binlog != nil || j.window.ModeSwitched
+	if j.audit != nil {
+		return j.Rows.Binlog != nil || j.audit.ModeSwitched
 	}
 	return !j.isPolling() && j.tables.isNearOpenLoss(e)
 }
@@ -182,24 +182,24 @@ func (j *joiner) appMayHaveMarkedFailed(e *entry) bool {
 // classifyByRetention returns Expired if Kafka's retention explains why a row has no record, Unknown if it may explain
 // that, and otherwise Missing with an empty detail.
 func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
-	// A row is old if it was older than retention.ms when the comparison began. A row without a time (millis is 0) is
-	// still known to be old if a later row of its table is old. Retention is not positive if the topic has no time limit.
+	// A row is old if it was older than retention.ms when the comparison began. A row without a time is still known to be
+	// old if a later row of its table is old. Retention is not positive if the topic has no time limit.
 	limit := j.began.Add(-t.Retention)
-	oldByTime := e.millis > 0 && e.millis < limit.UnixMilli()
-	oldByOrder := e.millis == 0 && j.tables.isKnownOlderThan(e, limit)
+	oldByTime := e.kafkaMillis > 0 && e.kafkaMillis < limit.UnixMilli()
+	oldByOrder := e.kafkaMillis == 0 && j.tables.isKnownOlderThan(e, limit)
 	old := t.Retention > 0 && (oldByTime || oldByOrder)
 
 	// Retention deletes from the start of a partition. So it cannot have deleted the row's record if the partition still
 	// starts at offset 0, or if its first record (firstMillis) is older than the row. A time column without fractions can
 	// round the row's time up by 500 ms.
 	const rounding = 500
-	hasOlder := func(p partition) bool { return p.recordCount > 0 && p.firstMillis+rounding < e.millis }
+	hasOlder := func(p partition) bool { return p.recordCount > 0 && p.firstMillis+rounding < e.kafkaMillis }
 	deletedPastRow := func(p partition) bool { return p.start > 0 && !hasOlder(p) }
 	candidates := t.candidatePartitions(e)
 
 	if !slices.ContainsFunc(candidates, deletedPastRow) {
 		isNearDeletedRecords := func(p partition) bool {
-			return p.start > 0 && e.millis-p.firstMillis <= maxZoneDifference.Milliseconds()
+			return p.start > 0 && e.kafkaMillis-p.firstMillis <= maxZoneDifference.Milliseconds()
 		}
 		switch {
 		case !old:
@@ -223,7 +223,7 @@ func (j *joiner) classifyByRetention(e *entry, t *topic) (Status, string) {
 	switch {
 	case old:
 		return Expired, "the row is older than the topic's retention.ms"
-	case e.millis == 0:
+	case e.kafkaMillis == 0:
 		return Unknown, "Kafka has deleted old records from the row's partition, and the row's age is unknown; " +
 			"use --time-column or --since"
 	case t.SizeLimit:

@@ -98,8 +98,8 @@ func (j *joiner) addByKey(e *entry) error {
 
 // rowSourceFacts returns where a row was read: matchesBinlogRow or matchesTableRow. For a record, it returns the value
 // of the row that the record matches, or 0 if the record matches no row.
-func (e *entry) rowSourceFacts() recordFacts {
-	return e.record&(matchesBinlogRow|matchesTableRow) |
+func (e *entry) rowSourceFacts() provenanceFacts {
+	return e.provenance&(matchesBinlogRow|matchesTableRow) |
 		factIf(matchesBinlogRow, e.kind == kindBinlogRow) | factIf(matchesTableRow, e.kind == kindTableRow)
 }
 
@@ -116,7 +116,7 @@ func (j *joiner) compareAge(a, b *entry) int {
 		(a.table == b.table || a.rowSourceFacts() == matchesBinlogRow)
 	if a.timing.has(isInInsertOrder) && readInOneSequence {
 		// The exception is two rows of a table that have the same time, if there is no numeric id to order them.
-		if a.rowSourceFacts() == matchesTableRow && a.numericID == 0 && a.millis != 0 && a.millis == b.millis {
+		if a.rowSourceFacts() == matchesTableRow && a.numericID == 0 && a.kafkaMillis != 0 && a.kafkaMillis == b.kafkaMillis {
 			return 0 // a table that is read in order of time breaks ties by its key, which may be random
 		}
 		return cmp.Compare(a.seq, b.seq)
@@ -144,15 +144,16 @@ func (j *joiner) compareAge(a, b *entry) int {
 // compareTimes compares the times of two entries. It returns 0 if a time is unknown, or if rounding could explain the
 // difference.
 func compareTimes(a, b *entry) int {
-	if a.millis == 0 || b.millis == 0 {
+	if a.kafkaMillis == 0 || b.kafkaMillis == 0 {
 		return 0
 	}
 
 	// A column without fractions may have been rounded either way.
-	if gap := a.millis - b.millis; max(gap, -gap) < 1000 && (a.millis%1000 == 0 || b.millis%1000 == 0) {
+	if gap := a.kafkaMillis - b.kafkaMillis; max(gap, -gap) < 1000 &&
+		(a.kafkaMillis%1000 == 0 || b.kafkaMillis%1000 == 0) {
 		return 0
 	}
-	return cmp.Compare(a.millis, b.millis)
+	return cmp.Compare(a.kafkaMillis, b.kafkaMillis)
 }
 
 // keyGroup is the state of the join for one key of a compacted topic. The embedded matchPool has the key's records.
@@ -310,10 +311,10 @@ func (j *joiner) matchByKey(g *keyGroup, e *entry) error {
 // orderDependsOnZone reports whether a row that seems newer than a record could be older if its time column were in
 // another time zone. The zone does not matter if both times come from the same table, or if ids show the order.
 func (j *joiner) orderDependsOnZone(row, record *entry) bool {
-	sameClock := record.record.has(matchesTableRow) && record.table == row.table
+	sameClock := record.provenance.has(matchesTableRow) && record.table == row.table
 	byID := row.timing.has(isInInsertOrder) && !j.SharedIDs && row.numericID != 0 && record.numericID != 0
 	return row.timing.has(timeZoneIsAssumed) && !sameClock && !byID &&
-		row.millis-record.millis <= maxZoneDifference.Milliseconds()
+		row.kafkaMillis-record.kafkaMillis <= maxZoneDifference.Milliseconds()
 }
 
 // hasNoOffsetGap reports whether the row's partition is occupied at every offset, which shows that compaction has
@@ -341,7 +342,7 @@ func (p partition) hasOffsetGap() bool { return p.occupiedOffsets() < p.end-p.wi
 // that, the row must be older than the topic's delete.retention.ms, or have no known time. The partition must also have
 // an offset gap from its start on. Unlike hasOffsetGap, this test does not count the offsets before start.
 func (t *topic) mayHaveLostKey(e *entry, now time.Time) bool {
-	return now.Sub(time.UnixMilli(e.millis)) > t.TombstoneRetention &&
+	return now.Sub(time.UnixMilli(e.kafkaMillis)) > t.TombstoneRetention &&
 		slices.ContainsFunc(t.candidatePartitions(e),
 			func(p partition) bool { return p.occupiedOffsets() < p.end-max(p.start, p.windowStart) })
 }

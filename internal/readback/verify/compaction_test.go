@@ -26,7 +26,7 @@ func TestTheLastCommitOfAKeyReplacesTheOthers(t *testing.T) {
 		"a long transaction":     {10, 5000, server + ":8", kindRecord, false, Compacted},
 		"in the same second":     {10, 0, server + ":8", kindRecord, false, Compacted},
 		"read from the table":    {10, 5000, server + ":8", kindRecord, true, Compacted},
-		"of another pass, no id": {0, 5000, server + ":8", kindOtherSource, false, Compacted},
+		"of another pass, no id": {0, 5000, server + ":8", kindForeignRecord, false, Compacted},
 		"an earlier commit":      {21, 0, server + ":6", kindRecord, false, Missing},
 		"from before a reset":    {10, -5000, server + ":900", kindRecord, false, Missing},
 		"from before a failover": {10, 0, other + ":900", kindRecord, false, Missing},
@@ -43,10 +43,10 @@ func TestTheLastCommitOfAKeyReplacesTheOthers(t *testing.T) {
 			r.topics.setGTID(&e, []byte(transaction))
 			sandbox.Require(t, r.store.add(t.Context(), &e))
 		}
-		add(entry{kind: kindBinlogRow, seq: 2, facts: facts{timing: isInInsertOrder}, millis: now}, 20, server+":7")
-		add(entry{kind: c.kind, millis: now + c.later}, c.id, c.transaction)
+		add(entry{kind: kindBinlogRow, seq: 2, facts: facts{timing: isInInsertOrder}, kafkaMillis: now}, 20, server+":7")
+		add(entry{kind: c.kind, kafkaMillis: now + c.later}, c.id, c.transaction)
 		if c.inTable {
-			add(entry{kind: kindTableRow, seq: 1, facts: facts{timing: isInInsertOrder}, millis: now - 60_000}, c.id, "")
+			add(entry{kind: kindTableRow, seq: 1, facts: facts{timing: isInInsertOrder}, kafkaMillis: now - 60_000}, c.id, "")
 		}
 		report, err := r.join(t.Context())
 		sandbox.Require(t, err)

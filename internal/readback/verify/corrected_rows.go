@@ -48,7 +48,7 @@ type deletedPoisonRow struct {
 //  3. Only the row's INSERT was read, and a corrected version may be in Kafka. The row is set aside for
 //     finishDeletedPoisonRows, even if step 2 has found a dead letter.
 func (j *joiner) finishRow(e *entry, status Status, detail string) error {
-	if status == Delivered || status == InFlight || status == Ignored || j.window != nil {
+	if status == Delivered || status == InFlight || status == Ignored || j.audit != nil {
 		return j.decideAndReport(e, status, detail)
 	}
 
@@ -197,7 +197,7 @@ func (j *joiner) findCorrections(targets correctionTargets) error {
 	for _, row := range rows {
 		absenceIsExpected := row.status == DeadLettered || row.status == Skipped
 		searchAllTopics = searchAllTopics || row.deadLetterIsRepaired || !absenceIsExpected
-		since = min(since, cmp.Or(row.millis, since), row.commitMillis)
+		since = min(since, cmp.Or(row.kafkaMillis, since), row.commitMillis)
 		tables[j.tables.rowNameOf(&row.entry).table] = true
 		j.poisonRows.corrections[row.seq] = nil // remembers that the row was searched for
 	}

@@ -75,7 +75,7 @@ func newPoisonRowIndex(q *runParams, c *caveats, tables *tableSet, topics *topic
 func (r *poisonRowIndex) loadDeadLetterStates(ctx context.Context, t *topic) {
 	// Start with no stored states, so that every dead letter is pending. NewProgress cannot fail for nil.
 	t.deadLetterStates, _ = deadletter.NewProgress(deadletter.Options{Relay: r.Relay, Topic: t.name}, nil)
-	needed := r.window == nil || len(r.losses) > 0
+	needed := r.audit == nil || len(r.losses) > 0
 	if !needed || t.Partitions == 0 || r.DeadLetterProgress == nil {
 		return
 	}
@@ -102,7 +102,7 @@ func (r *poisonRowIndex) addDeadLetter(rec *router.Record, at recordLocation) *d
 
 	// The audit compares rows as they were inserted, so it does not look for corrected rows and needs no index. The search
 	// for leftover rows builds no index either.
-	byID := r.window == nil && r.leftovers == nil && d.ID != "" && len(r.indexedLocations) < maxPoisonRows
+	byID := r.audit == nil && r.leftovers == nil && d.ID != "" && len(r.indexedLocations) < maxPoisonRows
 	// A parked row was not poison, so it needed no correction. After a redrive, the joins find its record.
 	wasOnlyParked := d.IsParked() && d.State == deadletter.Redriven
 	// If a row has several dead letters, the newest is kept.
@@ -123,7 +123,7 @@ func (r *poisonRowIndex) stateExplainsAbsence(s deadletter.State) bool {
 	switch {
 	case s == deadletter.Repaired:
 		// A corrected version was published. The audit compares the original INSERT, which Kafka need not have.
-		return r.window != nil
+		return r.audit != nil
 	case r.selectsByID && r.request.Strict:
 		// The operator has named these rows to have them published, even if they were discarded before.
 		return s.IsPending()
@@ -178,7 +178,7 @@ func deadLetterDetail(reason string) string {
 // findRowByPosition can then recognize the record, even if the row has been deleted since.
 func (r *poisonRowIndex) rememberInsertPosition(row *outboxread.Row, e *entry) {
 	mayBeSkipped := e.routing.has(isPoison) || e.history.has(wasSkippedByOperator)
-	if mayBeSkipped && r.window == nil && len(r.insertPositions) < maxPoisonRows {
+	if mayBeSkipped && r.audit == nil && len(r.insertPositions) < maxPoisonRows {
 		r.insertPositions[e.seq] = fmt.Sprintf("%s#%d", row.Position, row.Number)
 	}
 }

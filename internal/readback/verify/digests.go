@@ -69,7 +69,7 @@ func (d *digestFilter) offerRow(e *entry, pair uint64) (taken bool, err error) {
 	case d.Rows.Binlog == nil:
 	case e.kind == kindTableRow:
 		side, d.tablesWithRows[e.table] = prefilter.TableRow, true
-	case d.tablesWithRows[e.table] && !d.window.insertHasNoRow:
+	case d.tablesWithRows[e.table] && !d.audit.insertHasNoRow:
 		side = prefilter.Insert
 	}
 
@@ -110,7 +110,7 @@ func (d *digestFilter) offerRecord(e *entry) (taken bool, err error) {
 	//     no owners either: the id is unique, or position headers do not identify rows in this pass.
 	grouped := e.owner == 0
 	if d.Rows.Binlog == nil {
-		grouped = e.owner != 0 || e.ids.has(hasUniqueID) || d.window.positionsAreAmbiguous
+		grouped = e.owner != 0 || e.ids.has(hasUniqueID) || d.audit.positionsAreAmbiguous
 	}
 
 	if e.kind == kindRecord && e.ids.has(hasID) && grouped && !d.topics.list[e.topic].Compacted {

@@ -18,13 +18,13 @@ import (
 type entryKind uint8
 
 const (
-	kindRecord      entryKind = iota // a record in Kafka
-	kindDeadLetter                   // a record in a dead-letter topic
-	kindOtherSource                  // a record of another source, or of a row that is not being compared
-	kindInFlight                     // an INSERT after the checkpoint, which the relay may not have published yet
-	kindTombstone                    // an extra entry for a row that has a null value and no record; see joinByKey
-	kindBinlogRow                    // a row that was read from the binlog
-	kindTableRow                     // a row that was read from its table
+	kindRecord        entryKind = iota // a record in Kafka
+	kindDeadLetter                     // a record in a dead-letter topic
+	kindForeignRecord                  // a record of another source, or of a row that is not being compared
+	kindInFlight                       // an INSERT after the checkpoint, which the relay may not have published yet
+	kindTombstone                      // an extra entry for a row that has a null value and no record; see joinByKey
+	kindBinlogRow                      // a row that was read from the binlog
+	kindTableRow                       // a row that was read from its table
 )
 
 // entry is a row, or something that can explain a row's status: a record, a dead letter or an INSERT in flight. The
@@ -41,8 +41,8 @@ type entry struct {
 	topic         int32  // index in topicSet.list
 	partition     int32  // the partition for a row's record, or router.AnyPartition
 	seq           int64  // numbers the rows in the order in which they were read, from 1
-	millis        int64  // the timestamp of the record or expected record; 0 if unknown
-	writtenMillis int64  // when a row was written, which differs from millis if its rule sets a timestamp; 0 if unknown
+	kafkaMillis   int64  // the Kafka timestamp of the record or expected record; 0 if unknown
+	writtenMillis int64  // when a row was written, whatever timestamp its rule sets; 0 if unknown
 	copies        int64  // how many equal records Kafka has
 	rowSerial     uint64 // a row's AUTO_INCREMENT value, if the comparison needs it
 	// gtidNumber is the transaction number of the entry's GTID, and gtidServer is a hash of the GTID's other parts. They
@@ -99,8 +99,8 @@ func (e *entry) encode(b []byte) []byte {
 
 	for _, n := range [...]int64{
 		int64(e.kind), int64(e.status), int64(e.table), int64(e.topic), int64(e.partition),
-		e.seq, e.millis, e.writtenMillis, e.copies, e.schemaID, e.numericID, int64(e.rowSerial), e.gtidNumber, e.gtidServer,
-		int64(e.at.topic), int64(e.at.partition), e.at.offset, int64(len(e.id)),
+		e.seq, e.kafkaMillis, e.writtenMillis, e.copies, e.schemaID, e.numericID, int64(e.rowSerial),
+		e.gtidNumber, e.gtidServer, int64(e.at.topic), int64(e.at.partition), e.at.offset, int64(len(e.id)),
 	} {
 		b = binary.AppendVarint(b, n)
 	}
@@ -135,8 +135,8 @@ func (e *entry) decode(b []byte) {
 	}
 	e.kind, e.status = entryKind(next()), Status(next())
 	e.table, e.topic, e.partition = int32(next()), int32(next()), int32(next())
-	e.seq, e.millis, e.writtenMillis, e.copies, e.schemaID, e.numericID = next(), next(), next(), next(), next(), next()
-	e.rowSerial, e.gtidNumber, e.gtidServer = uint64(next()), next(), next()
+	e.seq, e.kafkaMillis, e.writtenMillis, e.copies, e.schemaID = next(), next(), next(), next(), next()
+	e.numericID, e.rowSerial, e.gtidNumber, e.gtidServer = next(), uint64(next()), next(), next()
 	e.at = recordLocation{int32(next()), int32(next()), next()}
 	size := next() // the length of the id, which follows at the end
 

@@ -30,23 +30,22 @@ type entryStore struct {
 	targets            searchTargets // the rows to find, if the comparison may stop at each row's first record
 }
 
-// addRow adds a row to the comparison. identity is a hash that a table's row shares with its INSERT. It is not
-// e.identity, which matches the row with records.
-func (s *entryStore) addRow(ctx context.Context, e *entry, identity uint64) error {
+// addRow adds a row to the comparison. pair is a hash that a table's row shares with its INSERT.
+func (s *entryStore) addRow(ctx context.Context, e *entry, pair uint64) error {
 	s.filter.add(e)
 	s.hasUnsearchableRow = s.hasUnsearchableRow || !e.isSearchable()
 	if s.stopsAtFirstRecord() {
 		s.targets.addRow(e, s.topics.list[e.topic])
 	}
 
-	if taken, err := s.digests.offerRow(e, identity); taken || err != nil {
+	if taken, err := s.digests.offerRow(e, pair); taken || err != nil {
 		return err
 	}
-	return s.forwardRow(ctx, e, identity)
+	return s.forwardRow(ctx, e, pair)
 }
 
 // forwardRow adds a row to unpaired, or directly to entries if only the tables or only the binlog are read.
-func (s *entryStore) forwardRow(ctx context.Context, e *entry, identity uint64) error {
+func (s *entryStore) forwardRow(ctx context.Context, e *entry, pair uint64) error {
 	if s.unpaired == nil {
 		return s.add(ctx, e)
 	}
@@ -56,7 +55,7 @@ func (s *entryStore) forwardRow(ctx context.Context, e *entry, identity uint64) 
 	if e.kind == kindBinlogRow {
 		rank++
 	}
-	return s.unpaired.add(ctx, identity, rank, e)
+	return s.unpaired.add(ctx, pair, rank, e)
 }
 
 // add adds an entry to the last stage, from which joinByContent reads. Within a group of equal content, the rank puts

@@ -43,7 +43,7 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 	byOtherPublisher := record.origin == 0
 
 	switch {
-	case j.window != nil, j.request.Debezium:
+	case j.audit != nil, j.request.Debezium:
 		return false
 	case byOtherPublisher && sameKey && sameValue && (e.mayPrecedeStart() || !e.routing.has(hasNoPosition)):
 		// Only the headers differ. If the rule omits the position header (hasNoPosition), the record could also be the
@@ -64,7 +64,7 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 //
 // The result does not change the row's status. It selects the finding's detail, and adds a warning against a repair.
 func (j *joiner) mayHaveRecordWithoutID(e *entry, t *topic) bool {
-	return t.hasUnmatchableRecords(e) && e.ids.has(hasID) && j.window == nil && !j.request.Debezium &&
+	return t.hasUnmatchableRecords(e) && e.ids.has(hasID) && j.audit == nil && !j.request.Debezium &&
 		(e.mayPrecedeStart() || j.caveats.whyProgressUnknown != "")
 }
 

@@ -208,7 +208,7 @@ func (b *recordBuilder) buildExpected(ctx context.Context, row *outboxread.Row, 
 	// The audit ignores an INSERT from before the relay began to publish its table. The rows that the audit reads from a
 	// table are always new, whatever their time column says.
 	unwatched := location.Coverage == rulehistory.BeforeStart || location.Coverage == rulehistory.BeforeSnapshot
-	if b.window != nil && unwatched {
+	if b.audit != nil && unwatched {
 		if row.FromBinlog {
 			d.setWithoutRecord(row, matchesNoRule)
 			return nil
@@ -264,7 +264,7 @@ func isColumnMismatch(err error) bool {
 // setWithoutRecord resets f to describe a row for which the rules yield no record. why is matchesNoRule or isPoison.
 func (f *expectedRecord) setWithoutRecord(row *outboxread.Row, why routingFacts) {
 	*f = expectedRecord{
-		entry: entry{facts: facts{routing: why}, detail: ErrColumnMismatch.Error(), millis: row.Micros / 1000},
+		entry: entry{facts: facts{routing: why}, detail: ErrColumnMismatch.Error(), kafkaMillis: row.Micros / 1000},
 	}
 	f.setRow(row)
 }
@@ -314,7 +314,7 @@ func (d *expectedSet) findEqual(f *expectedRecord) *expectedRecord {
 	same := func(g *expectedRecord) bool {
 		known := g.facts
 		known.routing &^= usesEarlierRules
-		return g.content == f.content && g.millis == f.millis && known == f.facts
+		return g.content == f.content && g.kafkaMillis == f.kafkaMillis && known == f.facts
 	}
 
 	if same(&d.expectedRecord) {

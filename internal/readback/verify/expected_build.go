@@ -111,14 +111,14 @@ func (b *recordBuilder) buildWithRules(
 	// record from Kafka. For a row it must be the hash of the table and id, so the first hash moves to positionHash.
 	d.positionHash, d.origin = d.origin, combineHashes(maphash.String(seed, d.rec.Table), maphash.Bytes(seed, d.rec.ID))
 	d.setRow(row)
-	d.millis = d.rec.TimestampMillis
+	d.kafkaMillis = d.rec.TimestampMillis
 
 	// An Unmatched row is poison too, but its record was built by the table's last rule, and rec.Rule may be NoRule.
 	d.matchesRule = outcome == router.Routed || outcome == router.Rejected
 	d.skipPolicyPeriods = 0
 	// All periods are set here, and the caller narrows the set to the periods of these rules. The audit does not need the
 	// set, because the relay tells the audit which rows it has skipped.
-	if b.window == nil && d.matchesRule && skipsPoison(int(d.rec.Rule)) {
+	if b.audit == nil && d.matchesRule && skipsPoison(int(d.rec.Rule)) {
 		d.skipPolicyPeriods = math.MaxUint64
 	}
 

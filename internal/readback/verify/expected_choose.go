@@ -131,7 +131,7 @@ func (e *entry) switchToAlternative(f *entry) {
 	e.periods = f.periods
 	e.topic, e.partition = f.topic, f.partition
 	e.gtidNumber, e.gtidServer = f.gtidNumber, f.gtidServer
-	e.millis = cmp.Or(f.millis, e.millis) // an alternative has 0 if its timestamp is the row's
+	e.kafkaMillis = cmp.Or(f.kafkaMillis, e.kafkaMillis) // an alternative has 0 if its timestamp is the row's
 	e.detail = f.detail
 }
 
@@ -198,7 +198,7 @@ func (c *expectedChooser) addProbes(e *entry) error {
 	c.Progress.Count()
 
 	if len(e.packedAlternatives) == 0 {
-		for level := sameID; level <= sameContentAndOwner && !e.isRow() && e.kind != kindOtherSource; level++ {
+		for level := sameID; level <= sameContentAndOwner && !e.isRow() && e.kind != kindForeignRecord; level++ {
 			if err := c.probes.Add(c.ctx, extsort.Key{Group: e.similarityHash(level)}, nil); err != nil {
 				return err
 			}

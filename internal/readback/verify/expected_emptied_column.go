@@ -27,7 +27,7 @@ func (ts *topicSet) topicColumnMayBeEmptied(row *outboxread.Row, f *expectedReco
 		// The record could not be found without an id, or the row has not been published: it is waiting to be polled, has
 		// failed or was skipped.
 		return false
-	case ts.window != nil && !ts.isPolling():
+	case ts.audit != nil && !ts.isPolling():
 		// In binlog mode, the audit compares the row's INSERT instead.
 		return false
 	case f.rec.Topic == "":
@@ -51,7 +51,7 @@ func (r *run) addTopicAlternatives(row *outboxread.Row, d *expectedSet) {
 
 		f.setRow(row)
 		f.origin = d.origin
-		f.millis = d.millis
+		f.kafkaMillis = d.kafkaMillis
 		f.routing |= usesEarlierRules | mustNotBeRepaired | d.routing&hasEmptyKey
 		f.inexact |= headersMayDiffer | d.inexact&valueMayDiffer
 		d.alternatives = append(d.alternatives, f)

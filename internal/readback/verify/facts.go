@@ -24,8 +24,8 @@ type facts struct {
 	history historyFacts
 
 	// These groups are mostly filled while records are read and matched with rows.
-	record recordFacts
-	joined joinFacts
+	provenance provenanceFacts
+	joined     joinFacts
 }
 
 // idFacts says how well a record identifies its row. The flags are set from the record's headers. If a position header
@@ -167,13 +167,13 @@ const (
 	mayHaveBeenRepaired
 )
 
-// recordFacts says where a Kafka record came from.
-type recordFacts uint8
+// provenanceFacts says where a Kafka record came from.
+type provenanceFacts uint8
 
 const (
 	// wasPublishedByRelay means that the record has no replay header, so it is not from a replay or a repair. A delivered
 	// row copies the flag from its first record. The audit does not set the flag.
-	wasPublishedByRelay recordFacts = 1 << iota
+	wasPublishedByRelay provenanceFacts = 1 << iota
 	// cameFromBinlog means that the record's position header names a binlog transaction. This flag and the next are set
 	// only when leftover rows are compared.
 	cameFromBinlog
@@ -218,14 +218,14 @@ const (
 
 // Each has method reports whether at least one of the given flags is set. So f.has(a|b) means a or b.
 
-func (f idFacts) has(some idFacts) bool           { return f&some != 0 }
-func (f routingFacts) has(some routingFacts) bool { return f&some != 0 }
-func (f inexactFacts) has(some inexactFacts) bool { return f&some != 0 }
-func (f timeFacts) has(some timeFacts) bool       { return f&some != 0 }
-func (f stateFacts) has(some stateFacts) bool     { return f&some != 0 }
-func (f historyFacts) has(some historyFacts) bool { return f&some != 0 }
-func (f recordFacts) has(some recordFacts) bool   { return f&some != 0 }
-func (f joinFacts) has(some joinFacts) bool       { return f&some != 0 }
+func (f idFacts) has(some idFacts) bool                 { return f&some != 0 }
+func (f routingFacts) has(some routingFacts) bool       { return f&some != 0 }
+func (f inexactFacts) has(some inexactFacts) bool       { return f&some != 0 }
+func (f timeFacts) has(some timeFacts) bool             { return f&some != 0 }
+func (f stateFacts) has(some stateFacts) bool           { return f&some != 0 }
+func (f historyFacts) has(some historyFacts) bool       { return f&some != 0 }
+func (f provenanceFacts) has(some provenanceFacts) bool { return f&some != 0 }
+func (f joinFacts) has(some joinFacts) bool             { return f&some != 0 }
 
 // factIf returns the flag if the condition is true, and otherwise 0.
 func factIf[F ~uint8](fact F, holds bool) F {
@@ -238,11 +238,12 @@ func factIf[F ~uint8](fact F, holds bool) F {
 // pack returns all eight groups as one number, for encoding.
 func (f *facts) pack() uint64 {
 	return uint64(f.ids) | uint64(f.routing)<<8 | uint64(f.inexact)<<16 | uint64(f.timing)<<24 |
-		uint64(f.state)<<32 | uint64(f.history)<<40 | uint64(f.record)<<48 | uint64(f.joined)<<56
+		uint64(f.state)<<32 | uint64(f.history)<<40 | uint64(f.provenance)<<48 | uint64(f.joined)<<56
 }
 
 // unpack is the inverse of pack.
 func (f *facts) unpack(n uint64) {
 	f.ids, f.routing, f.inexact, f.timing = idFacts(n), routingFacts(n>>8), inexactFacts(n>>16), timeFacts(n>>24)
-	f.state, f.history, f.record, f.joined = stateFacts(n>>32), historyFacts(n>>40), recordFacts(n>>48), joinFacts(n>>56)
+	f.state, f.history = stateFacts(n>>32), historyFacts(n>>40)
+	f.provenance, f.joined = provenanceFacts(n>>48), joinFacts(n>>56)
 }

@@ -49,7 +49,7 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 	// (it has no partitions). The topic without a name is only a placeholder for rows that have no valid topic.
 	topicWasDeleted := e.routing.has(usesEarlierRules) && t.isFormer && t.name != "" && t.Partitions == 0
 	// If the row is compared as it was inserted, a different record may be that of its corrected version.
-	asInserted := e.isOnlyInBinlog() || j.window != nil
+	asInserted := e.isOnlyInBinlog() || j.audit != nil
 
 	switch {
 	case e.history.has(wasSkippedByOperator) && (status != Different || asInserted):
@@ -77,7 +77,7 @@ func (j *joiner) applyHistory(e *entry, status Status, detail string) (Status, s
 		return Unknown, "the table no longer has a column that the row's earlier rules need" + orStrict
 	case status == Different:
 		// The remaining explanations are only for rows that have no record.
-	case e.history.has(mayHaveBeenLeftOut) && j.window == nil:
+	case e.history.has(mayHaveBeenLeftOut) && j.audit == nil:
 		// Several versions of the rules may have applied, and one of them ignores or skips the row. The audit does not accept
 		// this explanation.
 		return Unknown, "the row is not in Kafka, and only the binlog can show whether the earlier rules left it out" +
@@ -128,12 +128,12 @@ func (e *entry) hasUnknownRules() bool {
 
 // relayRanBeforeRow takes a row that is older than the relay's first snapshot, and reports whether a relay was already
 // publishing when the row was written. A start after a lost checkpoint looks like a first start in the rule history.
-// The difference shows in Kafka: the row's topic has a record from the binlog that is no newer than e.millis, the
-// timestamp of the row's expected record. This applies only to a table that has had rules since the history began. A
-// table that was added later was not being published, even if another table shares its topic.
+// The difference shows in Kafka: the row's topic has a record from the binlog that is no newer than the row's expected
+// record. This applies only to a table that has had rules since the history began. A table that was added later was not
+// being published, even if another table shares its topic.
 func (j *joiner) relayRanBeforeRow(e *entry) bool {
 	since := j.topics.list[e.topic].firstBinlogMillis
-	return since > 0 && since <= e.millis &&
+	return since > 0 && since <= e.kafkaMillis &&
 		j.builder.ruleHistory.byTable[j.tables.list[e.table].parsed].WatchedSinceFirstStart()
 }
 
@@ -170,7 +170,7 @@ func (j *joiner) isEarlierVersion(e, record *entry) bool {
 	switch {
 	case j.tables.isCoveredByLoss(e, false):
 		return false
-	case e.hasUnknownRules() && (sameValue && sameKey || j.window != nil):
+	case e.hasUnknownRules() && (sameValue && sameKey || j.audit != nil):
 		// The unknown rules may have built other headers. They may also have built another key or value. The audit accepts
 		// that too, since the record with the row's id is all that it can check. For a command, such a row stays different
 		// here, and applyHistory decides its status.
@@ -186,7 +186,7 @@ func (j *joiner) isEarlierVersion(e, record *entry) bool {
 	// Another key is accepted only for a row that was read from its table, because an INSERT still has its original key.
 	// One of two cases must also apply: the audit has a polled row with a unique id that may have been updated, or the
 	// row's key is empty, as after a migration that emptied the key's column.
-	polled := j.window != nil && j.isPolling() && e.inexact.has(valueMayDiffer) && e.ids.has(hasUniqueID)
+	polled := j.audit != nil && j.isPolling() && e.inexact.has(valueMayDiffer) && e.ids.has(hasUniqueID)
 	keyMayHaveChanged := e.kind == kindTableRow && (polled || e.routing.has(hasEmptyKey))
 	return sameValue && !sameKey && keyMayHaveChanged
 }

@@ -18,7 +18,7 @@ func TestWhenASkipExplainsARecordThatDiffers(t *testing.T) {
 		r := (&Verifier{Rows: new(outboxread.Reader)}).newRun(Request{})
 		r.topics.add("t", new(topic))
 		if c.audit {
-			r.window = new(windowParams)
+			r.audit = new(windowParams)
 		}
 
 		e := entry{kind: kindBinlogRow,

@@ -54,14 +54,14 @@ func newRecordIdentifier(q *runParams, store *entryStore, source *rowSource) *re
 // matched without an owner. Rows and records both use ownerOf, so a row and its own record get the same result.
 func (id *recordIdentifier) ownerOf(e *entry, key []byte) uint64 {
 	switch {
-	case len(key) == 0, e.ids.has(hasUniqueID), id.window != nil && id.window.positionsAreAmbiguous:
+	case len(key) == 0, e.ids.has(hasUniqueID), id.audit != nil && id.audit.positionsAreAmbiguous:
 		// There is no key, the id is already enough, or positions do not identify rows in this pass of the audit. The rows
 		// may then have been published with other positions, or another polled source may use the same positions.
 		return 0
 	case e.ids.has(hasRowID) && id.Rows.Binlog != nil:
 		// In binlog mode most records have no table and key in their position, so the id is used.
 		return 0
-	case e.ids.has(hasRowID) && id.window == nil && len(id.losses) == 0:
+	case e.ids.has(hasRowID) && id.audit == nil && len(id.losses) == 0:
 		// Unlike the owner, an id still matches after a change of the primary key. Only the audit and a possible loss need
 		// the stricter test.
 		return 0
@@ -129,7 +129,7 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 	// its primary key got other columns, would otherwise match no row.
 	if rowWidth, exists := id.keyWidths[string(table)]; exists && (rowWidth == 0 || rowWidth == width) {
 		e.owner = id.ownerOf(e, key)
-	} else if id.window != nil && id.Rows.Binlog == nil {
+	} else if id.audit != nil && id.Rows.Binlog == nil {
 		// In poll mode, the audit compares only rows that were polled from the current tables, so this record belongs to none
 		// of them. The hash includes the position's prefix, which gives the record an owner that no row has.
 		e.owner = id.ownerOf(e, position)
@@ -148,11 +148,11 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 		//   - The record has no unique id, and its transaction is from another source.
 		//   - The record belongs to an equal row that is not being compared. Such a row can exist (mayEqualOtherRow) if the
 		//     record lacks the row's id or, outside the audit, if other tables or sources may use that id.
-		e.kind = kindOtherSource
+		e.kind = kindForeignRecord
 	case len(id.losses) > 0 && !e.ids.has(hasID):
 		// During a possible loss, the old record of an equal row must not hide the loss. A row within the requested time
 		// range does not use a record that has this flag (see takeRecord).
-		e.record |= factIf(wasCommittedBeforeRange, id.committedBeforeRange(e, position))
+		e.provenance |= factIf(wasCommittedBeforeRange, id.committedBeforeRange(e, position))
 	}
 }
 
@@ -161,7 +161,7 @@ func (id *recordIdentifier) identifyRecord(e *entry, rec *router.Record) {
 func (id *recordIdentifier) setPositionFacts(e *entry, position []byte) {
 	if id.leftovers != nil {
 		_, err := gtid.Parse(string(position))
-		e.record |= factIf(cameFromBinlog, err == nil) |
+		e.provenance |= factIf(cameFromBinlog, err == nil) |
 			factIf(cameFromSnapshot, bytes.HasPrefix(position, []byte(snapshot.PositionPrefix)))
 	}
 }
@@ -169,7 +169,7 @@ func (id *recordIdentifier) setPositionFacts(e *entry, position []byte) {
 // identifyByOwner makes the owner the identity of a row or record in the audit of polled tables. The audit can then
 // find the record of a row whose Kafka key has changed since it was published.
 func (id *recordIdentifier) identifyByOwner(e *entry, topic string) {
-	if e.owner != 0 && id.window != nil && id.Rows.Binlog == nil {
+	if e.owner != 0 && id.audit != nil && id.Rows.Binlog == nil {
 		e.identity = combineHashes(maphash.String(seed, topic), e.owner)
 	}
 }
@@ -189,7 +189,7 @@ func (v *Verifier) useOwnerAsID(e *entry) {
 func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
 	// In binlog mode, the audit normally has the set of transactions from which its rows come. A record of any other
 	// transaction belongs to another pass.
-	if w := id.window; w != nil && w.Transactions != nil {
+	if w := id.audit; w != nil && w.Transactions != nil {
 		g, err := gtid.Parse(string(position))
 		return err == nil && !w.Transactions.Contains(g)
 	}
@@ -204,7 +204,7 @@ func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
 	// A clock can be wrong, but during a loss a duplicate is better than a lost row that seems delivered. If some row has
 	// no time, no record is older than all rows. roundingMillis allows for a time column without fractional seconds.
 	return len(id.losses) > 0 &&
-		e.millis < min(id.store.oldestMillis-roundingMillis, id.tableSelection().Since.UnixMilli())
+		e.kafkaMillis < min(id.store.oldestMillis-roundingMillis, id.tableSelection().Since.UnixMilli())
 }
 
 // committedBeforeRange reports whether a record comes from a transaction before --since. The record's timestamp may
@@ -223,7 +223,7 @@ func (id *recordIdentifier) committedBeforeRange(e *entry, position []byte) bool
 	//     because the time column of a row from that second may have been rounded into the range.
 	//   - The timestamp is not before the range, but every INSERT since --since was read (hasWholeBinlog). A transaction
 	//     within the range would have been among them.
-	return id.beforeRange(e.millis+roundingMillis) || id.source.hasWholeBinlog() && !id.beforeRange(e.millis)
+	return id.beforeRange(e.kafkaMillis+roundingMillis) || id.source.hasWholeBinlog() && !id.beforeRange(e.kafkaMillis)
 }
 
 // rank returns the sort key of an entry within its group. Here, "records" includes the other entries that can account

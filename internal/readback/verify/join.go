@@ -65,7 +65,7 @@ func (g *matchPool) add(e *entry) {
 		g.deadLetter = *e
 	case kindRecord:
 		g.recordCount++
-		g.newestMillis = max(g.newestMillis, e.millis)
+		g.newestMillis = max(g.newestMillis, e.kafkaMillis)
 		if g.recordCount == 1 || e.at.offset < g.first.at.offset {
 			g.first = *e
 		}
@@ -134,8 +134,8 @@ type joinGroup struct {
 
 	// previousOrigin is the hash of the previous record's position. Records with the same position sort next to each
 	// other. They are duplicates of one row's record, so together they count for only one row.
-	previousOrigin     uint64
-	otherSourceRecords int64 // the number of records that belong to other sources or other rows
+	previousOrigin uint64
+	foreignRecords int64 // the number of records that belong to other sources or other rows
 	// In the audit, a table's row and its INSERT can arrive as two entries. unpairedOrigin is the origin of the first of
 	// them once it is delivered, or 0, and unpairedKind is its kind.
 	unpairedOrigin uint64
@@ -165,8 +165,8 @@ func (j *joiner) joinByContent() error {
 			return j.matchByContent(g, e)
 		}
 
-		if e.kind == kindOtherSource {
-			g.otherSourceRecords++
+		if e.kind == kindForeignRecord {
+			g.foreignRecords++
 			if !j.topics.list[e.topic].Compacted {
 				return nil
 			}
@@ -180,7 +180,7 @@ func (j *joiner) joinByContent() error {
 		g.add(e)
 		if !isDuplicate {
 			g.unused[e.kind]++
-			if e.kind == kindRecord && !e.record.has(wasCommittedBeforeRange) {
+			if e.kind == kindRecord && !e.provenance.has(wasCommittedBeforeRange) {
 				g.unusedInRange++
 			}
 		}
@@ -225,7 +225,7 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	case !j.takeRecord(g, e):
 		e.joined |= factIf(equalRecordsAreTaken, g.recordCount > 0)
 		return j.matchDeadLetterOrInFlight(&g.matchPool, e, j.addByID)
-	case j.window != nil && !e.joined.has(isPairedWithInsert):
+	case j.audit != nil && !e.joined.has(isPairedWithInsert):
 		// This is the audit, and the row was not merged with its other version. Remember the row in case that version
 		// follows.
 		g.unpairedOrigin, g.unpairedKind = e.origin, e.kind
@@ -241,15 +241,15 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 		g.last.origin = e.origin
 		// A record with a GTID, which only the audit stores, keeps its own timestamp.
 		if g.last.gtidNumber == 0 {
-			g.last.millis = cmp.Or(e.millis, g.last.millis)
+			g.last.kafkaMillis = cmp.Or(e.kafkaMillis, g.last.kafkaMillis)
 		}
-		g.last.facts = facts{ids: e.ids & hasID, timing: e.timing & isInInsertOrder, record: e.rowSourceFacts()}
+		g.last.facts = facts{ids: e.ids & hasID, timing: e.timing & isInInsertOrder, provenance: e.rowSourceFacts()}
 	}
 
 	// If the configuration has other sources and the id is not unique across them, another source may count the same
 	// record for a row of its own. Setting example makes forwardLastRecord save the group's counts, so that the verify
 	// command can check them across the sources. The audit has no such check.
-	if j.window == nil && j.OtherSources != nil && !e.ids.has(hasUniqueID) && g.example == "" {
+	if j.audit == nil && j.OtherSources != nil && !e.ids.has(hasUniqueID) && g.example == "" {
 		g.example = fmt.Sprintf("%s id %s", j.tables.list[e.table].name, e.id)
 	}
 
@@ -266,7 +266,7 @@ func (j *joiner) matchByContent(g *joinGroup, e *entry) error {
 	// Without an id, an identical record counts only if it can be told from the record of an equal row. That fails in the
 	// audit if the position header does not identify the row either. It also fails during a possible loss if the row needs
 	// a record from the time range, but the age of the record cannot be determined.
-	if j.window.mayBelongToOtherRow(e) || j.needsRecordInRange(e) && !j.canDateRecord(e) {
+	if j.audit.mayBelongToOtherRow(e) || j.needsRecordInRange(e) && !j.canDateRecord(e) {
 		return j.finishRow(e, Unknown, "an identical record exists, but may belong to another row; "+
 			"give the rule a header with {id}")
 	}
@@ -294,7 +294,7 @@ func (j *joiner) takeRecord(g *joinGroup, e *entry) bool {
 // row that was deleted, and would hide the loss.
 func (j *joiner) needsRecordInRange(e *entry) bool {
 	// The row counts as in the range only if its time is known, is certain, and is not before the start of the range.
-	written := cmp.Or(e.writtenMillis, e.millis)
+	written := cmp.Or(e.writtenMillis, e.kafkaMillis)
 	return len(j.losses) > 0 && !e.ids.has(hasID) && !e.timing.has(mayBeOutsideRange) &&
 		written > 0 && !j.beforeRange(written)
 }
@@ -303,7 +303,7 @@ func (j *joiner) needsRecordInRange(e *entry) bool {
 // transaction shows that if the row is from the binlog, or if every INSERT since --since was read (hasWholeBinlog).
 // Otherwise only the record's timestamp can show it, which fails if the expected timestamp is itself before the range.
 func (j *joiner) canDateRecord(e *entry) bool {
-	return j.source.hasWholeBinlog() || e.kind == kindBinlogRow || !j.beforeRange(e.millis)
+	return j.source.hasWholeBinlog() || e.kind == kindBinlogRow || !j.beforeRange(e.kafkaMillis)
 }
 
 // finishDelivered finishes a row that has a record, for this join and for the join by id. partly says that the two
@@ -314,17 +314,17 @@ func (j *joiner) finishDelivered(e, record *entry, detail string, partly bool) (
 	// A record with the row's id shows when the row existed, which also helps to date the rows before it. If that time is
 	// before the binlog begins, the report may need a warning that the binlog does not cover the range.
 	if e.ids.has(hasID) {
-		j.tables.list[e.table].observeWrittenBy(e, record.millis)
-		j.source.warnIfOlderThanBinlog(e, record.millis)
+		j.tables.list[e.table].observeWrittenBy(e, record.kafkaMillis)
+		j.source.warnIfOlderThanBinlog(e, record.kafkaMillis)
 	}
 
-	if e.timing.has(mayBeOutsideRange) && !j.inRange(record.millis) {
+	if e.timing.has(mayBeOutsideRange) && !j.inRange(record.kafkaMillis) {
 		j.warnAboutOlderEqualRecord(e)
 		return false, nil
 	}
 
 	e.setRecordLocation(record)
-	e.record |= record.record & wasPublishedByRelay
+	e.provenance |= record.provenance & wasPublishedByRelay
 	e.recordOrigin = record.origin
 	j.setLeftoverMatch(e, record, !partly)
 	// If the request is for a possible loss in which partitions lost their newest records, the records that are still
@@ -361,7 +361,7 @@ func (j *joiner) forwardLastRecord(g *joinGroup) error {
 	} else if g.example != "" {
 		// Store the numbers of rows and records, so that a CrossSourceTally can compare them across all sources. The entry is
 		// only a container: seq has the number of rows, and copies the number of records.
-		count := entry{seq: g.delivered, copies: g.recordCount + g.otherSourceRecords, detail: g.example}
+		count := entry{seq: g.delivered, copies: g.recordCount + g.foreignRecords, detail: g.example}
 		count.content = combineHashes(g.last.content, g.last.owner)
 		err = j.report.deliveredCounts.add(j.ctx, 0, 0, &count)
 	}

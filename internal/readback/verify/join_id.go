@@ -143,7 +143,7 @@ func (j *joiner) compareByID(g *matchPool, e *entry) idComparison {
 		v.isEarlierVersion = j.isEarlierVersion(e, record)
 		v.isFromExistingPublisher = j.isFromExistingPublisher(e, record)
 		v.isNearOpenLoss = j.tables.isNearOpenLoss(e)
-		v.idIsShared = j.window.sharesID(e)
+		v.idIsShared = j.audit.sharesID(e)
 	}
 	return v
 }

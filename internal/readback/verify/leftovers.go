@@ -130,7 +130,7 @@ func (j *joiner) setLeftoverMatch(e, record *entry, whole bool) {
 
 	// If the record shows that the row is not due, the row's own time was too early. Remember the largest difference.
 	if results := &j.report.leftovers; e.match.isTooRecent && e.writtenMillis > 0 {
-		results.timeSkew = max(results.timeSkew, time.Duration(record.millis-e.writtenMillis)*time.Millisecond)
+		results.timeSkew = max(results.timeSkew, time.Duration(record.kafkaMillis-e.writtenMillis)*time.Millisecond)
 	}
 }
 

@@ -116,14 +116,14 @@ func newRecordMatch(row, record *entry, whole bool, dueBeforeMillis int64) recor
 	// The row's own time may be in another time zone, so a record from the binlog, which has the commit time, is a better
 	// measure of the row's age. A record from a snapshot or a repair has the time of publishing instead, so it is used
 	// only if the row has no time at all.
-	datesRow := record.record.has(cameFromBinlog) || row.writtenMillis == 0
+	datesRow := record.provenance.has(cameFromBinlog) || row.writtenMillis == 0
 
 	// A delivered row was matched by its content or by its id, so if its expected record has an id, the record has the
 	// same id. row.match.isTooRecent is already set if dateByNewestRecord has found a recent equal record.
 	return recordMatch{
 		sameID:         row.ids.has(hasID),
 		sameContent:    whole || record.value == row.value,
-		isTooRecent:    row.match.isTooRecent || datesRow && record.millis >= dueBeforeMillis,
-		isFromSnapshot: record.record.has(cameFromSnapshot),
+		isTooRecent:    row.match.isTooRecent || datesRow && record.kafkaMillis >= dueBeforeMillis,
+		isFromSnapshot: record.provenance.has(cameFromSnapshot),
 	}
 }

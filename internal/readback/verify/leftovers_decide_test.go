@@ -62,11 +62,11 @@ func joinLeftover(t *testing.T, changes ...leftoverChange) *Report {
 	same := fingerprint{content: 1, identity: 2, key: 3, value: 4, origin: 5, numericID: 7}
 	c := leftoverCase{
 		row: entry{
-			fingerprint: same, kind: kindTableRow, seq: 1, id: []byte("7"), millis: written, writtenMillis: written,
+			fingerprint: same, kind: kindTableRow, seq: 1, id: []byte("7"), kafkaMillis: written, writtenMillis: written,
 			facts: facts{ids: hasID, state: isUnmarked, timing: isInInsertOrder},
 		},
-		record: entry{fingerprint: same, facts: facts{ids: hasID, record: cameFromBinlog | wasPublishedByRelay},
-			millis: written},
+		record: entry{fingerprint: same, facts: facts{ids: hasID, provenance: cameFromBinlog | wasPublishedByRelay},
+			kafkaMillis: written},
 		topic: topic{name: "t", Topic: kafkaread.Topic{Partitions: 1}, partitions: []partition{{end: 1, recordCount: 1}}},
 		due:   written + time.Hour.Milliseconds(), swept: true,
 	}
@@ -95,7 +95,7 @@ func joinLeftover(t *testing.T, changes ...leftoverChange) *Report {
 // ofLaterRow makes the record that of the key's next row.
 func ofLaterRow(c *leftoverCase) {
 	c.record.content, c.record.identity, c.record.value, c.record.numericID = 11, 12, 14, 8
-	c.record.millis += 5000
+	c.record.kafkaMillis += 5000
 }
 
 func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
@@ -105,8 +105,8 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 		is           = func(k entryKind) leftoverChange { return func(c *leftoverCase) { c.record.kind = k } }
 		otherHeaders = func(c *leftoverCase) { c.record.content = 11 }
 		otherValue   = func(c *leftoverCase) { c.record.content, c.record.value = 11, 14 }
-		recent       = func(c *leftoverCase) { c.record.millis = c.due }
-		older        = func(c *leftoverCase) { c.record.millis -= 5000 }
+		recent       = func(c *leftoverCase) { c.record.kafkaMillis = c.due }
+		older        = func(c *leftoverCase) { c.record.kafkaMillis -= 5000 }
 		repaired     = func(c *leftoverCase) { c.record.facts = facts{ids: hasID} }
 		noTime       = func(c *leftoverCase) { c.row.writtenMillis = 0 }
 		beforeStart  = func(c *leftoverCase) { c.row.historyCoverage = rulehistory.BeforeStart }
@@ -131,10 +131,10 @@ func TestWhatTheJoinsProveAboutALeftover(t *testing.T) {
 	}
 	ofEarlierRow := func(c *leftoverCase) {
 		ofLaterRow(c)
-		c.record.numericID, c.record.millis = 6, c.row.millis-5000
+		c.record.numericID, c.record.kafkaMillis = 6, c.row.kafkaMillis-5000
 	}
 	recentCopy := func(c *leftoverCase) {
-		c.more = []entry{{fingerprint: c.record.fingerprint, millis: c.due, at: recordLocation{offset: 1}}}
+		c.more = []entry{{fingerprint: c.record.fingerprint, kafkaMillis: c.due, at: recordLocation{offset: 1}}}
 	}
 	onlyMarker := func(c *leftoverCase) {
 		c.record.key = 13

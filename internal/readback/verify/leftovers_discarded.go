@@ -46,7 +46,7 @@ func (j *joiner) isDiscardedLeftover(e *entry, status Status) bool {
 // the record's timestamp is within an hour (lookBackMargin) after the row was written. The record may also seem up to a
 // second older than the row (roundingMillis), because a time column without fractions rounds the row's time.
 func isRecordOfInsert(row, record *entry) bool {
-	after := record.millis - row.writtenMillis
+	after := record.kafkaMillis - row.writtenMillis
 	followsRow := row.writtenMillis > 0 && after > -roundingMillis && after < lookBackMargin.Milliseconds()
 
 	return row.ids.has(hasUniqueID) || followsRow

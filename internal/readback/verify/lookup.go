@@ -66,7 +66,7 @@ func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 	// fix counts a row that it lists by id as repaired only if the first record is from a repair or a replay. If the relay
 	// published it first, the row may be a newer one that has reused a lost row's id. So finding a repair's record is not
 	// enough, because an earlier record from the relay may be in the unread part.
-	mayHaveEarlier := j.selectsByID && !e.record.has(wasPublishedByRelay)
+	mayHaveEarlier := j.selectsByID && !e.provenance.has(wasPublishedByRelay)
 
 	t.needsFullRead = t.needsFullRead || !isConfirmed || mayHaveEarlier
 }
@@ -76,7 +76,8 @@ func (j *joiner) requireFullReadIfNeeded(e *entry, status Status) {
 // Without an id, the record may be that of an equal row. A row that is poison or that matches no rule has no record to
 // search for.
 func (e *entry) isSearchable() bool {
-	return e.ids.has(hasID) && e.millis > 0 && !e.timing.has(mayBeOutsideRange) && !e.routing.has(isPoison|matchesNoRule)
+	return e.ids.has(hasID) && e.kafkaMillis > 0 && !e.timing.has(mayBeOutsideRange) &&
+		!e.routing.has(isPoison|matchesNoRule)
 }
 
 // topicsToRead returns the topics that need a full read to the given depth and have not had one yet.

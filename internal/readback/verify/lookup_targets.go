@@ -52,7 +52,7 @@ func (s *searchTargets) addRow(row *entry, t *topic) {
 	for i := range s.buffer {
 		f, number := &s.buffer[i], len(s.targets)
 		// An expected record without a timestamp of its own takes the row's.
-		f.millis = cmp.Or(f.millis, row.millis)
+		f.kafkaMillis = cmp.Or(f.kafkaMillis, row.kafkaMillis)
 		s.hasOwnedRow = s.hasOwnedRow || f.owner != 0
 		if !f.isSearchable() || number > targetIndexMask {
 			continue
@@ -62,7 +62,7 @@ func (s *searchTargets) addRow(row *entry, t *topic) {
 		s.queues[id] = append(s.queues[id], int32(number))
 		s.keys = append(s.keys, f.content&^targetIndexMask|uint64(number))
 		s.targets = append(s.targets, searchTarget{
-			second: uint32(f.millis / 1000), isFirstOfRow: number == before, rowHasFailed: row.state.has(isFailedOrSkipped),
+			second: uint32(f.kafkaMillis / 1000), isFirstOfRow: number == before, rowHasFailed: row.state.has(isFailedOrSkipped),
 		})
 	}
 

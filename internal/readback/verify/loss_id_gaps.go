@@ -119,16 +119,16 @@ func (ts *tableSet) trackPublishedBeforeLoss(e, record *entry) {
 	// repair published it. A row whose INSERT was read (commitMillis is set) does not precede the loss either, because the
 	// binlog is read from the start of the loss.
 	if t.autoIncrement == nil || t.ruleSetsTime || e.commitMillis > 0 || !e.ids.has(hasID) ||
-		!record.record.has(wasPublishedByRelay) {
+		!record.provenance.has(wasPublishedByRelay) {
 		return
 	}
 
 	// The margins are a second (roundingMillis) for a time without fractions, and an hour (lookBackMargin).
 	s, began := t.autoIncrement, ts.request.Loss.From
-	if record.millis > 0 && record.millis < began.UnixMilli()+roundingMillis {
+	if record.kafkaMillis > 0 && record.kafkaMillis < began.UnixMilli()+roundingMillis {
 		s.highestBeforeLoss = max(s.highestBeforeLoss, e.rowSerial)
 	}
-	if record.millis > 0 && record.millis < began.Add(-lookBackMargin).UnixMilli() {
+	if record.kafkaMillis > 0 && record.kafkaMillis < began.Add(-lookBackMargin).UnixMilli() {
 		s.highestLongBeforeLoss = max(s.highestLongBeforeLoss, e.rowSerial)
 	}
 }

@@ -167,6 +167,6 @@ func (j *joiner) expiredBefore(e *entry, at time.Time) bool {
 
 	// The topic must have a time limit, the comparison must have found that the record may have expired, and the row must
 	// have a time. The later of the record's expected timestamp and the commit time is the cautious choice.
-	millis := max(e.millis, e.commitMillis)
+	millis := max(e.kafkaMillis, e.commitMillis)
 	return retention > 0 && e.joined.has(absenceMayBeExpected) && millis > 0 && millis < at.Add(-retention).UnixMilli()
 }

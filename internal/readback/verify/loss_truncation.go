@@ -25,7 +25,7 @@ func (s *survivingRecords) add(e *entry) {
 	}
 
 	firsts := s.firstByRepair
-	if e.record.has(wasPublishedByRelay) {
+	if e.provenance.has(wasPublishedByRelay) {
 		// A surviving row from before the binlog proves too little: deleted rows may lie between that row and the start of
 		// the binlog, and those rows may have been lost.
 		if e.insertSeq == 0 {

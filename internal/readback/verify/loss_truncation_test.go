@@ -14,7 +14,7 @@ func TestWhenATruncationBeganWithinTheBinlog(t *testing.T) {
 	}
 	kept := func(partition int32, inserted int64) entry {
 		e := repaired(partition, inserted)
-		e.record = wasPublishedByRelay
+		e.provenance = wasPublishedByRelay
 		return e
 	}
 

@@ -62,7 +62,7 @@ func (p *runParams) newSmallSorter() *entrySorter {
 // newSorter returns a sorter for the comparison that p describes. The sorter is small for the audit and for leftover
 // rows, because those comparisons may run inside the relay. Otherwise it has the full size.
 func (p *runParams) newSorter() *entrySorter {
-	if p.window != nil || p.leftovers != nil {
+	if p.audit != nil || p.leftovers != nil {
 		return p.newSmallSorter()
 	}
 	return newSorter(p.TempDir)

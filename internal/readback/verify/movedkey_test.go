@@ -32,7 +32,7 @@ func TestNewPartitionsDoNotMakeCompactedRowsMissing(t *testing.T) {
 		add := func(e entry, id int64) {
 			e.content, e.identity = uint64(id), uint64(id)
 			e.numericID = id
-			e.millis = now
+			e.kafkaMillis = now
 			e.ids |= hasID
 			sandbox.Require(t, r.store.add(t.Context(), &e))
 		}

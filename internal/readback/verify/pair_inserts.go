@@ -68,7 +68,7 @@ func (p *insertPairing) visit(e *entry) error {
 func (p *insertPairing) endGroup() error {
 	switch {
 	case p.row.seq == 0 || p.paired || p.insert.seq == 0: // there is nothing to pair
-	case p.window != nil && !p.window.HasUpdates && p.row.key != p.insert.key && p.row.periods == p.insert.periods:
+	case p.audit != nil && !p.audit.HasUpdates && p.row.key != p.insert.key && p.row.periods == p.insert.periods:
 		// The audit saw no UPDATE or DDL, and the row and the INSERT have the same rule periods. Nothing then explains why
 		// their topic or key differs, so the two entries may be different rows, and both are compared.
 		p.row.joined |= topicOrKeyChanged
@@ -152,8 +152,8 @@ func (p *insertPairing) merge(insert *entry) {
 	insert.state |= row.state & needsMarking // only the table shows whether the row is marked
 	// The time of the INSERT also helps to date the earlier rows of the table. The rule history is merged only outside the
 	// audit, because the audit replaces the row with its INSERT below.
-	t.observeWrittenBy(row, insert.millis)
-	if p.window == nil {
+	t.observeWrittenBy(row, insert.kafkaMillis)
+	if p.audit == nil {
 		p.mergeHistory(insert)
 	}
 
@@ -166,7 +166,7 @@ func (p *insertPairing) merge(insert *entry) {
 
 	switch {
 	// The audit checks the row as it was inserted, whatever happened to the row later.
-	case p.window != nil:
+	case p.audit != nil:
 		insert.state |= row.state & isFailedOrSkipped
 		row.copyFrom(insert)
 	// An UPDATE has made the row match no rule. Binlog mode publishes the INSERT regardless, so compare the INSERT.
@@ -177,14 +177,14 @@ func (p *insertPairing) merge(insert *entry) {
 	case t.usesCommitOrder && row.content == insert.content && !corrected:
 		row.kind = kindBinlogRow
 		row.seq = insert.seq
-		row.millis = insert.millis
+		row.kafkaMillis = insert.kafkaMillis
 		row.writtenMillis = insert.writtenMillis
 		ofTable := row.state & (isFailedOrSkipped | awaitsPolling | hasUnpolledStatus)
 		row.facts = insert.facts
 		row.state |= ofTable
 	// The row's own time is unknown or uncertain, so use the time of the INSERT.
-	case row.timing.has(mayBeOutsideRange) || row.millis == 0:
-		row.millis, row.writtenMillis = insert.millis, insert.writtenMillis
+	case row.timing.has(mayBeOutsideRange) || row.kafkaMillis == 0:
+		row.kafkaMillis, row.writtenMillis = insert.kafkaMillis, insert.writtenMillis
 		row.timing &^= mayBeOutsideRange | timeZoneIsAssumed
 	}
 

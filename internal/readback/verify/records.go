@@ -207,11 +207,11 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		e := r.builder.hasher.entryOf(&rec)
 		// If the record has no position header, the topic notes that another publisher writes to it.
 		t.trackOtherPublisher(&e)
-		e.kind, e.detail, e.topic, e.millis, e.at = what, detail, topic, rec.TimestampMillis,
+		e.kind, e.detail, e.topic, e.kafkaMillis, e.at = what, detail, topic, rec.TimestampMillis,
 			recordLocation{topic, n, m.Offset}
-		e.record |= factIf(wasPublishedByRelay, r.window == nil && !isReplayed(&rec))
-		// This may set the entry's owner. It may also change e.kind to kindOtherSource, if the record belongs to another
-		// source or to a row that is not being compared. So the tests below use e.kind, and not what.
+		e.provenance |= factIf(wasPublishedByRelay, r.audit == nil && !isReplayed(&rec))
+		// This may set the entry's owner. It may also change e.kind to kindForeignRecord, so the tests below use e.kind
+		// instead of the variable what.
 		r.identifier.identifyRecord(&e, &rec)
 		// Some row seems older than the relay's first snapshot. An even older record from the binlog would show that a relay
 		// was already running then, so keep the time of the earliest such record.
@@ -238,10 +238,10 @@ func (r *recordReader) recordAdder(ctx context.Context, topic int32) kafkaread.V
 		// gtidNumber stays 0 unless this is the audit, the topic is compacted, and the record's position is a GTID. Without a
 		// GTID, the audit relies on the timestamp to tell which record of a key is newer.
 		r.topics.setGTID(&e, transactionOf(&rec))
-		if r.window != nil && e.gtidNumber == 0 && isReplayed(&rec) {
+		if r.audit != nil && e.gtidNumber == 0 && isReplayed(&rec) {
 			// The timestamp is the time of the replay. Keeping it would make the record seem newer than a later row of the same
 			// key.
-			e.millis = 0
+			e.kafkaMillis = 0
 		}
 
 		if taken, err := r.store.digests.offerRecord(&e); taken || err != nil {

@@ -181,7 +181,7 @@ func (r *Report) Each(ctx context.Context, visit func(Finding) error) error {
 func (r *run) newFinding(e *entry) Finding {
 	f := Finding{
 		Status: e.status, Table: r.tables.list[e.table].name, ID: string(e.id), Topic: r.topics.list[e.topic].name,
-		Detail: e.detail, Copies: e.copies, PublishedByRelay: e.record.has(wasPublishedByRelay), Origin: e.recordOrigin,
+		Detail: e.detail, Copies: e.copies, PublishedByRelay: e.provenance.has(wasPublishedByRelay), Origin: e.recordOrigin,
 		Serial: e.rowSerial, HasNoInsert: e.isWithoutInsert(), TopicOrKeyChanged: e.joined.has(topicOrKeyChanged),
 		EqualRecordsAreTaken: e.joined.has(equalRecordsAreTaken), NoTopic: e.isRepairable() && r.topics.absentTopic(e) != "",
 	}
@@ -191,10 +191,10 @@ func (r *run) newFinding(e *entry) Finding {
 		f.Denied = t.deniedErr
 	}
 
-	if e.millis > 0 {
-		f.Time = time.UnixMilli(e.millis).UTC()
+	if e.kafkaMillis > 0 {
+		f.Time = time.UnixMilli(e.kafkaMillis).UTC()
 	}
-	if written := cmp.Or(e.writtenMillis, e.millis); written > 0 {
+	if written := cmp.Or(e.writtenMillis, e.kafkaMillis); written > 0 {
 		f.Written = time.UnixMilli(written).UTC()
 	}
 

@@ -113,13 +113,13 @@ func (ts *tableSet) isNearOpenLoss(e *entry) bool {
 // table, it adds another 26 hours for the time zone.
 func (ts *tableSet) lossMayInclude(e *entry) func(loss.Loss) bool {
 	return func(l loss.Loss) bool {
-		slack, at := lookBackMargin, time.UnixMilli(cmp.Or(e.writtenMillis, e.millis))
+		slack, at := lookBackMargin, time.UnixMilli(cmp.Or(e.writtenMillis, e.kafkaMillis))
 		if e.kind == kindTableRow { // the application may have written the time in any zone
 			slack += maxZoneDifference
 		}
 
 		during := !at.Before(l.From.Add(-slack)) && !l.EndedBefore(at.Add(-slack))
-		if e.millis == 0 { // a row without a time is included unless it is known to be older
+		if e.kafkaMillis == 0 { // a row without a time is included unless it is known to be older
 			during = !ts.isKnownOlderThan(e, l.From.Add(-lookBackMargin))
 		}
 		return during && lossIncludesTable(l, ts.list[e.table].parsed)
@@ -133,7 +133,7 @@ func (ts *tableSet) lossMayInclude(e *entry) func(loss.Loss) bool {
 // For a covered row, the callers do not accept the rule history as the reason why the record is absent or different.
 func (ts *tableSet) isCoveredByLoss(e *entry, exact bool) bool {
 	return slices.ContainsFunc(ts.losses, func(l loss.Loss) bool {
-		millis := cmp.Or(e.writtenMillis, e.millis)
+		millis := cmp.Or(e.writtenMillis, e.kafkaMillis)
 		switch {
 		case !lossIncludesTable(l, ts.list[e.table].parsed):
 			return false

@@ -21,7 +21,7 @@ type runParams struct {
 	request     Request
 	selectsByID bool          // request.IDs lists the rows; stays set while withEqualRows has cleared that field
 	began       time.Time     // when the comparison began
-	window      *windowParams // nil except for the audit, which supplies the rows through a Window
+	audit       *windowParams // nil except in the audit, which supplies the rows through a Window
 	leftovers   *leftoverRun  // nil except for CompareLeftovers
 
 	// loadRelayState sets these fields from the relay's checkpoint, before the first row is read.
@@ -153,7 +153,7 @@ func (p *runParams) needsOwnPosition(e *entry) bool {
 // does not have the row's own id. Outside the audit, it is also possible if other tables or sources may use the same id
 // (SharedIDs), and nothing else in the record makes the id unique.
 func (p *runParams) mayEqualOtherRow(e *entry) bool {
-	return !e.ids.has(hasRowID) || p.window == nil && p.SharedIDs && !e.ids.has(hasUniqueID)
+	return !e.ids.has(hasRowID) || p.audit == nil && p.SharedIDs && !e.ids.has(hasUniqueID)
 }
 
 // needsMark reports whether a command should mark a row as published once the row is in Kafka. That applies to every

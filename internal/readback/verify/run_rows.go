@@ -86,7 +86,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 		}
 		// A row that was marked as published before the request's possible loss began is not part of that loss.
 		e.state |= factIf(wasMarkedBeforeLoss, r.markedBeforeLoss(row))
-		if e.timing.has(mayBeOutsideRange) || e.millis == 0 {
+		if e.timing.has(mayBeOutsideRange) || e.kafkaMillis == 0 {
 			r.tables.list[number].hasUndatedRow = true
 		}
 
@@ -128,11 +128,11 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 
 		// A row and its INSERT are paired by their table and id. Without an id column, they are paired by their table and
 		// content.
-		identity := e.content
+		pairBy := e.content
 		if len(row.ID) > 0 && !row.KeyAsID {
-			identity = maphash.Bytes(seed, row.ID)
+			pairBy = maphash.Bytes(seed, row.ID)
 		}
-		return r.store.addRow(ctx, e, combineHashes(uint64(number), identity))
+		return r.store.addRow(ctx, e, combineHashes(uint64(number), pairBy))
 	}
 }
 
@@ -142,7 +142,7 @@ func (r *run) rowAdder(ctx context.Context) func(*outboxread.Row) error {
 func (r *run) setDestination(ctx context.Context, row *outboxread.Row, expected *expectedRecord) (err error) {
 	e := &expected.entry
 	// The audit may know further reasons why the record need not be identical. For a command, the call adds none.
-	e.inexact |= r.window.inexactFactsOf(expected)
+	e.inexact |= r.audit.inexactFactsOf(expected)
 	// A record has its owner in the position header, so it can be looked up by owner only if the rule writes that header.
 	r.identifier.identifyRow(e, row.Position)
 	if expected.positionHash != 0 {
@@ -170,12 +170,12 @@ func (r *run) setDestination(ctx context.Context, row *outboxread.Row, expected 
 	// is outside the range and was read only to see whether it is still pending. A row without a time lowers oldestMillis
 	// to 0.
 	if !e.routing.has(matchesNoRule) && !e.timing.has(timeIsOutsideRange) {
-		r.store.oldestMillis = min(r.store.oldestMillis, e.millis)
+		r.store.oldestMillis = min(r.store.oldestMillis, e.kafkaMillis)
 	}
 	// The audit keeps a start time of its own. Earlier rules may have given the record an older timestamp than the current
 	// rules would, so include that timestamp, unless the row is marked as failed or was skipped.
-	if w := r.window; w != nil && e.routing.has(usesEarlierRules) && !e.state.has(isFailedOrSkipped) && e.millis > 0 {
-		w.oldestMillis = min(w.oldestMillis, e.millis)
+	if w := r.audit; w != nil && e.routing.has(usesEarlierRules) && !e.state.has(isFailedOrSkipped) && e.kafkaMillis > 0 {
+		w.oldestMillis = min(w.oldestMillis, e.kafkaMillis)
 	}
 	return nil
 }
@@ -191,9 +191,9 @@ func (r *run) packAlternatives(ctx context.Context, row *outboxread.Row, set *ex
 			return err
 		}
 
-		if expected.millis == set.millis {
+		if expected.kafkaMillis == set.kafkaMillis {
 			// 0 stands for the row's own time, so the alternative follows if pairing with the INSERT corrects that time.
-			expected.millis = 0
+			expected.kafkaMillis = 0
 		}
 		set.packBuffer = packAlternative(set.packBuffer, &expected.entry)
 		r.builder.ruleHistory.hasAlternatives = true

@@ -130,7 +130,7 @@ func (ts *topicSet) numberOf(ctx context.Context, name string, former bool) (_ i
 	}
 	// Tolerate a denial if the comparison may be able to do without the topic. describeTopics looks up all topics again
 	// before any record is read, and eachAllowed then makes the final decision.
-	if (ts.window != nil || former) && kafkaread.Denied(err) {
+	if (ts.audit != nil || former) && kafkaread.Denied(err) {
 		err = nil
 	}
 
@@ -142,7 +142,7 @@ func (ts *topicSet) numberOf(ctx context.Context, name string, former bool) (_ i
 // topic that was not fetched in advance.
 func (ts *topicSet) describe(ctx context.Context, name string) (kafkaread.Topic, error) {
 	if ts.described == nil {
-		ts.described = ts.Cluster.DescribeAll(ctx, ts.window.expectedTopics())
+		ts.described = ts.Cluster.DescribeAll(ctx, ts.audit.expectedTopics())
 	}
 	return ts.described(name)
 }
@@ -167,7 +167,7 @@ func (ts *topicSet) eachAllowed(topics []*topic, step func(*topic) error) (allow
 		switch err := step(t); {
 		case t.isFormer && kafkaread.Denied(err):
 			*t = topic{name: t.name, isFormer: true, deniedErr: err}
-		case ts.window != nil && !t.holdsDeadLetters && kafkaread.Denied(err):
+		case ts.audit != nil && !t.holdsDeadLetters && kafkaread.Denied(err):
 			*t = topic{name: t.name, deniedErr: err}
 		case err != nil:
 			return nil, err
@@ -252,7 +252,7 @@ func (ts *topicSet) absentTopic(e *entry) string {
 //
 // Only the transaction numbers of one server can be compared, so gtidServer gets a hash of the GTID without its number.
 func (ts *topicSet) setGTID(e *entry, transaction []byte) {
-	if ts.window == nil || !ts.list[e.topic].Compacted {
+	if ts.audit == nil || !ts.list[e.topic].Compacted {
 		return
 	}
 

@@ -110,7 +110,7 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 		run: r, add: r.rowAdder(ctx)}
 
 	// The audit runs inside the relay, so a Window uses a fixed-size filter and small sorters.
-	r.window, r.store.filter = &w.windowParams, new(bloomFilter)
+	r.audit, r.store.filter = &w.windowParams, new(bloomFilter)
 	r.store.entries, r.store.digests = r.newSmallSorter(), newDigestFilter(r.runParams, r.topics)
 
 	if polls {
@@ -136,10 +136,10 @@ func (v *Verifier) NewWindow(ctx context.Context, moved bool, history *rulehisto
 	r.onRow = func(row *outboxread.Row, expected *expectedSet) error {
 		// Ignore a row without a timestamp. Also ignore a row from a table if no rule takes timestamps from a column, or if
 		// the row is marked as failed, because the relay has then normally not published it.
-		if expected.millis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
+		if expected.kafkaMillis <= 0 || !row.FromBinlog && (len(timestamps) == 0 || row.State == outboxread.Failed) {
 			return nil
 		}
-		w.oldestMillis = min(w.oldestMillis, expected.millis)
+		w.oldestMillis = min(w.oldestMillis, expected.kafkaMillis)
 
 		isTimestamp := func(i int) bool { return timestamps[strings.ToLower(row.Table.Columns[i].Name)] }
 		if !slices.ContainsFunc(row.Mutable, isTimestamp) {
