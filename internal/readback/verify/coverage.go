@@ -2,7 +2,6 @@ package verify
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"outbox-relay/binlog"
 	"outbox-relay/internal/problem/loss"
 	"outbox-relay/internal/readback/outboxread"
+	"outbox-relay/internal/support/quote"
 )
 
 // A comparison can only report on the rows that it has read. A deleted row exists only in the binlog, so it goes
@@ -136,17 +136,14 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 		case len(tables) > 0:
 			src.caveats.markIncomplete("possible loss %s (%s) is not checked, because no rule covers %s; "+
 				"unless that is intended, add the rule, reload, and run this command again"+dismissAdvice,
-				l.ID, l.Reason,
-				strings.Join(tables, ", "))
+				l.ID, l.Reason, strings.Join(tables, ", "))
 		case src.Rows.Binlog == nil && l.Reason == loss.Audit:
 			// In poll mode the audit has found these rows in their tables, so the binlog is not needed.
-			src.caveats.addNote(
-				"possible loss %s (%s) is open; any of its rows that you have deleted are not checked"+dismissAdvice,
-				l.ID, l.Reason)
+			src.caveats.addNote("possible loss %s (%s) is open; any of its rows that you have deleted are not checked"+
+				dismissAdvice, l.ID, l.Reason)
 		case src.Rows.Binlog == nil && !tablesOnly:
 			src.caveats.markDeletedUnchecked(
-				"possible loss %s (%s) may include deleted rows, which poll mode cannot check"+dismissAdvice,
-				l.ID, l.Reason)
+				"possible loss %s (%s) may include deleted rows, which poll mode cannot check"+dismissAdvice, l.ID, l.Reason)
 		case unread && !tablesOnly:
 			src.caveats.markDeletedUnchecked("possible loss %s (%s) extends beyond the binlog that was read, "+
 				"so its deleted rows are not checked"+dismissAdvice, l.ID, l.Reason)
@@ -167,7 +164,6 @@ func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 		}
 		if denied {
 			src.caveats.markIncomplete(`only the binlog is checked for table %s; `+
-
 				`grant SELECT on it, see "outbox-relay config grants"`, t.name)
 		}
 	}
@@ -209,10 +205,7 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 func (src *rowSource) describeCoverage() (lines []string) {
 	q := &src.request
 	for _, t := range src.tableGroups {
-		line := "table " + t.names[0]
-		if len(t.names) > 1 {
-			line += fmt.Sprintf(" and %d more", len(t.names)-1)
-		}
+		line := "table " + quote.List(t.names, 1)
 		if src.Rows.Replica {
 			line += " on the replica at " + src.Rows.Login.At()
 		}
