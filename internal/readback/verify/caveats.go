@@ -109,7 +109,7 @@ func (c *caveats) warnAboutOlderRows(counts map[Status]int64) {
 	}
 
 	switch n := counts[BeforeStart]; {
-	case n == 0, c.request.ID != "":
+	case n == 0, c.isTrace():
 		// A trace shows the status of each row anyway.
 	case c.request.Partition != "":
 		c.markIncomplete("%s never published to this cluster by the relay"+remedy,

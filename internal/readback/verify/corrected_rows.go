@@ -192,7 +192,7 @@ func (j *joiner) findCorrections(targets correctionTargets) error {
 
 	// since becomes the earliest expected timestamp or commit time of any target, and is never later than j.began, the
 	// start of the comparison.
-	since, searchAllTopics := j.began.UnixMilli(), j.selectsByID || j.request.ID != ""
+	since, searchAllTopics := j.began.UnixMilli(), j.selectsByID || j.isTrace()
 	tables := map[string]bool{}
 	for _, row := range rows {
 		absenceIsExpected := row.status == DeadLettered || row.status == Skipped

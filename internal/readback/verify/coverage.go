@@ -64,8 +64,8 @@ func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 
 	const text = "rows that after_publish has deleted are not checked, because the binlog is not read"
 	switch {
-	case src.request.ID != "" && src.store.rowCount > 0: // the trace has found its row
-	case src.request.ID != "", src.request.From == FromTable:
+	case src.isTrace() && src.store.rowCount > 0: // the trace has found its row
+	case src.isTrace(), src.request.From == FromTable:
 		// A trace makes no statement about other rows, and with --from table the operator has accepted the limit.
 		src.caveats.addNote(text)
 	case src.Rows.Binlog == nil && src.request.Where == "":
@@ -93,7 +93,7 @@ func (src *rowSource) warnAboutDeletedRows(t *outboxread.Table) {
 func (src *rowSource) warnAboutUnreadRows(ctx context.Context) error {
 	q := &src.request
 	// A trace makes no statement about other rows.
-	if q.ID != "" {
+	if src.isTrace() {
 		return nil
 	}
 

@@ -55,7 +55,7 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 	// from before the relay's start. If it is too close to the start to tell, the record must also have no position
 	// header.
 	precedesRelay := e.mayPrecedeStart() && (byOtherPublisher || e.historyCoverage != rulehistory.AroundStart)
-	return j.request.ID != "" && precedesRelay && (sameKey || sameValue)
+	return j.isTrace() && precedesRelay && (sameKey || sameValue)
 }
 
 // mayHaveRecordWithoutID reports whether the existing publisher may have published row e to topic t in a record that

@@ -248,7 +248,7 @@ func (c *expectedChooser) choose(e *entry, found []similarity) {
 	//   - The request is strict.
 	//   - In binlog mode, an open possible loss may include the row, and only the row's time column says which rules
 	//     applied, because the INSERT was not read. That time may be hours off.
-	if c.request.Strict || !e.hasBinlogInsert() && !c.isPolling() && c.tables.isCoveredByLoss(e, false) {
+	if c.request.Strict || !e.hasBinlogInsert() && !c.isPolling() && c.tables.isCoveredByLoss(e, inexactTime) {
 		e.expectedPeriods |= configuredPeriod
 	}
 

@@ -168,7 +168,7 @@ func (v *Verifier) exceedsSizeLimit(rec *router.Record, t *topic) bool {
 func (j *joiner) isEarlierVersion(e, record *entry) bool {
 	sameKey, sameValue := record.key == e.key, record.value == e.value
 	switch {
-	case j.tables.isCoveredByLoss(e, false):
+	case j.tables.isCoveredByLoss(e, inexactTime):
 		return false
 	case e.hasUnknownRules() && (sameValue && sameKey || j.audit != nil):
 		// The unknown rules may have built other headers. They may also have built another key or value. The audit accepts

@@ -327,9 +327,10 @@ func (r *run) binlogOutlastsRetention(ctx context.Context, l loss.Loss) bool {
 		return false
 	}
 
+	const former = false // makes it an error if Kafka denies access to a topic
 	for _, name := range l.Topics {
+		n, err := r.topics.numberOf(ctx, name, former)
 		// A retention that is not positive sets no time limit.
-		n, err := r.topics.numberOf(ctx, name, false)
 		if err != nil || r.topics.list[n].Retention <= 0 {
 			return false
 		}

@@ -126,6 +126,9 @@ func (ts *tableSet) lossMayInclude(e *entry) func(loss.Loss) bool {
 	}
 }
 
+// inexactTime tells isCoveredByLoss that the row's time may be hours off.
+const inexactTime = false
+
 // isCoveredByLoss reports whether the row e falls within an open possible loss. If exact is set, the row's time is
 // trusted, for example because its INSERT was read. Otherwise the time may be hours off, as in lossMayInclude. A loss
 // that the audit has reported is always tested exactly, because its start was taken from the times of its own rows.

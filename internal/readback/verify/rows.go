@@ -51,7 +51,7 @@ func (src *rowSource) eachRow(ctx context.Context, visit func(*outboxread.Row) e
 
 	// The empty Scan asks for no particular order. A trace may not need the binlog once it has searched the tables.
 	err := src.eachTableRow(ctx, outboxread.Scan{}, visit)
-	if err != nil || !src.readsBinlog() || src.request.ID != "" && !src.traceNeedsBinlog() {
+	if err != nil || !src.readsBinlog() || src.isTrace() && !src.traceNeedsBinlog() {
 		return err
 	}
 	return src.eachBinlogRow(ctx, visit)
@@ -103,7 +103,7 @@ func (src *rowSource) eachTableRow(ctx context.Context, how outboxread.Scan, vis
 		known.mayBeBackdated = dating.Backdated
 		// Rows take the order of their INSERTs where they are likely to be listed among deleted rows: if after_publish
 		// deletes rows, with --from both, and in a trace.
-		known.usesCommitOrder = t.Policy.Deletes() || request.From == FromBoth || request.ID != ""
+		known.usesCommitOrder = t.Policy.Deletes() || request.From == FromBoth || src.isTrace()
 		// The report does not list the search for equal rows as coverage.
 		if !src.selectsByID || request.IDs != nil {
 			src.addTable(known.name, dating, src.floors[t.Name])

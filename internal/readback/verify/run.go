@@ -110,7 +110,7 @@ func (r *run) compareAtDepth(ctx context.Context, depth readDepth, addInFlight f
 
 	// A trace and a comparison of leftover rows need the rows in flight only if some row was not found. Other reports
 	// always need them, because they also warn if the relay is going to halt at one of those rows.
-	onlyRows := r.leftovers != nil || r.request.ID != ""
+	onlyRows := r.leftovers != nil || r.isTrace()
 	for {
 		if err := r.planner.readFully(ctx, r.planner.topicsToRead(depth), depth); err != nil {
 			return nil, err
@@ -165,7 +165,7 @@ func (r *run) join(ctx context.Context) (*Report, error) {
 	r.caveats.warnAboutPartition(report.Counts)
 	r.caveats.warnAboutUnmatchedIDs(report.Rows)
 	r.caveats.warnAboutOlderRows(report.Counts)
-	if report.Counts[InFlight] > 0 && r.request.ID == "" {
+	if report.Counts[InFlight] > 0 && !r.isTrace() {
 		r.caveats.addNote(`rows in flight are not in Kafka yet; "outbox-relay status" shows whether the relay is publishing`)
 	}
 

@@ -119,7 +119,7 @@ func (r *run) loadCheckpoint(ctx context.Context) *checkpoint.Checkpoint {
 	// The checkpoint is not needed if the command polls, or if the records in Kafka are Debezium's and not the relay's.
 	// Without selected rows, it is still needed if the binlog is read, because addInFlight also warns about halts. That
 	// exception does not apply to a trace.
-	nothingToCheck := r.store.rowCount == 0 && (!r.readsBinlog() || r.request.ID != "")
+	nothingToCheck := r.store.rowCount == 0 && (!r.readsBinlog() || r.isTrace())
 	if r.Rows.Binlog == nil || r.request.Debezium || nothingToCheck {
 		return nil
 	}

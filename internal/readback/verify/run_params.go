@@ -30,6 +30,10 @@ type runParams struct {
 	pollingCheckpoint *checkpoint.Checkpoint // set if the relay polls but this comparison can read the binlog
 }
 
+// isTrace reports whether the comparison serves the trace command, which selects the rows that have one value in one
+// column. That is not a request that lists ids (selectsByID).
+func (p *runParams) isTrace() bool { return p.request.ID != "" }
+
 // isPolling reports whether the relay polls, so that its progress is shown by the rows' marks and not by a position.
 // The running relay may have another source.mode than this process, which gives two cases:
 //   - Rows.Binlog is nil. This process is configured for poll mode, and cannot read the binlog.
@@ -53,7 +57,7 @@ func (p *runParams) mayNarrowTables() bool {
 	// The request must read both the tables and the binlog, and select by time and not by id. If the losses could not be
 	// read, one may be open.
 	readsBoth := p.readsBinlog() && request.From != FromBinlog && !p.isPolling()
-	byTime := !request.Since.IsZero() && request.ID == "" && !p.selectsByID
+	byTime := !request.Since.IsZero() && !p.isTrace() && !p.selectsByID
 	plain := !request.Strict && !request.OnlyUnmarked && !request.Debezium
 	return readsBoth && byTime && plain && len(p.losses) == 0 && p.lossesErr == nil
 }

@@ -28,7 +28,7 @@ func (r *run) readRows(ctx context.Context) error {
 	// binlog only if no table has the row.
 	q := &r.request
 	readsBoth := r.readsBinlog() && q.From != FromBinlog
-	tracesID := q.ID != "" && q.IDColumn == ""
+	tracesID := r.isTrace() && q.IDColumn == ""
 	if readsBoth && !tracesID {
 		r.store.unpaired = newSorter(r.TempDir)
 	}
