@@ -65,11 +65,9 @@ type Reader struct {
 	// Renames lists the renamed tables and columns, so that older rows in the binlog can be read under the current names.
 	Renames rulehistory.Renames
 
-	// A Tail reads the binlog in consecutive parts, on one connection. allowedMissing and unchanged are state for the
-	// binlog reads in other files. unchanged is a stretch of the binlog in which no outbox table changed its columns.
 	allowedMissing json.RawMessage          // the transactions that a Tail's server need not have
 	bindings       map[*event.Table]binding // the cache of bindingOf
-	unchanged      unchangedColumns         // set by readWithCurrentColumns
+	unchanged      unchangedColumns         // a stretch of the binlog in which no outbox table changed its columns
 }
 
 // binding is the cached result of matching the rules to the columns of one table. An error is cached too, because the

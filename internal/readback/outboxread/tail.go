@@ -17,14 +17,14 @@ import (
 // stopped, and reads up to a position that the caller chooses.
 
 const (
-	// ReadThrough also returns when the server has nothing more to send, which it detects by the server's heartbeats. It
-	// must have waited at least idleWait for each of idleHeartbeats heartbeats, with no transaction in between. A
-	// heartbeat that arrives sooner does not count, because it may have been buffered since the previous call.
+	// idleWait and idleHeartbeats tell ReadThrough when the server has nothing more to send. ReadThrough must have waited
+	// at least idleWait for each of idleHeartbeats heartbeats, with no transaction in between. A heartbeat that arrives
+	// sooner does not count, because it may have been buffered since the previous call.
 	idleWait       = 50 * time.Millisecond
 	idleHeartbeats = 2
 
-	// The server also sends heartbeats while it is still searching for the start position. So heartbeats do not count
-	// until the first transaction has arrived, or until searchLimit has elapsed.
+	// searchLimit is how long heartbeats do not count if no transaction has arrived yet. The server also sends heartbeats
+	// while it is still searching for the start position.
 	searchLimit = 30 * time.Second
 )
 

@@ -48,14 +48,14 @@ type TimeSource struct {
 }
 
 const (
-	// The lowest and highest UTC offsets of the world's time zones, and the difference between them.
+	// minZoneOffset and maxZoneOffset are the lowest and highest UTC offsets of the world's time zones.
 	minZoneOffset, maxZoneOffset = -12 * time.Hour, 14 * time.Hour
 	maxZoneDifference            = maxZoneOffset - minZoneOffset
 	// maxUnsetMicros is the latest time that still means "not set". Applications use the start of 1970 for that, and a
 	// time zone can shift it by several hours.
 	maxUnsetMicros = int64(24 * time.Hour / time.Microsecond)
-	// An integer time below maxSeconds is in seconds. The limit for each finer unit is a thousand times higher than the
-	// previous limit. See unixMicros.
+	// maxSeconds is the limit below which an integer time is in seconds. The limit for each finer unit is a thousand times
+	// higher than the previous limit. See unixMicros.
 	maxSeconds = 100_000_000_000
 )
 
