@@ -15,8 +15,8 @@ const filterWords = 1 << 14
 // saves.
 const fullFilterRows = filterWords * 16
 
-// A growable filter adds a layer when its newest layer has rowsPerWordToGrow rows for each word. Each layer is
-// layerGrowth times as large as the previous layer, so the last of the maxLayers has 8 MiB.
+// rowsPerWordToGrow is the number of rows per word of the newest layer at which a growable filter adds a layer. Each
+// layer is layerGrowth times as large as the previous layer, so the last of the maxLayers has 8 MiB.
 const rowsPerWordToGrow, layerGrowth, maxLayers = 2, 4, 4
 
 // bloomFilter is a Bloom filter of the hashes by which rows are matched with records (see fingerprint). It never

@@ -141,8 +141,6 @@ type expectedChooser struct {
 	tables *tableSet
 
 	ctx context.Context
-	// Both sorters order their items by group, and within a group by rank. A row's seq is its number, counted from 1.
-	//
 	// probes is grouped by similarityHash. The probes of records have rank 0 and sort first. The probe of an expected
 	// record has its row's seq as its rank, and two bytes of data: its index within the row, and the similarity. One byte
 	// is enough for the index, because there are at most 64 periods.

@@ -136,8 +136,8 @@ type joinGroup struct {
 	// other. They are duplicates of one row's record, so together they count for only one row.
 	previousOrigin uint64
 	foreignRecords int64 // the number of records that belong to other sources or other rows
-	// In the audit, a table's row and its INSERT can arrive as two entries. unpairedOrigin is the origin of the first of
-	// them once it is delivered, or 0, and unpairedKind is its kind.
+	// unpairedOrigin and unpairedKind are for the audit, where a table's row and its INSERT can arrive as two entries.
+	// They describe the first of the two once it is delivered. Until then, unpairedOrigin is 0.
 	unpairedOrigin uint64
 	unpairedKind   entryKind
 	delivered      int64  // the number of rows that have used a record

@@ -24,7 +24,8 @@ type sourceGTIDs struct {
 	own    *gtid.Set          // the transactions that this source has executed
 	others map[gtid.UUID]bool // the server UUIDs in the other sources' transactions; nil if a source did not respond
 
-	// These cache the last result of isFromOtherSource, because consecutive records often share a transaction.
+	// lastPosition and lastIsOtherSource cache the last result of isFromOtherSource, because consecutive records often
+	// share a transaction.
 	lastPosition      []byte
 	lastIsOtherSource bool
 }

@@ -82,9 +82,9 @@ type Finding struct {
 	// Repairable is set if Repair would publish the row. TopicIsCompacted is set if the row's topic is compacted.
 	Repairable, TopicIsCompacted bool `json:"-"`
 
-	// These three fields are for the audit, which compares through a Window. Serial is the row's AUTO_INCREMENT value, if
-	// the audit supplied one. HasNoInsert is set for a row from a table whose INSERT was not added to the Window.
-	// TopicOrKeyChanged is set if the INSERT was added, but has another topic or key than the row.
+	// Serial, HasNoInsert and TopicOrKeyChanged are for the audit. Serial is the row's AUTO_INCREMENT value, if the audit
+	// supplied one. HasNoInsert is set for a row from a table whose INSERT was not added to the Window. TopicOrKeyChanged
+	// is set if the INSERT was added, but has another topic or key than the row.
 	Serial                         uint64 `json:"-"`
 	HasNoInsert, TopicOrKeyChanged bool   `json:"-"`
 	// EqualRecordsAreTaken is set if records equal to the row's exist, but were all matched with other, equal rows. The
