@@ -51,9 +51,8 @@ func (j *joiner) isFromExistingPublisher(e, record *entry) bool {
 		return true
 	}
 
-	// A trace only shows where the record is, so an equal key or an equal value is enough. The row must be
-	// from before the relay's start. If it is too close to the start to tell, the record must also have no position
-	// header.
+	// A trace only shows where the record is, so an equal key or an equal value is enough. The row must be from before the
+	// relay's start. If it is too close to the start to tell, the record must also have no position header.
 	precedesRelay := e.mayPrecedeStart() && (byOtherPublisher || e.historyCoverage != rulehistory.AroundStart)
 	return j.isTrace() && precedesRelay && (sameKey || sameValue)
 }

@@ -194,8 +194,8 @@ func (id *recordIdentifier) belongsToOtherRow(e *entry, position []byte) bool {
 		return err == nil && !w.Transactions.Contains(g)
 	}
 
-	// The rows were not published from the binlog (see needsOwnPosition). A record with a position can then belong to
-	// those rows only if it has an owner, and identifyRecord passes only records without one.
+	// If needsOwnPosition holds, the relay has not published the rows from the binlog. A record with a position can then
+	// belong to those rows only if it has an owner, and identifyRecord passes only records without one.
 	if len(position) > 0 && id.needsOwnPosition(e) {
 		return true
 	}

@@ -137,7 +137,7 @@ type joinGroup struct {
 	previousOrigin uint64
 	foreignRecords int64 // the number of records that belong to other sources or other rows
 	// unpairedOrigin and unpairedKind are for the audit, where a table's row and its INSERT can arrive as two entries.
-	// They describe the first of the two once it is delivered. Until then, unpairedOrigin is 0.
+	// They describe the first of the two once it is delivered. Otherwise unpairedOrigin is 0.
 	unpairedOrigin uint64
 	unpairedKind   entryKind
 	delivered      int64  // the number of rows that have used a record

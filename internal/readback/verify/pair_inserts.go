@@ -147,7 +147,7 @@ func (p *insertPairing) mergeHistory(insert *entry) {
 //  4. Otherwise the table's version stays. It takes the time of its INSERT if its own time is unknown or uncertain.
 func (p *insertPairing) merge(insert *entry) {
 	row, t := &p.row, p.tables.list[p.row.table]
-	// Only a table's row has an owner. The INSERT takes it, because the INSERT may replace the row below.
+	// An INSERT has no owner of its own. It takes the row's owner, because the INSERT may replace the row below.
 	p.paired, insert.owner = true, row.owner
 	insert.state |= row.state & needsMarking // only the table shows whether the row is marked
 	// The time of the INSERT also helps to date the earlier rows of the table. The rule history is merged only outside the
