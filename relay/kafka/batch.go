@@ -8,9 +8,9 @@ import (
 	"outbox-relay/relay/kafka/produce"
 )
 
-// maxDelta bounds the spread of timestamps in a batch, in milliseconds. Consumers such as sarama hold it in
+// maxTimestampDelta bounds the spread of timestamps in a batch, in milliseconds. Consumers such as sarama hold it in
 // nanoseconds.
-const maxDelta = 1e12
+const maxTimestampDelta = 1e12
 
 // maxBatchRecords bounds the records in a batch. If all of them are rejected, the batch is resent once for each.
 const maxBatchRecords = 8192
@@ -22,13 +22,13 @@ const smallBatch = 1 << 10
 // batch holds records of one partition that are sent as one record batch, or records of a topic that wait to be routed.
 // Once sent, its records change only if the broker rejected it and it cannot be in the log.
 type batch struct {
-	chunks   [][]byte
-	count    int
-	size     int   // exact size on the wire before compression
-	base     int64 // timestamp of the first record, milliseconds
-	latest   int64 // highest timestamp
-	openedAt time.Time
-	txnNum   uint32 // its Kafka transaction; 0 without transactions
+	chunks       [][]byte
+	count        int
+	size         int   // exact size on the wire before compression
+	baseMillis   int64 // timestamp of the first record, milliseconds
+	latestMillis int64 // highest timestamp
+	openedAt     time.Time
+	txnNum       uint32 // its Kafka transaction; 0 without transactions
 
 	// plainUpTo is the size up to which it is not compressed: at most smallBatch, and what its topic accepts.
 	plainUpTo int
@@ -37,27 +37,28 @@ type batch struct {
 	sealed bool
 	// poison is set if the batch's record was rejected. Such a batch is never sent.
 	poison *PoisonError
-	// final is set if no topic could accept the record, so it is not checked again when its topic is re-created.
-	final bool
+	// alwaysPoison is set if no topic could accept the record, so it is not checked again when its topic is re-created.
+	alwaysPoison bool
 	// parked is set if all records have parked keys. They are resolved one by one. Any other poison batch holds one
 	// record.
 	parked bool
-	// blocks is set while later records wait in topic.unrouted until this one is resolved. There they need no batch each.
-	blocks bool
-	// kept counts its first records that have a new sequence number from a recall.
-	kept int
-	// aside is the capacity of its chunks if that is counted in chunks.aside, and otherwise 0.
-	aside int64
+	// blocksTopic is set while later records wait in topic.unrouted until this one is resolved. There they need no batch
+	// each.
+	blocksTopic bool
+	// resequenced counts its first records that have a new sequence number from a recall.
+	resequenced int
+	// uncounted is the capacity of its chunks if that is counted in chunks.aside, and otherwise 0.
+	uncounted int64
 
 	// Idempotence fields, assigned at the first send and kept while the outcome is unknown.
-	numbered bool
-	pid      int64
-	epoch    int16
-	sequence int32
-	// unknown is set after an attempt with an unknown outcome: the records may be in the log.
-	unknown bool
-	closes  int   // connections that closed while it was in their oldest request
-	offset  int64 // of the first record, once acknowledged; negative if the broker reported none
+	numbered   bool
+	producerID int64
+	epoch      int16
+	sequence   int32
+	// maybeAppended is set after an attempt with an unknown outcome: the records may be in the log.
+	maybeAppended bool
+	closes        int   // connections that closed while it was in their oldest request
+	offset        int64 // of the first record, once acknowledged; negative if the broker reported none
 
 	// topicID is the id by which the last request named the topic; empty if it used the name.
 	topicID string
@@ -69,23 +70,24 @@ type batch struct {
 }
 
 // fits reports whether a record can be added within the limits on size and count.
-func (b *batch) fits(body int, millis int64, limit int) bool {
+func (b *batch) fits(bodySize int, millis int64, limit int) bool {
 	if b.sealed || b.poison != nil || b.count >= maxBatchRecords {
 		return false
 	}
-	delta := millis - b.base
-	return delta < maxDelta && delta > -maxDelta && b.size+produce.RecordSize(body, delta, int64(b.count)) <= limit
+	delta := millis - b.baseMillis
+	return delta < maxTimestampDelta && delta > -maxTimestampDelta &&
+		b.size+produce.RecordSize(bodySize, delta, int64(b.count)) <= limit
 }
 
 // add counts one more record and returns n bytes for its entry.
-func (b *batch) add(c *chunks, n, body int, millis int64) []byte {
+func (b *batch) add(c *chunks, n, bodySize int, millis int64) []byte {
 	if b.count == 0 {
-		b.base = millis
-		b.latest = millis
+		b.baseMillis = millis
+		b.latestMillis = millis
 		b.size = produce.BatchHeader
 	}
-	b.size += produce.RecordSize(body, millis-b.base, int64(b.count))
-	b.latest = max(b.latest, millis)
+	b.size += produce.RecordSize(bodySize, millis-b.baseMillis, int64(b.count))
+	b.latestMillis = max(b.latestMillis, millis)
 	b.count++
 
 	last := len(b.chunks) - 1
@@ -119,10 +121,10 @@ func (b *batch) first() entry {
 	return e
 }
 
-// shift removes the first of several records and returns the number of bytes by which the batch shrank.
-func (b *batch) shift(c *chunks) int {
+// removeFirst removes the first of several records and returns the number of bytes by which the batch shrank.
+func (b *batch) removeFirst(c *chunks) int {
 	e := b.first()
-	size := produce.RecordSize(e.body(), e.millis()-b.base, 0)
+	size := produce.RecordSize(e.bodySize(), e.millis()-b.baseMillis, 0)
 	b.count--
 	b.size -= size
 	if chunk := b.chunks[0]; len(e) < len(chunk) {
@@ -134,21 +136,21 @@ func (b *batch) shift(c *chunks) int {
 	return size
 }
 
-// setAside stops counting a sealed batch toward the in-flight buffer, until such batches take twice its size. It is for
-// a stalled batch that cannot be recalled.
-func (b *batch) setAside(c *chunks) {
-	if b.aside > 0 || c.aside >= 2*c.limit {
+// stopCounting stops counting a sealed batch toward the in-flight buffer, until such batches take twice its size. It is
+// for a stalled batch that cannot be recalled.
+func (b *batch) stopCounting(c *chunks) {
+	if b.uncounted > 0 || c.uncounted >= 2*c.limit {
 		return
 	}
 	for _, chunk := range b.chunks {
-		b.aside += int64(cap(chunk))
+		b.uncounted += int64(cap(chunk))
 	}
-	c.used, c.aside = c.used-b.aside, c.aside+b.aside
+	c.used, c.uncounted = c.used-b.uncounted, c.uncounted+b.uncounted
 }
 
 // release frees the batch's chunks.
 func (b *batch) release(c *chunks) {
-	c.used, c.aside, b.aside = c.used+b.aside, c.aside-b.aside, 0
+	c.used, c.uncounted, b.uncounted = c.used+b.uncounted, c.uncounted-b.uncounted, 0
 	for i, chunk := range b.chunks {
 		c.put(chunk)
 		b.chunks[i] = nil
@@ -168,7 +170,7 @@ func (b *batch) split(c *chunks, at []int) []*batch {
 			part = &batch{sealed: true, openedAt: b.openedAt, txnNum: b.txnNum}
 			at = at[1:]
 		}
-		copy(part.add(c, len(e), e.body(), e.millis()), e)
+		copy(part.add(c, len(e), e.bodySize(), e.millis()), e)
 		i++
 	}
 	b.release(c)

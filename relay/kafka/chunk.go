@@ -11,11 +11,11 @@ const (
 
 // chunks allocates and accounts for the memory in which records wait. The Publisher's lock guards it.
 type chunks struct {
-	limit int64 // of used + kept
-	used  int64 // capacity handed out
-	kept  int64 // capacity on the free lists
-	aside int64 // capacity handed out that is not counted in used; see batch.setAside
-	free  [chunkClasses][][]byte
+	limit     int64 // of used + kept
+	used      int64 // capacity handed out
+	kept      int64 // capacity on the free lists
+	uncounted int64 // capacity handed out that is not counted in used; see batch.stopCounting
+	free      [chunkClasses][][]byte
 }
 
 // get returns an empty chunk of at least n bytes. size is the preferred capacity, capped at maxChunk.

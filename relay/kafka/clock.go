@@ -64,9 +64,9 @@ func (c *clock) run(p *Publisher) func(ctx context.Context) {
 
 func (p *Publisher) tick(now time.Time) {
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	if p.txn != nil {
-		p.clock.arm(p.txn.age(now))
+		p.clock.arm(p.txn.checkAgeLocked(now))
 	}
 	rest := p.delayed[:0]
 	for _, part := range p.delayed {
@@ -76,32 +76,32 @@ func (p *Publisher) tick(now time.Time) {
 			continue
 		}
 		part.delayed = false
-		p.kick(part)
+		p.advanceLocked(part)
 	}
 	clear(p.delayed[len(rest):])
 	p.delayed = rest
-	if p.watch(now) {
+	if p.checkRequestsLocked(now) {
 		p.clock.arm(now.Add(watchEvery))
 	} else {
 		p.watching = false
 	}
 }
 
-// startWatch starts the periodic check of requests in flight.
-func (p *Publisher) startWatch(now time.Time) {
+// startWatchLocked starts the periodic check of requests in flight.
+func (p *Publisher) startWatchLocked(now time.Time) {
 	if !p.watching {
 		p.watching = true
 		p.clock.arm(now.Add(watchEvery))
 	}
 }
 
-// watch checks for requests without a response and reports whether any is in flight. A frozen broker keeps its
-// connections open. Once its partitions have another leader, watch cuts the connection so that the batches can go
-// there.
-func (p *Publisher) watch(now time.Time) bool {
+// checkRequestsLocked checks for requests without a response and reports whether any is in flight. A frozen broker
+// keeps its connections open. Once its partitions have another leader, watch cuts the connection so that the batches
+// can go there.
+func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 	busy := false
 	for _, n := range p.nodes {
-		for _, s := range n.lanes {
+		for _, s := range n.senders {
 			if s == nil {
 				continue
 			}
@@ -112,23 +112,23 @@ func (p *Publisher) watch(now time.Time) bool {
 			}
 			for i, r := range s.requests {
 				busy = true
-				if i == 0 && r.overdue(now) {
-					s.endLate(r.link)
+				if i == 0 && r.overdueLocked(now) {
+					s.cutOverdueLocked(r.link)
 				}
 				if r.sentAt.IsZero() || now.Sub(r.sentAt) < staleAfter {
 					continue
 				}
 				silent = true
-				for _, b := range r.parts {
-					if b.leader != n.id && b.leader != unknownLeader {
+				for _, part := range r.parts {
+					if part.leader != n.id && part.leader != unknownLeader {
 						r.link.Cut()
 					}
-					p.scheduleRefresh(b.topic, 0)
+					p.scheduleRefreshLocked(part.topic, 0)
 				}
 			}
 			if silent {
 				for _, part := range s.ready { // they may have another leader by now
-					p.scheduleRefresh(part.topic, 0)
+					p.scheduleRefreshLocked(part.topic, 0)
 				}
 			}
 		}
@@ -142,7 +142,7 @@ func (p *Publisher) abandonUnlessAllowed(now time.Time) {
 	var unanswered []*conn.Link
 	p.mu.Lock()
 	for _, n := range p.nodes {
-		for _, s := range n.lanes {
+		for _, s := range n.senders {
 			if s == nil || len(s.requests) == 0 {
 				continue
 			}
@@ -153,28 +153,28 @@ func (p *Publisher) abandonUnlessAllowed(now time.Time) {
 	}
 	p.mu.Unlock()
 
-	if len(unanswered) > 0 && !p.o.Allowed() {
+	if len(unanswered) > 0 && !p.opts.Allowed() {
 		for _, link := range unanswered {
 			link.Cut()
 		}
 	}
 }
 
-// overdue reports whether a connection's oldest request has timed out. Writing a large request may take longer, as long
-// as it makes progress.
-func (r *request) overdue(now time.Time) bool {
-	timeout := responseTimeout<<r.sender.late + r.sender.extraTimeout
+// overdueLocked reports whether a connection's oldest request has timed out. Writing a large request may take longer,
+// as long as it makes progress.
+func (r *request) overdueLocked(now time.Time) bool {
+	timeout := responseTimeout<<r.sender.timeouts + r.sender.extraTimeout
 	if now.Sub(r.sender.pausedUntil) <= timeout { // a throttling broker does not read the connection until then
 		return false
 	}
-	return !r.sentAt.IsZero() && now.Sub(r.sentAt) > timeout && now.Sub(r.sender.responded) > timeout &&
+	return !r.sentAt.IsZero() && now.Sub(r.sentAt) > timeout && now.Sub(r.sender.respondedAt) > timeout &&
 		now.Sub(r.pipe.LastWrite()) > timeout
 }
 
-// endLate cuts a connection whose oldest request is overdue. The timeout doubles until a response arrives, because the
-// bytes may be crossing a slow link beyond a proxy.
-func (s *sender) endLate(l *conn.Link) {
-	s.late = min(s.late+1, maxDoublings)
+// cutOverdueLocked cuts a connection whose oldest request is overdue. The timeout doubles until a response arrives,
+// because the bytes may be crossing a slow link beyond a proxy.
+func (s *sender) cutOverdueLocked(l *conn.Link) {
+	s.timeouts = min(s.timeouts+1, maxDoublings)
 	for _, r := range s.requests {
 		r.late = r.late || r.link == l
 	}

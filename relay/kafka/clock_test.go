@@ -10,12 +10,12 @@ import (
 func TestRequestQueuedDuringAThrottleIsNotOverdue(t *testing.T) {
 	t.Parallel()
 	sent := time.Now()
-	throttled := &sender{responded: sent, pausedUntil: sent.Add(2 * responseTimeout)}
+	throttled := &sender{respondedAt: sent, pausedUntil: sent.Add(2 * responseTimeout)}
 	r := &request{sender: throttled, pipe: &produce.Pipe{}, sentAt: sent}
-	if r.overdue(throttled.pausedUntil.Add(responseTimeout)) {
+	if r.overdueLocked(throttled.pausedUntil.Add(responseTimeout)) {
 		t.Error("the throttle counts toward the timeout")
 	}
-	if !r.overdue(throttled.pausedUntil.Add(responseTimeout + time.Second)) {
+	if !r.overdueLocked(throttled.pausedUntil.Add(responseTimeout + time.Second)) {
 		t.Error("the request never times out")
 	}
 }

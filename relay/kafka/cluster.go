@@ -13,8 +13,8 @@ import (
 	"outbox-relay/internal/support/async"
 )
 
-// node records a broker's address. If it has changed, the connections to the old one are cut.
-func (p *Publisher) node(id int32, addr string) {
+// updateNodeLocked records a broker's address. If it has changed, the connections to the old one are cut.
+func (p *Publisher) updateNodeLocked(id int32, addr string) {
 	n := p.nodes[id]
 	if n == nil {
 		n = &node{id: id, addr: addr}
@@ -28,7 +28,7 @@ func (p *Publisher) node(id int32, addr string) {
 
 // cut closes the node's connections.
 func (n *node) cut() {
-	for _, s := range n.lanes {
+	for _, s := range n.senders {
 		if s == nil {
 			continue
 		}
@@ -41,11 +41,11 @@ func (n *node) cut() {
 	}
 }
 
-// forget drops a broker that metadata no longer lists. Its address may be reused by anything.
-func (p *Publisher) forget(n *node) {
+// forgetNodeLocked drops a broker that metadata no longer lists. Its address may be reused by anything.
+func (p *Publisher) forgetNodeLocked(n *node) {
 	delete(p.nodes, n.id)
 	n.cut()
-	for _, s := range n.lanes {
+	for _, s := range n.senders {
 		if s != nil {
 			s.retired = true
 			s.notify()
@@ -55,40 +55,40 @@ func (p *Publisher) forget(n *node) {
 		for _, part := range t.parts {
 			if part.leader == n.id {
 				part.leader = unknownLeader
-				p.assignSender(part)
-				p.scheduleRefresh(t, 0)
+				p.assignSenderLocked(part)
+				p.scheduleRefreshLocked(t, 0)
 			}
 		}
 	}
 }
 
-// assignSender moves a partition to its leader's sender. A head in flight to another broker stays there until the
+// assignSenderLocked moves a partition to its leader's sender. A head in flight to another broker stays there until the
 // response arrives or the connection is cut.
-func (p *Publisher) assignSender(part *partition) {
+func (p *Publisher) assignSenderLocked(part *partition) {
 	var s *sender
 	if n := p.nodes[part.leader]; n != nil && part.leader != unknownLeader {
-		s = p.senderOf(n, part.aside)
+		s = p.senderOfLocked(n, part.awaitsReplicas)
 	}
 	if s == part.sender {
 		return
 	}
 	part.sender = s
 	part.scheduled = false // an entry in the old sender's list does not count
-	p.kick(part)
+	p.advanceLocked(part)
 }
 
-// learn applies a metadata response.
-func (p *Publisher) learn(resp *sarama.MetadataResponse, now time.Time) {
+// applyMetadata applies a metadata response.
+func (p *Publisher) applyMetadata(resp *sarama.MetadataResponse, now time.Time) {
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	named := make(map[int32]bool, len(resp.Brokers))
 	for _, b := range resp.Brokers {
-		p.node(b.ID(), b.Addr())
+		p.updateNodeLocked(b.ID(), b.Addr())
 		named[b.ID()] = true
 	}
 	for id, n := range p.nodes {
 		if !named[id] {
-			p.forget(n)
+			p.forgetNodeLocked(n)
 		}
 	}
 	p.brokers = max(p.brokers, len(resp.Brokers))
@@ -97,7 +97,7 @@ func (p *Publisher) learn(resp *sarama.MetadataResponse, now time.Time) {
 			p.brokers = max(p.brokers, len(m.Partitions[0].Replicas))
 		}
 		if t := p.topics[m.Name]; t != nil {
-			p.learnTopic(t, m, now)
+			p.applyTopicMetadataLocked(t, m, now)
 		}
 	}
 }
@@ -115,55 +115,55 @@ func idOf(m *sarama.TopicMetadata) string {
 	return string(m.Uuid[:])
 }
 
-func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time) {
+func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, now time.Time) {
 	if isHidden(m) && t.idle() { // if another record comes, the broker's refusal of it leads here again
-		p.scheduleRefresh(t, refreshIdle)
+		p.scheduleRefreshLocked(t, refreshIdle)
 		return
 	}
 	switch m.Err {
 	case sarama.ErrNoError, sarama.ErrLeaderNotAvailable, sarama.ErrReplicaNotAvailable:
 	case sarama.ErrUnknownTopicOrPartition:
-		if t.own {
-			p.loseCheckpointTopic(t)
+		if t.isCheckpoint {
+			p.loseCheckpointTopicLocked(t)
 		}
-		p.noteAbsent(t, now)
+		p.noteAbsentLocked(t, now)
 		if t.stall != StallCreation && !t.beingCreated(now) { // a failed creation is more specific
-			p.stallTopic(t, StallMissing, nil, now)
+			p.stallTopicLocked(t, StallMissing, nil, now)
 		}
-		t.limitsOld = true
-		p.evict(t)
-		p.retryRefresh(t)
+		t.limitsStale = true
+		p.clearLeadersLocked(t)
+		p.retryRefreshLocked(t)
 		return
 	case sarama.ErrTopicAuthorizationFailed:
-		p.stallTopic(t, StallNotAuthorized, m.Err, now)
-		p.retryRefresh(t)
+		p.stallTopicLocked(t, StallNotAuthorized, m.Err, now)
+		p.retryRefreshLocked(t)
 		return
 	default:
-		p.stallTopic(t, StallConfiguration, m.Err, now)
-		p.retryRefresh(t)
+		p.stallTopicLocked(t, StallConfiguration, m.Err, now)
+		p.retryRefreshLocked(t)
 		return
 	}
 	if len(m.Partitions) == 0 {
-		p.retryRefresh(t)
+		p.retryRefreshLocked(t)
 		return
 	}
 	id := idOf(m)
 	if id != "" && (id == t.formerID || id == t.id && len(m.Partitions) < len(t.parts)) {
-		p.scheduleRefresh(t, retryMax) // stale metadata: a topic neither loses partitions nor gets its old id back
+		p.scheduleRefreshLocked(t, retryMax) // stale metadata: a topic neither loses partitions nor gets its old id back
 		return
 	}
 	first, recreated := len(t.parts) == 0, t.id != "" && id != "" && t.id != id
 	if recreated {
-		p.recreated(t, id)
+		p.noteRecreatedLocked(t, id)
 	}
 	if recreated && p.replacedSinceWritten(t, id) { // only an earlier process had written it
-		p.deleted(t.name, id)
+		p.reportDeletedLocked(t.name, id)
 	}
 	t.metaAt = now
 	t.absent = false
-	if !p.resize(t, id, int32(len(m.Partitions)), recreated) {
+	if !p.resizeLocked(t, id, int32(len(m.Partitions)), recreated) {
 		t.outdatedAt = now
-		p.scheduleRefresh(t, 0)
+		p.scheduleRefreshLocked(t, 0)
 		return
 	}
 	if recreated {
@@ -171,7 +171,7 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 	}
 	t.id = id
 	if first {
-		p.takeEnds(t)
+		p.takeEndsLocked(t)
 	}
 	leaderless := false
 	for _, pm := range m.Partitions {
@@ -189,24 +189,24 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 			part.leader = unknownLeader
 			leaderless = true
 			if part.overdue(now) {
-				p.stallPart(part, StallNoLeader, now)
+				p.stallPartitionLocked(part, StallNoLeader, now)
 			}
 		} else if part.stall == StallNoLeader && leaderChanged { // with the same leader, wait for an acknowledgement
 			part.stall = ""
 		}
-		p.assignSender(part)
+		p.assignSenderLocked(part)
 	}
 	if t.stall != "" {
-		p.usable(t)
+		p.endTopicStallLocked(t)
 	}
 	if !t.outdatedAt.IsZero() && t.askedAt.After(t.outdatedAt) {
 		t.outdatedAt = time.Time{}
 		for _, part := range t.parts {
-			p.kick(part)
+			p.advanceLocked(part)
 		}
 	}
 	if leaderless {
-		p.retryRefresh(t)
+		p.retryRefreshLocked(t)
 		return
 	}
 	t.failures = 0
@@ -216,75 +216,75 @@ func (p *Publisher) learnTopic(t *topic, m *sarama.TopicMetadata, now time.Time)
 }
 
 // overdue reports whether the partition's first batch has waited long enough to count as stalled.
-func (t *partition) overdue(now time.Time) bool {
-	return len(t.queue) > 0 && now.Sub(t.queue[0].openedAt) > stallAfter
+func (part *partition) overdue(now time.Time) bool {
+	return len(part.queue) > 0 && now.Sub(part.queue[0].openedAt) > stallAfter
 }
 
 // trustsLeader reports whether metadata with a lower leader epoch should be ignored as stale. Epochs restart when a
 // topic is re-created, which brokers without topic ids do not reveal, so a leader is trusted only while it delivers.
 // Following stale metadata costs one rejected request.
-func (t *partition) trustsLeader(now time.Time) bool {
-	return t.leader != unknownLeader && !t.overdue(now)
+func (part *partition) trustsLeader(now time.Time) bool {
+	return part.leader != unknownLeader && !part.overdue(now)
 }
 
-// loseCheckpointTopic ends the transaction, so that the next session's store creates or validates the topic.
-func (p *Publisher) loseCheckpointTopic(t *topic) {
-	p.failTxn(fmt.Errorf("checkpoint topic %s was deleted", t.name))
+// loseCheckpointTopicLocked ends the transaction, so that the next session's store creates or validates the topic.
+func (p *Publisher) loseCheckpointTopicLocked(t *topic) {
+	p.failTxnLocked(fmt.Errorf("checkpoint topic %s was deleted", t.name))
 }
 
-// resize applies a topic's partition count. The first count is adopted at once, and a higher one when all partitions
-// are empty. A lower one means that the topic was re-created. The waiting records of a re-created topic are distributed
-// again, unless a partition has halted. resize returns false if that has to wait for requests in flight.
-func (p *Publisher) resize(t *topic, id string, n int32, recreated bool) bool {
+// resizeLocked applies a topic's partition count. The first count is adopted at once, and a higher one when all
+// partitions are empty. A lower one means that the topic was re-created. The waiting records of a re-created topic are
+// distributed again, unless a partition has halted. resize returns false if that has to wait for requests in flight.
+func (p *Publisher) resizeLocked(t *topic, id string, n int32, recreated bool) bool {
 	halted := slices.ContainsFunc(t.parts, func(part *partition) bool { return part.halted != nil })
 	switch have := int32(len(t.parts)); {
 	case have == 0:
-		p.adopt(t, n)
+		p.addPartitionsLocked(t, n)
 	case !halted && (n < have || n > have && recreated):
-		return p.redistribute(t, id, n)
+		return p.redistributeLocked(t, id, n)
 	case n > have:
-		if t.grown != n {
-			p.o.Logger.Info("topic has more partitions", "topic", t.name, "from", have, "to", n)
+		if t.grownTo != n {
+			p.opts.Logger.Info("topic has more partitions", "topic", t.name, "from", have, "to", n)
 		}
-		t.grown = n
-		p.route(t)
+		t.grownTo = n
+		p.routeLocked(t)
 	default:
-		t.grown = 0
+		t.grownTo = 0
 	}
 	return true
 }
 
-// adopt adds partitions until the topic has n.
-func (p *Publisher) adopt(t *topic, n int32) {
+// addPartitionsLocked adds partitions until the topic has n.
+func (p *Publisher) addPartitionsLocked(t *topic, n int32) {
 	for i := int32(len(t.parts)); i < n; i++ {
 		t.parts = append(t.parts, &partition{
-			topic: t, index: i, key: conn.KeyOf(t.name, i), leader: unknownLeader, leaderEpoch: -1, pid: noProducer,
+			topic: t, index: i, key: conn.KeyOf(t.name, i), leader: unknownLeader, leaderEpoch: -1, producerID: noProducer,
 		})
 	}
-	if t.grown > 0 {
-		p.scheduleRefresh(t, 0) // to learn their leaders
+	if t.grownTo > 0 {
+		p.scheduleRefreshLocked(t, 0) // to learn their leaders
 	}
 }
 
-// evict detaches the partitions of a missing topic from their senders.
-func (p *Publisher) evict(t *topic) {
+// clearLeadersLocked detaches the partitions of a missing topic from their senders.
+func (p *Publisher) clearLeadersLocked(t *topic) {
 	for _, part := range t.parts {
 		part.leader, part.leaderEpoch = unknownLeader, -1
-		p.assignSender(part)
+		p.assignSenderLocked(part)
 	}
 }
 
-// redistribute assigns the waiting records of a re-created topic to its n partitions, in the order in which they were
-// published. It returns false while a request is in flight, and in a transaction, which is aborted instead.
-func (p *Publisher) redistribute(t *topic, id string, n int32) bool {
+// redistributeLocked assigns the waiting records of a re-created topic to its n partitions, in the order in which they
+// were published. It returns false while a request is in flight, and in a transaction, which is aborted instead.
+func (p *Publisher) redistributeLocked(t *topic, id string, n int32) bool {
 	if slices.ContainsFunc(t.parts, func(part *partition) bool { return part.inFlight != nil }) {
 		return false
 	}
-	p.recreated(t, id)
+	p.noteRecreatedLocked(t, id)
 	if p.txn != nil {
 		return false
 	}
-	p.o.Logger.Warn("topic was re-created with another number of partitions",
+	p.opts.Logger.Warn("topic was re-created with another number of partitions",
 		"topic", t.name, "from", len(t.parts), "to", n)
 	for _, part := range t.parts {
 		for _, b := range part.queue {
@@ -292,22 +292,22 @@ func (p *Publisher) redistribute(t *topic, id string, n int32) bool {
 			t.unblock(b)
 		}
 	}
-	t.unrouted = append(p.takeBack(t), t.unrouted...)
-	t.grown = 0
+	t.unrouted = append(p.takeBackLocked(t), t.unrouted...)
+	t.grownTo = 0
 	t.parts = t.parts[:min(int(n), len(t.parts))]
 	for _, part := range t.parts {
 		// Batches with the current sequence numbers may have reached the new topic.
-		p.newEpoch(part, false)
+		p.newEpochLocked(part, false)
 	}
-	p.producer = noProducer // partitions added later must not reuse sequence numbers either
+	p.producerID = noProducer // partitions added later must not reuse sequence numbers either
 	p.control.notify()
-	p.adopt(t, n)
-	p.route(t)
+	p.addPartitionsLocked(t, n)
+	p.routeLocked(t)
 	return true
 }
 
-// takeBack empties a topic's partitions and returns their records in the order in which they were published.
-func (p *Publisher) takeBack(t *topic) []*batch {
+// takeBackLocked empties a topic's partitions and returns their records in the order in which they were published.
+func (p *Publisher) takeBackLocked(t *topic) []*batch {
 	var cursors []*cursor
 	var old []*batch
 	for _, part := range t.parts {
@@ -316,7 +316,7 @@ func (p *Publisher) takeBack(t *topic) []*batch {
 			old = append(old, part.queue...)
 		}
 		part.queue = nil
-		part.pending = 0
+		part.unsentBytes = 0
 		part.due = false
 	}
 	var out []*batch
@@ -331,12 +331,12 @@ func (p *Publisher) takeBack(t *topic) []*batch {
 			break
 		}
 		e := first.current
-		if refused := first.batches[0]; refused.final {
-			out = append(out, &batch{openedAt: time.Now(), sealed: true, final: true, poison: refused.poison})
+		if refused := first.batches[0]; refused.alwaysPoison {
+			out = append(out, &batch{openedAt: time.Now(), sealed: true, alwaysPoison: true, poison: refused.poison})
 		} else if n := len(out); n == 0 || out[n-1].sealed || out[n-1].size > maxChunk {
 			out = append(out, &batch{openedAt: time.Now()})
 		}
-		copy(out[len(out)-1].add(&p.chunks, len(e), e.body(), e.millis()), e)
+		copy(out[len(out)-1].add(&p.chunks, len(e), e.bodySize(), e.millis()), e)
 		first.next()
 	}
 	for _, b := range old {
@@ -375,25 +375,25 @@ func (c *cursor) next() {
 	c.current, c.rest = firstEntry(c.rest)
 }
 
-// stallTopic marks a whole topic as stalled. err may be nil.
-func (p *Publisher) stallTopic(t *topic, reason string, err error, now time.Time) {
+// stallTopicLocked marks a whole topic as stalled. err may be nil.
+func (p *Publisher) stallTopicLocked(t *topic, reason string, err error, now time.Time) {
 	t.stallErr = err
 	async.Notify(p.stalling)
 	if err != nil {
-		p.failed(fmt.Errorf("topic %s: %w", t.name, err))
+		p.noteErrorLocked(fmt.Errorf("topic %s: %w", t.name, err))
 	}
-	if t.stalled(reason, now) {
-		p.o.Logger.Warn("topic stalled", "topic", t.name, "reason", reason)
+	if t.markStalled(reason, now) {
+		p.opts.Logger.Warn("topic stalled", "topic", t.name, "reason", reason)
 	}
 }
 
-// usable ends a topic's stall and retries its partitions at once.
-func (p *Publisher) usable(t *topic) {
+// endTopicStallLocked ends a topic's stall and retries its partitions at once.
+func (p *Publisher) endTopicStallLocked(t *topic) {
 	t.stall = ""
-	p.o.Logger.Info("topic is no longer stalled", "topic", t.name)
+	p.opts.Logger.Info("topic is no longer stalled", "topic", t.name)
 	for _, part := range t.parts {
 		part.notBefore, part.failures = time.Time{}, 0
-		p.kick(part)
+		p.advanceLocked(part)
 	}
 }
 

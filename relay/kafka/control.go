@@ -23,14 +23,14 @@ const (
 	// refreshIdle is the refresh interval of an unusable topic for which no record waits.
 	refreshIdle = 30 * time.Second
 	// refreshGap is the minimum time between two refreshes of a topic.
-	refreshGap   = 100 * time.Millisecond
-	controlRead  = 2 * time.Second
-	controlLimit = 2500 * time.Millisecond
-	defaultIdle  = 5 * time.Second
+	refreshGap         = 100 * time.Millisecond
+	controlReadTimeout = 2 * time.Second
+	controlCallTimeout = 2500 * time.Millisecond
+	defaultIdle        = 5 * time.Second
 	// maxDoublings bounds how often a timeout doubles after failures.
 	maxDoublings = 3
-	// controlTopics bounds the topics of one request.
-	controlTopics = 200
+	// maxRefreshTopics bounds the topics of one request.
+	maxRefreshTopics = 200
 )
 
 // control requests metadata, topic limits and producer ids. It has its own connection, because a broker responds in
@@ -40,17 +40,17 @@ type control struct {
 	wake chan struct{}
 
 	// Owned by its goroutine.
-	link      *conn.Link
-	addr      string
-	rotation  conn.Rotation
-	failures  int             // consecutive failed rounds
-	used      bool            // link has delivered a response
-	responded bool            // a broker has responded in this round
-	quiet     time.Time       // after a failure, no request is sent before this time
-	logged    map[string]bool // causes logged since the last successful round
+	link          *conn.Link
+	addr          string
+	rotation      conn.Rotation
+	failures      int             // consecutive failed rounds
+	linkResponded bool            // link has delivered a response
+	responded     bool            // a broker has responded in this round
+	retryAt       time.Time       // after a failure, no request is sent before this time
+	logged        map[string]bool // causes logged since the last successful round
 
 	timeouts       map[string]int // by address: requests that timed out since its last complete round
-	limit          time.Duration  // of one request on link
+	callTimeout    time.Duration  // of one request on link
 	describeFailed bool           // the last DescribeConfigs request got no response
 
 	surveyAt     time.Time // when the next survey is due
@@ -64,8 +64,8 @@ func newControl(p *Publisher) *control {
 // notify wakes the goroutine. It does not block.
 func (c *control) notify() { async.Notify(c.wake) }
 
-// scheduleRefresh requests a topic's metadata after delay, at most once per refreshGap.
-func (p *Publisher) scheduleRefresh(t *topic, delay time.Duration) {
+// scheduleRefreshLocked requests a topic's metadata after delay, at most once per refreshGap.
+func (p *Publisher) scheduleRefreshLocked(t *topic, delay time.Duration) {
 	now := time.Now()
 	at := now.Add(delay)
 	if gap := t.askedAt.Add(refreshGap); at.Before(gap) {
@@ -77,8 +77,9 @@ func (p *Publisher) scheduleRefresh(t *topic, delay time.Duration) {
 	}
 }
 
-// retryRefresh schedules the next refresh of an unusable topic: with backoff, or after refreshIdle if no record waits.
-func (p *Publisher) retryRefresh(t *topic) {
+// retryRefreshLocked schedules the next refresh of an unusable topic: with backoff, or after refreshIdle if no record
+// waits.
+func (p *Publisher) retryRefreshLocked(t *topic) {
 	wait := backoff.Delay(t.failures+1, refreshGap, 2*time.Second)
 	if t.routed == 0 && len(t.unrouted) == 0 {
 		wait = refreshIdle
@@ -87,22 +88,22 @@ func (p *Publisher) retryRefresh(t *topic) {
 	t.failures++
 }
 
-// refreshIfIdle refreshes an unusable topic that is about to get its first waiting record.
-func (p *Publisher) refreshIfIdle(t *topic) {
+// refreshIfIdleLocked refreshes an unusable topic that is about to get its first waiting record.
+func (p *Publisher) refreshIfIdleLocked(t *topic) {
 	if t.routed == 0 && len(t.unrouted) == 0 {
-		p.scheduleRefresh(t, 0)
+		p.scheduleRefreshLocked(t, 0)
 	}
 }
 
-// refreshLimits requests a topic's configuration.
-func (p *Publisher) refreshLimits(t *topic) {
-	t.limitsOld = true
-	p.scheduleRefresh(t, 0)
+// refreshLimitsLocked requests a topic's configuration.
+func (p *Publisher) refreshLimitsLocked(t *topic) {
+	t.limitsStale = true
+	p.scheduleRefreshLocked(t, 0)
 }
 
 // run works in rounds until ctx ends.
 func (c *control) run(ctx context.Context) {
-	defer c.drop()
+	defer c.disconnect()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -118,12 +119,12 @@ func (c *control) run(ctx context.Context) {
 			c.surveyAt = time.Time{}
 		case <-timer.C:
 		}
-		if wait := time.Until(c.quiet); wait > 0 {
+		if wait := time.Until(c.retryAt); wait > 0 {
 			timer.Reset(wait)
 			continue
 		}
 		c.responded = false
-		err := c.work(ctx)
+		err := c.runRound(ctx)
 		if err == nil || c.responded {
 			c.survey(ctx)
 		}
@@ -131,8 +132,8 @@ func (c *control) run(ctx context.Context) {
 			return
 		}
 		if err != nil {
-			c.fail(err)
-			timer.Reset(time.Until(c.quiet))
+			c.backOff(err)
+			timer.Reset(time.Until(c.retryAt))
 			continue
 		}
 		if c.responded {
@@ -144,20 +145,20 @@ func (c *control) run(ctx context.Context) {
 	}
 }
 
-// fail records a failed round and delays the next one.
-func (c *control) fail(err error) {
+// backOff records a failed round and delays the next one.
+func (c *control) backOff(err error) {
 	c.failures++
-	kind := classOfLocal(err)
-	low, high := retryPace(kind)
-	c.quiet = time.Now().Add(backoff.Delay(c.failures+1, low, high))
+	kind := classOfError(err)
+	low, high := backoffBounds(kind)
+	c.retryAt = time.Now().Add(backoff.Delay(c.failures+1, low, high))
 	p := c.p
 	p.mu.Lock()
-	defer p.unlock()
-	p.failed(err)
+	defer p.unlockAndRunCallbacks()
+	p.noteErrorLocked(err)
 	p.metrics.errors[kind].Inc()
 	if cause := conn.Cause(err); !c.logged[cause] {
 		c.logged[cause] = true
-		p.o.Logger.Warn("request to broker failed", "broker", c.addr, "err", err)
+		p.opts.Logger.Warn("request to broker failed", "broker", c.addr, "err", err)
 	}
 }
 
@@ -165,8 +166,8 @@ func (c *control) fail(err error) {
 func (c *control) nextAt() time.Time {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
-	at := c.p.respondedAt.Add(c.p.o.Idle)
-	if c.p.o.reportsLosses && c.surveyAt.Before(at) {
+	at := c.p.respondedAt.Add(c.p.opts.Idle)
+	if c.p.opts.reportsLosses && c.surveyAt.Before(at) {
 		at = c.surveyAt
 	}
 	for _, t := range c.p.topics {
@@ -177,18 +178,18 @@ func (c *control) nextAt() time.Time {
 	return at
 }
 
-// work runs one round.
-func (c *control) work(ctx context.Context) error {
+// runRound runs one round.
+func (c *control) runRound(ctx context.Context) error {
 	p := c.p
 	p.mu.Lock()
-	needID := p.producer == noProducer && p.txn == nil
+	needID := p.producerID == noProducer && p.txn == nil
 	p.mu.Unlock()
 	var noID error
 	if needID {
 		noID = c.initProducer(ctx)
 	}
 	for {
-		due := c.due(time.Now())
+		due := c.takeDueTopics(time.Now())
 		if len(due) == 0 {
 			if noID != nil && !c.responded {
 				return noID // a ping would fail in the same way
@@ -198,9 +199,9 @@ func (c *control) work(ctx context.Context) error {
 		if err := c.refresh(ctx, due); err != nil {
 			p.mu.Lock()
 			for _, name := range due {
-				p.scheduleRefresh(p.topics[name], 0)
+				p.scheduleRefreshLocked(p.topics[name], 0)
 			}
-			p.unlock()
+			p.unlockAndRunCallbacks()
 			return err
 		}
 	}
@@ -220,7 +221,7 @@ func (c *control) ping(ctx context.Context) error {
 	c.p.mu.Lock()
 	silence := time.Since(c.p.respondedAt)
 	c.p.mu.Unlock()
-	if silence < c.p.o.Idle {
+	if silence < c.p.opts.Idle {
 		return nil
 	}
 	err := c.call(ctx, func(b *sarama.Broker) error {
@@ -233,9 +234,9 @@ func (c *control) ping(ctx context.Context) error {
 	return nil
 }
 
-// due returns the topics whose refresh is due, and clears their schedule. Unusable topics that have waited half their
-// time join them, so that the number of requests does not grow with the number of such topics.
-func (c *control) due(now time.Time) []string {
+// takeDueTopics returns the topics whose refresh is due, and clears their schedule. Unusable topics that have waited
+// half their time join them, so that the number of requests does not grow with the number of such topics.
+func (c *control) takeDueTopics(now time.Time) []string {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
 	var names, soon []string
@@ -251,7 +252,7 @@ func (c *control) due(now time.Time) []string {
 	if len(names) > 0 {
 		names = append(names, soon...)
 	}
-	names = names[:min(len(names), controlTopics)]
+	names = names[:min(len(names), maxRefreshTopics)]
 	for _, name := range names {
 		t := c.p.topics[name]
 		t.refreshAt, t.askedAt = time.Time{}, now
@@ -264,31 +265,31 @@ func (c *control) refresh(ctx context.Context, names []string) error {
 	p := c.p
 	var resp *sarama.MetadataResponse
 	err := c.call(ctx, func(b *sarama.Broker) (err error) {
-		resp, err = b.GetMetadata(sarama.NewMetadataRequest(p.o.version, names))
+		resp, err = b.GetMetadata(sarama.NewMetadataRequest(p.opts.version, names))
 		return err
 	})
 	if err != nil {
 		return requestError("metadata", err)
 	}
 	if len(resp.Brokers) == 0 {
-		c.drop()
+		c.disconnect()
 		return requestError("metadata", conn.ErrNoBrokers)
 	}
 	now := time.Now()
-	p.learn(resp, now)
+	p.applyMetadata(resp, now)
 	if err := c.readLimits(ctx, resp, now); err != nil {
 		return err
 	}
 	p.mu.Lock()
 	for _, m := range resp.Topics {
 		if t := p.topics[m.Name]; t != nil && len(m.Partitions) > 0 && !t.limitsAt.IsZero() {
-			p.route(t)
+			p.routeLocked(t)
 			if t.checking {
-				p.scheduleRefresh(t, 0)
+				p.scheduleRefreshLocked(t, 0)
 			}
 		}
 	}
-	p.unlock()
+	p.unlockAndRunCallbacks()
 	return c.create(ctx, resp) // last, so that its failure does not delay the topics that exist
 }
 
@@ -298,7 +299,7 @@ func (c *control) initProducer(ctx context.Context) error {
 	p := c.p
 	var resp *sarama.InitProducerIDResponse
 	err := c.call(ctx, func(b *sarama.Broker) (err error) {
-		resp, err = b.InitProducerID(p.o.initRequest())
+		resp, err = b.InitProducerID(p.opts.initRequest())
 		return err
 	})
 	if err == nil && resp.Err != sarama.ErrNoError {
@@ -308,29 +309,29 @@ func (c *control) initProducer(ctx context.Context) error {
 		err = fmt.Errorf("invalid producer id %d in the response", resp.ProducerID)
 	}
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	if err != nil {
-		p.noProducerID = p.o.withoutID(c.addr, err)
+		p.producerIDErr = p.opts.explainNoProducerID(c.addr, err)
 		return requestError("a producer id", err)
 	}
-	p.noProducerID = nil
-	p.producer = resp.ProducerID
+	p.producerIDErr = nil
+	p.producerID = resp.ProducerID
 	for _, t := range p.topics {
 		for _, part := range t.parts {
-			p.kick(part)
+			p.advanceLocked(part)
 		}
 	}
 	return nil
 }
 
-// withoutID returns the error that explains why there is no producer id.
-func (s *settings) withoutID(addr string, err error) error {
+// explainNoProducerID returns the error that explains why there is no producer id.
+func (s *settings) explainNoProducerID(addr string, err error) error {
 	var connect *conn.Error
 	switch {
 	case errors.As(err, &connect):
 		return connect
 	case errors.Is(err, sarama.ErrClusterAuthorizationFailed):
-		return problem.Wrap(fmt.Errorf("the Kafka broker at %s denies this user a producer id", addr), s.allowID()...)
+		return problem.Wrap(fmt.Errorf("the Kafka broker at %s denies this user a producer id", addr), s.producerIDSteps()...)
 	}
 	return problem.Wrap(fmt.Errorf("the Kafka broker at %s returned no producer id: %v", addr, err),
 		problem.Do("wait until it has started, or see its log"))
@@ -342,8 +343,8 @@ func AllowProducerCommand(brokers []string, user string) string {
 	return admin.Commands{Brokers: strings.Join(brokers, ","), User: user}.Allow(admin.ProducerID())
 }
 
-// allowID returns the steps for a user who is denied a producer id. That usually means no Write on any topic.
-func (s *settings) allowID() problem.Steps {
+// producerIDSteps returns the steps for a user who is denied a producer id. That usually means no Write on any topic.
+func (s *settings) producerIDSteps() problem.Steps {
 	commands := s.conn.Commands(s.Brokers)
 	needed := commands.Needed()
 	if len(needed) == 0 || commands.IAM {
@@ -377,26 +378,26 @@ func (c *control) call(ctx context.Context, f func(*sarama.Broker) error) error 
 		return err
 	}
 	began := time.Now()
-	limit := time.AfterFunc(c.limit, c.link.Cut)
+	limit := time.AfterFunc(c.callTimeout, c.link.Cut)
 	err := f(c.link.Broker)
 	limit.Stop() // if it has fired, the next call dials again
-	if c.used && conn.RenewalRefused(err) {
-		c.drop()
+	if c.linkResponded && conn.RenewalRefused(err) {
+		c.disconnect()
 		return c.call(ctx, f)
 	}
 	if err != nil {
-		if time.Since(began) >= controlRead {
+		if time.Since(began) >= controlReadTimeout {
 			c.timeouts[c.addr]++
 		}
-		if c.used {
+		if c.linkResponded {
 			err = fmt.Errorf("broker %s: %w", c.addr, c.link.Redact(err))
 		} else {
-			err = c.p.o.conn.Explain(c.link, c.addr, err)
+			err = c.p.opts.conn.Explain(c.link, c.addr, err)
 		}
-		c.drop()
+		c.disconnect()
 		return err
 	}
-	c.responded, c.used = true, true
+	c.responded, c.linkResponded = true, true
 	c.p.mu.Lock()
 	c.p.respondedAt = time.Now()
 	c.p.mu.Unlock()
@@ -407,28 +408,28 @@ func (c *control) dial(ctx context.Context) error {
 	if c.link != nil && !c.link.Dead() {
 		return nil
 	}
-	c.drop()
+	c.disconnect()
 	c.addr = c.rotation.Current(c.p.addresses())
 	doublings := min(c.timeouts[c.addr], maxDoublings)
-	l, err := conn.Dial(ctx, &c.p.o.conn, c.addr, controlRead<<doublings, nil)
+	l, err := conn.Dial(ctx, &c.p.opts.conn, c.addr, controlReadTimeout<<doublings, nil)
 	if err != nil {
 		c.rotation.Advance()
 		c.checkCluster(ctx, err)
 		return err
 	}
 	c.link = l
-	c.used = false
-	c.limit = controlLimit << doublings
+	c.linkResponded = false
+	c.callTimeout = controlCallTimeout << doublings
 	return nil
 }
 
-// drop closes the connection; the next one goes to another broker.
-func (c *control) drop() {
+// disconnect closes the connection; the next one goes to another broker.
+func (c *control) disconnect() {
 	if l := c.link; l != nil {
 		c.link = nil
 		c.rotation.Advance()
 		l.Cut()
-		c.p.start(func(context.Context) { l.Close() }) // ends with the last call on the broker
+		c.p.spawn(func(context.Context) { l.Close() }) // ends with the last call on the broker
 	}
 }
 
@@ -436,10 +437,10 @@ func (c *control) drop() {
 func (p *Publisher) addresses() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	addrs := append([]string(nil), p.o.Brokers...)
+	addrs := append([]string(nil), p.opts.Brokers...)
 	for _, n := range p.nodes {
 		addrs = append(addrs, n.addr)
 	}
-	slices.Sort(addrs[len(p.o.Brokers):]) // a stable order, so that a rotation reaches each
+	slices.Sort(addrs[len(p.opts.Brokers):]) // a stable order, so that a rotation reaches each
 	return addrs
 }

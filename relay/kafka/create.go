@@ -13,10 +13,10 @@ import (
 // once.
 const creationTime = 10 * time.Second
 
-// noteAbsent records that metadata lacks a topic.
-func (p *Publisher) noteAbsent(t *topic, now time.Time) {
-	creates := p.o.CreateTopics.Enabled || p.o.CreateTopics.ByBroker
-	if creates && !t.own && !t.absent {
+// noteAbsentLocked records that metadata lacks a topic.
+func (p *Publisher) noteAbsentLocked(t *topic, now time.Time) {
+	creates := p.opts.CreateTopics.Enabled || p.opts.CreateTopics.ByBroker
+	if creates && !t.isCheckpoint && !t.absent {
 		t.createdBy = now.Add(creationTime)
 	}
 	t.absent = true
@@ -32,16 +32,16 @@ func (c *control) create(ctx context.Context, meta *sarama.MetadataResponse) err
 	var missing []string
 	p.mu.Lock()
 	for _, m := range meta.Topics {
-		if t := p.topics[m.Name]; t != nil && !t.own && !t.idle() && m.Err == sarama.ErrUnknownTopicOrPartition {
+		if t := p.topics[m.Name]; t != nil && !t.isCheckpoint && !t.idle() && m.Err == sarama.ErrUnknownTopicOrPartition {
 			missing = append(missing, m.Name)
 		}
 	}
 	p.mu.Unlock()
 	switch {
 	case len(missing) == 0:
-	case p.o.CreateTopics.Enabled:
+	case p.opts.CreateTopics.Enabled:
 		return c.createTopics(ctx, missing)
-	case p.o.CreateTopics.ByBroker:
+	case p.opts.CreateTopics.ByBroker:
 		return c.autoCreate(ctx, missing)
 	}
 	return nil
@@ -51,18 +51,18 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 	p := c.p
 	details := make(map[string]*sarama.TopicDetail)
 	for _, name := range names {
-		details[name] = p.o.CreateTopics.detail()
+		details[name] = p.opts.CreateTopics.detail()
 	}
 	var resp *sarama.CreateTopicsResponse
 	err := c.call(ctx, func(b *sarama.Broker) (err error) {
-		resp, err = b.CreateTopics(sarama.NewCreateTopicsRequest(p.o.version, details, controlRead/2, false))
+		resp, err = b.CreateTopics(sarama.NewCreateTopicsRequest(p.opts.version, details, controlReadTimeout/2, false))
 		return err
 	})
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	if err != nil {
 		for _, name := range names {
-			p.stallTopic(p.topics[name], StallCreation, err, time.Now())
+			p.stallTopicLocked(p.topics[name], StallCreation, err, time.Now())
 		}
 		if errors.Is(err, sarama.ErrUnsupportedVersion) {
 			return nil
@@ -76,16 +76,16 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 		}
 		switch e.Err {
 		case sarama.ErrNoError:
-			p.o.Logger.Info("topic created", "topic", name)
+			p.opts.Logger.Info("topic created", "topic", name)
 			fallthrough
 		case sarama.ErrTopicAlreadyExists:
 			t.failures = 0
-			p.scheduleRefresh(t, refreshGap)
+			p.scheduleRefreshLocked(t, refreshGap)
 		case sarama.ErrNotController: // brokers in ZooKeeper mode do not forward the request
-			c.drop()
-			p.scheduleRefresh(t, refreshGap)
+			c.disconnect()
+			p.scheduleRefreshLocked(t, refreshGap)
 		default:
-			p.stallTopic(t, StallCreation, e, time.Now())
+			p.stallTopicLocked(t, StallCreation, e, time.Now())
 		}
 	}
 	return nil
@@ -94,7 +94,7 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 // autoCreate triggers the broker's auto-creation. The next refresh shows whether it worked.
 func (c *control) autoCreate(ctx context.Context, names []string) error {
 	p := c.p
-	req := sarama.NewMetadataRequest(p.o.version, names)
+	req := sarama.NewMetadataRequest(p.opts.version, names)
 	req.AllowAutoTopicCreation = true
 	var resp *sarama.MetadataResponse
 	err := c.call(ctx, func(b *sarama.Broker) (err error) {
@@ -105,13 +105,13 @@ func (c *control) autoCreate(ctx context.Context, names []string) error {
 		return fmt.Errorf("creating topics: %w", err)
 	}
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	for _, m := range resp.Topics {
 		switch m.Err {
 		case sarama.ErrNoError, sarama.ErrLeaderNotAvailable, sarama.ErrUnknownTopicOrPartition:
 		default:
 			if t := p.topics[m.Name]; t != nil {
-				p.stallTopic(t, StallCreation, m.Err, time.Now())
+				p.stallTopicLocked(t, StallCreation, m.Err, time.Now())
 			}
 		}
 	}

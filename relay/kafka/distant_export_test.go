@@ -5,8 +5,8 @@ func (p *Publisher) RequestsInFlight(broker int32) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if n := p.nodes[broker]; n != nil && n.lanes[laneNormal] != nil {
-		return len(n.lanes[laneNormal].requests)
+	if n := p.nodes[broker]; n != nil && n.senders[mainConn] != nil {
+		return len(n.senders[mainConn].requests)
 	}
 	return 0
 }
@@ -18,7 +18,7 @@ func (p *Publisher) MostBatchesInFlight() int {
 
 	most, batches := 0, map[*partition]int{}
 	for _, n := range p.nodes {
-		for _, s := range n.lanes {
+		for _, s := range n.senders {
 			if s == nil {
 				continue
 			}

@@ -38,7 +38,7 @@ func (e entry) millis() int64       { return int64(binary.LittleEndian.Uint64(e[
 func (e entry) origin() uint32      { return binary.LittleEndian.Uint32(e[24:]) & (tracedBit - 1) }
 func (e entry) isReplacement() bool { return binary.LittleEndian.Uint32(e[24:])&replacementBit != 0 }
 func (e entry) isTraced() bool      { return binary.LittleEndian.Uint32(e[24:])&tracedBit != 0 }
-func (e entry) body() int           { return int(binary.LittleEndian.Uint32(e[28:])) }
+func (e entry) bodySize() int       { return int(binary.LittleEndian.Uint32(e[28:])) }
 
 func (e entry) setSeq(seq uint64)      { binary.LittleEndian.PutUint64(e[8:], seq) }
 func (e entry) setMillis(millis int64) { binary.LittleEndian.PutUint64(e[16:], uint64(millis)) }
@@ -49,50 +49,50 @@ func firstEntry(chunk []byte) (e entry, rest []byte) {
 	return entry(chunk[:n:n]), chunk[n:]
 }
 
-// shape describes the entry that a record needs.
-type shape struct {
-	size int // of the entry
-	body int // size of the entry's body
-	id   int // 0 none, 1 inline, i+2 header i
+// entryLayout describes the entry that a record needs.
+type entryLayout struct {
+	size     int // of the entry
+	bodySize int // size of the entry's body
+	idTag    int // 0 none, 1 inline, i+2 header i
 }
 
-func shapeOf(rec *router.Record) shape {
-	var s shape
-	s.body = bytesSize(len(rec.Key), rec.Key == nil) + bytesSize(len(rec.Value), rec.Value == nil) +
+func layoutOf(rec *router.Record) entryLayout {
+	var l entryLayout
+	l.bodySize = bytesSize(len(rec.Key), rec.Key == nil) + bytesSize(len(rec.Value), rec.Value == nil) +
 		produce.VarintSize(int64(len(rec.Headers)))
 	if rec.ID != nil {
-		s.id = 1
+		l.idTag = 1
 	}
 	for i := range rec.Headers {
 		h := &rec.Headers[i]
 		null := h.Null || h.Value == nil
-		s.body += bytesSize(len(h.Key), false) + bytesSize(len(h.Value), null)
-		if s.id == 1 && !null && string(h.Value) == string(rec.ID) {
-			s.id = i + 2
+		l.bodySize += bytesSize(len(h.Key), false) + bytesSize(len(h.Value), null)
+		if l.idTag == 1 && !null && string(h.Value) == string(rec.ID) {
+			l.idTag = i + 2
 		}
 	}
-	s.size = entryFixed + s.body + uvarintSize(uint64(s.id)) + bytesSize(len(rec.Position), rec.Position == nil)
-	if s.id == 1 {
-		s.size += bytesSize(len(rec.ID), false)
+	l.size = entryFixed + l.bodySize + uvarintSize(uint64(l.idTag)) + bytesSize(len(rec.Position), rec.Position == nil)
+	if l.idTag == 1 {
+		l.size += bytesSize(len(rec.ID), false)
 	}
 	if rec.PartitionKey != nil || rec.Trace != nil {
-		s.size += bytesSize(len(rec.PartitionKey), rec.PartitionKey == nil)
+		l.size += bytesSize(len(rec.PartitionKey), rec.PartitionKey == nil)
 	}
 	if rec.Trace != nil {
-		s.size += bytesSize(len(rec.Trace), false)
+		l.size += bytesSize(len(rec.Trace), false)
 	}
-	return s
+	return l
 }
 
 // put writes the entry of rec into dst, which is exactly s.size long.
-func (s shape) put(dst []byte, rec *router.Record, seq uint64, origin uint32) {
+func (l entryLayout) put(dst []byte, rec *router.Record, seq uint64, origin uint32) {
 	le := binary.LittleEndian
-	le.PutUint32(dst, uint32(s.size))
+	le.PutUint32(dst, uint32(l.size))
 	le.PutUint32(dst[4:], uint32(rec.Partition))
 	le.PutUint64(dst[8:], seq)
 	le.PutUint64(dst[16:], uint64(rec.TimestampMillis))
 	le.PutUint32(dst[24:], origin)
-	le.PutUint32(dst[28:], uint32(s.body))
+	le.PutUint32(dst[28:], uint32(l.bodySize))
 	b := appendBytes(dst[:entryFixed], rec.Key, rec.Key == nil)
 	b = appendBytes(b, rec.Value, rec.Value == nil)
 	b = appendLength(b, len(rec.Headers))
@@ -101,8 +101,8 @@ func (s shape) put(dst []byte, rec *router.Record, seq uint64, origin uint32) {
 		b = append(appendLength(b, len(h.Key)), h.Key...)
 		b = appendBytes(b, h.Value, h.Null || h.Value == nil)
 	}
-	b = binary.AppendUvarint(b, uint64(s.id))
-	if s.id == 1 {
+	b = binary.AppendUvarint(b, uint64(l.idTag))
+	if l.idTag == 1 {
 		b = appendBytes(b, rec.ID, false)
 	}
 	b = appendBytes(b, rec.Position, rec.Position == nil)
@@ -116,14 +116,14 @@ func (s shape) put(dst []byte, rec *router.Record, seq uint64, origin uint32) {
 }
 
 // wire returns the body.
-func (e entry) wire() []byte { return e[entryFixed : entryFixed+e.body()] }
+func (e entry) wire() []byte { return e[entryFixed : entryFixed+e.bodySize()] }
 
-// fields reads an entry's fields in order.
-type fields struct{ rest []byte }
+// fieldReader reads an entry's fields in order.
+type fieldReader struct{ rest []byte }
 
-func (e entry) fields() fields { return fields{e[entryFixed:]} }
+func (e entry) fields() fieldReader { return fieldReader{e[entryFixed:]} }
 
-func (f *fields) number() uint64 {
+func (f *fieldReader) number() uint64 {
 	if b := f.rest[0]; b < 0x80 {
 		f.rest = f.rest[1:]
 		return uint64(b)
@@ -134,10 +134,10 @@ func (f *fields) number() uint64 {
 }
 
 // count reads a non-negative zigzag varint.
-func (f *fields) count() int { return int(f.number() >> 1) }
+func (f *fieldReader) count() int { return int(f.number() >> 1) }
 
 // bytes returns a slice of the entry, or nil for null.
-func (f *fields) bytes() []byte {
+func (f *fieldReader) bytes() []byte {
 	zigzag := f.number()
 	if zigzag&1 != 0 {
 		return nil
@@ -163,7 +163,7 @@ func (e entry) orderingKey() []byte {
 
 // optional returns the fields after the position. Either may be nil.
 func (e entry) optional() (partitionKey, trace []byte) {
-	f := fields{e[entryFixed+e.body():]}
+	f := fieldReader{e[entryFixed+e.bodySize():]}
 	if f.number() == 1 {
 		f.bytes() // id
 	}
@@ -202,8 +202,8 @@ func (e entry) record(topic string, o origin) *router.Record {
 	return rec
 }
 
-// names returns copies of the record's id and position.
-func (e entry) names() (id, position string) {
+// idAndPosition returns copies of the record's id and position.
+func (e entry) idAndPosition() (id, position string) {
 	f := e.fields()
 	f.bytes()
 	f.bytes()
@@ -256,4 +256,4 @@ func uvarintSize(v uint64) int {
 }
 
 // aloneSize returns the size of a batch of just this record.
-func aloneSize(body int) int { return produce.BatchHeader + produce.RecordSize(body, 0, 0) }
+func aloneSize(bodySize int) int { return produce.BatchHeader + produce.RecordSize(bodySize, 0, 0) }

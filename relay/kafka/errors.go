@@ -52,9 +52,9 @@ type codeInfo struct {
 	maybeAppended bool
 	// refresh means that the leader may have moved.
 	refresh bool
-	// aside means that the partition waits for replicas. Resends use a second connection, so that other partitions are not
-	// delayed.
-	aside bool
+	// awaitsReplicas means that the partition waits for replicas. Resends use a second connection, so that other
+	// partitions are not delayed.
+	awaitsReplicas bool
 	// newID means that a new epoch is not enough and a new producer id is needed.
 	newID bool
 	// stall is the reason to report if the topic stalls; "" becomes StallFailing after a while.
@@ -90,15 +90,15 @@ var errorCodes = map[sarama.KError]codeInfo{
 	2:   {class: classTransient}, // CORRUPT_MESSAGE: checked before the append
 	5:   {class: classTransient, maybeAppended: true, refresh: true, stall: StallNoLeader},
 	6:   {class: classTransient, maybeAppended: true, refresh: true, stall: StallNoLeader},
-	7:   {class: classTransient, maybeAppended: true, aside: true, stall: StallReplicas},
+	7:   {class: classTransient, maybeAppended: true, awaitsReplicas: true, stall: StallReplicas},
 	8:   {class: classTransient, maybeAppended: true, refresh: true},
 	9:   {class: classTransient, maybeAppended: true, refresh: true},
 	13:  {class: classTransient, maybeAppended: true, refresh: true},
 	14:  {class: classTransient, maybeAppended: true},
 	15:  {class: classTransient, maybeAppended: true},
 	16:  {class: classTransient, maybeAppended: true},
-	19:  {class: classTransient, aside: true, stall: StallReplicas},
-	20:  {class: classTransient, maybeAppended: true, aside: true, stall: StallReplicas},
+	19:  {class: classTransient, awaitsReplicas: true, stall: StallReplicas},
+	20:  {class: classTransient, maybeAppended: true, awaitsReplicas: true, stall: StallReplicas},
 	41:  {class: classTransient, maybeAppended: true, refresh: true},
 	44:  {class: classTransient, stall: StallPolicy}, // Azure Event Hubs throttles with POLICY_VIOLATION
 	51:  {class: classTransient},
@@ -145,16 +145,16 @@ var errorCodes = map[sarama.KError]codeInfo{
 }
 
 // classify looks up an error code. known is false if it is not in errorCodes.
-func classify(code sarama.KError) (v codeInfo, known bool) {
-	v, known = errorCodes[code]
+func classify(code sarama.KError) (info codeInfo, known bool) {
+	info, known = errorCodes[code]
 	if !known {
-		v = codeInfo{class: classTransient, maybeAppended: true}
+		info = codeInfo{class: classTransient, maybeAppended: true}
 	}
-	return v, known
+	return info, known
 }
 
-// classOfLocal classifies an error. One that wraps no broker's code is transient.
-func classOfLocal(err error) class {
+// classOfError classifies an error. One that wraps no broker's code is transient.
+func classOfError(err error) class {
 	var code sarama.KError
 	if errors.As(err, &code) {
 		v, _ := classify(code)
@@ -163,8 +163,8 @@ func classOfLocal(err error) class {
 	return classTransient
 }
 
-// retryPace returns the bounds of the backoff: short for transient errors, long for those that need an operator.
-func retryPace(c class) (low, high time.Duration) {
+// backoffBounds returns the bounds of the backoff: short for transient errors, long for those that need an operator.
+func backoffBounds(c class) (low, high time.Duration) {
 	if c == classConfiguration {
 		return retrySlowMin, retrySlowMax
 	}

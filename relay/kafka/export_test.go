@@ -22,7 +22,7 @@ func (p *Publisher) Producers(topic string) (ids []int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, part := range p.topics[topic].parts {
-		ids = append(ids, part.pid)
+		ids = append(ids, part.producerID)
 	}
 	return ids
 }
@@ -30,13 +30,13 @@ func (p *Publisher) Producers(topic string) (ids []int64) {
 // LearnStale applies what a broker would say that still knows only the first n partitions of a topic.
 func (p *Publisher) LearnStale(topic string, n int) {
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	t := p.topics[topic]
 	m := &sarama.TopicMetadata{Name: topic, Uuid: sarama.Uuid([]byte(t.id))}
 	for _, part := range t.parts[:n] {
 		m.Partitions = append(m.Partitions, &sarama.PartitionMetadata{ID: part.index, Leader: part.leader, LeaderEpoch: part.leaderEpoch})
 	}
-	p.learnTopic(t, m, time.Now())
+	p.applyTopicMetadataLocked(t, m, time.Now())
 }
 
 // Memory gives what is charged to the window and what is kept for later.
@@ -62,16 +62,16 @@ func PartitionOf(name string, key []byte, n int32) int32 { return partitioners[n
 var Murmur2 = murmur2
 
 // Cuts is where a refused batch is split.
-var Cuts = cuts
+var Cuts = splitPoints
 
 // SetFirstSequence makes the publisher learn about a topic and begin with a sequence in all its partitions.
 func (p *Publisher) SetFirstSequence(topic string, sequence int32) {
 	for {
 		p.mu.Lock()
-		t := p.topic(topic)
-		if len(t.parts) > 0 && p.producer != noProducer {
+		t := p.topicLocked(topic)
+		if len(t.parts) > 0 && p.producerID != noProducer {
 			for _, part := range t.parts {
-				part.pid, part.epoch, part.sequence = p.producer, 0, sequence
+				part.producerID, part.epoch, part.sequence = p.producerID, 0, sequence
 			}
 			p.mu.Unlock()
 			return
@@ -105,8 +105,8 @@ func (p *Publisher) PartitionCount(topic string) int {
 // Refresh asks for metadata of a topic now.
 func (p *Publisher) Refresh(topic string) {
 	p.mu.Lock()
-	defer p.unlock()
-	p.scheduleRefresh(p.topics[topic], 0)
+	defer p.unlockAndRunCallbacks()
+	p.scheduleRefreshLocked(p.topics[topic], 0)
 }
 
 // AskedAt returns when a topic's metadata was last requested.
@@ -121,7 +121,7 @@ func (p *Publisher) KnownPartitions(topic string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t := p.topics[topic]
-	return max(len(t.parts), int(t.grown))
+	return max(len(t.parts), int(t.grownTo))
 }
 
 // Age makes the knowledge about a topic older.

@@ -19,8 +19,8 @@ const (
 	gapTimeout = 2 * time.Second
 )
 
-// gaps returns the partitions whose gap is not decided.
-func (p *Publisher) gaps() (parts []*partition) {
+// gapsLocked returns the partitions whose gap is not decided.
+func (p *Publisher) gapsLocked() (parts []*partition) {
 	for _, t := range p.topics {
 		for _, part := range t.parts {
 			if part.gap && part.nextOffset > 0 {
@@ -31,10 +31,10 @@ func (p *Publisher) gaps() (parts []*partition) {
 	return parts
 }
 
-// reportGaps takes each gap that is not decided for a loss.
-func (p *Publisher) reportGaps() {
-	for _, part := range p.gaps() {
-		p.truncated(part, lacksBatch)
+// reportGapsLocked takes each gap that is not decided for a loss.
+func (p *Publisher) reportGapsLocked() {
+	for _, part := range p.gapsLocked() {
+		p.noteTruncatedLocked(part, lacksBatch)
 	}
 }
 
@@ -44,19 +44,21 @@ func (p *Publisher) settleGaps(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, gapTimeout)
 	defer cancel()
 	p.mu.Lock()
-	defer p.unlock()
-	for _, part := range p.gaps() {
-		if part.sender == nil || part.topic.own {
+	defer p.unlockAndRunCallbacks()
+	for _, part := range p.gapsLocked() {
+		if part.sender == nil || part.topic.isCheckpoint {
 			continue
 		}
 		leader := part.sender.node.addr
-		last := ackedRecord{topic: part.topic.name, partition: part.index, offset: part.nextOffset - 1, producer: part.pid}
-		p.unlock()
-		survived := last.survived(ctx, &p.o.conn, leader)
+		last := ackedRecord{
+			topic: part.topic.name, partition: part.index, offset: part.nextOffset - 1, producer: part.producerID,
+		}
+		p.unlockAndRunCallbacks()
+		survived := last.survived(ctx, &p.opts.conn, leader)
 		p.mu.Lock()
 		part.gap = part.gap && !survived
 	}
-	p.reportGaps()
+	p.reportGapsLocked()
 }
 
 // ackedRecord is a record that a broker has acknowledged.

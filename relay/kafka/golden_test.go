@@ -21,8 +21,8 @@ func TestStatusGolden(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p.deleted(golden.Topic, "new")
-		p.reportTruncation(golden.Topic, 2, fmt.Sprintf(wentBack, 8120, 8075))
+		p.reportDeletedLocked(golden.Topic, "new")
+		p.reportTruncationLocked(golden.Topic, 2, fmt.Sprintf(wentBack, 8120, 8075))
 		s.Loss("A topic was created again", p.losses[0])
 		s.Loss("A partition has lost records", p.losses[1])
 		s.Loss("A commit marker may be lost", loss.Loss{

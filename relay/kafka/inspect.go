@@ -83,7 +83,7 @@ func Inspect(ctx context.Context, o Options, topics []string) (*Inspection, erro
 	var l *conn.Link
 	var at string
 	for _, addr := range s.Brokers {
-		found, err := conn.Dial(ctx, &s.conn, addr, controlRead, nil)
+		found, err := conn.Dial(ctx, &s.conn, addr, controlReadTimeout, nil)
 		in.Seeds = append(in.Seeds, BrokerInspection{ID: -1, Addr: addr, Err: err})
 		switch {
 		case err != nil:
@@ -109,7 +109,7 @@ func (in *Inspection) inspect(ctx context.Context, s *settings, l *conn.Link, ad
 		return s.conn.Explain(l, addr, err)
 	}
 	for _, b := range meta.Brokers {
-		found, err := conn.Dial(ctx, &s.conn, b.Addr(), controlRead, nil)
+		found, err := conn.Dial(ctx, &s.conn, b.Addr(), controlReadTimeout, nil)
 		if err == nil {
 			found.Close()
 		}

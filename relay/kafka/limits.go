@@ -53,7 +53,7 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 	p.mu.Lock()
 	for _, m := range meta.Topics {
 		t := p.topics[m.Name]
-		if t != nil && len(m.Partitions) > 0 && (t.limitsOld || t.checking || now.Sub(t.limitsAt) >= refreshEvery) {
+		if t != nil && len(m.Partitions) > 0 && (t.limitsStale || t.checking || now.Sub(t.limitsAt) >= refreshEvery) {
 			req.Resources = append(req.Resources,
 				&sarama.ConfigResource{Type: sarama.TopicResource, Name: m.Name, ConfigNames: limitNames})
 		}
@@ -84,17 +84,17 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 		return requestError("topic configurations", err)
 	}
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	for _, r := range req.Resources {
 		t := p.topics[r.Name]
-		if l := limitsOf(configs[r.Name], p.o.codec); l != t.limits {
+		if l := limitsOf(configs[r.Name], p.opts.codec); l != t.limits {
 			t.limits, t.peakAge = l, 0
 		}
-		t.limitsAt, t.limitsOld = time.Now(), false
+		t.limitsAt, t.limitsStale = time.Now(), false
 		if t.metaAt.Equal(now) { // however slow the response was, no fresher one is possible
 			t.metaAt = t.limitsAt
 		}
-		p.followAgeLimit(t, t.limitsAt)
+		p.followAgeLimitLocked(t, t.limitsAt)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func ListTopics(ctx context.Context, o Options) ([]string, error) {
 // metadata returns the first response from a bootstrap address that lists brokers.
 func (s *settings) metadata(ctx context.Context, req *sarama.MetadataRequest) (*sarama.MetadataResponse, error) {
 	var meta *sarama.MetadataResponse
-	link, failures := conn.DialFirst(ctx, &s.conn, controlRead, func(l *conn.Link) (err error) {
+	link, failures := conn.DialFirst(ctx, &s.conn, controlReadTimeout, func(l *conn.Link) (err error) {
 		meta, err = l.Broker.GetMetadata(req)
 		if err == nil && len(meta.Brokers) == 0 {
 			return conn.ErrNoBrokers

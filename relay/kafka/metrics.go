@@ -62,7 +62,7 @@ func newMetrics(p *Publisher) (*metrics, error) {
 	gauge := func(name, help string, f func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "outbox_relay_" + name, Help: help}, f)
 	}
-	m := &metrics{registerer: p.o.Registerer, limit: p.o.TopicsLimit}
+	m := &metrics{registerer: p.opts.Registerer, limit: p.opts.TopicsLimit}
 	m.records = prometheus.NewCounterVec(counter("published_total",
 		"Records acknowledged by all in-sync replicas; under exactly-once, records committed."), []string{"topic"})
 	m.bytes = prometheus.NewCounterVec(counter("published_bytes_total",
@@ -84,12 +84,12 @@ func newMetrics(p *Publisher) (*metrics, error) {
 		gauge("in_flight_records", "Records accepted and not acknowledged.", func() float64 {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			return float64(p.outstanding + p.txn.uncommitted())
+			return float64(p.outstanding + p.txn.uncommittedLocked())
 		}),
 		gauge("in_flight_bytes", "Memory of records accepted and not acknowledged, in bytes.", func() float64 {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			return float64(p.chunks.used + p.chunks.aside)
+			return float64(p.chunks.used + p.chunks.uncounted)
 		}),
 		gauge("record_age_ratio", "Highest age of a waiting or recently published record, as a fraction of its topic's "+
 			"retention or timestamp limit. At 1, Kafka deletes or rejects it.", func() float64 { return p.Stats().AgeRatio }),

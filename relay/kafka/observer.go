@@ -40,23 +40,23 @@ func (p *Publisher) observe(acked []*batch, r *request) {
 				offset += t.index
 			}
 			_, trace := t.entry.optional()
-			p.o.Observer.Appended(Appended{
+			p.opts.Observer.Appended(Appended{
 				Trace: string(trace), Topic: part.topic.name, Partition: part.index, Offset: offset,
 				Poison: string(t.entry.header("dead-letter-reason")),
 			})
 		}
 	}
 	if p.txn == nil {
-		p.o.Observer.Delivered()
+		p.opts.Observer.Delivered()
 	}
 }
 
 // observeCommit reports a commit. Until Commit returns, no record of the next transaction is sent.
 func (p *Publisher) observeCommit() {
-	if p.o.Observer != nil {
+	if p.opts.Observer != nil {
 		p.ackMu.Lock()
 		defer p.ackMu.Unlock()
-		p.o.Observer.Delivered()
+		p.opts.Observer.Delivered()
 	}
 }
 

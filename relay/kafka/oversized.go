@@ -10,20 +10,20 @@ import (
 	"outbox-relay/internal/kafka/admin"
 )
 
-// withGzipAdvice sets FitsWithGzip in the rejection of a record that is too large only because it is not compressed.
-// It returns any other error unchanged. The caller holds p.mu.
-func (p *Publisher) withGzipAdvice(err error, topic string, e entry) error {
+// withGzipAdviceLocked sets FitsWithGzip in the rejection of a record that is too large only because it is not
+// compressed. It returns any other error unchanged. The caller holds p.mu.
+func (p *Publisher) withGzipAdviceLocked(err error, topic string, e entry) error {
 	tooLarge, ok := errors.AsType[admin.TopicLimitError](err)
 	t := p.topics[topic]
 
 	// If the topic's limit cannot be read and a broker rejects a record below the assumed limit, the real one is unknown.
-	if !ok || t == nil || p.o.codec != sarama.CompressionNone || aloneSize(e.body()) <= t.limits.maxMessage {
+	if !ok || t == nil || p.opts.codec != sarama.CompressionNone || aloneSize(e.bodySize()) <= t.limits.maxMessage {
 		return err
 	}
 
 	// The compression stops once its output exceeds the limit, so a row that cannot fit holds the lock only briefly.
-	framing := aloneSize(e.body()) - e.body()
-	room := byteBudget(min(t.limits.maxMessage, p.o.MaxRequestSize) - framing)
+	framing := aloneSize(e.bodySize()) - e.bodySize()
+	room := byteBudget(min(t.limits.maxMessage, p.opts.MaxRequestSize) - framing)
 	w := gzip.NewWriter(&room)
 	if _, full := w.Write(e.wire()); full != nil || w.Close() != nil {
 		return err

@@ -43,18 +43,18 @@ func (p *pacer) advance(now time.Time, n int) {
 	p.pending = max(p.pending-int64(n), 0)
 }
 
-// admits reports whether Publish may accept n more bytes now. The Publisher's lock is held.
-func (t *transaction) admits(n int) bool {
+// admitsLocked reports whether Publish may accept n more bytes now. The Publisher's lock is held.
+func (t *transaction) admitsLocked(n int) bool {
 	p := t.p
 	if t.pacer.admits(n) {
 		return true
 	}
 	// Only Commit can make progress now, and the caller may intend to call it after this Publish.
-	return p.sending == p.txnNum-1 && p.left[p.sending&1] == 0 && !t.committing
+	return p.sendingTxn == p.openTxn-1 && p.outstandingByTxn[p.sendingTxn&1] == 0 && !t.committing
 }
 
-// acknowledged counts a batch that is in the log, before its memory is released. The Publisher's lock is held.
-func (t *transaction) acknowledged(b *batch) {
+// countAckedLocked counts a batch that is in the log, before its memory is released. The Publisher's lock is held.
+func (t *transaction) countAckedLocked(b *batch) {
 	if t == nil {
 		return
 	}

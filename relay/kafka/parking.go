@@ -48,15 +48,15 @@ const (
 	closingLimit = time.Second
 )
 
-// parkKey is the first half of the SHA-256 of a dead-letter topic, an original topic and a key.
-type parkKey [16]byte
+// keyHash is the first half of the SHA-256 of a dead-letter topic, an original topic and a key.
+type keyHash [16]byte
 
-// parked is a key with dead letters that have not been redriven.
-type parked struct {
-	letters  string         // the dead-letter topic
-	inFlight int            // unacknowledged dead letters
-	last     []letterOffset // the last acknowledged dead letter in each partition that has one
-	retries  retries
+// parkedKey is a key with dead letters that have not been redriven.
+type parkedKey struct {
+	letterTopic string         // the dead-letter topic
+	inFlight    int            // unacknowledged dead letters
+	last        []letterOffset // the last acknowledged dead letter in each partition that has one
+	retries     retries
 }
 
 // letterOffset locates a dead letter in its topic.
@@ -71,90 +71,90 @@ type topicPartition struct {
 	partition int32
 }
 
-// closing is the state of a partition whose redrive is finishing.
-type closing struct {
+// closingRedrive is the state of a partition whose redrive is finishing.
+type closingRedrive struct {
 	offset int64
 	until  time.Time
 }
 
 // parking implements Parking. The Publisher's lock guards it, except for letters, which its goroutine owns.
 type parking struct {
-	o       *Parking
+	opts    *Parking
 	p       *Publisher
-	keys    map[parkKey]*parked
+	keys    map[keyHash]*parkedKey
 	loaded  bool
-	closing map[topicPartition]closing
-	waiting []*partition // on hold, because their heads may have records of parked keys
-	buf     []byte       // scratch space for keyOf
+	closing map[topicPartition]closingRedrive
+	onHold  []*partition // on hold, because their heads may have records of parked keys
+	buf     []byte       // scratch space for keyOfLocked
 
-	letters map[string]*Letters
+	readers map[string]*Letters
 }
 
 func newParking(p *Publisher) *parking {
 	return &parking{
-		o: p.o.Parking, p: p, keys: map[parkKey]*parked{},
-		closing: map[topicPartition]closing{}, letters: map[string]*Letters{},
+		opts: p.opts.Parking, p: p, keys: map[keyHash]*parkedKey{},
+		closing: map[topicPartition]closingRedrive{}, readers: map[string]*Letters{},
 	}
 }
 
-func (k *parking) keyOf(letters, topic string, key []byte) parkKey {
+func (k *parking) keyOfLocked(letters, topic string, key []byte) keyHash {
 	k.buf = append(append(append(append(append(k.buf[:0], letters...), 0), topic...), 0), key...)
 	sum := sha256.Sum256(k.buf)
 	if cap(k.buf) > maxChunk {
 		k.buf = nil
 	}
-	return parkKey(sum[:16])
+	return keyHash(sum[:16])
 }
 
-// keyOfLetter returns the key that a dead letter parks, or false if it parks none.
-func (k *parking) keyOfLetter(letter *router.Record) (parkKey, bool) {
+// keyOfLetterLocked returns the key that a dead letter parks, or false if it parks none.
+func (k *parking) keyOfLetterLocked(letter *router.Record) (keyHash, bool) {
 	if letter.OrderingKey() == nil {
-		return parkKey{}, false
+		return keyHash{}, false
 	}
-	topic, ok := k.o.Of(letter)
+	topic, ok := k.opts.Of(letter)
 	// Nothing but dead letters goes to such a topic, so there is nothing to park.
 	if !ok || topic == letter.Topic || router.CheckTopic([]byte(topic)) != nil {
-		return parkKey{}, false
+		return keyHash{}, false
 	}
-	return k.keyOf(letter.Topic, topic, letter.OrderingKey()), true
+	return k.keyOfLocked(letter.Topic, topic, letter.OrderingKey()), true
 }
 
-// parks reports whether an entry can be parked: it has a key, its rule parks keys, and it is neither a dead letter nor
-// another replacement.
-func (p *Publisher) parks(t *topic, e entry) bool {
-	letters := p.origins[e.origin()].letters
+// canParkLocked reports whether an entry can be parked: it has a key, its rule parks keys, and it is neither a dead
+// letter nor another replacement.
+func (p *Publisher) canParkLocked(t *topic, e entry) bool {
+	letters := p.origins[e.origin()].letterTopic
 	return letters != "" && letters != t.name && !e.isReplacement() && e.orderingKey() != nil
 }
 
-// divertParked looks for records of parked keys in a partition's head before its first send. It returns true if the
-// head must not be sent now, because such records were moved in front of it as poison or the partition is on hold.
+// divertParkedLocked looks for records of parked keys in a partition's head before its first send. It returns true if
+// the head must not be sent now, because such records were moved in front of it as poison or the partition is on hold.
 // Nothing of the partition is in flight, so no record overtakes an earlier one of its key.
-func (p *Publisher) divertParked(part *partition) bool {
+func (p *Publisher) divertParkedLocked(part *partition) bool {
 	k, b := p.parking, part.queue[0]
-	if k == nil || b.numbered || b.unknown || k.loaded && len(k.keys) == 0 {
+	if k == nil || b.numbered || b.maybeAppended || k.loaded && len(k.keys) == 0 {
 		return false
 	}
-	if !k.loaded && p.txn != nil && slices.Contains(k.o.Topics, part.topic.name) {
-		k.hold(part) // load would wait for the open transaction that holds this dead letter
+	if !k.loaded && p.txn != nil && slices.Contains(k.opts.Topics, part.topic.name) {
+		k.holdLocked(part) // load would wait for the open transaction that holds this dead letter
 		return true
 	}
 	var found []int
 	i := -1
 	for e := range b.entries() {
 		i++
-		if !p.parks(part.topic, e) {
+		if !p.canParkLocked(part.topic, e) {
 			continue
 		}
 		if !k.loaded {
-			k.hold(part)
+			k.holdLocked(part)
 			return true
 		}
-		one := k.keys[k.keyOf(p.origins[e.origin()].letters, part.topic.name, e.orderingKey())]
-		if one == nil || one.retries.admit(e) {
+		parked := k.keys[k.keyOfLocked(p.origins[e.origin()].letterTopic, part.topic.name, e.orderingKey())]
+		if parked == nil || parked.retries.admit(e) {
 			continue
 		}
-		if k.isClosing(one) {
-			k.hold(part)
+		if k.isClosingLocked(parked) {
+			k.holdLocked(part)
 			return true
 		}
 		found = append(found, i)
@@ -162,13 +162,13 @@ func (p *Publisher) divertParked(part *partition) bool {
 	if len(found) == 0 {
 		return false
 	}
-	p.setAside(part, found)
-	p.kick(part)
+	p.splitOffParkedLocked(part, found)
+	p.advanceLocked(part)
 	return true
 }
 
-// setAside moves the head's records at the given indexes into a poison batch in front of it.
-func (p *Publisher) setAside(part *partition, found []int) {
+// splitOffParkedLocked moves the head's records at the given indexes into a poison batch in front of it.
+func (p *Publisher) splitOffParkedLocked(part *partition, found []int) {
 	b := part.queue[0]
 	if len(found) == b.count {
 		b.sealed = true
@@ -184,106 +184,106 @@ func (p *Publisher) setAside(part *partition, found []int) {
 		if len(found) > 0 && found[0] == i {
 			to, found = aside, found[1:]
 		}
-		copy(to.add(&p.chunks, len(e), e.body(), e.millis()), e)
+		copy(to.add(&p.chunks, len(e), e.bodySize(), e.millis()), e)
 		i++
 	}
-	part.pending += aside.size + rest.size - b.size
+	part.unsentBytes += aside.size + rest.size - b.size
 	b.release(&p.chunks)
 	part.replaceHead([]*batch{aside, rest})
 }
 
-// hold pauses a partition until the redrive offsets are next read.
-func (k *parking) hold(part *partition) {
+// holdLocked pauses a partition until the redrive offsets are next read.
+func (k *parking) holdLocked(part *partition) {
 	if !part.onHold {
 		part.onHold = true
-		k.waiting = append(k.waiting, part)
+		k.onHold = append(k.onHold, part)
 	}
 }
 
-// resume kicks the partitions on hold.
-func (k *parking) resume() {
-	waiting := k.waiting
-	k.waiting = nil
+// resumeLocked kicks the partitions on hold.
+func (k *parking) resumeLocked() {
+	waiting := k.onHold
+	k.onHold = nil
 	for _, part := range waiting {
 		part.onHold = false
-		k.p.kick(part)
+		k.p.advanceLocked(part)
 	}
 }
 
-// isClosing reports whether a redrive of the key's dead letters is finishing.
-func (k *parking) isClosing(one *parked) bool {
-	for _, s := range one.last {
-		if c, ok := k.closing[topicPartition{one.letters, s.partition}]; ok && time.Now().Before(c.until) {
+// isClosingLocked reports whether a redrive of the key's dead letters is finishing.
+func (k *parking) isClosingLocked(parked *parkedKey) bool {
+	for _, s := range parked.last {
+		if c, ok := k.closing[topicPartition{parked.letterTopic, s.partition}]; ok && time.Now().Before(c.until) {
 			return true
 		}
 	}
 	return false
 }
 
-// full returns an error if a dead letter would park more keys than the limit.
-func (k *parking) full(letter *router.Record) error {
-	if len(k.keys) < k.o.Limit {
+// checkLimitLocked returns an error if a dead letter would park more keys than the limit.
+func (k *parking) checkLimitLocked(letter *router.Record) error {
+	if len(k.keys) < k.opts.Limit {
 		return nil
 	}
-	id, ok := k.keyOfLetter(letter)
+	id, ok := k.keyOfLetterLocked(letter)
 	if !ok || k.keys[id] != nil {
 		return nil
 	}
 	return fmt.Errorf("%w: %d are parked already", ErrParkedKeys, len(k.keys))
 }
 
-// sent counts a dead letter as in flight (n = 1) or withdrawn (n = -1).
-func (k *parking) sent(letter *router.Record, n int) {
-	id, ok := k.keyOfLetter(letter)
+// countInFlightLocked counts a dead letter as in flight (n = 1) or withdrawn (n = -1).
+func (k *parking) countInFlightLocked(letter *router.Record, delta int) {
+	id, ok := k.keyOfLetterLocked(letter)
 	if !ok {
 		return
 	}
-	one := k.keys[id]
-	if one == nil {
-		one = &parked{letters: letter.Topic}
-		k.keys[id] = one
+	parked := k.keys[id]
+	if parked == nil {
+		parked = &parkedKey{letterTopic: letter.Topic}
+		k.keys[id] = parked
 	}
-	one.inFlight += n
-	if one.inFlight == 0 && len(one.last) == 0 {
+	parked.inFlight += delta
+	if parked.inFlight == 0 && len(parked.last) == 0 {
 		delete(k.keys, id)
 	}
 }
 
-// acked records the offset of an acknowledged dead letter.
-func (k *parking) acked(letter *router.Record, s letterOffset) {
-	id, ok := k.keyOfLetter(letter)
+// noteAckedLocked records the offset of an acknowledged dead letter.
+func (k *parking) noteAckedLocked(letter *router.Record, s letterOffset) {
+	id, ok := k.keyOfLetterLocked(letter)
 	if !ok || k.keys[id] == nil {
 		return
 	}
 	k.keys[id].inFlight--
-	k.keys[id].at(s)
-	k.keys[id].retries.add(k.o, letter)
+	k.keys[id].noteOffset(s)
+	k.keys[id].retries.add(k.opts, letter)
 }
 
-func (one *parked) at(s letterOffset) {
-	for i := range one.last {
-		if one.last[i].partition == s.partition {
-			one.last[i].offset = max(one.last[i].offset, s.offset)
+func (k *parkedKey) noteOffset(s letterOffset) {
+	for i := range k.last {
+		if k.last[i].partition == s.partition {
+			k.last[i].offset = max(k.last[i].offset, s.offset)
 			return
 		}
 	}
-	one.last = append(one.last, s)
+	k.last = append(k.last, s)
 }
 
-// ackedLetters records the offsets of the dead letters in an acknowledged batch.
-func (p *Publisher) ackedLetters(part *partition, b *batch) {
+// noteAckedLettersLocked records the offsets of the dead letters in an acknowledged batch.
+func (p *Publisher) noteAckedLettersLocked(part *partition, b *batch) {
 	i := int64(-1)
 	for e := range b.entries() {
 		i++
 		o := p.origins[e.origin()]
-		if !e.isReplacement() || o.letters != part.topic.name {
+		if !e.isReplacement() || o.letterTopic != part.topic.name {
 			continue
 		}
 		s := letterOffset{part.index, b.offset + i}
 		if b.offset < 0 { // a duplicate without an offset: the key stays parked until a restart reads the topic
 			s.offset = 1<<63 - 1
 		}
-		p.parking.acked(e.record(part.topic.name, o), s)
+		p.parking.noteAckedLocked(e.record(part.topic.name, o), s)
 	}
 }
 
@@ -299,10 +299,10 @@ func (k *parking) run(ctx context.Context) {
 		if err != nil {
 			k.close()
 			if failures == 0 {
-				k.p.o.Logger.Warn("dead letters cannot be read; keys stay parked", "err", err)
+				k.p.opts.Logger.Warn("dead letters cannot be read; keys stay parked", "err", err)
 			}
 			k.p.mu.Lock()
-			k.p.failed(err)
+			k.p.noteErrorLocked(err)
 			k.p.mu.Unlock()
 			failures++
 			wait = backoff.Delay(failures, retrySlowMin, retrySlowMax)
@@ -331,9 +331,9 @@ func (k *parking) step(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	k.p.mu.Lock()
-	defer k.p.unlock()
-	k.resume()
-	if len(k.waiting) > 0 {
+	defer k.p.unlockAndRunCallbacks()
+	k.resumeLocked()
+	if len(k.onHold) > 0 {
 		return parkedPollWaiting, nil
 	}
 	return parkedPoll, nil
@@ -341,54 +341,54 @@ func (k *parking) step(ctx context.Context) (time.Duration, error) {
 
 // open returns the reader of a dead-letter topic, connecting if needed. The topic need not exist.
 func (k *parking) open(ctx context.Context, topic string) (*Letters, error) {
-	if l := k.letters[topic]; l != nil {
+	if l := k.readers[topic]; l != nil {
 		return l, nil
 	}
-	l, err := OpenLetters(ctx, k.p.o.Options, topic, k.o.Group)
+	l, err := OpenLetters(ctx, k.p.opts.Options, topic, k.opts.Group)
 	if err == nil {
-		k.letters[topic] = l
+		k.readers[topic] = l
 	}
 	return l, err
 }
 
 func (k *parking) close() {
-	for topic, l := range k.letters {
-		delete(k.letters, topic)
+	for topic, l := range k.readers {
+		delete(k.readers, topic)
 		go l.Close() //nolint:errcheck // ends with its connections, which may take seconds
 	}
 }
 
 // load finds the parked keys by reading the dead letters that have not been redriven.
 func (k *parking) load(ctx context.Context) error {
-	keys := map[parkKey]*parked{}
-	for _, topic := range k.o.Topics {
+	keys := map[keyHash]*parkedKey{}
+	for _, topic := range k.opts.Topics {
 		l, err := k.open(ctx, topic)
 		if err != nil {
 			return err
 		}
 		err = l.Read(ctx, Reading{Whole: true}, func(x Letter) error {
 			k.p.mu.Lock()
-			id, ok := k.keyOfLetter(x.Record)
+			id, ok := k.keyOfLetterLocked(x.Record)
 			k.p.mu.Unlock()
 			if !ok {
 				return nil
 			}
 			if keys[id] == nil {
-				if len(keys) >= k.o.Limit {
+				if len(keys) >= k.opts.Limit {
 					return ErrParkedKeys
 				}
-				keys[id] = &parked{letters: topic}
+				keys[id] = &parkedKey{letterTopic: topic}
 			}
-			keys[id].at(letterOffset{x.Partition, x.Offset})
-			keys[id].retries.add(k.o, x.Record)
+			keys[id].noteOffset(letterOffset{x.Partition, x.Offset})
+			keys[id].retries.add(k.opts, x.Record)
 			return nil
 		})
 		switch {
 		case errors.Is(err, sarama.ErrUnknownTopicOrPartition): // not created yet
 		case errors.Is(err, ErrParkedKeys):
-			k.p.o.Poisoned(&PoisonError{
+			k.p.opts.Poisoned(&PoisonError{
 				Reason: ReasonParked, Topic: topic, Partition: router.AnyPartition,
-				Err: fmt.Errorf("%w: the topic has dead letters for more than %d keys", ErrParkedKeys, k.o.Limit),
+				Err: fmt.Errorf("%w: the topic has dead letters for more than %d keys", ErrParkedKeys, k.opts.Limit),
 			})
 			<-ctx.Done()
 			return ctx.Err()
@@ -398,14 +398,14 @@ func (k *parking) load(ctx context.Context) error {
 	}
 	k.p.mu.Lock()
 	defer k.p.mu.Unlock()
-	for id, one := range keys {
+	for id, parked := range keys {
 		if have := k.keys[id]; have != nil { // a dead letter was sent meanwhile
-			for _, s := range one.last {
-				have.at(s)
+			for _, s := range parked.last {
+				have.noteOffset(s)
 			}
-			have.retries = one.retries
+			have.retries = parked.retries
 		} else {
-			k.keys[id] = one
+			k.keys[id] = parked
 		}
 	}
 	k.loaded = true
@@ -415,7 +415,7 @@ func (k *parking) load(ctx context.Context) error {
 // poll reads the redrive offsets and releases the keys that have no dead letters left.
 func (k *parking) poll(ctx context.Context) error {
 	done := map[topicPartition]Place{}
-	for _, topic := range k.o.Topics {
+	for _, topic := range k.opts.Topics {
 		l, err := k.open(ctx, topic)
 		if err != nil {
 			return err
@@ -429,21 +429,21 @@ func (k *parking) poll(ctx context.Context) error {
 		}
 	}
 	k.p.mu.Lock()
-	defer k.p.unlock()
+	defer k.p.unlockAndRunCallbacks()
 	now := time.Now()
 	for at, place := range done {
 		switch c, known := k.closing[at]; {
 		case !place.Closing:
 			delete(k.closing, at)
 		case !known || c.offset != place.Offset:
-			k.closing[at] = closing{place.Offset, now.Add(closingLimit)}
+			k.closing[at] = closingRedrive{place.Offset, now.Add(closingLimit)}
 		}
 	}
-	for id, one := range k.keys {
-		left := slices.ContainsFunc(one.last, func(s letterOffset) bool {
-			return done[topicPartition{one.letters, s.partition}].Offset <= s.offset
+	for id, parked := range k.keys {
+		remaining := slices.ContainsFunc(parked.last, func(s letterOffset) bool {
+			return done[topicPartition{parked.letterTopic, s.partition}].Offset <= s.offset
 		})
-		if one.inFlight == 0 && !left {
+		if parked.inFlight == 0 && !remaining {
 			delete(k.keys, id)
 		}
 	}

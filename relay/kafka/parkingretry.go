@@ -45,7 +45,7 @@ func (r *retries) admit(e entry) bool {
 	if len(r.rows) == 0 {
 		return false
 	}
-	_, position := e.names()
+	_, position := e.idAndPosition()
 	return slices.ContainsFunc(r.rows, func(row retry) bool {
 		return row.position == position && (row.value == nil || *row.value == sha256.Sum256(e.record("", origin{}).Value))
 	})

@@ -18,7 +18,7 @@ import (
 const (
 	// minPipelined is the uncompressed size from which a request is large. A large request does not wait for responses,
 	// unless maxInFlight requests are in flight.
-	minPipelined = wakePending
+	minPipelined = sendThreshold
 	maxInFlight  = 3
 
 	// maxEarly is the number of requests in flight at which no more early requests are sent.
@@ -75,7 +75,7 @@ func (t *responseTime) distant() bool { return t.network >= distantRoundTrip && 
 // timeoutFor returns how long the broker may wait for replicas before it responds to r. The partitions on the second
 // connection have already timed out once, and hold up no healthy partition, so they get the ordinary timeout.
 func (t *responseTime) timeoutFor(r *request) time.Duration {
-	if t.distant() && r.size < minPipelined && !r.parts[0].aside && !isRedpanda(r.sender.p.o.Cluster.ID()) {
+	if t.distant() && r.size < minPipelined && !r.parts[0].awaitsReplicas && !isRedpanda(r.sender.p.opts.Cluster.ID()) {
 		return shortTimeout
 	}
 	return produceTimeout
@@ -86,13 +86,13 @@ func (t *responseTime) timeoutFor(r *request) time.Duration {
 // a disk into an election. Redpanda also needs no short timeout, because it does not wait for a dead replica.
 func isRedpanda(clusterID string) bool { return strings.HasPrefix(clusterID, "redpanda.") }
 
-// retryAfterShortTimeout resends a head on the second connection. It reports no error, because a follower's ordinary
-// pause is enough to exceed shortTimeout.
-func (p *Publisher) retryAfterShortTimeout(part *partition) {
-	part.queue[0].unknown = true // the leader has appended it
-	part.aside = true
-	p.retryLater(part, classTransient)
-	p.assignSender(part)
+// retryAfterShortTimeoutLocked resends a head on the second connection. It reports no error, because a follower's
+// ordinary pause is enough to exceed shortTimeout.
+func (p *Publisher) retryAfterShortTimeoutLocked(part *partition) {
+	part.queue[0].maybeAppended = true // the leader has appended it
+	part.awaitsReplicas = true
+	p.retryLaterLocked(part, classTransient)
+	p.assignSenderLocked(part)
 }
 
 // earlyAt returns the time from which a small request may follow the requests in flight, of which there must be at
@@ -116,8 +116,9 @@ func (t *responseTime) earlyAt(inFlight []*request, now time.Time) (time.Time, b
 	return newest.sentAt.Add(max(t.broker, t.network/maxEarly)), true
 }
 
-// pending reports whether to send a request now. If an early request is due later, it arranges to wake the sender then.
-func (s *sender) pending() bool {
+// shouldSend reports whether to send a request now. If an early request is due later, it arranges to wake the sender
+// then.
+func (s *sender) shouldSend() bool {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 
@@ -126,7 +127,7 @@ func (s *sender) pending() bool {
 		if part.sender != s {
 			continue
 		}
-		anyReady, size = true, size+part.pending
+		anyReady, size = true, size+part.unsentBytes
 		if len(s.requests) == 0 || size >= minPipelined {
 			return len(s.requests) < maxInFlight
 		}

@@ -134,10 +134,10 @@ func TestWhatASenderSendsNext(t *testing.T) {
 		s.earlyTimer = time.NewTimer(time.Hour)
 		s.earlyTimer.Stop()
 		for _, size := range c.ready {
-			s.ready = append(s.ready, &partition{sender: s, pending: size})
+			s.ready = append(s.ready, &partition{sender: s, unsentBytes: size})
 		}
 
-		send := s.pending()
+		send := s.shouldSend()
 		if timer := s.earlyTimer.Stop(); send != c.send || timer != c.timer {
 			t.Errorf("%s: send %t, timer %t", name, send, timer)
 		}
@@ -161,11 +161,11 @@ func TestRequestsThatMayQueueUpShareOneTimeout(t *testing.T) {
 		"a cluster without id": {distant, 100, false, "", produceTimeout / maxEarly},
 		"a distant Redpanda":   {distant, 100, false, "redpanda.7f3a", produceTimeout},
 	} {
-		p := &Publisher{o: new(settings)}
-		p.o.Cluster = new(conn.Identity)
-		p.o.Cluster.Move(c.cluster)
+		p := &Publisher{opts: new(settings)}
+		p.opts.Cluster = new(conn.Identity)
+		p.opts.Cluster.Move(c.cluster)
 
-		r := &request{sender: &sender{p: p}, size: c.size, parts: []*partition{{aside: c.aside}}}
+		r := &request{sender: &sender{p: p}, size: c.size, parts: []*partition{{awaitsReplicas: c.aside}}}
 		if got := c.responseTime.timeoutFor(r); got != c.want {
 			t.Errorf("%s: the timeout is %v, want %v", name, got, c.want)
 		}
@@ -185,14 +185,14 @@ func TestOnlyAnOrdinaryTimeoutIsReported(t *testing.T) {
 		}
 		j.part.inFlight = r
 
-		j.complete(r, &sarama.ProduceResponse{Blocks: map[string]map[int32]*sarama.ProduceResponseBlock{
+		j.handleResponse(r, &sarama.ProduceResponse{Blocks: map[string]map[int32]*sarama.ProduceResponseBlock{
 			"t": {0: {Err: sarama.ErrRequestTimedOut}},
 		}}, nil)
 
 		if (j.lastErr != nil) != reported || (j.part.stall != "") != reported {
 			t.Errorf("after %v, the last error is %v and the stall is %q", timeout, j.lastErr, j.part.stall)
 		}
-		if !head.unknown || !j.part.aside || j.part.notBefore.IsZero() || len(j.events) > 0 {
+		if !head.maybeAppended || !j.part.awaitsReplicas || j.part.notBefore.IsZero() || len(j.events) > 0 {
 			t.Errorf("after %v, the head is not kept for a resend on the second connection: %+v", timeout, j.part)
 		}
 	}

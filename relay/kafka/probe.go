@@ -43,7 +43,7 @@ func Probe(ctx context.Context, o Options, topics []string) error {
 	}
 	for _, addr := range conn.ResponsiveFirst(addrs) {
 		var l *conn.Link
-		if l, err = conn.Dial(ctx, &s.conn, addr, controlRead, nil); err == nil {
+		if l, err = conn.Dial(ctx, &s.conn, addr, controlReadTimeout, nil); err == nil {
 			l.Close()
 		}
 		leaderFailed, anySuffices := err != nil && len(leaders) > 0, err == nil && len(leaders) == 0

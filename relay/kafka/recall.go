@@ -17,14 +17,14 @@ type isolator struct{ p *Publisher }
 
 func (i isolator) Stalling() <-chan struct{} { return i.p.stalling }
 
-func (i isolator) PartitionOf(rec *router.Record, n int32) int32 { return i.p.o.PartitionOf(rec, n) }
+func (i isolator) PartitionOf(rec *router.Record, n int32) int32 { return i.p.opts.PartitionOf(rec, n) }
 
 func (i isolator) Stalls() (stalls []stall.Topic) {
 	p := i.p
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, t := range p.topics {
-		if s := p.describeStallLocked(t); s.Records > 0 && !t.own {
+		if s := p.describeStallLocked(t); s.Records > 0 && !t.isCheckpoint {
 			stalls = append(stalls, s)
 		}
 	}
@@ -48,15 +48,15 @@ func (i isolator) Unacknowledged(visit func(*router.Record)) {
 	}
 }
 
-// waits reports whether a partition has records that a stall holds up.
-func (t *partition) waits() bool {
-	return len(t.queue) > 0 && t.halted == nil && (t.stall != "" || t.topic.stall != "")
+// heldByStall reports whether a partition has records that a stall holds up.
+func (part *partition) heldByStall() bool {
+	return len(part.queue) > 0 && part.halted == nil && (part.stall != "" || part.topic.stall != "")
 }
 
 // describeStallLocked returns a stall without records unless t is stalled.
 func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	s := stall.Topic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
-	s.Isolated = s.Denied || t.stall != "" && !p.respondedAt.Before(t.since) // a denial is a response
+	s.Isolated = s.Denied || t.stall != "" && !p.respondedAt.Before(t.stalledSince) // a denial is a response
 	var oldest *batch
 	count := func(queue []*batch) {
 		for _, b := range queue {
@@ -68,10 +68,10 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	}
 	for _, part := range t.parts {
 		s.Accepted = s.Accepted || !part.ackedAt.IsZero()
-		if part.waits() {
+		if part.heldByStall() {
 			count(part.queue)
 			s.Partitions = append(s.Partitions, part.index)
-			s.Isolated = s.Isolated || part.stall != "" && p.respondedAt.After(part.since)
+			s.Isolated = s.Isolated || part.stall != "" && p.respondedAt.After(part.stalledSince)
 			s.Denied = s.Denied || part.stall == StallNotAuthorized || part.stall == StallMissing
 		}
 	}
@@ -83,11 +83,11 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	if oldest != nil && len(oldest.chunks) > 0 {
 		first := oldest.first()
 		s.OldestRow.Table = p.origins[first.origin()].table
-		s.OldestRow.ID, _ = first.names()
+		s.OldestRow.ID, _ = first.idAndPosition()
 	}
 	all := t.stall != "" || len(s.Partitions) == len(t.parts)
 	s.Rejected = s.Denied || all
-	if all || !t.open() { // a topic that is not open routes nothing
+	if all || !t.routable() { // a topic that is not open routes nothing
 		s.Partitions = nil
 	}
 	return s
@@ -96,16 +96,16 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint64) uint64) []stall.Record {
 	p := i.p
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	t := p.topics[name]
 	if t == nil {
 		return nil
 	}
 	r := recall{p: p, topic: t, take: take, keep: keep}
-	probed := slices.ContainsFunc(t.parts, (*partition).waits)
+	probed := slices.ContainsFunc(t.parts, (*partition).heldByStall)
 	for _, part := range t.parts {
-		if part.waits() && part.queue[0].poison == nil { // a poison head is about to be resolved
-			r.partition(part)
+		if part.heldByStall() && part.queue[0].poison == nil { // a poison head is about to be resolved
+			r.fromPartition(part)
 		}
 	}
 	switch {
@@ -115,10 +115,10 @@ func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint6
 		}
 		t.unrouted = nil
 	case probed || t.stall != "":
-		t.unrouted = r.queue(t.unrouted, false)
+		t.unrouted = r.fromQueue(t.unrouted, false)
 	}
-	p.wakePublish()
-	p.progress()
+	p.wakePublishLocked()
+	p.signalProgressLocked()
 	return r.records
 }
 
@@ -131,35 +131,35 @@ type recall struct {
 	records []stall.Record
 }
 
-func (r *recall) partition(part *partition) {
+func (r *recall) fromPartition(part *partition) {
 	head, sending := part.queue[0], part.inFlight != nil
-	if r.take && head.count > 1 && !sending && !head.unknown {
+	if r.take && head.count > 1 && !sending && !head.maybeAppended {
 		part.unnumber(head)
 	}
-	if head.unknown { // only an unchanged resend adds no duplicates
-		head.setAside(&r.p.chunks)
+	if head.maybeAppended { // only an unchanged resend adds no duplicates
+		head.stopCounting(&r.p.chunks)
 	}
 	account := func(sign int) {
 		for _, b := range part.queue {
-			part.pending += sign * b.size
+			part.unsentBytes += sign * b.size
 			r.topic.routed += sign * b.count
 		}
 	}
 	account(-1)
-	part.queue = r.queue(part.queue, sending)
+	part.queue = r.fromQueue(part.queue, sending)
 	account(1)
 }
 
-// queue recalls all but the first record of a queue, and returns what stays.
-func (r *recall) queue(queue []*batch, sending bool) []*batch {
+// fromQueue recalls all but the first record of a queue, and returns what stays.
+func (r *recall) fromQueue(queue []*batch, sending bool) []*batch {
 	if r.take && len(queue) > 0 {
 		// A chunk of its own size, so that a thousand stalled partitions do not fill the buffer.
-		if head := queue[0]; !sending && !head.unknown && !head.numbered && (head.count > 1 || head.kept == 0) {
+		if head := queue[0]; !sending && !head.maybeAppended && !head.numbered && (head.count > 1 || head.resequenced == 0) {
 			first := head.first()
-			probe := &batch{openedAt: head.openedAt, sealed: true, poison: head.poison, final: head.final}
+			probe := &batch{openedAt: head.openedAt, sealed: true, poison: head.poison, alwaysPoison: head.alwaysPoison}
 			probe.chunks = [][]byte{r.p.chunks.exact(len(first))}
-			probe.kept = min(head.kept, 1)
-			copy(probe.add(&r.p.chunks, len(first), first.body(), first.millis()), first)
+			probe.resequenced = min(head.resequenced, 1)
+			copy(probe.add(&r.p.chunks, len(first), first.bodySize(), first.millis()), first)
 			r.remove(head, 1)
 			queue[0] = probe
 		}
@@ -170,7 +170,7 @@ func (r *recall) queue(queue []*batch, sending bool) []*batch {
 	}
 	for i, b := range queue {
 		if i > 0 || !sending {
-			r.renumber(b)
+			r.resequence(b)
 		}
 	}
 	return queue
@@ -179,12 +179,12 @@ func (r *recall) queue(queue []*batch, sending bool) []*batch {
 // remove returns the records of b after the first skip to the caller, and releases b.
 func (r *recall) remove(b *batch, skip int) {
 	p := r.p
-	p.countDone(b.count-skip, b.txnNum)
+	p.countDoneLocked(b.count-skip, b.txnNum)
 	for e := range b.entries() {
 		skip--
 		if skip < 0 {
 			rec := stall.Record{Record: e.record(r.topic.name, p.origins[e.origin()]), Seq: e.seq()}
-			if b.final { // any other check is made again
+			if b.alwaysPoison { // any other check is made again
 				rec.Refusal = b.poison.Err
 			}
 			r.records = append(r.records, rec)
@@ -194,17 +194,17 @@ func (r *recall) remove(b *batch, skip int) {
 	b.release(&p.chunks)
 }
 
-// renumber passes the records of b to keep, once each.
-func (r *recall) renumber(b *batch) {
-	if b.kept >= b.count {
+// resequence passes the records of b to keep, once each.
+func (r *recall) resequence(b *batch) {
+	if b.resequenced >= b.count {
 		return
 	}
 	i := 0
 	for e := range b.entries() {
 		i++
-		if i > b.kept {
+		if i > b.resequenced {
 			e.setSeq(r.keep(e.record(r.topic.name, r.p.origins[e.origin()]), e.seq()))
 		}
 	}
-	b.kept = b.count
+	b.resequenced = b.count
 }

@@ -34,9 +34,9 @@ func newJudgedTopic(t *testing.T, judgement Judgement) *judgedTopic {
 	j.t.limits = limits{known: true, maxMessage: 1000, maxRecord: 1000, compacted: true}
 
 	j.stop = func() { j.events = append(j.events, "fatal") }
-	j.o.Acked = func(seqs []uint64) { j.events = append(j.events, fmt.Sprint("acked ", seqs)) }
-	j.o.Poisoned = func(*PoisonError) { j.events = append(j.events, "halted") }
-	j.o.Judge = func(bad *PoisonError, _ *router.Record) Judgement {
+	j.opts.Acked = func(seqs []uint64) { j.events = append(j.events, fmt.Sprint("acked ", seqs)) }
+	j.opts.Poisoned = func(*PoisonError) { j.events = append(j.events, "halted") }
+	j.opts.Judge = func(bad *PoisonError, _ *router.Record) Judgement {
 		j.events = append(j.events, bad.Reason)
 		return judgement
 	}
@@ -46,7 +46,7 @@ func newJudgedTopic(t *testing.T, judgement Judgement) *judgedTopic {
 // locked runs f under the publisher's lock, and then resolves the poison records that it has found.
 func (j *judgedTopic) locked(f func()) {
 	j.mu.Lock()
-	defer j.unlock()
+	defer j.unlockAndRunCallbacks()
 	f()
 }
 
@@ -112,7 +112,7 @@ func TestEveryRecordHasTheSameAbsoluteBounds(t *testing.T) {
 		for _, name := range []string{"t", "new"} { // the topic of the previous record takes a shorter path
 			p, _ := knownTopic(t, 1)
 			rec := &router.Record{Topic: name, TimestampMillis: c.millis, Partition: c.partition}
-			if bad := p.accept(rec, shapeOf(rec), mark{}); reasonOf(bad) != c.want || (bad == nil) != (c.want == "") {
+			if bad := p.acceptLocked(rec, layoutOf(rec), entryTag{}); reasonOf(bad) != c.want || (bad == nil) != (c.want == "") {
 				t.Errorf("%+v for topic %s: got %v", c, name, bad)
 			}
 		}
@@ -168,11 +168,11 @@ func TestOnlyFreshMetadataRejectsARecord(t *testing.T) {
 
 			for _, checking := range []bool{true, false} {
 				j.t.checking = checking
-				j.locked(func() { j.route(j.t) })
+				j.locked(func() { j.routeLocked(j.t) })
 				j.expect(t, name, "")
 			}
 			j.t.metaAt, j.t.limitsAt = time.Now(), time.Now()
-			j.locked(func() { j.route(j.t) })
+			j.locked(func() { j.routeLocked(j.t) })
 			j.expect(t, name, "null_key, acked [7]")
 		})
 	}
@@ -189,14 +189,14 @@ func TestAPoisonRecordIsDroppedOnlyInItsTurnAndOnlyOnce(t *testing.T) {
 	}{
 		"the policy drops it":           {drop, nil, "refused, acked [7]", 0},
 		"the policy halts":              {Judgement{}, nil, "refused, halted", 1},
-		"it is a checkpoint":            {drop, func(j *judgedTopic) { j.t.own = true }, "fatal, fatal", 1},
-		"it waits for room":             {drop, func(j *judgedTopic) { j.part.waiting = true }, "", 1},
+		"it is a checkpoint":            {drop, func(j *judgedTopic) { j.t.isCheckpoint = true }, "fatal, fatal", 1},
+		"it waits for room":             {drop, func(j *judgedTopic) { j.part.awaitsRoom = true }, "", 1},
 		"a request is in flight":        {drop, func(j *judgedTopic) { j.part.inFlight = &request{} }, "", 1},
 		"the partition has halted":      {drop, func(j *judgedTopic) { j.part.halted = &PoisonError{} }, "", 1},
 		"it is in the next transaction": {drop, func(j *judgedTopic) { j.part.queue[0].txnNum++ }, "", 1},
 		"it counts at the commit":       {drop, func(j *judgedTopic) { j.txn = &transaction{} }, "refused", 0},
 		"no further key can be parked": {
-			drop, func(j *judgedTopic) { j.parking = &parking{o: &Parking{}} }, "refused, acked [7]", 0,
+			drop, func(j *judgedTopic) { j.parking = &parking{opts: &Parking{}} }, "refused, acked [7]", 0,
 		},
 		"no topic takes the replacement": {invalid, nil, "refused, invalid_topic, invalid_topic, halted", 1},
 		"its own topic does not take it": {keyless, nil, "refused, null_key, null_key, halted", 1},
@@ -209,14 +209,14 @@ func TestAPoisonRecordIsDroppedOnlyInItsTurnAndOnlyOnce(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			j := newJudgedTopic(t, c.judgement)
 			j.publish(t, []byte("k"))
-			j.refuse(j.part, ReasonRefused, nil)
+			j.markHeadPoisonLocked(j.part, ReasonRefused, nil)
 			if c.change != nil {
 				c.change(j)
 			}
 
 			j.locked(func() {
-				j.kick(j.part)
-				j.kick(j.part)
+				j.advanceLocked(j.part)
+				j.advanceLocked(j.part)
 			})
 			j.expect(t, name, c.want)
 			if len(j.part.queue) != c.queued {
@@ -231,13 +231,13 @@ func TestAJudgementDoesNotDropTheRecordThatHasTakenItsPlace(t *testing.T) {
 	for queued := range 2 {
 		j := newJudgedTopic(t, Judgement{Drop: true})
 		j.publish(t, []byte("judged"))
-		judged := poisoned{part: j.part, batch: j.part.queue[0], err: &PoisonError{Reason: ReasonRefused}}
+		judged := poisonHead{part: j.part, batch: j.part.queue[0], err: &PoisonError{Reason: ReasonRefused}}
 		j.part.pop()
 		for range queued {
 			j.publish(t, []byte("other"))
 		}
 
-		j.resolvePoison([]poisoned{judged})
+		j.resolvePoison([]poisonHead{judged})
 		j.expect(t, fmt.Sprint(queued, " queued"), "refused")
 		if len(j.part.queue) != queued {
 			t.Errorf("%d batches are queued, want %d", len(j.part.queue), queued)
@@ -250,8 +250,8 @@ func TestAJudgementAppliesToOneRecordOfAParkedBatch(t *testing.T) {
 		j := newJudgedTopic(t, judgement)
 		j.publish(t, []byte("first"))
 		j.publish(t, []byte("second"))
-		j.setAside(j.part, []int{0, 1})
-		j.settle(poisoned{part: j.part, batch: j.part.queue[0]}, judgement)
+		j.splitOffParkedLocked(j.part, []int{0, 1})
+		j.applyJudgement(poisonHead{part: j.part, batch: j.part.queue[0]}, judgement)
 
 		var keys []string
 		j.Isolator().Unacknowledged(func(rec *router.Record) { keys = append(keys, string(rec.Key)) })
@@ -283,7 +283,7 @@ func TestARequestIsWithdrawnOnlyBeyondALimit(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			j := newJudgedTopic(t, Judgement{Drop: true})
-			j.o.sharedRequest, j.o.MaxRequestSize = shared, largest
+			j.opts.sharedRequest, j.opts.MaxRequestSize = shared, largest
 			j.t.limits.maxMessage, j.t.limits.known = c.topicLimit, !c.unknown
 			j.publish(t, []byte("k"))
 			if c.twoRecords {
@@ -322,7 +322,7 @@ func TestATopicCountsAsRejectedOnlyIfItIsDeniedOrWhollyStalled(t *testing.T) {
 		"the topic has the checkpoint": {topic: StallMissing, own: true},
 	} {
 		p, to := knownTopic(t, 1, 1)
-		to.stall, to.own, to.parts[0].stall, to.parts[1].stall = c.topic, c.own, c.first, c.second
+		to.stall, to.isCheckpoint, to.parts[0].stall, to.parts[1].stall = c.topic, c.own, c.first, c.second
 		to.parts[0].queue = []*batch{{count: 1}}
 		if !c.empty {
 			to.parts[1].queue = []*batch{{count: 1}}
@@ -385,7 +385,7 @@ func TestLimitsFollowTheCodecAndTheOlderTimestampSetting(t *testing.T) {
 func TestATimestampIsNotRejectedWithoutReadingTheClock(t *testing.T) {
 	to := topic{limits: limits{known: true, maxRecord: 1000, checkTime: true, before: unlimited, after: time.Hour}}
 	for range 2 { // the second record is known not to be in the future
-		if reason, err := to.check(nil, 0, 1000, router.AnyPartition, to.clock(1000)); err != nil {
+		if reason, err := to.check(nil, 0, 1000, router.AnyPartition, to.timeForCheck(1000)); err != nil {
 			t.Errorf("%s: %v", reason, err)
 		}
 	}
@@ -394,12 +394,12 @@ func TestATimestampIsNotRejectedWithoutReadingTheClock(t *testing.T) {
 func TestADeadLetterBeyondTheLimitOfParkedKeysHalts(t *testing.T) {
 	for limit, want := range map[int]string{1: "refused, halted", 2: "refused"} {
 		j := newJudgedTopic(t, Judgement{Instead: &router.Record{Topic: "dead", Key: []byte("k")}})
-		j.o.Parking = &Parking{
+		j.opts.Parking = &Parking{
 			Limit: limit, Topic: func(int32) string { return "dead" },
 			Of: func(*router.Record) (string, bool) { return "t", true },
 		}
 		j.parking = newParking(j.Publisher)
-		j.parking.keys[parkKey{}] = &parked{}
+		j.parking.keys[keyHash{}] = &parkedKey{}
 
 		if err := j.Refuse(t.Context(), &router.Record{Topic: "t", Key: []byte("k")}, 7, ReasonRefused, nil); err != nil {
 			t.Fatal(err)

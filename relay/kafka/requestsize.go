@@ -34,8 +34,8 @@ func (s *settings) framing() int {
 }
 
 // headSize returns an upper bound of what the partition's first batch adds to a request.
-func (t *partition) headSize() int {
-	return t.queue[0].size + batchFraming + max(len(t.topic.name), len(t.topic.id))
+func (part *partition) headSize() int {
+	return part.queue[0].size + batchFraming + max(len(part.topic.name), len(part.topic.id))
 }
 
 // withdrawOversized takes back an encoded request that cannot be accepted, and reports whether it did. A
@@ -43,61 +43,62 @@ func (t *partition) headSize() int {
 // requests are always sent: the broker then applies max.message.bytes itself.
 func (s *sender) withdrawOversized(r *request) bool {
 	p, n := s.p, r.encoded
-	if n <= p.o.sharedRequest {
+	if n <= p.opts.sharedRequest {
 		return false
 	}
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	part, b := r.parts[0], r.batches[0] // a request of this size has one batch
 	t := part.topic
 	var err error
 	switch framing := r.size - b.size; {
 	case t.limits.known && t.fresh(time.Now()) && n-framing > t.limits.maxMessage:
 		err = t.limits.errTooLarge()
-	case n > p.o.MaxRequestSize:
+	case n > p.opts.MaxRequestSize:
 		err = fmt.Errorf("it needs a request of %d bytes and kafka.max_request_size allows %d "+
-			"(increase it together with the brokers' socket.request.max.bytes)", n, p.o.MaxRequestSize)
+			"(increase it together with the brokers' socket.request.max.bytes)", n, p.opts.MaxRequestSize)
 	default:
 		return false
 	}
 	s.requests = slices.DeleteFunc(s.requests, func(other *request) bool { return other == r })
 	part.inFlight = nil
-	part.pending += b.size
-	p.freeSequence(part, b.unknown)
+	part.unsentBytes += b.size
+	p.freeSequenceLocked(part, b.maybeAppended)
 	if b.count == 1 {
-		p.refuse(part, ReasonTooLarge, err)
+		p.markHeadPoisonLocked(part, ReasonTooLarge, err)
 	} else {
-		p.divide(part, cuts(b.count, nil))
+		p.splitHeadLocked(part, splitPoints(b.count, nil))
 	}
-	p.kick(part)
-	p.wakePublish()
+	p.advanceLocked(part)
+	p.wakePublishLocked()
 	return true
 }
 
-// closedOn notes that the connection closed while r was its oldest request. If that repeats, the request is probably
-// above the broker's limit. It could also be a network failure, so the partitions stall and nothing becomes poison.
-func (p *Publisher) closedOn(r *request) {
+// noteClosedOnLocked notes that the connection closed while r was its oldest request. If that repeats, the request is
+// probably above the broker's limit. It could also be a network failure, so the partitions stall and nothing becomes
+// poison.
+func (p *Publisher) noteClosedOnLocked(r *request) {
 	for _, part := range r.parts {
 		b := part.queue[0]
 		b.closes++
 		if b.closes < closesBeforeStall {
 			continue
 		}
-		p.failed(fmt.Errorf("broker %s keeps closing the connection on a request of %d bytes with %s; if that exceeds "+
-			"its socket.request.max.bytes, increase that limit or set kafka.max_request_size to it",
-			r.sender.node.addr, r.encoded, p.firstRow(b)))
-		p.stallPart(part, StallUnreachable, time.Now())
-		p.refreshLimits(part.topic) // for withdrawOversized
+		p.noteErrorLocked(fmt.Errorf("broker %s keeps closing the connection on a request of %d bytes with %s; "+
+			"if that exceeds its socket.request.max.bytes, increase that limit or set kafka.max_request_size to it",
+			r.sender.node.addr, r.encoded, p.firstRowLocked(b)))
+		p.stallPartitionLocked(part, StallUnreachable, time.Now())
+		p.refreshLimitsLocked(part.topic) // for withdrawOversized
 	}
 }
 
-// firstRow names the first record of a batch for a message.
-func (p *Publisher) firstRow(b *batch) string {
+// firstRowLocked names the first record of a batch for a message.
+func (p *Publisher) firstRowLocked(b *batch) string {
 	e := b.first()
 	table := p.origins[e.origin()].table
 	if table == "" {
 		return "a record that belongs to no table"
 	}
-	id, position := e.names()
+	id, position := e.idAndPosition()
 	return quote.Terminal(fmt.Sprintf("row %q of %s at %s", id, table, position))
 }

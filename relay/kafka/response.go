@@ -21,34 +21,34 @@ var errLate = errors.New("the broker did not respond in time")
 // errOmitted is the error of a partition that is missing from a response.
 var errOmitted = errors.New("the broker's response omits the partition")
 
-// complete handles a request's response or error. It runs in the connection's reader, or in the sender if the
+// handleResponse handles a request's response or error. It runs in the connection's reader, or in the sender if the
 // connection has ended, so it must not block.
-func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error) {
+func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err error) {
 	err = r.link.Redact(err)
 	p.mu.Lock()
 	if err != nil && r.late {
 		err = errLate
 	}
 	s := r.sender
-	oldest := s.closed != r.link // a closed connection fails its requests in order
+	oldest := s.failedLink != r.link // a closed connection fails its requests in order
 	if i := slices.Index(s.requests, r); i >= 0 {
 		s.requests = slices.Delete(s.requests, i, i+1)
 	}
 	if resp != nil {
 		p.respondedAt = time.Now()
-		s.responded, s.late = p.respondedAt, 0
+		s.respondedAt, s.timeouts = p.respondedAt, 0
 		if r.link == s.link {
 			s.responseTime.record(p.respondedAt.Sub(r.sentAt))
 		}
 		if resp.ThrottleTime > 0 {
-			p.throttle(s, r.link, resp.ThrottleTime)
+			p.throttleLocked(s, r.link, resp.ThrottleTime)
 		}
 	}
 	if err != nil {
-		p.lost(s, r.link, err)
-		s.closed = r.link
+		p.dropConnectionLocked(s, r.link, err)
+		s.failedLink = r.link
 		if oldest && !r.late && !p.closed && !conn.RenewalRefused(err) {
-			p.closedOn(r)
+			p.noteClosedOnLocked(r)
 		}
 	}
 	var acked []*batch
@@ -60,243 +60,248 @@ func (p *Publisher) complete(r *request, resp *sarama.ProduceResponse, err error
 		}
 		switch {
 		case result == nil:
-			p.retryUnknown(part, err)
+			p.retryUnknownLocked(part, err)
 		case result.Err == sarama.ErrRequestTimedOut && r.timeout == shortTimeout:
-			p.retryAfterShortTimeout(part)
-		case p.handleResult(part, result, resp):
+			p.retryAfterShortTimeoutLocked(part)
+		case p.handleResultLocked(part, result, resp):
 			acked = append(acked, r.batches[i])
 		}
-		p.kick(part)
+		p.advanceLocked(part)
 	}
 	if resp != nil && len(acked) == 0 {
-		p.reconnectIfMisdirected(r)
+		p.reconnectIfMisdirectedLocked(r)
 	}
 	if len(s.ready) > 0 {
 		s.notify()
 	}
 	if len(acked) == 0 {
-		p.wakePublish() // Publish may have been waiting for this request to free memory
+		p.wakePublishLocked() // Publish may have been waiting for this request to free memory
 	}
-	poisons := p.release()
+	poisons := p.unlockAndTakePoisons()
 	if len(acked) > 0 {
 		p.acknowledge(acked, r)
 	}
 	p.resolvePoison(poisons)
 }
 
-// lost drops a connection after an error. It cannot be reused, because a request may be partly written.
-func (p *Publisher) lost(s *sender, l *conn.Link, err error) {
+// dropConnectionLocked drops a connection after an error. It cannot be reused, because a request may be partly written.
+func (p *Publisher) dropConnectionLocked(s *sender, l *conn.Link, err error) {
 	l.Cut()
 	if conn.RenewalRefused(err) { // if the next login is refused too, that is reported
 		s.notify()
 		return
 	}
-	p.failed(err)
+	p.noteErrorLocked(err)
 	p.metrics.errors[classTransient].Inc()
 	if s.link == l && s.lastErr == nil && !p.closed {
 		s.lastErr = err
-		p.o.Logger.Warn("connection to broker lost", "broker", s.node.addr, "err", err)
+		p.opts.Logger.Warn("connection to broker lost", "broker", s.node.addr, "err", err)
 	}
 	s.notify()
 }
 
-// reconnectIfMisdirected closes a connection whose broker keeps denying that it leads a partition, although metadata
-// says that it does. Stale DNS, a reused address or a load balancer may have led to another broker of the cluster.
+// reconnectIfMisdirectedLocked closes a connection whose broker keeps denying that it leads a partition, although
+// metadata says that it does. Stale DNS, a reused address or a load balancer may have led to another broker of the
+// cluster.
 //
 // It must be called only if the response to r acknowledged nothing. It interrupts no other request, and leaves a new
 // connection alone, so that a slow election does not cause a login at every retry.
-func (p *Publisher) reconnectIfMisdirected(r *request) {
+func (p *Publisher) reconnectIfMisdirectedLocked(r *request) {
 	s := r.sender
 	deniesLeading := func(part *partition) bool { return part.stall == StallNoLeader && part.sender == s }
 	if len(s.requests) > 0 || time.Since(s.openingAt) < stallAfter || !slices.ContainsFunc(r.parts, deniesLeading) {
 		return
 	}
 
-	p.o.Logger.Debug("reconnecting to a broker that denies being the leader", "broker", s.node.addr)
+	p.opts.Logger.Debug("reconnecting to a broker that denies being the leader", "broker", s.node.addr)
 	r.link.Cut()
 }
 
-// retryUnknown schedules an unchanged resend of a head whose outcome is unknown.
-func (p *Publisher) retryUnknown(part *partition, err error) {
+// retryUnknownLocked schedules an unchanged resend of a head whose outcome is unknown.
+func (p *Publisher) retryUnknownLocked(part *partition, err error) {
 	if err == nil {
-		p.failed(errOmitted)
+		p.noteErrorLocked(errOmitted)
 	}
-	part.queue[0].unknown = true
-	p.retryLater(part, classTransient)
-	p.scheduleRefresh(part.topic, 0)
+	part.queue[0].maybeAppended = true
+	p.retryLaterLocked(part, classTransient)
+	p.scheduleRefreshLocked(part.topic, 0)
 }
 
-// retryLater schedules a resend of the head after a backoff.
-func (p *Publisher) retryLater(part *partition, c class) {
+// retryLaterLocked schedules a resend of the head after a backoff.
+func (p *Publisher) retryLaterLocked(part *partition, c class) {
 	b := part.queue[0]
-	low, high := retryPace(c)
-	part.pending += b.size
+	low, high := backoffBounds(c)
+	part.unsentBytes += b.size
 	now := time.Now()
 	part.notBefore = now.Add(backoff.Delay(part.failures+1, low, high))
-	p.failedAgain(part, now)
+	p.countFailureLocked(part, now)
 }
 
-// freeSequence frees the sequence numbers of a head whose last attempt was not appended. If unknown is set, an earlier
-// attempt may have been, so the numbers cannot be reused.
-func (p *Publisher) freeSequence(part *partition, unknown bool) {
-	if unknown && p.txn != nil {
-		p.failTxn(errUnknownOutcome)
+// freeSequenceLocked frees the sequence numbers of a head whose last attempt was not appended. If unknown is set, an
+// earlier attempt may have been, so the numbers cannot be reused.
+func (p *Publisher) freeSequenceLocked(part *partition, maybeAppended bool) {
+	if maybeAppended && p.txn != nil {
+		p.failTxnLocked(errUnknownOutcome)
 		return
 	}
-	if unknown {
-		p.bump(part, false)
+	if maybeAppended {
+		p.abandonSequenceLocked(part, false)
 		return
 	}
 	part.unnumber(part.queue[0])
 }
 
-// handleResult handles the broker's result for a partition's head and reports whether it was acknowledged.
-func (p *Publisher) handleResult(part *partition, a *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse) bool {
-	v, known := classify(a.Err)
+// handleResultLocked handles the broker's result for a partition's head and reports whether it was acknowledged.
+func (p *Publisher) handleResultLocked(
+	part *partition, result *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse,
+) bool {
+	info, known := classify(result.Err)
 	b := part.queue[0]
-	if v.class == classOK {
-		if !p.acceptOffset(part, b, a.Offset) {
-			b.unknown = true
-			p.retryLater(part, classTransient)
+	if info.class == classOK {
+		if !p.acceptOffsetLocked(part, b, result.Offset) {
+			b.maybeAppended = true
+			p.retryLaterLocked(part, classTransient)
 			return false
 		}
-		b.offset, part.ackedAt = a.Offset, p.respondedAt
-		p.noteAge(part.topic, b, p.respondedAt)
+		b.offset, part.ackedAt = result.Offset, p.respondedAt
+		p.noteAgeLocked(part.topic, b, p.respondedAt)
 		part.pop()
 		part.failures = 0
 		part.notBefore = time.Time{}
-		p.recovered(part)
+		p.markRecoveredLocked(part)
 		return true
 	}
-	p.metrics.errors[v.class].Inc()
-	err := p.responseError(a, b)
-	p.failed(fmt.Errorf("%s partition %d: %w", part.topic.name, part.index, err))
+	p.metrics.errors[info.class].Inc()
+	err := p.responseErrorLocked(result, b)
+	p.noteErrorLocked(fmt.Errorf("%s partition %d: %w", part.topic.name, part.index, err))
 	if !known {
-		p.o.Logger.Error("unknown error code from broker; retrying",
+		p.opts.Logger.Error("unknown error code from broker; retrying",
 			"topic", part.topic.name, "partition", part.index, "err", err)
 	}
-	if v.refresh {
-		p.lead(part, a, resp)
-		p.scheduleRefresh(part.topic, 0)
+	if info.refresh {
+		p.followLeaderHintLocked(part, result, resp)
+		p.scheduleRefreshLocked(part.topic, 0)
 	}
-	unknownBefore := b.unknown
-	b.unknown = b.unknown || v.maybeAppended
+	unknownBefore := b.maybeAppended
+	b.maybeAppended = b.maybeAppended || info.maybeAppended
 	now := time.Now()
-	switch v.class {
+	switch info.class {
 	case classTransient:
-		if v.aside && !part.aside {
-			part.aside = true
-			p.assignSender(part)
+		if info.awaitsReplicas && !part.awaitsReplicas {
+			part.awaitsReplicas = true
+			p.assignSenderLocked(part)
 		}
-		if v.stall != "" && now.Sub(b.openedAt) > stallAfter {
-			p.stallPart(part, v.stall, now)
+		if info.stall != "" && now.Sub(b.openedAt) > stallAfter {
+			p.stallPartitionLocked(part, info.stall, now)
 		}
-		p.retryLater(part, v.class)
+		p.retryLaterLocked(part, info.class)
 	case classConfiguration:
 		// A new topic is briefly reported missing.
-		if v.stall != StallMissing || now.Sub(b.openedAt) > stallAfter && !part.topic.beingCreated(now) {
-			p.stallPart(part, v.stall, now)
+		if info.stall != StallMissing || now.Sub(b.openedAt) > stallAfter && !part.topic.beingCreated(now) {
+			p.stallPartitionLocked(part, info.stall, now)
 		}
-		p.retryLater(part, v.class)
+		p.retryLaterLocked(part, info.class)
 	case classProducerState:
-		if a.Err == sarama.ErrOutOfOrderSequenceNumber && b.sequence > 0 && part.nextOffset > 0 {
+		if result.Err == sarama.ErrOutOfOrderSequenceNumber && b.sequence > 0 && part.nextOffset > 0 {
 			part.gap = true
-			p.scheduleRefresh(part.topic, 0)
+			p.scheduleRefreshLocked(part.topic, 0)
 		}
 		if p.txn != nil {
-			part.pending += b.size
-			p.failTxn(err)
+			part.unsentBytes += b.size
+			p.failTxnLocked(err)
 			break
 		}
-		p.renew(part, v.newID, err)
+		p.resendInNewEpochLocked(part, info.newID, err)
 	case classPoison:
-		p.refused(part, v, a, unknownBefore, err)
+		p.isolatePoisonLocked(part, info, result, unknownBefore, err)
 	case classFatal:
-		part.pending += b.size
-		if p.txn != nil && a.Err == sarama.ErrProducerFenced {
-			p.failTxn(err)
+		part.unsentBytes += b.size
+		if p.txn != nil && result.Err == sarama.ErrProducerFenced {
+			p.failTxnLocked(err)
 			break
 		}
-		p.die(&FatalError{Topic: part.topic.name, Partition: part.index, Err: err})
+		p.stopWithErrorLocked(&FatalError{Topic: part.topic.name, Partition: part.index, Err: err})
 	}
 	return false
 }
 
-// responseError returns a batch's error code, with the broker's message and the setting that probably caused it.
-func (p *Publisher) responseError(a *sarama.ProduceResponseBlock, b *batch) error {
-	var err error = conn.CodeError(a.Err)
-	message := a.ErrorMessage
-	if e := a.RecordErrors; b.count == 1 && len(e) > 0 && e[0].BatchIndexErrorMessage != nil {
+// responseErrorLocked returns a batch's error code, with the broker's message and the setting that probably caused it.
+func (p *Publisher) responseErrorLocked(result *sarama.ProduceResponseBlock, b *batch) error {
+	var err error = conn.CodeError(result.Err)
+	message := result.ErrorMessage
+	if e := result.RecordErrors; b.count == 1 && len(e) > 0 && e[0].BatchIndexErrorMessage != nil {
 		message = e[0].BatchIndexErrorMessage
 	}
 	if message != nil && *message != "" {
 		err = fmt.Errorf("%w (%s)", err, quote.Terminal(*message))
 	}
-	switch a.Err {
+	switch result.Err {
 	case sarama.ErrMessageSizeTooLarge:
 		return admin.TopicLimitError{Err: fmt.Errorf("%w (the topic's max.message.bytes)", err)}
 	case sarama.ErrMessageSetSizeTooLarge:
 		return fmt.Errorf("%w (the topic's segment.bytes)", err)
 	case sarama.ErrPolicyViolation:
-		return fmt.Errorf("%w; retrying from %s; check the cluster's quotas and policies", err, p.firstRow(b))
+		return fmt.Errorf("%w; retrying from %s; check the cluster's quotas and policies", err, p.firstRowLocked(b))
 	case sarama.ErrUnsupportedCompressionType, sarama.ErrUnsupportedForMessageFormat, sarama.ErrInvalidRequest:
-		if p.o.codec != sarama.CompressionNone {
+		if p.opts.codec != sarama.CompressionNone {
 			return fmt.Errorf("%w; kafka.compression is %s: set it to none or to a codec that the cluster accepts",
-				err, p.o.Compression)
+				err, p.opts.Compression)
 		}
 	}
 	return err
 }
 
-// renew resends the head under a new epoch after the broker rejected its sequence. If an earlier attempt had an unknown
-// outcome, that may duplicate the records: the broker does not deduplicate across epochs.
-func (p *Publisher) renew(part *partition, newID bool, err error) {
+// resendInNewEpochLocked resends the head under a new epoch after the broker rejected its sequence. If an earlier
+// attempt had an unknown outcome, that may duplicate the records: the broker does not deduplicate across epochs.
+func (p *Publisher) resendInNewEpochLocked(part *partition, newID bool, err error) {
 	b := part.queue[0]
-	p.bump(part, newID)
-	p.retryLater(part, classTransient)
-	p.o.Logger.Warn("new producer epoch", "topic", part.topic.name, "partition", part.index,
-		"possible_duplicates", b.unknown, "err", err)
+	p.abandonSequenceLocked(part, newID)
+	p.retryLaterLocked(part, classTransient)
+	p.opts.Logger.Warn("new producer epoch", "topic", part.topic.name, "partition", part.index,
+		"possible_duplicates", b.maybeAppended, "err", err)
 }
 
-// bump is newEpoch that also counts the new epoch and any possible duplicates.
-func (p *Publisher) bump(part *partition, newID bool) {
+// abandonSequenceLocked is newEpochLocked that also counts the new epoch and any possible duplicates.
+func (p *Publisher) abandonSequenceLocked(part *partition, newID bool) {
 	b := part.queue[0]
-	if b.unknown {
+	if b.maybeAppended {
 		p.metrics.duplicates.Add(float64(b.count))
-		b.unknown = false
+		b.maybeAppended = false
 	}
 	p.metrics.epochs.Inc()
-	p.newEpoch(part, newID)
+	p.newEpochLocked(part, newID)
 }
 
-// newEpoch starts a new epoch for a partition. If that needs a new producer id, other partitions must not adopt the old
-// one either.
-func (p *Publisher) newEpoch(part *partition, newID bool) {
-	old := part.pid
-	if !part.bump(newID) && old != noProducer {
-		if p.producer == old {
-			p.producer = noProducer
+// newEpochLocked starts a new epoch for a partition. If that needs a new producer id, other partitions must not adopt
+// the old one either.
+func (p *Publisher) newEpochLocked(part *partition, newID bool) {
+	old := part.producerID
+	if !part.nextEpoch(newID) && old != noProducer {
+		if p.producerID == old {
+			p.producerID = noProducer
 		}
 		p.control.notify()
 	}
 }
 
-// refused handles a batch that was rejected because of one of its records. This attempt was not appended.
-func (p *Publisher) refused(part *partition, v codeInfo, a *sarama.ProduceResponseBlock, unknown bool, err error) {
+// isolatePoisonLocked handles a batch that was rejected because of one of its records. This attempt was not appended.
+func (p *Publisher) isolatePoisonLocked(
+	part *partition, info codeInfo, result *sarama.ProduceResponseBlock, maybeAppended bool, err error,
+) {
 	b := part.queue[0]
-	part.pending += b.size
-	p.freeSequence(part, unknown)
-	p.refreshLimits(part.topic) // they may have changed
+	part.unsentBytes += b.size
+	p.freeSequenceLocked(part, maybeAppended)
+	p.refreshLimitsLocked(part.topic) // they may have changed
 	if b.count == 1 {
-		p.refuse(part, v.reason, err)
+		p.markHeadPoisonLocked(part, info.reason, err)
 		return
 	}
-	p.divide(part, cuts(b.count, a.RecordErrors))
+	p.splitHeadLocked(part, splitPoints(b.count, result.RecordErrors))
 }
 
-// cuts returns where to split a rejected batch: around the first record that the broker names, or else in the middle.
-// The named record is resent alone, so a record becomes poison only by a response to it alone.
-func cuts(n int, named []sarama.ProduceResponseRecordError) []int {
+// splitPoints returns where to split a rejected batch: around the first record that the broker names, or else in the
+// middle. The named record is resent alone, so a record becomes poison only by a response to it alone.
+func splitPoints(n int, named []sarama.ProduceResponseRecordError) []int {
 	first := n
 	for _, e := range named {
 		if i := int(e.BatchIndex); i >= 0 {
@@ -315,41 +320,41 @@ func cuts(n int, named []sarama.ProduceResponseRecordError) []int {
 	return at
 }
 
-// divide splits the head. The parts are numbered when they are sent.
-func (p *Publisher) divide(part *partition, at []int) {
+// splitHeadLocked splits the head. The parts are numbered when they are sent.
+func (p *Publisher) splitHeadLocked(part *partition, at []int) {
 	b := part.queue[0]
-	part.pending -= b.size
+	part.unsentBytes -= b.size
 	parts := b.split(&p.chunks, at)
 	for _, b := range parts {
-		part.pending += b.size
+		part.unsentBytes += b.size
 	}
 	part.replaceHead(parts)
 }
 
-// refuse marks the head's only record as poison.
-func (p *Publisher) refuse(part *partition, reason string, err error) {
+// markHeadPoisonLocked marks the head's only record as poison.
+func (p *Publisher) markHeadPoisonLocked(part *partition, reason string, err error) {
 	b := part.queue[0]
-	b.poison = p.poisonOf(b.first(), part.topic.name, part.index, reason, err)
+	b.poison = p.poisonOfEntryLocked(b.first(), part.topic.name, part.index, reason, err)
 }
 
-// die ends Run.
-func (p *Publisher) die(err error) {
+// stopWithErrorLocked ends Run.
+func (p *Publisher) stopWithErrorLocked(err error) {
 	if p.fatal == nil {
 		p.fatal = err
 	}
 	p.stop()
 }
 
-// recovered ends a partition's stall and its use of the second connection.
-func (p *Publisher) recovered(part *partition) {
-	if part.aside {
-		part.aside = false
-		p.assignSender(part)
+// markRecoveredLocked ends a partition's stall and its use of the second connection.
+func (p *Publisher) markRecoveredLocked(part *partition) {
+	if part.awaitsReplicas {
+		part.awaitsReplicas = false
+		p.assignSenderLocked(part)
 	}
 	if part.stall != "" {
 		part.stall = ""
 		if part.topic.stalledParts("") == 0 {
-			p.o.Logger.Info("topic is no longer stalled", "topic", part.topic.name)
+			p.opts.Logger.Info("topic is no longer stalled", "topic", part.topic.name)
 		}
 	}
 	part.topic.stall = ""
@@ -357,33 +362,33 @@ func (p *Publisher) recovered(part *partition) {
 
 // acknowledge reports acknowledged batches and frees their memory.
 func (p *Publisher) acknowledge(acked []*batch, r *request) {
-	if p.o.Observer != nil {
+	if p.opts.Observer != nil {
 		p.observe(acked, r)
 	}
 	replacements := p.reportAcked(acked)
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	p.replacements -= replacements
-	r.sender.seqs = append(r.sender.seqs, r.seqs[:0])
+	r.sender.spareSeqs = append(r.sender.spareSeqs, r.seqs[:0])
 	for _, b := range acked {
 		part := r.parts[slices.Index(r.batches, b)]
 		t := part.topic
 		if replacements > 0 && p.parking != nil {
-			p.ackedLetters(part, b)
+			p.noteAckedLettersLocked(part, b)
 		}
-		p.countDone(b.count, b.txnNum)
+		p.countDoneLocked(b.count, b.txnNum)
 		t.routed -= b.count
-		t.count(b, p.txn != nil)
-		p.txn.acknowledged(b)
+		t.countAcked(b, p.txn != nil)
+		p.txn.countAckedLocked(b)
 		b.release(&p.chunks)
-		if t.routed == 0 && t.grown > 0 {
-			p.route(t)
+		if t.routed == 0 && t.grownTo > 0 {
+			p.routeLocked(t)
 		}
 	}
-	p.sweep(p.respondedAt)
-	p.resumePoison()
-	p.wakePublish()
-	p.progress()
+	p.stallLeftBehindLocked(p.respondedAt)
+	p.resumePoisonLocked()
+	p.wakePublishLocked()
+	p.signalProgressLocked()
 }
 
 // reportAcked calls Options.Acked, except in a transaction, whose records count at the commit. It returns the number of
@@ -391,58 +396,60 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 func (p *Publisher) reportAcked(acked []*batch) (replacements int) {
 	p.ackMu.Lock()
 	defer p.ackMu.Unlock()
-	p.seqs = p.seqs[:0]
+	p.ackedSeqs = p.ackedSeqs[:0]
 	for _, b := range acked {
-		p.seqs = append(p.seqs, b.seqs...)
+		p.ackedSeqs = append(p.ackedSeqs, b.seqs...)
 		replacements += b.replacements
 	}
 	if p.txn != nil {
-		p.o.Step(StepAcknowledged)
+		p.opts.Step(StepAcknowledged)
 		return replacements
 	}
-	p.o.Acked(p.seqs)
+	p.opts.Acked(p.ackedSeqs)
 	return replacements
 }
 
-// failed records an error for [Stats].
-func (p *Publisher) failed(err error) {
+// noteErrorLocked records an error for [Stats].
+func (p *Publisher) noteErrorLocked(err error) {
 	p.lastErr, p.lastErrAt = err, time.Now()
 	if e, ok := errors.AsType[*conn.Error](err); ok {
-		p.unusable[e.Addr] = failedBroker{e, p.lastErrAt}
+		p.failedBrokers[e.Addr] = failedBroker{e, p.lastErrAt}
 	}
 }
 
-// stallPart marks a partition as stalled by the latest error.
-func (p *Publisher) stallPart(part *partition, reason string, now time.Time) {
+// stallPartitionLocked marks a partition as stalled by the latest error.
+func (p *Publisher) stallPartitionLocked(part *partition, reason string, now time.Time) {
 	part.stallErr = p.lastErr
 	async.Notify(p.stalling)
 	if part.stall == reason || part.stall == StallPoison {
 		return
 	}
 	if part.stall == "" {
-		part.since = now
+		part.stalledSince = now
 	}
 	part.stall = reason
 	if part.topic.stalledParts(reason) == 1 { // log only the first partition with this reason
-		p.o.Logger.Warn("partition stalled",
+		p.opts.Logger.Warn("partition stalled",
 			"topic", part.topic.name, "partition", part.index, "reason", reason, "err", p.lastErr)
 	}
 }
 
-// lead follows a broker's hint about the new leader without waiting for metadata (KIP-951).
-func (p *Publisher) lead(part *partition, a *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse) {
-	hint := a.CurrentLeader
+// followLeaderHintLocked follows a broker's hint about the new leader without waiting for metadata (KIP-951).
+func (p *Publisher) followLeaderHintLocked(
+	part *partition, result *sarama.ProduceResponseBlock, resp *sarama.ProduceResponse,
+) {
+	hint := result.CurrentLeader
 	if hint == nil || hint.LeaderID < 0 || hint.LeaderEpoch <= part.leaderEpoch {
 		return
 	}
 	for _, e := range resp.NodeEndpoints {
 		if e.NodeID == hint.LeaderID {
-			p.node(e.NodeID, hostPort(e.Host, e.Port))
+			p.updateNodeLocked(e.NodeID, hostPort(e.Host, e.Port))
 		}
 	}
 	if p.nodes[hint.LeaderID] == nil {
 		return
 	}
 	part.leader, part.leaderEpoch = hint.LeaderID, hint.LeaderEpoch
-	p.assignSender(part)
+	p.assignSenderLocked(part)
 }

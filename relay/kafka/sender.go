@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	laneNormal = 0
-	laneAside  = 1 // for partitions that wait for replicas
-	lanes      = 2
+	mainConn     = 0
+	slowConn     = 1 // for partitions that wait for replicas
+	connsPerNode = 2
 
 	// hugeRequest is the size above which a request, then of one record, is encoded only after a garbage collection.
 	// Encoding makes one or two copies, and the row's dead buffers would add two more.
@@ -44,9 +44,9 @@ const (
 
 // node is a broker listed in metadata.
 type node struct {
-	id    int32
-	addr  string
-	lanes [lanes]*sender // created on demand
+	id      int32
+	addr    string
+	senders [connsPerNode]*sender // created on demand
 }
 
 // sender owns one connection to a node and sends its requests. The Publisher's lock guards the fields after p, except
@@ -63,11 +63,11 @@ type sender struct {
 	retired     bool         // its node is forgotten, so no partition uses it again
 	ready       []*partition // to be sent, in this order
 	requests    []*request   // in flight
-	seqs        [][]uint64   // buffers of acknowledged requests, for reuse
+	spareSeqs   [][]uint64   // buffers of acknowledged requests, for reuse
 	link        *conn.Link   // nil without a connection
-	closed      *conn.Link   // the last connection on which a request failed
-	responded   time.Time    // time of the last response
-	late        int          // connections cut since then for a timeout, at most maxDoublings
+	failedLink  *conn.Link   // the last connection on which a request failed
+	respondedAt time.Time    // time of the last response
+	timeouts    int          // connections cut since then for a timeout, at most maxDoublings
 	opening     *conn.Link   // the connection being dialed
 	openingAt   time.Time
 	failures    int
@@ -97,22 +97,22 @@ type request struct {
 	late    bool          // its connection was cut because a response was overdue
 }
 
-// senderOf returns the sender for one of a node's lanes, starting it on first use.
-func (p *Publisher) senderOf(n *node, aside bool) *sender {
-	lane := laneNormal
-	if aside {
-		lane = laneAside
+// senderOfLocked returns the sender for one of a node's lanes, starting it on first use.
+func (p *Publisher) senderOfLocked(n *node, awaitsReplicas bool) *sender {
+	i := mainConn
+	if awaitsReplicas {
+		i = slowConn
 	}
-	if n.lanes[lane] == nil {
-		s := &sender{node: n, wake: make(chan struct{}, 1), extraTimeout: p.o.extraTimeout, p: p}
+	if n.senders[i] == nil {
+		s := &sender{node: n, wake: make(chan struct{}, 1), extraTimeout: p.opts.extraTimeout, p: p}
 		s.earlyTimer = time.AfterFunc(time.Hour, s.notify)
 		s.earlyTimer.Stop()
-		n.lanes[lane] = s
+		n.senders[i] = s
 		if !p.closed {
-			p.start(s.run)
+			p.spawn(s.run)
 		}
 	}
-	return n.lanes[lane]
+	return n.senders[i]
 }
 
 // notify wakes the sender. It does not block.
@@ -127,7 +127,7 @@ func (s *sender) run(ctx context.Context) {
 			return
 		case <-s.wake:
 		}
-		for s.step(ctx) {
+		for s.sendOne(ctx) {
 		}
 		s.p.mu.Lock()
 		retired = s.retired
@@ -135,19 +135,19 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
-// step sends at most one request. It returns false if there is nothing to do or ctx has ended.
-func (s *sender) step(ctx context.Context) bool {
-	if !s.pending() {
+// sendOne sends at most one request. It returns false if there is nothing to do or ctx has ended.
+func (s *sender) sendOne(ctx context.Context) bool {
+	if !s.shouldSend() {
 		return false
 	}
-	if rest := s.throttled(); rest > 0 {
+	if rest := s.throttleWait(); rest > 0 {
 		return backoff.Sleep(ctx, rest) == nil
 	}
 	l, err := s.connect(ctx)
 	if err != nil {
-		return s.pause(ctx, err)
+		return s.backOffAfterDial(ctx, err)
 	}
-	r := s.collect(l)
+	r := s.buildRequest(l)
 	if r == nil {
 		return false
 	}
@@ -160,22 +160,22 @@ func (s *sender) step(ctx context.Context) bool {
 		s.encoder.Forget()
 		return true
 	}
-	if !s.permitted(ctx, r) {
+	if !s.awaitTurn(ctx, r) {
 		return false
 	}
-	s.pipe.Send(frame, func(resp *sarama.ProduceResponse, err error) { s.p.complete(r, resp, err) })
+	s.pipe.Send(frame, func(resp *sarama.ProduceResponse, err error) { s.p.handleResponse(r, resp, err) })
 	s.encoder.Forget()
 	return true
 }
 
-// permitted waits until the request may be sent. It returns false if ctx ends.
-func (s *sender) permitted(ctx context.Context, r *request) bool {
+// awaitTurn waits until the request may be sent. It returns false if ctx ends.
+func (s *sender) awaitTurn(ctx context.Context, r *request) bool {
 	for {
 		s.pipe.Renew()
-		if !s.allowed(ctx) {
+		if !s.awaitAllowed(ctx) {
 			return false
 		}
-		rest := s.throttled()
+		rest := s.throttleWait()
 		if rest == 0 {
 			break
 		}
@@ -186,7 +186,7 @@ func (s *sender) permitted(ctx context.Context, r *request) bool {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 	r.sentAt = time.Now()
-	s.p.startWatch(r.sentAt)
+	s.p.startWatchLocked(r.sentAt)
 	return true
 }
 
@@ -200,34 +200,34 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 		return l, nil
 	}
 	s.disconnect()
-	l, err := conn.Dial(ctx, &p.o.conn, addr, responseTimeout<<doublings, func(l *conn.Link) {
+	l, err := conn.Dial(ctx, &p.opts.conn, addr, responseTimeout<<doublings, func(l *conn.Link) {
 		p.mu.Lock()
 		s.opening, s.openingAt = l, time.Now()
-		p.startWatch(s.openingAt)
+		p.startWatchLocked(s.openingAt)
 		p.mu.Unlock()
 	})
 	var measured responseTime
 	if err == nil {
-		measured, err = s.open(l, openTimeout<<doublings)
+		measured, err = s.openPipe(l, openTimeout<<doublings)
 	}
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	s.opening = nil
 	if err != nil {
 		return nil, err
 	}
 	if s.lastErr != nil {
-		p.o.Logger.Info("connected to broker again", "broker", addr)
+		p.opts.Logger.Info("connected to broker again", "broker", addr)
 	}
 	s.link, s.responseTime = l, measured
 	s.failures = 0
 	s.lastErr = nil
-	delete(p.unusable, addr)
+	delete(p.failedBrokers, addr)
 	return l, nil
 }
 
-// open creates the pipe for a new connection, and measures its round trip.
-func (s *sender) open(l *conn.Link, timeout time.Duration) (responseTime, error) {
+// openPipe creates the pipe for a new connection, and measures its round trip.
+func (s *sender) openPipe(l *conn.Link, timeout time.Duration) (responseTime, error) {
 	limit := time.AfterFunc(timeout, l.Cut)
 	defer limit.Stop()
 	var newest int16
@@ -236,8 +236,8 @@ func (s *sender) open(l *conn.Link, timeout time.Duration) (responseTime, error)
 		newest, err = l.Newest(produceKey)
 		return err
 	}, time.Now)
-	version, ok := produce.VersionFor(min(newest, s.p.o.produceVersion()))
-	if s.p.o.byTopicID && newest >= produce.VersionByID {
+	version, ok := produce.VersionFor(min(newest, s.p.opts.produceVersion()))
+	if s.p.opts.byTopicID && newest >= produce.VersionByID {
 		version = produce.VersionByID
 	}
 	if err == nil && !ok {
@@ -248,11 +248,11 @@ func (s *sender) open(l *conn.Link, timeout time.Duration) (responseTime, error)
 		pipe, err = produce.NewPipe(l.Conn(), version, l, l.Cut)
 	}
 	if err != nil {
-		s.p.start(func(context.Context) { l.Close() }) // ends with the last call on the broker
-		return responseTime{}, s.p.o.conn.Explain(l, s.node.addr, err)
+		s.p.spawn(func(context.Context) { l.Close() }) // ends with the last call on the broker
+		return responseTime{}, s.p.opts.conn.Explain(l, s.node.addr, err)
 	}
 	s.pipe = pipe
-	s.p.start(func(context.Context) { pipe.Run() }) // ends with the connection
+	s.p.spawn(func(context.Context) { pipe.Run() }) // ends with the connection
 	return measured, nil
 }
 
@@ -263,64 +263,64 @@ func (s *sender) disconnect() {
 	s.link = nil
 	s.p.mu.Unlock()
 	if l != nil {
-		s.p.start(func(context.Context) { l.Close() }) // ends with the last call on the broker
+		s.p.spawn(func(context.Context) { l.Close() }) // ends with the last call on the broker
 	}
 }
 
-// pause backs off after a failed connect. The partitions may move to another sender meanwhile.
-func (s *sender) pause(ctx context.Context, err error) bool {
+// backOffAfterDial backs off after a failed connect. The partitions may move to another sender meanwhile.
+func (s *sender) backOffAfterDial(ctx context.Context, err error) bool {
 	p := s.p
 	if ctx.Err() != nil {
 		return false
 	}
 	p.mu.Lock()
 	if s.lastErr == nil || conn.Cause(s.lastErr) != conn.Cause(err) {
-		p.o.Logger.Warn("cannot connect to broker", "broker", s.node.addr, "err", err)
+		p.opts.Logger.Warn("cannot connect to broker", "broker", s.node.addr, "err", err)
 	}
 	s.lastErr = err
 	s.failures++
-	kind := classOfLocal(err)
-	low, high := retryPace(kind)
+	kind := classOfError(err)
+	low, high := backoffBounds(kind)
 	wait := backoff.Delay(s.failures+1, low, high)
-	p.failed(err)
+	p.noteErrorLocked(err)
 	p.metrics.errors[kind].Inc()
 	now := time.Now()
 	for _, part := range s.ready {
 		if part.sender == s {
-			p.scheduleRefresh(part.topic, 0)
+			p.scheduleRefreshLocked(part.topic, 0)
 			if part.overdue(now) {
-				p.stallPart(part, StallUnreachable, now)
+				p.stallPartitionLocked(part, StallUnreachable, now)
 			}
 		}
 	}
-	p.unlock()
+	p.unlockAndRunCallbacks()
 	return backoff.Sleep(ctx, wait) == nil
 }
 
-// collect builds a request from the heads of the ready partitions. It returns nil if there are none.
-func (s *sender) collect(l *conn.Link) *request {
+// buildRequest builds a request from the heads of the ready partitions. It returns nil if there are none.
+func (s *sender) buildRequest(l *conn.Link) *request {
 	p := s.p
 	p.mu.Lock()
-	defer p.unlock()
-	r := &request{sender: s, link: l, pipe: s.pipe, size: p.o.framing()}
+	defer p.unlockAndRunCallbacks()
+	r := &request{sender: s, link: l, pipe: s.pipe, size: p.opts.framing()}
 	i := 0
 	for ; i < len(s.ready); i++ {
 		part := s.ready[i]
 		if part.sender == s && part.sendable() && part.queue[0].poison == nil {
-			if p.o.PublishTime != nil {
-				p.restamp(part)
+			if p.opts.PublishTime != nil {
+				p.restampLocked(part)
 			}
-			if !r.fits(part) {
+			if !r.fitsLocked(part) {
 				break
 			}
 		}
 		part.scheduled = false
 		if part.sender != s {
-			p.kick(part)
+			p.advanceLocked(part)
 			continue
 		}
-		if part.sendable() && part.queue[0].poison == nil && !p.divertParked(part) {
-			p.take(part, r)
+		if part.sendable() && part.queue[0].poison == nil && !p.divertParkedLocked(part) {
+			p.addHeadLocked(part, r)
 		}
 	}
 	n := copy(s.ready, s.ready[i:])
@@ -329,18 +329,18 @@ func (s *sender) collect(l *conn.Link) *request {
 	if len(r.batches) == 0 {
 		return nil
 	}
-	r.nameTopics()
+	r.nameTopicsLocked()
 	r.timeout = s.responseTime.timeoutFor(r)
-	if n := len(s.seqs); n > 0 {
-		r.seqs, s.seqs = s.seqs[n-1], s.seqs[:n-1]
+	if n := len(s.spareSeqs); n > 0 {
+		r.seqs, s.spareSeqs = s.spareSeqs[n-1], s.spareSeqs[:n-1]
 	}
 	s.requests = append(s.requests, r)
 	return r
 }
 
-// nameTopics decides how the request names its topics. By id, a re-created topic rejects the records, which may have
-// been assigned to partitions that it does not have.
-func (r *request) nameTopics() {
+// nameTopicsLocked decides how the request names its topics. By id, a re-created topic rejects the records, which may
+// have been assigned to partitions that it does not have.
+func (r *request) nameTopicsLocked() {
 	r.version = r.pipe.Version()
 	noID := func(part *partition) bool { return part.topic.id == "" }
 	if r.version >= produce.VersionByID && slices.ContainsFunc(r.parts, noID) {
@@ -357,22 +357,22 @@ func (r *request) nameTopics() {
 // topicKey returns the id or name by which the request and its response refer to the topic of batch i.
 func (r *request) topicKey(i int) string { return cmp.Or(r.batches[i].topicID, r.parts[i].topic.name) }
 
-// fits reports whether the first batch of a partition may join the request.
-func (r *request) fits(part *partition) bool {
-	return len(r.batches) == 0 || r.size+part.headSize() <= r.sender.p.o.sharedRequest
+// fitsLocked reports whether the first batch of a partition may join the request.
+func (r *request) fitsLocked(part *partition) bool {
+	return len(r.batches) == 0 || r.size+part.headSize() <= r.sender.p.opts.sharedRequest
 }
 
-// take adds a partition's head to a request.
-func (p *Publisher) take(part *partition, r *request) {
+// addHeadLocked adds a partition's head to a request.
+func (p *Publisher) addHeadLocked(part *partition, r *request) {
 	b := part.queue[0]
-	if !part.number(b, p.producer, p.epoch) {
+	if !part.number(b, p.producerID, p.epoch) {
 		p.control.notify() // it kicks the partition once there is a producer id
 		return
 	}
 	p.metrics.attempts.Add(float64(b.count))
 	b.sealed = true
 	part.inFlight = r
-	part.pending -= b.size
+	part.unsentBytes -= b.size
 	if len(part.queue) == 1 {
 		part.due = false
 	}
@@ -385,7 +385,7 @@ func (p *Publisher) take(part *partition, r *request) {
 func (s *sender) encode(r *request) []byte {
 	order, topics := r.byTopic()
 	head := produce.Head{
-		Version: r.version, ClientID: s.p.o.ClientID, Topics: topics,
+		Version: r.version, ClientID: s.p.opts.ClientID, Topics: topics,
 		TimeoutMillis: int32((r.timeout + s.extraTimeout).Milliseconds()),
 	}
 	if t := s.p.txn; t != nil {
@@ -426,15 +426,15 @@ func (r *request) byTopic() (order []int, topics int) {
 // encodeBatch encodes a batch and collects its sequence numbers. The records are in the CPU cache now, and will not be
 // when the response arrives.
 func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
-	codec := s.p.o.codec
+	codec := s.p.opts.codec
 	if b.size <= b.plainUpTo {
 		codec = sarama.CompressionNone
 	}
 
 	e := &s.encoder
 	e.BeginBatch(produce.Batch{
-		Partition: partition, Codec: codec, Count: b.count, Base: b.base, Latest: b.latest, Size: b.size,
-		ProducerID: b.pid, Epoch: b.epoch, Sequence: b.sequence, Transactional: s.p.txn != nil,
+		Partition: partition, Codec: codec, Count: b.count, Base: b.baseMillis, Latest: b.latestMillis, Size: b.size,
+		ProducerID: b.producerID, Epoch: b.epoch, Sequence: b.sequence, Transactional: s.p.txn != nil,
 	})
 	from := len(r.seqs)
 	b.replacements, b.traced = 0, nil
@@ -442,7 +442,7 @@ func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 		for len(chunk) > 0 {
 			var rec entry
 			rec, chunk = firstEntry(chunk)
-			e.Record(rec.millis()-b.base, rec.wire())
+			e.Record(rec.millis()-b.baseMillis, rec.wire())
 			if rec.isTraced() {
 				b.traced = append(b.traced, tracedEntry{rec, int64(len(r.seqs) - from)})
 			}
@@ -456,9 +456,9 @@ func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 	b.seqs = r.seqs[from:len(r.seqs):len(r.seqs)]
 }
 
-// allowed waits until Options.Allowed returns true. It returns false if ctx ends.
-func (s *sender) allowed(ctx context.Context) bool {
-	for !s.p.o.Allowed() {
+// awaitAllowed waits until Options.Allowed returns true. It returns false if ctx ends.
+func (s *sender) awaitAllowed(ctx context.Context) bool {
+	for !s.p.opts.Allowed() {
 		if backoff.Sleep(ctx, allowedPoll) != nil {
 			return false
 		}

@@ -12,51 +12,52 @@ const (
 	failuresBeforeStall = 3
 	// leftBehindAfter is how long a partition may wait without any error while others are acknowledged.
 	leftBehindAfter = 30 * time.Second
-	sweepEvery      = 5 * time.Second
+	leftBehindEvery = 5 * time.Second
 )
 
 var errLeftBehind = errors.New("it makes no progress while other partitions do")
 
-// failedAgain counts a failure of a partition's first batch. A stall with a more specific reason stays.
-func (p *Publisher) failedAgain(part *partition, now time.Time) {
+// countFailureLocked counts a failure of a partition's first batch. A stall with a more specific reason stays.
+func (p *Publisher) countFailureLocked(part *partition, now time.Time) {
 	part.failures++
 	if part.failures == 1 {
 		part.failingSince = now
 	}
 	persistent := part.failures >= failuresBeforeStall && now.Sub(part.failingSince) > stallAfter
 	if persistent && (part.stall == "" || part.stall == StallFailing) {
-		p.stallPart(part, StallFailing, now)
+		p.stallPartitionLocked(part, StallFailing, now)
 	}
 }
 
-// sweep stalls what waits while others flow. It runs at acknowledgements: without any, the whole relay is stuck.
-func (p *Publisher) sweep(now time.Time) {
-	if now.Sub(p.sweptAt) < sweepEvery {
+// stallLeftBehindLocked stalls what waits while others flow. It runs at acknowledgements: without any, the whole relay
+// is stuck.
+func (p *Publisher) stallLeftBehindLocked(now time.Time) {
+	if now.Sub(p.leftBehindCheckAt) < leftBehindEvery {
 		return
 	}
-	if now.Sub(p.sweptAt) > 2*sweepEvery {
+	if now.Sub(p.leftBehindCheckAt) > 2*leftBehindEvery {
 		p.flowingSince = now // after an outage or a pause, everything has waited
 	}
-	p.sweptAt = now
+	p.leftBehindCheckAt = now
 	old := func(at time.Time) bool { return now.Sub(at) > leftBehindAfter }
 	if !old(p.flowingSince) {
 		return
 	}
 	waits := func(queue []*batch) bool {
-		return len(queue) > 0 && queue[0].txnNum == p.sending && old(queue[0].openedAt)
+		return len(queue) > 0 && queue[0].txnNum == p.sendingTxn && old(queue[0].openedAt)
 	}
 	for _, t := range p.topics {
 		if t.stall != "" {
 			continue
 		}
 		if t.routed == 0 && waits(t.unrouted) {
-			p.stallTopic(t, StallFailing, errLeftBehind, now)
+			p.stallTopicLocked(t, StallFailing, errLeftBehind, now)
 		}
 		for _, part := range t.parts {
-			inTurn := (part.scheduled || part.inFlight != nil) && part.sender != nil && !old(part.sender.responded)
+			inTurn := (part.scheduled || part.inFlight != nil) && part.sender != nil && !old(part.sender.respondedAt)
 			if part.stall == "" && !inTurn && old(part.ackedAt) && waits(part.queue) {
-				p.failed(errLeftBehind)
-				p.stallPart(part, StallFailing, now)
+				p.noteErrorLocked(errLeftBehind)
+				p.stallPartitionLocked(part, StallFailing, now)
 			}
 		}
 	}

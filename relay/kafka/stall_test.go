@@ -16,9 +16,9 @@ func knownTopic(t *testing.T, leaders ...int32) (*Publisher, *topic) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	known := p.topic("t")
+	known := p.topicLocked("t")
 	known.limits, known.limitsAt = defaultLimits, time.Now()
-	p.adopt(known, int32(len(leaders)))
+	p.addPartitionsLocked(known, int32(len(leaders)))
 	for i, leader := range leaders {
 		known.parts[i].leader = leader
 	}
@@ -46,7 +46,7 @@ func TestTheResponseThatRevealsAMissingTopicIsolatesIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.respondedAt = time.Now()
-	p.stallTopic(missing, StallMissing, nil, p.respondedAt.Add(time.Microsecond))
+	p.stallTopicLocked(missing, StallMissing, nil, p.respondedAt.Add(time.Microsecond))
 	if stalls := p.Isolator().Stalls(); len(stalls) != 1 || !stalls[0].Isolated {
 		t.Errorf("stalls: %+v", stalls)
 	}
@@ -79,7 +79,7 @@ func TestAStallKeepsItsOldestRowAfterARecall(t *testing.T) {
 func TestMissingTopicsShareTheirMetadataRequests(t *testing.T) {
 	t.Parallel()
 	const seconds = 20
-	for _, topics := range []int{1, controlTopics} {
+	for _, topics := range []int{1, maxRefreshTopics} {
 		synctest.Test(t, func(t *testing.T) {
 			p, _ := knownTopic(t)
 			delete(p.topics, "t")
@@ -93,8 +93,8 @@ func TestMissingTopicsShareTheirMetadataRequests(t *testing.T) {
 			for end := time.Now().Add(seconds * time.Second); time.Now().Before(end); requests++ {
 				p.respondedAt = time.Now()
 				time.Sleep(time.Until(p.control.nextAt()))
-				for _, name := range p.control.due(time.Now()) {
-					p.retryRefresh(p.topics[name])
+				for _, name := range p.control.takeDueTopics(time.Now()) {
+					p.retryRefreshLocked(p.topics[name])
 					asked++
 				}
 			}
@@ -114,11 +114,11 @@ func TestPartitionLeftBehindWithoutAnErrorStalls(t *testing.T) {
 		}
 	}
 	resumed := time.Now().Add(time.Hour) // time without any acknowledgement does not count
-	for flowing := time.Duration(0); flowing <= leftBehindAfter+sweepEvery; flowing += sweepEvery {
+	for flowing := time.Duration(0); flowing <= leftBehindAfter+leftBehindEvery; flowing += leftBehindEvery {
 		if stalled := p.Stats().Stalled; len(stalled) > 0 {
 			t.Fatalf("stalled before %v: %+v", flowing, stalled)
 		}
-		p.sweep(resumed.Add(flowing))
+		p.stallLeftBehindLocked(resumed.Add(flowing))
 	}
 	if stalled := p.Stats().Stalled; len(stalled) != 2 {
 		t.Errorf("stalled: %+v", stalled)

@@ -72,22 +72,22 @@ func (p *Publisher) Stats() Stats {
 	defer p.mu.Unlock()
 	now := time.Now()
 	s := Stats{
-		InFlightRecords: p.outstanding + p.txn.uncommitted(), InFlightBytes: p.chunks.used + p.chunks.aside,
-		HeldRecords: p.held, Brokers: p.brokers,
-		NoProducerIDErr: p.noProducerID, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
+		InFlightRecords: p.outstanding + p.txn.uncommittedLocked(), InFlightBytes: p.chunks.used + p.chunks.uncounted,
+		HeldRecords: p.haltedRecords, Brokers: p.brokers,
+		NoProducerIDErr: p.producerIDErr, LastAnswer: p.respondedAt, LastError: p.lastErr, LastErrorAt: p.lastErrAt,
 	}
-	if p.noProducerID != nil {
-		s.NoProducerID = p.noProducerID.Error()
+	if p.producerIDErr != nil {
+		s.NoProducerID = p.producerIDErr.Error()
 	}
 	if s.InFlightRecords > 0 {
-		s.OldestAge = p.txn.oldest(now)
+		s.OldestAge = p.txn.oldestAgeLocked(now)
 	}
 	if p.txn != nil {
 		if err := p.txn.coordinator.Fault(); err != nil {
 			s.LastError, s.LastErrorAt = err, now
 		}
 	}
-	failing := p.failingBrokers(now)
+	failing := p.failingBrokersLocked(now)
 	s.LastError = failing.Extend(s.LastError)
 	if now.Before(p.throttledUntil) {
 		s.Throttled = true
@@ -97,7 +97,7 @@ func (p *Publisher) Stats() Stats {
 		s.ParkedKeys = len(p.parking.keys)
 	}
 	for _, t := range p.topics {
-		ratio := p.worstAgeRatio(t, now)
+		ratio := p.worstAgeRatioLocked(t, now)
 		s.AgeRatio = max(s.AgeRatio, ratio)
 		if ratio >= ageWarningRatio {
 			s.Problems = append(s.Problems, t.ageWarning())
@@ -113,7 +113,7 @@ func (p *Publisher) Stats() Stats {
 			}
 			if len(part.queue) > 0 {
 				s.OldestAge = max(s.OldestAge, now.Sub(part.queue[0].openedAt))
-			} else if !part.markerWait {
+			} else if !part.awaitsMarker {
 				continue
 			}
 			waiting = true
@@ -130,16 +130,16 @@ func (p *Publisher) Stats() Stats {
 		case !waiting:
 			continue
 		case t.stall != "":
-			stall = Stall{Topic: t.name, Reason: t.stall, Since: t.since, Err: t.stallErr}
-		case stall.Reason == "" && p.noProducerID != nil:
-			stall.Reason, stall.Since, stall.Err = StallProducerID, p.lastErrAt, p.noProducerID
+			stall = Stall{Topic: t.name, Reason: t.stall, Since: t.stalledSince, Err: t.stallErr}
+		case stall.Reason == "" && p.producerIDErr != nil:
+			stall.Reason, stall.Since, stall.Err = StallProducerID, p.lastErrAt, p.producerIDErr
 		}
 		if stall.Reason != "" {
 			s.Stalled = append(s.Stalled, stall)
 		}
 	}
 	for _, n := range p.nodes {
-		for _, snd := range n.lanes {
+		for _, snd := range n.senders {
 			if snd != nil && snd.link != nil && !snd.link.Dead() && !slices.Contains(s.Connected, n.addr) {
 				s.Connected = append(s.Connected, n.addr)
 			}
@@ -157,14 +157,14 @@ func (p *Publisher) Stats() Stats {
 
 // stuckSince returns when a stalled partition stopped making progress. A partition whose leader is silent counts as
 // stalled only after several timeouts, but the outage began when its oldest batch could not be delivered.
-func (t *partition) stuckSince() time.Time {
-	if t.stall == StallPoison || len(t.queue) == 0 || t.queue[0].openedAt.After(t.since) {
-		return t.since
+func (part *partition) stuckSince() time.Time {
+	if part.stall == StallPoison || len(part.queue) == 0 || part.queue[0].openedAt.After(part.stalledSince) {
+		return part.stalledSince
 	}
-	if t.ackedAt.After(t.queue[0].openedAt) { // the batch had been waiting for its turn in a backlog
-		return t.ackedAt
+	if part.ackedAt.After(part.queue[0].openedAt) { // the batch had been waiting for its turn in a backlog
+		return part.ackedAt
 	}
-	return t.queue[0].openedAt
+	return part.queue[0].openedAt
 }
 
 // failedBroker is the latest failure to connect to a broker.
@@ -173,12 +173,12 @@ type failedBroker struct {
 	at  time.Time
 }
 
-// failingBrokers returns the brokers that the publisher cannot connect to. A broker that leads no partition is not
-// dialed again, so its failure counts only for a while.
-func (p *Publisher) failingBrokers(now time.Time) conn.Failures {
+// failingBrokersLocked returns the brokers that the publisher cannot connect to. A broker that leads no partition is
+// not dialed again, so its failure counts only for a while.
+func (p *Publisher) failingBrokersLocked(now time.Time) conn.Failures {
 	const remembered = 30 * time.Second
 	failing := conn.Failures{}
-	for addr, last := range p.unusable {
+	for addr, last := range p.failedBrokers {
 		if now.Sub(last.at) < remembered {
 			failing[addr] = last.err
 		}

@@ -17,20 +17,20 @@ const surveyRetry = time.Second
 
 // surveyWanted receives when somebody waits for a survey. It is nil for a publisher that reports no losses.
 func (c *control) surveyWanted() <-chan struct{} {
-	if !c.p.o.reportsLosses {
+	if !c.p.opts.reportsLosses {
 		return nil
 	}
-	return c.p.o.Cluster.Topics.SurveyWanted()
+	return c.p.opts.Cluster.Topics.SurveyWanted()
 }
 
 // survey compares the written topics with Kafka's, if that is due. A failure must not delay the requests that records
 // wait for, so it only postpones the next survey.
 func (c *control) survey(ctx context.Context) {
 	p := c.p
-	if !p.o.reportsLosses || time.Now().Before(c.surveyAt) {
+	if !p.opts.reportsLosses || time.Now().Before(c.surveyAt) {
 		return
 	}
-	s := p.o.Cluster.Topics.BeginSurvey()
+	s := p.opts.Cluster.Topics.BeginSurvey()
 	names := s.Names
 	if s.All {
 		names = nil
@@ -46,7 +46,7 @@ func (c *control) survey(ctx context.Context) {
 		found[name] = idOf(m)
 	}
 
-	if err != nil || !p.replaced(s.Compare(p.o.Cluster.ID(), found), found) || !p.tails.upToDate(shown) {
+	if err != nil || !p.reportReplaced(s.Compare(p.opts.Cluster.ID(), found), found) || !p.tails.upToDate(shown) {
 		c.surveyAt, c.surveyFailed = time.Now().Add(surveyRetry), true
 		return
 	}
@@ -58,7 +58,7 @@ func (c *control) survey(ctx context.Context) {
 func (c *control) shownTopics(ctx context.Context, names []string) (map[string]*sarama.TopicMetadata, error) {
 	found := map[string]*sarama.TopicMetadata{}
 	err := c.call(ctx, func(b *sarama.Broker) error {
-		resp, err := b.GetMetadata(sarama.NewMetadataRequest(c.p.o.version, names))
+		resp, err := b.GetMetadata(sarama.NewMetadataRequest(c.p.opts.version, names))
 		if err != nil {
 			return err
 		}
@@ -75,18 +75,18 @@ func (c *control) shownTopics(ctx context.Context, names []string) (map[string]*
 	return found, err
 }
 
-// replaced reports the loss of topics that have another id now. It returns false if that is left to the refresh of one
-// that is in use, which has more to do.
-func (p *Publisher) replaced(names []string, ids map[string]string) (reported bool) {
+// reportReplaced reports the loss of topics that have another id now. It returns false if that is left to the refresh
+// of one that is in use, which has more to do.
+func (p *Publisher) reportReplaced(names []string, ids map[string]string) (reported bool) {
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	reported = true
 	for _, name := range names {
 		if t := p.topics[name]; t != nil {
-			p.scheduleRefresh(t, 0)
+			p.scheduleRefreshLocked(t, 0)
 			reported = false
 		} else {
-			p.deleted(name, ids[name])
+			p.reportDeletedLocked(name, ids[name])
 		}
 	}
 	return reported

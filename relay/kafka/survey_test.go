@@ -55,10 +55,10 @@ func TestASurveyIsConfirmedOnlyIfItLeavesNothingOpen(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer p.control.drop()
-			p.o.Cluster.Topics.Wrote(p.o.Cluster.ID(), "t", string(written[:]))
+			defer p.control.disconnect()
+			p.opts.Cluster.Topics.Wrote(p.opts.Cluster.ID(), "t", string(written[:]))
 			if c.inUse {
-				p.topic("t")
+				p.topicLocked("t")
 			}
 			if c.early {
 				p.control.surveyAt = time.Now().Add(time.Hour)
@@ -66,7 +66,7 @@ func TestASurveyIsConfirmedOnlyIfItLeavesNothingOpen(t *testing.T) {
 
 			for range 2 {
 				p.control.survey(t.Context())
-				confirmed, lacks := p.o.Cluster.Topics.Surveyed(time.Time{})
+				confirmed, lacks := p.opts.Cluster.Topics.Surveyed(time.Time{})
 				if confirmed != c.confirmed || lacks != c.lacks || losses != c.losses {
 					t.Errorf("confirmed: %t, a topic is absent: %t, %d losses", confirmed, lacks, losses)
 				}
@@ -90,7 +90,7 @@ func TestAnOffsetThatGoesBackIsReportedAsALoss(t *testing.T) {
 	} {
 		p, known := knownTopic(t, 1)
 		known.parts[0].nextOffset, known.parts[0].gap = 5, c.gap
-		got := p.acceptOffset(known.parts[0], &batch{count: 1, topicID: c.topicID}, c.offset)
+		got := p.acceptOffsetLocked(known.parts[0], &batch{count: 1, topicID: c.topicID}, c.offset)
 		if got != c.accepted || len(p.losses) != c.losses {
 			t.Errorf("%s: the batch is acknowledged: %t, with %d losses", name, got, len(p.losses))
 		}

@@ -49,59 +49,59 @@ func (e leaderEpochs) raise(id partitionID, epoch int32) {
 	}
 }
 
-// tails compares the ends of partitions with their acknowledged offsets. It has its own goroutine and connections,
-// so that a dead leader delays no record.
-type tails struct {
+// tailChecker compares the ends of partitions with their acknowledged offsets. It has its own goroutine and
+// connections, so that a dead leader delays no record.
+type tailChecker struct {
 	p        *Publisher
 	wake     chan struct{}
 	caughtUp chan struct{} // receives after a round that a survey waits for
 
-	mu      sync.Mutex
-	blank   bool         // it has begun without offsets, and the first survey is still to come
-	wanted  leaderEpochs // for the next round
-	checked leaderEpochs // by the rounds that have ended; only run writes it
+	mu           sync.Mutex
+	startedEmpty bool         // it has begun without offsets, and the first survey is still to come
+	wanted       leaderEpochs // for the next round
+	checked      leaderEpochs // by the rounds that have ended; only run writes it
 }
 
-func newTails(p *Publisher) *tails {
-	return &tails{
+func newTailChecker(p *Publisher) *tailChecker {
+	return &tailChecker{
 		p: p, wake: make(chan struct{}, 1), caughtUp: make(chan struct{}, 1),
-		wanted: leaderEpochs{}, checked: leaderEpochs{}, blank: p.o.Cluster.Topics.Offsets() == "",
+		wanted: leaderEpochs{}, checked: leaderEpochs{}, startedEmpty: p.opts.Cluster.Topics.Offsets() == "",
 	}
 }
 
 // upToDate reports whether a round has ended since the last election in the written ones of some topics. If not, it
 // asks for one. It does not block.
-func (w *tails) upToDate(topics map[string]*sarama.TopicMetadata) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (c *tailChecker) upToDate(topics map[string]*sarama.TopicMetadata) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-	if w.blank { // any record was acknowledged a moment ago
-		w.blank = false
+	if c.startedEmpty { // any record was acknowledged a moment ago
+		c.startedEmpty = false
 		return true
 	}
 
 	current := true
-	for _, name := range w.p.o.Cluster.Topics.Names() {
+	for _, name := range c.p.opts.Cluster.Topics.Names() {
 		m := topics[name]
 		if m == nil {
 			continue
 		}
 		for _, part := range m.Partitions {
-			if id := (partitionID{name, idOf(m), part.ID}); !w.checked.covers(id, part.LeaderEpoch) {
-				w.wanted.raise(id, part.LeaderEpoch)
+			if id := (partitionID{name, idOf(m), part.ID}); !c.checked.covers(id, part.LeaderEpoch) {
+				c.wanted.raise(id, part.LeaderEpoch)
 				current = false
 			}
 		}
 	}
 
 	if !current {
-		async.Notify(w.wake)
+		async.Notify(c.wake)
 	}
 	return current
 }
 
 // run works in rounds until ctx ends. A round that fails counts too: an outage must not stop the cleanup for good.
-func (w *tails) run(ctx context.Context) {
+func (c *tailChecker) run(ctx context.Context) {
 	timer := time.NewTimer(tailsEvery)
 	defer timer.Stop()
 	for {
@@ -109,65 +109,65 @@ func (w *tails) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-w.wake:
+		case <-c.wake:
 		case <-timer.C:
 			routine = true
 		}
 
-		w.mu.Lock()
-		epochs := w.wanted
-		w.wanted = leaderEpochs{}
-		w.mu.Unlock()
+		c.mu.Lock()
+		epochs := c.wanted
+		c.wanted = leaderEpochs{}
+		c.mu.Unlock()
 
-		maps.DeleteFunc(epochs, w.checked.covers)
+		maps.DeleteFunc(epochs, c.checked.covers)
 		if routine || len(epochs) > 0 {
-			w.round(ctx, epochs)
+			c.round(ctx, epochs)
 			timer.Reset(tailsEvery)
 		}
 		if ctx.Err() != nil {
 			return
 		}
 
-		w.mu.Lock()
+		c.mu.Lock()
 		for id, epoch := range epochs {
-			w.checked.raise(id, epoch)
+			c.checked.raise(id, epoch)
 		}
-		w.mu.Unlock()
+		c.mu.Unlock()
 		if !routine {
-			async.Notify(w.caughtUp)
+			async.Notify(c.caughtUp)
 		}
 	}
 }
 
 // round reports a partition that is short twice. It adds the epochs that it meets to epochs.
-func (w *tails) round(ctx context.Context, epochs leaderEpochs) {
-	written := &w.p.o.Cluster.Topics
+func (c *tailChecker) round(ctx context.Context, epochs leaderEpochs) {
+	written := &c.p.opts.Cluster.Topics
 	deadline := time.Now().Add(tailsPatience)
 	short := map[partitionID]int64{} // the bounds that were missed
 	var witnesses []string
 
 	for written.Offsets() != "" {
-		meta := w.p.metadataFrom(ctx, slices.Concat(witnesses, w.p.addresses()), written.Names())
-		open := len(meta.Brokers) == 0 && len(epochs) > 0
+		meta := c.p.metadataFrom(ctx, slices.Concat(witnesses, c.p.addresses()), written.Names())
+		undecided := len(meta.Brokers) == 0 && len(epochs) > 0
 
-		for _, t := range w.p.readTails(ctx, meta, epochs) {
+		for _, t := range c.p.readTails(ctx, meta, epochs) {
 			switch {
 			case t.end == unknownEnd:
-				open = open || short[t.partitionID] > 0 || !w.checked.covers(t.partitionID, t.epoch)
-			case t.end >= t.bound:
+				undecided = undecided || short[t.partitionID] > 0 || !c.checked.covers(t.partitionID, t.epoch)
+			case t.end >= t.ackedEnd:
 				delete(short, t.partitionID)
-			case short[t.partitionID] == t.bound && w.p.shortened(t):
+			case short[t.partitionID] == t.ackedEnd && c.p.reportShortTail(t):
 				return
 			default:
 				if witnesses == nil { // however long the first look took, there is a second
 					deadline = time.Now().Add(tailsPatience)
 				}
-				short[t.partitionID], open = t.bound, true
+				short[t.partitionID], undecided = t.ackedEnd, true
 				witnesses = leaderLast(meta.Brokers, t.leader)
 			}
 		}
 
-		if !open || time.Now().After(deadline) || backoff.Sleep(ctx, tailsRetry) != nil {
+		if !undecided || time.Now().After(deadline) || backoff.Sleep(ctx, tailsRetry) != nil {
 			return
 		}
 	}
@@ -183,13 +183,13 @@ func leaderLast(brokers []*sarama.Broker, leader string) (addrs []string) {
 	return append(addrs, leader)
 }
 
-// shortened reports the loss of a partition's tail. It returns false if the publisher has learned more meanwhile.
-func (p *Publisher) shortened(t *tail) bool {
+// reportShortTail reports the loss of a partition's tail. It returns false if the publisher has learned more meanwhile.
+func (p *Publisher) reportShortTail(t *tail) bool {
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 
-	cluster := p.o.Cluster
-	if p.closed || cluster.Topics.Bound(cluster.ID(), conn.KeyOf(t.topic, t.index)) != t.bound {
+	cluster := p.opts.Cluster
+	if p.closed || cluster.Topics.Bound(cluster.ID(), conn.KeyOf(t.topic, t.index)) != t.ackedEnd {
 		return false
 	}
 	used := p.topics[t.topic]
@@ -198,6 +198,6 @@ func (p *Publisher) shortened(t *tail) bool {
 		return false
 	}
 
-	p.reportTruncation(t.topic, t.index, fmt.Sprintf(wentBack, t.bound, t.end))
+	p.reportTruncationLocked(t.topic, t.index, fmt.Sprintf(wentBack, t.ackedEnd, t.end))
 	return true
 }

@@ -59,12 +59,14 @@ func newTailsRig(t *testing.T, bound int64) *tailsRig {
 		t.Fatalf("the broker reports the topics %v", meta.Topics)
 	}
 	r.id = partitionID{topic: "t", topicID: idOf(meta.Topics[0])}
-	r.p.o.Cluster.Topics.Wrote(r.p.o.Cluster.ID(), "t", r.id.topicID)
+	r.p.opts.Cluster.Topics.Wrote(r.p.opts.Cluster.ID(), "t", r.id.topicID)
 	r.acknowledge(bound)
 	return r
 }
 
-func (r *tailsRig) acknowledge(bound int64) { r.p.o.Cluster.Topics.Reached(conn.KeyOf("t", 0), bound) }
+func (r *tailsRig) acknowledge(bound int64) {
+	r.p.opts.Cluster.Topics.Reached(conn.KeyOf("t", 0), bound)
+}
 
 func TestARoundReportsOnlyAnEndThatIsBelowTheSameBoundTwice(t *testing.T) {
 	const allLooks = int(tailsPatience/tailsRetry) + 2 // the last look is the first one after the deadline
@@ -185,7 +187,7 @@ func TestAShortTailIsNotReportedIfThePublisherKnowsMore(t *testing.T) {
 				}
 				r.p.topics["t"] = used
 
-				got := r.p.shortened(&tail{partitionID: r.id, epoch: epoch, bound: bound, end: 2})
+				got := r.p.reportShortTail(&tail{partitionID: r.id, epoch: epoch, ackedEnd: bound, end: 2})
 				if got != c.reported || (r.losses == 1) != c.reported {
 					t.Errorf("shortened returned %t, and reported %d losses", got, r.losses)
 				}

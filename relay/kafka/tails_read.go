@@ -17,10 +17,10 @@ const unknownEnd = -1
 type tail struct {
 	partitionID
 
-	leader string // its address
-	epoch  int32
-	bound  int64 // after the last record that was acknowledged before the request
-	end    int64 // the high watermark, or unknownEnd
+	leader   string // its address
+	epoch    int32
+	ackedEnd int64 // after the last record that was acknowledged before the request
+	end      int64 // the high watermark, or unknownEnd
 }
 
 // askOnce sends a request on a connection of its own. It reports whether there was a response.
@@ -28,13 +28,13 @@ func (p *Publisher) askOnce(ctx context.Context, addr string, ask func(*sarama.B
 	ctx, cancel := context.WithTimeout(ctx, tailsTimeout)
 	defer cancel()
 
-	l, err := conn.Dial(ctx, &p.o.conn, addr, tailsTimeout, nil)
+	l, err := conn.Dial(ctx, &p.opts.conn, addr, tailsTimeout, nil)
 	if err == nil {
 		defer l.Close()
 		err = l.Redact(ask(l.Broker))
 	}
 	if err != nil {
-		p.o.Logger.Debug("cannot read the ends of partitions", "broker", addr, "err", err)
+		p.opts.Logger.Debug("cannot read the ends of partitions", "broker", addr, "err", err)
 	}
 	return err == nil
 }
@@ -43,7 +43,7 @@ func (p *Publisher) askOnce(ctx context.Context, addr string, ask func(*sarama.B
 func (p *Publisher) metadataFrom(ctx context.Context, addrs, topics []string) *sarama.MetadataResponse {
 	var resp *sarama.MetadataResponse
 	ask := func(b *sarama.Broker) (err error) {
-		resp, err = b.GetMetadata(sarama.NewMetadataRequest(p.o.version, topics))
+		resp, err = b.GetMetadata(sarama.NewMetadataRequest(p.opts.version, topics))
 		return err
 	}
 
@@ -57,7 +57,7 @@ func (p *Publisher) metadataFrom(ctx context.Context, addrs, topics []string) *s
 
 // readTails returns the partitions that have a bound and a leader, with one request to each leader. It raises epochs.
 func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse, epochs leaderEpochs) (all []*tail) {
-	cluster, written := p.o.Cluster.ID(), &p.o.Cluster.Topics
+	cluster, written := p.opts.Cluster.ID(), &p.opts.Cluster.Topics
 	addrs := map[int32]string{}
 	for _, b := range meta.Brokers {
 		addrs[b.ID()] = b.Addr()
@@ -71,13 +71,13 @@ func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse
 		for _, part := range m.Partitions {
 			t := &tail{
 				partitionID: partitionID{m.Name, idOf(m), part.ID}, leader: addrs[part.Leader], epoch: part.LeaderEpoch,
-				bound: written.Bound(cluster, conn.KeyOf(m.Name, part.ID)), end: unknownEnd,
+				ackedEnd: written.Bound(cluster, conn.KeyOf(m.Name, part.ID)), end: unknownEnd,
 			}
 			epochs.raise(t.partitionID, t.epoch)
 
 			stale := t.topicID != "" && t.epoch < epochs[t.partitionID]
 			switch {
-			case t.bound == 0:
+			case t.ackedEnd == 0:
 			case stale: // the next look may find its new leader
 				t.epoch = epochs[t.partitionID]
 				all = append(all, t)
@@ -90,7 +90,7 @@ func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse
 	var requests sync.WaitGroup
 	for leader, led := range byLeader {
 		requests.Go(func() {
-			p.askOnce(ctx, leader, func(b *sarama.Broker) error { return listEnds(b, p.o.version, led) })
+			p.askOnce(ctx, leader, func(b *sarama.Broker) error { return listEnds(b, p.opts.version, led) })
 		})
 	}
 	requests.Wait()

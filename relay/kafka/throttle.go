@@ -23,25 +23,26 @@ var quotaWarning = problem.Problem{
 	Steps: problem.Hint("raise producer_byte_rate or request_percentage for the relay's user or client id"),
 }
 
-// throttle pauses a sender as its broker requests.
-func (p *Publisher) throttle(s *sender, l *conn.Link, pause time.Duration) {
-	if until := time.Now().Add(min(pause, p.o.MaxThrottle)); until.After(s.pausedUntil) {
+// throttleLocked pauses a sender as its broker requests.
+func (p *Publisher) throttleLocked(s *sender, l *conn.Link, pause time.Duration) {
+	if until := time.Now().Add(min(pause, p.opts.MaxThrottle)); until.After(s.pausedUntil) {
 		s.pausedUntil = until
 	}
 	if pause > 0 {
 		p.throttledUntil = s.pausedUntil.Add(throttleMemory)
 	}
-	if pause > p.o.MaxThrottle {
+	if pause > p.opts.MaxThrottle {
 		s.muted = l
 	}
 	if pause >= shortThrottle {
-		p.failed(fmt.Errorf("broker %s throttles the relay for %v: the producer quota is exceeded", s.node.addr, pause))
+		p.noteErrorLocked(fmt.Errorf("broker %s throttles the relay for %v: the producer quota is exceeded",
+			s.node.addr, pause))
 	}
 }
 
-// throttled returns how long the sender must still wait. After that, it cuts a connection that the broker would ignore
-// for longer.
-func (s *sender) throttled() time.Duration {
+// throttleWait returns how long the sender must still wait. After that, it cuts a connection that the broker would
+// ignore for longer.
+func (s *sender) throttleWait() time.Duration {
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 	if rest := time.Until(s.pausedUntil); rest > 0 {

@@ -18,34 +18,34 @@ const (
 	ageRefresh = 3 * time.Second
 )
 
-// restamp sets the timestamps of the records in the partition's first batch that carry their publish time. They may
-// have waited through an outage. A broker recognizes a resent batch by its sequence numbers, so that is safe too.
-func (p *Publisher) restamp(part *partition) {
+// restampLocked sets the timestamps of the records in the partition's first batch that carry their publish time. They
+// may have waited through an outage. A broker recognizes a resent batch by its sequence numbers, so that is safe too.
+func (p *Publisher) restampLocked(part *partition) {
 	b, now := part.queue[0], time.Now().UnixMilli()
-	part.pending -= b.size
+	part.unsentBytes -= b.size
 	offset := int64(0)
 	for e := range b.entries() {
 		if p.origins[e.origin()].publishTime {
 			e.setMillis(now)
 		}
 		if offset == 0 {
-			b.base, b.latest, b.size = e.millis(), e.millis(), produce.BatchHeader
+			b.baseMillis, b.latestMillis, b.size = e.millis(), e.millis(), produce.BatchHeader
 		}
-		b.size += produce.RecordSize(e.body(), e.millis()-b.base, offset)
-		b.latest = max(b.latest, e.millis())
+		b.size += produce.RecordSize(e.bodySize(), e.millis()-b.baseMillis, offset)
+		b.latestMillis = max(b.latestMillis, e.millis())
 		offset++
 	}
-	part.pending += b.size
+	part.unsentBytes += b.size
 }
 
-// ageRatio returns the age of a batch as a fraction of the age at which its topic deletes or rejects records. It is 0
-// without such a limit. The first record stands for the batch.
-func (p *Publisher) ageRatio(t *topic, b *batch, now time.Time) float64 {
+// ageRatioLocked returns the age of a batch as a fraction of the age at which its topic deletes or rejects records. It
+// is 0 without such a limit. The first record stands for the batch.
+func (p *Publisher) ageRatioLocked(t *topic, b *batch, now time.Time) float64 {
 	limit := min(t.limits.retention, t.limits.before)
-	if !t.limits.checkTime || limit == unlimited || t.own || p.origins[b.first().origin()].publishTime {
+	if !t.limits.checkTime || limit == unlimited || t.isCheckpoint || p.origins[b.first().origin()].publishTime {
 		return 0
 	}
-	return float64(max(now.UnixMilli()-b.base, 0)) / float64(max(limit.Milliseconds(), 1))
+	return float64(max(now.UnixMilli()-b.baseMillis, 0)) / float64(max(limit.Milliseconds(), 1))
 }
 
 // recentAgeRatio returns the highest age ratio that was acknowledged within ageMemory.
@@ -56,34 +56,34 @@ func (t *topic) recentAgeRatio(now time.Time) float64 {
 	return t.peakAge
 }
 
-// noteAge records the age of an acknowledged batch. It warns at most once per topic and ageMemory.
-func (p *Publisher) noteAge(t *topic, b *batch, now time.Time) {
-	ratio, peak := p.ageRatio(t, b, now), t.recentAgeRatio(now)
+// noteAgeLocked records the age of an acknowledged batch. It warns at most once per topic and ageMemory.
+func (p *Publisher) noteAgeLocked(t *topic, b *batch, now time.Time) {
+	ratio, peak := p.ageRatioLocked(t, b, now), t.recentAgeRatio(now)
 	if ratio <= peak {
 		return
 	}
 	t.peakAge, t.peakAgeAt = ratio, now
 	if ratio >= ageWarningRatio && peak < ageWarningRatio {
-		p.o.Logger.Warn("records are near or past their topic's age limit", "topic", t.name,
-			"age", now.Sub(time.UnixMilli(b.base)).Round(time.Second), "reason", t.ageWarning().Line())
-		p.followAgeLimit(t, now)
+		p.opts.Logger.Warn("records are near or past their topic's age limit", "topic", t.name,
+			"age", now.Sub(time.UnixMilli(b.baseMillis)).Round(time.Second), "reason", t.ageWarning().Line())
+		p.followAgeLimitLocked(t, now)
 	}
 }
 
-// followAgeLimit keeps the limits of a topic fresh for as long as its records are too old.
-func (p *Publisher) followAgeLimit(t *topic, now time.Time) {
-	if p.worstAgeRatio(t, now) >= ageWarningRatio {
-		t.limitsOld = true
-		p.scheduleRefresh(t, ageRefresh)
+// followAgeLimitLocked keeps the limits of a topic fresh for as long as its records are too old.
+func (p *Publisher) followAgeLimitLocked(t *topic, now time.Time) {
+	if p.worstAgeRatioLocked(t, now) >= ageWarningRatio {
+		t.limitsStale = true
+		p.scheduleRefreshLocked(t, ageRefresh)
 	}
 }
 
-// worstAgeRatio returns the highest age ratio of a topic's waiting and recently acknowledged records.
-func (p *Publisher) worstAgeRatio(t *topic, now time.Time) float64 {
+// worstAgeRatioLocked returns the highest age ratio of a topic's waiting and recently acknowledged records.
+func (p *Publisher) worstAgeRatioLocked(t *topic, now time.Time) float64 {
 	ratio := t.recentAgeRatio(now)
 	for _, part := range t.parts {
 		if len(part.queue) > 0 && part.queue[0].poison == nil {
-			ratio = max(ratio, p.ageRatio(t, part.queue[0], now))
+			ratio = max(ratio, p.ageRatioLocked(t, part.queue[0], now))
 		}
 	}
 	return ratio

@@ -37,10 +37,10 @@ const (
 //	checking  a record failed a check on stale metadata: it and later ones wait in unrouted for a refresh
 //	outdated  it may have been re-created: nothing is sent until new metadata is applied
 type topic struct {
-	name  string
-	id    string // 16 bytes; empty if the brokers report none
-	parts []*partition
-	grown int32 // partition count to adopt, 0 = none
+	name    string
+	id      string // 16 bytes; empty if the brokers report none
+	parts   []*partition
+	grownTo int32 // partition count to adopt, 0 = none
 
 	formerID   string    // before it was re-created
 	outdatedAt time.Time // zero unless it is outdated
@@ -55,17 +55,17 @@ type topic struct {
 	checking bool
 	blockers int // batches in partitions that block the topic; see batch.blocks
 
-	refreshAt time.Time // when the next refresh is due, or zero
-	askedAt   time.Time // when metadata was last requested
-	limitsOld bool
-	failures  int
+	refreshAt   time.Time // when the next refresh is due, or zero
+	askedAt     time.Time // when metadata was last requested
+	limitsStale bool
+	failures    int
 
 	absent    bool      // the latest metadata lacks it
 	createdBy time.Time // until then it may be missing because it is being created
 
-	stall    string
-	stallErr error
-	since    time.Time
+	stall        string
+	stallErr     error
+	stalledSince time.Time
 
 	peakAge   float64 // highest recent age ratio of an acknowledged batch
 	peakAgeAt time.Time
@@ -74,42 +74,43 @@ type topic struct {
 	stickyBytes int
 
 	metrics topicMetrics
-	// own marks the checkpoint topic, whose records are not counted. records and bytes are acknowledged but uncommitted.
-	own     bool
-	records int
-	bytes   int
+	// isCheckpoint marks the checkpoint topic, whose records are not counted. records and bytes are acknowledged but
+	// uncommitted.
+	isCheckpoint       bool
+	uncommittedRecords int
+	uncommittedBytes   int
 }
 
-// wait adds a batch to unrouted, after the others of its transaction.
-func (t *topic) wait(b *batch) {
+// addUnrouted adds a batch to unrouted, after the others of its transaction.
+func (t *topic) addUnrouted(b *batch) {
 	t.unrouted = append(t.unrouted, b)
 	for i := len(t.unrouted) - 1; i > 0 && t.unrouted[i-1].txnNum > b.txnNum; i-- {
 		t.unrouted[i-1], t.unrouted[i] = b, t.unrouted[i-1]
 	}
 }
 
-// count adds an acknowledged batch to the metrics, now or, if later is set, at the commit.
-func (t *topic) count(b *batch, later bool) {
+// countAcked adds an acknowledged batch to the metrics, now or, if later is set, at the commit.
+func (t *topic) countAcked(b *batch, later bool) {
 	switch {
-	case t.own:
+	case t.isCheckpoint:
 	case later:
-		t.records += b.count
-		t.bytes += b.size
+		t.uncommittedRecords += b.count
+		t.uncommittedBytes += b.size
 	default:
 		t.metrics.records.Add(float64(b.count))
 		t.metrics.bytes.Add(float64(b.size))
 	}
 }
 
-// open reports whether a record may go straight to its partition.
-func (t *topic) open() bool {
-	return len(t.parts) > 0 && t.grown == 0 && len(t.unrouted) == 0 && !t.limitsAt.IsZero()
+// routable reports whether a record may go straight to its partition.
+func (t *topic) routable() bool {
+	return len(t.parts) > 0 && t.grownTo == 0 && len(t.unrouted) == 0 && !t.limitsAt.IsZero()
 }
 
 // idle reports whether the topic has been in use, and nothing waits for it now. It may be obsolete.
 func (t *topic) idle() bool {
-	return !t.own && len(t.parts) > 0 && t.routed == 0 && len(t.unrouted) == 0 && t.records == 0 &&
-		!slices.ContainsFunc(t.parts, func(part *partition) bool { return part.markerWait })
+	return !t.isCheckpoint && len(t.parts) > 0 && t.routed == 0 && len(t.unrouted) == 0 && t.uncommittedRecords == 0 &&
+		!slices.ContainsFunc(t.parts, func(part *partition) bool { return part.awaitsMarker })
 }
 
 // fresh reports whether the metadata and limits are recent enough to reject a record.
@@ -119,15 +120,15 @@ func (t *topic) fresh(now time.Time) bool {
 
 // unblock lets the records after b be routed once b is resolved.
 func (t *topic) unblock(b *batch) {
-	if b.blocks {
-		b.blocks = false
+	if b.blocksTopic {
+		b.blocksTopic = false
 		t.blockers--
 	}
 }
 
-// clock returns the current time for check, or zero if the timestamp is valid regardless: it is not in the future and
-// the topic accepts any age. Reading the time for every record would cost as much as taking the lock.
-func (t *topic) clock(millis int64) time.Time {
+// timeForCheck returns the current time for check, or zero if the timestamp is valid regardless: it is not in the
+// future and the topic accepts any age. Reading the time for every record would cost as much as taking the lock.
+func (t *topic) timeForCheck(millis int64) time.Time {
 	l := &t.limits
 	if !l.checkTime || l.before == unlimited && millis <= t.lastNow {
 		return time.Time{}
@@ -139,7 +140,7 @@ func (t *topic) clock(millis int64) time.Time {
 
 // check returns why the topic would reject a record, or a nil error. now comes from clock. A rejection on stale
 // metadata must be confirmed after a refresh.
-func (t *topic) check(key []byte, body int, millis int64, want int32, now time.Time) (reason string, err error) {
+func (t *topic) check(key []byte, bodySize int, millis int64, want int32, now time.Time) (reason string, err error) {
 	l := &t.limits
 	if want != router.AnyPartition && int(want) >= len(t.parts) {
 		return ReasonInvalidPartition, fmt.Errorf("the topic has %s", quote.Count(len(t.parts), "partition"))
@@ -147,7 +148,7 @@ func (t *topic) check(key []byte, body int, millis int64, want int32, now time.T
 	if !l.known {
 		return "", nil // the broker decides
 	}
-	if aloneSize(body) > l.maxRecord {
+	if aloneSize(bodySize) > l.maxRecord {
 		return ReasonTooLarge, l.errTooLarge()
 	}
 	if key == nil && l.compacted {
@@ -183,8 +184,8 @@ func checkAlways(name string, size int, millis int64, want int32) (reason string
 	return "", nil
 }
 
-// choose returns a record's partition.
-func (t *topic) choose(partitioner func([]byte, int32) int32, key []byte, want int32, size int) *partition {
+// choosePartition returns a record's partition.
+func (t *topic) choosePartition(partitioner func([]byte, int32) int32, key []byte, want int32, size int) *partition {
 	if want >= 0 {
 		return t.parts[want]
 	}
@@ -225,13 +226,13 @@ func (t *topic) stalledParts(reason string) (n int) {
 	return n
 }
 
-// stalled marks the topic as stalled and reports whether the reason is new.
-func (t *topic) stalled(reason string, now time.Time) bool {
+// markStalled marks the topic as stalled and reports whether the reason is new.
+func (t *topic) markStalled(reason string, now time.Time) bool {
 	if t.stall == reason {
 		return false
 	}
 	if t.stall == "" {
-		t.since = now
+		t.stalledSince = now
 	}
 	t.stall = reason
 	return true

@@ -42,8 +42,8 @@ var errUnknownOutcome = errors.New("a batch was refused after an attempt with an
 
 // transaction is the transactional state of a [Publisher].
 //
-// New records join transaction p.txnNum, and only those of p.sending are sent. The two are equal except between Cut,
-// which starts the next transaction, and the return of Commit.
+// New records join transaction p.openTxn, and only those of p.sendingTxn are sent. The two are equal except between
+// Cut, which starts the next transaction, and the return of Commit.
 type transaction struct {
 	p           *Publisher
 	coordinator *txn.Coordinator
@@ -52,15 +52,15 @@ type transaction struct {
 	due         chan struct{}
 
 	// Guarded by the Publisher's lock.
-	joining  []*partition // waiting to join the transaction
-	added    uint32       // the last transaction that any partition joined
-	records  int          // accepted since the last Cut
-	bytes    int
-	openedAt time.Time // when the first of them was accepted
-	cutAt    time.Time // openedAt of the transaction that was cut
-	flushed  bool      // Flush was called after some of them
-	signaled bool      // due was signaled since the last Cut
-	lost     error
+	joining    []*partition // waiting to join the transaction
+	lastJoined uint32       // the last transaction that any partition joined
+	records    int          // accepted since the last Cut
+	bytes      int
+	openedAt   time.Time // when the first of them was accepted
+	cutAt      time.Time // openedAt of the transaction that was cut
+	flushed    bool      // Flush was called after some of them
+	signaled   bool      // due was signaled since the last Cut
+	failure    error
 
 	pacer      pacer
 	committing bool // Commit was called since the last Cut
@@ -84,16 +84,16 @@ func (p *Publisher) Due() <-chan struct{} { return p.txn.due }
 // goroutine. It fails if rec is poison or the previous transaction is not committed.
 func (p *Publisher) Cut(rec *router.Record) error {
 	p.mu.Lock()
-	defer p.unlock()
-	if p.txnNum != p.sending && p.sending != noTxn {
+	defer p.unlockAndRunCallbacks()
+	if p.openTxn != p.sendingTxn && p.sendingTxn != noTxn {
 		return errors.New("kafka: the previous transaction is not committed")
 	}
-	if bad := p.accept(rec, shapeOf(rec), mark{0, p.origin(rec), p.txnNum}); bad != nil {
+	if bad := p.acceptLocked(rec, layoutOf(rec), entryTag{0, p.originIndexLocked(rec), p.openTxn}); bad != nil {
 		return bad
 	}
-	p.recent.own = true
-	p.txn.pacer.pending += int64(shapeOf(rec).size)
-	p.txnNum++
+	p.recentTopic.isCheckpoint = true
+	p.txn.pacer.pending += int64(layoutOf(rec).size)
+	p.openTxn++
 	t := p.txn
 	t.cutAt = t.openedAt
 	if t.records == 0 {
@@ -104,7 +104,7 @@ func (p *Publisher) Cut(rec *router.Record) error {
 	t.flushed = false
 	t.signaled = false
 	t.committing = false
-	p.flushAll()
+	p.flushAllLocked()
 	return nil
 }
 
@@ -115,46 +115,46 @@ func (p *Publisher) Commit(ctx context.Context) error {
 	if err := p.awaitAcked(ctx); err != nil {
 		return err
 	}
-	p.o.Step(StepComplete)
+	p.opts.Step(StepComplete)
 	epochs := p.txn.epochs()
 	commit := func(ctx context.Context) error {
-		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.unsettled)
+		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.noteUnsettled)
 	}
 	if err := p.txn.retryRefused(ctx, commit); err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
 		p.mu.Lock()
-		defer p.unlock()
+		defer p.unlockAndRunCallbacks()
 		p.collectLosses()
-		p.die(&FatalError{Err: err})
-		return p.endError()
+		p.stopWithErrorLocked(&FatalError{Err: err})
+		return p.closedErrorLocked()
 	}
-	p.o.Step(StepCommitted)
+	p.opts.Step(StepCommitted)
 	p.observeCommit()
 	p.mu.Lock()
-	defer p.unlock()
-	if p.txn.lost == nil {
-		p.sending = p.txnNum
+	defer p.unlockAndRunCallbacks()
+	if p.txn.failure == nil {
+		p.sendingTxn = p.openTxn
 	}
-	if now := p.txn.coordinator.Producer(); now.ID != p.producer || now.Epoch != p.epoch {
-		p.renumber(now)
+	if producer := p.txn.coordinator.Producer(); producer.ID != p.producerID || producer.Epoch != p.epoch {
+		p.adoptProducerLocked(producer)
 	}
 	for _, t := range p.topics {
-		if t.records > 0 {
-			t.metrics.records.Add(float64(t.records))
-			t.metrics.bytes.Add(float64(t.bytes))
-			t.records, t.bytes = 0, 0
+		if t.uncommittedRecords > 0 {
+			t.metrics.records.Add(float64(t.uncommittedRecords))
+			t.metrics.bytes.Add(float64(t.uncommittedBytes))
+			t.uncommittedRecords, t.uncommittedBytes = 0, 0
 		}
 		for _, part := range t.parts {
-			if part.markerWait {
-				part.markerWait = false
-				p.recovered(part)
+			if part.awaitsMarker {
+				part.awaitsMarker = false
+				p.markRecoveredLocked(part)
 			}
-			p.kick(part)
+			p.advanceLocked(part)
 		}
 	}
-	p.txn.signalDue()
+	p.txn.signalDueLocked()
 	return nil
 }
 
@@ -166,7 +166,7 @@ func (t *transaction) epochs() txn.Epochs {
 	epochs := txn.Epochs{}
 	for name, topic := range p.topics {
 		for _, part := range topic.parts {
-			if part.added == p.txnNum-1 {
+			if part.joinedTxn == p.openTxn-1 {
 				epochs[txn.Partition{Topic: name, Index: part.index}] = part.leaderEpoch
 			}
 		}
@@ -174,28 +174,29 @@ func (t *transaction) epochs() txn.Epochs {
 	return epochs
 }
 
-// unsettled refreshes the partitions whose leader changed around a commit, and stalls those that the commit waits for.
-func (t *transaction) unsettled(changed, leaderless []txn.Partition) {
+// noteUnsettled refreshes the partitions whose leader changed around a commit, and stalls those that the commit waits
+// for.
+func (t *transaction) noteUnsettled(changed, leaderless []txn.Partition) {
 	p := t.p
 	p.mu.Lock()
-	defer p.unlock()
-	for _, x := range changed {
-		p.scheduleRefresh(p.topics[x.Topic], 0)
+	defer p.unlockAndRunCallbacks()
+	for _, id := range changed {
+		p.scheduleRefreshLocked(p.topics[id.Topic], 0)
 	}
-	for _, x := range leaderless {
-		part := p.topics[x.Topic].parts[x.Index]
-		part.markerWait = true
-		p.failed(fmt.Errorf("%s partition %d has no leader to take a commit marker", x.Topic, x.Index))
-		p.stallPart(part, StallNoLeader, time.Now())
+	for _, id := range leaderless {
+		part := p.topics[id.Topic].parts[id.Index]
+		part.awaitsMarker = true
+		p.noteErrorLocked(fmt.Errorf("%s partition %d has no leader to take a commit marker", id.Topic, id.Index))
+		p.stallPartitionLocked(part, StallNoLeader, time.Now())
 	}
 }
 
-// renumber switches to a new epoch, in which all sequences start at 0. Nothing is in flight.
-func (p *Publisher) renumber(now txn.Producer) {
-	p.producer, p.epoch = now.ID, now.Epoch
+// adoptProducerLocked switches to a new epoch, in which all sequences start at 0. Nothing is in flight.
+func (p *Publisher) adoptProducerLocked(producer txn.Producer) {
+	p.producerID, p.epoch = producer.ID, producer.Epoch
 	for _, t := range p.topics {
 		for _, part := range t.parts {
-			part.pid = noProducer
+			part.producerID = noProducer
 		}
 	}
 }
@@ -203,16 +204,16 @@ func (p *Publisher) renumber(now txn.Producer) {
 // awaitAcked waits until every record of the transaction that was cut is acknowledged.
 func (p *Publisher) awaitAcked(ctx context.Context) error {
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.unlockAndRunCallbacks()
 	p.txn.committing = true
-	p.drains++
-	defer func() { p.drains-- }()
-	for p.sending == noTxn || p.left[p.sending&1] > 0 {
+	p.progressWaiters++
+	defer func() { p.progressWaiters-- }()
+	for p.sendingTxn == noTxn || p.outstandingByTxn[p.sendingTxn&1] > 0 {
 		if p.closed {
-			return p.endError()
+			return p.closedErrorLocked()
 		}
-		changed := p.changed
-		p.unlock()
+		changed := p.progressed
+		p.unlockAndRunCallbacks()
 		var err error
 		select {
 		case <-changed:
@@ -228,21 +229,21 @@ func (p *Publisher) awaitAcked(ctx context.Context) error {
 	return nil
 }
 
-// join asks for a partition to be added to the transaction.
-func (p *Publisher) join(part *partition) {
-	if part.adding || !part.sendable() {
+// joinTxnLocked asks for a partition to be added to the transaction.
+func (p *Publisher) joinTxnLocked(part *partition) {
+	if part.joining || !part.sendable() {
 		return
 	}
-	part.adding = true
+	part.joining = true
 	p.txn.joining = append(p.txn.joining, part)
 	p.txn.notify()
 }
 
-// failTxn abandons a transaction that cannot continue. Nothing more is sent.
-func (p *Publisher) failTxn(err error) {
-	if p.txn.lost == nil {
-		p.txn.lost = err
-		p.sending = noTxn
+// failTxnLocked abandons a transaction that cannot continue. Nothing more is sent.
+func (p *Publisher) failTxnLocked(err error) {
+	if p.txn.failure == nil {
+		p.txn.failure = err
+		p.sendingTxn = noTxn
 		p.txn.notify()
 	}
 }
@@ -253,8 +254,8 @@ func (p *Publisher) failTxn(err error) {
 func (t *transaction) abortOnStop() {
 	p := t.p
 	p.mu.Lock()
-	used, open := p.fatal == nil && t.lost == nil && t.added > 0, t.added == p.sending
-	p.unlock()
+	used, open := p.fatal == nil && t.failure == nil && t.lastJoined > 0, t.lastJoined == p.sendingTxn
+	p.unlockAndRunCallbacks()
 	if !used || !open && !txn.DropsMarkers(t.coordinator) {
 		return
 	}
@@ -267,7 +268,7 @@ func (t *transaction) notify() { async.Notify(t.wake) }
 
 // run takes a producer epoch and then adds partitions until ctx ends or the transaction is lost.
 func (t *transaction) run(ctx context.Context) {
-	defer txn.RequireOwnership(t.coordinator, t.p.o.Allowed)()
+	defer txn.RequireOwnership(t.coordinator, t.p.opts.Allowed)()
 	defer t.abortOnStop()
 	if !t.begin(ctx) {
 		return
@@ -278,7 +279,7 @@ func (t *transaction) run(ctx context.Context) {
 			return
 		case <-t.wake:
 		}
-		if !t.work(ctx) {
+		if !t.addPartitions(ctx) {
 			return
 		}
 	}
@@ -291,30 +292,30 @@ func (t *transaction) begin(ctx context.Context) bool {
 		producer, err := t.coordinator.Abort(ctx)
 		p.mu.Lock()
 		if err == nil {
-			p.producer, p.epoch, p.noProducerID = producer.ID, producer.Epoch, nil
-			p.unlock()
+			p.producerID, p.epoch, p.producerIDErr = producer.ID, producer.Epoch, nil
+			p.unlockAndRunCallbacks()
 			return true
 		}
-		p.noProducerID = err
-		refused := t.refused(ctx, err)
-		p.unlock()
-		if !refused || !t.pause(ctx, failures) {
+		p.producerIDErr = err
+		retry := t.noteFailureLocked(ctx, err)
+		p.unlockAndRunCallbacks()
+		if !retry || !t.backOff(ctx, failures) {
 			return false
 		}
 	}
 }
 
-// refused records an error and reports whether to retry the call, because an operator can grant an ACL, change a
-// setting or create a topic. Any other error ends the publisher.
-func (t *transaction) refused(ctx context.Context, err error) bool {
-	t.p.failed(err)
+// noteFailureLocked records an error and reports whether to retry the call, because an operator can grant an ACL,
+// change a setting or create a topic. Any other error ends the publisher.
+func (t *transaction) noteFailureLocked(ctx context.Context, err error) bool {
+	t.p.noteErrorLocked(err)
 	var e *txn.Error
 	if errors.As(err, &e) && (e.Refused() || e.Missing()) {
 		t.p.metrics.errors[classConfiguration].Inc()
 		return true
 	}
 	if ctx.Err() == nil {
-		t.p.die(&FatalError{Err: err})
+		t.p.stopWithErrorLocked(&FatalError{Err: err})
 	}
 	return false
 }
@@ -328,9 +329,9 @@ func (t *transaction) retryRefused(ctx context.Context, call func(context.Contex
 			return err
 		}
 		t.p.mu.Lock()
-		t.refused(ctx, err)
-		t.p.unlock()
-		if !t.pause(ctx, failures) {
+		t.noteFailureLocked(ctx, err)
+		t.p.unlockAndRunCallbacks()
+		if !t.backOff(ctx, failures) {
 			return err
 		}
 	}
@@ -341,24 +342,24 @@ func isMissing(err error) bool {
 	return errors.As(err, &e) && e.Missing()
 }
 
-// pause backs off before a refused call is repeated. It returns false if ctx ends.
-func (t *transaction) pause(ctx context.Context, failures int) bool {
+// backOff backs off before a refused call is repeated. It returns false if ctx ends.
+func (t *transaction) backOff(ctx context.Context, failures int) bool {
 	return backoff.Sleep(ctx, backoff.Delay(failures+1, addRetryMin, addRetryMax)) == nil
 }
 
-// work adds the waiting partitions to the transaction. It returns false if run should end.
-func (t *transaction) work(ctx context.Context) bool {
+// addPartitions adds the waiting partitions to the transaction. It returns false if run should end.
+func (t *transaction) addPartitions(ctx context.Context) bool {
 	p := t.p
 	for failures := 0; ; failures++ {
 		p.mu.Lock()
-		lost, joining, txnNum := t.lost, t.joining, p.sending
-		if lost == nil {
+		failure, joining, txnNum := t.failure, t.joining, p.sendingTxn
+		if failure == nil {
 			t.joining = nil
 		}
-		p.unlock()
-		if lost != nil {
+		p.unlockAndRunCallbacks()
+		if failure != nil {
 			p.settleGaps(ctx)
-			t.abort(ctx, lost)
+			t.abort(ctx, failure)
 			return false
 		}
 		if len(joining) == 0 {
@@ -370,53 +371,53 @@ func (t *transaction) work(ctx context.Context) bool {
 		}
 		err := t.coordinator.Add(ctx, partitions)
 		if err == nil {
-			p.o.Step(StepAdded)
+			p.opts.Step(StepAdded)
 		}
 		p.mu.Lock()
-		refused := err != nil && t.refused(ctx, err)
+		retry := err != nil && t.noteFailureLocked(ctx, err)
 		gone := isMissing(err)
 		now := time.Now()
 		for _, part := range joining {
 			switch {
 			case gone: // metadata will show whether the topic returns, and with which partitions
-				p.scheduleRefresh(part.topic, 0)
-			case refused:
-				p.stallPart(part, StallNotAuthorized, now)
+				p.scheduleRefreshLocked(part.topic, 0)
+			case retry:
+				p.stallPartitionLocked(part, StallNotAuthorized, now)
 			case err == nil: // otherwise the transaction is lost
-				part.adding, part.added = false, txnNum // txnNum is still current, since these partitions hold its records
-				p.kick(part)
+				part.joining, part.joinedTxn = false, txnNum // txnNum is still current, since these partitions hold its records
+				p.advanceLocked(part)
 			}
 		}
 		if err == nil {
-			t.added = txnNum
+			t.lastJoined = txnNum
 		}
-		if refused {
+		if retry {
 			t.joining = append(t.joining, joining...)
 		}
-		p.unlock()
-		if err != nil && (!refused || !t.pause(ctx, failures)) {
+		p.unlockAndRunCallbacks()
+		if err != nil && (!retry || !t.backOff(ctx, failures)) {
 			return false
 		}
 	}
 }
 
 // abort aborts a lost transaction, which also shows whether the producer was fenced, and ends the publisher.
-func (t *transaction) abort(ctx context.Context, lost error) {
+func (t *transaction) abort(ctx context.Context, failure error) {
 	err := t.retryRefused(ctx, func(ctx context.Context) error { _, err := t.coordinator.Abort(ctx); return err })
 	if ctx.Err() != nil {
 		return
 	}
 	if err == nil {
-		err = fmt.Errorf("%w (%w)", txn.ErrAborted, lost)
+		err = fmt.Errorf("%w (%w)", txn.ErrAborted, failure)
 	}
 	t.p.mu.Lock()
-	defer t.p.unlock()
-	t.p.failed(err)
-	t.p.die(&FatalError{Err: err})
+	defer t.p.unlockAndRunCallbacks()
+	t.p.noteErrorLocked(err)
+	t.p.stopWithErrorLocked(&FatalError{Err: err})
 }
 
-// grew counts a record in the open transaction.
-func (t *transaction) grew(size int) {
+// countAcceptedLocked counts a record in the open transaction.
+func (t *transaction) countAcceptedLocked(size int) {
 	if t == nil {
 		return
 	}
@@ -430,15 +431,15 @@ func (t *transaction) grew(size int) {
 		t.p.clock.arm(t.openedAt.Add(t.maxAge()))
 	}
 	if t.records >= maxTxnRecords || t.bytes >= maxTxnBytes {
-		t.signalDue()
+		t.signalDueLocked()
 	}
 }
 
-// flush makes the open transaction due if it has records.
-func (t *transaction) flush() {
+// flushLocked makes the open transaction due if it has records.
+func (t *transaction) flushLocked() {
 	if t.records > 0 {
 		t.flushed = true
-		t.signalDue()
+		t.signalDueLocked()
 	}
 }
 
@@ -447,22 +448,22 @@ func (t *transaction) maxAge() time.Duration {
 	return min(maxTxnAge, t.coordinator.Timeout()/4)
 }
 
-// age signals that the open transaction is due if it is old. It returns when to check again, or zero.
-func (t *transaction) age(now time.Time) time.Time {
+// checkAgeLocked signals that the open transaction is due if it is old. It returns when to check again, or zero.
+func (t *transaction) checkAgeLocked(now time.Time) time.Time {
 	if t.records == 0 || t.signaled {
 		return time.Time{}
 	}
 	if at := t.openedAt.Add(t.maxAge()); now.Before(at) {
 		return at
 	}
-	t.signalDue()
+	t.signalDueLocked()
 	return time.Time{}
 }
 
-// signalDue notifies Due if the open transaction is due and the previous one is committed.
-func (t *transaction) signalDue() {
+// signalDueLocked notifies Due if the open transaction is due and the previous one is committed.
+func (t *transaction) signalDueLocked() {
 	p := t.p
-	if t.signaled || t.records == 0 || p.txnNum != p.sending {
+	if t.signaled || t.records == 0 || p.openTxn != p.sendingTxn {
 		return
 	}
 	if !t.flushed && t.records < maxTxnRecords && t.bytes < maxTxnBytes && time.Since(t.openedAt) < t.maxAge() {
@@ -472,23 +473,23 @@ func (t *transaction) signalDue() {
 	async.Notify(t.due)
 }
 
-// uncommitted counts the records that are acknowledged but not committed.
-func (t *transaction) uncommitted() (n int) {
+// uncommittedLocked counts the records that are acknowledged but not committed.
+func (t *transaction) uncommittedLocked() (n int) {
 	if t == nil {
 		return 0
 	}
 	for _, topic := range t.p.topics {
-		n += topic.records
+		n += topic.uncommittedRecords
 	}
 	return n
 }
 
-// oldest returns how long the oldest record has waited for its commit.
-func (t *transaction) oldest(now time.Time) time.Duration {
+// oldestAgeLocked returns how long the oldest record has waited for its commit.
+func (t *transaction) oldestAgeLocked(now time.Time) time.Duration {
 	switch {
 	case t == nil:
 		return 0
-	case t.p.txnNum != t.p.sending:
+	case t.p.openTxn != t.p.sendingTxn:
 		return now.Sub(t.cutAt)
 	case t.records > 0:
 		return now.Sub(t.openedAt)
