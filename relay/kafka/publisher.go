@@ -14,74 +14,96 @@ import (
 
 // Publisher sends records to Kafka. Create one with [New], start it with Run and pass it records with Publish.
 type Publisher struct {
-	opts    *settings
-	metrics *metrics
-	control *control
-	tails   *tailChecker
-	parking *parking // nil without Options.Parking
+	// New sets these fields, and they never change.
+	opts     *settings
+	metrics  *metrics
+	control  *control
+	clock    *clock
+	tails    *tailChecker
+	parking  *parking      // nil without Options.Parking
+	txn      *transaction  // nil without Options.Coordinator
+	room     chan struct{} // wakes Publish when the buffer may have room
+	stalling chan struct{} // receives when a topic or a partition stalls
+	ended    chan struct{} // closed when Run stops, after closed is set
 
-	mu          sync.Mutex
-	chunks      chunks
-	topics      map[string]*topic
-	recentTopic *topic // the topic of the last record
-	nodes       map[int32]*node
-	brokers     int // see Stats.Brokers
-	// origins lists the records' tables and rules, and numbers maps each to its index.
+	// Run sets ctx and stop before it starts any goroutine.
+	ctx   context.Context
+	stop  context.CancelFunc
+	tasks sync.WaitGroup // all goroutines besides Run's own
+
+	// ackMu serializes the calls of Options.Acked and Options.Observer, and guards ackedSeqs. It is never held together
+	// with mu, so those callbacks do not block Publish.
+	ackMu     sync.Mutex
+	ackedSeqs []uint64 // the argument of Options.Acked, kept for reuse
+
+	// mu guards all fields below it, and the topics, partitions, queued batches and nodes that they lead to. A method whose
+	// name ends in Locked needs mu. It is never held during I/O, a wait, or a call of Acked, Judge, Poisoned or Lost.
+	//
+	// Code that may have advanced a partition or found a loss must release mu with unlockAndRunCallbacks. A plain Unlock
+	// would leave the poison records and losses waiting for whoever calls that next.
+	mu sync.Mutex
+
+	// The life cycle.
+	running bool
+	closed  bool
+	fatal   error // the first error that stopped Run
+
+	// The records that are accepted and not yet acknowledged.
+	chunks          chunks
+	topics          map[string]*topic
+	recentTopic     *topic // the topic of the last record, which saves a lookup for the next
+	outstanding     int    // how many such records there are
+	haltedRecords   int    // those of them that are in halted partitions
+	replacements    int    // those of them that replace poison records
+	unreportedHalts int    // halted partitions for which Options.Poisoned has not returned yet
+
+	// An entry stores its table and rule as an index into origins.
 	origins       []origin
 	originIndexes map[origin]uint32
-	recentOrigin  uint32 // of the last record
+	recentOrigin  uint32 // the index for the last record
 
-	watching      bool  // the clock is checking requests in flight
+	// The partitions that wait for something other than a sender.
+	gathering     []gatheringPartition // for more records; oldest first
+	gatheringHead int                  // the elements of gathering before this index are already flushed
+	acceptedBytes int64                // the size of all entries so far, by which the wait in gathering is measured
+	delayed       []*partition         // for their notBefore
+	awaitingRoom  []*partition         // for room to replace their poison heads
+
+	// The callers that are blocked.
+	roomWanted      int           // the bytes that Publish waits for, or 0
+	progressWaiters int           // the running calls of Drain and Commit
+	progressed      chan struct{} // closed and replaced to wake those calls
+
+	// The work that is left for unlockAndRunCallbacks.
+	poisons []poisonHead
+	losses  []loss.Loss
+
+	// The identity that a partition adopts when it has none.
+	producerID    int64 // noProducer if one must be requested
+	epoch         int16 // above 0 only with transactions
 	producerIDErr error // why there is no producer id
 
-	producerID  int64 // id for partitions that have none; noProducer if one must be requested
-	epoch       int16 // for partitions that have none; above 0 in transactions only
-	outstanding int   // records accepted and not acknowledged
+	// The numbers of the Kafka transactions. Without transactions, both are always 0.
+	openTxn          uint32 // the transaction that new records join
+	sendingTxn       uint32 // the transaction being sent: openTxn, the one before it after Cut, or noTxn after a failure
+	outstandingByTxn [2]int // indexed by a number's lowest bit, since at most two transactions have records
 
-	txn              *transaction // nil without Options.Coordinator
-	openTxn          uint32       // the transaction that new records join; always 0 without transactions
-	sendingTxn       uint32       // the transaction being sent: openTxn, or the one before it after Cut
-	outstandingByTxn [2]int       // outstanding records of the even and the odd transaction
-	haltedRecords    int          // outstanding records in halted partitions
-	unreportedHalts  int          // halted partitions for which Options.Poisoned has not returned yet
-	acceptedBytes    int64        // total bytes of accepted entries; the dirty list's clock
+	// The cluster.
+	nodes        map[int32]*node
+	brokers      int       // see Stats.Brokers
+	clusterMoved bool      // Options.Cluster has moved to another cluster
+	respondedAt  time.Time // when a broker last responded
+	watching     bool      // the clock is checking the requests in flight
 
-	gathering     []gatheringPartition // gathering partitions, oldest first; gathering[:gatheringHead] are flushed
-	gatheringHead int
-	delayed       []*partition // partitions that wait for their notBefore
+	// The state of stallLeftBehindLocked.
+	leftBehindCheckAt time.Time // when it last looked at the partitions
+	flowingSince      time.Time // since when acknowledgements have arrived without a long pause
 
-	roomWanted      int           // bytes of room that Publish waits for, or 0
-	room            chan struct{} // wakes Publish when there may be room
-	progressed      chan struct{} // closed and replaced when outstanding, held or reporting changes while drains > 0
-	progressWaiters int
-
-	stalling chan struct{} // signalled when a topic or a partition stalls
-
-	clock        *clock
-	poisons      []poisonHead // to resolve when the lock is released
-	losses       []loss.Loss  // to report when the lock is released
-	replacements int          // unacknowledged records that replace poison records
-	awaitingRoom []*partition // partitions whose poison heads wait for room
-	fatal        error
-	running      bool
-	closed       bool
-	clusterMoved bool // Options.Cluster has moved to another cluster
-	stop         context.CancelFunc
-	ctx          context.Context
-	tasks        sync.WaitGroup // all goroutines besides Run's own
-	ended        chan struct{}
-
-	respondedAt time.Time // when a broker last responded
-
-	leftBehindCheckAt, flowingSince time.Time // see sweep
-
+	// What Stats reports about errors.
 	lastErr        error
 	lastErrAt      time.Time
 	failedBrokers  map[string]failedBroker // by address
-	throttledUntil time.Time               // for Stats.Throttled
-
-	ackMu     sync.Mutex // serializes calls of Acked
-	ackedSeqs []uint64
+	throttledUntil time.Time
 }
 
 // gatheringPartition is an entry of the dirty list.
