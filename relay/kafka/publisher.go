@@ -304,34 +304,36 @@ func (p *Publisher) Flush() {
 // ended Run, if any.
 func (p *Publisher) Drain(ctx context.Context) error {
 	p.mu.Lock()
+	defer p.unlockAndRunCallbacks()
 	p.progressWaiters++
+	defer func() { p.progressWaiters-- }()
+
 	p.flushAllLocked()
 	for p.outstanding > p.haltedRecords || p.unreportedHalts > 0 {
-		if p.closed {
-			p.progressWaiters--
-			err := p.closedErrorLocked()
-			p.unlockAndRunCallbacks()
-			return err
-		}
-		changed := p.progressed
-		p.unlockAndRunCallbacks()
-		var err error
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			err = ctx.Err()
-		case <-p.ended: // closed is set
-		}
-		p.mu.Lock()
-		if err != nil {
-			p.progressWaiters--
-			p.unlockAndRunCallbacks()
+		if err := p.awaitProgressLocked(ctx); err != nil {
 			return err
 		}
 		p.flushAllLocked()
 	}
-	p.progressWaiters--
+	return nil
+}
+
+// awaitProgressLocked releases the lock until the next call of signalProgressLocked, or until Run stops. The caller must
+// be counted in progressWaiters, and must check its condition again. If Run has already stopped, that is an error.
+func (p *Publisher) awaitProgressLocked(ctx context.Context) error {
+	if p.closed {
+		return p.closedErrorLocked()
+	}
+
+	progressed := p.progressed
 	p.unlockAndRunCallbacks()
+	defer p.mu.Lock()
+	select {
+	case <-progressed:
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-p.ended:
+	}
 	return nil
 }
 

@@ -209,20 +209,7 @@ func (p *Publisher) awaitAcked(ctx context.Context) error {
 	p.progressWaiters++
 	defer func() { p.progressWaiters-- }()
 	for p.sendingTxn == noTxn || p.outstandingByTxn[p.sendingTxn&1] > 0 {
-		if p.closed {
-			return p.closedErrorLocked()
-		}
-		changed := p.progressed
-		p.unlockAndRunCallbacks()
-		var err error
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			err = ctx.Err()
-		case <-p.ended: // closed is set
-		}
-		p.mu.Lock()
-		if err != nil {
+		if err := p.awaitProgressLocked(ctx); err != nil {
 			return err
 		}
 	}
