@@ -82,8 +82,7 @@ func (b *batch) fits(bodySize int, millis int64, limit int) bool {
 // add counts one more record and returns n bytes for its entry.
 func (b *batch) add(c *chunks, n, bodySize int, millis int64) []byte {
 	if b.count == 0 {
-		b.baseMillis = millis
-		b.latestMillis = millis
+		b.baseMillis, b.latestMillis = millis, millis
 		b.size = produce.BatchHeader
 	}
 	b.size += produce.RecordSize(bodySize, millis-b.baseMillis, int64(b.count))
@@ -100,6 +99,9 @@ func (b *batch) add(c *chunks, n, bodySize int, millis int64) []byte {
 	b.chunks[last] = chunk[:at+n]
 	return b.chunks[last][at:]
 }
+
+// addCopy adds a copy of an entry of another batch.
+func (b *batch) addCopy(c *chunks, e entry) { copy(b.add(c, len(e), e.bodySize(), e.millis()), e) }
 
 // entries yields the records in order.
 func (b *batch) entries() iter.Seq[entry] {
@@ -170,7 +172,7 @@ func (b *batch) split(c *chunks, at []int) []*batch {
 			part = &batch{sealed: true, openedAt: b.openedAt, txnNum: b.txnNum}
 			at = at[1:]
 		}
-		copy(part.add(c, len(e), e.bodySize(), e.millis()), e)
+		part.addCopy(c, e)
 		i++
 	}
 	b.release(c)

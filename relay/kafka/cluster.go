@@ -148,7 +148,8 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 		return
 	}
 	id := idOf(m)
-	if id != "" && (id == t.formerID || id == t.id && len(m.Partitions) < len(t.parts)) {
+	lostPartitions := id == t.id && len(m.Partitions) < len(t.parts)
+	if id != "" && (id == t.formerID || lostPartitions) {
 		p.scheduleRefreshLocked(t, retryMax) // stale metadata: a topic neither loses partitions nor gets its old id back
 		return
 	}
@@ -179,12 +180,12 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 			continue // a new partition that is not adopted yet
 		}
 		part := t.parts[pm.ID]
-		if !recreated && pm.LeaderEpoch >= 0 && pm.LeaderEpoch < part.leaderEpoch && part.trustsLeader(now) {
+		olderEpoch := pm.LeaderEpoch >= 0 && pm.LeaderEpoch < part.leaderEpoch
+		if !recreated && olderEpoch && part.trustsLeader(now) {
 			continue // stale metadata
 		}
 		leaderChanged := part.leader != pm.Leader
-		part.leaderEpoch = pm.LeaderEpoch
-		part.leader = pm.Leader
+		part.leader, part.leaderEpoch = pm.Leader, pm.LeaderEpoch
 		if pm.Leader < 0 || p.nodes[pm.Leader] == nil {
 			part.leader = unknownLeader
 			leaderless = true
@@ -297,7 +298,7 @@ func (p *Publisher) redistributeLocked(t *topic, id string, n int32) bool {
 	t.parts = t.parts[:min(int(n), len(t.parts))]
 	for _, part := range t.parts {
 		// Batches with the current sequence numbers may have reached the new topic.
-		p.newEpochLocked(part, false)
+		p.newEpochLocked(part, keepProducerID)
 	}
 	p.producerID = noProducer // partitions added later must not reuse sequence numbers either
 	p.control.notify()
@@ -315,9 +316,7 @@ func (p *Publisher) takeBackLocked(t *topic) []*batch {
 			cursors = append(cursors, newCursor(part.queue))
 			old = append(old, part.queue...)
 		}
-		part.queue = nil
-		part.unsentBytes = 0
-		part.due = false
+		part.queue, part.unsentBytes, part.due = nil, 0, false
 	}
 	var out []*batch
 	for {
@@ -336,7 +335,7 @@ func (p *Publisher) takeBackLocked(t *topic) []*batch {
 		} else if n := len(out); n == 0 || out[n-1].sealed || out[n-1].size > maxChunk {
 			out = append(out, &batch{openedAt: time.Now()})
 		}
-		copy(out[len(out)-1].add(&p.chunks, len(e), e.bodySize(), e.millis()), e)
+		out[len(out)-1].addCopy(&p.chunks, e)
 		first.next()
 	}
 	for _, b := range old {

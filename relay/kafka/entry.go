@@ -32,6 +32,16 @@ const (
 	tracedBit      = uint32(1) << 30 // it has a trace
 )
 
+// The id tag of an entry says where the record's id is. An id that is also the value of a header is stored only once.
+const (
+	idNone     = 0
+	idInline   = 1 // the id follows the tag
+	idInHeader = 2 // idInHeader + i means that the id is the value of header i
+)
+
+// notNull is the argument of appendBytes and bytesSize for a field that is never null.
+const notNull = false
+
 func (e entry) partition() int32    { return int32(binary.LittleEndian.Uint32(e[4:])) }
 func (e entry) seq() uint64         { return binary.LittleEndian.Uint64(e[8:]) }
 func (e entry) millis() int64       { return int64(binary.LittleEndian.Uint64(e[16:])) }
@@ -57,29 +67,29 @@ type entryLayout struct {
 }
 
 func layoutOf(rec *router.Record) entryLayout {
-	var l entryLayout
+	l := entryLayout{idTag: idNone}
 	l.bodySize = bytesSize(len(rec.Key), rec.Key == nil) + bytesSize(len(rec.Value), rec.Value == nil) +
 		produce.VarintSize(int64(len(rec.Headers)))
 	if rec.ID != nil {
-		l.idTag = 1
+		l.idTag = idInline
 	}
 	for i := range rec.Headers {
 		h := &rec.Headers[i]
 		null := h.Null || h.Value == nil
-		l.bodySize += bytesSize(len(h.Key), false) + bytesSize(len(h.Value), null)
-		if l.idTag == 1 && !null && string(h.Value) == string(rec.ID) {
-			l.idTag = i + 2
+		l.bodySize += bytesSize(len(h.Key), notNull) + bytesSize(len(h.Value), null)
+		if l.idTag == idInline && !null && string(h.Value) == string(rec.ID) {
+			l.idTag = idInHeader + i
 		}
 	}
 	l.size = entryFixed + l.bodySize + uvarintSize(uint64(l.idTag)) + bytesSize(len(rec.Position), rec.Position == nil)
-	if l.idTag == 1 {
-		l.size += bytesSize(len(rec.ID), false)
+	if l.idTag == idInline {
+		l.size += bytesSize(len(rec.ID), notNull)
 	}
 	if rec.PartitionKey != nil || rec.Trace != nil {
 		l.size += bytesSize(len(rec.PartitionKey), rec.PartitionKey == nil)
 	}
 	if rec.Trace != nil {
-		l.size += bytesSize(len(rec.Trace), false)
+		l.size += bytesSize(len(rec.Trace), notNull)
 	}
 	return l
 }
@@ -102,15 +112,15 @@ func (l entryLayout) put(dst []byte, rec *router.Record, seq uint64, origin uint
 		b = appendBytes(b, h.Value, h.Null || h.Value == nil)
 	}
 	b = binary.AppendUvarint(b, uint64(l.idTag))
-	if l.idTag == 1 {
-		b = appendBytes(b, rec.ID, false)
+	if l.idTag == idInline {
+		b = appendBytes(b, rec.ID, notNull)
 	}
 	b = appendBytes(b, rec.Position, rec.Position == nil)
 	if rec.PartitionKey != nil || rec.Trace != nil {
 		b = appendBytes(b, rec.PartitionKey, rec.PartitionKey == nil)
 	}
 	if rec.Trace != nil {
-		appendBytes(b, rec.Trace, false)
+		appendBytes(b, rec.Trace, notNull)
 		le.PutUint32(dst[24:], origin|tracedBit)
 	}
 }
@@ -164,7 +174,7 @@ func (e entry) orderingKey() []byte {
 // optional returns the fields after the position. Either may be nil.
 func (e entry) optional() (partitionKey, trace []byte) {
 	f := fieldReader{e[entryFixed+e.bodySize():]}
-	if f.number() == 1 {
+	if f.number() == idInline {
 		f.bytes() // id
 	}
 	f.bytes() // position
@@ -191,10 +201,10 @@ func (e entry) record(topic string, o origin) *router.Record {
 		rec.Headers = append(rec.Headers, h)
 	}
 	switch tag := f.number(); {
-	case tag == 1:
+	case tag == idInline:
 		rec.ID = bytes.Clone(f.bytes())
-	case tag >= 2:
-		rec.ID = rec.Headers[tag-2].Value
+	case tag >= idInHeader:
+		rec.ID = rec.Headers[tag-idInHeader].Value
 	}
 	rec.Position = bytes.Clone(f.bytes())
 	partitionKey, trace := e.optional()
@@ -217,10 +227,10 @@ func (e entry) idAndPosition() (id, position string) {
 		}
 	}
 	switch tag := f.number(); {
-	case tag == 1:
+	case tag == idInline:
 		id = string(f.bytes())
-	case tag >= 2:
-		id = string(values[tag-2])
+	case tag >= idInHeader:
+		id = string(values[tag-idInHeader])
 	}
 	if at := f.bytes(); at != nil {
 		position = string(at)

@@ -94,7 +94,8 @@ func (p *Publisher) keepEndsLocked() {
 // takeEndsLocked continues from the offsets of an earlier publisher or process, at a topic's first metadata.
 func (p *Publisher) takeEndsLocked(t *topic) {
 	ends := p.opts.Cluster.TakeEnds(t.name)
-	if ends.TopicID != "" && t.id != "" && ends.TopicID != t.id || p.replacedSinceWritten(t, t.id) {
+	idChanged := ends.TopicID != "" && t.id != "" && ends.TopicID != t.id
+	if idChanged || p.replacedSinceWritten(t, t.id) {
 		p.reportDeletedLocked(t.name, t.id)
 		return
 	}

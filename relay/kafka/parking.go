@@ -171,8 +171,7 @@ func (p *Publisher) divertParkedLocked(part *partition) bool {
 func (p *Publisher) splitOffParkedLocked(part *partition, found []int) {
 	b := part.queue[0]
 	if len(found) == b.count {
-		b.sealed = true
-		b.parked = true
+		b.sealed, b.parked = true, true
 		b.poison = &PoisonError{}
 		return
 	}
@@ -184,7 +183,7 @@ func (p *Publisher) splitOffParkedLocked(part *partition, found []int) {
 		if len(found) > 0 && found[0] == i {
 			to, found = aside, found[1:]
 		}
-		copy(to.add(&p.chunks, len(e), e.bodySize(), e.millis()), e)
+		to.addCopy(&p.chunks, e)
 		i++
 	}
 	part.unsentBytes += aside.size + rest.size - b.size

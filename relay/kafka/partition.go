@@ -25,6 +25,9 @@ const (
 	lastEpoch     = math.MaxInt16
 	noProducer    = int64(-1)
 	unknownLeader = int32(-1)
+
+	// keepProducerID is the newID argument of a caller that needs only a new epoch.
+	keepProducerID = false
 )
 
 // partition is one partition of a topic. The Publisher's lock guards it. Its head, queue[0], is the only batch that can
@@ -127,13 +130,9 @@ func (part *partition) number(b *batch, current int64, epoch int16) bool {
 		if current == noProducer {
 			return false
 		}
-		part.producerID = current
-		part.epoch = epoch
-		part.sequence = 0
+		part.producerID, part.epoch, part.sequence = current, epoch, 0
 	}
-	b.producerID = part.producerID
-	b.epoch = part.epoch
-	b.sequence = part.sequence
+	b.producerID, b.epoch, b.sequence = part.producerID, part.epoch, part.sequence
 	b.numbered = true
 	part.sequence = (part.sequence + int32(b.count)) & sequenceMask
 	return true

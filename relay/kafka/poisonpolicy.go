@@ -33,6 +33,9 @@ var errParked = errors.New("an earlier record of the key is a dead letter")
 // maxReplacements bounds how often a record is replaced, since a replacement may be rejected too.
 const maxReplacements = 3
 
+// The changes that countLetterLocked makes to the number of dead letters in flight.
+const letterAccepted, letterWithdrawn = 1, -1
+
 // Refuse queues a record that the caller has found to be poison. It reaches Options.Judge once everything before it in
 // its partition is in the log, which keeps a key's dead letters in order. Refuse blocks like Publish.
 //
@@ -49,7 +52,8 @@ func (p *Publisher) Refuse(ctx context.Context, rec *router.Record, seq uint64, 
 	if rec.OrderingKey() == nil || router.CheckTopic([]byte(rec.Topic)) != nil {
 		return bad
 	}
-	return p.queueRejectedLocked(rec, layout, bad, true)
+	const alwaysPoison = true
+	return p.queueRejectedLocked(rec, layout, bad, alwaysPoison)
 }
 
 // queueFailedCheckLocked queues a record that failed a check in Publish. It returns bad instead if there is no order to
@@ -173,7 +177,7 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 		}
 	}
 	if head.isReplacement() {
-		p.countLetterLocked(head.record(part.topic.name, p.origins[head.origin()]), head.origin(), -1)
+		p.countLetterLocked(head.record(part.topic.name, p.origins[head.origin()]), head.origin(), letterWithdrawn)
 	}
 	part.resolving = false
 	replaced := part.queue[0] != b
@@ -223,7 +227,7 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 // topic it becomes the head, which keeps the key's order.
 func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq uint64) *PoisonError {
 	layout, t := layoutOf(rec), part.topic
-	tag := entryTag{seq, p.originIndexLocked(rec) | replacementBit, part.queue[0].txnNum}
+	tag := entryTag{seq: seq, origin: p.originIndexLocked(rec) | replacementBit, txnNum: part.queue[0].txnNum}
 	if rec.Topic != t.name {
 		if bad := p.acceptLocked(rec, layout, tag); bad != nil {
 			return bad
@@ -231,7 +235,7 @@ func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq u
 		p.replacements++
 		p.countDoneLocked(1, tag.txnNum) // accept counted the replacement, so uncount the original
 		p.flushAllLocked()
-		p.countLetterLocked(rec, p.originIndexLocked(rec), 1)
+		p.countLetterLocked(rec, p.originIndexLocked(rec), letterAccepted)
 		return nil
 	}
 	reason, err := checkAlways(t.name, layout.size, rec.TimestampMillis, rec.Partition)
@@ -250,7 +254,7 @@ func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq u
 	}
 	part.unsentBytes += b.size
 	p.replacements++
-	p.countLetterLocked(rec, p.originIndexLocked(rec), 1)
+	p.countLetterLocked(rec, p.originIndexLocked(rec), letterAccepted)
 	return nil
 }
 

@@ -133,8 +133,7 @@ func New(o Options) (*Publisher, error) {
 	}
 	if s.Coordinator != nil {
 		p.txn = newTransaction(p, s.Coordinator)
-		p.openTxn = 1
-		p.sendingTxn = 1
+		p.openTxn, p.sendingTxn = 1, 1
 	}
 	p.clock = newClock()
 	p.control = newControl(p)
@@ -233,7 +232,8 @@ func (p *Publisher) Publish(ctx context.Context, rec *router.Record, seq uint64)
 	if err := p.awaitRoomLocked(ctx, layout.size); err != nil {
 		return err
 	}
-	if bad := p.acceptLocked(rec, layout, entryTag{seq, p.originIndexLocked(rec), p.openTxn}); bad != nil {
+	tag := entryTag{seq: seq, origin: p.originIndexLocked(rec), txnNum: p.openTxn}
+	if bad := p.acceptLocked(rec, layout, tag); bad != nil {
 		return p.queueFailedCheckLocked(rec, layout, bad)
 	}
 	p.txn.countAcceptedLocked(layout.size)

@@ -115,7 +115,8 @@ func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint6
 		}
 		t.unrouted = nil
 	case probed || t.stall != "":
-		t.unrouted = r.fromQueue(t.unrouted, false)
+		const sending = false
+		t.unrouted = r.fromQueue(t.unrouted, sending)
 	}
 	p.wakePublishLocked()
 	p.signalProgressLocked()
@@ -159,7 +160,7 @@ func (r *recall) fromQueue(queue []*batch, sending bool) []*batch {
 			probe := &batch{openedAt: head.openedAt, sealed: true, poison: head.poison, alwaysPoison: head.alwaysPoison}
 			probe.chunks = [][]byte{r.p.chunks.exact(len(first))}
 			probe.resequenced = min(head.resequenced, 1)
-			copy(probe.add(&r.p.chunks, len(first), first.bodySize(), first.millis()), first)
+			probe.addCopy(&r.p.chunks, first)
 			r.remove(head, 1)
 			queue[0] = probe
 		}

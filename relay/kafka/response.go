@@ -145,7 +145,7 @@ func (p *Publisher) freeSequenceLocked(part *partition, maybeAppended bool) {
 		return
 	}
 	if maybeAppended {
-		p.abandonSequenceLocked(part, false)
+		p.abandonSequenceLocked(part, keepProducerID)
 		return
 	}
 	part.unnumber(part.queue[0])

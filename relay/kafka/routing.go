@@ -44,7 +44,8 @@ func (p *Publisher) reserveLocked(part *partition, txnNum uint32, n, bodySize in
 		p.startGatheringLocked(part)
 	}
 	if part.unsentBytes >= sendThreshold {
-		if part.scheduled && part.unsentBytes-(b.size-before) < sendThreshold {
+		justCrossed := part.unsentBytes-(b.size-before) < sendThreshold
+		if part.scheduled && justCrossed {
 			part.sender.notify() // it was scheduled while below minPipelined
 		}
 		p.advanceLocked(part)
@@ -204,7 +205,7 @@ func (p *Publisher) routeBatchLocked(t *topic, b *batch, now time.Time) (rest *b
 		if rest == nil {
 			rest = &batch{openedAt: b.openedAt, txnNum: b.txnNum}
 		}
-		copy(rest.add(&p.chunks, len(e), e.bodySize(), e.millis()), e)
+		rest.addCopy(&p.chunks, e)
 	}
 	b.release(&p.chunks)
 	if rest != nil && t.blockers == 0 {
@@ -237,7 +238,7 @@ func (p *Publisher) routeEntryLocked(t *topic, e entry, txnNum uint32, now time.
 	}
 	b := &batch{openedAt: now, txnNum: txnNum, sealed: true, blocksTopic: true}
 	t.blockers++
-	copy(b.add(&p.chunks, len(e), e.bodySize(), e.millis()), e)
+	b.addCopy(&p.chunks, e)
 	b.poison = p.poisonOfEntryLocked(e, t.name, part.index, reason, err)
 	if want != router.AnyPartition {
 		b.poison.Partition = want

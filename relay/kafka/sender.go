@@ -220,8 +220,7 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 		p.opts.Logger.Info("connected to broker again", "broker", addr)
 	}
 	s.link, s.responseTime = l, measured
-	s.failures = 0
-	s.lastErr = nil
+	s.failures, s.lastErr = 0, nil
 	delete(p.failedBrokers, addr)
 	return l, nil
 }

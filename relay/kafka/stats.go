@@ -120,9 +120,7 @@ func (p *Publisher) Stats() Stats {
 			if part.stall != "" {
 				stall.Partitions = append(stall.Partitions, part.index)
 				if since := part.stuckSince(); stall.Reason == "" || since.Before(stall.Since) {
-					stall.Reason = part.stall
-					stall.Since = since
-					stall.Err = failing.Extend(part.stallErr)
+					stall.Reason, stall.Since, stall.Err = part.stall, since, failing.Extend(part.stallErr)
 				}
 			}
 		}

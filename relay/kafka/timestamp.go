@@ -92,9 +92,7 @@ func (p *Publisher) worstAgeRatioLocked(t *topic, now time.Time) float64 {
 func (t *topic) ageWarning() problem.Problem {
 	setting, limit, effect := "retention.ms", t.limits.retention, "delete them before consumers read them"
 	if t.limits.before < limit {
-		setting = t.limits.beforeSetting
-		limit = t.limits.before
-		effect = "reject them"
+		setting, limit, effect = t.limits.beforeSetting, t.limits.before, "reject them"
 	}
 	return problem.Problem{
 		Code: problem.KafkaWarning, Reason: "record_age", Topic: t.name,

@@ -88,7 +88,7 @@ func (p *Publisher) Cut(rec *router.Record) error {
 	if p.openTxn != p.sendingTxn && p.sendingTxn != noTxn {
 		return errors.New("kafka: the previous transaction is not committed")
 	}
-	if bad := p.acceptLocked(rec, layoutOf(rec), entryTag{0, p.originIndexLocked(rec), p.openTxn}); bad != nil {
+	if bad := p.acceptLocked(rec, layoutOf(rec), entryTag{origin: p.originIndexLocked(rec), txnNum: p.openTxn}); bad != nil {
 		return bad
 	}
 	p.recentTopic.isCheckpoint = true
@@ -99,11 +99,8 @@ func (p *Publisher) Cut(rec *router.Record) error {
 	if t.records == 0 {
 		t.cutAt = time.Now()
 	}
-	t.records = 0
-	t.bytes = 0
-	t.flushed = false
-	t.signaled = false
-	t.committing = false
+	t.records, t.bytes = 0, 0
+	t.flushed, t.signaled, t.committing = false, false, false
 	p.flushAllLocked()
 	return nil
 }
