@@ -8,64 +8,68 @@ import (
 	"outbox-relay/relay/kafka/produce"
 )
 
-// maxTimestampDelta bounds the spread of timestamps in a batch, in milliseconds. Consumers such as sarama hold it in
-// nanoseconds.
+// maxTimestampDelta bounds the spread of the timestamps in a batch, in milliseconds. Consumers such as sarama convert
+// the difference to nanoseconds, which must not overflow.
 const maxTimestampDelta = 1e12
 
 // maxBatchRecords bounds the records in a batch. If all of them are rejected, the batch is resent once for each.
 const maxBatchRecords = 8192
 
-// smallBatch is the size up to which a batch is sent uncompressed. That is one or two usual records, which hardly
-// shrink. Yet the broker and each consumer would set up a decompressor for them.
+// smallBatch is the size up to which a batch is sent uncompressed. Such a batch has one or two typical records, which
+// hardly shrink, yet the broker and each consumer would have to set up a decompressor for them.
 const smallBatch = 1 << 10
 
 // batch holds records of one partition that are sent as one record batch, or records of a topic that wait to be routed.
-// Once sent, its records change only if the broker rejected it and it cannot be in the log.
+//
+// A broker recognizes a resend by its sequence numbers alone, and would acknowledge different records as duplicates. So
+// once a batch has been sent, records are added or removed only if the batch cannot be in the log under those numbers.
 type batch struct {
-	chunks       [][]byte
+	chunks       [][]byte // the entries, back to back
 	count        int
-	size         int   // exact size on the wire before compression
-	baseMillis   int64 // timestamp of the first record, milliseconds
-	latestMillis int64 // highest timestamp
-	openedAt     time.Time
-	txnNum       uint32 // its Kafka transaction; 0 without transactions
+	size         int       // exact size on the wire before compression
+	baseMillis   int64     // timestamp of the first record, milliseconds
+	latestMillis int64     // highest timestamp
+	openedAt     time.Time // when the first record began to wait
+	txnNum       uint32    // its Kafka transaction; 0 without transactions
 
-	// plainUpTo is the size up to which it is not compressed: at most smallBatch, and what its topic accepts.
+	// plainUpTo is the size up to which the batch is not compressed. It is at most smallBatch, and at most the topic's
+	// limit.
 	plainUpTo int
 
 	// sealed is set once no more records may be added, as after a send or a split.
 	sealed bool
 	// poison is set if the batch's record was rejected. Such a batch is never sent.
 	poison *PoisonError
-	// alwaysPoison is set if no topic could accept the record, so it is not checked again when its topic is re-created.
+	// alwaysPoison is set if the rejection does not depend on the topic's metadata, so the record is not checked again.
 	alwaysPoison bool
 	// parked is set if all records have parked keys. They are resolved one by one. Any other poison batch holds one
 	// record.
 	parked bool
-	// blocksTopic is set while later records wait in topic.unrouted until this one is resolved. There they need no batch
-	// each.
+	// blocksTopic is set if the topic's later records wait in topic.unrouted until this poison record is resolved. If they
+	// were routed at once, a backlog of poison records would take a batch and a chunk for each record.
 	blocksTopic bool
-	// resequenced counts its first records that have a new sequence number from a recall.
+	// resequenced is how many of the first records have received a new caller's sequence number from a recall.
 	resequenced int
-	// uncounted is the capacity of its chunks if that is counted in chunks.aside, and otherwise 0.
+	// uncounted is the capacity of the batch's chunks after stopCounting, and otherwise 0.
 	uncounted int64
 
-	// Idempotence fields, assigned at the first send and kept while the outcome is unknown.
+	// The fields for idempotence are assigned at the first send, and kept for resends. numbered says whether they are
+	// valid.
 	numbered   bool
 	producerID int64
 	epoch      int16
 	sequence   int32
 	// maybeAppended is set after an attempt with an unknown outcome: the records may be in the log.
 	maybeAppended bool
-	closes        int   // connections that closed while it was in their oldest request
+	closes        int   // how often a connection closed while the batch was in its oldest request
 	offset        int64 // of the first record, once acknowledged; negative if the broker reported none
 
 	// topicID is the id by which the last request named the topic; empty if it used the name.
 	topicID string
 
-	// Collected during encoding, for handling the response.
-	seqs         []uint64 // of its records; a slice of request.seqs
-	replacements int      // how many of its records replace poison records
+	// The sender collects these fields while it encodes the batch, so that the response need not read the entries.
+	seqs         []uint64
+	replacements int // how many of its records replace poison records
 	traced       []tracedEntry
 }
 
@@ -74,12 +78,13 @@ func (b *batch) fits(bodySize int, millis int64, limit int) bool {
 	if b.sealed || b.poison != nil || b.count >= maxBatchRecords {
 		return false
 	}
+
 	delta := millis - b.baseMillis
 	return delta < maxTimestampDelta && delta > -maxTimestampDelta &&
 		b.size+produce.RecordSize(bodySize, delta, int64(b.count)) <= limit
 }
 
-// add counts one more record and returns n bytes for its entry.
+// add counts one more record and returns n bytes for its entry, which the caller must fill.
 func (b *batch) add(c *chunks, n, bodySize int, millis int64) []byte {
 	if b.count == 0 {
 		b.baseMillis, b.latestMillis = millis, millis
@@ -91,6 +96,7 @@ func (b *batch) add(c *chunks, n, bodySize int, millis int64) []byte {
 
 	last := len(b.chunks) - 1
 	if last < 0 || cap(b.chunks[last])-len(b.chunks[last]) < n {
+		// Each further chunk is larger, so a quiet partition takes little of the buffer and a busy one needs few chunks.
 		b.chunks = append(b.chunks, c.get(n, minChunk<<min(len(b.chunks), 8)))
 		last++
 	}
@@ -129,6 +135,8 @@ func (b *batch) removeFirst(c *chunks) int {
 	size := produce.RecordSize(e.bodySize(), e.millis()-b.baseMillis, 0)
 	b.count--
 	b.size -= size
+
+	// The other entries move to the front, because chunks.put accounts for a chunk by its full capacity.
 	if chunk := b.chunks[0]; len(e) < len(chunk) {
 		b.chunks[0] = chunk[:copy(chunk, chunk[len(e):])]
 		return size
@@ -138,8 +146,9 @@ func (b *batch) removeFirst(c *chunks) int {
 	return size
 }
 
-// stopCounting stops counting a sealed batch toward the in-flight buffer, until such batches take twice its size. It is
-// for a stalled batch that cannot be recalled.
+// stopCounting takes a sealed batch out of the in-flight buffer's accounting. It is for a stalled batch that cannot be
+// recalled, and that would otherwise take room from healthy topics. It does nothing once such batches have reached
+// twice the size of the buffer.
 func (b *batch) stopCounting(c *chunks) {
 	if b.uncounted > 0 || c.uncounted >= 2*c.limit {
 		return
@@ -152,6 +161,7 @@ func (b *batch) stopCounting(c *chunks) {
 
 // release frees the batch's chunks.
 func (b *batch) release(c *chunks) {
+	// Undo stopCounting first, because put subtracts every chunk from used.
 	c.used, c.uncounted, b.uncounted = c.used+b.uncounted, c.uncounted-b.uncounted, 0
 	for i, chunk := range b.chunks {
 		c.put(chunk)

@@ -23,7 +23,8 @@ const (
 	// refreshIdle is the refresh interval of an unusable topic for which no record waits.
 	refreshIdle = 30 * time.Second
 	// refreshGap is the minimum time between two refreshes of a topic.
-	refreshGap         = 100 * time.Millisecond
+	refreshGap = 100 * time.Millisecond
+	// controlReadTimeout bounds the read of one response, and controlCallTimeout a whole request.
 	controlReadTimeout = 2 * time.Second
 	controlCallTimeout = 2500 * time.Millisecond
 	defaultIdle        = 5 * time.Second
@@ -39,10 +40,10 @@ type control struct {
 	p    *Publisher
 	wake chan struct{}
 
-	// Owned by its goroutine.
+	// Only the control goroutine uses the remaining fields.
 	link          *conn.Link
 	addr          string
-	rotation      conn.Rotation
+	rotation      conn.Rotation   // chooses the next address to dial
 	failures      int             // consecutive failed rounds
 	linkResponded bool            // link has delivered a response
 	responded     bool            // a broker has responded in this round
@@ -54,7 +55,7 @@ type control struct {
 	describeFailed bool           // the last DescribeConfigs request got no response
 
 	surveyAt     time.Time // when the next survey is due
-	surveyFailed bool      // so nobody can bring it forward
+	surveyFailed bool      // the last survey was not confirmed, so surveyWanted does not bring the next one forward
 }
 
 func newControl(p *Publisher) *control {
@@ -64,7 +65,8 @@ func newControl(p *Publisher) *control {
 // notify wakes the goroutine. It does not block.
 func (c *control) notify() { async.Notify(c.wake) }
 
-// scheduleRefreshLocked requests a topic's metadata after delay, at most once per refreshGap.
+// scheduleRefreshLocked requests a topic's metadata after delay, at most once per refreshGap. It never postpones a
+// refresh that is due earlier.
 func (p *Publisher) scheduleRefreshLocked(t *topic, delay time.Duration) {
 	now := time.Now()
 	at := now.Add(delay)
@@ -88,7 +90,8 @@ func (p *Publisher) retryRefreshLocked(t *topic) {
 	t.failures++
 }
 
-// refreshIfIdleLocked refreshes an unusable topic that is about to get its first waiting record.
+// refreshIfIdleLocked refreshes an unusable topic that is about to get its first waiting record. Without records, the
+// topic's next refresh may be as far away as refreshIdle.
 func (p *Publisher) refreshIfIdleLocked(t *topic) {
 	if t.routed == 0 && len(t.unrouted) == 0 {
 		p.scheduleRefreshLocked(t, 0)
@@ -101,7 +104,7 @@ func (p *Publisher) refreshLimitsLocked(t *topic) {
 	p.scheduleRefreshLocked(t, 0)
 }
 
-// run works in rounds until ctx ends.
+// run does a round of requests whenever it is woken or something is due, until ctx ends.
 func (c *control) run(ctx context.Context) {
 	defer c.disconnect()
 	timer := time.NewTimer(0)
@@ -119,18 +122,23 @@ func (c *control) run(ctx context.Context) {
 			c.surveyAt = time.Time{}
 		case <-timer.C:
 		}
+
+		// Failing partitions keep waking this goroutine, which must not shorten its backoff.
 		if wait := time.Until(c.retryAt); wait > 0 {
 			timer.Reset(wait)
 			continue
 		}
+
 		c.responded = false
 		err := c.runRound(ctx)
+		// A round can fail although the brokers are reachable, as when a producer id is denied. The survey still runs then.
 		if err == nil || c.responded {
 			c.survey(ctx)
 		}
 		if ctx.Err() != nil {
 			return
 		}
+
 		if err != nil {
 			c.backOff(err)
 			timer.Reset(time.Until(c.retryAt))
@@ -151,6 +159,7 @@ func (c *control) backOff(err error) {
 	kind := classOfError(err)
 	low, high := backoffBounds(kind)
 	c.retryAt = time.Now().Add(backoff.Delay(c.failures+1, low, high))
+
 	p := c.p
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
@@ -166,6 +175,7 @@ func (c *control) backOff(err error) {
 func (c *control) nextAt() time.Time {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
+
 	at := c.p.respondedAt.Add(c.p.opts.Idle)
 	if c.p.opts.reportsLosses && c.surveyAt.Before(at) {
 		at = c.surveyAt
@@ -178,16 +188,19 @@ func (c *control) nextAt() time.Time {
 	return at
 }
 
-// runRound runs one round.
+// runRound requests a producer id if one is needed, refreshes all topics that are due, and pings a broker if necessary.
 func (c *control) runRound(ctx context.Context) error {
 	p := c.p
 	p.mu.Lock()
-	needID := p.producerID == noProducer && p.txn == nil
+	needID := p.producerID == noProducer && p.txn == nil // with transactions, the coordinator provides the id
 	p.mu.Unlock()
+
+	// A failure to get an id does not end the round, because the topics still need their metadata.
 	var noID error
 	if needID {
 		noID = c.initProducer(ctx)
 	}
+
 	for {
 		due := c.takeDueTopics(time.Now())
 		if len(due) == 0 {
@@ -197,6 +210,7 @@ func (c *control) runRound(ctx context.Context) error {
 			return errors.Join(noID, c.ping(ctx))
 		}
 		if err := c.refresh(ctx, due); err != nil {
+			// takeDueTopics has cleared the schedule of these topics.
 			p.mu.Lock()
 			for _, name := range due {
 				p.scheduleRefreshLocked(p.topics[name], 0)
@@ -239,6 +253,7 @@ func (c *control) ping(ctx context.Context) error {
 func (c *control) takeDueTopics(now time.Time) []string {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
+
 	var names, soon []string
 	for name, t := range c.p.topics {
 		switch {
@@ -252,6 +267,7 @@ func (c *control) takeDueTopics(now time.Time) []string {
 	if len(names) > 0 {
 		names = append(names, soon...)
 	}
+
 	names = names[:min(len(names), maxRefreshTopics)]
 	for _, name := range names {
 		t := c.p.topics[name]
@@ -275,21 +291,24 @@ func (c *control) refresh(ctx context.Context, names []string) error {
 		c.disconnect()
 		return requestError("metadata", conn.ErrNoBrokers)
 	}
+
 	now := time.Now()
 	p.applyMetadata(resp, now)
 	if err := c.readLimits(ctx, resp, now); err != nil {
 		return err
 	}
+
 	p.mu.Lock()
 	for _, m := range resp.Topics {
 		if t := p.topics[m.Name]; t != nil && len(m.Partitions) > 0 && !t.limitsAt.IsZero() {
 			p.routeLocked(t)
-			if t.checking {
+			if t.checking { // the metadata was too old to reject a record
 				p.scheduleRefreshLocked(t, 0)
 			}
 		}
 	}
 	p.unlockAndRunCallbacks()
+
 	return c.create(ctx, resp) // last, so that its failure does not delay the topics that exist
 }
 
@@ -308,12 +327,14 @@ func (c *control) initProducer(ctx context.Context) error {
 	if err == nil && resp.ProducerID < 0 {
 		err = fmt.Errorf("invalid producer id %d in the response", resp.ProducerID)
 	}
+
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	if err != nil {
 		p.producerIDErr = p.opts.explainNoProducerID(c.addr, err)
 		return requestError("a producer id", err)
 	}
+
 	p.producerIDErr = nil
 	p.producerID = resp.ProducerID
 	for _, t := range p.topics {
@@ -343,7 +364,8 @@ func AllowProducerCommand(brokers []string, user string) string {
 	return admin.Commands{Brokers: strings.Join(brokers, ","), User: user}.Allow(admin.ProducerID())
 }
 
-// producerIDSteps returns the steps for a user who is denied a producer id. That usually means no Write on any topic.
+// producerIDSteps returns the steps for a user who is denied a producer id. The usual cause is that the user may not
+// write to any topic.
 func (s *settings) producerIDSteps() problem.Steps {
 	commands := s.conn.Commands(s.Brokers)
 	needed := commands.Needed()
@@ -377,10 +399,14 @@ func (c *control) call(ctx context.Context, f func(*sarama.Broker) error) error 
 	if err := c.dial(ctx); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	limit := time.AfterFunc(c.callTimeout, c.link.Cut)
 	err := f(c.link.Broker)
 	limit.Stop() // if it has fired, the next call dials again
+
+	// The request was not sent, and a new login may be accepted. This repeats at most once, because a new connection has
+	// not responded yet.
 	if c.linkResponded && conn.RenewalRefused(err) {
 		c.disconnect()
 		return c.call(ctx, f)
@@ -389,6 +415,7 @@ func (c *control) call(ctx context.Context, f func(*sarama.Broker) error) error 
 		if time.Since(began) >= controlReadTimeout {
 			c.timeouts[c.addr]++
 		}
+		// An error on the first request may come from the connection's settings, which Explain can describe.
 		if c.linkResponded {
 			err = fmt.Errorf("broker %s: %w", c.addr, c.link.Redact(err))
 		} else {
@@ -397,6 +424,7 @@ func (c *control) call(ctx context.Context, f func(*sarama.Broker) error) error 
 		c.disconnect()
 		return err
 	}
+
 	c.responded, c.linkResponded = true, true
 	c.p.mu.Lock()
 	c.p.respondedAt = time.Now()
@@ -404,10 +432,12 @@ func (c *control) call(ctx context.Context, f func(*sarama.Broker) error) error 
 	return nil
 }
 
+// dial connects to the current address of the rotation, unless the connection is still usable.
 func (c *control) dial(ctx context.Context) error {
 	if c.link != nil && !c.link.Dead() {
 		return nil
 	}
+
 	c.disconnect()
 	c.addr = c.rotation.Current(c.p.addresses())
 	doublings := min(c.timeouts[c.addr], maxDoublings)
@@ -417,13 +447,14 @@ func (c *control) dial(ctx context.Context) error {
 		c.checkCluster(ctx, err)
 		return err
 	}
+
 	c.link = l
 	c.linkResponded = false
 	c.callTimeout = controlCallTimeout << doublings
 	return nil
 }
 
-// disconnect closes the connection; the next one goes to another broker.
+// disconnect closes the connection. The next dial goes to the next address.
 func (c *control) disconnect() {
 	if l := c.link; l != nil {
 		c.link = nil

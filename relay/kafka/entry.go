@@ -8,28 +8,26 @@ import (
 	"outbox-relay/router"
 )
 
-// entry is a record as it is stored in a chunk:
+// entry is a record as it is stored in a chunk. Its body is already in Kafka's format, so a sender only has to copy it.
+// The timestamp and offset deltas depend on the batch and are not stored, so an entry can move between batches.
 //
-//	0   u32  length of the entry
+//	0   u32  length of the entry (all fixed-size numbers are little-endian)
 //	4   i32  requested partition, or -1 to use the partitioner
 //	8   u64  the caller's sequence number
 //	16  i64  timestamp in milliseconds
 //	24  u32  index of the record's origin; the top two bits are replacementBit and tracedBit
 //	28  u32  size of the body
-//	32  body: key, value and headers in wire format, with zigzag varint lengths (-1 = null)
-//	    id: a uvarint, 0 = none, 1 = follows, encoded like the key, i + 2 = the value of header i
+//	32  body: key, value and headers, with zigzag varint lengths (-1 = null)
+//	    id tag, a uvarint; after idInline comes the id, encoded like the key
 //	    position, encoded like the key
 //	    partition key, encoded like the key, only if there is one or a trace follows
 //	    trace, encoded like the key, only if there is one
-//
-// Fixed-size numbers are little-endian. The timestamp and offset deltas depend on the batch and are not stored, so an
-// entry can move between batches.
 type entry []byte
 
 const (
-	entryFixed     = 32
-	replacementBit = uint32(1) << 31 // it replaces a poison record
-	tracedBit      = uint32(1) << 30 // it has a trace
+	entryFixed     = 32              // the size of the fields before the body
+	replacementBit = uint32(1) << 31 // the record replaces a poison record
+	tracedBit      = uint32(1) << 30 // the record has a trace
 )
 
 // The id tag of an entry says where the record's id is. An id that is also the value of a header is stored only once.
@@ -59,13 +57,14 @@ func firstEntry(chunk []byte) (e entry, rest []byte) {
 	return entry(chunk[:n:n]), chunk[n:]
 }
 
-// entryLayout describes the entry that a record needs.
+// entryLayout describes the entry that a record needs. Publish computes it before it takes the lock.
 type entryLayout struct {
-	size     int // of the entry
-	bodySize int // size of the entry's body
-	idTag    int // 0 none, 1 inline, i+2 header i
+	size     int // of the whole entry
+	bodySize int
+	idTag    int // idNone, idInline, or idInHeader plus the header's index
 }
 
+// layoutOf measures a record. It must count exactly the bytes that put writes.
 func layoutOf(rec *router.Record) entryLayout {
 	l := entryLayout{idTag: idNone}
 	l.bodySize = bytesSize(len(rec.Key), rec.Key == nil) + bytesSize(len(rec.Value), rec.Value == nil) +
@@ -81,6 +80,7 @@ func layoutOf(rec *router.Record) entryLayout {
 			l.idTag = idInHeader + i
 		}
 	}
+
 	l.size = entryFixed + l.bodySize + uvarintSize(uint64(l.idTag)) + bytesSize(len(rec.Position), rec.Position == nil)
 	if l.idTag == idInline {
 		l.size += bytesSize(len(rec.ID), notNull)
@@ -94,7 +94,7 @@ func layoutOf(rec *router.Record) entryLayout {
 	return l
 }
 
-// put writes the entry of rec into dst, which is exactly s.size long.
+// put writes the entry of rec into dst, which is exactly l.size long.
 func (l entryLayout) put(dst []byte, rec *router.Record, seq uint64, origin uint32) {
 	le := binary.LittleEndian
 	le.PutUint32(dst, uint32(l.size))
@@ -103,6 +103,8 @@ func (l entryLayout) put(dst []byte, rec *router.Record, seq uint64, origin uint
 	le.PutUint64(dst[16:], uint64(rec.TimestampMillis))
 	le.PutUint32(dst[24:], origin)
 	le.PutUint32(dst[28:], uint32(l.bodySize))
+
+	// dst has room for everything, so these appends write into it and do not allocate.
 	b := appendBytes(dst[:entryFixed], rec.Key, rec.Key == nil)
 	b = appendBytes(b, rec.Value, rec.Value == nil)
 	b = appendLength(b, len(rec.Headers))
@@ -111,6 +113,7 @@ func (l entryLayout) put(dst []byte, rec *router.Record, seq uint64, origin uint
 		b = append(appendLength(b, len(h.Key)), h.Key...)
 		b = appendBytes(b, h.Value, h.Null || h.Value == nil)
 	}
+
 	b = binary.AppendUvarint(b, uint64(l.idTag))
 	if l.idTag == idInline {
 		b = appendBytes(b, rec.ID, notNull)
@@ -125,14 +128,15 @@ func (l entryLayout) put(dst []byte, rec *router.Record, seq uint64, origin uint
 	}
 }
 
-// wire returns the body.
+// wire returns the body, which is the only part that is sent as it is.
 func (e entry) wire() []byte { return e[entryFixed : entryFixed+e.bodySize()] }
 
-// fieldReader reads an entry's fields in order.
+// fieldReader reads the variable-length fields of an entry in order. It checks no lengths, because put wrote them.
 type fieldReader struct{ rest []byte }
 
 func (e entry) fields() fieldReader { return fieldReader{e[entryFixed:]} }
 
+// number reads a uvarint.
 func (f *fieldReader) number() uint64 {
 	if b := f.rest[0]; b < 0x80 {
 		f.rest = f.rest[1:]
@@ -149,7 +153,7 @@ func (f *fieldReader) count() int { return int(f.number() >> 1) }
 // bytes returns a slice of the entry, or nil for null.
 func (f *fieldReader) bytes() []byte {
 	zigzag := f.number()
-	if zigzag&1 != 0 {
+	if zigzag&1 != 0 { // zigzag encodes negative numbers as odd ones
 		return nil
 	}
 	n := zigzag >> 1
@@ -212,11 +216,11 @@ func (e entry) record(topic string, o origin) *router.Record {
 	return rec
 }
 
-// idAndPosition returns copies of the record's id and position.
+// idAndPosition returns copies of the record's id and position. A record without a Position takes that of its header.
 func (e entry) idAndPosition() (id, position string) {
 	f := e.fields()
-	f.bytes()
-	f.bytes()
+	f.bytes() // key
+	f.bytes() // value
 	n := f.count()
 	values := make([][]byte, n)
 	for i := range n {
@@ -226,6 +230,7 @@ func (e entry) idAndPosition() (id, position string) {
 			position = string(values[i])
 		}
 	}
+
 	switch tag := f.number(); {
 	case tag == idInline:
 		id = string(f.bytes())
@@ -240,7 +245,7 @@ func (e entry) idAndPosition() (id, position string) {
 
 func appendBytes(dst, b []byte, null bool) []byte {
 	if null {
-		return append(dst, 1) // -1
+		return append(dst, 1) // -1 as a zigzag varint
 	}
 	return append(appendLength(dst, len(b)), b...)
 }
@@ -265,5 +270,5 @@ func uvarintSize(v uint64) int {
 	return n
 }
 
-// aloneSize returns the size of a batch of just this record.
+// aloneSize returns the size of an uncompressed batch that has only one record.
 func aloneSize(bodySize int) int { return produce.BatchHeader + produce.RecordSize(bodySize, 0, 0) }

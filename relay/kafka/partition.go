@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	// sendThreshold is the number of pending bytes at which a partition is sent without a Flush.
+	// sendThreshold is the number of unsent bytes at which a partition is sent without a Flush.
 	sendThreshold = 64 << 10
-	// maxGatherBytes bounds how long a record waits for its batch to fill without a Flush, in bytes published after it.
+	// maxGatherBytes bounds how long a record waits for its batch to fill without a Flush. The wait is measured in the
+	// bytes that are accepted after the record, so it needs no timer.
 	maxGatherBytes = 256 << 10
 
 	// stallAfter is how long a record waits through transient errors before its partition counts as stalled.
@@ -21,7 +22,7 @@ const (
 	retryMax      = time.Second
 	retrySlowMin  = 100 * time.Millisecond
 	retrySlowMax  = 5 * time.Second
-	sequenceMask  = math.MaxInt32
+	sequenceMask  = math.MaxInt32 // Kafka's sequence numbers wrap around to 0
 	lastEpoch     = math.MaxInt16
 	noProducer    = int64(-1)
 	unknownLeader = int32(-1)
@@ -30,12 +31,12 @@ const (
 	keepProducerID = false
 )
 
-// partition is one partition of a topic. The Publisher's lock guards it. Its head, queue[0], is the only batch that can
-// be in flight. Its states are:
+// partition is one partition of a topic. Publisher.mu guards it, and all its methods need that lock. Its head,
+// queue[0], is the only batch that can be in flight. Its states are:
 //
 //	idle        the queue is empty
 //	gathering   the queue has records but is not due
-//	ready       it is in its sender's ready list
+//	ready       the partition is in its sender's ready list
 //	in flight   the head is in a request
 //	delayed     the head failed and waits for notBefore
 //	leaderless  sender is nil
@@ -50,32 +51,32 @@ type partition struct {
 	leader         int32
 	leaderEpoch    int32
 	sender         *sender
-	awaitsReplicas bool // uses its node's second connection
+	awaitsReplicas bool // the last attempts lacked replicas, so the partition uses its node's slowConn
 
 	queue       []*batch
-	unsentBytes int // wire bytes in queue that are not in flight
+	unsentBytes int // the size of the batches in queue that are not in flight
 	inFlight    *request
 
-	due       bool   // the pending bytes may be sent
-	scheduled bool   // is in sender.ready
-	delayed   bool   // is in Publisher.delayed
-	joinedTxn uint32 // the last transaction that it joined
-	joining   bool   // it is waiting to join the transaction
-	notBefore time.Time
-	failures  int // since the last acknowledgement
+	due       bool      // the unsent bytes may be sent, however few they are
+	scheduled bool      // the partition is in sender.ready
+	delayed   bool      // the partition is in Publisher.delayed
+	joinedTxn uint32    // the last transaction that the partition joined
+	joining   bool      // the partition is waiting to join the transaction
+	notBefore time.Time // the end of the backoff after a failure, or zero
+	failures  int       // failed attempts since the last acknowledgement
 
-	failingSince time.Time // time of the first of them
+	failingSince time.Time // when the first of those attempts failed
 	ackedAt      time.Time
-	gap          bool  // the leader did not know the last acknowledged batch; the next offset or settleGaps decides
-	written      bool  // a broker has reported an offset
-	nextOffset   int64 // after the last acknowledged record; 0 if unknown
-	lossReported bool  // a truncation that was reported since then covers its records
+	gap          bool  // the leader did not know the last acknowledged batch; see gap.go
+	written      bool  // a broker has reported an offset to this publisher
+	nextOffset   int64 // the offset after the last acknowledged record; 0 if unknown
+	lossReported bool  // a truncation was reported after that acknowledgement, and covers the partition
 
 	key conn.PartitionKey // under which nextOffset is stored
-	// awaitsMarker is set while a commit waits for the partition to have a leader.
+	// awaitsMarker is set while a commit waits for the partition to have a leader that can write the commit marker.
 	awaitsMarker bool
 
-	gathering bool // is in Publisher.dirty
+	gathering bool // the partition is in Publisher.gathering
 
 	producerID int64
 	epoch      int16
@@ -83,15 +84,16 @@ type partition struct {
 
 	resolving    bool // the head is poison and is being resolved
 	awaitsRoom   bool // the head is poison and waits for room for a replacement
-	onHold       bool // the head may have records of parked keys; see parking.hold
+	onHold       bool // the head may have records of parked keys; see parking.holdLocked
 	halted       *PoisonError
-	stall        string
+	stall        string // a Stall constant, or empty
 	stalledSince time.Time
 
 	stallErr error
 }
 
-// sendable reports whether the head should be sent now, ignoring notBefore.
+// sendable reports whether the head should be sent now, ignoring notBefore. A head that is sealed or has another batch
+// behind it cannot grow, so it does not wait for a flush.
 func (part *partition) sendable() bool {
 	return len(part.queue) > 0 && part.inFlight == nil && part.halted == nil && part.topic.outdatedAt.IsZero() &&
 		(part.due || part.unsentBytes >= sendThreshold || len(part.queue) > 1 || part.queue[0].sealed)
@@ -120,18 +122,21 @@ func (part *partition) enqueue(b *batch) {
 	part.queue = slices.Insert(part.queue, i, b)
 }
 
-// number assigns the head its producer id, epoch and sequence. It returns false if there is no producer id yet. A
-// numbered batch keeps its numbers, so that the broker recognizes a resend.
+// number assigns the head its producer id, epoch and sequence. A numbered batch keeps its numbers, so that the broker
+// recognizes a resend. A partition without a producer id adopts current and epoch. If current is noProducer too, number
+// returns false.
 func (part *partition) number(b *batch, current int64, epoch int16) bool {
 	if b.numbered {
 		return true
 	}
+
 	if part.producerID == noProducer {
 		if current == noProducer {
 			return false
 		}
 		part.producerID, part.epoch, part.sequence = current, epoch, 0
 	}
+
 	b.producerID, b.epoch, b.sequence = part.producerID, part.epoch, part.sequence
 	b.numbered = true
 	part.sequence = (part.sequence + int32(b.count)) & sequenceMask
@@ -147,11 +152,13 @@ func (part *partition) unnumber(b *batch) {
 }
 
 // nextEpoch starts a new epoch for this partition alone. That needs no request: brokers keep the epoch per partition
-// and accept a higher one at sequence 0. It returns false if a new producer id is needed instead.
+// and accept a higher one at sequence 0. If newID is set or no epoch is left, nextEpoch drops the partition's producer
+// id instead, and returns false.
 func (part *partition) nextEpoch(newID bool) bool {
 	for _, b := range part.queue {
 		b.numbered = false
 	}
+
 	if newID || part.epoch >= lastEpoch || part.producerID == noProducer {
 		part.producerID = noProducer
 		return false

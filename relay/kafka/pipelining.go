@@ -60,7 +60,7 @@ func measureResponseTime(probe func() error, now func() time.Time) (responseTime
 	return responseTime{network: shortest, broker: shortest}, nil
 }
 
-// record takes the time from sending a produce request to its response.
+// record updates the estimates with the time that a produce request took from sending to its response.
 func (t *responseTime) record(took time.Duration) {
 	t.network = min(t.network, took)
 
@@ -72,8 +72,8 @@ func (t *responseTime) record(took time.Duration) {
 // distant reports whether the network is slow enough for early requests, and takes longer than the broker does.
 func (t *responseTime) distant() bool { return t.network >= distantRoundTrip && t.broker < t.network }
 
-// timeoutFor returns how long the broker may wait for replicas before it responds to r. The partitions on the second
-// connection have already timed out once, and hold up no healthy partition, so they get the ordinary timeout.
+// timeoutFor returns how long the broker may wait for replicas before it responds to r. The partitions on a slowConn
+// already lack replicas, and hold up no healthy partition, so they get the ordinary timeout.
 func (t *responseTime) timeoutFor(r *request) time.Duration {
 	if t.distant() && r.size < minPipelined && !r.parts[0].awaitsReplicas && !isRedpanda(r.sender.p.opts.Cluster.ID()) {
 		return shortTimeout
@@ -86,8 +86,8 @@ func (t *responseTime) timeoutFor(r *request) time.Duration {
 // a disk into an election. Redpanda also needs no short timeout, because it does not wait for a dead replica.
 func isRedpanda(clusterID string) bool { return strings.HasPrefix(clusterID, "redpanda.") }
 
-// retryAfterShortTimeoutLocked resends a head on the second connection. It reports no error, because a follower's
-// ordinary pause is enough to exceed shortTimeout.
+// retryAfterShortTimeoutLocked resends a head on the slowConn. It reports no error, because a follower's ordinary pause
+// is enough to exceed shortTimeout.
 func (p *Publisher) retryAfterShortTimeoutLocked(part *partition) {
 	part.queue[0].maybeAppended = true // the leader has appended it
 	part.awaitsReplicas = true
@@ -124,7 +124,7 @@ func (s *sender) shouldSend() bool {
 
 	anyReady, size := false, 0
 	for _, part := range s.ready {
-		if part.sender != s {
+		if part.sender != s { // the partition has moved to another sender
 			continue
 		}
 		anyReady, size = true, size+part.unsentBytes
@@ -136,6 +136,7 @@ func (s *sender) shouldSend() bool {
 		return false
 	}
 
+	// The request would be small, and others are in flight. Unless it may go early, the next response wakes the sender.
 	now := time.Now()
 	at, ok := s.responseTime.earlyAt(s.requests, now)
 	if ok && at.After(now) {

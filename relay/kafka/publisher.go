@@ -13,6 +13,10 @@ import (
 )
 
 // Publisher sends records to Kafka. Create one with [New], start it with Run and pass it records with Publish.
+//
+// Publish copies each record into a batch of its partition (routing.go). One goroutine per connection sends the first
+// batch of each ready partition (sender.go), and the connection's reader acknowledges or retries that batch
+// (response.go). Metadata and producer ids come from another goroutine (control.go).
 type Publisher struct {
 	// New sets these fields, and they never change.
 	opts     *settings
@@ -31,13 +35,14 @@ type Publisher struct {
 	stop  context.CancelFunc
 	tasks sync.WaitGroup // all goroutines besides Run's own
 
-	// ackMu serializes the calls of Options.Acked and Options.Observer, and guards ackedSeqs. It is never held together
-	// with mu, so those callbacks do not block Publish.
+	// ackMu serializes the calls of Options.Acked and Options.Observer, and guards ackedSeqs. It is separate from mu, and
+	// never taken under mu, so that those callbacks do not block Publish.
 	ackMu     sync.Mutex
 	ackedSeqs []uint64 // the argument of Options.Acked, kept for reuse
 
-	// mu guards all fields below it, and the topics, partitions, queued batches and nodes that they lead to. A method whose
-	// name ends in Locked needs mu. It is never held during I/O, a wait, or a call of Acked, Judge, Poisoned or Lost.
+	// mu guards all fields below it, and the topics, partitions, queued batches and nodes that they lead to. A method
+	// whose name ends in Locked needs mu. It is never held during a wait, a request, or a call of Acked, Judge, Poisoned
+	// or Lost.
 	//
 	// Code that may have advanced a partition or found a loss must release mu with unlockAndRunCallbacks. A plain Unlock
 	// would leave the poison records and losses waiting for whoever calls that next.
@@ -106,10 +111,10 @@ type Publisher struct {
 	throttledUntil time.Time
 }
 
-// gatheringPartition is an entry of the dirty list.
+// gatheringPartition is a partition whose records wait for their batch to fill.
 type gatheringPartition struct {
 	part *partition
-	at   int64 // Publisher.published
+	at   int64 // Publisher.acceptedBytes when the wait began
 }
 
 // New validates the options and registers the metrics. It does no I/O and starts nothing.
@@ -118,6 +123,7 @@ func New(o Options) (*Publisher, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Publisher{
 		opts:          s,
 		chunks:        chunks{limit: s.Window},
@@ -133,6 +139,7 @@ func New(o Options) (*Publisher, error) {
 	}
 	if s.Coordinator != nil {
 		p.txn = newTransaction(p, s.Coordinator)
+		// Numbers start at 1, so that a new partition, whose joinedTxn is 0, has to join the first transaction.
 		p.openTxn, p.sendingTxn = 1, 1
 	}
 	p.clock = newClock()
@@ -153,6 +160,7 @@ func New(o Options) (*Publisher, error) {
 func (p *Publisher) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	p.mu.Lock()
 	if p.running || p.closed {
 		p.mu.Unlock()
@@ -177,12 +185,15 @@ func (p *Publisher) Run(ctx context.Context) error {
 	}
 	<-ctx.Done()
 
+	// Callers that are blocked in Publish, Drain or Commit return without waiting for the goroutines.
 	p.mu.Lock()
 	p.closed = true
 	err := p.fatal
 	p.mu.Unlock()
 	close(p.ended)
 	p.awaitTasks(900 * time.Millisecond)
+
+	// The publisher's knowledge ends with it. Report what may be lost, and leave the offsets to the next publisher.
 	p.mu.Lock()
 	p.collectLosses()
 	if p.txn != nil {
@@ -199,13 +210,14 @@ func (p *Publisher) spawn(f func(ctx context.Context)) {
 	p.tasks.Go(func() { f(p.ctx) })
 }
 
-// awaitTasks waits up to d for the goroutines.
+// awaitTasks waits up to d for the goroutines that spawn has started.
 func (p *Publisher) awaitTasks(d time.Duration) {
 	done := make(chan struct{})
 	go func() { // ends with the last task
 		p.tasks.Wait()
 		close(done)
 	}()
+
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
@@ -229,9 +241,11 @@ func (p *Publisher) Publish(ctx context.Context, rec *router.Record, seq uint64)
 	layout := layoutOf(rec)
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
+
 	if err := p.awaitRoomLocked(ctx, layout.size); err != nil {
 		return err
 	}
+
 	tag := entryTag{seq: seq, origin: p.originIndexLocked(rec), txnNum: p.openTxn}
 	if bad := p.acceptLocked(rec, layout, tag); bad != nil {
 		return p.queueFailedCheckLocked(rec, layout, bad)
@@ -240,21 +254,24 @@ func (p *Publisher) Publish(ctx context.Context, rec *router.Record, seq uint64)
 	return nil
 }
 
-// entryTag is the bookkeeping of an accepted record: the caller's sequence number, its origin's index and its
-// transaction.
+// entryTag is what the publisher stores with a record besides its content.
 type entryTag struct {
-	seq    uint64
-	origin uint32
-	txnNum uint32
+	seq    uint64 // the caller's sequence number, which is unrelated to Kafka's
+	origin uint32 // an index into Publisher.origins, with replacementBit if that applies
+	txnNum uint32 // the Kafka transaction to which the record belongs
 }
 
 // acceptLocked queues a record, even if the buffer is full. It does not queue a poison record but returns its error.
 func (p *Publisher) acceptLocked(rec *router.Record, layout entryLayout, tag entryTag) *PoisonError {
 	if p.opts.PublishTime != nil && p.origins[tag.origin&^replacementBit].publishTime {
+		// The record belongs to the caller, so only a copy may be changed.
 		stamped := *rec
 		stamped.TimestampMillis = time.Now().UnixMilli()
 		rec = &stamped
 	}
+
+	// Consecutive records often have the same topic. The second branch then makes only the cheap checks of checkAlways,
+	// because the name is known to be valid.
 	t := p.recentTopic
 	if t == nil || t.name != rec.Topic {
 		if reason, err := checkAlways(rec.Topic, layout.size, rec.TimestampMillis, rec.Partition); err != nil {
@@ -266,20 +283,26 @@ func (p *Publisher) acceptLocked(rec *router.Record, layout entryLayout, tag ent
 		reason, err := checkAlways(rec.Topic, layout.size, rec.TimestampMillis, rec.Partition)
 		return p.poisonOfRecordLocked(reason, err, rec, layout, tag.seq)
 	}
+
 	if !t.routable() {
 		p.queueUnroutedLocked(t, rec, layout, tag)
 		return nil
 	}
+
 	now := t.timeForCheck(rec.TimestampMillis)
 	if reason, err := t.check(rec.Key, layout.bodySize, rec.TimestampMillis, rec.Partition, now); err != nil {
 		if t.fresh(time.Now()) {
 			return p.poisonOfRecordLocked(reason, err, rec, layout, tag.seq)
 		}
+
+		// An operator may have raised the limit or added the partition since the metadata was read. The record is checked
+		// again after a refresh, and later records wait behind it.
 		t.checking = true
 		p.queueUnroutedLocked(t, rec, layout, tag)
 		p.scheduleRefreshLocked(t, 0)
 		return nil
 	}
+
 	part := t.choosePartition(p.opts.partitioner, rec.OrderingKey(), rec.Partition, layout.size)
 	dst := p.reserveLocked(part, tag.txnNum, layout.size, layout.bodySize, rec.TimestampMillis)
 	layout.put(dst, rec, tag.seq, tag.origin)
@@ -318,8 +341,8 @@ func (p *Publisher) Drain(ctx context.Context) error {
 	return nil
 }
 
-// awaitProgressLocked releases the lock until the next call of signalProgressLocked, or until Run stops. The caller must
-// be counted in progressWaiters, and must check its condition again. If Run has already stopped, that is an error.
+// awaitProgressLocked releases the lock until the next call of signalProgressLocked, or until Run stops. The caller
+// must be counted in progressWaiters, and must check its condition again. If Run has already stopped, that is an error.
 func (p *Publisher) awaitProgressLocked(ctx context.Context) error {
 	if p.closed {
 		return p.closedErrorLocked()
@@ -337,10 +360,12 @@ func (p *Publisher) awaitProgressLocked(ctx context.Context) error {
 	return nil
 }
 
-// unlockAndRunCallbacks releases the lock and then resolves the poison records that were found while it was held.
+// unlockAndRunCallbacks releases the lock, and then handles the losses and poison records that were found while it was
+// held. That can call Options.Lost, Judge, Acked and Poisoned, and can take the lock again.
 func (p *Publisher) unlockAndRunCallbacks() { p.resolvePoison(p.unlockAndTakePoisons()) }
 
-// unlockAndTakePoisons releases the lock and returns the poison records that were found while it was held.
+// unlockAndTakePoisons releases the lock and reports any losses to Options.Lost. It returns the poison records that
+// were found while the lock was held, which the caller must pass to resolvePoison.
 func (p *Publisher) unlockAndTakePoisons() []poisonHead {
 	if p.losses != nil {
 		return p.unlockAndReportLosses()
@@ -360,15 +385,20 @@ func (p *Publisher) closedErrorLocked() error {
 	return ErrClosed
 }
 
-// awaitRoomLocked blocks until the buffer has room for n bytes. It releases the lock while it waits.
+// awaitRoomLocked blocks until the buffer has room for n bytes and, with transactions, until the pacer admits them. It
+// releases the lock while it waits.
 func (p *Publisher) awaitRoomLocked(ctx context.Context, n int) error {
 	for {
 		if p.closed {
 			return p.closedErrorLocked()
 		}
+
+		// An empty buffer accepts any record. Otherwise a record that is larger than the buffer would wait forever.
 		if p.chunks.used == 0 || p.chunks.used+int64(n) <= p.opts.Window && (p.txn == nil || p.txn.admitsLocked(n)) {
 			return nil
 		}
+
+		// Room comes from acknowledgements, so no record may go on waiting for its batch to fill.
 		p.flushAllLocked()
 		p.roomWanted = n
 		p.unlockAndRunCallbacks()
@@ -382,6 +412,7 @@ func (p *Publisher) awaitRoomLocked(ctx context.Context, n int) error {
 			err = ctx.Err()
 		case <-p.ended: // closed is set
 		}
+
 		p.mu.Lock()
 		p.roomWanted = 0
 		if err != nil {
@@ -396,6 +427,7 @@ func (p *Publisher) wakePublishLocked() {
 	if p.roomWanted == 0 {
 		return
 	}
+
 	free := p.opts.Window - p.chunks.used
 	if p.chunks.used > 0 && free < int64(p.roomWanted) {
 		return
@@ -406,8 +438,8 @@ func (p *Publisher) wakePublishLocked() {
 	async.Notify(p.room)
 }
 
-// expectsResponseLocked reports whether a response that frees memory is expected soon. Partitions that wait for
-// replicas do not count.
+// expectsResponseLocked reports whether a response that frees memory is expected soon. Requests on a slowConn do not
+// count, because they wait for replicas.
 func (p *Publisher) expectsResponseLocked() bool {
 	for _, n := range p.nodes {
 		if s := n.senders[mainConn]; s != nil && len(s.requests) > 0 {
@@ -417,7 +449,7 @@ func (p *Publisher) expectsResponseLocked() bool {
 	return false
 }
 
-// topicLocked returns a topic's state. For a new topic it requests metadata.
+// topicLocked returns a topic's state, and makes it the recentTopic. For a new topic it requests metadata.
 func (p *Publisher) topicLocked(name string) *topic {
 	t := p.topics[name]
 	if t == nil {
@@ -429,7 +461,7 @@ func (p *Publisher) topicLocked(name string) *topic {
 	return t
 }
 
-// origin is where a record comes from.
+// origin is the table and the rule from which a record comes, with the options that depend on the rule.
 type origin struct {
 	table       string
 	rule        int32
@@ -438,14 +470,17 @@ type origin struct {
 	publishTime bool // see Options.PublishTime
 }
 
+// originIndexLocked returns the index of a record's origin in p.origins, and adds the origin if it is new.
 func (p *Publisher) originIndexLocked(rec *router.Record) uint32 {
 	if i := p.recentOrigin; int(i) < len(p.origins) && p.origins[i].table == rec.Table && p.origins[i].rule == rec.Rule {
 		return i
 	}
+
 	o := origin{table: rec.Table, rule: rec.Rule}
 	i, ok := p.originIndexes[o]
 	if !ok {
 		i = uint32(len(p.origins))
+		// The key is stored before the rule's options are filled in, because the lookup above does not have them.
 		p.originIndexes[o] = i
 		if p.parking != nil {
 			o.letterTopic = p.parking.opts.Topic(rec.Rule)
@@ -466,6 +501,7 @@ func (p *Publisher) poisonOfRecordLocked(
 	return p.poisonOfEntryLocked(dst, rec.Topic, rec.Partition, reason, err)
 }
 
+// poisonOfEntryLocked returns the error that describes a rejected entry.
 func (p *Publisher) poisonOfEntryLocked(e entry, topic string, partition int32, reason string, err error) *PoisonError {
 	id, position := e.idAndPosition()
 	return &PoisonError{
@@ -474,7 +510,7 @@ func (p *Publisher) poisonOfEntryLocked(e entry, topic string, partition int32, 
 	}
 }
 
-// countAcceptedLocked counts an accepted record.
+// countAcceptedLocked counts a record as outstanding. size is that of its entry.
 func (p *Publisher) countAcceptedLocked(size int, txnNum uint32) {
 	p.outstanding++
 	p.outstandingByTxn[txnNum&1]++

@@ -27,13 +27,15 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 	err = r.link.Redact(err)
 	p.mu.Lock()
 	if err != nil && r.late {
-		err = errLate
+		err = errLate // the cause, rather than the error of the connection that the clock has cut
 	}
+
 	s := r.sender
-	oldest := s.failedLink != r.link // a closed connection fails its requests in order
+	oldest := s.failedLink != r.link // a closed connection fails its requests in order, so the first is the oldest
 	if i := slices.Index(s.requests, r); i >= 0 {
 		s.requests = slices.Delete(s.requests, i, i+1)
 	}
+
 	if resp != nil {
 		p.respondedAt = time.Now()
 		s.respondedAt, s.timeouts = p.respondedAt, 0
@@ -47,10 +49,14 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 	if err != nil {
 		p.dropConnectionLocked(s, r.link, err)
 		s.failedLink = r.link
+		// Unless a timeout, a stop or a refused login explains the error, the broker may have closed the connection because
+		// of this request.
 		if oldest && !r.late && !p.closed && !conn.RenewalRefused(err) {
 			p.noteClosedOnLocked(r)
 		}
 	}
+
+	// Each partition has its own result, so one request can both acknowledge some batches and retry others.
 	var acked []*batch
 	for i, part := range r.parts {
 		part.inFlight = nil
@@ -68,15 +74,19 @@ func (p *Publisher) handleResponse(r *request, resp *sarama.ProduceResponse, err
 		}
 		p.advanceLocked(part)
 	}
+
 	if resp != nil && len(acked) == 0 {
 		p.reconnectIfMisdirectedLocked(r)
 	}
 	if len(s.ready) > 0 {
-		s.notify()
+		s.notify() // the ready partitions may have been waiting for this response
 	}
 	if len(acked) == 0 {
 		p.wakePublishLocked() // Publish may have been waiting for this request to free memory
 	}
+
+	// Losses are reported first, before an acknowledgement can move the checkpoint past the lost rows. Poison records come
+	// last, so that the batches before them have been reported as acknowledged.
 	poisons := p.unlockAndTakePoisons()
 	if len(acked) > 0 {
 		p.acknowledge(acked, r)
@@ -91,6 +101,7 @@ func (p *Publisher) dropConnectionLocked(s *sender, l *conn.Link, err error) {
 		s.notify()
 		return
 	}
+
 	p.noteErrorLocked(err)
 	p.metrics.errors[classTransient].Inc()
 	if s.link == l && s.lastErr == nil && !p.closed {
@@ -117,7 +128,8 @@ func (p *Publisher) reconnectIfMisdirectedLocked(r *request) {
 	r.link.Cut()
 }
 
-// retryUnknownLocked schedules an unchanged resend of a head whose outcome is unknown.
+// retryUnknownLocked schedules a resend of a head for which there is no result. The head keeps its records and numbers,
+// so the broker ignores the resend if it has appended the batch. err is nil if the response omits the partition.
 func (p *Publisher) retryUnknownLocked(part *partition, err error) {
 	if err == nil {
 		p.noteErrorLocked(errOmitted)
@@ -127,7 +139,7 @@ func (p *Publisher) retryUnknownLocked(part *partition, err error) {
 	p.scheduleRefreshLocked(part.topic, 0)
 }
 
-// retryLaterLocked schedules a resend of the head after a backoff.
+// retryLaterLocked counts a head that was in flight as unsent again, and sets the backoff before its resend.
 func (p *Publisher) retryLaterLocked(part *partition, c class) {
 	b := part.queue[0]
 	low, high := backoffBounds(c)
@@ -137,10 +149,12 @@ func (p *Publisher) retryLaterLocked(part *partition, c class) {
 	p.countFailureLocked(part, now)
 }
 
-// freeSequenceLocked frees the sequence numbers of a head whose last attempt was not appended. If unknown is set, an
-// earlier attempt may have been, so the numbers cannot be reused.
+// freeSequenceLocked frees the sequence numbers of a head whose last attempt was not appended, so that its records can
+// be split or replaced. maybeAppended says that an earlier attempt may be in the log. Different records with the same
+// numbers would then be acknowledged as duplicates and lost, so the partition needs a new epoch.
 func (p *Publisher) freeSequenceLocked(part *partition, maybeAppended bool) {
 	if maybeAppended && p.txn != nil {
+		// All partitions of a transaction share one epoch, which only the coordinator can raise.
 		p.failTxnLocked(errUnknownOutcome)
 		return
 	}
@@ -157,12 +171,14 @@ func (p *Publisher) handleResultLocked(
 ) bool {
 	info, known := classify(result.Err)
 	b := part.queue[0]
+
 	if info.class == classOK {
 		if !p.acceptOffsetLocked(part, b, result.Offset) {
 			b.maybeAppended = true
 			p.retryLaterLocked(part, classTransient)
 			return false
 		}
+
 		b.offset, part.ackedAt = result.Offset, p.respondedAt
 		p.noteAgeLocked(part.topic, b, p.respondedAt)
 		part.pop()
@@ -171,6 +187,7 @@ func (p *Publisher) handleResultLocked(
 		p.markRecoveredLocked(part)
 		return true
 	}
+
 	p.metrics.errors[info.class].Inc()
 	err := p.responseErrorLocked(result, b)
 	p.noteErrorLocked(fmt.Errorf("%s partition %d: %w", part.topic.name, part.index, err))
@@ -182,9 +199,12 @@ func (p *Publisher) handleResultLocked(
 		p.followLeaderHintLocked(part, result, resp)
 		p.scheduleRefreshLocked(part.topic, 0)
 	}
+
+	// maybeAppended accumulates over the attempts: a rejection says nothing about an earlier attempt that got no response.
 	unknownBefore := b.maybeAppended
 	b.maybeAppended = b.maybeAppended || info.maybeAppended
 	now := time.Now()
+
 	switch info.class {
 	case classTransient:
 		if info.awaitsReplicas && !part.awaitsReplicas {
@@ -196,12 +216,14 @@ func (p *Publisher) handleResultLocked(
 		}
 		p.retryLaterLocked(part, info.class)
 	case classConfiguration:
-		// A new topic is briefly reported missing.
+		// Waiting does not resolve these errors, so the partition stalls at once. The exception is a missing topic, because
+		// brokers briefly report a new topic as missing.
 		if info.stall != StallMissing || now.Sub(b.openedAt) > stallAfter && !part.topic.beingCreated(now) {
 			p.stallPartitionLocked(part, info.stall, now)
 		}
 		p.retryLaterLocked(part, info.class)
 	case classProducerState:
+		// The batch follows an acknowledged one, so a leader that rejects its sequence may have lost that batch.
 		if result.Err == sarama.ErrOutOfOrderSequenceNumber && b.sequence > 0 && part.nextOffset > 0 {
 			part.gap = true
 			p.scheduleRefreshLocked(part.topic, 0)
@@ -235,6 +257,7 @@ func (p *Publisher) responseErrorLocked(result *sarama.ProduceResponseBlock, b *
 	if message != nil && *message != "" {
 		err = fmt.Errorf("%w (%s)", err, quote.Terminal(*message))
 	}
+
 	switch result.Err {
 	case sarama.ErrMessageSizeTooLarge:
 		return admin.TopicLimitError{Err: fmt.Errorf("%w (the topic's max.message.bytes)", err)}
@@ -261,7 +284,8 @@ func (p *Publisher) resendInNewEpochLocked(part *partition, newID bool, err erro
 		"possible_duplicates", b.maybeAppended, "err", err)
 }
 
-// abandonSequenceLocked is newEpochLocked that also counts the new epoch and any possible duplicates.
+// abandonSequenceLocked starts a new epoch for a partition. If the head may be in the log, its records are counted as
+// possible duplicates.
 func (p *Publisher) abandonSequenceLocked(part *partition, newID bool) {
 	b := part.queue[0]
 	if b.maybeAppended {
@@ -272,8 +296,8 @@ func (p *Publisher) abandonSequenceLocked(part *partition, newID bool) {
 	p.newEpochLocked(part, newID)
 }
 
-// newEpochLocked starts a new epoch for a partition. If that needs a new producer id, other partitions must not adopt
-// the old one either.
+// newEpochLocked starts a new epoch for a partition. If the partition has to drop its producer id instead, the
+// publisher drops that id too. Otherwise the partition would adopt the same id again.
 func (p *Publisher) newEpochLocked(part *partition, newID bool) {
 	old := part.producerID
 	if !part.nextEpoch(newID) && old != noProducer {
@@ -284,14 +308,16 @@ func (p *Publisher) newEpochLocked(part *partition, newID bool) {
 	}
 }
 
-// isolatePoisonLocked handles a batch that was rejected because of one of its records. This attempt was not appended.
+// isolatePoisonLocked handles a head that was rejected because of one of its records. It splits the head, whose parts
+// are resent one by one, until a single record is rejected. maybeAppended refers to the earlier attempts.
 func (p *Publisher) isolatePoisonLocked(
 	part *partition, info codeInfo, result *sarama.ProduceResponseBlock, maybeAppended bool, err error,
 ) {
 	b := part.queue[0]
 	part.unsentBytes += b.size
 	p.freeSequenceLocked(part, maybeAppended)
-	p.refreshLimitsLocked(part.topic) // they may have changed
+	p.refreshLimitsLocked(part.topic) // the limits may have changed since the record was checked
+
 	if b.count == 1 {
 		p.markHeadPoisonLocked(part, info.reason, err)
 		return
@@ -299,8 +325,11 @@ func (p *Publisher) isolatePoisonLocked(
 	p.splitHeadLocked(part, splitPoints(b.count, result.RecordErrors))
 }
 
-// splitPoints returns where to split a rejected batch: around the first record that the broker names, or else in the
-// middle. The named record is resent alone, so a record becomes poison only by a response to it alone.
+// splitPoints returns where to split a rejected batch of n records: around the first record that the broker names, or
+// else in the middle. The named record is resent alone, so a record becomes poison only by a response to it alone.
+//
+// For example, if the broker names record 3 of 10, the points are 3 and 4, and the parts have the records 0-2, 3 and
+// 4-9.
 func splitPoints(n int, named []sarama.ProduceResponseRecordError) []int {
 	first := n
 	for _, e := range named {
@@ -311,6 +340,7 @@ func splitPoints(n int, named []sarama.ProduceResponseRecordError) []int {
 	if first >= n {
 		return []int{n / 2}
 	}
+
 	var at []int
 	for _, i := range []int{first, first + 1} {
 		if i > 0 && i < n {
@@ -337,7 +367,7 @@ func (p *Publisher) markHeadPoisonLocked(part *partition, reason string, err err
 	b.poison = p.poisonOfEntryLocked(b.first(), part.topic.name, part.index, reason, err)
 }
 
-// stopWithErrorLocked ends Run.
+// stopWithErrorLocked makes Run return err, unless an earlier error has already stopped it.
 func (p *Publisher) stopWithErrorLocked(err error) {
 	if p.fatal == nil {
 		p.fatal = err
@@ -345,7 +375,7 @@ func (p *Publisher) stopWithErrorLocked(err error) {
 	p.stop()
 }
 
-// markRecoveredLocked ends a partition's stall and its use of the second connection.
+// markRecoveredLocked ends a partition's stall and its use of the slowConn.
 func (p *Publisher) markRecoveredLocked(part *partition) {
 	if part.awaitsReplicas {
 		part.awaitsReplicas = false
@@ -360,12 +390,15 @@ func (p *Publisher) markRecoveredLocked(part *partition) {
 	part.topic.stall = ""
 }
 
-// acknowledge reports acknowledged batches and frees their memory.
+// acknowledge reports acknowledged batches to the caller and frees their memory. The batches have left their
+// partitions, so it reads them without the lock.
 func (p *Publisher) acknowledge(acked []*batch, r *request) {
 	if p.opts.Observer != nil {
 		p.observe(acked, r)
 	}
 	replacements := p.reportAcked(acked)
+
+	// The records count as done only after Acked has returned, so that Drain cannot return before that.
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	p.replacements -= replacements
@@ -381,10 +414,12 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 		t.countAcked(b, p.txn != nil)
 		p.txn.countAckedLocked(b)
 		b.release(&p.chunks)
+		// The old partitions are empty, so the topic can start to use its new ones.
 		if t.routed == 0 && t.grownTo > 0 {
 			p.routeLocked(t)
 		}
 	}
+
 	p.stallLeftBehindLocked(p.respondedAt)
 	p.resumePoisonLocked()
 	p.wakePublishLocked()
@@ -396,11 +431,13 @@ func (p *Publisher) acknowledge(acked []*batch, r *request) {
 func (p *Publisher) reportAcked(acked []*batch) (replacements int) {
 	p.ackMu.Lock()
 	defer p.ackMu.Unlock()
+
 	p.ackedSeqs = p.ackedSeqs[:0]
 	for _, b := range acked {
 		p.ackedSeqs = append(p.ackedSeqs, b.seqs...)
 		replacements += b.replacements
 	}
+
 	if p.txn != nil {
 		p.opts.Step(StepAcknowledged)
 		return replacements
@@ -409,7 +446,7 @@ func (p *Publisher) reportAcked(acked []*batch) (replacements int) {
 	return replacements
 }
 
-// noteErrorLocked records an error for [Stats].
+// noteErrorLocked records an error for [Stats], and as the cause of a stall that follows.
 func (p *Publisher) noteErrorLocked(err error) {
 	p.lastErr, p.lastErrAt = err, time.Now()
 	if e, ok := errors.AsType[*conn.Error](err); ok {
@@ -417,13 +454,14 @@ func (p *Publisher) noteErrorLocked(err error) {
 	}
 }
 
-// stallPartitionLocked marks a partition as stalled by the latest error.
+// stallPartitionLocked marks a partition as stalled. Its cause is the error that was last passed to noteErrorLocked.
 func (p *Publisher) stallPartitionLocked(part *partition, reason string, now time.Time) {
 	part.stallErr = p.lastErr
 	async.Notify(p.stalling)
 	if part.stall == reason || part.stall == StallPoison {
 		return
 	}
+
 	if part.stall == "" {
 		part.stalledSince = now
 	}
@@ -442,13 +480,14 @@ func (p *Publisher) followLeaderHintLocked(
 	if hint == nil || hint.LeaderID < 0 || hint.LeaderEpoch <= part.leaderEpoch {
 		return
 	}
+
 	for _, e := range resp.NodeEndpoints {
 		if e.NodeID == hint.LeaderID {
 			p.updateNodeLocked(e.NodeID, hostPort(e.Host, e.Port))
 		}
 	}
 	if p.nodes[hint.LeaderID] == nil {
-		return
+		return // without the leader's address, the partition waits for metadata
 	}
 	part.leader, part.leaderEpoch = hint.LeaderID, hint.LeaderEpoch
 	p.assignSenderLocked(part)

@@ -6,14 +6,15 @@ import (
 	"outbox-relay/router"
 )
 
-// queueUnroutedLocked queues a record, in order, for a topic whose partitions cannot be used yet.
+// queueUnroutedLocked queues a record for a topic that is not routable. routeLocked chooses its partition later.
 func (p *Publisher) queueUnroutedLocked(t *topic, rec *router.Record, layout entryLayout, tag entryTag) {
 	p.refreshIfIdleLocked(t)
+
 	var b *batch
 	if n := len(t.unrouted); n > 0 {
 		b = t.unrouted[n-1]
 	}
-	// Small batches let routing free their memory step by step.
+	// Routing copies the records and then frees their batch. Small batches keep the memory for both copies small.
 	if b == nil || b.size > maxChunk || b.sealed || b.txnNum != tag.txnNum {
 		b = &batch{openedAt: time.Now(), txnNum: tag.txnNum}
 		t.addUnrouted(b)
@@ -22,7 +23,8 @@ func (p *Publisher) queueUnroutedLocked(t *topic, rec *router.Record, layout ent
 	p.countAcceptedLocked(layout.size, tag.txnNum)
 }
 
-// reserveLocked returns n bytes for a record's entry at the end of a partition.
+// reserveLocked returns n bytes at the end of a partition's queue. The caller must write the entry into them before it
+// releases the lock, because the partition's sender may already have been woken.
 func (p *Publisher) reserveLocked(part *partition, txnNum uint32, n, bodySize int, millis int64) []byte {
 	b := part.openBatch()
 	if b == nil || b.txnNum != txnNum || !b.fits(bodySize, millis, min(part.topic.limits.maxMessage, p.opts.MaxBatch)) {
@@ -32,52 +34,62 @@ func (p *Publisher) reserveLocked(part *partition, txnNum uint32, n, bodySize in
 	if part.sender == nil {
 		p.refreshIfIdleLocked(part.topic)
 	}
+
 	before := b.size
 	dst := b.add(&p.chunks, n, bodySize, millis)
 	part.unsentBytes += b.size - before
 	part.topic.routed++
+
 	if part.halted != nil {
 		p.haltedRecords++
 		return dst
 	}
+
+	// The record waits for more records until a flush, or until the partition has enough bytes to be sent without one.
 	if !part.gathering {
 		p.startGatheringLocked(part)
 	}
 	if part.unsentBytes >= sendThreshold {
 		justCrossed := part.unsentBytes-(b.size-before) < sendThreshold
 		if part.scheduled && justCrossed {
-			part.sender.notify() // it was scheduled while below minPipelined
+			// The sender may have left this ready partition waiting for a response, because the request would have been small.
+			// advanceLocked does not wake the sender for a partition that is already scheduled.
+			part.sender.notify()
 		}
 		p.advanceLocked(part)
 	}
 	return dst
 }
 
-// startGatheringLocked adds a partition to the dirty list.
+// startGatheringLocked adds a partition to those that the next flush sends.
 func (p *Publisher) startGatheringLocked(part *partition) {
 	part.gathering = true
 	p.gathering = append(p.gathering, gatheringPartition{part: part, at: p.acceptedBytes})
 }
 
-// flushOverdueLocked sends the records after which maxGatherBytes have been published. A busy stream has no Flush, and
-// a rarely used partition must not wait for it to pause.
+// flushOverdueLocked flushes the partitions that have been gathering while more than maxGatherBytes were accepted. The
+// caller may never call Flush during a busy stream, and a rarely used partition must not wait for the stream to pause.
 func (p *Publisher) flushOverdueLocked() {
 	for p.gatheringHead < len(p.gathering) && p.acceptedBytes-p.gathering[p.gatheringHead].at > maxGatherBytes {
 		p.flushOldestLocked()
 	}
 }
 
-// flushAllLocked sends the records of all partitions on the dirty list.
+// flushAllLocked flushes all gathering partitions.
 func (p *Publisher) flushAllLocked() {
 	for p.gatheringHead < len(p.gathering) {
 		p.flushOldestLocked()
 	}
 }
 
+// flushOldestLocked lets the partition that has been gathering longest be sent, however few bytes it has.
 func (p *Publisher) flushOldestLocked() {
 	part := p.gathering[p.gatheringHead].part
 	p.gathering[p.gatheringHead].part = nil
 	p.gatheringHead++
+
+	// The slice is a queue whose array is reused, so that Publish does not allocate. In a busy stream the queue may never
+	// become empty, so it is also moved to the front once more than half of it has been flushed.
 	if p.gatheringHead == len(p.gathering) {
 		p.gathering, p.gatheringHead = p.gathering[:0], 0
 	}
@@ -86,6 +98,7 @@ func (p *Publisher) flushOldestLocked() {
 		clear(p.gathering[n:])
 		p.gathering, p.gatheringHead = p.gathering[:n], 0
 	}
+
 	part.gathering = false
 	if part.unsentBytes > 0 {
 		part.due = true
@@ -93,23 +106,27 @@ func (p *Publisher) flushOldestLocked() {
 	}
 }
 
-// advanceLocked moves a partition to its next state: resolving poison, joining the transaction, delayed or ready. It is
-// safe to call after any change.
+// advanceLocked takes the next step for a partition's head, if any is possible. Usually that is to hand the partition
+// to its sender. A needless call is harmless, so any code that may have removed an obstacle calls it.
 func (p *Publisher) advanceLocked(part *partition) {
 	if len(part.queue) == 0 || part.inFlight != nil || part.halted != nil {
 		return
 	}
+
 	if part.queue[0].txnNum != p.sendingTxn {
-		return // Commit kicks it
+		return // Commit advances the partition when the head's transaction begins
 	}
 	if part.queue[0].poison != nil {
 		p.schedulePoisonLocked(part)
 		return
 	}
+	// Kafka requires a partition to be added to a transaction before its first batch. Without transactions, both numbers
+	// are 0.
 	if part.joinedTxn != p.sendingTxn {
 		p.joinTxnLocked(part)
 		return
 	}
+
 	if part.sender == nil || part.scheduled || part.onHold || !part.sendable() {
 		return
 	}
@@ -120,12 +137,13 @@ func (p *Publisher) advanceLocked(part *partition) {
 		}
 		part.notBefore = time.Time{}
 	}
+
 	part.scheduled = true
 	part.sender.ready = append(part.sender.ready, part)
 	part.sender.notify()
 }
 
-// delayLocked makes the clock kick a partition at its notBefore.
+// delayLocked makes the clock advance a partition at its notBefore.
 func (p *Publisher) delayLocked(part *partition) {
 	if !part.delayed {
 		part.delayed = true
@@ -134,15 +152,17 @@ func (p *Publisher) delayLocked(part *partition) {
 	p.clock.arm(part.notBefore)
 }
 
-// markHaltedLocked halts a partition permanently at its head.
+// markHaltedLocked halts a partition permanently at its head. Its records stay in the buffer, so nothing may go on
+// waiting for them to be resolved or acknowledged.
 func (p *Publisher) markHaltedLocked(part *partition, e *PoisonError) {
 	part.halted = e
 	for _, b := range part.queue {
 		p.haltedRecords += b.count
-		part.topic.unblock(b) // it will never be resolved
+		part.topic.unblock(b)
 		p.forgetReplacementsLocked(b)
 	}
 	p.resumePoisonLocked()
+
 	part.stall, part.stalledSince = StallPoison, time.Now()
 	p.metrics.errors[classPoison].Inc()
 	p.signalProgressLocked()
@@ -156,23 +176,28 @@ func (p *Publisher) signalProgressLocked() {
 	}
 }
 
-// routeLocked moves a topic's waiting records to their partitions, in order.
+// routeLocked moves a topic's unrouted records to their partitions, in order, as far as the topic's state allows.
 func (p *Publisher) routeLocked(t *topic) {
 	if len(t.parts) == 0 || t.limitsAt.IsZero() {
 		return
 	}
+
+	// More partitions map a key to a different partition. The key's new records could overtake those that wait in its old
+	// partition, so the new count is used only when all routed records have been acknowledged.
 	if t.grownTo > 0 {
 		if t.routed > 0 {
-			return // records routed by the old count must go first, to keep each key's order
+			return
 		}
 		p.addPartitionsLocked(t, t.grownTo)
 		t.grownTo = 0
 	}
+
 	now := time.Now()
 	if t.checking && !t.fresh(now) {
 		return
 	}
 	t.checking = false
+
 	for len(t.unrouted) > 0 && !t.checking && t.blockers == 0 {
 		b := t.unrouted[0]
 		t.unrouted[0] = nil
@@ -181,6 +206,8 @@ func (p *Publisher) routeLocked(t *topic) {
 			t.unrouted = append([]*batch{rest}, t.unrouted...)
 		}
 	}
+
+	// These records have waited already, and the caller's Flush may have come while they were unrouted.
 	for _, part := range t.parts {
 		if part.unsentBytes > 0 {
 			part.due = true
@@ -190,14 +217,15 @@ func (p *Publisher) routeLocked(t *topic) {
 	p.wakePublishLocked()
 }
 
-// routeBatchLocked moves b's records to their partitions, releases b and returns those that must keep waiting. If stale
-// metadata rejects a record, it and the rest wait for a refresh. If fresh metadata rejects one, the rest wait until it
-// is resolved.
+// routeBatchLocked moves the records of b to their partitions, and takes ownership of b. It returns the records that
+// must keep waiting, or nil. If a record fails a check against stale metadata, that record and the later ones wait for
+// a refresh. If the metadata is fresh, the later ones wait until the poison record is resolved.
 func (p *Publisher) routeBatchLocked(t *topic, b *batch, now time.Time) (rest *batch) {
 	if b.alwaysPoison {
 		p.queuePoisonBatchLocked(p.partitionForPoisonLocked(t, b.first()), b)
 		return nil
 	}
+
 	for e := range b.entries() {
 		if rest == nil && t.blockers == 0 && p.routeEntryLocked(t, e, b.txnNum, now) {
 			continue
@@ -208,6 +236,8 @@ func (p *Publisher) routeBatchLocked(t *topic, b *batch, now time.Time) (rest *b
 		rest.addCopy(&p.chunks, e)
 	}
 	b.release(&p.chunks)
+
+	// No poison record blocks the topic, so routing stopped because the metadata is stale.
 	if rest != nil && t.blockers == 0 {
 		t.checking = true
 		p.scheduleRefreshLocked(t, 0)
@@ -221,6 +251,7 @@ func (p *Publisher) routeEntryLocked(t *topic, e entry, txnNum uint32, now time.
 	if p.origins[e.origin()].publishTime {
 		e.setMillis(now.UnixMilli())
 	}
+
 	key, want := e.key(), e.partition()
 	reason, err := t.check(key, e.bodySize(), e.millis(), want, now)
 	if err == nil {
@@ -231,11 +262,14 @@ func (p *Publisher) routeEntryLocked(t *topic, e entry, txnNum uint32, now time.
 	if !t.fresh(now) {
 		return false
 	}
+
+	// The record is poison. It still queues in its partition, so that it is resolved after the earlier records of its key.
 	part := p.partitionForPoisonLocked(t, e)
-	if part.halted != nil { // nothing more is sent from it
+	if part.halted != nil { // the record will never be resolved, so it must not block the topic
 		copy(p.reserveLocked(part, txnNum, len(e), e.bodySize(), e.millis()), e)
 		return true
 	}
+
 	b := &batch{openedAt: now, txnNum: txnNum, sealed: true, blocksTopic: true}
 	t.blockers++
 	b.addCopy(&p.chunks, e)
@@ -248,7 +282,8 @@ func (p *Publisher) routeEntryLocked(t *topic, e entry, txnNum uint32, now time.
 }
 
 // partitionForPoisonLocked returns the partition in which a rejected record queues. A record that names a nonexistent
-// partition queues in the first: it has to halt some partition, and in such a topic all records name theirs.
+// partition needs some partition that it can halt, and gets partition 0. The records of such a topic name their
+// partitions, so its key does not point to a better one.
 func (p *Publisher) partitionForPoisonLocked(t *topic, e entry) *partition {
 	want := e.partition()
 	if want < router.AnyPartition || int(want) >= len(t.parts) {
@@ -262,9 +297,11 @@ func (p *Publisher) queuePoisonBatchLocked(part *partition, b *batch) {
 	if b.poison.Partition == router.AnyPartition {
 		b.poison.Partition = part.index
 	}
+
 	part.enqueue(b)
 	part.unsentBytes += b.size
 	part.topic.routed += b.count
+
 	if part.halted != nil {
 		p.haltedRecords += b.count
 		return

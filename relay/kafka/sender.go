@@ -17,12 +17,14 @@ import (
 )
 
 const (
+	// A node has up to two connections, each with its own sender. A broker handles the requests of a connection one at a
+	// time, so partitions that wait for replicas move to the slowConn, where they delay no healthy partition.
 	mainConn     = 0
-	slowConn     = 1 // for partitions that wait for replicas
+	slowConn     = 1
 	connsPerNode = 2
 
-	// hugeRequest is the size above which a request, then of one record, is encoded only after a garbage collection.
-	// Encoding makes one or two copies, and the row's dead buffers would add two more.
+	// hugeRequest is the size above which a request is encoded only after a garbage collection. Such a request has a
+	// single record. Encoding makes one or two copies of it, and the row's unused buffers would add two more.
 	hugeRequest = 4 << 20
 
 	// produceTimeout is how long a broker may wait for replicas before it returns code 7. A broker serves a connection's
@@ -42,15 +44,14 @@ const (
 	allowedPoll = 20 * time.Millisecond // while Options.Allowed returns false
 )
 
-// node is a broker listed in metadata.
+// node is a broker that is listed in metadata. Publisher.mu guards it, and its methods need that lock.
 type node struct {
 	id      int32
 	addr    string
-	senders [connsPerNode]*sender // created on demand
+	senders [connsPerNode]*sender // indexed by mainConn and slowConn; created on demand
 }
 
-// sender owns one connection to a node and sends its requests. The Publisher's lock guards the fields after p, except
-// for the last group, which the sender's goroutine owns.
+// sender owns one connection to a node, and sends the requests on it from its own goroutine.
 type sender struct {
 	node *node
 	wake chan struct{}
@@ -59,54 +60,57 @@ type sender struct {
 
 	extraTimeout time.Duration // settings.extraTimeout
 
-	p           *Publisher
-	retired     bool         // its node is forgotten, so no partition uses it again
-	ready       []*partition // to be sent, in this order
-	requests    []*request   // in flight
-	spareSeqs   [][]uint64   // buffers of acknowledged requests, for reuse
+	p *Publisher
+	// Publisher.mu guards the fields from here to responseTime.
+	retired     bool
+	ready       []*partition // the partitions to send, in this order; some may have moved to another sender
+	requests    []*request   // in flight, oldest first
+	spareSeqs   [][]uint64   // the request.seqs of acknowledged requests, for reuse
 	link        *conn.Link   // nil without a connection
 	failedLink  *conn.Link   // the last connection on which a request failed
-	respondedAt time.Time    // time of the last response
+	respondedAt time.Time    // when the last response arrived
 	timeouts    int          // connections cut since then for a timeout, at most maxDoublings
 	opening     *conn.Link   // the connection being dialed
-	openingAt   time.Time
-	failures    int
+	openingAt   time.Time    // when the last dial began
+	failures    int          // failed dials since the last successful one
 	lastErr     error
 	pausedUntil time.Time  // nothing is sent before this time
 	muted       *conn.Link // a connection that the broker throttles for even longer
 
 	responseTime responseTime // of link
 
-	pipe    *produce.Pipe // of link
+	// Only the sender's goroutine uses the pipe of link and the encoder.
+	pipe    *produce.Pipe
 	encoder produce.Encoder
 }
 
-// request is a produce request: the heads of some partitions of one node.
+// request is a produce request. It has the heads of some partitions of one node: batches[i] is the head of parts[i].
 type request struct {
 	sender  *sender
 	link    *conn.Link
 	parts   []*partition
 	batches []*batch
-	size    int // upper bound of its bytes, by the batches before compression
-	encoded int // its size as a broker counts it
+	size    int // an upper bound of the size, from the batches before compression
+	encoded int // the actual size, as a broker counts it
 	pipe    *produce.Pipe
 	version int16
-	seqs    []uint64 // of the records
-	sentAt  time.Time
+	seqs    []uint64      // the caller's sequence numbers of all records
+	sentAt  time.Time     // zero until the request is about to be written
 	timeout time.Duration // how long the broker may wait for replicas
 	late    bool          // its connection was cut because a response was overdue
 }
 
-// senderOfLocked returns the sender for one of a node's lanes, starting it on first use.
+// senderOfLocked returns the sender of a node's mainConn or slowConn, and starts the sender on first use.
 func (p *Publisher) senderOfLocked(n *node, awaitsReplicas bool) *sender {
 	i := mainConn
 	if awaitsReplicas {
 		i = slowConn
 	}
+
 	if n.senders[i] == nil {
 		s := &sender{node: n, wake: make(chan struct{}, 1), extraTimeout: p.opts.extraTimeout, p: p}
 		s.earlyTimer = time.AfterFunc(time.Hour, s.notify)
-		s.earlyTimer.Stop()
+		s.earlyTimer.Stop() // shouldSend sets the real time
 		n.senders[i] = s
 		if !p.closed {
 			p.spawn(s.run)
@@ -143,14 +147,20 @@ func (s *sender) sendOne(ctx context.Context) bool {
 	if rest := s.throttleWait(); rest > 0 {
 		return backoff.Sleep(ctx, rest) == nil
 	}
+
+	// Connect before taking any batch. If the broker is unreachable, its partitions then have nothing in flight, and can
+	// move to a new leader at once.
 	l, err := s.connect(ctx)
 	if err != nil {
 		return s.backOffAfterDial(ctx, err)
 	}
+
 	r := s.buildRequest(l)
 	if r == nil {
 		return false
 	}
+
+	// Encoding and compression run without the lock. Nothing else changes the records of a batch that is in flight.
 	if r.size > hugeRequest {
 		runtime.GC() // tens of milliseconds, while the request takes hundreds
 	}
@@ -160,6 +170,7 @@ func (s *sender) sendOne(ctx context.Context) bool {
 		s.encoder.Forget()
 		return true
 	}
+
 	if !s.awaitTurn(ctx, r) {
 		return false
 	}
@@ -168,9 +179,12 @@ func (s *sender) sendOne(ctx context.Context) bool {
 	return true
 }
 
-// awaitTurn waits until the request may be sent. It returns false if ctx ends.
+// awaitTurn waits until the login is valid, Options.Allowed returns true and the broker's throttling has ended. It then
+// marks the request as sent. It returns false if ctx ends.
 func (s *sender) awaitTurn(ctx context.Context, r *request) bool {
 	for {
+		// The relay can lose its leader lease during any wait. So Allowed is called after the login has been renewed, and
+		// again after each pause.
 		s.pipe.Renew()
 		if !s.awaitAllowed(ctx) {
 			return false
@@ -183,6 +197,7 @@ func (s *sender) awaitTurn(ctx context.Context, r *request) bool {
 			return false
 		}
 	}
+
 	s.p.mu.Lock()
 	defer s.p.mu.Unlock()
 	r.sentAt = time.Now()
@@ -199,8 +214,11 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	if l != nil && !l.Dead() {
 		return l, nil
 	}
+
 	s.disconnect()
 	l, err := conn.Dial(ctx, &p.opts.conn, addr, responseTimeout<<doublings, func(l *conn.Link) {
+		// A frozen broker can block the dial for seconds. Meanwhile the clock looks for new leaders, and a change of the
+		// broker's address cuts the connection.
 		p.mu.Lock()
 		s.opening, s.openingAt = l, time.Now()
 		p.startWatchLocked(s.openingAt)
@@ -210,12 +228,14 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 	if err == nil {
 		measured, err = s.openPipe(l, openTimeout<<doublings)
 	}
+
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	s.opening = nil
 	if err != nil {
 		return nil, err
 	}
+
 	if s.lastErr != nil {
 		p.opts.Logger.Info("connected to broker again", "broker", addr)
 	}
@@ -229,12 +249,15 @@ func (s *sender) connect(ctx context.Context) (*conn.Link, error) {
 func (s *sender) openPipe(l *conn.Link, timeout time.Duration) (responseTime, error) {
 	limit := time.AfterFunc(timeout, l.Cut)
 	defer limit.Stop()
+
+	// The ApiVersions request that finds the newest version of Produce also measures the round trip.
 	var newest int16
 	measured, err := measureResponseTime(func() (err error) {
 		limit.Reset(timeout)
 		newest, err = l.Newest(produceKey)
 		return err
 	}, time.Now)
+
 	version, ok := produce.VersionFor(min(newest, s.p.opts.produceVersion()))
 	if s.p.opts.byTopicID && newest >= produce.VersionByID {
 		version = produce.VersionByID
@@ -242,6 +265,7 @@ func (s *sender) openPipe(l *conn.Link, timeout time.Duration) (responseTime, er
 	if err == nil && !ok {
 		err = fmt.Errorf("it supports Produce only up to version %d (Kafka before 0.11)", newest)
 	}
+
 	var pipe *produce.Pipe
 	if err == nil {
 		pipe, err = produce.NewPipe(l.Conn(), version, l, l.Cut)
@@ -250,6 +274,7 @@ func (s *sender) openPipe(l *conn.Link, timeout time.Duration) (responseTime, er
 		s.p.spawn(func(context.Context) { l.Close() }) // ends with the last call on the broker
 		return responseTime{}, s.p.opts.conn.Explain(l, s.node.addr, err)
 	}
+
 	s.pipe = pipe
 	s.p.spawn(func(context.Context) { pipe.Run() }) // ends with the connection
 	return measured, nil
@@ -262,16 +287,18 @@ func (s *sender) disconnect() {
 	s.link = nil
 	s.p.mu.Unlock()
 	if l != nil {
-		s.p.spawn(func(context.Context) { l.Close() }) // ends with the last call on the broker
+		// Close can block for seconds, until sarama's last call on the connection has returned.
+		s.p.spawn(func(context.Context) { l.Close() })
 	}
 }
 
-// backOffAfterDial backs off after a failed connect. The partitions may move to another sender meanwhile.
+// backOffAfterDial reports a failed connection attempt and waits before the next one. It returns false if ctx ends.
 func (s *sender) backOffAfterDial(ctx context.Context, err error) bool {
 	p := s.p
 	if ctx.Err() != nil {
 		return false
 	}
+
 	p.mu.Lock()
 	if s.lastErr == nil || conn.Cause(s.lastErr) != conn.Cause(err) {
 		p.opts.Logger.Warn("cannot connect to broker", "broker", s.node.addr, "err", err)
@@ -283,6 +310,8 @@ func (s *sender) backOffAfterDial(ctx context.Context, err error) bool {
 	wait := backoff.Delay(s.failures+1, low, high)
 	p.noteErrorLocked(err)
 	p.metrics.errors[kind].Inc()
+
+	// A broker that is down cannot say that its partitions have a new leader, so only metadata can show that.
 	now := time.Now()
 	for _, part := range s.ready {
 		if part.sender == s {
@@ -293,6 +322,7 @@ func (s *sender) backOffAfterDial(ctx context.Context, err error) bool {
 		}
 	}
 	p.unlockAndRunCallbacks()
+
 	return backoff.Sleep(ctx, wait) == nil
 }
 
@@ -301,18 +331,22 @@ func (s *sender) buildRequest(l *conn.Link) *request {
 	p := s.p
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
+
 	r := &request{sender: s, link: l, pipe: s.pipe, size: p.opts.framing()}
 	i := 0
 	for ; i < len(s.ready); i++ {
 		part := s.ready[i]
 		if part.sender == s && part.sendable() && part.queue[0].poison == nil {
+			// New timestamps can change the size of the batch, so they are set before it is measured.
 			if p.opts.PublishTime != nil {
 				p.restampLocked(part)
 			}
 			if !r.fitsLocked(part) {
-				break
+				break // this partition and the later ones stay ready for the next request
 			}
 		}
+
+		// The partition may have changed since it became ready. If it cannot be sent, it only leaves the list.
 		part.scheduled = false
 		if part.sender != s {
 			p.advanceLocked(part)
@@ -322,12 +356,14 @@ func (s *sender) buildRequest(l *conn.Link) *request {
 			p.addHeadLocked(part, r)
 		}
 	}
+
 	n := copy(s.ready, s.ready[i:])
 	clear(s.ready[n:])
 	s.ready = s.ready[:n]
 	if len(r.batches) == 0 {
 		return nil
 	}
+
 	r.nameTopicsLocked()
 	r.timeout = s.responseTime.timeoutFor(r)
 	if n := len(s.spareSeqs); n > 0 {
@@ -337,14 +373,16 @@ func (s *sender) buildRequest(l *conn.Link) *request {
 	return r
 }
 
-// nameTopicsLocked decides how the request names its topics. By id, a re-created topic rejects the records, which may
-// have been assigned to partitions that it does not have.
+// nameTopicsLocked decides whether the request names its topics by id or by name. Ids are safer: a re-created topic
+// then rejects the records, whose partitions were chosen for the old topic. A request cannot mix the two, so one topic
+// without an id makes it use an older version.
 func (r *request) nameTopicsLocked() {
 	r.version = r.pipe.Version()
 	noID := func(part *partition) bool { return part.topic.id == "" }
 	if r.version >= produce.VersionByID && slices.ContainsFunc(r.parts, noID) {
 		r.version, _ = produce.VersionFor(r.version)
 	}
+
 	for i, b := range r.batches {
 		b.topicID = ""
 		if r.version >= produce.VersionByID {
@@ -356,25 +394,28 @@ func (r *request) nameTopicsLocked() {
 // topicKey returns the id or name by which the request and its response refer to the topic of batch i.
 func (r *request) topicKey(i int) string { return cmp.Or(r.batches[i].topicID, r.parts[i].topic.name) }
 
-// fitsLocked reports whether the first batch of a partition may join the request.
+// fitsLocked reports whether a partition's head may join the request. An empty request takes a batch of any size.
 func (r *request) fitsLocked(part *partition) bool {
 	return len(r.batches) == 0 || r.size+part.headSize() <= r.sender.p.opts.sharedRequest
 }
 
-// addHeadLocked adds a partition's head to a request.
+// addHeadLocked adds a partition's head to a request, unless there is no producer id yet.
 func (p *Publisher) addHeadLocked(part *partition, r *request) {
 	b := part.queue[0]
 	if !part.number(b, p.producerID, p.epoch) {
-		p.control.notify() // it kicks the partition once there is a producer id
+		p.control.notify() // initProducer advances the partition once there is an id
 		return
 	}
+
 	p.metrics.attempts.Add(float64(b.count))
 	b.sealed = true
 	part.inFlight = r
 	part.unsentBytes -= b.size
 	if len(part.queue) == 1 {
+		// Everything that was flushed is in flight. New records gather again.
 		part.due = false
 	}
+
 	r.parts = append(r.parts, part)
 	r.batches = append(r.batches, b)
 	r.size += part.headSize()
@@ -390,6 +431,8 @@ func (s *sender) encode(r *request) []byte {
 	if t := s.p.txn; t != nil {
 		head.TransactionalID = &t.id
 	}
+
+	// The protocol lists each topic once, followed by the batches of its partitions.
 	e := &s.encoder
 	e.Begin(head)
 	for i := 0; i < len(order); {
@@ -422,8 +465,8 @@ func (r *request) byTopic() (order []int, topics int) {
 	return order, len(seen)
 }
 
-// encodeBatch encodes a batch and collects its sequence numbers. The records are in the CPU cache now, and will not be
-// when the response arrives.
+// encodeBatch encodes a batch and collects the caller's sequence numbers. The records are in the CPU cache at this
+// point, and will not be when the response arrives.
 func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 	codec := s.p.opts.codec
 	if b.size <= b.plainUpTo {
@@ -435,6 +478,7 @@ func (s *sender) encodeBatch(r *request, partition int32, b *batch) {
 		Partition: partition, Codec: codec, Count: b.count, Base: b.baseMillis, Latest: b.latestMillis, Size: b.size,
 		ProducerID: b.producerID, Epoch: b.epoch, Sequence: b.sequence, Transactional: s.p.txn != nil,
 	})
+
 	from := len(r.seqs)
 	b.replacements, b.traced = 0, nil
 	for _, chunk := range b.chunks {
