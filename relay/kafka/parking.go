@@ -79,8 +79,9 @@ type closingRedrive struct {
 
 // parking implements Parking. The Publisher's lock guards it, except for letters, which its goroutine owns.
 type parking struct {
-	opts    *Parking
-	p       *Publisher
+	opts *Parking
+	p    *Publisher
+
 	keys    map[keyHash]*parkedKey
 	loaded  bool
 	closing map[topicPartition]closingRedrive

@@ -53,14 +53,12 @@ type node struct {
 
 // sender owns one connection to a node, and sends the requests on it from its own goroutine.
 type sender struct {
-	node *node
-	wake chan struct{}
-
-	earlyTimer *time.Timer // wakes the sender when an early request is due
-
+	p            *Publisher
+	node         *node
+	wake         chan struct{}
+	earlyTimer   *time.Timer   // wakes the sender when an early request is due
 	extraTimeout time.Duration // settings.extraTimeout
 
-	p *Publisher
 	// Publisher.mu guards the fields from here to responseTime.
 	retired     bool
 	ready       []*partition // the partitions to send, in this order; some may have moved to another sender

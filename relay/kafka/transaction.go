@@ -88,7 +88,8 @@ func (p *Publisher) Cut(rec *router.Record) error {
 	if p.openTxn != p.sendingTxn && p.sendingTxn != noTxn {
 		return errors.New("kafka: the previous transaction is not committed")
 	}
-	if bad := p.acceptLocked(rec, layoutOf(rec), entryTag{origin: p.originIndexLocked(rec), txnNum: p.openTxn}); bad != nil {
+	tag := entryTag{origin: p.originIndexLocked(rec), txnNum: p.openTxn}
+	if bad := p.acceptLocked(rec, layoutOf(rec), tag); bad != nil {
 		return bad
 	}
 	p.recentTopic.isCheckpoint = true
