@@ -9,7 +9,8 @@ const (
 	largestChunk = minChunk << (chunkClasses - 1) // 1 MiB
 )
 
-// chunks allocates and accounts for the memory in which records wait. The Publisher's lock guards it.
+// chunks allocates and accounts for the memory in which records wait. Publisher.mu guards it, and all its methods need
+// that lock.
 type chunks struct {
 	limit     int64 // of used + kept
 	used      int64 // capacity handed out
@@ -36,7 +37,7 @@ func (c *chunks) get(n, size int) []byte {
 	return make([]byte, 0, room)
 }
 
-// exact returns an empty chunk of n bytes.
+// exact returns an empty chunk of exactly n bytes, which may be less than minChunk.
 func (c *chunks) exact(n int) []byte {
 	c.used += int64(n)
 	return make([]byte, 0, n)
@@ -73,6 +74,7 @@ func (c *chunks) pop(class int) []byte {
 	return b
 }
 
+// classOf returns the smallest class whose chunks hold n bytes, and the size of those chunks.
 func classOf(n int) (class, size int) {
 	size = minChunk
 	for size < n {

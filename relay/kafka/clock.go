@@ -22,8 +22,9 @@ const (
 // one timer is stopped while nothing waits.
 type clock struct {
 	timer *time.Timer
-	mu    sync.Mutex
-	at    time.Time // when the timer fires; zero while stopped
+	// mu guards at. It may be taken under Publisher.mu.
+	mu sync.Mutex
+	at time.Time // when the timer fires; zero while stopped
 }
 
 func newClock() *clock {
@@ -62,12 +63,14 @@ func (c *clock) run(p *Publisher) func(ctx context.Context) {
 	}
 }
 
+// tick does the work that is due, and arms the clock for whatever still waits.
 func (p *Publisher) tick(now time.Time) {
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	if p.txn != nil {
 		p.clock.arm(p.txn.checkAgeLocked(now))
 	}
+
 	rest := p.delayed[:0]
 	for _, part := range p.delayed {
 		if now.Before(part.notBefore) {
@@ -80,6 +83,7 @@ func (p *Publisher) tick(now time.Time) {
 	}
 	clear(p.delayed[len(rest):])
 	p.delayed = rest
+
 	if p.checkRequestsLocked(now) {
 		p.clock.arm(now.Add(watchEvery))
 	} else {
@@ -95,9 +99,9 @@ func (p *Publisher) startWatchLocked(now time.Time) {
 	}
 }
 
-// checkRequestsLocked checks for requests without a response and reports whether any is in flight. A frozen broker
-// keeps its connections open. Once its partitions have another leader, watch cuts the connection so that the batches
-// can go there.
+// checkRequestsLocked looks for requests without a response, and reports whether any request or dial is in progress. A
+// frozen broker keeps its connections open. Once its partitions have another leader, the connection is cut, so that
+// their batches can go there.
 func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 	busy := false
 	for _, n := range p.nodes {
@@ -105,6 +109,7 @@ func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 			if s == nil {
 				continue
 			}
+
 			silent := false
 			if s.opening != nil {
 				busy = true
@@ -112,12 +117,14 @@ func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 			}
 			for i, r := range s.requests {
 				busy = true
+				// Responses arrive in order, so only the oldest request can be overdue.
 				if i == 0 && r.overdueLocked(now) {
 					s.cutOverdueLocked(r.link)
 				}
 				if r.sentAt.IsZero() || now.Sub(r.sentAt) < staleAfter {
 					continue
 				}
+
 				silent = true
 				for _, part := range r.parts {
 					if part.leader != n.id && part.leader != unknownLeader {
@@ -126,6 +133,7 @@ func (p *Publisher) checkRequestsLocked(now time.Time) bool {
 					p.scheduleRefreshLocked(part.topic, 0)
 				}
 			}
+
 			if silent {
 				for _, part := range s.ready { // they may have another leader by now
 					p.scheduleRefreshLocked(part.topic, 0)

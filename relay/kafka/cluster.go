@@ -41,7 +41,8 @@ func (n *node) cut() {
 	}
 }
 
-// forgetNodeLocked drops a broker that metadata no longer lists. Its address may be reused by anything.
+// forgetNodeLocked drops a broker that metadata does not list any more. Its connections are cut, because another server
+// may be given its address.
 func (p *Publisher) forgetNodeLocked(n *node) {
 	delete(p.nodes, n.id)
 	n.cut()
@@ -51,6 +52,7 @@ func (p *Publisher) forgetNodeLocked(n *node) {
 			s.notify()
 		}
 	}
+
 	for _, t := range p.topics {
 		for _, part := range t.parts {
 			if part.leader == n.id {
@@ -72,6 +74,7 @@ func (p *Publisher) assignSenderLocked(part *partition) {
 	if s == part.sender {
 		return
 	}
+
 	part.sender = s
 	part.scheduled = false // an entry in the old sender's list does not count
 	p.advanceLocked(part)
@@ -81,6 +84,7 @@ func (p *Publisher) assignSenderLocked(part *partition) {
 func (p *Publisher) applyMetadata(resp *sarama.MetadataResponse, now time.Time) {
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
+
 	named := make(map[int32]bool, len(resp.Brokers))
 	for _, b := range resp.Brokers {
 		p.updateNodeLocked(b.ID(), b.Addr())
@@ -91,8 +95,10 @@ func (p *Publisher) applyMetadata(resp *sarama.MetadataResponse, now time.Time) 
 			p.forgetNodeLocked(n)
 		}
 	}
+
 	p.brokers = max(p.brokers, len(resp.Brokers))
 	for _, m := range resp.Topics {
+		// Metadata lists only the running brokers, but the replicas of a partition include those that are down.
 		if len(m.Partitions) > 0 {
 			p.brokers = max(p.brokers, len(m.Partitions[0].Replicas))
 		}
@@ -115,11 +121,16 @@ func idOf(m *sarama.TopicMetadata) string {
 	return string(m.Uuid[:])
 }
 
+// applyTopicMetadataLocked applies the metadata of one topic: its errors, its id, its partitions and their leaders. It
+// also schedules the topic's next refresh.
 func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, now time.Time) {
-	if isHidden(m) && t.idle() { // if another record comes, the broker's refusal of it leads here again
+	// An obsolete topic may be deleted, and that is no stall. If another record comes, the broker rejects it, which causes
+	// a refresh in which the topic is not idle.
+	if isHidden(m) && t.idle() {
 		p.scheduleRefreshLocked(t, refreshIdle)
 		return
 	}
+
 	switch m.Err {
 	case sarama.ErrNoError, sarama.ErrLeaderNotAvailable, sarama.ErrReplicaNotAvailable:
 	case sarama.ErrUnknownTopicOrPartition:
@@ -130,7 +141,7 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 		if t.stall != StallCreation && !t.beingCreated(now) { // a failed creation is more specific
 			p.stallTopicLocked(t, StallMissing, nil, now)
 		}
-		t.limitsStale = true
+		t.limitsStale = true // the topic may return with other settings
 		p.clearLeadersLocked(t)
 		p.retryRefreshLocked(t)
 		return
@@ -147,22 +158,29 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 		p.retryRefreshLocked(t)
 		return
 	}
+
+	// A topic neither loses partitions nor gets its old id back, so such metadata comes from a broker that lags.
 	id := idOf(m)
 	lostPartitions := id == t.id && len(m.Partitions) < len(t.parts)
 	if id != "" && (id == t.formerID || lostPartitions) {
-		p.scheduleRefreshLocked(t, retryMax) // stale metadata: a topic neither loses partitions nor gets its old id back
+		p.scheduleRefreshLocked(t, retryMax)
 		return
 	}
+
 	first, recreated := len(t.parts) == 0, t.id != "" && id != "" && t.id != id
 	if recreated {
 		p.noteRecreatedLocked(t, id)
 	}
-	if recreated && p.replacedSinceWritten(t, id) { // only an earlier process had written it
+	// noteRecreatedLocked knows only of acknowledged offsets. The checkpoint may show that an earlier process wrote to the
+	// topic.
+	if recreated && p.replacedSinceWritten(t, id) {
 		p.reportDeletedLocked(t.name, id)
 	}
+
 	t.metaAt = now
 	t.absent = false
 	if !p.resizeLocked(t, id, int32(len(m.Partitions)), recreated) {
+		// Stop sending, so that the requests in flight end and the next refresh can redistribute the records.
 		t.outdatedAt = now
 		p.scheduleRefreshLocked(t, 0)
 		return
@@ -174,16 +192,19 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 	if first {
 		p.takeEndsLocked(t)
 	}
+
 	leaderless := false
 	for _, pm := range m.Partitions {
 		if pm.ID < 0 || int(pm.ID) >= len(t.parts) {
 			continue // a new partition that is not adopted yet
 		}
 		part := t.parts[pm.ID]
+		// Leader epochs start again in a re-created topic. Otherwise a lower epoch usually means stale metadata.
 		olderEpoch := pm.LeaderEpoch >= 0 && pm.LeaderEpoch < part.leaderEpoch
 		if !recreated && olderEpoch && part.trustsLeader(now) {
-			continue // stale metadata
+			continue
 		}
+
 		leaderChanged := part.leader != pm.Leader
 		part.leader, part.leaderEpoch = pm.Leader, pm.LeaderEpoch
 		if pm.Leader < 0 || p.nodes[pm.Leader] == nil {
@@ -197,15 +218,18 @@ func (p *Publisher) applyTopicMetadataLocked(t *topic, m *sarama.TopicMetadata, 
 		}
 		p.assignSenderLocked(part)
 	}
+
 	if t.stall != "" {
 		p.endTopicStallLocked(t)
 	}
+	// Only a request that was made after the suspicion arose can clear it.
 	if !t.outdatedAt.IsZero() && t.askedAt.After(t.outdatedAt) {
 		t.outdatedAt = time.Time{}
 		for _, part := range t.parts {
 			p.advanceLocked(part)
 		}
 	}
+
 	if leaderless {
 		p.retryRefreshLocked(t)
 		return
@@ -233,9 +257,9 @@ func (p *Publisher) loseCheckpointTopicLocked(t *topic) {
 	p.failTxnLocked(fmt.Errorf("checkpoint topic %s was deleted", t.name))
 }
 
-// resizeLocked applies a topic's partition count. The first count is adopted at once, and a higher one when all
+// resizeLocked applies a topic's partition count, n. The first count is adopted at once, and a higher one when all
 // partitions are empty. A lower one means that the topic was re-created. The waiting records of a re-created topic are
-// distributed again, unless a partition has halted. resize returns false if that has to wait for requests in flight.
+// distributed again, unless a partition has halted. resizeLocked returns false if that cannot be done yet.
 func (p *Publisher) resizeLocked(t *topic, id string, n int32, recreated bool) bool {
 	halted := slices.ContainsFunc(t.parts, func(part *partition) bool { return part.halted != nil })
 	switch have := int32(len(t.parts)); {
@@ -285,15 +309,17 @@ func (p *Publisher) redistributeLocked(t *topic, id string, n int32) bool {
 	if p.txn != nil {
 		return false
 	}
+
 	p.opts.Logger.Warn("topic was re-created with another number of partitions",
 		"topic", t.name, "from", len(t.parts), "to", n)
 	for _, part := range t.parts {
 		for _, b := range part.queue {
-			t.routed -= b.count // acknowledge subtracts the batches that have just left the queue
+			t.routed -= b.count // not simply 0: acknowledge may still subtract batches that have left the queue
 			t.unblock(b)
 		}
 	}
 	t.unrouted = append(p.takeBackLocked(t), t.unrouted...)
+
 	t.grownTo = 0
 	t.parts = t.parts[:min(int(n), len(t.parts))]
 	for _, part := range t.parts {
@@ -302,6 +328,7 @@ func (p *Publisher) redistributeLocked(t *topic, id string, n int32) bool {
 	}
 	p.producerID = noProducer // partitions added later must not reuse sequence numbers either
 	p.control.notify()
+
 	p.addPartitionsLocked(t, n)
 	p.routeLocked(t)
 	return true
@@ -318,6 +345,8 @@ func (p *Publisher) takeBackLocked(t *topic) []*batch {
 		}
 		part.queue, part.unsentBytes, part.due = nil, 0, false
 	}
+
+	// Each partition is in order, so merging them by the caller's sequence numbers restores the order of the topic.
 	var out []*batch
 	for {
 		var first *cursor
@@ -329,6 +358,8 @@ func (p *Publisher) takeBackLocked(t *topic) []*batch {
 		if first == nil {
 			break
 		}
+
+		// A record that is poison for any topic keeps its own batch and its error. The others are checked again.
 		e := first.current
 		if refused := first.batches[0]; refused.alwaysPoison {
 			out = append(out, &batch{openedAt: time.Now(), sealed: true, alwaysPoison: true, poison: refused.poison})
@@ -338,13 +369,14 @@ func (p *Publisher) takeBackLocked(t *topic) []*batch {
 		out[len(out)-1].addCopy(&p.chunks, e)
 		first.next()
 	}
+
 	for _, b := range old {
 		b.release(&p.chunks)
 	}
 	return out
 }
 
-// cursor iterates over the records of several batches.
+// cursor iterates over the records of several batches. current is nil after the last record.
 type cursor struct {
 	batches []*batch
 	chunk   int

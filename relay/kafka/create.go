@@ -13,7 +13,8 @@ import (
 // once.
 const creationTime = 10 * time.Second
 
-// noteAbsentLocked records that metadata lacks a topic.
+// noteAbsentLocked records that a topic is missing from the metadata. If it is going to be created, it gets
+// creationTime to appear.
 func (p *Publisher) noteAbsentLocked(t *topic, now time.Time) {
 	creates := p.opts.CreateTopics.Enabled || p.opts.CreateTopics.ByBroker
 	if creates && !t.isCheckpoint && !t.absent {
@@ -47,6 +48,7 @@ func (c *control) create(ctx context.Context, meta *sarama.MetadataResponse) err
 	return nil
 }
 
+// createTopics creates topics with the settings in Options.CreateTopics. A topic that cannot be created stalls.
 func (c *control) createTopics(ctx context.Context, names []string) error {
 	p := c.p
 	details := make(map[string]*sarama.TopicDetail)
@@ -58,6 +60,7 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 		resp, err = b.CreateTopics(sarama.NewCreateTopicsRequest(p.opts.version, details, controlReadTimeout/2, false))
 		return err
 	})
+
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	if err != nil {
@@ -69,6 +72,7 @@ func (c *control) createTopics(ctx context.Context, names []string) error {
 		}
 		return fmt.Errorf("creating topics: %w", err)
 	}
+
 	for name, e := range resp.TopicErrors {
 		t := p.topics[name]
 		if t == nil {

@@ -21,7 +21,7 @@ type Letters struct {
 	ctx     context.Context // from OpenLetters; the connections end with it
 	topic   string
 	group   string
-	grant   string // the command that allows the group
+	grant   string // the command that grants access to the group
 	version sarama.KafkaVersion
 	client  sarama.Client
 	known   bool             // done and notes have been loaded
@@ -138,7 +138,7 @@ type LetterCursor struct {
 }
 
 // Follow is like Read for the dead letters of one partition that come after c, and advances c. place is the partition's
-// result of Places. It restarts at the oldest dead letter if earlier ones have expired or changed their state.
+// result of Places. Follow restarts at the oldest dead letter if earlier ones have expired or the place has changed.
 func (l *Letters) Follow(
 	ctx context.Context, partition int32, place Place, c *LetterCursor, receive func(Letter) error,
 ) (restarted bool, err error) {
@@ -158,6 +158,7 @@ func (l *Letters) Follow(
 	return restarted, nil
 }
 
+// bounds returns a partition's oldest offset and its high watermark.
 func (l *Letters) bounds(partition int32) (oldest, end int64, err error) {
 	oldest, err = l.client.GetOffset(l.topic, partition, sarama.OffsetOldest)
 	if err == nil {
@@ -180,6 +181,8 @@ func (l *Letters) readPartition(ctx context.Context, partition int32, what Readi
 	return l.readRange(ctx, partition, from, end, what, receive)
 }
 
+// readRange calls receive for the committed dead letters of a partition, starting at the offset from, until it has
+// reached the offset end. It fails if it makes no progress for lettersIdle.
 func (l *Letters) readRange(
 	ctx context.Context, partition int32, from, end int64, what Reading, receive func(Letter) error,
 ) error {
@@ -193,11 +196,13 @@ func (l *Letters) readRange(
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		before := log.next
 		messages, stable, err := log.fetch()
 		if err != nil {
 			return fail(err)
 		}
+		// stable is the last stable offset, at which the first open transaction begins.
 		if !what.Whole {
 			end = min(end, stable)
 		}
@@ -207,6 +212,7 @@ func (l *Letters) readRange(
 				return err
 			}
 		}
+
 		if log.next > before {
 			deadline = time.Now().Add(lettersIdle)
 		} else if time.Now().After(deadline) {
@@ -279,6 +285,7 @@ func (l *Letters) load(ctx context.Context) error {
 	return err
 }
 
+// metadata returns the text to store with a partition's offset; see closingMark.
 func (l *Letters) metadata(partition int32) (text string) {
 	if l.closing {
 		text = closingMark
@@ -293,7 +300,7 @@ func (l *Letters) metadata(partition int32) (text string) {
 func (l *Letters) commit(partition int32, offset int64) error {
 	err := l.atCoordinator(l.ctx, func(b *sarama.Broker) error {
 		req := &sarama.OffsetCommitRequest{Version: 6, ConsumerGroup: l.group}
-		req.ConsumerGroupGeneration = sarama.GroupGenerationUndefined
+		req.ConsumerGroupGeneration = sarama.GroupGenerationUndefined // the reader does not join the group
 		req.AddBlockWithLeaderEpoch(l.topic, partition, offset, -1, 0, l.metadata(partition))
 		resp, err := b.CommitOffset(req)
 		if err != nil {
@@ -325,7 +332,7 @@ func (l *Letters) Places(ctx context.Context) (map[int32]Place, error) {
 	}
 	places := map[int32]Place{}
 	err = l.atCoordinator(ctx, func(b *sarama.Broker) error {
-		// Version 7 and below name one group.
+		// OffsetFetch has another format from version 8 on, which lists several groups. Kafka 2.5 has version 7.
 		version := l.version
 		if version.IsAtLeast(sarama.V2_5_0_0) {
 			version = sarama.V2_5_0_0
@@ -372,6 +379,7 @@ func (l *Letters) atCoordinator(ctx context.Context, request func(*sarama.Broker
 				return nil
 			}
 		}
+
 		var code sarama.KError
 		switch known := errors.As(err, &code); {
 		case code == sarama.ErrGroupAuthorizationFailed:
@@ -381,6 +389,7 @@ func (l *Letters) atCoordinator(ctx context.Context, request func(*sarama.Broker
 		case !known && broker != nil:
 			_ = broker.Close() // a late response would be matched to the next request
 		}
+
 		if time.Now().After(deadline) || backoff.Sleep(ctx, backoff.Delay(failures, retryMin, retryMax)) != nil {
 			return err
 		}
@@ -394,6 +403,7 @@ func retryable(code sarama.KError) bool {
 	return known && v.class == classTransient
 }
 
+// recordOf converts a dead letter to a record, and restores its id and partition key from its headers.
 func recordOf(m *sarama.ConsumerMessage) *router.Record {
 	rec := &router.Record{
 		Topic: m.Topic, Key: m.Key, Value: m.Value, TimestampMillis: max(m.Timestamp.UnixMilli(), 0),

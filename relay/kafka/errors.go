@@ -52,8 +52,7 @@ type codeInfo struct {
 	maybeAppended bool
 	// refresh means that the leader may have moved.
 	refresh bool
-	// awaitsReplicas means that the partition waits for replicas. Resends use a second connection, so that other
-	// partitions are not delayed.
+	// awaitsReplicas means that the partition waits for replicas, so its resends use the slowConn.
 	awaitsReplicas bool
 	// newID means that a new epoch is not enough and a new producer id is needed.
 	newID bool

@@ -10,8 +10,11 @@ import (
 	"outbox-relay/internal/kafka/conn"
 )
 
-// This file decides what it means that a leader does not know the last acknowledged batch. Apache Kafka has lost it
-// then, but other brokers may only have forgotten an idle producer.
+// A partition has a gap if its leader rejects the sequence number that follows the last acknowledged batch. On Apache
+// Kafka, the leader has then lost that batch. Other brokers may only have forgotten an idle producer.
+//
+// Without transactions, the batch is resent, and acceptOffsetLocked decides by its offset. A transaction resends
+// nothing, so this file asks the leader for the last acknowledged record instead.
 
 const (
 	lacksBatch = "its leader does not have the last acknowledged batch"
@@ -19,7 +22,7 @@ const (
 	gapTimeout = 2 * time.Second
 )
 
-// gapsLocked returns the partitions whose gap is not decided.
+// gapsLocked returns the partitions with a gap that has been neither explained nor reported.
 func (p *Publisher) gapsLocked() (parts []*partition) {
 	for _, t := range p.topics {
 		for _, part := range t.parts {
@@ -31,20 +34,21 @@ func (p *Publisher) gapsLocked() (parts []*partition) {
 	return parts
 }
 
-// reportGapsLocked takes each gap that is not decided for a loss.
+// reportGapsLocked reports the remaining gaps as a possible loss.
 func (p *Publisher) reportGapsLocked() {
 	for _, part := range p.gapsLocked() {
 		p.noteTruncatedLocked(part, lacksBatch)
 	}
 }
 
-// settleGaps decides the gaps of a failed transaction, which has no next batch whose offset would do so. The next
-// publisher may be another instance's, so this one asks the leaders. It takes the lock, and blocks for the network.
+// settleGaps asks the leaders about the gaps of a failed transaction, and reports those that they do not explain. This
+// cannot be left to the next publisher, which may belong to another instance. It blocks for the network.
 func (p *Publisher) settleGaps(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, gapTimeout)
 	defer cancel()
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
+
 	for _, part := range p.gapsLocked() {
 		if part.sender == nil || part.topic.isCheckpoint {
 			continue
@@ -53,6 +57,7 @@ func (p *Publisher) settleGaps(ctx context.Context) {
 		last := ackedRecord{
 			topic: part.topic.name, partition: part.index, offset: part.nextOffset - 1, producer: part.producerID,
 		}
+
 		p.unlockAndRunCallbacks()
 		survived := last.survived(ctx, &p.opts.conn, leader)
 		p.mu.Lock()
@@ -80,6 +85,7 @@ func (r ackedRecord) survived(ctx context.Context, o *conn.Options, leader strin
 	return r.expired(l.Broker) || r.stored(l.Broker)
 }
 
+// expired reports whether the partition starts after the record, so that retention would have deleted it anyway.
 func (r ackedRecord) expired(leader *sarama.Broker) bool {
 	req := &sarama.OffsetRequest{Version: 1}
 	req.AddBlock(r.topic, r.partition, sarama.OffsetOldest, 1)
@@ -91,7 +97,8 @@ func (r ackedRecord) expired(leader *sarama.Broker) bool {
 	return oldest != nil && oldest.Err == sarama.ErrNoError && oldest.Offset > r.offset
 }
 
-// stored needs the Read ACL. A marker has the producer's id too, and may have taken the offset after a truncation.
+// stored reports whether the record's offset still ends a batch of its producer. That needs the Read ACL. A transaction
+// marker does not count: it has the producer's id too, and may have taken the offset after a truncation.
 func (r ackedRecord) stored(leader *sarama.Broker) bool {
 	const oneBatch = 1 // a broker sends the first batch whole, whatever the limit
 	req := &sarama.FetchRequest{Version: 4, MaxBytes: oneBatch, Isolation: sarama.ReadUncommitted}
@@ -100,6 +107,7 @@ func (r ackedRecord) stored(leader *sarama.Broker) bool {
 	if err != nil {
 		return false
 	}
+
 	block := resp.GetBlock(r.topic, r.partition)
 	return block != nil && slices.ContainsFunc(block.RecordsSet, func(records *sarama.Records) bool {
 		b := records.RecordBatch

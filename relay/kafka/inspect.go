@@ -79,6 +79,8 @@ func Inspect(ctx context.Context, o Options, topics []string) (*Inspection, erro
 	if err != nil {
 		return nil, err
 	}
+
+	// Every bootstrap address is tried, and the first connection that works is kept for the remaining requests.
 	in := &Inspection{}
 	var l *conn.Link
 	var at string
@@ -139,7 +141,8 @@ func (s *settings) inspectionRequest(topics []string) *sarama.MetadataRequest {
 	return req
 }
 
-// inspectProducer asks for a producer id, repeatedly while the broker is starting.
+// inspectProducer asks for a producer id, repeatedly while the broker is starting. refused is the broker's error code,
+// and failed is an error that ends the inspection.
 func inspectProducer(ctx context.Context, s *settings, l *conn.Link) (refused, failed error) {
 	for i := range 5 {
 		resp, err := l.Broker.InitProducerID(s.initRequest())
@@ -218,6 +221,8 @@ func (in *Inspection) configs(l *conn.Link) {
 	if len(req.Resources) == 0 {
 		return
 	}
+
+	// Each topic starts with an error, which its entry in the response clears.
 	resp, err := l.Broker.DescribeConfigs(req)
 	for _, i := range index {
 		in.Topics[i].ConfigErr = cmp.Or(l.Redact(err), errTopicOmitted)

@@ -34,8 +34,8 @@ type limits struct {
 	checkTime  bool // message.timestamp.type is CreateTime
 	compacted  bool
 
-	before, after, retention    time.Duration
-	beforeSetting, afterSetting string // where before and after come from
+	before, after, retention    time.Duration // how old or how far ahead a timestamp may be, and how long records are kept
+	beforeSetting, afterSetting string        // where before and after come from
 }
 
 var defaultLimits = limits{maxMessage: defaultMaxMessage - unknownMargin}
@@ -62,6 +62,7 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 	if len(req.Resources) == 0 {
 		return nil
 	}
+
 	configs := map[string][]*sarama.ConfigEntry{}
 	err := c.call(ctx, func(b *sarama.Broker) error {
 		resp, err := b.DescribeConfigs(req)
@@ -78,11 +79,14 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 		}
 		return nil
 	})
+
+	// A topic is not routable until its limits have been read. After a second failure it therefore gets defaultLimits.
 	retry := err != nil && !c.describeFailed
 	c.describeFailed = err != nil
 	if retry {
 		return requestError("topic configurations", err)
 	}
+
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	for _, r := range req.Resources {
@@ -91,7 +95,9 @@ func (c *control) readLimits(ctx context.Context, meta *sarama.MetadataResponse,
 			t.limits, t.peakAge = l, 0
 		}
 		t.limitsAt, t.limitsStale = time.Now(), false
-		if t.metaAt.Equal(now) { // however slow the response was, no fresher one is possible
+		// The metadata of this refresh counts from now too. Otherwise, slow responses could make it stale on arrival every
+		// time, and a record that fails a check would never be rejected.
+		if t.metaAt.Equal(now) {
 			t.metaAt = t.limitsAt
 		}
 		p.followAgeLimitLocked(t, t.limitsAt)
@@ -109,12 +115,14 @@ func limitsOf(entries []*sarama.ConfigEntry, codec sarama.CompressionCodec) limi
 	if err != nil || size <= 0 {
 		return defaultLimits
 	}
+
 	l := limits{
 		known: true, maxMessage: size, maxRecord: size, retention: unlimited,
 		checkTime: config["message.timestamp.type"] != "LogAppendTime",
 		compacted: strings.Contains(config["cleanup.policy"], "compact"),
 	}
 	if codec != sarama.CompressionNone {
+		// Any record might fit once it is compressed, so its size is not checked before it is encoded.
 		l.maxRecord = math.MaxInt
 	}
 	if strings.Contains(config["cleanup.policy"], "delete") {

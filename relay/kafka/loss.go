@@ -12,20 +12,28 @@ import (
 	"outbox-relay/internal/problem/loss"
 )
 
-// This file notices that Kafka no longer has records that it acknowledged.
+// Kafka can lose records after it has acknowledged them, as in an unclean leader election or when a topic is deleted
+// and created again. If nobody noticed, the cleanup would go on to delete their rows. This file compares offsets, topic
+// ids and the cluster id with the earlier ones, and reports a possible loss through Options.Lost.
+//
+// For example, a batch of 3 records was acknowledged at offset 100, so the partition's next batch must be at 103 or
+// later. If that batch is acknowledged at offset 90, the log was truncated in between.
 
-// recentMetadata is how old a topic's metadata may be when the first record of a partition turns out to be at offset 0.
+// recentMetadata is the age up to which a topic's metadata is trusted when a partition's first batch lands at offset 0.
+// With older metadata, the topic may have been re-created since.
 const recentMetadata = time.Second
 
 const wentBack = "its end went back from offset %d to %d"
 
-// queueLossLocked schedules a call of Options.Lost for when the lock is released. Call it before dropping the evidence.
+// queueLossLocked schedules a call of Options.Lost for when the lock is released. The caller must drop the evidence,
+// such as an offset, only afterwards. Until Lost has returned, checkpoints keep the old ids and offsets, so that each
+// checkpoint has either the evidence or the loss.
 func (p *Publisher) queueLossLocked(l loss.Loss) {
 	p.opts.Cluster.Topics.Freeze()
 	p.losses = append(p.losses, l)
 }
 
-// unlockAndReportLosses is release for the rare case that there are losses to report.
+// unlockAndReportLosses is the part of unlockAndTakePoisons for the rare case that there are losses to report.
 func (p *Publisher) unlockAndReportLosses() []poisonHead {
 	losses := p.losses
 	p.losses = nil
@@ -37,7 +45,8 @@ func (p *Publisher) unlockAndReportLosses() []poisonHead {
 	return poisons
 }
 
-// collectLosses notes the possible losses that the checkpoint store or an earlier publisher has found.
+// collectLosses queues the possible losses that the checkpoint store or an earlier publisher has found. The caller must
+// hold p.mu.
 func (p *Publisher) collectLosses() {
 	if from, to, moved := p.opts.Cluster.TakeMove(); moved {
 		p.queueLossLocked(loss.OtherCluster(from, to))
@@ -51,8 +60,8 @@ func (p *Publisher) collectLosses() {
 	}
 }
 
-// checkCluster ends the publisher if a failed connection shows that its cluster was replaced. Nothing that it knows
-// applies there, so its caller starts over. The checkpoint store decides about a cluster that has the checkpoint.
+// checkCluster ends the publisher if a failed connection shows that its cluster was replaced. Nothing that the
+// publisher knows applies to the new cluster, so its caller starts over.
 func (c *control) checkCluster(ctx context.Context, err error) {
 	p := c.p
 	if !errors.As(err, new(*conn.OtherClusterError)) || !slices.Contains(p.opts.Brokers, c.addr) {
@@ -62,6 +71,8 @@ func (c *control) checkCluster(ctx context.Context, err error) {
 	if other == nil {
 		return
 	}
+
+	// If the old cluster has the checkpoint, the checkpoint store decides whether the relay may move.
 	p.mu.Lock()
 	if p.txn == nil && !p.opts.Cluster.Held() {
 		p.opts.Cluster.Move(other.Got)
@@ -69,13 +80,14 @@ func (c *control) checkCluster(ctx context.Context, err error) {
 		p.clusterMoved = true
 	}
 	p.unlockAndRunCallbacks() // reports the loss while the caller still listens
+
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	p.stopWithErrorLocked(&FatalError{Err: fmt.Errorf("every address in kafka.brokers %w", other)})
 }
 
 // keepEndsLocked leaves the acknowledged offsets to the next publisher. An outage that loses records often ends this
-// one too, because its transaction times out.
+// publisher too, because its transaction times out, and only the next one can then notice the loss.
 func (p *Publisher) keepEndsLocked() {
 	for name, t := range p.topics {
 		if p.clusterMoved || t.isCheckpoint || !t.acknowledged() {
@@ -118,23 +130,24 @@ func (t *topic) acknowledged() bool {
 	return slices.ContainsFunc(t.parts, func(part *partition) bool { return part.nextOffset > 0 })
 }
 
-// reportDeletedLocked notes that a topic's acknowledged records are gone with it. The new topic, which has that id, is
-// watched at once, because a repair fills it without this publisher.
+// reportDeletedLocked reports that a topic was deleted with its acknowledged records. id is that of the new topic. The
+// new topic counts as written at once, because a repair fills it without this publisher.
 func (p *Publisher) reportDeletedLocked(topic, id string) {
 	detail := fmt.Sprintf("topic %s was deleted and created again", topic)
 	p.queueLossLocked(loss.Loss{Reason: loss.KafkaTruncated, Detail: detail, Topics: []string{topic}})
 
 	cluster := p.opts.Cluster
-	cluster.TakeEnds(topic) // they would show this loss again
+	cluster.TakeEnds(topic) // the old offsets would show this loss again
 	cluster.Topics.Forget(topic)
 	cluster.Topics.Wrote(cluster.ID(), topic, id)
 }
 
-// noteTruncatedLocked notes that a partition in use has lost acknowledged records.
+// noteTruncatedLocked handles a partition that has lost acknowledged records. It reports the loss, unless an earlier
+// report covers the partition.
 func (p *Publisher) noteTruncatedLocked(part *partition, evidence string) {
 	t := part.topic
 	part.nextOffset, part.gap = 0, false
-	if t.isCheckpoint { // an older checkpoint only repeats rows
+	if t.isCheckpoint { // an older checkpoint causes duplicates, but no loss
 		return
 	}
 	if !part.lossReported {
@@ -142,8 +155,9 @@ func (p *Publisher) noteTruncatedLocked(part *partition, evidence string) {
 	}
 }
 
-// reportTruncationLocked opens a possible loss. A broker does not lose one partition alone, so the loss names no topic.
-// No other partition may show the same loss again after its repair.
+// reportTruncationLocked reports a possible loss. A broker that loses records does so in many partitions, so the loss
+// is not limited to a topic, and its repair covers all of them. No other partition may report the same loss again after
+// that repair.
 func (p *Publisher) reportTruncationLocked(topic string, index int32, evidence string) {
 	detail := fmt.Sprintf("partition %d of topic %s lost acknowledged records (%s)", index, topic, evidence)
 	p.queueLossLocked(loss.Loss{Reason: loss.KafkaTruncated, Detail: detail})
@@ -151,12 +165,13 @@ func (p *Publisher) reportTruncationLocked(topic string, index int32, evidence s
 	p.opts.Cluster.Topics.ForgetEnds()
 	for _, written := range p.topics {
 		for _, other := range written.parts {
-			other.lossReported = true // its offset stays, because it still shows a batch that has reached a re-created topic
+			// The offset stays, because it can still show that a batch has reached a re-created topic.
+			other.lossReported = true
 		}
 	}
 }
 
-// noteRecreatedLocked notes that a topic was deleted, with all that it had, and created again with an id.
+// noteRecreatedLocked handles a topic that was deleted and created again. id is that of the new topic.
 func (p *Publisher) noteRecreatedLocked(t *topic, id string) {
 	if t.acknowledged() && !t.isCheckpoint {
 		p.reportDeletedLocked(t.name, id)
@@ -165,6 +180,7 @@ func (p *Publisher) noteRecreatedLocked(t *topic, id string) {
 		part.nextOffset = 0
 	}
 	t.limitsStale = true
+
 	switch {
 	case t.isCheckpoint:
 		p.loseCheckpointTopicLocked(t)
@@ -173,18 +189,21 @@ func (p *Publisher) noteRecreatedLocked(t *topic, id string) {
 	}
 }
 
-// acceptOffsetLocked compares the offset of an acknowledged batch with the one before. It returns false if the batch
-// must wait for metadata: it was sent by name and may have reached a new topic with another number of partitions. If
-// not, the broker recognises the resend as a duplicate.
+// acceptOffsetLocked compares the offset of an acknowledged batch with the end of the batch before it, and reports any
+// loss. It returns false if the acknowledgement must not count. offset is negative if the broker reported none.
 func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) bool {
 	movedBack := offset >= 0 && offset < part.nextOffset
+
+	// A gap was harmless only if the resent batch directly follows the acknowledged one. A higher offset proves nothing,
+	// because other producers may have written over the lost records.
 	if part.gap && part.nextOffset > 0 && offset != part.nextOffset && !movedBack {
-		p.noteTruncatedLocked(part, lacksBatch) // other producers may have written over the gap
+		p.noteTruncatedLocked(part, lacksBatch)
 	}
 	part.gap = false
 	if offset < 0 {
 		return true
 	}
+
 	t := part.topic
 	suspectZero := offset == 0 && !part.written && p.respondedAt.Sub(t.metaAt) > recentMetadata
 	newlyWritten := !part.written || part.nextOffset == 0 || movedBack
@@ -196,11 +215,16 @@ func (p *Publisher) acceptOffsetLocked(part *partition, b *batch, offset int64) 
 		p.failTxnLocked(fmt.Errorf("partition %d of topic %s lost records", part.index, t.name))
 		return false
 	}
+
+	// A batch that was sent by name may have reached a re-created topic with another number of partitions, and so the
+	// wrong partition for its keys. It waits for new metadata. If the topic is unchanged, the broker recognizes the resend
+	// as a duplicate.
 	if (movedBack || suspectZero) && b.topicID == "" {
 		t.outdatedAt = time.Now()
 		p.scheduleRefreshLocked(t, 0)
 		return false
 	}
+
 	if newlyWritten && !t.isCheckpoint {
 		p.opts.Cluster.Topics.Wrote(p.opts.Cluster.ID(), t.name, t.id)
 	}

@@ -22,8 +22,9 @@ type metrics struct {
 	duplicates prometheus.Counter
 	epochs     prometheus.Counter
 
+	// mu guards the fields below it.
 	mu     sync.Mutex
-	topics int
+	topics int // how many topics have a label of their own
 	limit  int
 	other  *topicMetrics
 }

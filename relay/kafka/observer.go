@@ -25,7 +25,8 @@ type tracedEntry struct {
 	index int64 // in its batch
 }
 
-// observe reports acknowledged batches. They have left their partitions, so it needs no lock to read them.
+// observe reports acknowledged batches to Options.Observer. They have left their partitions, so it reads them without
+// Publisher.mu.
 func (p *Publisher) observe(acked []*batch, r *request) {
 	p.ackMu.Lock()
 	defer p.ackMu.Unlock()

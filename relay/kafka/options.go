@@ -144,6 +144,7 @@ func (o Options) clientSettings() (*settings, error) {
 	return o.settings()
 }
 
+// settings validates the options and applies their defaults. The error lists everything that is invalid.
 func (o Options) settings() (*settings, error) {
 	s := &settings{Options: o}
 	var errs []error
@@ -163,6 +164,7 @@ func (o Options) settings() (*settings, error) {
 	if k := o.Parking; k != nil && (k.Topic == nil || k.Of == nil || k.Group == "" || k.Limit < 1 || o.Judge == nil) {
 		invalid("Parking needs Topic, Of, Group, a positive Limit and Judge")
 	}
+
 	s.defaults()
 	var err error
 	if s.version, err = sarama.ParseKafkaVersion(s.Version); err != nil {
@@ -175,6 +177,7 @@ func (o Options) settings() (*settings, error) {
 	if slices.ContainsFunc(o.Brokers, isEventHubs) {
 		s.extraTimeout = eventHubsTimeout - produceTimeout
 	}
+
 	var ok bool
 	if s.codec, ok = codecs[s.Compression]; !ok {
 		invalid("compression %q is not one of none, gzip, snappy, lz4, zstd", s.Compression)
@@ -182,6 +185,7 @@ func (o Options) settings() (*settings, error) {
 	if s.partitioner, ok = partitioners[s.Partitioner]; !ok {
 		invalid("partitioner %q is not one of murmur2, crc32, fnv1a", s.Partitioner)
 	}
+
 	if s.Window < minWindow {
 		invalid("window of %d bytes is below %d", s.Window, minWindow)
 	}
@@ -192,7 +196,9 @@ func (o Options) settings() (*settings, error) {
 		invalid("request limit of %d bytes is below %d", s.MaxRequestSize, minMaxRequestSize)
 	}
 	s.sharedRequest = min(s.MaxRequestSize, sharedRequestSize)
+	// A full batch must fit into a request, whatever the name of its topic.
 	s.MaxBatch = min(s.MaxBatch, s.MaxRequestSize-s.framing()-batchFraming-maxTopicName)
+
 	if s.Idle < 0 || s.MaxThrottle < 0 {
 		invalid("Idle and MaxThrottle must not be negative")
 	}
@@ -204,6 +210,7 @@ func (o Options) settings() (*settings, error) {
 	if err := s.SASL.Validate(); err != nil {
 		errs = append(errs, err)
 	}
+
 	s.conn = conn.Options{
 		ClientID: s.ClientID, Version: s.version, TLS: s.TLS, SASL: s.SASL, Dialer: s.Dialer, Cluster: s.Cluster,
 		Bootstrap: s.Brokers, Relay: s.Relay,

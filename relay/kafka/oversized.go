@@ -11,7 +11,7 @@ import (
 )
 
 // withGzipAdviceLocked sets FitsWithGzip in the rejection of a record that is too large only because it is not
-// compressed. It returns any other error unchanged. The caller holds p.mu.
+// compressed. It returns any other error unchanged.
 func (p *Publisher) withGzipAdviceLocked(err error, topic string, e entry) error {
 	tooLarge, ok := errors.AsType[admin.TopicLimitError](err)
 	t := p.topics[topic]

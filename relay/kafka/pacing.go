@@ -12,12 +12,12 @@ const (
 	longestMemory = 30 * time.Second
 )
 
-// pacer limits unacknowledged bytes so that a Kafka transaction ends before its timeout, even under a quota or on a
-// slow link: a transaction contains every record accepted before Cut, however long those take to send.
+// pacer limits the unacknowledged bytes so that a Kafka transaction ends before its timeout, even under a quota or on a
+// slow link. A transaction contains every record that was accepted before Cut, however long those take to send.
 //
-// The allowance is a floor plus a quarter of the recently acknowledged bytes. It therefore grows by a quarter with
-// each round trip, and settles at what the brokers acknowledge in an eighth of the timeout. Growing in steps keeps the
-// burst that a quota permits at first from being mistaken for the rate.
+// The allowance is a floor plus a quarter of the recently acknowledged bytes. It therefore grows by a quarter with each
+// round trip, and settles at what the brokers acknowledge in an eighth of the timeout. Growing in steps keeps the burst
+// that a quota permits at first from being mistaken for the rate. Publisher.mu guards the pacer.
 type pacer struct {
 	floor  int64
 	memory time.Duration // time constant of recent
@@ -43,17 +43,19 @@ func (p *pacer) advance(now time.Time, n int) {
 	p.pending = max(p.pending-int64(n), 0)
 }
 
-// admitsLocked reports whether Publish may accept n more bytes now. The Publisher's lock is held.
+// admitsLocked reports whether Publish may accept n more bytes now.
 func (t *transaction) admitsLocked(n int) bool {
 	p := t.p
 	if t.pacer.admits(n) {
 		return true
 	}
-	// Only Commit can make progress now, and the caller may intend to call it after this Publish.
+
+	// If the transaction that was cut is fully acknowledged, nothing more is sent until Commit. The caller may intend to
+	// call Commit after this Publish, so waiting here would be a deadlock.
 	return p.sendingTxn == p.openTxn-1 && p.outstandingByTxn[p.sendingTxn&1] == 0 && !t.committing
 }
 
-// countAckedLocked counts a batch that is in the log, before its memory is released. The Publisher's lock is held.
+// countAckedLocked tells the pacer about an acknowledged batch, which must still have its chunks. t may be nil.
 func (t *transaction) countAckedLocked(b *batch) {
 	if t == nil {
 		return

@@ -48,12 +48,13 @@ const (
 	closingLimit = time.Second
 )
 
-// keyHash is the first half of the SHA-256 of a dead-letter topic, an original topic and a key.
+// keyHash identifies a parked key. It is the first half of the SHA-256 of the dead-letter topic, the original topic and
+// the key, so a long key takes no more memory than a short one.
 type keyHash [16]byte
 
 // parkedKey is a key with dead letters that have not been redriven.
 type parkedKey struct {
-	letterTopic string         // the dead-letter topic
+	letterTopic string
 	inFlight    int            // unacknowledged dead letters
 	last        []letterOffset // the last acknowledged dead letter in each partition that has one
 	retries     retries
@@ -71,23 +72,25 @@ type topicPartition struct {
 	partition int32
 }
 
-// closingRedrive is the state of a partition whose redrive is finishing.
+// closingRedrive is the state of a dead-letter partition whose redrive is finishing; see [Letters.Closing].
 type closingRedrive struct {
-	offset int64
-	until  time.Time
+	offset int64     // the redrive offset at the last poll
+	until  time.Time // records of parked keys wait until then, unless the offset advances
 }
 
-// parking implements Parking. The Publisher's lock guards it, except for letters, which its goroutine owns.
+// parking implements [Parking]. Its goroutine, run, loads the parked keys and releases them after a redrive.
 type parking struct {
 	opts *Parking
 	p    *Publisher
 
+	// Publisher.mu guards this group.
 	keys    map[keyHash]*parkedKey
-	loaded  bool
+	loaded  bool // keys includes the dead letters from before the start
 	closing map[topicPartition]closingRedrive
-	onHold  []*partition // on hold, because their heads may have records of parked keys
+	onHold  []*partition // the partitions whose heads may have records of parked keys
 	buf     []byte       // scratch space for keyOfLocked
 
+	// Only run uses the readers, of which each dead-letter topic has one.
 	readers map[string]*Letters
 }
 
@@ -101,6 +104,7 @@ func newParking(p *Publisher) *parking {
 func (k *parking) keyOfLocked(letters, topic string, key []byte) keyHash {
 	k.buf = append(append(append(append(append(k.buf[:0], letters...), 0), topic...), 0), key...)
 	sum := sha256.Sum256(k.buf)
+	// One huge key must not keep its memory.
 	if cap(k.buf) > maxChunk {
 		k.buf = nil
 	}
@@ -113,7 +117,8 @@ func (k *parking) keyOfLetterLocked(letter *router.Record) (keyHash, bool) {
 		return keyHash{}, false
 	}
 	topic, ok := k.opts.Of(letter)
-	// Nothing but dead letters goes to such a topic, so there is nothing to park.
+	// A dead-letter topic receives only dead letters, and an invalid topic receives nothing, so neither has records to
+	// park.
 	if !ok || topic == letter.Topic || router.CheckTopic([]byte(topic)) != nil {
 		return keyHash{}, false
 	}
@@ -132,13 +137,17 @@ func (p *Publisher) canParkLocked(t *topic, e entry) bool {
 // Nothing of the partition is in flight, so no record overtakes an earlier one of its key.
 func (p *Publisher) divertParkedLocked(part *partition) bool {
 	k, b := p.parking, part.queue[0]
+	// A head that has been sent was checked then, and must be resent unchanged.
 	if k == nil || b.numbered || b.maybeAppended || k.loaded && len(k.keys) == 0 {
 		return false
 	}
+	// load waits for open transactions. If this dead letter were sent, load would wait for the dead letter's transaction,
+	// whose other records may be waiting for load.
 	if !k.loaded && p.txn != nil && slices.Contains(k.opts.Topics, part.topic.name) {
-		k.holdLocked(part) // load would wait for the open transaction that holds this dead letter
+		k.holdLocked(part)
 		return true
 	}
+
 	var found []int
 	i := -1
 	for e := range b.entries() {
@@ -154,6 +163,7 @@ func (p *Publisher) divertParkedLocked(part *partition) bool {
 		if parked == nil || parked.retries.admit(e) {
 			continue
 		}
+		// The redrive of a busy key could never finish if each new record became another dead letter.
 		if k.isClosingLocked(parked) {
 			k.holdLocked(part)
 			return true
@@ -163,12 +173,15 @@ func (p *Publisher) divertParkedLocked(part *partition) bool {
 	if len(found) == 0 {
 		return false
 	}
+
 	p.splitOffParkedLocked(part, found)
 	p.advanceLocked(part)
 	return true
 }
 
-// splitOffParkedLocked moves the head's records at the given indexes into a poison batch in front of it.
+// splitOffParkedLocked moves the head's records at the given indexes into a poison batch in front of it. That changes
+// only the order of different keys. The batch's error is a placeholder, because each record gets its own when it is
+// resolved.
 func (p *Publisher) splitOffParkedLocked(part *partition, found []int) {
 	b := part.queue[0]
 	if len(found) == b.count {
@@ -176,6 +189,7 @@ func (p *Publisher) splitOffParkedLocked(part *partition, found []int) {
 		b.poison = &PoisonError{}
 		return
 	}
+
 	aside := &batch{openedAt: b.openedAt, txnNum: b.txnNum, sealed: true, parked: true, poison: &PoisonError{}}
 	rest := &batch{openedAt: b.openedAt, txnNum: b.txnNum, sealed: b.sealed}
 	i := 0
@@ -187,6 +201,7 @@ func (p *Publisher) splitOffParkedLocked(part *partition, found []int) {
 		to.addCopy(&p.chunks, e)
 		i++
 	}
+
 	part.unsentBytes += aside.size + rest.size - b.size
 	b.release(&p.chunks)
 	part.replaceHead([]*batch{aside, rest})
@@ -200,7 +215,7 @@ func (k *parking) holdLocked(part *partition) {
 	}
 }
 
-// resumeLocked kicks the partitions on hold.
+// resumeLocked advances the partitions on hold. Their heads are checked again before they are sent.
 func (k *parking) resumeLocked() {
 	waiting := k.onHold
 	k.onHold = nil
@@ -232,12 +247,14 @@ func (k *parking) checkLimitLocked(letter *router.Record) error {
 	return fmt.Errorf("%w: %d are parked already", ErrParkedKeys, len(k.keys))
 }
 
-// countInFlightLocked counts a dead letter as in flight (n = 1) or withdrawn (n = -1).
+// countInFlightLocked adds delta to the dead letters in flight for a key. The key is parked from the moment at which
+// its first dead letter is accepted, so that no later record slips through before the acknowledgement.
 func (k *parking) countInFlightLocked(letter *router.Record, delta int) {
 	id, ok := k.keyOfLetterLocked(letter)
 	if !ok {
 		return
 	}
+
 	parked := k.keys[id]
 	if parked == nil {
 		parked = &parkedKey{letterTopic: letter.Topic}
@@ -260,6 +277,7 @@ func (k *parking) noteAckedLocked(letter *router.Record, s letterOffset) {
 	k.keys[id].retries.add(k.opts, letter)
 }
 
+// noteOffset records an acknowledged dead letter. Only the last one in each partition matters for releasing the key.
 func (k *parkedKey) noteOffset(s letterOffset) {
 	for i := range k.last {
 		if k.last[i].partition == s.partition {
@@ -279,6 +297,7 @@ func (p *Publisher) noteAckedLettersLocked(part *partition, b *batch) {
 		if !e.isReplacement() || o.letterTopic != part.topic.name {
 			continue
 		}
+
 		s := letterOffset{part.index, b.offset + i}
 		if b.offset < 0 { // a duplicate without an offset: the key stays parked until a restart reads the topic
 			s.offset = 1<<63 - 1
@@ -320,6 +339,7 @@ func (k *parking) step(ctx context.Context) (time.Duration, error) {
 	k.p.mu.Lock()
 	loaded, keys := k.loaded, len(k.keys)
 	k.p.mu.Unlock()
+
 	var err error
 	switch {
 	case !loaded:
@@ -330,6 +350,7 @@ func (k *parking) step(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	k.p.mu.Lock()
 	defer k.p.unlockAndRunCallbacks()
 	k.resumeLocked()
@@ -360,13 +381,16 @@ func (k *parking) close() {
 
 // load finds the parked keys by reading the dead letters that have not been redriven.
 func (k *parking) load(ctx context.Context) error {
+	// The keys are collected apart from k.keys, so that a failed attempt leaves nothing behind.
 	keys := map[keyHash]*parkedKey{}
 	for _, topic := range k.opts.Topics {
 		l, err := k.open(ctx, topic)
 		if err != nil {
 			return err
 		}
+		// A read that stopped at an open transaction would miss the dead letters after it, so the whole topic is read.
 		err = l.Read(ctx, Reading{Whole: true}, func(x Letter) error {
+			// keyOfLetterLocked needs the lock for its scratch space.
 			k.p.mu.Lock()
 			id, ok := k.keyOfLetterLocked(x.Record)
 			k.p.mu.Unlock()
@@ -386,6 +410,7 @@ func (k *parking) load(ctx context.Context) error {
 		switch {
 		case errors.Is(err, sarama.ErrUnknownTopicOrPartition): // not created yet
 		case errors.Is(err, ErrParkedKeys):
+			// Without all parked keys, no record that can be parked is safe to send. loaded stays false, so they all wait.
 			k.p.opts.Poisoned(&PoisonError{
 				Reason: ReasonParked, Topic: topic, Partition: router.AnyPartition,
 				Err: fmt.Errorf("%w: the topic has dead letters for more than %d keys", ErrParkedKeys, k.opts.Limit),
@@ -396,6 +421,7 @@ func (k *parking) load(ctx context.Context) error {
 			return err
 		}
 	}
+
 	k.p.mu.Lock()
 	defer k.p.mu.Unlock()
 	for id, parked := range keys {
@@ -428,9 +454,11 @@ func (k *parking) poll(ctx context.Context) error {
 			done[topicPartition{topic, partition}] = place
 		}
 	}
+
 	k.p.mu.Lock()
 	defer k.p.unlockAndRunCallbacks()
 	now := time.Now()
+	// Each advance of the offset renews the time limit. So a redrive that has died holds records back only once.
 	for at, place := range done {
 		switch c, known := k.closing[at]; {
 		case !place.Closing:
@@ -439,6 +467,8 @@ func (k *parking) poll(ctx context.Context) error {
 			k.closing[at] = closingRedrive{place.Offset, now.Add(closingLimit)}
 		}
 	}
+
+	// A key is released when the redrive has passed its last dead letter in every partition, and no other is on its way.
 	for id, parked := range k.keys {
 		remaining := slices.ContainsFunc(parked.last, func(s letterOffset) bool {
 			return done[topicPartition{parked.letterTopic, s.partition}].Offset <= s.offset

@@ -10,24 +10,28 @@ import (
 // maxRetries bounds the rows that are remembered for one parked key.
 const maxRetries = 16
 
-// retries are the rows of a parked key that may be published when they are read again, because no dead letter that
-// redrive can publish comes before their own.
+// retries are the rows of a parked key that may be published when they are read again, as a polled row is when an
+// operator sets it back to pending. Without this exception, the row would be parked behind its own dead letter. A row
+// qualifies if no dead letter that redrive can publish comes before its own.
 type retries struct {
 	rows   []retry
-	closed bool // later dead letters wait for an earlier one
+	closed bool // the key's later dead letters do not qualify
 }
 
+// retry is one such row, identified by its position.
 type retry struct {
 	position string
-	// value is the hash of a value that redrive will publish too, or nil. A changed value must follow that one.
+	// value is the hash of the dead letter's value if redrive will publish that dead letter too, and otherwise nil. The
+	// row is then admitted only with the same value, because a changed value has to come after the redriven one.
 	value *[sha256.Size]byte
 }
 
-// add takes the key's next dead letter.
+// add considers a dead letter of the key. The dead letters must be added in order.
 func (r *retries) add(o *Parking, letter *router.Record) {
 	if r.closed || o.Retryable == nil {
 		return
 	}
+
 	position, publishable := o.Retryable(letter)
 	row := retry{position: position}
 	if publishable {
@@ -40,7 +44,7 @@ func (r *retries) add(o *Parking, letter *router.Record) {
 	r.closed = publishable || len(r.rows) == maxRetries
 }
 
-// admit reports whether a record is that of one of the rows.
+// admit reports whether a record belongs to one of the rows, and may therefore be sent although its key is parked.
 func (r *retries) admit(e entry) bool {
 	if len(r.rows) == 0 {
 		return false

@@ -45,13 +45,17 @@ func (p *Publisher) Refuse(ctx context.Context, rec *router.Record, seq uint64, 
 	layout := layoutOf(rec)
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
+
 	if err := p.awaitRoomLocked(ctx, layout.size); err != nil {
 		return err
 	}
+
 	bad := p.poisonOfRecordLocked(reason, cause, rec, layout, seq)
 	if rec.OrderingKey() == nil || router.CheckTopic([]byte(rec.Topic)) != nil {
 		return bad
 	}
+
+	// The publisher cannot repeat the caller's check, so no new metadata can make the record valid.
 	const alwaysPoison = true
 	return p.queueRejectedLocked(rec, layout, bad, alwaysPoison)
 }
@@ -66,11 +70,14 @@ func (p *Publisher) queueFailedCheckLocked(rec *router.Record, layout entryLayou
 	return p.queueRejectedLocked(rec, layout, bad, reason != "")
 }
 
+// queueRejectedLocked queues a poison record in a batch of its own, so that it is resolved in its turn. It returns bad
+// instead if the record need not wait for anything.
 func (p *Publisher) queueRejectedLocked(
 	rec *router.Record, layout entryLayout, bad *PoisonError, alwaysPoison bool,
 ) error {
 	b := &batch{openedAt: time.Now(), txnNum: p.openTxn, sealed: true, alwaysPoison: alwaysPoison, poison: bad}
 	layout.put(b.add(&p.chunks, layout.size, layout.bodySize, rec.TimestampMillis), rec, bad.Seq, p.originIndexLocked(rec))
+
 	t := p.topicLocked(rec.Topic)
 	if !t.routable() {
 		p.refreshIfIdleLocked(t)
@@ -79,6 +86,9 @@ func (p *Publisher) queueRejectedLocked(
 		p.txn.countAcceptedLocked(layout.size)
 		return nil
 	}
+
+	// With an empty queue, no earlier record can be overtaken. A record that can be parked is queued all the same, because
+	// only a dead letter that comes from Options.Judge parks a key.
 	part := p.partitionForPoisonLocked(t, b.first())
 	if len(part.queue) == 0 && !p.canParkLocked(t, b.first()) {
 		b.release(&p.chunks)
@@ -90,8 +100,7 @@ func (p *Publisher) queueRejectedLocked(
 	return nil
 }
 
-// schedulePoisonLocked schedules a partition's poison head to be resolved when the lock is released. While replacements
-// fill the buffer, it waits for room.
+// schedulePoisonLocked arranges for a partition's poison head to be resolved when the lock is released.
 func (p *Publisher) schedulePoisonLocked(part *partition) {
 	if part.resolving || part.awaitsRoom {
 		return
@@ -100,18 +109,22 @@ func (p *Publisher) schedulePoisonLocked(part *partition) {
 		p.stopWithErrorLocked(&FatalError{Topic: part.topic.name, Partition: part.index, Err: part.queue[0].poison})
 		return
 	}
-	// A rejected replacement must not wait for room: it would wait for itself.
+
+	// Replacements are accepted even if the buffer is full, and dead letters are larger than their records. To bound the
+	// memory, the head waits until earlier replacements have been acknowledged. A rejected replacement must not wait,
+	// because it would wait for itself.
 	if p.replacements > 0 && p.chunks.used > p.opts.Window && !part.queue[0].first().isReplacement() {
 		part.awaitsRoom = true
 		p.awaitingRoom = append(p.awaitingRoom, part)
 		return
 	}
+
 	part.resolving = true
 	b := part.queue[0]
 	head := poisonHead{part: part, batch: b, err: b.poison}
 	if p.opts.Judge != nil {
 		e := b.first()
-		if b.parked {
+		if b.parked { // the batch may have several records, and its own error is only a placeholder
 			head.err = p.poisonOfEntryLocked(e, part.topic.name, part.index, ReasonParked, errParked)
 		}
 		head.rec = e.record(part.topic.name, p.origins[e.origin()])
@@ -119,12 +132,17 @@ func (p *Publisher) schedulePoisonLocked(part *partition) {
 	p.poisons = append(p.poisons, head)
 }
 
-// resolvePoison applies Options.Judge to poison records. The lock is not held, and their partitions send nothing
-// meanwhile. Poison records that become heads are handled in the same loop, since a whole backlog may be poison.
+// resolvePoison passes poison records to Options.Judge, and drops them, replaces them or halts their partitions. The
+// caller must not hold the lock. The partitions send nothing meanwhile.
+//
+// Resolving one record can make the next poison record a head. That record joins the loop instead of causing a
+// recursive call, because a whole backlog may be poison.
 func (p *Publisher) resolvePoison(poisons []poisonHead) {
 	for len(poisons) > 0 {
 		head := poisons[0]
 		poisons = poisons[1:]
+
+		// err stays set until the record is dropped or replaced.
 		err := head.err
 		for range maxReplacements {
 			if p.opts.Judge == nil {
@@ -134,24 +152,28 @@ func (p *Publisher) resolvePoison(poisons []poisonHead) {
 			if !judgement.Drop && judgement.Instead == nil {
 				break
 			}
+
 			var more []poisonHead
 			if more, err = p.applyJudgement(head, judgement); err == nil {
 				poisons = append(poisons, more...)
 				break
 			}
+
+			// A replacement that is poison goes back to Judge, but another replacement cannot help against the limit on keys.
 			if errors.Is(err, ErrParkedKeys) {
 				break
 			}
 			head.rec = judgement.Instead
 		}
+
 		if err != nil {
 			poisons = append(poisons, p.halt(head, err)...)
 		}
 	}
 }
 
-// applyJudgement drops or replaces a poison record and returns the next ones to resolve. If the replacement is
-// rejected, settle returns why and changes nothing.
+// applyJudgement drops or replaces a poison record, and returns the next ones to resolve. If the replacement is
+// rejected, applyJudgement returns the reason and changes nothing.
 func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]poisonHead, *PoisonError) {
 	p.mu.Lock()
 	part, b := poisoned.part, poisoned.batch
@@ -160,6 +182,7 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 		p.advanceLocked(part)
 		return p.unlockAndTakePoisons(), nil
 	}
+
 	head := b.first()
 	seq := head.seq()
 	if k := p.parking; k != nil && !judgement.Drop {
@@ -176,16 +199,20 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 			return nil, bad
 		}
 	}
+
+	// If the poison record is itself a dead letter, it will never be acknowledged, and must not keep its key parked.
 	if head.isReplacement() {
 		p.countLetterLocked(head.record(part.topic.name, p.origins[head.origin()]), head.origin(), letterWithdrawn)
 	}
+
+	// Remove the poison record. A replacement for the same topic has taken its place in the queue and in topic.routed.
 	part.resolving = false
 	replaced := part.queue[0] != b
 	if !replaced {
 		part.topic.routed--
 	}
 	part.failures = 0
-	if !b.parked {
+	if !b.parked { // a parked record is valid, so it is not counted as an error
 		p.metrics.errors[classPoison].Inc()
 	}
 	if b.count > 1 {
@@ -199,6 +226,8 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 		part.topic.unblock(b)
 		b.release(&p.chunks)
 	}
+
+	// Restart whatever was waiting behind the record.
 	part.due = part.due || part.unsentBytes > 0
 	t := part.topic
 	p.resumePoisonLocked()
@@ -209,6 +238,7 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 	p.wakePublishLocked()
 	p.signalProgressLocked()
 	more := p.unlockAndTakePoisons()
+
 	if judgement.Drop {
 		if p.txn == nil { // otherwise it counts at the commit
 			p.ackMu.Lock()
@@ -216,18 +246,22 @@ func (p *Publisher) applyJudgement(poisoned poisonHead, judgement Judgement) ([]
 			p.ackMu.Unlock()
 		}
 		p.mu.Lock()
-		p.countDoneLocked(1, b.txnNum) // only now: Drain must not return before Acked is called
+		// The record counts as done only after Acked has returned, so that Drain cannot return before that.
+		p.countDoneLocked(1, b.txnNum)
 		p.signalProgressLocked()
 		p.mu.Unlock()
 	}
 	return more, nil
 }
 
-// replaceHeadLocked publishes rec in place of a partition's head. For another topic it is queued as usual. For the same
-// topic it becomes the head, which keeps the key's order.
+// replaceHeadLocked publishes rec in place of the first record of a partition's head, which the caller then removes. A
+// replacement for another topic is queued as usual. One for the same topic becomes the head, which keeps the key's
+// order.
 func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq uint64) *PoisonError {
 	layout, t := layoutOf(rec), part.topic
+	// The replacement is acknowledged under the record's sequence number, and is committed in the record's transaction.
 	tag := entryTag{seq: seq, origin: p.originIndexLocked(rec) | replacementBit, txnNum: part.queue[0].txnNum}
+
 	if rec.Topic != t.name {
 		if bad := p.acceptLocked(rec, layout, tag); bad != nil {
 			return bad
@@ -238,6 +272,9 @@ func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq u
 		p.countLetterLocked(rec, p.originIndexLocked(rec), letterAccepted)
 		return nil
 	}
+
+	// The replacement keeps its place, so it cannot wait in unrouted for a refresh. If the metadata is stale, the broker
+	// decides.
 	reason, err := checkAlways(t.name, layout.size, rec.TimestampMillis, rec.Partition)
 	if now := time.Now(); err == nil && t.fresh(now) {
 		reason, err = t.check(rec.Key, layout.bodySize, rec.TimestampMillis, rec.Partition, now)
@@ -245,6 +282,7 @@ func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq u
 	if err != nil {
 		return p.poisonOfRecordLocked(reason, err, rec, layout, seq)
 	}
+
 	b := &batch{openedAt: part.queue[0].openedAt, txnNum: tag.txnNum, sealed: true}
 	layout.put(b.add(&p.chunks, layout.size, layout.bodySize, rec.TimestampMillis), rec, tag.seq, tag.origin)
 	if part.queue[0].count > 1 { // the batch's other records are resolved after it
@@ -258,7 +296,8 @@ func (p *Publisher) replaceHeadLocked(part *partition, rec *router.Record, seq u
 	return nil
 }
 
-// countLetterLocked tracks a replacement that parks its key: n is 1 when it is accepted and -1 when it is withdrawn.
+// countLetterLocked counts a replacement as letterAccepted or letterWithdrawn, if it is a dead letter that parks its
+// key.
 func (p *Publisher) countLetterLocked(rec *router.Record, from uint32, delta int) {
 	if p.parking != nil && p.origins[from].letterTopic == rec.Topic {
 		p.parking.countInFlightLocked(rec, delta)
@@ -277,7 +316,7 @@ func (p *Publisher) forgetReplacementsLocked(b *batch) {
 	}
 }
 
-// resumePoisonLocked kicks the partitions whose poison heads waited for room.
+// resumePoisonLocked advances the partitions whose poison heads waited for room, as long as there is room.
 func (p *Publisher) resumePoisonLocked() {
 	for len(p.awaitingRoom) > 0 && (p.replacements == 0 || p.chunks.used <= p.opts.Window) {
 		part := p.awaitingRoom[0]
@@ -290,13 +329,15 @@ func (p *Publisher) resumePoisonLocked() {
 // halt halts a partition at its head and calls Options.Poisoned. It returns the next poison records to resolve.
 func (p *Publisher) halt(head poisonHead, e *PoisonError) []poisonHead {
 	p.mu.Lock()
-	p.unreportedHalts++
+	p.unreportedHalts++ // keeps Drain waiting until Poisoned has returned
 	p.markHaltedLocked(head.part, e)
 	p.routeLocked(head.part.topic)
 	more := p.unlockAndTakePoisons()
+
 	p.opts.Logger.Error("partition halted at a poison record", "topic", e.Topic, "partition", e.Partition,
 		"position", e.Position, "table", e.Table, "err", e)
 	p.opts.Poisoned(e)
+
 	p.mu.Lock()
 	p.unreportedHalts--
 	p.signalProgressLocked()

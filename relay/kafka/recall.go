@@ -7,7 +7,8 @@ import (
 	"outbox-relay/router"
 )
 
-// This file returns the records of stalled partitions to the caller, so that they do not fill the buffer.
+// A stalled partition would fill the buffer, and Publish would then block for all topics. So the relay recalls the
+// partition's records and keeps them elsewhere. The methods of isolator are documented in [stall.Sink].
 
 // Isolator returns the view of p through which a relay isolates stalled topics. Under transactions, Recall must not be
 // called.
@@ -48,15 +49,16 @@ func (i isolator) Unacknowledged(visit func(*router.Record)) {
 	}
 }
 
-// heldByStall reports whether a partition has records that a stall holds up.
+// heldByStall reports whether a partition has records that wait because it or its topic is stalled.
 func (part *partition) heldByStall() bool {
 	return len(part.queue) > 0 && part.halted == nil && (part.stall != "" || part.topic.stall != "")
 }
 
-// describeStallLocked returns a stall without records unless t is stalled.
+// describeStallLocked describes a topic's stall. If nothing of the topic is stalled, Records is 0.
 func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	s := stall.Topic{Name: t.name, Count: int32(len(t.parts)), Denied: t.stall != "" && t.stall != StallFailing}
 	s.Isolated = s.Denied || t.stall != "" && !p.respondedAt.Before(t.stalledSince) // a denial is a response
+
 	var oldest *batch
 	count := func(queue []*batch) {
 		for _, b := range queue {
@@ -78,6 +80,7 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 	if t.stall == "" && s.Partitions == nil {
 		return s
 	}
+
 	count(t.unrouted)
 	// Recall leaves the first record of each queue here, so no record in the spool is older than this one.
 	if oldest != nil && len(oldest.chunks) > 0 {
@@ -85,6 +88,7 @@ func (p *Publisher) describeStallLocked(t *topic) stall.Topic {
 		s.OldestRow.Table = p.origins[first.origin()].table
 		s.OldestRow.ID, _ = first.idAndPosition()
 	}
+
 	all := t.stall != "" || len(s.Partitions) == len(t.parts)
 	s.Rejected = s.Denied || all
 	if all || !t.routable() { // a topic that is not open routes nothing
@@ -101,6 +105,8 @@ func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint6
 	if t == nil {
 		return nil
 	}
+
+	// One record of each stalled partition stays as a probe: its acknowledgement shows that the stall has ended.
 	r := recall{p: p, topic: t, take: take, keep: keep}
 	probed := slices.ContainsFunc(t.parts, (*partition).heldByStall)
 	for _, part := range t.parts {
@@ -108,6 +114,9 @@ func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint6
 			r.fromPartition(part)
 		}
 	}
+
+	// The unrouted records are later than those of the partitions, so they must be recalled too. One of them stays only if
+	// no partition has a probe.
 	switch {
 	case probed && take:
 		for _, b := range t.unrouted {
@@ -118,28 +127,33 @@ func (i isolator) Recall(name string, take bool, keep func(*router.Record, uint6
 		const sending = false
 		t.unrouted = r.fromQueue(t.unrouted, sending)
 	}
+
 	p.wakePublishLocked()
 	p.signalProgressLocked()
 	return r.records
 }
 
-// recall is one call of Recall.
+// recall is one call of Recall. All its methods need Publisher.mu.
 type recall struct {
 	p       *Publisher
 	topic   *topic
-	take    bool
+	take    bool // remove records, instead of only giving them new sequence numbers
 	keep    func(*router.Record, uint64) uint64
 	records []stall.Record
 }
 
+// fromPartition recalls the records of a stalled partition.
 func (r *recall) fromPartition(part *partition) {
 	head, sending := part.queue[0], part.inFlight != nil
+	// The head cannot be in the log, so its numbers can be freed, and fromQueue can cut it down to one record.
 	if r.take && head.count > 1 && !sending && !head.maybeAppended {
 		part.unnumber(head)
 	}
 	if head.maybeAppended { // only an unchanged resend adds no duplicates
 		head.stopCounting(&r.p.chunks)
 	}
+
+	// fromQueue may remove and replace batches, so the partition's totals are counted again.
 	account := func(sign int) {
 		for _, b := range part.queue {
 			part.unsentBytes += sign * b.size
@@ -151,10 +165,11 @@ func (r *recall) fromPartition(part *partition) {
 	account(1)
 }
 
-// fromQueue recalls all but the first record of a queue, and returns what stays.
+// fromQueue recalls all but the first record of a queue, and returns what stays. sending says that the head is in
+// flight. Such a head stays whole, and so does a head that may be in the log.
 func (r *recall) fromQueue(queue []*batch, sending bool) []*batch {
 	if r.take && len(queue) > 0 {
-		// A chunk of its own size, so that a thousand stalled partitions do not fill the buffer.
+		// The probe gets a chunk of its own size, so that a thousand stalled partitions do not fill the buffer.
 		if head := queue[0]; !sending && !head.maybeAppended && !head.numbered && (head.count > 1 || head.resequenced == 0) {
 			first := head.first()
 			probe := &batch{openedAt: head.openedAt, sealed: true, poison: head.poison, alwaysPoison: head.alwaysPoison}
@@ -169,6 +184,8 @@ func (r *recall) fromQueue(queue []*batch, sending bool) []*batch {
 		}
 		queue = slices.Delete(queue, 1, len(queue))
 	}
+
+	// The sender reads the caller's sequence numbers when it encodes a batch, so a batch in flight keeps them.
 	for i, b := range queue {
 		if i > 0 || !sending {
 			r.resequence(b)
@@ -177,7 +194,7 @@ func (r *recall) fromQueue(queue []*batch, sending bool) []*batch {
 	return queue
 }
 
-// remove returns the records of b after the first skip to the caller, and releases b.
+// remove adds the records of b to the result, except for the first skip records, and releases b.
 func (r *recall) remove(b *batch, skip int) {
 	p := r.p
 	p.countDoneLocked(b.count-skip, b.txnNum)
@@ -185,7 +202,7 @@ func (r *recall) remove(b *batch, skip int) {
 		skip--
 		if skip < 0 {
 			rec := stall.Record{Record: e.record(r.topic.name, p.origins[e.origin()]), Seq: e.seq()}
-			if b.alwaysPoison { // any other check is made again
+			if b.alwaysPoison { // any other check is made again when the record returns
 				rec.Refusal = b.poison.Err
 			}
 			r.records = append(r.records, rec)
@@ -195,7 +212,8 @@ func (r *recall) remove(b *batch, skip int) {
 	b.release(&p.chunks)
 }
 
-// resequence passes the records of b to keep, once each.
+// resequence gives the records of b the sequence numbers that keep returns. Each record is passed to keep only once,
+// however often Recall is called.
 func (r *recall) resequence(b *batch) {
 	if b.resequenced >= b.count {
 		return

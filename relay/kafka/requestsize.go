@@ -38,14 +38,15 @@ func (part *partition) headSize() int {
 	return part.queue[0].size + batchFraming + max(len(part.topic.name), len(part.topic.id))
 }
 
-// withdrawOversized takes back an encoded request that cannot be accepted, and reports whether it did. A
-// broker closes the connection on a request above its limit without saying why, so this cannot be left to it. Smaller
-// requests are always sent: the broker then applies max.message.bytes itself.
+// withdrawOversized takes back an encoded request that cannot be accepted, and reports whether it did. A broker closes
+// the connection on a request above its limit without saying why, so the decision cannot be left to the broker. A
+// request of up to sharedRequest bytes is always sent, and the broker applies max.message.bytes itself.
 func (s *sender) withdrawOversized(r *request) bool {
 	p, n := s.p, r.encoded
 	if n <= p.opts.sharedRequest {
 		return false
 	}
+
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	part, b := r.parts[0], r.batches[0] // a request of this size has one batch
@@ -60,6 +61,8 @@ func (s *sender) withdrawOversized(r *request) bool {
 	default:
 		return false
 	}
+
+	// Continue as if the broker had rejected the batch.
 	s.requests = slices.DeleteFunc(s.requests, func(other *request) bool { return other == r })
 	part.inFlight = nil
 	part.unsentBytes += b.size

@@ -5,19 +5,22 @@ import (
 	"time"
 )
 
-// This file finds partitions that make no progress, whatever the cause and however well the others do.
+// Most stalls are recognized by their error code. This file finds the other partitions that make no progress: those
+// that keep failing for any reason, and those that wait without an error while other partitions are acknowledged.
 
 const (
 	// failuresBeforeStall is how often a partition's first batch may fail, for at least stallAfter, before it stalls.
 	failuresBeforeStall = 3
 	// leftBehindAfter is how long a partition may wait without any error while others are acknowledged.
 	leftBehindAfter = 30 * time.Second
+	// leftBehindEvery is how often the publisher looks for such partitions.
 	leftBehindEvery = 5 * time.Second
 )
 
 var errLeftBehind = errors.New("it makes no progress while other partitions do")
 
-// countFailureLocked counts a failure of a partition's first batch. A stall with a more specific reason stays.
+// countFailureLocked counts a failed attempt to send a partition's head, and stalls the partition if the failures
+// persist. It does not overwrite a more specific reason for a stall.
 func (p *Publisher) countFailureLocked(part *partition, now time.Time) {
 	part.failures++
 	if part.failures == 1 {
@@ -29,8 +32,8 @@ func (p *Publisher) countFailureLocked(part *partition, now time.Time) {
 	}
 }
 
-// stallLeftBehindLocked stalls what waits while others flow. It runs at acknowledgements: without any, the whole relay
-// is stuck.
+// stallLeftBehindLocked stalls the topics and partitions that have waited for leftBehindAfter while others were
+// acknowledged. It is called at acknowledgements. Without any, the whole relay is stuck, and nothing is left behind.
 func (p *Publisher) stallLeftBehindLocked(now time.Time) {
 	if now.Sub(p.leftBehindCheckAt) < leftBehindEvery {
 		return
@@ -39,13 +42,16 @@ func (p *Publisher) stallLeftBehindLocked(now time.Time) {
 		p.flowingSince = now // after an outage or a pause, everything has waited
 	}
 	p.leftBehindCheckAt = now
+
 	old := func(at time.Time) bool { return now.Sub(at) > leftBehindAfter }
 	if !old(p.flowingSince) {
 		return
 	}
+	// A batch of the next transaction waits for Commit, which is no fault of its partition.
 	waits := func(queue []*batch) bool {
 		return len(queue) > 0 && queue[0].txnNum == p.sendingTxn && old(queue[0].openedAt)
 	}
+
 	for _, t := range p.topics {
 		if t.stall != "" {
 			continue
@@ -54,6 +60,7 @@ func (p *Publisher) stallLeftBehindLocked(now time.Time) {
 			p.stallTopicLocked(t, StallFailing, errLeftBehind, now)
 		}
 		for _, part := range t.parts {
+			// In a backlog, a partition can wait long for its turn at a broker that is responding.
 			inTurn := (part.scheduled || part.inFlight != nil) && part.sender != nil && !old(part.sender.respondedAt)
 			if part.stall == "" && !inTurn && old(part.ackedAt) && waits(part.queue) {
 				p.noteErrorLocked(errLeftBehind)

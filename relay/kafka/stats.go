@@ -49,7 +49,7 @@ type Stats struct {
 	// leader does not count.
 	LastError   error
 	LastErrorAt time.Time
-	// Problems are what Warnings were written from, and NoProducerIDErr is what NoProducerID was.
+	// Problems are the structured form of Warnings, and NoProducerIDErr is the error behind NoProducerID.
 	Problems        []problem.Problem
 	NoProducerIDErr error
 }
@@ -71,6 +71,7 @@ func (p *Publisher) Stats() Stats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
+
 	s := Stats{
 		InFlightRecords: p.outstanding + p.txn.uncommittedLocked(), InFlightBytes: p.chunks.used + p.chunks.uncounted,
 		HeldRecords: p.haltedRecords, Brokers: p.brokers,
@@ -96,12 +97,16 @@ func (p *Publisher) Stats() Stats {
 	if p.parking != nil {
 		s.ParkedKeys = len(p.parking.keys)
 	}
+
 	for _, t := range p.topics {
 		ratio := p.worstAgeRatioLocked(t, now)
 		s.AgeRatio = max(s.AgeRatio, ratio)
 		if ratio >= ageWarningRatio {
 			s.Problems = append(s.Problems, t.ageWarning())
 		}
+
+		// A topic counts as stalled only while something waits for it. The partition that has been stuck longest provides the
+		// reason, unless the whole topic is stalled.
 		waiting := len(t.unrouted) > 0
 		if waiting {
 			s.OldestAge = max(s.OldestAge, now.Sub(t.unrouted[0].openedAt))
@@ -136,6 +141,7 @@ func (p *Publisher) Stats() Stats {
 			s.Stalled = append(s.Stalled, stall)
 		}
 	}
+
 	for _, n := range p.nodes {
 		for _, snd := range n.senders {
 			if snd != nil && snd.link != nil && !snd.link.Dead() && !slices.Contains(s.Connected, n.addr) {
@@ -143,12 +149,15 @@ func (p *Publisher) Stats() Stats {
 			}
 		}
 	}
+
 	slices.Sort(s.Connected)
 	slices.SortFunc(s.Problems, func(a, b problem.Problem) int { return strings.Compare(a.What, b.What) })
 	s.Warnings = problem.Lines(s.Problems)
 	slices.SortFunc(s.Stalled, func(a, b Stall) int { return strings.Compare(a.Topic, b.Topic) })
+
+	// A change of leader is routine. It is over once no record from before the error is waiting.
 	if len(s.Stalled) == 0 && s.OldestAge < now.Sub(s.LastErrorAt) && leaderMoved(s.LastError) {
-		s.LastError, s.LastErrorAt = nil, time.Time{} // its records are acknowledged
+		s.LastError, s.LastErrorAt = nil, time.Time{}
 	}
 	return s
 }

@@ -9,13 +9,15 @@ import (
 	"outbox-relay/internal/kafka/conn"
 )
 
-// This file looks for written topics that were deleted or re-created, also those that get no more records, or got their
-// last from an earlier process.
+// A topic that is deleted and created again loses its records. If the relay sends nothing more to that topic, no
+// response reveals the loss. The survey therefore compares the ids of all written topics with Kafka's, including the
+// topics that only an earlier process wrote to.
 
-// surveyRetry is the wait after a survey that has failed or has left something open.
+// surveyRetry is the wait after a survey that could not be confirmed.
 const surveyRetry = time.Second
 
-// surveyWanted receives when somebody waits for a survey. It is nil for a publisher that reports no losses.
+// surveyWanted returns a channel that receives when another component waits for a survey. It returns nil for a
+// publisher that reports no losses.
 func (c *control) surveyWanted() <-chan struct{} {
 	if !c.p.opts.reportsLosses {
 		return nil
@@ -30,10 +32,11 @@ func (c *control) survey(ctx context.Context) {
 	if !p.opts.reportsLosses || time.Now().Before(c.surveyAt) {
 		return
 	}
+
 	s := p.opts.Cluster.Topics.BeginSurvey()
 	names := s.Names
 	if s.All {
-		names = nil
+		names = nil // asks for all topics
 	}
 
 	var shown map[string]*sarama.TopicMetadata
@@ -46,6 +49,8 @@ func (c *control) survey(ctx context.Context) {
 		found[name] = idOf(m)
 	}
 
+	// The cleanup deletes rows once a survey is confirmed. So every re-created topic must have been reported, and the ends
+	// of the partitions must have been checked since their last elections.
 	if err != nil || !p.reportReplaced(s.Compare(p.opts.Cluster.ID(), found), found) || !p.tails.upToDate(shown) {
 		c.surveyAt, c.surveyFailed = time.Now().Add(surveyRetry), true
 		return
@@ -54,7 +59,8 @@ func (c *control) survey(ctx context.Context) {
 	c.surveyAt, c.surveyFailed = time.Now().Add(refreshEvery), false
 }
 
-// shownTopics returns those of the named topics that Kafka shows, or all.
+// shownTopics returns the metadata of the named topics that exist and that the user may see. Without names, it returns
+// all such topics.
 func (c *control) shownTopics(ctx context.Context, names []string) (map[string]*sarama.TopicMetadata, error) {
 	found := map[string]*sarama.TopicMetadata{}
 	err := c.call(ctx, func(b *sarama.Broker) error {
@@ -75,8 +81,8 @@ func (c *control) shownTopics(ctx context.Context, names []string) (map[string]*
 	return found, err
 }
 
-// reportReplaced reports the loss of topics that have another id now. It returns false if that is left to the refresh
-// of one that is in use, which has more to do.
+// reportReplaced reports the loss of the named topics, which were re-created with the given ids. A topic that is in use
+// is left to its next refresh, which also has to move its waiting records. reportReplaced then returns false.
 func (p *Publisher) reportReplaced(names []string, ids map[string]string) (reported bool) {
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()

@@ -24,12 +24,14 @@ import (
 const (
 	tailsEvery   = time.Minute
 	tailsTimeout = 5 * time.Second // of a connection with its one request
-	// A round looks again after tailsRetry. It gives a new leader until tailsPatience to respond.
+	// tailsRetry is the pause between the attempts of a round, and tailsPatience is how long a round waits for a new
+	// leader to respond.
 	tailsRetry    = 500 * time.Millisecond
 	tailsPatience = 5 * time.Second
 )
 
-// partitionID tells the partitions of a re-created topic from those before.
+// partitionID identifies a partition. The topic id distinguishes the partitions of a re-created topic from the old
+// ones.
 type partitionID struct {
 	topic, topicID string
 	index          int32
@@ -38,6 +40,7 @@ type partitionID struct {
 // leaderEpochs has the highest known leader epoch of some partitions.
 type leaderEpochs map[partitionID]int32
 
+// covers reports whether e has this epoch of a partition, or a later one.
 func (e leaderEpochs) covers(id partitionID, epoch int32) bool {
 	known, has := e[id]
 	return has && known >= epoch
@@ -56,10 +59,11 @@ type tailChecker struct {
 	wake     chan struct{}
 	caughtUp chan struct{} // receives after a round that a survey waits for
 
+	// mu guards the fields below it. run is the only writer of checked, so it reads that field without the lock.
 	mu           sync.Mutex
-	startedEmpty bool         // it has begun without offsets, and the first survey is still to come
-	wanted       leaderEpochs // for the next round
-	checked      leaderEpochs // by the rounds that have ended; only run writes it
+	startedEmpty bool         // there were no stored offsets at the start, and the first survey is still to come
+	wanted       leaderEpochs // the epochs that the next round must check
+	checked      leaderEpochs // the epochs that the finished rounds have checked
 }
 
 func newTailChecker(p *Publisher) *tailChecker {
@@ -69,13 +73,14 @@ func newTailChecker(p *Publisher) *tailChecker {
 	}
 }
 
-// upToDate reports whether a round has ended since the last election in the written ones of some topics. If not, it
-// asks for one. It does not block.
+// upToDate reports whether a round has checked the current leader of every written partition among the given topics. An
+// election is when a partition can lose its tail. If a leader is unchecked, upToDate asks for a round. It does not
+// block.
 func (c *tailChecker) upToDate(topics map[string]*sarama.TopicMetadata) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.startedEmpty { // any record was acknowledged a moment ago
+	if c.startedEmpty { // any acknowledged record is only a moment old
 		c.startedEmpty = false
 		return true
 	}
@@ -100,7 +105,8 @@ func (c *tailChecker) upToDate(topics map[string]*sarama.TopicMetadata) bool {
 	return current
 }
 
-// run works in rounds until ctx ends. A round that fails counts too: an outage must not stop the cleanup for good.
+// run does a round every minute and whenever upToDate asks for one, until ctx ends. A round that fails also counts as a
+// check, because an outage must not stop the cleanup for good.
 func (c *tailChecker) run(ctx context.Context) {
 	timer := time.NewTimer(tailsEvery)
 	defer timer.Stop()
@@ -139,12 +145,13 @@ func (c *tailChecker) run(ctx context.Context) {
 	}
 }
 
-// round reports a partition that is short twice. It adds the epochs that it meets to epochs.
+// round reads the ends of the written partitions, and reports a loss if a partition ends before the same acknowledged
+// offset twice. It adds the leader epochs that it sees to epochs.
 func (c *tailChecker) round(ctx context.Context, epochs leaderEpochs) {
 	written := &c.p.opts.Cluster.Topics
 	deadline := time.Now().Add(tailsPatience)
-	short := map[partitionID]int64{} // the bounds that were missed
-	var witnesses []string
+	short := map[partitionID]int64{} // the ackedEnd of each partition that was short once
+	var witnesses []string           // the brokers to ask for the leaders first
 
 	for written.Offsets() != "" {
 		meta := c.p.metadataFrom(ctx, slices.Concat(witnesses, c.p.addresses()), written.Names())
@@ -153,13 +160,14 @@ func (c *tailChecker) round(ctx context.Context, epochs leaderEpochs) {
 		for _, t := range c.p.readTails(ctx, meta, epochs) {
 			switch {
 			case t.end == unknownEnd:
+				// It is worth waiting for a partition that was short, or whose leader has not been checked yet.
 				undecided = undecided || short[t.partitionID] > 0 || !c.checked.covers(t.partitionID, t.epoch)
 			case t.end >= t.ackedEnd:
 				delete(short, t.partitionID)
 			case short[t.partitionID] == t.ackedEnd && c.p.reportShortTail(t):
 				return
 			default:
-				if witnesses == nil { // however long the first look took, there is a second
+				if witnesses == nil { // however long the first attempt took, there is time for a second
 					deadline = time.Now().Add(tailsPatience)
 				}
 				short[t.partitionID], undecided = t.ackedEnd, true
@@ -173,7 +181,8 @@ func (c *tailChecker) round(ctx context.Context, epochs leaderEpochs) {
 	}
 }
 
-// leaderLast returns the addresses of some brokers, with that of a leader at the end.
+// leaderLast returns the addresses of the brokers, with the leader's at the end. A deposed leader may still name
+// itself, so the other brokers are asked first.
 func leaderLast(brokers []*sarama.Broker, leader string) (addrs []string) {
 	for _, b := range brokers {
 		if b.Addr() != leader {
@@ -183,7 +192,8 @@ func leaderLast(brokers []*sarama.Broker, leader string) (addrs []string) {
 	return append(addrs, leader)
 }
 
-// reportShortTail reports the loss of a partition's tail. It returns false if the publisher has learned more meanwhile.
+// reportShortTail reports the loss of a partition's tail. It returns false instead if the publisher has stopped, or has
+// seen another acknowledged offset or a newer leader since the tail was read.
 func (p *Publisher) reportShortTail(t *tail) bool {
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()

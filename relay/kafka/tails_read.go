@@ -9,7 +9,7 @@ import (
 	"outbox-relay/internal/kafka/conn"
 )
 
-// This file has the requests of tails.go. A failure only leaves an end unknown.
+// This file sends the requests of the tailChecker. A failed request only leaves the ends of some partitions unknown.
 
 const unknownEnd = -1
 
@@ -17,9 +17,9 @@ const unknownEnd = -1
 type tail struct {
 	partitionID
 
-	leader   string // its address
+	leader   string // the leader's address
 	epoch    int32
-	ackedEnd int64 // after the last record that was acknowledged before the request
+	ackedEnd int64 // the offset after the last record that was acknowledged before the request
 	end      int64 // the high watermark, or unknownEnd
 }
 
@@ -55,7 +55,8 @@ func (p *Publisher) metadataFrom(ctx context.Context, addrs, topics []string) *s
 	return new(sarama.MetadataResponse)
 }
 
-// readTails returns the partitions that have a bound and a leader, with one request to each leader. It raises epochs.
+// readTails returns the ends of the partitions that have an acknowledged offset and a leader, with one request to each
+// leader. It adds the leader epochs of meta to epochs.
 func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse, epochs leaderEpochs) (all []*tail) {
 	cluster, written := p.opts.Cluster.ID(), &p.opts.Cluster.Topics
 	addrs := map[int32]string{}
@@ -65,7 +66,7 @@ func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse
 
 	byLeader := map[string][]*tail{}
 	for _, m := range meta.Topics {
-		if written.Replaced(cluster, m.Name, idOf(m)) { // the survey reports that
+		if written.Replaced(cluster, m.Name, idOf(m)) { // the survey reports a re-created topic
 			continue
 		}
 		for _, part := range m.Partitions {
@@ -78,7 +79,7 @@ func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse
 			stale := t.topicID != "" && t.epoch < epochs[t.partitionID]
 			switch {
 			case t.ackedEnd == 0:
-			case stale: // the next look may find its new leader
+			case stale: // the end stays unknown, and the next attempt may find the new leader
 				t.epoch = epochs[t.partitionID]
 				all = append(all, t)
 			case t.leader != "":
@@ -97,11 +98,12 @@ func (p *Publisher) readTails(ctx context.Context, meta *sarama.MetadataResponse
 	return all
 }
 
-// listEnds sets the ends of a leader's partitions. sarama cannot send the leader's epoch, so the response's is checked.
+// listEnds sets the ends of a leader's partitions. sarama cannot send the expected leader epoch, so listEnds checks the
+// epoch in the response instead.
 func listEnds(leader *sarama.Broker, version sarama.KafkaVersion, led []*tail) error {
 	const firstWithEpoch = 4
 	req := sarama.NewOffsetRequest(version)
-	req.IsolationLevel = sarama.ReadUncommitted // an open transaction holds back the other end
+	req.IsolationLevel = sarama.ReadUncommitted // read_committed would stop at an open transaction
 	for _, t := range led {
 		req.AddBlock(t.topic, t.index, sarama.OffsetNewest, 1)
 	}

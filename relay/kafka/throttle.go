@@ -32,6 +32,7 @@ func (p *Publisher) throttleLocked(s *sender, l *conn.Link, pause time.Duration)
 		p.throttledUntil = s.pausedUntil.Add(throttleMemory)
 	}
 	if pause > p.opts.MaxThrottle {
+		// The broker ignores this connection for the whole pause, so throttleWait replaces it after MaxThrottle.
 		s.muted = l
 	}
 	if pause >= shortThrottle {

@@ -18,10 +18,13 @@ const (
 	ageRefresh = 3 * time.Second
 )
 
-// restampLocked sets the timestamps of the records in the partition's first batch that carry their publish time. They
-// may have waited through an outage. A broker recognizes a resent batch by its sequence numbers, so that is safe too.
+// restampLocked sets the current time in those records of a partition's head that carry their publish time, because
+// they may have waited through an outage. That is safe for a resend too, which the broker recognizes by its sequence
+// numbers.
 func (p *Publisher) restampLocked(part *partition) {
 	b, now := part.queue[0], time.Now().UnixMilli()
+
+	// Timestamps are encoded as varints relative to the first one, so the batch's size must be computed again.
 	part.unsentBytes -= b.size
 	offset := int64(0)
 	for e := range b.entries() {

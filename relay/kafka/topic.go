@@ -28,55 +28,55 @@ const (
 	encodeLimit = 96 << 20
 )
 
-// topic is the state of one topic. The Publisher's lock guards it. Its states are:
+// topic is the state of one topic. Publisher.mu guards it, and all its methods need that lock. Its states are:
 //
 //	unknown   there is no metadata yet, and parts is empty
 //	ready     records go straight to partitions
-//	grown     it has new partitions: records wait in unrouted until the old ones are empty
+//	grown     the topic has new partitions: records wait in unrouted until the old ones are empty
 //	blocked   a record failed a check on fresh metadata: later ones wait in unrouted until it is resolved
 //	checking  a record failed a check on stale metadata: it and later ones wait in unrouted for a refresh
-//	outdated  it may have been re-created: nothing is sent until new metadata is applied
+//	outdated  the topic may have been re-created: nothing is sent until new metadata is applied
 type topic struct {
 	name    string
 	id      string // 16 bytes; empty if the brokers report none
 	parts   []*partition
-	grownTo int32 // partition count to adopt, 0 = none
+	grownTo int32 // the partition count to adopt in the state grown, and otherwise 0
 
-	formerID   string    // before it was re-created
+	formerID   string    // the id before the topic was re-created
 	outdatedAt time.Time // zero unless it is outdated
 
 	limits   limits
 	limitsAt time.Time // when limits were read, or zero
 	metaAt   time.Time // when the partitions were read
 
-	unrouted []*batch
-	routed   int   // records in partitions
-	lastNow  int64 // the latest time that clock read, in milliseconds
+	unrouted []*batch // records that have no partition yet, in order
+	routed   int      // records that have a partition and are not yet acknowledged
+	lastNow  int64    // the latest time that timeForCheck read, in milliseconds
 	checking bool
-	blockers int // batches in partitions that block the topic; see batch.blocks
+	blockers int // poison batches with blocksTopic
 
 	refreshAt   time.Time // when the next refresh is due, or zero
 	askedAt     time.Time // when metadata was last requested
-	limitsStale bool
-	failures    int
+	limitsStale bool      // the next refresh must read the limits too
+	failures    int       // consecutive refreshes that found the topic unusable, or a partition without a leader
 
-	absent    bool      // the latest metadata lacks it
+	absent    bool      // the topic is missing from the latest metadata
 	createdBy time.Time // until then it may be missing because it is being created
 
-	stall        string
+	stall        string // a Stall constant if the whole topic is stalled, or empty
 	stallErr     error
 	stalledSince time.Time
 
 	peakAge   float64 // highest recent age ratio of an acknowledged batch
 	peakAgeAt time.Time
 
-	sticky      int32
-	stickyBytes int
+	sticky      int32 // the partition for records without a key
+	stickyBytes int   // how much that partition has received since it was chosen
 
 	metrics topicMetrics
-	// isCheckpoint marks the checkpoint topic, whose records are not counted. records and bytes are acknowledged but
-	// uncommitted.
-	isCheckpoint       bool
+	// isCheckpoint marks the checkpoint topic, whose records are not counted in the metrics.
+	isCheckpoint bool
+	// These count what is acknowledged but not committed. Commit adds them to the metrics.
 	uncommittedRecords int
 	uncommittedBytes   int
 }
@@ -102,7 +102,8 @@ func (t *topic) countAcked(b *batch, later bool) {
 	}
 }
 
-// routable reports whether a record may go straight to its partition.
+// routable reports whether a record may go straight to its partition. It may not while earlier records are unrouted,
+// because it would overtake them.
 func (t *topic) routable() bool {
 	return len(t.parts) > 0 && t.grownTo == 0 && len(t.unrouted) == 0 && !t.limitsAt.IsZero()
 }
@@ -126,7 +127,7 @@ func (t *topic) unblock(b *batch) {
 	}
 }
 
-// timeForCheck returns the current time for check, or zero if the timestamp is valid regardless: it is not in the
+// timeForCheck returns the current time for check, or zero if the timestamp is valid at any time: it is not in the
 // future and the topic accepts any age. Reading the time for every record would cost as much as taking the lock.
 func (t *topic) timeForCheck(millis int64) time.Time {
 	l := &t.limits
@@ -138,8 +139,8 @@ func (t *topic) timeForCheck(millis int64) time.Time {
 	return now
 }
 
-// check returns why the topic would reject a record, or a nil error. now comes from clock. A rejection on stale
-// metadata must be confirmed after a refresh.
+// check returns why the topic would reject a record, or a nil error. A zero now skips the check of the timestamp; see
+// timeForCheck. A rejection on stale metadata must be confirmed after a refresh.
 func (t *topic) check(key []byte, bodySize int, millis int64, want int32, now time.Time) (reason string, err error) {
 	l := &t.limits
 	if want != router.AnyPartition && int(want) >= len(t.parts) {
@@ -148,12 +149,14 @@ func (t *topic) check(key []byte, bodySize int, millis int64, want int32, now ti
 	if !l.known {
 		return "", nil // the broker decides
 	}
+
 	if aloneSize(bodySize) > l.maxRecord {
 		return ReasonTooLarge, l.errTooLarge()
 	}
 	if key == nil && l.compacted {
 		return ReasonNullKey, errors.New("the topic is compacted and needs a key")
 	}
+
 	if l.checkTime && !now.IsZero() {
 		age := now.Sub(time.UnixMilli(millis))
 		if age < 0 && -age-clockSlack > l.after {
@@ -184,7 +187,7 @@ func checkAlways(name string, size int, millis int64, want int32) (reason string
 	return "", nil
 }
 
-// choosePartition returns a record's partition.
+// choosePartition returns the partition that a record names, or else that of its key.
 func (t *topic) choosePartition(partitioner func([]byte, int32) int32, key []byte, want int32, size int) *partition {
 	if want >= 0 {
 		return t.parts[want]
@@ -192,6 +195,9 @@ func (t *topic) choosePartition(partitioner func([]byte, int32) int32, key []byt
 	if key != nil {
 		return t.parts[partitioner(key, int32(len(t.parts)))]
 	}
+
+	// Records without a key have no order to keep. They stay with one partition for a while, which makes larger batches,
+	// and avoid partitions that do not deliver.
 	if int(t.sticky) >= len(t.parts) {
 		t.sticky = 0
 	}
@@ -202,7 +208,7 @@ func (t *topic) choosePartition(partitioner func([]byte, int32) int32, key []byt
 	return t.parts[t.sticky]
 }
 
-// nextSticky moves to the next partition that delivers. If none does, it moves on only from a full one.
+// nextSticky chooses the next partition that delivers. If none does, it moves on only after stickyBytes.
 func (t *topic) nextSticky() {
 	n := int32(len(t.parts))
 	for i := int32(1); i <= n; i++ {

@@ -20,13 +20,13 @@ const (
 	maxTxnBytes   = 64 << 20
 	// maxTxnAge is how long a transaction accepts records while they arrive without a pause.
 	maxTxnAge = time.Second
-	// noTxn is a transaction number that no record has.
+	// noTxn is a transaction number that no record has. Setting Publisher.sendingTxn to it stops all sending.
 	noTxn = math.MaxUint32
 
 	addRetryMin = 100 * time.Millisecond
 	addRetryMax = 5 * time.Second
 
-	stopTimeout = 700 * time.Millisecond
+	stopTimeout = 700 * time.Millisecond // of abortOnStop; shorter than Run's wait for its goroutines
 )
 
 // The stages of a transaction, for Options.Step.
@@ -40,19 +40,21 @@ const (
 // errUnknownOutcome aborts a transaction whose sequence numbers are no longer known.
 var errUnknownOutcome = errors.New("a batch was refused after an attempt with an unknown outcome")
 
-// transaction is the transactional state of a [Publisher].
+// transaction is the transactional state of a [Publisher]. Its goroutine, run, takes the first epoch, adds partitions
+// to each Kafka transaction, and aborts a transaction that has failed. Commit runs in the caller's goroutine.
 //
-// New records join transaction p.openTxn, and only those of p.sendingTxn are sent. The two are equal except between
-// Cut, which starts the next transaction, and the return of Commit.
+// New records join transaction p.openTxn, and only those of p.sendingTxn are sent. The two are equal except between Cut
+// and the return of Commit. For example, Cut adds the checkpoint to transaction 7 and opens transaction 8. Publish can
+// then queue records for 8 while Commit waits for 7, but none of them is sent until 7 is committed.
 type transaction struct {
 	p           *Publisher
 	coordinator *txn.Coordinator
 	id          string
-	wake        chan struct{}
-	due         chan struct{}
+	wake        chan struct{} // wakes run
+	due         chan struct{} // see Publisher.Due
 
-	// Guarded by the Publisher's lock.
-	joining    []*partition // waiting to join the transaction
+	// Publisher.mu guards the remaining fields.
+	joining    []*partition // the partitions that wait to join the transaction
 	lastJoined uint32       // the last transaction that any partition joined
 	records    int          // accepted since the last Cut
 	bytes      int
@@ -60,7 +62,7 @@ type transaction struct {
 	cutAt      time.Time // openedAt of the transaction that was cut
 	flushed    bool      // Flush was called after some of them
 	signaled   bool      // due was signaled since the last Cut
-	failure    error
+	failure    error     // why the transaction must be aborted, or nil
 
 	pacer      pacer
 	committing bool // Commit was called since the last Cut
@@ -85,15 +87,20 @@ func (p *Publisher) Due() <-chan struct{} { return p.txn.due }
 func (p *Publisher) Cut(rec *router.Record) error {
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
+
+	// If the transaction has failed, Cut still succeeds, and Commit returns the cause.
 	if p.openTxn != p.sendingTxn && p.sendingTxn != noTxn {
 		return errors.New("kafka: the previous transaction is not committed")
 	}
+
+	// The checkpoint does not wait for room in the buffer, because Cut must not block.
 	tag := entryTag{origin: p.originIndexLocked(rec), txnNum: p.openTxn}
 	if bad := p.acceptLocked(rec, layoutOf(rec), tag); bad != nil {
 		return bad
 	}
-	p.recentTopic.isCheckpoint = true
-	p.txn.pacer.pending += int64(layoutOf(rec).size)
+	p.recentTopic.isCheckpoint = true                // acceptLocked has just looked up rec's topic
+	p.txn.pacer.pending += int64(layoutOf(rec).size) // its acknowledgement will subtract these bytes
+
 	p.openTxn++
 	t := p.txn
 	t.cutAt = t.openedAt
@@ -114,6 +121,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 		return err
 	}
 	p.opts.Step(StepComplete)
+
 	epochs := p.txn.epochs()
 	commit := func(ctx context.Context) error {
 		return txn.CommitAndConfirm(ctx, p.txn.coordinator, epochs, p.txn.noteUnsettled)
@@ -122,6 +130,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return err
 		}
+
 		p.mu.Lock()
 		defer p.unlockAndRunCallbacks()
 		p.collectLosses()
@@ -130,14 +139,18 @@ func (p *Publisher) Commit(ctx context.Context) error {
 	}
 	p.opts.Step(StepCommitted)
 	p.observeCommit()
+
+	// The next transaction may be sent, unless a failure has stopped all sending in the meantime.
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
 	if p.txn.failure == nil {
 		p.sendingTxn = p.openTxn
 	}
+	// The coordinator may have taken a new epoch during the commit, as it does after a lost EndTxn response.
 	if producer := p.txn.coordinator.Producer(); producer.ID != p.producerID || producer.Epoch != p.epoch {
 		p.adoptProducerLocked(producer)
 	}
+
 	for _, t := range p.topics {
 		if t.uncommittedRecords > 0 {
 			t.metrics.records.Add(float64(t.uncommittedRecords))
@@ -152,6 +165,7 @@ func (p *Publisher) Commit(ctx context.Context) error {
 			p.advanceLocked(part)
 		}
 	}
+	// The next transaction may have become due during this commit, when that could not be signaled.
 	p.txn.signalDueLocked()
 	return nil
 }
@@ -161,6 +175,7 @@ func (t *transaction) epochs() txn.Epochs {
 	p := t.p
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	epochs := txn.Epochs{}
 	for name, topic := range p.topics {
 		for _, part := range topic.parts {
@@ -178,6 +193,7 @@ func (t *transaction) noteUnsettled(changed, leaderless []txn.Partition) {
 	p := t.p
 	p.mu.Lock()
 	defer p.unlockAndRunCallbacks()
+
 	for _, id := range changed {
 		p.scheduleRefreshLocked(p.topics[id.Topic], 0)
 	}
@@ -189,7 +205,8 @@ func (t *transaction) noteUnsettled(changed, leaderless []txn.Partition) {
 	}
 }
 
-// adoptProducerLocked switches to a new epoch, in which all sequences start at 0. Nothing is in flight.
+// adoptProducerLocked switches all partitions to a new producer id or epoch, in which their sequences start at 0.
+// Nothing may be in flight.
 func (p *Publisher) adoptProducerLocked(producer txn.Producer) {
 	p.producerID, p.epoch = producer.ID, producer.Epoch
 	for _, t := range p.topics {
@@ -206,6 +223,8 @@ func (p *Publisher) awaitAcked(ctx context.Context) error {
 	p.txn.committing = true
 	p.progressWaiters++
 	defer func() { p.progressWaiters-- }()
+
+	// A failed transaction must never be committed. The wait then ends with an error, when the abort has stopped Run.
 	for p.sendingTxn == noTxn || p.outstandingByTxn[p.sendingTxn&1] > 0 {
 		if err := p.awaitProgressLocked(ctx); err != nil {
 			return err
@@ -214,7 +233,7 @@ func (p *Publisher) awaitAcked(ctx context.Context) error {
 	return nil
 }
 
-// joinTxnLocked asks for a partition to be added to the transaction.
+// joinTxnLocked asks run to add a partition to the transaction, once the partition has something to send.
 func (p *Publisher) joinTxnLocked(part *partition) {
 	if part.joining || !part.sendable() {
 		return
@@ -224,7 +243,7 @@ func (p *Publisher) joinTxnLocked(part *partition) {
 	p.txn.notify()
 }
 
-// failTxnLocked abandons a transaction that cannot continue. Nothing more is sent.
+// failTxnLocked stops all sending, and asks run to abort the transaction and end the publisher.
 func (p *Publisher) failTxnLocked(err error) {
 	if p.txn.failure == nil {
 		p.txn.failure = err
@@ -234,8 +253,8 @@ func (p *Publisher) failTxnLocked(err error) {
 }
 
 // abortOnStop takes a new epoch when the publisher stops, if that is quick. This aborts an open transaction, which
-// would block consumers until its timeout. Where markers can be dropped, it also shows the next start that the last
-// commit is confirmed.
+// would otherwise block consumers until its timeout. On brokers that can drop commit markers, the new epoch also shows
+// the next start that the last commit was confirmed.
 func (t *transaction) abortOnStop() {
 	p := t.p
 	p.mu.Lock()
@@ -244,6 +263,7 @@ func (t *transaction) abortOnStop() {
 	if !used || !open && !txn.DropsMarkers(t.coordinator) {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	_, _ = t.coordinator.Abort(ctx) // otherwise the next instance or the timeout aborts it
@@ -251,10 +271,11 @@ func (t *transaction) abortOnStop() {
 
 func (t *transaction) notify() { async.Notify(t.wake) }
 
-// run takes a producer epoch and then adds partitions until ctx ends or the transaction is lost.
+// run takes a producer epoch, and then adds partitions until ctx ends or the transaction fails.
 func (t *transaction) run(ctx context.Context) {
-	defer txn.RequireOwnership(t.coordinator, t.p.opts.Allowed)()
+	defer txn.RequireOwnership(t.coordinator, t.p.opts.Allowed)() // a new epoch must not fence this instance's successor
 	defer t.abortOnStop()
+
 	if !t.begin(ctx) {
 		return
 	}
@@ -270,7 +291,8 @@ func (t *transaction) run(ctx context.Context) {
 	}
 }
 
-// begin takes a new epoch, so that all sequences start at 0 whoever used the previous one.
+// begin takes a new epoch, so that all sequences start at 0 whoever used the previous one. It returns false if run
+// should end.
 func (t *transaction) begin(ctx context.Context) bool {
 	p := t.p
 	for failures := 0; ; failures++ {
@@ -290,8 +312,9 @@ func (t *transaction) begin(ctx context.Context) bool {
 	}
 }
 
-// noteFailureLocked records an error and reports whether to retry the call, because an operator can grant an ACL,
-// change a setting or create a topic. Any other error ends the publisher.
+// noteFailureLocked records the error of a call to the coordinator, and reports whether to retry the call. It does so
+// if an operator can resolve the error by granting an ACL, changing a setting or creating a topic. Any other error ends
+// the publisher.
 func (t *transaction) noteFailureLocked(ctx context.Context, err error) bool {
 	t.p.noteErrorLocked(err)
 	var e *txn.Error
@@ -332,7 +355,8 @@ func (t *transaction) backOff(ctx context.Context, failures int) bool {
 	return backoff.Sleep(ctx, backoff.Delay(failures+1, addRetryMin, addRetryMax)) == nil
 }
 
-// addPartitions adds the waiting partitions to the transaction. It returns false if run should end.
+// addPartitions adds the waiting partitions to the transaction, or aborts the transaction if it has failed. It returns
+// false if run should end.
 func (t *transaction) addPartitions(ctx context.Context) bool {
 	p := t.p
 	for failures := 0; ; failures++ {
@@ -342,6 +366,7 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 			t.joining = nil
 		}
 		p.unlockAndRunCallbacks()
+
 		if failure != nil {
 			p.settleGaps(ctx)
 			t.abort(ctx, failure)
@@ -350,6 +375,7 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 		if len(joining) == 0 {
 			return true
 		}
+
 		partitions := make(map[string][]int32)
 		for _, part := range joining {
 			partitions[part.topic.name] = append(partitions[part.topic.name], part.index)
@@ -358,6 +384,7 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 		if err == nil {
 			p.opts.Step(StepAdded)
 		}
+
 		p.mu.Lock()
 		retry := err != nil && t.noteFailureLocked(ctx, err)
 		gone := isMissing(err)
@@ -368,8 +395,9 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 				p.scheduleRefreshLocked(part.topic, 0)
 			case retry:
 				p.stallPartitionLocked(part, StallNotAuthorized, now)
-			case err == nil: // otherwise the transaction is lost
-				part.joining, part.joinedTxn = false, txnNum // txnNum is still current, since these partitions hold its records
+			case err == nil: // any other error has ended the publisher
+				// txnNum is still current: Commit waits for the records that these partitions hold.
+				part.joining, part.joinedTxn = false, txnNum
 				p.advanceLocked(part)
 			}
 		}
@@ -380,13 +408,15 @@ func (t *transaction) addPartitions(ctx context.Context) bool {
 			t.joining = append(t.joining, joining...)
 		}
 		p.unlockAndRunCallbacks()
+
 		if err != nil && (!retry || !t.backOff(ctx, failures)) {
 			return false
 		}
 	}
 }
 
-// abort aborts a lost transaction, which also shows whether the producer was fenced, and ends the publisher.
+// abort aborts a failed transaction and ends the publisher. The abort also shows whether the producer was fenced, in
+// which case that error is reported instead of the failure.
 func (t *transaction) abort(ctx context.Context, failure error) {
 	err := t.retryRefused(ctx, func(ctx context.Context) error { _, err := t.coordinator.Abort(ctx); return err })
 	if ctx.Err() != nil {
@@ -395,21 +425,24 @@ func (t *transaction) abort(ctx context.Context, failure error) {
 	if err == nil {
 		err = fmt.Errorf("%w (%w)", txn.ErrAborted, failure)
 	}
+
 	t.p.mu.Lock()
 	defer t.p.unlockAndRunCallbacks()
 	t.p.noteErrorLocked(err)
 	t.p.stopWithErrorLocked(&FatalError{Err: err})
 }
 
-// countAcceptedLocked counts a record in the open transaction.
+// countAcceptedLocked counts a record in the open transaction. It does nothing if t is nil.
 func (t *transaction) countAcceptedLocked(size int) {
 	if t == nil {
 		return
 	}
+
 	t.records++
 	t.bytes += size
-	// Skipped records are never acknowledged; the memory in use bounds the error.
+	// A dropped record is never acknowledged, so its bytes would stay pending. The memory in use bounds that error.
 	t.pacer.pending = min(t.pacer.pending+int64(size), t.p.chunks.used)
+
 	if t.records == 1 {
 		t.openedAt = time.Now()
 		t.pacer.advance(t.openedAt, 0)
@@ -458,7 +491,7 @@ func (t *transaction) signalDueLocked() {
 	async.Notify(t.due)
 }
 
-// uncommittedLocked counts the records that are acknowledged but not committed.
+// uncommittedLocked counts the records that are acknowledged but not committed. t may be nil.
 func (t *transaction) uncommittedLocked() (n int) {
 	if t == nil {
 		return 0
@@ -469,7 +502,7 @@ func (t *transaction) uncommittedLocked() (n int) {
 	return n
 }
 
-// oldestAgeLocked returns how long the oldest record has waited for its commit.
+// oldestAgeLocked returns how long the oldest record has waited for its commit. t may be nil.
 func (t *transaction) oldestAgeLocked(now time.Time) time.Duration {
 	switch {
 	case t == nil:
