@@ -24,10 +24,10 @@ import (
 const (
 	// countLimit is where counting stops, so that its cost does not grow with the table.
 	countLimit = 100_000
-	// backlogRest is how many times as long as a measurement took the next one waits.
-	backlogRest = 20
-	// steadyRest is how many intervals a measurement waits once that many in a row have found no change.
-	steadyRest = 3
+	// restFactor is how many times as long as a measurement took the next one waits.
+	restFactor = 20
+	// steadyRounds is how many intervals a measurement waits once that many in a row have found no change.
+	steadyRounds = 3
 	// maxLayouts is the number of tables beyond which the idle ones are described again at each turn, to save memory.
 	maxLayouts = 50
 	// backlogConnLife is how long a connection is used. The address may lead to another server by then.
@@ -56,24 +56,24 @@ type series struct {
 
 // Backlog exports the backlog of the tables whose rows are marked or deleted. What it cannot measure is absent.
 type Backlog struct {
-	o      Options
+	opts   Options
 	labels labels.Bounded
 	values atomic.Pointer[map[series]float64]
 
-	mu     sync.Mutex
-	first  map[string]firstPending // by table
-	behind time.Time               // when the relay was last known not to be caught up
-	rounds int                     // the number of measurements since behind
-	latest problem.Measurement     // Due before the first measurement, and Unmeasured after one that has failed
+	mu       sync.Mutex
+	first    map[string]firstPending // by table
+	behindAt time.Time               // when the relay was last known not to be caught up
+	rounds   int                     // the number of measurements since behind
+	latest   problem.Measurement     // Due before the first measurement, and Unmeasured after one that has failed
 
-	conn   *conn
-	opened time.Time // when conn was
-	tables map[binlog.TableName]*measured
-	rota   afterpublish.IdleTables
+	conn       *conn
+	opened     time.Time // when conn was
+	tables     map[binlog.TableName]*tableBacklog
+	idleTables afterpublish.IdleTables
 }
 
 // NewBacklog returns a collector that is empty until Run.
-func NewBacklog(o Options) *Backlog { return &Backlog{o: o, labels: labels.Bounded{Limit: 1000}} }
+func NewBacklog(o Options) *Backlog { return &Backlog{opts: o, labels: labels.Bounded{Limit: 1000}} }
 
 // Describe implements prometheus.Collector.
 func (*Backlog) Describe(ch chan<- *prometheus.Desc) {
@@ -95,26 +95,26 @@ func (b *Backlog) Collect(ch chan<- prometheus.Metric) {
 // Run measures at most once per interval until ctx ends. It may then be called again.
 func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 	defer b.values.Store(nil)
-	defer func() { b.noteFirst(nil, problem.Due, time.Now()) }()
+	defer func() { b.recordFirstPending(nil, problem.Due, time.Now()) }()
 	defer b.disconnect()
 	unchanged := 0
 	for failing := false; ctx.Err() == nil; {
 		started, values := time.Now(), map[series]float64{}
 		err := b.measure(ctx, values)
 		before := b.values.Swap(&values)
-		b.noteFirst(values, problem.MeasuredIf(err == nil), time.Now())
+		b.recordFirstPending(values, problem.MeasuredIf(err == nil), time.Now())
 		unchanged++
 		if before == nil || err != nil || !maps.Equal(*before, values) {
 			unchanged = 0
 		}
-		rest := max(interval, min(backlogRest*time.Since(started), 12*interval))
-		if unchanged >= steadyRest {
-			rest = max(rest, steadyRest*interval)
+		rest := max(interval, min(restFactor*time.Since(started), 12*interval))
+		if unchanged >= steadyRounds {
+			rest = max(rest, steadyRounds*interval)
 		}
 		if err != nil {
 			b.disconnect()
 			if !failing && ctx.Err() == nil {
-				b.o.Logger.Warn("cannot measure the backlog; retrying", "err", err.Error())
+				b.opts.Logger.Warn("cannot measure the backlog; retrying", "err", err.Error())
 			}
 		}
 		failing = err != nil
@@ -132,7 +132,7 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 		b.disconnect()
 	}
 	if b.conn == nil {
-		if b.conn, err = b.o.connectReader(ctx); err != nil {
+		if b.conn, err = b.opts.connectReader(ctx); err != nil {
 			return err
 		}
 		b.opened = time.Now()
@@ -140,14 +140,14 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 	if err := b.conn.Confirm(ctx); err != nil {
 		return err
 	}
-	names, err := b.o.tables(ctx, b.conn)
-	known, resting := b.tables, b.rota.TablesToSkip(names)
-	b.tables = map[binlog.TableName]*measured{}
+	names, err := b.opts.tables(ctx, b.conn)
+	known, resting := b.tables, b.idleTables.TablesToSkip(names)
+	b.tables = map[binlog.TableName]*tableBacklog{}
 	for _, name := range names {
-		m := cmp.Or(known[name], &measured{})
+		m := cmp.Or(known[name], &tableBacklog{})
 		if !resting[name] {
 			failed := b.measureTable(ctx, name, m)
-			b.rota.RecordVisit(name, failed == nil && m.values[pendingDesc] == 0)
+			b.idleTables.RecordVisit(name, failed == nil && m.values[pendingDesc] == 0)
 			if failed != nil {
 				if err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failed)); mysqlconn.Broken(failed) {
 					break
@@ -163,13 +163,13 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 	return err
 }
 
-// measured is what was last seen of a table.
-type measured struct {
+// tableBacklog is what was last seen of a table.
+type tableBacklog struct {
 	layout *layout // may be nil
 	values map[*prometheus.Desc]float64
 }
 
-func (m *measured) addTo(values map[series]float64, label string) {
+func (m *tableBacklog) addTo(values map[series]float64, label string) {
 	for desc, value := range m.values {
 		if s := (series{desc, label}); desc == oldestDesc {
 			values[s] = max(values[s], value)
@@ -180,15 +180,15 @@ func (m *measured) addTo(values map[series]float64, label string) {
 }
 
 // measureTable replaces the values of m.
-func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *measured) (err error) {
+func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *tableBacklog) (err error) {
 	m.values = map[*prometheus.Desc]float64{}
-	if m.layout == nil || m.layout.verify(ctx, b.conn) != nil {
-		if m.layout, err = b.o.describe(ctx, b.conn, name); err != nil {
+	if m.layout == nil || m.layout.checkUnaltered(ctx, b.conn) != nil {
+		if m.layout, err = b.opts.describe(ctx, b.conn, name); err != nil {
 			return err
 		}
 	}
 	l := m.layout
-	if l.beginsSent {
+	if l.startsWithSentRow {
 		m.layout = nil // to notice when those rows are gone
 		return nil
 	}
@@ -217,7 +217,7 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *me
 		m.values[unknownDesc] = 0 // see uncountedFinding
 		return nil
 	}
-	age, known, err := b.o.oldestAge(ctx, b.conn, l)
+	age, known, err := b.opts.oldestAge(ctx, b.conn, l)
 	if known {
 		m.values[oldestDesc] = age.Seconds()
 	}
@@ -225,11 +225,11 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *me
 }
 
 // addOverdue measures the pending rows of a table with a delay. Their age counts from its end.
-func (b *Backlog) addOverdue(l *layout, m *measured) {
-	if b.o.Overdue == nil {
+func (b *Backlog) addOverdue(l *layout, m *tableBacklog) {
+	if b.opts.Overdue == nil {
 		return
 	}
-	rows, oldest, known := b.o.Overdue(l.Name)
+	rows, oldest, known := b.opts.Overdue(l.Name)
 	if known {
 		m.values[pendingDesc] = float64(min(rows, countLimit))
 	}
@@ -247,7 +247,7 @@ func (l *layout) count(ctx context.Context, c *conn, condition, among string) (i
 		return rowscan.Count(ctx, c.Conn, l.Described, l.filtered(among, "("+condition+")"), countLimit, nil)
 	}
 	text, err := c.Query(ctx, statementTimeout, fmt.Sprintf(
-		"SELECT COALESCE(SUM(met), 0) FROM (SELECT (%s) AS met%s LIMIT %d) counted", condition, l.search(among), countLimit))
+		"SELECT COALESCE(SUM(met), 0) FROM (SELECT (%s) AS met%s LIMIT %d) counted", condition, l.searchClause(among), countLimit))
 	if err != nil {
 		return 0, err
 	}

@@ -15,8 +15,8 @@ import (
 	"outbox-relay/router"
 )
 
-// result returns the result of a check of the table. remedy may be empty.
-func (l *layout) result(state checks.State, name, what, remedy string) *checks.Result {
+// newFinding returns the result of a check of the table. remedy may be empty.
+func (l *layout) newFinding(state checks.State, name, what, remedy string) *checks.Result {
 	return new(checks.New(state, name, l.Name.String(), what, problem.Hint(remedy)...))
 }
 
@@ -57,7 +57,7 @@ func Check(ctx context.Context, o Options) (server string, findings []checks.Res
 		var found []checks.Result
 		err := t.open(ctx, &o, c, rules)
 		if err == nil {
-			found, err = t.layout.review(ctx, &o, c)
+			found, err = t.layout.checkPolling(ctx, &o, c)
 		}
 		if err != nil {
 			findings = append(findings, unpollable(name, err))
@@ -90,13 +90,13 @@ func unpollable(name binlog.TableName, err error) checks.Result {
 	return r
 }
 
-// review describes how a table that can be polled will be.
-func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []checks.Result, err error) {
+// checkPolling describes how a table that can be polled will be.
+func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (findings []checks.Result, err error) {
 	add := func(state checks.State, name, what, remedy string) {
-		findings = append(findings, *l.result(state, name, what, remedy))
+		findings = append(findings, *l.newFinding(state, name, what, remedy))
 	}
 	order, claims := strings.Join(l.ordered.KeyNames(), ", "), "without lease columns, so no other worker may poll it"
-	if l.leases() {
+	if l.hasLeases() {
 		claims = "with leases in " + l.lockedBy.Name + " and " + l.lockedUntil.Name
 	}
 	add(checks.OK, checks.Table, "its columns fit the rules; polled in the order of "+order+", "+claims, "")
@@ -111,7 +111,7 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []ch
 			"if these rows were published before, mark them as published first")
 	}
 	if column := l.availableAt; column != nil {
-		now, err := c.Query(ctx, statementTimeout, "SELECT "+l.now(column, 0))
+		now, err := c.Query(ctx, statementTimeout, "SELECT "+l.nowSQL(column, 0))
 		if err != nil {
 			return nil, err
 		}
@@ -127,7 +127,7 @@ func (l *layout) review(ctx context.Context, o *Options, c *conn) (findings []ch
 		return nil, err
 	}
 	switch detail, remedy := r.describe(); {
-	case r.splits():
+	case r.splitsRows():
 		add(checks.Failed, "pollers", detail, remedy)
 	case detail != "":
 		add(checks.Warning, "pollers", detail, remedy)
@@ -190,9 +190,9 @@ func CheckSwitch(ctx context.Context, o Options) error {
 		findings, err := collect(ctx, c, l.unknownFinding, l.failedFinding, l.zoneFinding, l.orderFinding)
 		for _, f := range findings {
 			switch {
-			case f.Reason == topicStatuses:
+			case f.Reason == reasonStatuses:
 				return errors.New(tableWarning(&f).Line())
-			case f.Reason == topicFailed:
+			case f.Reason == reasonFailed:
 				o.Logger.Warn("a table has failed rows", "reason", tableWarning(&f).Line())
 			case f.State != checks.OK:
 				o.Logger.Warn("a table may not be polled as intended", "reason", tableWarning(&f).Line())

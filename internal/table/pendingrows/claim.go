@@ -31,28 +31,28 @@ type Claim struct {
 	Position []byte    // poll:schema.table:key
 	Since    time.Time // the row was not due before then
 
-	id       rowscan.RowID
-	table    *table
-	layout   *layout
-	server   *mysqlconn.Login // where it was claimed
-	key      recordKey
-	checksum string // the version that was published
-	taken    time.Time
-	failure  string
-	done     atomic.Bool // scans that start from now on see what became of the row
+	id        rowscan.RowID
+	table     *table
+	layout    *layout
+	server    *mysqlconn.Login // where it was claimed
+	key       recordKey
+	checksum  string // the version that was published
+	claimedAt time.Time
+	failure   string
+	forgotten atomic.Bool // scans that start from now on see what became of the row
 }
 
-// errAgain undoes a claim after the table's queue or batch size was adjusted.
-var errAgain = errors.New("the claim must be repeated")
+// errRetryClaim undoes a claim after the table's queue or batch size was adjusted.
+var errRetryClaim = errors.New("the claim must be repeated")
 
 // claim takes rows from the head of the table's queue. It may take none.
 func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	c, l, ids := p.conn, t.layout, t.queue[:min(t.batchSize, len(t.queue))]
-	if p.o.ReadOnly {
-		rows, err = p.load(ctx, t, ids, rowscan.Query{})
+	if p.opts.ReadOnly {
+		rows, err = p.readBatch(ctx, t, ids, rowscan.Query{})
 	} else if err = c.UseImage(ctx, l.Policy.MinimalRowImage); err == nil {
 		err = c.Batch(ctx, func() (err error) {
-			rows, err = p.take(ctx, t, ids)
+			rows, err = p.lockAndLease(ctx, t, ids)
 			return err
 		})
 	}
@@ -60,39 +60,39 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	case err == nil:
 		t.queue = t.queue[len(ids):]
 		return rows, nil
-	case errors.Is(err, errAgain):
+	case errors.Is(err, errRetryClaim):
 	case c.skipLocked || !mysqlconn.LockConflict(err):
 		return nil, err
 	case len(ids) > 1: // without SKIP LOCKED, only smaller claims can find the locked row
 		t.batchSize = 1
 	default:
-		t.contend(ids, nil)
+		t.cutQueue(ids, nil)
 	}
 	return nil, nil
 }
 
-// take locks, reads and leases all the rows, or returns errAgain.
-func (p *Poller) take(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row, error) {
+// lockAndLease locks, reads and leases all the rows, or returns errRetryClaim.
+func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row, error) {
 	c, l := p.conn, t.layout
 	q := rowscan.Query{
-		Conditions: []string{l.isUnpublished(), fmt.Sprintf("%s = %c", l.availability(p.token), due)},
+		Conditions: []string{l.isUnpublished(), fmt.Sprintf("%s = %c", l.availabilitySQL(p.token), due)},
 		Lock:       "FOR UPDATE",
 	}
 	if c.skipLocked {
 		q.Lock += " SKIP LOCKED"
 	}
-	if !l.leases() { // writing a lease changes the checksum
-		q.Extra = l.checksum()
+	if !l.hasLeases() { // writing a lease changes the checksum
+		q.Extra = l.checksumSQL()
 	}
-	rows, err := p.load(ctx, t, ids, q)
+	rows, err := p.readBatch(ctx, t, ids, q)
 	if err != nil {
 		return nil, err
 	}
-	if t.contend(ids, rows) {
-		return nil, errAgain
+	if t.cutQueue(ids, rows) {
+		return nil, errRetryClaim
 	}
-	if l.leases() {
-		leased, err := l.writeLease(ctx, c, ids, l.setClaimed(p.token, p.o.Lease))
+	if l.hasLeases() {
+		leased, err := l.writeLease(ctx, c, ids, l.setClaimed(p.token, p.opts.Lease))
 		if err != nil {
 			return nil, err
 		}
@@ -104,19 +104,19 @@ func (p *Poller) take(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row
 		rows[i].Claim.key = p.keys.keyOf(t.binding, &rows[i].Row, nil)
 	}
 	if !p.hooks.Allowed() { // after a freeze, these may be the rows of the next leader
-		return nil, errAgain
+		return nil, errRetryClaim
 	}
 	return rows, nil
 }
 
-// load copies rows into memory, in the order of ids, and fits the table's batch size to theirs. It returns errAgain if
+// readBatch copies rows into memory, in the order of ids, and fits the table's batch size to theirs. It returns errRetryClaim if
 // they are too large for one batch. q.Extra, if set, selects their checksums.
-func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID, q rowscan.Query) ([]Row, error) {
+func (p *Poller) readBatch(ctx context.Context, t *table, ids []rowscan.RowID, q rowscan.Query) ([]Row, error) {
 	const cellBytes = 32
 	size, now := 1, time.Now()
 	fits := func() bool { return size <= 2*batchBytes || len(ids) == 1 }
 	found := make(map[rowscan.RowID]Row, len(ids))
-	q.RowLimit = p.o.RowLimit
+	q.RowLimit = p.opts.RowLimit
 	err := t.layout.read(ctx, p.conn, ids, q, func(id rowscan.RowID, row *binlog.Row, from *rowscan.Rows) {
 		size += from.Bytes() + cellBytes*len(row.Cells)
 		if !fits() {
@@ -128,7 +128,7 @@ func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID, q rows
 		}
 		claim := &Claim{
 			Position: from.AppendPosition([]byte(PositionPrefix)), Since: t.caughtUpAt,
-			id: id, table: t, layout: t.layout, server: &p.conn.Login, taken: now,
+			id: id, table: t, layout: t.layout, server: &p.conn.Login, claimedAt: now,
 		}
 		if q.Extra != "" {
 			claim.checksum = from.Extra()
@@ -140,7 +140,7 @@ func (p *Poller) load(ctx context.Context, t *table, ids []rowscan.RowID, q rows
 	}
 	t.batchSize = max(1, min(batchRows, 2*t.batchSize, len(ids)*batchBytes/size))
 	if !fits() {
-		return nil, errAgain
+		return nil, errRetryClaim
 	}
 	rows := make([]Row, 0, len(ids))
 	for _, id := range ids {

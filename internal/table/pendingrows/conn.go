@@ -17,9 +17,9 @@ const statementTimeout = 30 * time.Second
 type conn struct {
 	*primary.Session
 
-	skipLocked bool
-	shared     bool // see shareAmong
-	types      rowscan.TypeConn
+	skipLocked     bool
+	shortLockWaits bool // see adaptLockWait
+	types          rowscan.TypeConn
 }
 
 // connect opens a session for writing.
@@ -76,11 +76,11 @@ func (c *conn) resume() {
 	}
 }
 
-// each visits the rows of a query. The values are valid during the call.
-func (c *conn) each(ctx context.Context, query string, visit func(values [][]byte) error) error {
+// eachRow visits the rows of a query. The values are valid during the call.
+func (c *conn) eachRow(ctx context.Context, query string, visit func(values [][]byte) error) error {
 	result, err := c.Select(ctx, statementTimeout, statementTimeout, query)
 	if err != nil {
-		return c.abandon(err)
+		return c.closeUnlessRefused(err)
 	}
 	values := make([][]byte, result.Columns())
 	for {
@@ -89,24 +89,24 @@ func (c *conn) each(ctx context.Context, query string, visit func(values [][]byt
 			err = visit(values)
 		}
 		if !ok || err != nil {
-			return c.abandon(err)
+			return c.closeUnlessRefused(err)
 		}
 	}
 }
 
-// abandon closes the connection if err may have left a result half read. It returns err.
-func (c *conn) abandon(err error) error {
+// closeUnlessRefused closes the connection if err may have left a result half read. It returns err.
+func (c *conn) closeUnlessRefused(err error) error {
 	if err != nil && !mysqlconn.Refused(err) {
 		c.close()
 	}
 	return err
 }
 
-// shareAmong shortens the wait for a locked table if the connection serves several. The others wait as long.
-func (c *conn) shareAmong(ctx context.Context, tables int) error {
-	if c.shared || tables < 2 {
+// adaptLockWait shortens the wait for a locked table if the connection serves several. The others wait as long.
+func (c *conn) adaptLockWait(ctx context.Context, tables int) error {
+	if c.shortLockWaits || tables < 2 {
 		return nil
 	}
-	c.shared = true
+	c.shortLockWaits = true
 	return c.LimitLockWaits(ctx, time.Second)
 }

@@ -87,7 +87,7 @@ func claimOffline(w *writer, t *table, rows string) (claims []*Claim) {
 
 func TestWhichRowsAScanQueues(t *testing.T) {
 	t.Parallel()
-	suffixes := map[string]availability{"": due, ":delayed": delayed, ":leased": elsewhere}
+	suffixes := map[string]availability{"": due, ":delayed": delayed, ":leased": takenElsewhere}
 	for name, c := range map[string]struct {
 		rows                      string
 		aside, disowned, awaiting string
@@ -114,8 +114,8 @@ func TestWhichRowsAScanQueues(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := scanner{table: offlineTable("outbox"), keys: &keyFinder{avoided: []string{"stalled"}}}
-			s.repeating, s.disowned = keySet(c.awaiting), keySet(c.disowned)
+			s := scanner{table: offlineTable("outbox"), keys: &keyFinder{avoidedTopics: []string{"stalled"}}}
+			s.stillDraining, s.disowned = keySet(c.awaiting), keySet(c.disowned)
 			s.aside = map[rowscan.RowID]*Claim{}
 			for _, claim := range claimOffline(offlineWriter(), s.table, c.aside) {
 				s.aside[claim.id] = claim
@@ -123,14 +123,14 @@ func TestWhichRowsAScanQueues(t *testing.T) {
 
 			s.reset()
 			for row := range strings.FieldsSeq(c.rows) {
-				s.place(&listed{id: rowscan.RowID(row[:1]), key: testKeys[row[1]], availability: suffixes[row[2:]]})
+				s.queueOrHold(&scannedRow{id: rowscan.RowID(row[:1]), key: testKeys[row[1]], availability: suffixes[row[2:]]})
 			}
 
 			expect(t, "queue", idText(s.queue), c.queue)
 			expect(t, "blocker", string(s.blocker), c.blocker)
 			expect(t, "held rows", s.held, c.held)
 			expect(t, "rows of the stalled topic", s.avoided["stalled"], c.stalled)
-			expect(t, "rows wait for a disowned claim", s.early, c.waits)
+			expect(t, "rows wait for a disowned claim", s.awaitsDisowned, c.waits)
 		})
 	}
 }
@@ -139,18 +139,18 @@ func TestWhichRowsAScanQueues(t *testing.T) {
 func TestEveryScanStartsAtTheFirstRow(t *testing.T) {
 	t.Parallel()
 	s := scanner{table: offlineTable("outbox"), keys: &keyFinder{}}
-	s.table.scanned(scanResult{started: time.Now(), end: []byte("[7]"), more: true}, time.Second)
+	s.table.startQueue(scanResult{started: time.Now(), lastSortKey: []byte("[7]"), hasMore: true}, time.Second)
 	s.table.finishQueue()
 	s.reset()
-	expect(t, "start", string(s.end), "")
+	expect(t, "start", string(s.lastSortKey), "")
 
 	// A scan that starts over must not keep anything from its first attempt either.
-	s.end = []byte("[2]")
-	s.place(&listed{id: "1", key: testKeys['a'], availability: delayed})
-	s.place(&listed{id: "2", key: testKeys['b'], availability: due})
+	s.lastSortKey = []byte("[2]")
+	s.queueOrHold(&scannedRow{id: "1", key: testKeys['a'], availability: delayed})
+	s.queueOrHold(&scannedRow{id: "2", key: testKeys['b'], availability: due})
 	s.reset()
-	s.place(&listed{id: "1", key: testKeys['a'], availability: due})
-	expect(t, "start of the second attempt", string(s.end), "")
+	s.queueOrHold(&scannedRow{id: "1", key: testKeys['a'], availability: due})
+	expect(t, "start of the second attempt", string(s.lastSortKey), "")
 	expect(t, "queue", idText(s.queue), "1")
 }
 
@@ -172,8 +172,8 @@ func TestTheQueueEndsBeforeARowThatCouldNotBeClaimed(t *testing.T) {
 				obtained = append(obtained, Row{Claim: claim})
 			}
 
-			expect(t, "result", polled.contend(polled.queue[:3], obtained), c.contended != "")
-			expect(t, "cut", polled.cut, c.contended != "")
+			expect(t, "result", polled.cutQueue(polled.queue[:3], obtained), c.contended != "")
+			expect(t, "cut", polled.queueCut, c.contended != "")
 			expect(t, "queue", idText(polled.queue), c.queue)
 			expect(t, "contended rows", idText(slices.Sorted(maps.Keys(polled.contended))), c.contended)
 		})
@@ -190,10 +190,10 @@ func TestWhenATableIsCaughtUp(t *testing.T) {
 	}{
 		"every row was claimed":         {passed: true, caughtUp: true},
 		"delayed rows are left":         {scan: scanResult{held: 2}, passed: true, caughtUp: true},
-		"the scan stopped early":        {scan: scanResult{more: true}},
+		"the scan stopped early":        {scan: scanResult{hasMore: true}},
 		"another worker has a row":      {scan: scanResult{blocker: "1"}, passed: true},
-		"rows wait for disowned claims": {scan: scanResult{early: true}, passed: true},
-		"a key is published again":      {scan: scanResult{repeating: keySet("a")}, passed: true},
+		"rows wait for disowned claims": {scan: scanResult{awaitsDisowned: true}, passed: true},
+		"a key is published again":      {scan: scanResult{stillDraining: keySet("a")}, passed: true},
 		"a row could not be claimed":    {contended: 1, scansAtOnce: true},
 		"too many could not be claimed": {contended: scanRows},
 	} {
@@ -201,14 +201,14 @@ func TestWhenATableIsCaughtUp(t *testing.T) {
 			t.Parallel()
 			polled := offlineTable("outbox")
 			c.scan.started = polled.caughtUpAt.Add(time.Second)
-			polled.scanned(c.scan, time.Second)
+			polled.startQueue(c.scan, time.Second)
 			for i := range c.contended {
-				polled.contend(idList(fmt.Sprint(i)), nil)
+				polled.cutQueue(idList(fmt.Sprint(i)), nil)
 			}
 
 			polled.finishQueue()
 
-			expect(t, "passed", polled.passed, c.passed)
+			expect(t, "passed", polled.reachedEnd, c.passed)
 			expect(t, "caught up", polled.caughtUp, c.caughtUp)
 			expect(t, "caught up as of the scan's start", polled.caughtUpAt.Equal(c.scan.started), c.caughtUp)
 			expect(t, "scans again at once", polled.nextScan.IsZero(), c.scansAtOnce)
@@ -233,15 +233,15 @@ func TestAKeyThatIsPublishedAgainWaitsForItsRowsInFlight(t *testing.T) {
 			changed, later := claimOffline(w, polled, c.changed), claimOffline(w, polled, c.inFlight)
 			claimOffline(w, offlineTable("other"), c.inOtherTable)
 
-			w.repeat(changed, "they changed")
-			expect(t, "keys that the scan holds back", keyNames(w.endRepeats(polled)), c.waiting)
-			expect(t, "keys that may not be marked", keyNames(w.repeatingKeys(polled)), c.waiting)
+			w.republish(changed, "they changed")
+			expect(t, "keys that the scan holds back", keyNames(w.resumeDrainedKeys(polled)), c.waiting)
+			expect(t, "keys that may not be marked", keyNames(w.drainingKeys(polled)), c.waiting)
 			expect(t, "caught up", polled.caughtUp, false)
-			polled.forgetMarked()
+			polled.dropForgottenClaims()
 			expect(t, "rows that the scan skips", idText(slices.Sorted(maps.Keys(polled.claimed))), idText(idsOf(later)))
 
 			w.Forget(later...)
-			expect(t, "keys held back once no row is in flight", keyNames(w.endRepeats(polled)), "")
+			expect(t, "keys held back once no row is in flight", keyNames(w.resumeDrainedKeys(polled)), "")
 		})
 	}
 }
@@ -274,7 +274,7 @@ func TestAReconnectDisownsTheClaimsThatAreSetAside(t *testing.T) {
 			}
 
 			for range 50 { // the result must not depend on the order of a map
-				aside, disowned := w.asideOf(polled)
+				aside, disowned := w.asideClaims(polled)
 				expect(t, "rows set aside", idText(slices.Sorted(maps.Keys(aside))), "1 2")
 				expect(t, "key of row 1", aside["1"].key, testKeys[c.keyOfFirst])
 				expect(t, "disowned keys", keyNames(disowned), c.disowned)
@@ -308,14 +308,14 @@ func TestHowAClaimEnds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w, polled := offlineWriter(), offlineTable("outbox")
-			w.o.ReadOnly = c.readOnly
+			w.opts.ReadOnly = c.readOnly
 			if c.lacksFailures {
 				polled.layout.Values.Failed = ""
 			}
 			claim := claimOffline(w, polled, "1a")[0]
 
 			c.end(w, claim)
-			polled.forgetMarked()
+			polled.dropForgottenClaims()
 
 			expect(t, "waits for its mark", len(w.settledToMark()) == 1, c.toMark)
 			expect(t, "failure", claim.failure, c.failure)
@@ -391,8 +391,8 @@ func TestATableWhoseMarkFailsIsNotPolled(t *testing.T) {
 			claim := claimOffline(p.writer, failing, "1a")[0]
 			p.Settle(claim, "")
 
-			expect(t, "the others go on", p.leaveUnmarked(failing, c.err), c.setAside)
-			p.reviewUnmarked()
+			expect(t, "the others go on", p.postponeMarks(failing, c.err), c.setAside)
+			p.setAsidePostponed()
 
 			next, _ := p.nextTable()
 			expect(t, "polled", next == failing, !c.setAside)
@@ -407,13 +407,13 @@ func TestAvoidingATopicDiscardsTheQueues(t *testing.T) {
 	polled := offlineTable("outbox")
 	polled.queue, polled.caughtUp = idList("2 3"), true
 	p := &Poller{writer: offlineWriter(), tables: []*table{polled}, keys: &keyFinder{capacity: 1}}
-	p.keys.expire()
-	p.keys.remember(polled, &listed{id: "1", key: firstAvoided})
+	p.keys.expireCache()
+	p.keys.remember(polled, &scannedRow{id: "1", key: firstAvoided})
 
 	p.Avoid(nil)
-	p.keys.expire()
+	p.keys.expireCache()
 
 	expect(t, "queue", idText(polled.queue), "")
 	expect(t, "caught up", polled.caughtUp, false)
-	expect(t, "remembered keys", len(p.keys.known), 0)
+	expect(t, "remembered keys", len(p.keys.cache), 0)
 }

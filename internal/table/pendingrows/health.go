@@ -62,15 +62,15 @@ func (h *health) disconnected() {
 	}
 }
 
-func (h *health) readFailed(err error) {
+func (h *health) recordPollError(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.reader.LastError = err
 	h.reader.FailingSince = cmp.Or(h.reader.FailingSince, time.Now())
 }
 
-// polled records a successful poll and the state of the tables. serverWarning may be empty, and loginErr nil.
-func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarning string, loginErr error) {
+// recordPoll records a successful poll and the state of the tables. serverWarning may be empty, and loginErr nil.
+func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverWarning string, loginErr error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s, held := &h.reader, 0
@@ -83,8 +83,8 @@ func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarni
 		for topic, n := range t.avoided {
 			h.avoided[topic] += n
 		}
-		s.Stale, held = cmp.Or(s.Stale, t.stall()), held+t.held
-		for _, warning := range [...]*problem.Problem{t.unknown, t.warning} {
+		s.Stale, held = cmp.Or(s.Stale, t.blockedReason()), held+t.held
+		for _, warning := range [...]*problem.Problem{t.unknownRows, t.indexProblem} {
 			if warning != nil && len(s.Problems) < maxWarnings {
 				s.Problems = append(s.Problems, *warning)
 			}
@@ -105,7 +105,7 @@ func (h *health) polled(tables []*table, troubles []problem.Problem, serverWarni
 	h.held.Set(float64(held))
 }
 
-func (h *health) wrote(err error) {
+func (h *health) recordMark(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.writeErr == nil {

@@ -76,7 +76,7 @@ func (h History) Mark(ctx context.Context, o Options) (int, error) {
 		return 0, h.Drain(ctx, 0)
 	}
 	want := max(cmp.Or(h.roundRows, historyRows)/len(tables), batchRows)
-	return h.rounds(ctx, writer, tables, scanner{conn: reader, keys: keys, availability: string(due), want: want})
+	return h.rounds(ctx, writer, tables, scanner{conn: reader, keys: keys, availabilitySQL: string(due), wantRows: want})
 }
 
 // rounds makes one more round after the backlog is gone. That keeps the last one short, and so the duplicates few.
@@ -105,7 +105,7 @@ func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner
 				return marked, fmt.Errorf("marking the rows of %s: %w", l.Name, err)
 			}
 		}
-		if !slices.ContainsFunc(lists, func(l listing) bool { return l.more }) {
+		if !slices.ContainsFunc(lists, func(l listing) bool { return l.hasMore }) {
 			finished++
 		}
 	}
@@ -134,7 +134,7 @@ func (h History) checkAllowed(ctx context.Context, c *conn, lists []listing) err
 			continue
 		}
 		text := fmt.Sprintf("%d in %s", n, l.Name)
-		if l.more {
+		if l.hasMore {
 			text = "at least " + text
 		}
 		refusal.tables = append(refusal.tables, text)
@@ -151,7 +151,7 @@ type listing struct {
 	*layout
 
 	batches []versions // so that a newer row that reuses an ID is left alone
-	more    bool
+	hasMore bool
 }
 
 func newListing(ctx context.Context, c *conn, s scanner) (listing, error) {
@@ -159,9 +159,9 @@ func newListing(ctx context.Context, c *conn, s scanner) (listing, error) {
 	if err != nil {
 		return listing{}, err
 	}
-	l := listing{layout: s.table.layout, more: found.more}
+	l := listing{layout: s.table.layout, hasMore: found.hasMore}
 	for ids := range slices.Chunk(found.queue, batchRows) {
-		batch, err := l.selectVersions(ctx, c, l.checksum(), l.unpublishedAmong(ids))
+		batch, err := l.selectVersions(ctx, c, l.checksumSQL(), l.unpublishedAmong(ids))
 		if err != nil {
 			return listing{}, err
 		}
@@ -175,7 +175,7 @@ func newListing(ctx context.Context, c *conn, s scanner) (listing, error) {
 // unchanged returns the rows of a batch that are still pending in the same version. suffix ends its SELECT.
 func (l listing) unchanged(ctx context.Context, c *conn, batch versions, suffix string) ([]rowscan.RowID, error) {
 	ids := slices.Collect(maps.Keys(batch))
-	now, err := l.selectVersions(ctx, c, l.checksum(), l.unpublishedAmong(ids)+suffix)
+	now, err := l.selectVersions(ctx, c, l.checksumSQL(), l.unpublishedAmong(ids)+suffix)
 	return slices.DeleteFunc(ids, func(id rowscan.RowID) bool { return now[id] != batch[id] }), err
 }
 

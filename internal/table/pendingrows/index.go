@@ -75,7 +75,7 @@ func containsAll(set, items []string) bool {
 
 // indexWarning returns what a missing index costs, or nil.
 func (l *layout) indexWarning() *checks.Result {
-	f := l.result(checks.Warning, "index", "", "")
+	f := l.newFinding(checks.Warning, "index", "", "")
 	switch {
 	case l.index.name == "":
 		f.What = "no index returns its pending rows in order, so a poll may read the whole table"

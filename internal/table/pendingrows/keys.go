@@ -38,12 +38,12 @@ type keyFinder struct {
 	capacity int
 
 	seed    maphash.Seed
-	known   map[uint64]recordKey
+	cache   map[uint64]recordKey
 	expires time.Time
 	record  router.Record
 
-	avoid   func(*router.Record) bool // see Poller.Avoid; may be nil
-	avoided []string                  // topics, by recordKey from firstAvoided
+	avoid         func(*router.Record) bool // see Poller.Avoid; may be nil
+	avoidedTopics []string                  // topics, by recordKey from firstAvoided
 }
 
 func newKeyFinder(o *Options) (*keyFinder, error) {
@@ -56,18 +56,18 @@ func newKeyFinder(o *Options) (*keyFinder, error) {
 	}, nil
 }
 
-// expire must be called before each scan.
-func (f *keyFinder) expire() {
+// expireCache must be called before each scan.
+func (f *keyFinder) expireCache() {
 	if now := time.Now(); now.After(f.expires) {
-		f.known, f.expires = map[uint64]recordKey{}, now.Add(keyLifetime)
+		f.cache, f.expires = map[uint64]recordKey{}, now.Add(keyLifetime)
 	}
 }
 
-// forget makes the next scan read its rows again.
-func (f *keyFinder) forget() { f.expires = time.Time{} }
+// invalidateCache makes the next scan read its rows again.
+func (f *keyFinder) invalidateCache() { f.expires = time.Time{} }
 
-// unchanged reads rows again, and reports whether they still have their keys.
-func (f *keyFinder) unchanged(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
+// keysUnchanged reads rows again, and reports whether they still have their keys.
+func (f *keyFinder) keysUnchanged(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
 	same := 0
 	for ids := range slices.Chunk(slices.Collect(maps.Values(rows)), batchRows) {
 		q := rowscan.Query{RowLimit: f.rowLimit}
@@ -83,7 +83,7 @@ func (f *keyFinder) unchanged(ctx context.Context, c *conn, t *table, rows map[r
 	return same == len(rows), nil
 }
 
-func (f *keyFinder) slot(t *table, id rowscan.RowID) uint64 {
+func (f *keyFinder) cacheKey(t *table, id rowscan.RowID) uint64 {
 	type row struct {
 		layout *layout
 		id     rowscan.RowID
@@ -91,19 +91,19 @@ func (f *keyFinder) slot(t *table, id rowscan.RowID) uint64 {
 	return maphash.Comparable(f.seed, row{t.layout, id})
 }
 
-func (f *keyFinder) remember(t *table, row *listed) {
-	if len(f.known) < f.capacity {
-		f.known[f.slot(t, row.id)] = row.key
+func (f *keyFinder) remember(t *table, row *scannedRow) {
+	if len(f.cache) < f.capacity {
+		f.cache[f.cacheKey(t, row.id)] = row.key
 	}
 }
 
-// fill sets the keys of at most batchRows rows.
-func (f *keyFinder) fill(ctx context.Context, c *conn, t *table, rows []listed) error {
+// fillKeys sets the keys of at most batchRows rows.
+func (f *keyFinder) fillKeys(ctx context.Context, c *conn, t *table, rows []scannedRow) error {
 	var ids []rowscan.RowID
-	wanted := map[rowscan.RowID]*listed{}
+	wanted := map[rowscan.RowID]*scannedRow{}
 	for i := range rows {
 		row := &rows[i]
-		row.key = f.known[f.slot(t, row.id)]
+		row.key = f.cache[f.cacheKey(t, row.id)]
 		if row.key == unknownKey {
 			ids, wanted[row.id] = append(ids, row.id), row
 		}

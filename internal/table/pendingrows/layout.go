@@ -37,7 +37,7 @@ type layout struct {
 	index      index
 	irrelevant []string // the columns that checksum leaves out
 
-	beginsSent bool // see leaveOutSent
+	startsWithSentRow bool // see leaveOutSent
 
 	sentStatuses []string // see learnSentStatuses
 }
@@ -76,7 +76,7 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	return l, nil
 }
 
-var nextID = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
+var autoIncrementOption = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
 
 // definition returns a text that changes when the table is altered.
 func definition(ctx context.Context, c *conn, name binlog.TableName) (string, error) {
@@ -87,11 +87,11 @@ func definition(ctx context.Context, c *conn, name binlog.TableName) (string, er
 	if err != nil {
 		return "", err
 	}
-	return nextID.ReplaceAllString(rows[0][1], ""), nil
+	return autoIncrementOption.ReplaceAllString(rows[0][1], ""), nil
 }
 
-// verify returns errAltered if the layout is out of date.
-func (l *layout) verify(ctx context.Context, c *conn) error {
+// checkUnaltered returns errAltered if the layout is out of date.
+func (l *layout) checkUnaltered(ctx context.Context, c *conn) error {
 	now, err := definition(ctx, c, l.Name)
 	if err == nil && now != l.definition {
 		return errAltered
@@ -100,13 +100,13 @@ func (l *layout) verify(ctx context.Context, c *conn) error {
 }
 
 // unused, as the name of a column or as a status, says that there is none.
-const unused = "none"
+const settingNone = "none"
 
 func (l *layout) findColumns() {
 	s, columns := &l.settings, l.byID.Layout().Columns
 	find := func(key, name, kind string, fits func(*event.Column) bool) *event.Column {
 		switch c := findColumn(columns, cmp.Or(name, key)); {
-		case name == unused, name == "" && c == nil:
+		case name == settingNone, name == "" && c == nil:
 		case c == nil:
 			l.misfit = cmp.Or(l.misfit, outbox.Misfit(fmt.Sprintf("there is no column %q", name), "correct poll."+key))
 		case fits(c):
@@ -129,7 +129,7 @@ func (l *layout) findColumns() {
 	taken := slices.ContainsFunc([]string{l.Values.Pending, l.Values.Published, l.Values.Failed},
 		func(other string) bool { return strings.EqualFold(other, status) })
 	switch {
-	case status == unused:
+	case status == settingNone:
 	case l.Holds(status) && !taken:
 		l.processing = status
 	case s.Processing != "":

@@ -34,7 +34,7 @@ func TestAnAddressThatMovedIsFollowed(t *testing.T) {
 	f.exec("CREATE TABLE outbox (" + plain + status + ") AUTO_INCREMENT = 2")
 	f.exec(insertion("b"))
 	address.Retarget(next.Addr())
-	f.until(p.address.Moved)
+	f.until(p.addressWatch.Moved)
 	backlog.opened = time.Time{}
 	f.must(backlog.measure(f.ctx, values))
 	f.equal(values[series{pendingDesc, f.o.Marking[0].Table.String()}], "1")

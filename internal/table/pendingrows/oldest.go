@@ -52,15 +52,15 @@ func (l *layout) firstDue(ctx context.Context, c *conn, limit int) (rows []dueRo
 	var ages []string
 	for _, column := range []*event.Column{l.availableAt, l.createdAt} {
 		if column != nil {
-			ages = append(ages, l.age(column))
+			ages = append(ages, l.ageSQL(column))
 		}
 	}
 	conditions := []string{notIgnored(l.settings, l.byID.Layout().Columns)}
 	if column := l.availableAt; column != nil {
-		conditions = append(conditions, "("+quoted(column)+" > "+l.now(column, 0)+") IS NOT TRUE")
+		conditions = append(conditions, "("+quoted(column)+" > "+l.nowSQL(column, 0)+") IS NOT TRUE")
 	}
 	selected := slices.Concat(ages, l.byID.KeyExpressions())
-	err = c.each(ctx, l.firstUnpublished(selected, conditions, limit), func(values [][]byte) error {
+	err = c.eachRow(ctx, l.firstUnpublished(selected, conditions, limit), func(values [][]byte) error {
 		values = values[len(values)-len(selected):]
 		id, err := l.byID.IDOf(values[len(ages):])
 		rows = append(rows, dueRow{id: id, age: leastAge(values[:len(ages)])})

@@ -81,7 +81,7 @@ func (o *Options) firstPendingOf(ctx context.Context, c *conn, l *layout) (rows 
 	err = rowscan.Search(ctx, c.Conn, l.Described, pending, nil, func(from string) (err error) {
 		rows = nil
 		statement := fmt.Sprintf("SELECT %s%s LIMIT %d", strings.Join(l.byID.KeyExpressions(), ", "), from, maxRouted)
-		err = c.each(ctx, statement, func(key [][]byte) error {
+		err = c.eachRow(ctx, statement, func(key [][]byte) error {
 			id, err := l.byID.IDOf(key)
 			rows = append(rows, dueRow{id: id})
 			return err

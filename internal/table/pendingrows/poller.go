@@ -19,10 +19,10 @@ import (
 const (
 	// refreshInterval is how often patterns are expanded and the server's role is checked.
 	refreshInterval = 5 * time.Second
-	// reportInterval is how often a table is searched for rows in an unknown state.
-	reportInterval = 15 * time.Second
-	minRetry       = 50 * time.Millisecond
-	maxRetry       = 2 * time.Second
+	// unknownCheckInterval is how often a table is searched for rows in an unknown state.
+	unknownCheckInterval = 15 * time.Second
+	minRetry             = 50 * time.Millisecond
+	maxRetry             = 2 * time.Second
 )
 
 // Hooks connect a Poller to its session. They must be safe for concurrent use.
@@ -42,15 +42,15 @@ type Poller struct {
 
 	moveInterval time.Duration
 
-	conn      *conn
-	address   *mysqlconn.AddressWatch // of conn; nil without one
-	refreshed time.Time
-	tables    []*table
-	unpolled  trouble.Tables
-	strays    strayWatch
-	turn      int  // the table to try first
-	idle      bool // the caller knows that there is nothing to do
-	failures  int  // in a row
+	conn         *conn
+	addressWatch *mysqlconn.AddressWatch // of conn; nil without one
+	refreshedAt  time.Time
+	tables       []*table
+	failingPolls trouble.Tables
+	strays       strayWatch
+	turn         int  // the table to try first
+	reportedIdle bool // the caller knows that there is nothing to do
+	failures     int  // in a row
 }
 
 // New registers the metrics and starts nothing. Rows are marked only while Run is running.
@@ -73,10 +73,10 @@ func (p *Poller) Run(ctx context.Context) { p.run(ctx) }
 // *binlog.SourceError; other errors are retried until ctx ends. The end of ctx also closes the connection.
 func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 	for {
-		rows, err := p.next(ctx)
+		rows, err := p.tryNext(ctx)
 		if err == nil {
 			p.failures = 0
-			p.health.polled(p.tables, p.troubles(), p.conn.Warning(), mysqlconn.LoginFailure(p.address))
+			p.health.recordPoll(p.tables, p.tableProblems(), p.conn.Warning(), mysqlconn.LoginFailure(p.addressWatch))
 			p.conn.pause(ctx)
 			return rows, nil
 		}
@@ -84,20 +84,20 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		p.health.readFailed(err)
+		p.health.recordPollError(err)
 		p.failures++
 		if errors.As(err, new(*binlog.SourceError)) {
 			return nil, err
 		}
-		if p.failures%30 == firstWarning(err) {
-			p.o.Logger.Warn("cannot poll; retrying", "err", err.Error(), "attempts", p.failures)
+		if p.failures%30 == failuresBeforeWarning(err) {
+			p.opts.Logger.Warn("cannot poll; retrying", "err", err.Error(), "attempts", p.failures)
 		}
 		_ = backoff.Sleep(ctx, backoff.Delay(p.failures, minRetry, maxRetry)) // the next attempt sees ctx end
 	}
 }
 
-// firstWarning returns after how many failures in a row err is logged. Migrations routinely cause one or two.
-func firstWarning(err error) int {
+// failuresBeforeWarning returns after how many failures in a row err is logged. Migrations routinely cause one or two.
+func failuresBeforeWarning(err error) int {
 	if outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeDeadlock) {
 		return 5
 	}
@@ -106,17 +106,17 @@ func firstWarning(err error) int {
 
 var errNotLeader = errors.New("the leader lease is not held")
 
-func (p *Poller) next(ctx context.Context) ([]Row, error) {
+func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 	for started := time.Now(); ; {
 		if err := p.prepare(ctx); err != nil {
 			return nil, err
 		}
 		t, wait := p.nextTable()
-		if !p.idle && (t == nil || time.Since(started) > time.Second) {
-			p.idle = true
+		if !p.reportedIdle && (t == nil || time.Since(started) > time.Second) {
+			p.reportedIdle = true
 			return nil, nil
 		}
-		p.idle = false
+		p.reportedIdle = false
 		if t == nil {
 			p.conn.pause(ctx)
 			if err := backoff.Sleep(ctx, wait); err != nil {
@@ -128,14 +128,14 @@ func (p *Poller) next(ctx context.Context) ([]Row, error) {
 		fresh := t.layout == nil
 		rows, err := p.poll(ctx, t)
 		if err != nil {
-			if err := p.classify(ctx, t, err, fresh); err != nil {
+			if err := p.handlePollError(ctx, t, err, fresh); err != nil {
 				return nil, err
 			}
 			continue
 		}
-		t.unfit, t.halt, t.vacant = nil, nil, false
-		if p.unpolled.Recovered(t.name) {
-			p.o.Logger.Info("polling a table again", "table", t.name.String())
+		t.failedDefinition, t.halt, t.vacant = nil, nil, false
+		if p.failingPolls.Recovered(t.name) {
+			p.opts.Logger.Info("polling a table again", "table", t.name.String())
 		}
 		p.turn++
 		if len(rows) > 0 {
@@ -155,11 +155,11 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	if !p.hooks.Allowed() {
 		return errNotLeader
 	}
-	if p.address != nil && p.address.Moved() {
-		p.o.Logger.Warn("the address now leads to another server; reconnecting", "address", p.conn.Login.Address)
+	if p.addressWatch != nil && p.addressWatch.Moved() {
+		p.opts.Logger.Warn("the address now leads to another server; reconnecting", "address", p.conn.Login.Address)
 		p.Close()
 	}
-	if p.moved.Swap(false) && p.conn != nil {
+	if p.primaryMoved.Swap(false) && p.conn != nil {
 		p.Close()
 	}
 	if p.conn == nil {
@@ -167,13 +167,13 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if time.Since(p.refreshed) < refreshInterval {
+	if time.Since(p.refreshedAt) < refreshInterval {
 		return nil
 	}
 	if err := p.conn.Confirm(ctx); err != nil {
 		return err
 	}
-	names, visible, err := p.o.listTables(ctx, p.conn)
+	names, visible, err := p.opts.listTables(ctx, p.conn)
 	if err != nil {
 		return err
 	}
@@ -184,39 +184,39 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	for _, t := range p.tables {
 		known[t.name] = t
 	}
-	p.tables, p.refreshed = nil, time.Now()
+	p.tables, p.refreshedAt = nil, time.Now()
 	p.tableCount.Store(int64(len(names)))
-	p.unpolled.Keep(func(name binlog.TableName) bool { return slices.Contains(names, name) })
+	p.failingPolls.Keep(func(name binlog.TableName) bool { return slices.Contains(names, name) })
 	for _, name := range names {
 		if known[name] == nil {
 			known[name] = newTable(name)
 		}
 		p.tables = append(p.tables, known[name])
 	}
-	return p.conn.shareAmong(ctx, len(names))
+	return p.conn.adaptLockWait(ctx, len(names))
 }
 
 func (p *Poller) reconnect(ctx context.Context) (err error) {
-	if p.conn, err = p.o.connectReader(ctx); err != nil {
+	if p.conn, err = p.opts.connectReader(ctx); err != nil {
 		return err
 	}
 	instance, err := p.conn.Instance(ctx)
 	if err != nil {
 		return err
 	}
-	p.address = mysqlconn.WatchAddress(ctx, p.conn.Login, instance, p.moveInterval)
+	p.addressWatch = mysqlconn.WatchAddress(ctx, p.conn.Login, instance, p.moveInterval)
 	p.health.connected(p.conn.Login)
 	if p.failures == 0 {
-		p.o.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
+		p.opts.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
 	}
 	if warning := p.conn.Warning(); warning != "" && p.failures%30 == 0 {
-		p.o.Logger.Warn("polling a server that may be a replica", "reason", warning)
+		p.opts.Logger.Warn("polling a server that may be a replica", "reason", warning)
 	}
 	// After a failover or a restart, the IDs that are queued, remembered or in flight may belong to other rows.
-	p.refreshed = time.Time{}
-	p.keys.forget()
+	p.refreshedAt = time.Time{}
+	p.keys.invalidateCache()
 	for _, t := range p.tables {
-		t.queue, t.surveyed = nil, time.Time{}
+		t.queue, t.rivalsCheckedAt = nil, time.Time{}
 	}
 	err = p.awaitInFlight(ctx, 0)
 	p.disownAside()
@@ -229,8 +229,8 @@ func (p *Poller) nextTable() (*table, time.Duration) {
 	for range p.tables {
 		p.turn %= len(p.tables)
 		t := p.tables[p.turn]
-		if !t.nextScan.After(now) && p.unmarked.Has(t.name) {
-			t.nextScan, t.caughtUp = now.Add(p.o.Interval), false
+		if !t.nextScan.After(now) && p.failingMarks.Has(t.name) {
+			t.nextScan, t.caughtUp = now.Add(p.opts.Interval), false
 		}
 		wait = min(wait, t.nextScan.Sub(now))
 		if wait <= 0 {
@@ -249,7 +249,7 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 		}
 	}
 	if len(t.queue) == 0 {
-		if err := p.survey(ctx, t); err != nil {
+		if err := p.checkForMissedRows(ctx, t); err != nil {
 			return nil, err
 		}
 		if err := p.scan(ctx, t); err != nil {
@@ -272,63 +272,63 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 }
 
 func (p *Poller) open(ctx context.Context, t *table) error {
-	warned := t.warning != nil
-	if err := t.open(ctx, p.o, p.conn, p.keys.router); err != nil {
+	warned := t.indexProblem != nil
+	if err := t.open(ctx, p.opts, p.conn, p.keys.router); err != nil {
 		return err
 	}
-	if t.warning != nil && !warned {
-		p.o.Logger.Warn("a polled table lacks an index", "reason", t.warning.What, "see", "outbox-relay status")
+	if t.indexProblem != nil && !warned {
+		p.opts.Logger.Warn("a polled table lacks an index", "reason", t.indexProblem.What, "see", "outbox-relay status")
 	}
 	if !t.started.IsZero() {
 		return nil
 	}
-	age, _, err := p.o.oldestAge(ctx, p.conn, t.layout) // so that a restart does not reset the lag
+	age, _, err := p.opts.oldestAge(ctx, p.conn, t.layout) // so that a restart does not reset the lag
 	t.caughtUpAt = time.Now().Add(-age)
 	return err
 }
 
-// survey looks, from time to time, for rows that this Poller would not see: those that another one takes, and those in
+// checkForMissedRows looks, from time to time, for rows that this Poller would not see: those that another one takes, and those in
 // an unknown state.
-func (p *Poller) survey(ctx context.Context, t *table) error {
-	if !p.o.ReadOnly && t.announced != p.conn && time.Since(t.surveyed) > refreshInterval {
-		alone, err := t.layout.announce(ctx, p.o, p.conn)
+func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
+	if !p.opts.ReadOnly && t.announcedOn != p.conn && time.Since(t.rivalsCheckedAt) > refreshInterval {
+		alone, err := t.layout.announce(ctx, p.opts, p.conn)
 		if err != nil {
 			return err
 		}
-		r, err := t.layout.findRival(ctx, p.o, p.conn)
+		r, err := t.layout.findRival(ctx, p.opts, p.conn)
 		if err != nil {
 			return err
 		}
-		if r.shares() || t.rival.shares() {
-			if err := t.layout.announceSharing(ctx, p.conn, r.shares()); err != nil {
+		if r.sharesRows() || t.rival.sharesRows() {
+			if err := t.layout.announceSharing(ctx, p.conn, r.sharesRows()); err != nil {
 				return err
 			}
 		}
-		if detail, remedy := r.describe(); r.splits() {
+		if detail, remedy := r.describe(); r.splitsRows() {
 			return errors.New(detail + "; " + remedy)
 		}
 		if r != t.rival {
-			r.warn(p.o, t.name)
+			r.warn(p.opts, t.name)
 		}
-		t.rival, t.surveyed = r, time.Now()
-		if alone && !r.shares() {
-			t.announced = p.conn
+		t.rival, t.rivalsCheckedAt = r, time.Now()
+		if alone && !r.sharesRows() {
+			t.announcedOn = p.conn
 		}
 	}
 	began := time.Now()
-	if began.Before(t.nextReport) {
+	if began.Before(t.nextUnknownCheck) {
 		return nil
 	}
 	f, err := t.layout.unknownFinding(ctx, p.conn)
 	if err != nil && !mysqlconn.TimedOut(err) {
 		return err
 	}
-	warned := t.unknown != nil
-	t.unknown, t.nextReport = nil, began.Add(max(reportInterval, backlogRest*time.Since(began)))
+	warned := t.unknownRows != nil
+	t.unknownRows, t.nextUnknownCheck = nil, began.Add(max(unknownCheckInterval, restFactor*time.Since(began)))
 	if f != nil {
-		t.unknown = new(tableWarning(f))
+		t.unknownRows = new(tableWarning(f))
 		if !warned {
-			p.o.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknown.What,
+			p.opts.Logger.Warn("a polled table has rows in an unknown state", "reason", t.unknownRows.What,
 				"see", "outbox-relay status")
 		}
 	}
@@ -336,23 +336,23 @@ func (p *Poller) survey(ctx context.Context, t *table) error {
 }
 
 func (p *Poller) scan(ctx context.Context, t *table) error {
-	repeating := p.endRepeats(t)
-	t.forgetMarked()
-	if p.o.ReadOnly && len(t.claimed) >= scanRows {
-		t.floor = t.end
+	repeating := p.resumeDrainedKeys(t)
+	t.dropForgottenClaims()
+	if p.opts.ReadOnly && len(t.claimed) >= scanRows {
+		t.printedUpTo = t.lastSortKey
 		clear(t.claimed)
 	}
 	s := scanner{
 		conn: p.conn, table: t, keys: p.keys,
-		availability: t.layout.availability(p.token), want: max(scanRows/len(p.tables), 100),
+		availabilitySQL: t.layout.availabilitySQL(p.token), wantRows: max(scanRows/len(p.tables), 100),
 	}
-	s.repeating = repeating
-	s.aside, s.disowned = p.asideOf(t)
+	s.stillDraining = repeating
+	s.aside, s.disowned = p.asideClaims(t)
 	result, err := s.run(ctx)
 	if err != nil {
 		return err
 	}
-	t.scanned(result, p.o.Interval)
+	t.startQueue(result, p.opts.Interval)
 	p.health.polls.Inc()
 	return nil
 }
@@ -361,9 +361,9 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 // its end at least once. It leaves out the tables that fail; see WaitingSince.
 func (p *Poller) CaughtUp() (at time.Time, once bool) {
 	at, once = time.Now(), true
-	anyWaits := p.unpolled.Len()+p.unmarked.Len() > 0
+	anyWaits := p.failingPolls.Len()+p.failingMarks.Len() > 0
 	for _, t := range p.tables {
-		if anyWaits && p.waits(t) {
+		if anyWaits && p.isFailing(t) {
 			continue
 		}
 		once = once && t.caughtUp
@@ -378,14 +378,14 @@ func (p *Poller) CaughtUp() (at time.Time, once bool) {
 // wait for a lock. For a table that cannot be polled it returns a *binlog.SourceError.
 func (p *Poller) Finish(ctx context.Context) (bool, error) {
 	err := p.Drain(ctx)
-	if waiting := p.waiting(); len(waiting) > 0 {
+	if waiting := p.failingTables(); len(waiting) > 0 {
 		return false, cmp.Or(err, waiting[0].halt)
 	}
 	// A table whose marks have just succeeded may have further rows.
 	if _, caughtUp := p.CaughtUp(); !caughtUp {
 		return false, err
 	}
-	repeats := slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.repeatingKeys(t)) > 0 })
+	repeats := slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.drainingKeys(t)) > 0 })
 	return !repeats && p.keys.avoid == nil, err
 }
 
@@ -393,7 +393,7 @@ func (p *Poller) Finish(ctx context.Context) (bool, error) {
 // has caught up again.
 func (p *Poller) Held() (n int) {
 	for _, t := range p.tables {
-		n += max(t.held, t.heldThen)
+		n += max(t.held, t.heldAtCatchUp)
 	}
 	return n
 }
@@ -403,11 +403,11 @@ func (p *Poller) Status() binlog.Status { return p.health.status() }
 
 // Close closes the connection of Next. It never fails.
 func (p *Poller) Close() error {
-	if p.address != nil {
-		p.address.Stop()
+	if p.addressWatch != nil {
+		p.addressWatch.Stop()
 	}
 	p.conn.close()
-	p.conn, p.address = nil, nil
+	p.conn, p.addressWatch = nil, nil
 	p.health.disconnected()
 	return nil
 }

@@ -104,7 +104,7 @@ func TestLongBlockedKeyDoesNotStarveOthers(t *testing.T) {
 	f.exec("INSERT INTO outbox (id, k) VALUES (99999, 'other')")
 	p, _ := f.start()
 	f.publishes(p, "99999")
-	f.equal([]int{p.Held() - scanRows, len(p.keys.known)}, "[101 100]")
+	f.equal([]int{p.Held() - scanRows, len(p.keys.cache)}, "[101 100]")
 }
 
 func TestDelayIsReadInTheColumnsTerms(t *testing.T) {
@@ -297,13 +297,13 @@ func TestOnlyAnAlteredTableEndsClaimsThatCannotBeMarked(t *testing.T) {
 	p, _ := f.start()
 	claims := []*Claim{f.claim(p)[0].Claim}
 	w := newWriter(&f.o, nil, nil)
-	if err := w.mark(f.ctx, claims); !strings.Contains(fmt.Sprint(err), "Unknown column") {
+	if err := w.markBatch(f.ctx, claims); !strings.Contains(fmt.Sprint(err), "Unknown column") {
 		t.Errorf("with a broken trigger: %v", err)
 	}
 	f.exec("ALTER TABLE outbox DROP body")
-	f.must(w.mark(f.ctx, claims))
+	f.must(w.markBatch(f.ctx, claims))
 	f.exec("DROP TABLE outbox")
-	f.must(w.mark(f.ctx, claims))
+	f.must(w.markBatch(f.ctx, claims))
 }
 
 func TestReadOnlyPollerReturnsEachRowOnce(t *testing.T) {

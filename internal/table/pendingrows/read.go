@@ -26,7 +26,7 @@ func (l *layout) read(
 	}
 	rows, err := l.byID.Select(ctx, c.Conn, q)
 	if err != nil {
-		return c.abandon(err)
+		return c.closeUnlessRefused(err)
 	}
 	var row binlog.Row
 	for {
@@ -42,7 +42,7 @@ func (l *layout) read(
 			return err
 		}
 		if !ok {
-			return l.verify(ctx, c)
+			return l.checkUnaltered(ctx, c)
 		}
 		visit(id, &row, rows)
 	}

@@ -32,12 +32,12 @@ type rival struct {
 	overlaps                  bool // otherwise both have conditions, and they differ
 }
 
-// splits reports whether polling beside the rival would leave each destination with a part of the rows. A rival of the
+// splitsRows reports whether polling beside the rival would leave each destination with a part of the rows. A rival of the
 // same name is a former leader, or the one that a standby waits for.
-func (r rival) splits() bool { return r.overlaps && !r.sameName && !r.sameDestination }
+func (r rival) splitsRows() bool { return r.overlaps && !r.sameName && !r.sameDestination }
 
-// shares reports whether the rival is another relay that takes some of the same rows to the same destination.
-func (r rival) shares() bool { return r.overlaps && !r.sameName && r.sameDestination }
+// sharesRows reports whether the rival is another relay that takes some of the same rows to the same destination.
+func (r rival) sharesRows() bool { return r.overlaps && !r.sameName && r.sameDestination }
 
 // describe returns what the operator should know of the rival, or two empty strings.
 func (r rival) describe() (detail, remedy string) {
@@ -45,13 +45,13 @@ func (r rival) describe() (detail, remedy string) {
 	switch {
 	case r.connection == "", r.sameName && r.sameDestination:
 		return "", ""
-	case r.splits():
+	case r.splitsRows():
 		return who + " polls these rows for a different destination, so each would get only a part of them",
 			"stop one of the two, or use binlog mode, in which every relay gets every row"
 	case r.sameName:
 		return who + " of the same name polls it for a different destination, and they would take turns",
 			"unless this configuration replaces that relay's, give this relay a table of its own or use binlog mode"
-	case r.shares():
+	case r.sharesRows():
 		return who + " of another name polls these rows " + sharingRisk, sharingRemedy
 	}
 	return who + " polls it with other conditions",
@@ -96,8 +96,8 @@ func (s *Settings) describeRules(part func(router.Rule) any) string {
 	return strings.Join(slices.Compact(parts), "")
 }
 
-// locks returns the SQL names of a scope's locks: with the relay's name, with its destination, and alone.
-func (l *layout) locks(o *Options, scope string) []string {
+// lockNames returns the SQL names of a scope's locks: with the relay's name, with its destination, and alone.
+func (l *layout) lockNames(o *Options, scope string) []string {
 	topics := l.settings.describeRules(func(r router.Rule) any { return []any{r.Preset, r.Topic, r.Debezium} })
 	var names []string
 	for _, with := range []string{"name " + o.Name, "to " + o.Cluster + topics, ""} {
@@ -122,9 +122,9 @@ func takeLock(name string) string {
 
 // announce takes the table's locks that are free, for as long as c lives. It reports whether it has them all.
 func (l *layout) announce(ctx context.Context, o *Options, c *conn) (bool, error) {
-	locks := l.locks(o, l.settings.scope())
+	locks := l.lockNames(o, l.settings.scope())
 	if l.settings.Ignores {
-		locks = append(locks, l.locks(o, someRows)...)
+		locks = append(locks, l.lockNames(o, someRows)...)
 	}
 	for i, lock := range locks {
 		locks[i] = takeLock(lock)
@@ -152,7 +152,7 @@ func (l *layout) isShared(ctx context.Context, c *conn) (bool, error) {
 // findRival returns the other poller of the table that matters most. It takes no lock.
 func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found rival, _ error) {
 	for _, scope := range slices.Compact([]string{l.settings.scope(), allRows, someRows}) {
-		holders := l.locks(o, scope)
+		holders := l.lockNames(o, scope)
 		for i, lock := range holders {
 			holders[i] = "NULLIF(IS_USED_LOCK(" + lock + "), CONNECTION_ID())"
 		}
@@ -162,7 +162,7 @@ func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found riva
 		}
 		r := rival{connection: rows[0][2], sameName: rows[0][0] != "", sameDestination: rows[0][1] != ""}
 		r.overlaps = scope != someRows || !l.settings.Ignores
-		if r.connection != "" && (found.connection == "" || r.splits()) {
+		if r.connection != "" && (found.connection == "" || r.splitsRows()) {
 			found = r
 		}
 	}

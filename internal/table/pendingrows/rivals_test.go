@@ -17,7 +17,7 @@ func TestWhichRivalSharesTheRows(t *testing.T) {
 		{connection: "7", overlaps: true}:                                        false,
 		{connection: "7", sameDestination: true}:                                 false,
 	} {
-		if got := r.shares(); got != want {
+		if got := r.sharesRows(); got != want {
 			t.Errorf("%+v: got %t, want %t", r, got, want)
 		}
 	}
@@ -44,8 +44,8 @@ func TestCheckWarnsForAsLongAsTwoRelaysShareATable(t *testing.T) {
 			p := pollers[stays]
 			f.o.Name = names[stays]
 			f.until(func() bool {
-				p.tables[0].surveyed = time.Time{}
-				f.must(p.survey(f.ctx, p.tables[0]))
+				p.tables[0].rivalsCheckedAt = time.Time{}
+				f.must(p.checkForMissedRows(f.ctx, p.tables[0]))
 				return f.finding("pollers").State == ""
 			})
 			p.Close()

@@ -22,10 +22,10 @@ func (o *Options) leaveOutSent(ctx context.Context, c *conn, l *layout) error {
 	}
 
 	first, err := c.Rows(ctx, statementTimeout, fmt.Sprintf("SELECT (%s) IS TRUE FROM %s ORDER BY %s LIMIT 1",
-		sent.Condition(), l.byKey(), outbox.List(l.Key, outbox.Quoted)))
+		sent.Condition(), l.viaPrimaryKey(), outbox.List(l.Key, outbox.Quoted)))
 	if len(first) > 0 && first[0][0] == "1" {
 		l.filter.condition = l.filtered("(" + sent.Condition() + ") IS NOT TRUE")
-		l.beginsSent, l.index.name = true, ""
+		l.startsWithSentRow, l.index.name = true, ""
 	}
 	return err
 }

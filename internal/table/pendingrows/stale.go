@@ -21,8 +21,8 @@ type firstPending struct {
 	stays bool
 }
 
-// noteFirst keeps the first pending rows of a measurement.
-func (b *Backlog) noteFirst(values map[series]float64, m problem.Measurement, now time.Time) {
+// recordFirstPending keeps the first pending rows of a measurement.
+func (b *Backlog) recordFirstPending(values map[series]float64, m problem.Measurement, now time.Time) {
 	const jitter = 5 * time.Second
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -38,7 +38,7 @@ func (b *Backlog) noteFirst(values map[series]float64, m problem.Measurement, no
 			continue
 		}
 		f := firstPending{written: now.Add(-time.Duration(seconds * float64(time.Second))), seen: now}
-		if old, ok := before[s.table]; ok && f.written.Sub(old.written).Abs() < jitter && old.seen.After(b.behind) {
+		if old, ok := before[s.table]; ok && f.written.Sub(old.written).Abs() < jitter && old.seen.After(b.behindAt) {
 			f, f.stays = old, true
 		}
 		b.first[s.table] = f
@@ -47,10 +47,10 @@ func (b *Backlog) noteFirst(values map[series]float64, m problem.Measurement, no
 
 // Recount measures at once. Safe beside Run.
 func (b *Backlog) Recount(ctx context.Context) {
-	once, values := NewBacklog(b.o), map[series]float64{}
+	once, values := NewBacklog(b.opts), map[series]float64{}
 	defer once.disconnect()
 	if once.measure(ctx, values) == nil {
-		b.noteFirst(values, problem.Measured, time.Now())
+		b.recordFirstPending(values, problem.Measured, time.Now())
 	}
 }
 
@@ -65,7 +65,7 @@ func (b *Backlog) Stale(
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !caughtUp {
-		b.behind, b.rounds = time.Now(), 0
+		b.behindAt, b.rounds = time.Now(), 0
 	}
 
 	m = b.latest
@@ -74,7 +74,7 @@ func (b *Backlog) Stale(
 		if time.Since(f.written) < age || ignore(table) {
 			continue
 		}
-		if !f.stays || !f.seen.After(b.behind) {
+		if !f.stays || !f.seen.After(b.behindAt) {
 			m = min(m, problem.Unmeasured)
 			if caughtUp && b.rounds < 2 {
 				m = problem.Due

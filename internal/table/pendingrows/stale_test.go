@@ -45,12 +45,12 @@ func TestLeftoverRowsAreUnmeasuredUntilTwoMeasurementsAgree(t *testing.T) {
 				case "pause":
 					b.Stale(time.Hour, false, ignore)
 				case "stop":
-					b.noteFirst(nil, problem.Due, time.Now())
+					b.recordFirstPending(nil, problem.Due, time.Now())
 				case "none", "error":
-					b.noteFirst(nil, problem.MeasuredIf(event == "none"), time.Now())
+					b.recordFirstPending(nil, problem.MeasuredIf(event == "none"), time.Now())
 				default:
 					age := ages[event] + time.Since(start)
-					b.noteFirst(map[series]float64{{oldestDesc, "a.b"}: age.Seconds()}, problem.Measured, time.Now())
+					b.recordFirstPending(map[series]float64{{oldestDesc, "a.b"}: age.Seconds()}, problem.Measured, time.Now())
 				}
 			}
 			if problems, got := b.Stale(time.Hour, !c.behind, ignore); len(problems) != c.problems || got != c.want {

@@ -29,21 +29,21 @@ func newToken(relay string) token {
 type availability byte
 
 const (
-	due       availability = '0'
-	delayed   availability = '1'
-	elsewhere availability = '2' // leased or locked by another worker
+	due            availability = '0'
+	delayed        availability = '1'
+	takenElsewhere availability = '2' // leased or locked by another worker
 )
 
-// now returns the server's time plus an offset, in the terms of a column.
-func (l *layout) now(c *event.Column, plus time.Duration) string {
+// nowSQL returns the server's time plus an offset, in the terms of a column.
+func (l *layout) nowSQL(c *event.Column, plus time.Duration) string {
 	if c.Type == event.ColumnLong {
 		return fmt.Sprintf("(UNIX_TIMESTAMP() + %d)", int(plus.Seconds()))
 	}
 	return fmt.Sprintf("(%s + INTERVAL %d SECOND)", l.Now(c), int(plus.Seconds()))
 }
 
-// age returns the SQL for the seconds since the time in a column. c may be nil.
-func (l *layout) age(c *event.Column) string {
+// ageSQL returns the SQL for the seconds since the time in a column. c may be nil.
+func (l *layout) ageSQL(c *event.Column) string {
 	switch {
 	case c == nil:
 		return "NULL"
@@ -53,35 +53,37 @@ func (l *layout) age(c *event.Column) string {
 	return fmt.Sprintf("TIMESTAMPDIFF(MICROSECOND, %s, %s) / 1e6", quoted(c), l.Now(c))
 }
 
-// availability returns the expression for a row's availability.
-func (l *layout) availability(own token) string {
+// availabilitySQL returns the expression for a row's availability.
+func (l *layout) availabilitySQL(own token) string {
 	out := string(due)
 	if c := l.availableAt; c != nil {
-		out = fmt.Sprintf("IF(%s > %s, %c, %s)", quoted(c), l.now(c, 0), delayed, out)
+		out = fmt.Sprintf("IF(%s > %s, %c, %s)", quoted(c), l.nowSQL(c, 0), delayed, out)
 	}
 	if c := l.lockedUntil; c != nil {
-		leased := fmt.Sprintf("%s IS NOT NULL AND %[1]s > %s", quoted(c), l.now(c, 0))
+		leased := fmt.Sprintf("%s IS NOT NULL AND %[1]s > %s", quoted(c), l.nowSQL(c, 0))
 		if l.lockedBy != nil {
 			leased += fmt.Sprintf(" AND COALESCE(%s, '') NOT LIKE '%s%%'", quoted(l.lockedBy), own[:ownerLength])
 		}
-		out = fmt.Sprintf("IF(%s, %c, %s)", leased, elsewhere, out)
+		out = fmt.Sprintf("IF(%s, %c, %s)", leased, takenElsewhere, out)
 	}
 	return out
 }
 
-// unpublished returns one condition for each status that a row can have before it is published.
-func (l *layout) unpublished() []string {
+// unpublishedConditions returns one condition for each status that a row can have before it is published.
+func (l *layout) unpublishedConditions() []string {
 	if l.processing == "" {
 		return []string{l.Pending()}
 	}
 	return []string{l.Pending(), l.StatusIs(l.processing)}
 }
 
-func (l *layout) isUnpublished() string { return "(" + strings.Join(l.unpublished(), " OR ") + ")" }
+func (l *layout) isUnpublished() string {
+	return "(" + strings.Join(l.unpublishedConditions(), " OR ") + ")"
+}
 
-// search returns the FROM and WHERE of a search by status. Without the hint the optimizer may serve ORDER BY and LIMIT
+// searchClause returns the FROM and WHERE of a search by status. Without the hint the optimizer may serve ORDER BY and LIMIT
 // from the primary key, through all the published rows.
-func (l *layout) search(conditions ...string) string {
+func (l *layout) searchClause(conditions ...string) string {
 	from := " FROM " + sqlname.QuoteTable(l.Name)
 	if l.index.name != "" {
 		from += " FORCE INDEX (" + sqlname.Quote(l.index.name) + ")"
@@ -115,8 +117,8 @@ func (l *layout) firstUnpublished(values, conditions []string, limit int) string
 	}
 	head := "SELECT " + strings.Join(append(list, values...), ", ")
 	tail := fmt.Sprintf(" ORDER BY %s LIMIT %d", strings.Join(order, ", "), limit)
-	for _, status := range l.unpublished() {
-		branches = append(branches, head+l.search(append([]string{status}, conditions...)...)+tail)
+	for _, status := range l.unpublishedConditions() {
+		branches = append(branches, head+l.searchClause(append([]string{status}, conditions...)...)+tail)
 	}
 	if len(branches) == 1 {
 		return branches[0]
@@ -124,20 +126,20 @@ func (l *layout) firstUnpublished(values, conditions []string, limit int) string
 	return "(" + strings.Join(branches, ") UNION ALL (") + ")" + tail
 }
 
-func (l *layout) byKey() string { return sqlname.QuoteTable(l.Name) + " FORCE INDEX (PRIMARY)" }
+func (l *layout) viaPrimaryKey() string { return sqlname.QuoteTable(l.Name) + " FORCE INDEX (PRIMARY)" }
 
 func (l *layout) update(where string, set ...string) string {
-	return "UPDATE " + l.byKey() + " SET " + strings.Join(set, ", ") + " WHERE " + where
+	return "UPDATE " + l.viaPrimaryKey() + " SET " + strings.Join(set, ", ") + " WHERE " + where
 }
 
-// leases reports whether claims are written to the table.
-func (l *layout) leases() bool { return l.lockedBy != nil && l.lockedUntil != nil }
+// hasLeases reports whether claims are written to the table.
+func (l *layout) hasLeases() bool { return l.lockedBy != nil && l.lockedUntil != nil }
 
 // hasToken is a condition or an assignment.
 func (l *layout) hasToken(own token) string { return quoted(l.lockedBy) + " = '" + string(own) + "'" }
 
 func (l *layout) setExpiry(lease time.Duration) string {
-	return quoted(l.lockedUntil) + " = " + l.now(l.lockedUntil, lease)
+	return quoted(l.lockedUntil) + " = " + l.nowSQL(l.lockedUntil, lease)
 }
 
 func (l *layout) setClaimed(own token, lease time.Duration) string {
@@ -149,7 +151,7 @@ func (l *layout) setClaimed(own token, lease time.Duration) string {
 
 // setUnleased returns the assignments that clear a lease.
 func (l *layout) setUnleased() []string {
-	if !l.leases() {
+	if !l.hasLeases() {
 		return nil
 	}
 	return []string{quoted(l.lockedBy) + " = NULL", quoted(l.lockedUntil) + " = NULL"}

@@ -20,8 +20,8 @@ import (
 const (
 	// busyInterval is the pause between two polls of a table that has new rows each time.
 	busyInterval = 5 * time.Millisecond
-	// maxRest bounds the pause that a slow scan earns.
-	maxRest = 5 * time.Second
+	// maxScanDelay bounds the pause that a slow scan earns.
+	maxScanDelay = 5 * time.Second
 	// blockedLimit is how long another worker may hold one row before the relay is not ready.
 	blockedLimit = time.Minute
 )
@@ -30,44 +30,44 @@ const (
 type table struct {
 	scanResult // of the last scan, less the rows that were claimed since
 
-	name      binlog.TableName
-	layout    *layout        // nil until it is described
-	described *catalog.Table // its last known definition; may be nil
-	binding   *router.Binding
-	warning   *problem.Problem   // about its index, or nil
-	unfit     *string            // its definition after the last attempt, if that failed; see failsAgain
-	halt      error              // why it cannot be polled; nil if it can, or is only locked
-	vacant    bool               // it cannot be polled, but has no rows
-	outdated  atomic.Bool        // the writer's statements no longer fit
-	repeats   map[recordKey]bool // see writer.repeat; guarded by writer.mu
+	name             binlog.TableName
+	layout           *layout        // nil until it is described
+	described        *catalog.Table // its last known definition; may be nil
+	binding          *router.Binding
+	indexProblem     *problem.Problem   // about its index, or nil
+	failedDefinition *string            // its definition after the last attempt, if that failed; see failsAgain
+	halt             error              // why it cannot be polled; nil if it can, or is only locked
+	vacant           bool               // it cannot be polled, but has no rows
+	outdated         atomic.Bool        // the writer's statements no longer fit
+	draining         map[recordKey]bool // see writer.republish; guarded by writer.mu
 
-	announced  *conn            // holds all the table's locks
-	surveyed   time.Time        // when they were last requested
-	rival      rival            // as last seen
-	unknown    *problem.Problem // the rows in an unknown state, or nil
-	nextReport time.Time        // of them
+	announcedOn      *conn            // holds all the table's locks
+	rivalsCheckedAt  time.Time        // when they were last requested
+	rival            rival            // as last seen
+	unknownRows      *problem.Problem // the rows in an unknown state, or nil
+	nextUnknownCheck time.Time        // of them
 
-	claimed   map[rowscan.RowID]*Claim
-	contended map[rowscan.RowID]bool // could not be claimed since a queue was last finished
-	cut       bool                   // contention has shortened the queue
-	floor     json.RawMessage        // read-only runs: rows up to here count as printed
-	batchSize int
+	claimed     map[rowscan.RowID]*Claim
+	contended   map[rowscan.RowID]bool // could not be claimed since a queue was last finished
+	queueCut    bool                   // contention has shortened the queue
+	printedUpTo json.RawMessage        // read-only runs: rows up to here count as printed
+	batchSize   int
 
-	rest         time.Duration // after the queue is finished
-	nextScan     time.Time
-	passed       bool          // a scan has reached the end
-	caughtUp     bool          // at least once
-	caughtUpAt   time.Time     // every row that was due by then has been claimed
-	avoidedSince time.Time     // caughtUpAt when that last included the avoided rows; zero if it does
-	heldThen     int           // the rows that were held back at caughtUpAt
-	blockedBy    rowscan.RowID // the blocker of the last finished queue
-	blockedSince time.Time
+	scanDelay     time.Duration // after the queue is finished
+	nextScan      time.Time
+	reachedEnd    bool          // a scan has reached the end
+	caughtUp      bool          // at least once
+	caughtUpAt    time.Time     // every row that was due by then has been claimed
+	avoidedSince  time.Time     // caughtUpAt when that last included the avoided rows; zero if it does
+	heldAtCatchUp int           // the rows that were held back at caughtUpAt
+	blockedBy     rowscan.RowID // the blocker of the last finished queue
+	blockedSince  time.Time
 }
 
 func newTable(name binlog.TableName) *table {
 	return &table{
 		name: name, claimed: map[rowscan.RowID]*Claim{}, contended: map[rowscan.RowID]bool{},
-		repeats: map[recordKey]bool{}, batchSize: 16, caughtUpAt: time.Now(),
+		draining: map[recordKey]bool{}, batchSize: 16, caughtUpAt: time.Now(),
 	}
 }
 
@@ -97,9 +97,9 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 	l.irrelevant = l.irrelevantColumns(t.binding)
 	t.layout, t.described = l, l.Described
 	t.queue = nil
-	t.warning = nil
+	t.indexProblem = nil
 	if f := l.indexWarning(); f != nil {
-		t.warning = new(tableWarning(f))
+		t.indexProblem = new(tableWarning(f))
 	}
 	return nil
 }
@@ -108,31 +108,31 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 // failure proves nothing: describing a table takes several statements, and a migration can come between them.
 func (t *table) failsAgain(ctx context.Context, c *conn) bool {
 	now, _ := definition(ctx, c, t.name) // empty for a table that is missing or denied
-	again := t.unfit != nil && *t.unfit == now
-	t.unfit = &now
+	again := t.failedDefinition != nil && *t.failedDefinition == now
+	t.failedDefinition = &now
 	return again
 }
 
-// forgetMarked must precede the read view of a scan, which could otherwise show a forgotten row as unpublished.
-func (t *table) forgetMarked() {
-	maps.DeleteFunc(t.claimed, func(_ rowscan.RowID, c *Claim) bool { return c.done.Load() })
+// dropForgottenClaims must precede the read view of a scan, which could otherwise show a forgotten row as unpublished.
+func (t *table) dropForgottenClaims() {
+	maps.DeleteFunc(t.claimed, func(_ rowscan.RowID, c *Claim) bool { return c.forgotten.Load() })
 }
 
-// scanned starts a new queue.
-func (t *table) scanned(r scanResult, interval time.Duration) {
-	t.scanResult, t.cut = r, false
+// startQueue starts a new queue.
+func (t *table) startQueue(r scanResult, interval time.Duration) {
+	t.scanResult, t.queueCut = r, false
 	switch took := time.Since(r.started); {
 	case len(r.queue) == 0:
-		t.rest = max(min(2*t.rest+busyInterval, interval), min(4*took, maxRest))
-	case r.more:
-		t.rest = 0
+		t.scanDelay = max(min(2*t.scanDelay+busyInterval, interval), min(4*took, maxScanDelay))
+	case r.hasMore:
+		t.scanDelay = 0
 	default:
-		t.rest = max(busyInterval, min(took, maxRest))
+		t.scanDelay = max(busyInterval, min(took, maxScanDelay))
 	}
 }
 
-// contend ends the queue before the first of its leading ids that was not obtained, and reports whether there is one.
-func (t *table) contend(ids []rowscan.RowID, obtained []Row) (cut bool) {
+// cutQueue ends the queue before the first of its leading ids that was not obtained, and reports whether there is one.
+func (t *table) cutQueue(ids []rowscan.RowID, obtained []Row) (cut bool) {
 	for i, id := range ids {
 		if len(obtained) > 0 && obtained[0].Claim.id == id { // both are in the same order
 			obtained = obtained[1:]
@@ -140,7 +140,7 @@ func (t *table) contend(ids []rowscan.RowID, obtained []Row) (cut bool) {
 		}
 		t.queue = t.queue[:min(i, len(t.queue))]
 		t.contended[id] = true
-		t.cut, cut = true, true
+		t.queueCut, cut = true, true
 	}
 	return cut
 }
@@ -148,30 +148,30 @@ func (t *table) contend(ids []rowscan.RowID, obtained []Row) (cut bool) {
 // finishQueue schedules the next scan.
 func (t *table) finishQueue() {
 	t.queue = nil
-	if t.cut && len(t.contended) < scanRows {
+	if t.queueCut && len(t.contended) < scanRows {
 		return // scan again at once, around the contended rows
 	}
 	clear(t.contended)
-	t.passed = t.passed || !t.more && !t.cut
+	t.reachedEnd = t.reachedEnd || !t.hasMore && !t.queueCut
 	if t.blocker != t.blockedBy {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
-	if !t.more && !t.cut && t.blocker == "" && !t.early && len(t.repeating) == 0 {
+	if !t.hasMore && !t.queueCut && t.blocker == "" && !t.awaitsDisowned && len(t.stillDraining) == 0 {
 		t.avoidedSince = cmp.Or(t.avoidedSince, t.caughtUpAt)
 		if len(t.avoided) == 0 {
 			t.avoidedSince = time.Time{}
 		}
 		t.caughtUp = true
 		t.caughtUpAt = t.started
-		t.heldThen = t.held
+		t.heldAtCatchUp = t.held
 	}
-	t.nextScan = time.Now().Add(t.rest)
+	t.nextScan = time.Now().Add(t.scanDelay)
 }
 
-// stall returns why due rows of the table are not being published, or "".
-func (t *table) stall() string {
+// blockedReason returns why due rows of the table are not being published, or "".
+func (t *table) blockedReason() string {
 	switch {
-	case t.overflow:
+	case t.tooManyBlocked:
 		return fmt.Sprintf("table %s has so many delayed keys that the relay cannot reach the rows after them; "+
 			"increase limits.buffer", t.name)
 	case t.blockedBy != "" && time.Since(t.blockedSince) > blockedLimit:

@@ -15,8 +15,8 @@ import (
 const (
 	// shortLife is the age up to which a deleted row has probably escaped polling. Some servers log whole seconds.
 	shortLife = 2 * time.Second
-	// maxYoungRows bounds each generation of remembered rows.
-	maxYoungRows = 100_000
+	// maxInserts bounds each generation of remembered rows.
+	maxInserts = 100_000
 )
 
 // Vanished describes rows that were deleted too soon for polling to see them.
@@ -44,13 +44,13 @@ type VanishedSearch struct {
 	Lasting func(*event.Table) bool
 	Found   Vanished
 
-	seed         maphash.Seed
-	young, older map[uint64]moment // by the hash of table and key
-	bindings     map[*event.Table]*router.Binding
-	rec          router.Record
+	seed                  maphash.Seed
+	inserts, olderInserts map[uint64]commitPoint // by the hash of table and key
+	bindings              map[*event.Table]*router.Binding
+	rec                   router.Record
 }
 
-type moment struct{ transaction, micros int64 }
+type commitPoint struct{ transaction, micros int64 }
 
 // Read adds to Found the rows that were deleted from since on. It stops at until, or at the end of the binlog. The
 // reader needs binlog.Options.Deletes.
@@ -62,14 +62,14 @@ func (s *VanishedSearch) Read(ctx context.Context, reader *binlog.Reader, since,
 		if err != nil {
 			return err
 		}
-		now := moment{n, tx.CommitMicros}
+		now := commitPoint{n, tx.CommitMicros}
 		for more := tx.HasRows; more && ctx.Err() == nil; {
 			if more, err = tx.NextRow(&row); err != nil {
 				return err
 			} else if more && !tx.RowDeleted() {
-				s.inserted(&row, now)
+				s.recordInsert(&row, now)
 			} else if more && now.micros >= since.UnixMicro() {
-				s.deleted(&row, now)
+				s.recordDelete(&row, now)
 			}
 		}
 		if tx.CaughtUp || now.micros > until.UnixMicro() {
@@ -81,25 +81,25 @@ func (s *VanishedSearch) Read(ctx context.Context, reader *binlog.Reader, since,
 
 func (s *VanishedSearch) reset() {
 	s.seed = maphash.MakeSeed()
-	s.young = map[uint64]moment{}
-	s.older = nil
+	s.inserts = map[uint64]commitPoint{}
+	s.olderInserts = nil
 }
 
-func (s *VanishedSearch) inserted(row *binlog.Row, now moment) {
+func (s *VanishedSearch) recordInsert(row *binlog.Row, now commitPoint) {
 	key, ok := s.keyOf(row)
 	if !ok || s.ignores(row) {
 		return
 	}
-	if len(s.young) == maxYoungRows {
-		s.young, s.older = map[uint64]moment{}, s.young
+	if len(s.inserts) == maxInserts {
+		s.inserts, s.olderInserts = map[uint64]commitPoint{}, s.inserts
 	}
-	s.young[key] = now
+	s.inserts[key] = now
 }
 
-func (s *VanishedSearch) deleted(row *binlog.Row, now moment) {
+func (s *VanishedSearch) recordDelete(row *binlog.Row, now commitPoint) {
 	key, ok := s.keyOf(row)
-	born := cmp.Or(s.young[key], s.older[key])
-	if !ok || born == (moment{}) {
+	born := cmp.Or(s.inserts[key], s.olderInserts[key])
+	if !ok || born == (commitPoint{}) {
 		return
 	}
 	if born == now || now.micros-born.micros <= shortLife.Microseconds() && s.Lasting(row.Table) {

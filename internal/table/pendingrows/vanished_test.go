@@ -83,8 +83,8 @@ func TestARowThatIsDeletedJustAfterItsCommitHasVanished(t *testing.T) {
 			Lasting: func(*event.Table) bool { return true }, bindings: map[*event.Table]*router.Binding{row.Table: nil},
 		}
 		s.reset()
-		s.inserted(row, moment{1, 1})
-		if s.deleted(row, moment{2, 1 + age.Microseconds()}); s.Found.Rows != want {
+		s.recordInsert(row, commitPoint{1, 1})
+		if s.recordDelete(row, commitPoint{2, 1 + age.Microseconds()}); s.Found.Rows != want {
 			t.Errorf("found %d rows that were deleted after %v", s.Found.Rows, age)
 		}
 	}

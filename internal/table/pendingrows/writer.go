@@ -29,33 +29,33 @@ const (
 
 // writer owns claims from when they are taken: it renews, marks and releases them.
 type writer struct {
-	o      *Options
-	token  token
-	failed func(position []byte)
-	health *health
-	moved  atomic.Bool // Next may be connected to a former primary
+	opts         *Options
+	token        token
+	onFailed     func(position []byte)
+	health       *health
+	primaryMoved atomic.Bool // Next may be connected to a former primary
 
-	tableCount atomic.Int64   // how many tables are polled
-	unmarked   trouble.Tables // those whose settled claims are set aside, because their marks fail
+	tableCount   atomic.Int64   // how many tables are polled
+	failingMarks trouble.Tables // those whose settled claims are set aside, because their marks fail
 
 	// These belong to run.
 	conn       *conn
-	connFor    *mysqlconn.Login // the Claim.server for which conn was opened
+	connServer *mysqlconn.Login // the Claim.server for which conn was opened
 	refusals   afterpublish.RefusedDeleteLog
-	remembered int // published rows that could be neither deleted nor marked
+	keptRows   int // published rows that could be neither deleted nor marked
 
-	mu       sync.Mutex
-	inFlight map[*Claim]struct{}
-	aside    map[*Claim]struct{} // the part of inFlight that waits for stalled topics or for unmarked
-	settled  []*Claim            // in the order of their acknowledgements
-	work     chan struct{}
-	room     chan struct{}
+	mu         sync.Mutex
+	inFlight   map[*Claim]struct{}
+	aside      map[*Claim]struct{} // the part of inFlight that waits for stalled topics or for unmarked
+	settled    []*Claim            // in the order of their acknowledgements
+	markSignal chan struct{}
+	roomSignal chan struct{}
 }
 
 func newWriter(o *Options, failed func([]byte), h *health) *writer {
 	return &writer{
-		o: o, token: newToken(o.Name), failed: failed, health: h, aside: map[*Claim]struct{}{},
-		inFlight: map[*Claim]struct{}{}, work: make(chan struct{}, 1), room: make(chan struct{}, 1),
+		opts: o, token: newToken(o.Name), onFailed: failed, health: h, aside: map[*Claim]struct{}{},
+		inFlight: map[*Claim]struct{}{}, markSignal: make(chan struct{}, 1), roomSignal: make(chan struct{}, 1),
 	}
 }
 
@@ -72,13 +72,13 @@ func (w *writer) track(rows []Row) {
 func (w *writer) Settle(c *Claim, failure string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.o.ReadOnly || failure != "" && !c.layout.RecordsFailure() {
-		w.untrack(c)
-		async.Notify(w.room)
+	if w.opts.ReadOnly || failure != "" && !c.layout.RecordsFailure() {
+		w.untrackLocked(c)
+		async.Notify(w.roomSignal)
 		return
 	}
 	c.failure, w.settled = failure, append(w.settled, c)
-	async.Notify(w.work)
+	async.Notify(w.markSignal)
 }
 
 // Forget ends claims without a write. A row that is still unpublished is polled again.
@@ -86,11 +86,11 @@ func (w *writer) Forget(claims ...*Claim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range claims {
-		c.done.Store(true)
-		w.untrack(c)
+		c.forgotten.Store(true)
+		w.untrackLocked(c)
 	}
-	w.settled = slices.DeleteFunc(w.settled, func(c *Claim) bool { return c.done.Load() })
-	async.Notify(w.room)
+	w.settled = slices.DeleteFunc(w.settled, func(c *Claim) bool { return c.forgotten.Load() })
+	async.Notify(w.roomSignal)
 }
 
 func (w *writer) inFlightCount() int {
@@ -102,7 +102,7 @@ func (w *writer) inFlightCount() int {
 // awaitInFlight blocks until at most limit rows are in flight and not set aside. One goroutine may call it.
 func (w *writer) awaitInFlight(ctx context.Context, limit int) error {
 	for ctx.Err() == nil && w.inFlightCount() > limit {
-		_ = async.Wait(ctx, w.room)
+		_ = async.Wait(ctx, w.roomSignal)
 	}
 	return ctx.Err()
 }
@@ -110,7 +110,7 @@ func (w *writer) awaitInFlight(ctx context.Context, limit int) error {
 // Drain blocks until every claimed row is marked. It must not overlap with Next.
 func (w *writer) Drain(ctx context.Context) error {
 	for ctx.Err() == nil && w.hasClaims() {
-		_ = async.Wait(ctx, w.room)
+		_ = async.Wait(ctx, w.roomSignal)
 	}
 	return ctx.Err()
 }
@@ -123,61 +123,61 @@ func (w *writer) hasClaims() bool {
 
 // run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
 func (w *writer) run(ctx context.Context) {
-	if w.o.ReadOnly {
+	if w.opts.ReadOnly {
 		return
 	}
 	writing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(stopTimeout, cancel) })()
-	renewal := time.NewTicker(w.o.Lease / 4)
+	renewal := time.NewTicker(w.opts.Lease / 4)
 	defer renewal.Stop()
 	for failures := 0; ctx.Err() == nil; {
 		var retry <-chan time.Time
-		if w.unmarked.Len() > 0 {
+		if w.failingMarks.Len() > 0 {
 			retry = time.After(minRetry)
 		}
 		select {
 		case <-ctx.Done():
 		case <-retry:
-			async.Notify(w.work)
+			async.Notify(w.markSignal)
 		case <-renewal.C:
-			if err := w.renew(writing); err != nil {
-				w.o.Logger.Warn("cannot renew the leases of claimed rows; retrying", "err", err.Error())
+			if err := w.renewLeases(writing); err != nil {
+				w.opts.Logger.Warn("cannot renew the leases of claimed rows; retrying", "err", err.Error())
 			}
-		case <-w.work:
+		case <-w.markSignal:
 			if w.inFlightCount() < 2*batchRows {
 				_ = backoff.Sleep(ctx, markDelay)
 			}
 			err := w.markSettled(writing)
-			w.health.wrote(err)
+			w.health.recordMark(err)
 			if err == nil {
 				failures = 0
 				continue
 			}
 			failures++
 			if failures%30 == 1 {
-				w.o.Logger.Warn("cannot mark polled rows; retrying", "err", err.Error(), "attempts", failures)
+				w.opts.Logger.Warn("cannot mark polled rows; retrying", "err", err.Error(), "attempts", failures)
 			}
-			async.Notify(w.work)
+			async.Notify(w.markSignal)
 			_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxRetry))
 		}
 	}
 	err := w.markSettled(writing)
 	if err == nil {
-		err = cmp.Or(w.release(writing), w.unmarked.Err(1))
+		err = cmp.Or(w.releaseLeases(writing), w.failingMarks.Err(1))
 	}
 	if err != nil {
-		w.o.Logger.Warn("stopping with claimed rows; the next run publishes them again", "err", err.Error())
+		w.opts.Logger.Warn("stopping with claimed rows; the next run publishes them again", "err", err.Error())
 	}
 }
 
 // markSettled marks failed rows first and the others in order. So a crash repeats the latest rows of each key.
 func (w *writer) markSettled(ctx context.Context) error {
-	defer w.reviewUnmarked()
+	defer w.setAsidePostponed()
 	claims := w.settledToMark()
 	slices.SortStableFunc(claims, func(a, b *Claim) int {
 		// By age, so that a claim from before a reconnect or an ALTER is in an earlier batch than any from after it.
-		return cmp.Or(strings.Compare(b.failure, a.failure), a.taken.Compare(b.taken))
+		return cmp.Or(strings.Compare(b.failure, a.failure), a.claimedAt.Compare(b.claimedAt))
 	})
 	failed := map[*table]bool{}
 	for _, batch := range batches(claims, func(c *Claim) string { return c.failure }) {
@@ -185,31 +185,31 @@ func (w *writer) markSettled(ctx context.Context) error {
 		if failed[t] {
 			continue
 		}
-		if err := w.mark(ctx, batch); err != nil {
-			if !w.leaveUnmarked(t, err) {
+		if err := w.markBatch(ctx, batch); err != nil {
+			if !w.postponeMarks(t, err) {
 				return err
 			}
 			failed[t] = true
 		}
 	}
 	for _, c := range claims {
-		if !failed[c.table] && w.unmarked.Recovered(c.table.name) {
-			w.o.Logger.Info("marking the rows of a table again", "table", c.table.name.String())
+		if !failed[c.table] && w.failingMarks.Recovered(c.table.name) {
+			w.opts.Logger.Info("marking the rows of a table again", "table", c.table.name.String())
 		}
 	}
 	return nil
 }
 
-// renew keeps other workers off rows that wait for Kafka. It leaves out rows that have changed.
-func (w *writer) renew(ctx context.Context) error {
-	for _, batch := range w.leased(w.o.Lease / 4) {
+// renewLeases keeps other workers off rows that wait for Kafka. It leaves out rows that have changed.
+func (w *writer) renewLeases(ctx context.Context) error {
+	for _, batch := range w.leasedBatches(w.opts.Lease / 4) {
 		l := batch[0].layout
 		var renewed versions
 		err := w.transaction(ctx, batch[0], func(c *conn) error {
-			now, err := l.lock(ctx, c, idsOf(batch))
+			now, err := l.lockUnpublished(ctx, c, idsOf(batch))
 			same := slices.DeleteFunc(slices.Clone(batch), func(c *Claim) bool { return now[c.id] != c.checksum })
 			if err == nil && len(same) > 0 {
-				renewed, err = l.writeLease(ctx, c, idsOf(same), l.Assign(l.setExpiry(w.o.Lease)))
+				renewed, err = l.writeLease(ctx, c, idsOf(same), l.Assign(l.setExpiry(w.opts.Lease)))
 			}
 			return err
 		})
@@ -223,9 +223,9 @@ func (w *writer) renew(ctx context.Context) error {
 	return nil
 }
 
-// release undoes the claims that nobody has taken over or finished.
-func (w *writer) release(ctx context.Context) error {
-	for _, batch := range w.leased(0) {
+// releaseLeases undoes the claims that nobody has taken over or finished.
+func (w *writer) releaseLeases(ctx context.Context) error {
+	for _, batch := range w.leasedBatches(0) {
 		err := w.transaction(ctx, batch[0], func(c *conn) error { return w.unlease(ctx, c, batch) })
 		if err != nil {
 			return ignoreMoved(err)
@@ -240,13 +240,13 @@ func (w *writer) unlease(ctx context.Context, c *conn, batch []*Claim) error {
 	return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
 }
 
-// leased returns the leased rows that have been in flight for at least age, in the tables that can be written.
-func (w *writer) leased(age time.Duration) [][]*Claim {
+// leasedBatches returns the leased rows that have been in flight for at least age, in the tables that can be written.
+func (w *writer) leasedBatches(age time.Duration) [][]*Claim {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var claims []*Claim
 	for c := range w.inFlight {
-		if c.layout.leases() && time.Since(c.taken) >= age && !w.unmarked.Has(c.table.name) {
+		if c.layout.hasLeases() && time.Since(c.claimedAt) >= age && !w.failingMarks.Has(c.table.name) {
 			claims = append(claims, c)
 		}
 	}
@@ -267,13 +267,13 @@ func ignoreMoved(err error) error {
 func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) error) (err error) {
 	w.conn.resume()
 	defer func() { w.conn.pause(ctx) }()
-	if w.conn == nil || w.connFor != claim.server { // after a reconnect, the same address may be another server
+	if w.conn == nil || w.connServer != claim.server { // after a reconnect, the same address may be another server
 		w.conn.close()
-		w.conn, err = connectTo(ctx, w.o.Primary.Preferring(*claim.server))
-		w.connFor = claim.server
+		w.conn, err = connectTo(ctx, w.opts.Primary.Preferring(*claim.server))
+		w.connServer = claim.server
 		if err == nil && w.conn.Login.At() != claim.server.At() {
-			w.connFor = nil
-			w.moved.Store(true)
+			w.connServer = nil
+			w.primaryMoved.Store(true)
 			return errMoved
 		}
 		if err == nil {
@@ -281,7 +281,7 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 		}
 	}
 	if err == nil {
-		err = w.conn.shareAmong(ctx, int(w.tableCount.Load()))
+		err = w.conn.adaptLockWait(ctx, int(w.tableCount.Load()))
 	}
 	if err == nil {
 		err = w.conn.UseImage(ctx, claim.layout.Policy.MinimalRowImage)
@@ -298,13 +298,13 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 		return nil
 	}
 	if w.conn != nil {
-		err = w.o.Grants.Advise(w.conn.Conn, err, claim.layout.Name)
+		err = w.opts.Grants.Advise(w.conn.Conn, err, claim.layout.Name)
 	}
 	if !mysqlconn.RowRefused(err) {
 		w.conn.close()
 		w.conn = nil
 	}
-	w.o.Marked.Failures.Inc()
+	w.opts.Marked.Failures.Inc()
 	return fmt.Errorf("table %s: %w", claim.layout.Name, err)
 }
 

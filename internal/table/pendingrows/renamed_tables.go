@@ -68,7 +68,7 @@ func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) e
 				p.hooks.Strays.Pending(name, pending)
 			}
 			s.count++
-			s.due = began.Add(max(backoff.Delay(s.count, time.Second, maxStrayPause), backlogRest*time.Since(began)))
+			s.due = began.Add(max(backoff.Delay(s.count, time.Second, maxStrayPause), restFactor*time.Since(began)))
 		}
 		p.strays.searches[name] = s
 	}
@@ -125,7 +125,7 @@ func (p *Poller) hasPendingRows(ctx context.Context, name binlog.TableName) (boo
 	if described == nil {
 		return false, err
 	}
-	for _, rule := range p.o.Marking {
+	for _, rule := range p.opts.Marking {
 		if l, err := outbox.NewLayout(rule.Policy, described.EventColumns()); err == nil && rule.Table.IsPattern() {
 			n, err := rowscan.Count(ctx, p.conn.Conn, described, l.Pending(), 1, nil)
 			return n > 0, err

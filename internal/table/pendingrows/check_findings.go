@@ -18,10 +18,10 @@ import (
 
 // The names of the checks that say whether the relay reads a table as its application means it.
 const (
-	topicStatuses = "statuses"
-	topicFailed   = "failed rows"
-	topicZone     = "time zone"
-	topicOrder    = "order"
+	reasonStatuses = "statuses"
+	reasonFailed   = "failed rows"
+	reasonZone     = "time zone"
+	reasonOrder    = "order"
 )
 
 const (
@@ -32,9 +32,9 @@ const (
 	zoneSpan  = 27 * time.Hour
 )
 
-// sample returns a derived table of expressions over the last rows, by primary key.
-func (l *layout) sample(expressions ...string) string {
-	return fmt.Sprintf("(SELECT %s FROM %s ORDER BY %s DESC LIMIT %d) sample", strings.Join(expressions, ", "), l.byKey(),
+// sampleSQL returns a derived table of expressions over the last rows, by primary key.
+func (l *layout) sampleSQL(expressions ...string) string {
+	return fmt.Sprintf("(SELECT %s FROM %s ORDER BY %s DESC LIMIT %d) sample", strings.Join(expressions, ", "), l.viaPrimaryKey(),
 		strings.Join(l.byID.KeyExpressions(), " DESC, "), sampleRows)
 }
 
@@ -51,7 +51,7 @@ func (l *layout) defaultFinding() *checks.Result {
 	if initial == "" || l.isPending(initial) {
 		return nil
 	}
-	return l.result(checks.Warning, topicStatuses,
+	return l.newFinding(checks.Warning, reasonStatuses,
 		fmt.Sprintf("a row that is inserted without %q gets %q, and is not polled", l.Status.Name, initial),
 		fmt.Sprintf("make %q the column's DEFAULT", l.Values.Pending))
 }
@@ -64,7 +64,7 @@ var cascadingKey = regexp.MustCompile(`(?m)^ +CONSTRAINT (.+) FOREIGN KEY .+ REF
 // would report that loss, because the audit reads only the rows that are still in the table.
 func (l *layout) cascadeFindings() (findings []checks.Result) {
 	for _, key := range cascadingKey.FindAllStringSubmatch(l.definition, -1) {
-		findings = append(findings, *l.result(checks.Warning, "foreign key",
+		findings = append(findings, *l.newFinding(checks.Warning, "foreign key",
 			key[1]+" has ON DELETE CASCADE, so deleting a row of "+key[2]+" also deletes its pending events, "+
 				"which are then lost without notice", "drop the foreign key, or use binlog mode"))
 	}
@@ -87,7 +87,7 @@ func (l *layout) failedFinding(ctx context.Context, c *conn) (*checks.Result, er
 	if l.Values.Failed == "" {
 		reset = "clear its " + l.LastError.Name
 	}
-	return l.result(checks.Warning, topicFailed,
+	return l.newFinding(checks.Warning, reasonFailed,
 		"some rows are marked as failed, and the relay never retries them: "+count,
 		"to publish such a row, fix the cause and redrive its dead letter; if it has no dead letter, "+reset+
 			" in poll mode, or insert it again in binlog mode; see docs/fix/halts.md"), nil
@@ -98,7 +98,7 @@ func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, err
 	keys := l.ordered.KeyNames()
 	column := findColumn(l.byID.Layout().Columns, keys[0])
 	is := func(other *event.Column) bool { return other != nil && other.Name == column.Name }
-	f := l.result(checks.Warning, topicOrder, "",
+	f := l.newFinding(checks.Warning, reasonOrder, "",
 		"set poll.order_by to an AUTO_INCREMENT column, or to a time with six fractional digits that never changes")
 	switch {
 	case l.Touches(column.Name):
@@ -136,7 +136,7 @@ func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column
 			return false, nil
 		}
 		recent, err := c.Query(ctx, statementTimeout, "SELECT MAX(v) / UNIX_TIMESTAMP() BETWEEN 0.8 AND 1.1 OR "+
-			"MAX(v) / UNIX_TIMESTAMP() BETWEEN 800 AND 1100 FROM "+l.sample(quoted(column)+" AS v"))
+			"MAX(v) / UNIX_TIMESTAMP() BETWEEN 800 AND 1100 FROM "+l.sampleSQL(quoted(column)+" AS v"))
 		return knownTime || recent == "1", err
 	}
 	return false, nil
@@ -151,7 +151,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	}
 	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
 		"SELECT TIMESTAMPDIFF(SECOND, NOW(6), %s), MIN(created), MIN(published), MAX(published - created) FROM %s",
-		l.Now(columns[at]), l.sample(l.age(l.createdAt)+" AS created", l.age(l.PublishedAt)+" AS published")))
+		l.Now(columns[at]), l.sampleSQL(l.ageSQL(l.createdAt)+" AS created", l.ageSQL(l.PublishedAt)+" AS published")))
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	}
 	what := fmt.Sprintf("DATETIME values are read and written in %s (UTC%s)",
 		zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00"))
-	f := l.result(checks.Warning, topicZone, what, "set poll.time_zone to the zone in which the application writes them")
+	f := l.newFinding(checks.Warning, reasonZone, what, "set poll.time_zone to the zone in which the application writes them")
 	switch stamped := l.stampedInUTC(); {
 	case newest < -zoneSlack && newest > -zoneSpan:
 		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-newest.Round(time.Minute)))

@@ -17,8 +17,8 @@ import (
 // Avoid leaves the rows pending whose records match, until it is called again; with nil, none. All records of a key
 // must match alike. It belongs to the goroutine that calls Next.
 func (p *Poller) Avoid(match func(*router.Record) bool) {
-	p.keys.avoid, p.keys.avoided = match, nil
-	p.keys.forget()
+	p.keys.avoid, p.keys.avoidedTopics = match, nil
+	p.keys.invalidateCache()
 	for _, t := range p.tables { // only a whole scan has the rows of a key in order
 		t.queue = nil
 		t.nextScan = time.Time{}
@@ -35,9 +35,9 @@ func (p *Poller) Avoided() map[string]int {
 
 // avoidedKey returns the recordKey of the avoided rows of a topic. Topics beyond the last key share it.
 func (f *keyFinder) avoidedKey(topic string) recordKey {
-	i := slices.Index(f.avoided, topic)
+	i := slices.Index(f.avoidedTopics, topic)
 	if i < 0 {
-		i, f.avoided = len(f.avoided), append(f.avoided, topic)
+		i, f.avoidedTopics = len(f.avoidedTopics), append(f.avoidedTopics, topic)
 	}
 	return min(firstAvoided+recordKey(i), firstHash-1)
 }
@@ -49,7 +49,7 @@ func (w *writer) SetAside(c *Claim) {
 	defer w.mu.Unlock()
 	if _, ok := w.inFlight[c]; ok {
 		w.aside[c] = struct{}{}
-		async.Notify(w.room)
+		async.Notify(w.roomSignal)
 	}
 }
 
@@ -58,16 +58,16 @@ func (w *writer) SetAside(c *Claim) {
 func (p *Poller) Return(ctx context.Context, claims []*Claim) {
 	p.Forget(claims...)
 	for _, batch := range batches(claims, func(*Claim) string { return "" }) {
-		if c := p.conn; c != nil && batch[0].layout.leases() {
+		if c := p.conn; c != nil && batch[0].layout.hasLeases() {
 			if err := c.Transaction(ctx, func() error { return p.unlease(ctx, c, batch) }); err != nil {
-				p.o.Logger.Warn("cannot set waiting rows back to pending; they stay leased", "err", err.Error())
+				p.opts.Logger.Warn("cannot set waiting rows back to pending; they stay leased", "err", err.Error())
 			}
 		}
 	}
 }
 
-// untrack ends the time in flight of a claim. mu must be held.
-func (w *writer) untrack(c *Claim) {
+// untrackLocked ends the time in flight of a claim. mu must be held.
+func (w *writer) untrackLocked(c *Claim) {
 	delete(w.inFlight, c)
 	delete(w.aside, c)
 }
@@ -84,10 +84,10 @@ func (w *writer) disownAside() {
 	}
 }
 
-// asideOf precedes a scan. It returns the table's claims that are set aside, and the keys of those that are disowned.
+// asideClaims precedes a scan. It returns the table's claims that are set aside, and the keys of those that are disowned.
 // The rows of these keys must wait until the claims have ended: while they are being marked, a scan would repeat only
 // some of them, and a key could end on an older row.
-func (w *writer) asideOf(t *table) (claims map[rowscan.RowID]*Claim, disowned map[recordKey]bool) {
+func (w *writer) asideClaims(t *table) (claims map[rowscan.RowID]*Claim, disowned map[recordKey]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	claims = map[rowscan.RowID]*Claim{}
@@ -112,7 +112,7 @@ func (w *writer) Settled(ctx context.Context) error { return w.awaitInFlight(ctx
 
 // Passed reports whether each table has been scanned to its end, even if rows were locked or held back.
 func (p *Poller) Passed() bool {
-	return !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.passed && !t.vacant })
+	return !slices.ContainsFunc(p.tables, func(t *table) bool { return !t.reachedEnd && !t.vacant })
 }
 
 // CanFail returns an error if the row could not be marked as failed.

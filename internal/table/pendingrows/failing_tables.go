@@ -18,9 +18,9 @@ import (
 
 // This file keeps a table that cannot be polled or marked out of the way of the others.
 
-// classify returns nil if polling can go on, with this table or with the others. Otherwise it returns a
+// handlePollError returns nil if polling can go on, with this table or with the others. Otherwise it returns a
 // *binlog.SourceError if no table can be polled, or err. fresh says that the attempt began by describing the table.
-func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) error {
+func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh bool) error {
 	t.layout = nil
 	unreadable := fresh && undecodable(err)
 	brief := mysqlconn.LockConflict(err) || outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeInterrupted)
@@ -32,19 +32,19 @@ func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) 
 		return nil
 	case brief:
 	case !fresh, errors.Is(err, errAltered), !t.failsAgain(ctx, p.conn):
-		p.refreshed = time.Time{} // it may have matched a pattern and been dropped
+		p.refreshedAt = time.Time{} // it may have matched a pattern and been dropped
 		return nil
 	}
-	err = p.o.Grants.Advise(p.conn.Conn, err, t.name)
+	err = p.opts.Grants.Advise(p.conn.Conn, err, t.name)
 	t.queue = nil
 	t.vacant = !brief && !unreadable && p.isVacant(ctx, t)
 	t.halt = nil
 	if !brief { // a halt stands for every table, so its statements cover them
-		t.halt = haltAt(t.name, p.o.Grants.Advise(p.conn.Conn, err, p.namesFrom(t)...))
+		t.halt = haltAt(t.name, p.opts.Grants.Advise(p.conn.Conn, err, p.namesStartingWith(t)...))
 	}
 	p.turn++
-	news := p.unpolled.Failed(t.name, fmt.Errorf("table %s: %w", t.name, err))
-	switch othersFlow := p.unpolled.Len() < len(p.tables); {
+	news := p.failingPolls.Failed(t.name, fmt.Errorf("table %s: %w", t.name, err))
+	switch othersFlow := p.failingPolls.Len() < len(p.tables); {
 	case othersFlow, t.vacant:
 	case brief:
 		return fmt.Errorf("polling %s: %w", t.name, err)
@@ -52,17 +52,17 @@ func (p *Poller) classify(ctx context.Context, t *table, err error, fresh bool) 
 		return t.halt
 	}
 	if news {
-		p.o.Logger.Warn("cannot poll a table; retrying, and polling the others", trouble.LogAttrs(t.name, err)...)
+		p.opts.Logger.Warn("cannot poll a table; retrying, and polling the others", trouble.LogAttrs(t.name, err)...)
 	}
-	t.nextScan = p.unpolled.RetryAt(t.name)
+	t.nextScan = p.failingPolls.RetryAt(t.name)
 	if unreadable { // its result was left half read
 		p.Close()
 	}
 	return nil
 }
 
-// namesFrom returns the names of all tables, and first that of t.
-func (p *Poller) namesFrom(t *table) []binlog.TableName {
+// namesStartingWith returns the names of all tables, and first that of t.
+func (p *Poller) namesStartingWith(t *table) []binlog.TableName {
 	names := []binlog.TableName{t.name}
 	for _, other := range p.tables {
 		if other != t {
@@ -74,7 +74,7 @@ func (p *Poller) namesFrom(t *table) []binlog.TableName {
 
 // isVacant reports whether a table has come under a pattern and has no rows, as between a new tenant's migrations.
 func (p *Poller) isVacant(ctx context.Context, t *table) bool {
-	if slices.ContainsFunc(p.o.Marking, func(r outbox.Rule) bool { return r.Table == t.name }) {
+	if slices.ContainsFunc(p.opts.Marking, func(r outbox.Rule) bool { return r.Table == t.name }) {
 		return false
 	}
 	rows, err := p.conn.Rows(ctx, statementTimeout, "SELECT 1 FROM "+sqlname.QuoteTable(t.name)+" LIMIT 1")
@@ -95,16 +95,18 @@ func haltAt(table binlog.TableName, err error) error {
 	return halt
 }
 
-// waits reports whether a table is left out until it can be polled and marked again.
-func (p *Poller) waits(t *table) bool { return p.unpolled.Has(t.name) || p.unmarked.Has(t.name) }
+// isFailing reports whether a table is left out until it can be polled and marked again.
+func (p *Poller) isFailing(t *table) bool {
+	return p.failingPolls.Has(t.name) || p.failingMarks.Has(t.name)
+}
 
-// waiting returns the tables that are left out and may have due rows.
-func (p *Poller) waiting() (tables []*table) {
-	if p.unpolled.Len()+p.unmarked.Len() == 0 {
+// failingTables returns the tables that are left out and may have due rows.
+func (p *Poller) failingTables() (tables []*table) {
+	if p.failingPolls.Len()+p.failingMarks.Len() == 0 {
 		return nil
 	}
 	for _, t := range p.tables {
-		if !t.vacant && p.waits(t) {
+		if !t.vacant && p.isFailing(t) {
 			tables = append(tables, t)
 		}
 	}
@@ -113,7 +115,7 @@ func (p *Poller) waiting() (tables []*table) {
 
 // WaitingSince returns the time from which rows may be due in the tables that CaughtUp leaves out, or zero.
 func (p *Poller) WaitingSince() (since time.Time) {
-	for _, t := range p.waiting() {
+	for _, t := range p.failingTables() {
 		if since.IsZero() || t.caughtUpAt.Before(since) {
 			since = t.caughtUpAt
 		}
@@ -121,13 +123,13 @@ func (p *Poller) WaitingSince() (since time.Time) {
 	return since
 }
 
-// troubles returns the problems of the tables that are left out.
-func (p *Poller) troubles() []problem.Problem {
+// tableProblems returns the problems of the tables that are left out.
+func (p *Poller) tableProblems() []problem.Problem {
 	problems := slices.Concat(
-		p.unpolled.Problems("cannot poll", "its rows are not published until the table can be polled again"),
-		p.unmarked.Problems("cannot mark the rows of",
+		p.failingPolls.Problems("cannot poll", "its rows are not published until the table can be polled again"),
+		p.failingMarks.Problems("cannot mark the rows of",
 			"no further rows of this table are published until they can be marked again"))
-	waiting := p.waiting()
+	waiting := p.failingTables()
 	for i := range problems {
 		found := &problems[i]
 		found.Blocks = slices.ContainsFunc(waiting, func(t *table) bool { return t.name.String() == found.Subject })
@@ -144,18 +146,18 @@ type tableError struct{ error }
 
 func (e tableError) Unwrap() error { return e.error }
 
-// leaveUnmarked sets a table's claims aside if err is its own and another table can still be marked. They are marked
+// postponeMarks sets a table's claims aside if err is its own and another table can still be marked. They are marked
 // later, and the table is not polled until then.
-func (w *writer) leaveUnmarked(t *table, err error) bool {
-	others := int(w.tableCount.Load()) - w.unmarked.Len()
-	if !w.unmarked.Has(t.name) {
+func (w *writer) postponeMarks(t *table, err error) bool {
+	others := int(w.tableCount.Load()) - w.failingMarks.Len()
+	if !w.failingMarks.Has(t.name) {
 		others--
 	}
 	if others <= 0 || !errors.As(err, new(tableError)) || !trouble.OfTable(err) {
 		return false
 	}
-	if w.unmarked.Failed(t.name, err) {
-		w.o.Logger.Warn("cannot mark the rows of a table; retrying, and polling the others",
+	if w.failingMarks.Failed(t.name, err) {
+		w.opts.Logger.Warn("cannot mark the rows of a table; retrying, and polling the others",
 			trouble.LogAttrs(t.name, err)...)
 	}
 	return true
@@ -166,16 +168,16 @@ func (w *writer) settledToMark() []*Claim {
 	w.mu.Lock()
 	claims := slices.Clone(w.settled)
 	w.mu.Unlock()
-	if w.unmarked.Len() == 0 {
+	if w.failingMarks.Len() == 0 {
 		return claims
 	}
 	now := time.Now()
-	return slices.DeleteFunc(claims, func(c *Claim) bool { return w.unmarked.RetryAt(c.table.name).After(now) })
+	return slices.DeleteFunc(claims, func(c *Claim) bool { return w.failingMarks.RetryAt(c.table.name).After(now) })
 }
 
-// reviewUnmarked sets aside the settled claims of the tables that fail, and forgets the tables that have none left.
-func (w *writer) reviewUnmarked() {
-	if w.unmarked.Len() == 0 {
+// setAsidePostponed sets aside the settled claims of the tables that fail, and forgets the tables that have none left.
+func (w *writer) setAsidePostponed() {
+	if w.failingMarks.Len() == 0 {
 		return
 	}
 	w.mu.Lock()
@@ -183,10 +185,10 @@ func (w *writer) reviewUnmarked() {
 	w.mu.Unlock()
 	left := map[binlog.TableName]bool{}
 	for _, c := range claims {
-		if w.unmarked.Has(c.table.name) {
+		if w.failingMarks.Has(c.table.name) {
 			left[c.table.name] = true
 			w.SetAside(c)
 		}
 	}
-	w.unmarked.Keep(func(name binlog.TableName) bool { return left[name] })
+	w.failingMarks.Keep(func(name binlog.TableName) bool { return left[name] })
 }

@@ -20,8 +20,8 @@ import (
 // versions holds the checksums of unpublished rows. A row is finished only while it has the one that it was read with.
 type versions map[rowscan.RowID]string
 
-// checksum returns an expression that tells one version of a row from another, and from a later row with its ID.
-func (l *layout) checksum() string {
+// checksumSQL returns an expression that tells one version of a row from another, and from a later row with its ID.
+func (l *layout) checksumSQL() string {
 	parts := []string{"' '"}
 	for _, c := range l.byID.Layout().Columns {
 		value := quoted(&c)
@@ -53,7 +53,7 @@ func (l *layout) irrelevantColumns(b *router.Binding) (names []string) {
 func (l *layout) selectVersions(ctx context.Context, c *conn, expression, where string) (versions, error) {
 	found := versions{}
 	list := strings.Join(l.byID.KeyExpressions(), ", ")
-	return found, c.each(ctx, "SELECT "+expression+", "+list+" FROM "+l.byKey()+" WHERE "+where, func(v [][]byte) error {
+	return found, c.eachRow(ctx, "SELECT "+expression+", "+list+" FROM "+l.viaPrimaryKey()+" WHERE "+where, func(v [][]byte) error {
 		id, err := l.byID.IDOf(v[1:])
 		found[id] = string(v[0])
 		return err
@@ -65,9 +65,9 @@ func (l *layout) unpublishedAmong(ids []rowscan.RowID) string {
 	return l.byID.Among(ids) + " AND " + l.isUnpublished()
 }
 
-// lock locks those of the rows that are unpublished, until the transaction ends, and returns their versions.
-func (l *layout) lock(ctx context.Context, c *conn, ids []rowscan.RowID) (versions, error) {
-	return l.selectVersions(ctx, c, l.checksum(), l.unpublishedAmong(ids)+" FOR UPDATE")
+// lockUnpublished locks those of the rows that are unpublished, until the transaction ends, and returns their versions.
+func (l *layout) lockUnpublished(ctx context.Context, c *conn, ids []rowscan.RowID) (versions, error) {
+	return l.selectVersions(ctx, c, l.checksumSQL(), l.unpublishedAmong(ids)+" FOR UPDATE")
 }
 
 // writeLease applies assignments to locked rows and returns their new versions, since a trigger may change any column.
@@ -76,7 +76,7 @@ func (l *layout) writeLease(ctx context.Context, c *conn, ids []rowscan.RowID, s
 	if err := c.Exec(ctx, l.update(among, set)); err != nil {
 		return nil, err
 	}
-	return l.selectVersions(ctx, c, l.checksum(), among)
+	return l.selectVersions(ctx, c, l.checksumSQL(), among)
 }
 
 // outcome is what is written to finished rows.
@@ -119,35 +119,35 @@ func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID,
 	return err
 }
 
-// mark writes the outcome of one batch and ends its claims. A row that cannot be deleted does not stop the others.
-func (w *writer) mark(ctx context.Context, batch []*Claim) error {
+// markBatch writes the outcome of one batch and ends its claims. A row that cannot be deleted does not stop the others.
+func (w *writer) markBatch(ctx context.Context, batch []*Claim) error {
 	l := batch[0].layout
 	o := l.outcomeOf(batch[0].failure)
-	write := func(claims []*Claim) error { return w.record(ctx, claims, o) }
+	write := func(claims []*Claim) error { return w.markUnchanged(ctx, claims, o) }
 	var err error
 	if o.remove {
-		err = afterpublish.WriteBisecting(batch, write, func(c *Claim, cause error) error { return w.keep(ctx, c, cause) })
+		err = afterpublish.WriteBisecting(batch, write, func(c *Claim, cause error) error { return w.keepUndeletable(ctx, c, cause) })
 	} else {
 		err = write(batch)
 	}
 	switch {
 	case errors.Is(err, errMoved):
-	case (mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)) && w.altered(ctx, l):
+	case (mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)) && w.tableAltered(ctx, l):
 		batch[0].table.outdated.Store(true)
 	default:
 		return err
 	}
-	w.repeat(slices.DeleteFunc(slices.Clone(batch), func(c *Claim) bool { return c.done.Load() }), err.Error())
+	w.republish(slices.DeleteFunc(slices.Clone(batch), func(c *Claim) bool { return c.forgotten.Load() }), err.Error())
 	return nil
 }
 
-// record writes an outcome to the rows that are as they were published. A row that has changed is polled again. So are
+// markUnchanged writes an outcome to the rows that are as they were published. A row that has changed is polled again. So are
 // the later rows of its key, or the key would end on an older value.
-func (w *writer) record(ctx context.Context, batch []*Claim, o outcome) error {
-	l, repeating := batch[0].layout, w.repeatingKeys(batch[0].table)
+func (w *writer) markUnchanged(ctx context.Context, batch []*Claim, o outcome) error {
+	l, repeating := batch[0].layout, w.drainingKeys(batch[0].table)
 	var proven, again []*Claim
 	err := w.transaction(ctx, batch[0], func(c *conn) error {
-		now, err := l.lock(ctx, c, idsOf(batch))
+		now, err := l.lockUnpublished(ctx, c, idsOf(batch))
 		if err != nil {
 			return err
 		}
@@ -167,52 +167,52 @@ func (w *writer) record(ctx context.Context, batch []*Claim, o outcome) error {
 	}
 	switch n := float64(len(proven)); {
 	case o.remove:
-		w.o.Marked.Deleted.Add(n)
+		w.opts.Marked.Deleted.Add(n)
 	case o.failure == "":
-		w.o.Marked.Published.Add(n)
+		w.opts.Marked.Published.Add(n)
 	default:
-		w.o.Marked.Failed.Add(n)
+		w.opts.Marked.Failed.Add(n)
 		for _, c := range proven {
-			w.failed(c.Position)
+			w.onFailed(c.Position)
 		}
 	}
-	w.repeat(again, "they, or earlier rows of their keys, changed while they were being published")
+	w.republish(again, "they, or earlier rows of their keys, changed while they were being published")
 	w.Forget(batch...)
 	return nil
 }
 
-// keep ends the claim of a published row that the server refuses to delete. The row is marked if the table can record
+// keepUndeletable ends the claim of a published row that the server refuses to delete. The row is marked if the table can record
 // that. Otherwise this Poller remembers not to return it again.
-func (w *writer) keep(ctx context.Context, c *Claim, cause error) error {
+func (w *writer) keepUndeletable(ctx context.Context, c *Claim, cause error) error {
 	switch {
 	case c.layout.RecordsSuccess():
-		if err := w.record(ctx, []*Claim{c}, outcome{}); err != nil {
+		if err := w.markUnchanged(ctx, []*Claim{c}, outcome{}); err != nil {
 			return err
 		}
-	case w.remembered == maxInFlight:
+	case w.keptRows == maxInFlight:
 		return cause
 	default:
-		w.remembered++
+		w.keptRows++
 		w.mu.Lock()
-		w.untrack(c)
+		w.untrackLocked(c)
 		w.settled = slices.DeleteFunc(w.settled, func(other *Claim) bool { return other == c })
 		w.mu.Unlock()
-		async.Notify(w.room)
+		async.Notify(w.roomSignal)
 	}
-	w.o.Marked.Refused.Inc()
-	w.refusals.Warn(w.o.Logger, c.layout.Name, string(c.id), cause)
+	w.opts.Marked.Refused.Inc()
+	w.refusals.Warn(w.opts.Logger, c.layout.Name, string(c.id), cause)
 	return nil
 }
 
-// altered reports whether the table itself has changed or is gone. A broken trigger or archive causes the same errors,
+// tableAltered reports whether the table itself has changed or is gone. A broken trigger or archive causes the same errors,
 // but polling again would then publish the same rows without end.
-func (w *writer) altered(ctx context.Context, l *layout) bool {
-	c, err := w.o.connect(ctx)
+func (w *writer) tableAltered(ctx context.Context, l *layout) bool {
+	c, err := w.opts.connect(ctx)
 	if err != nil {
 		return false
 	}
 	defer c.close()
-	err = l.verify(ctx, c)
+	err = l.checkUnaltered(ctx, c)
 	return errors.Is(err, errAltered) || mysqlconn.TableMissing(err)
 }
 

@@ -76,7 +76,7 @@ func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]i
 		return err
 	}
 	if l.index.name != "" {
-		err = count(l.search(l.isUnknown()))
+		err = count(l.searchClause(l.isUnknown()))
 		return counts, total, err
 	}
 	err = rowscan.Search(ctx, c.Conn, l.Described, l.filtered(l.isUnknown()), nil, func(from string) error {
@@ -126,7 +126,7 @@ func (l *layout) uncountedFinding(ctx context.Context, c *conn) (*checks.Result,
 	if l.Status != nil {
 		remedy = "list the application's statuses in after_publish.values"
 	}
-	return l.result(checks.Warning, topicStatuses, what, remedy), nil
+	return l.newFinding(checks.Warning, reasonStatuses, what, remedy), nil
 }
 
 // unknownFinding describes the rows in an unknown state. It is nil without any.
@@ -143,5 +143,5 @@ func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, e
 			`add "when_not: {%s: [THAT_STATUS]}" and "otherwise: ignore" to each rule of the table`,
 			l.Values.Pending, l.Status.Name)
 	}
-	return l.result(checks.Warning, topicStatuses, what, remedy), nil
+	return l.newFinding(checks.Warning, reasonStatuses, what, remedy), nil
 }
