@@ -246,8 +246,8 @@ func (l *layout) count(ctx context.Context, c *conn, condition, among string) (i
 	if l.index.name == "" {
 		return rowscan.Count(ctx, c.Conn, l.Described, l.filtered(among, "("+condition+")"), countLimit, nil)
 	}
-	text, err := c.Query(ctx, statementTimeout, fmt.Sprintf(
-		"SELECT COALESCE(SUM(met), 0) FROM (SELECT (%s) AS met%s LIMIT %d) counted", condition, l.searchClause(among), countLimit))
+	const query = "SELECT COALESCE(SUM(met), 0) FROM (SELECT (%s) AS met%s LIMIT %d) counted"
+	text, err := c.Query(ctx, statementTimeout, fmt.Sprintf(query, condition, l.searchClause(among), countLimit))
 	if err != nil {
 		return 0, err
 	}

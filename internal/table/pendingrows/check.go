@@ -141,12 +141,12 @@ func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (finding
 	return slices.Concat(findings, l.cascadeFindings(), more), err
 }
 
+type review func(context.Context, *conn) (*checks.Result, error)
+
 // collect returns the findings of several reviews.
-func collect(
-	ctx context.Context, c *conn, reviews ...func(context.Context, *conn) (*checks.Result, error),
-) (findings []checks.Result, _ error) {
-	for _, review := range reviews {
-		f, err := review(ctx, c)
+func collect(ctx context.Context, c *conn, reviews ...review) (findings []checks.Result, _ error) {
+	for _, run := range reviews {
+		f, err := run(ctx, c)
 		if err != nil {
 			return findings, err
 		}
@@ -161,7 +161,7 @@ func collect(
 // time zone. It leaves errors to the check of marking.
 func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
-		reviews := []func(context.Context, *conn) (*checks.Result, error){l.zoneFinding}
+		reviews := []review{l.zoneFinding}
 		l.index = l.backlogIndex()
 		l.learnSentStatuses()
 		if l.index.name != "" {

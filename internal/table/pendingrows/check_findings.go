@@ -34,8 +34,8 @@ const (
 
 // sampleSQL returns a derived table of expressions over the last rows, by primary key.
 func (l *layout) sampleSQL(expressions ...string) string {
-	return fmt.Sprintf("(SELECT %s FROM %s ORDER BY %s DESC LIMIT %d) sample", strings.Join(expressions, ", "), l.viaPrimaryKey(),
-		strings.Join(l.byID.KeyExpressions(), " DESC, "), sampleRows)
+	return fmt.Sprintf("(SELECT %s FROM %s ORDER BY %s DESC LIMIT %d) sample", strings.Join(expressions, ", "),
+		l.viaPrimaryKey(), strings.Join(l.byID.KeyExpressions(), " DESC, "), sampleRows)
 }
 
 // defaultFinding warns of a status that a row gets if its INSERT names none. It is nil if that is the pending one.
@@ -171,7 +171,8 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	}
 	what := fmt.Sprintf("DATETIME values are read and written in %s (UTC%s)",
 		zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00"))
-	f := l.newFinding(checks.Warning, reasonZone, what, "set poll.time_zone to the zone in which the application writes them")
+	f := l.newFinding(checks.Warning, reasonZone, what,
+		"set poll.time_zone to the zone in which the application writes them")
 	switch stamped := l.stampedInUTC(); {
 	case newest < -zoneSlack && newest > -zoneSpan:
 		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-newest.Round(time.Minute)))

@@ -55,11 +55,10 @@ func (o *Options) connectReader(ctx context.Context) (*conn, error) {
 
 // close may be called on nil.
 func (c *conn) close() {
-	if c == nil {
-		return
+	if c != nil {
+		c.Close()
+		c.types.Close()
 	}
-	c.Close()
-	c.types.Close()
 }
 
 // pause is Session.Pause, and may be called on nil.

@@ -417,3 +417,48 @@ func TestAvoidingATopicDiscardsTheQueues(t *testing.T) {
 	expect(t, "caught up", polled.caughtUp, false)
 	expect(t, "remembered keys", len(p.keys.cache), 0)
 }
+
+func TestWhichAcknowledgedRowsAreMarked(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		batch, changed, gone, draining string
+		marked, again                  string
+	}{
+		"no row has changed":                 {batch: "1a 2b 3a", marked: "1 2 3"},
+		"later rows follow a changed row":    {batch: "1a 2b 3a", changed: "1", marked: "2", again: "1 3"},
+		"earlier rows are marked":            {batch: "1a 2a 3a", changed: "2", marked: "1", again: "2 3"},
+		"the key is already draining":        {batch: "2a 3b", draining: "a", marked: "3", again: "2"},
+		"rows without a key are independent": {batch: "1- 2-", changed: "1", marked: "2", again: "1"},
+		"someone else has finished a row":    {batch: "1a 2a", gone: "1", marked: "2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			batch, current := claimOffline(offlineWriter(), offlineTable("outbox"), c.batch), versions{}
+			for _, claim := range batch {
+				claim.checksum, current[claim.id] = "as published", "as published"
+			}
+			current[rowscan.RowID(c.changed)] = "changed"
+			delete(current, rowscan.RowID(c.gone))
+
+			marked, again := splitByVersion(batch, current, keySet(c.draining))
+
+			expect(t, "marked", idText(idsOf(marked)), c.marked)
+			expect(t, "published again", idText(idsOf(again)), c.again)
+		})
+	}
+}
+
+func TestTheOrderOfMarks(t *testing.T) {
+	t.Parallel()
+	earlier, later := time.Unix(1, 0), time.Unix(2, 0)
+	for name, c := range map[string]struct {
+		first, second *Claim
+		want          int
+	}{
+		"an older claim comes first": {&Claim{claimedAt: earlier}, &Claim{claimedAt: later}, -1},
+		"a failed row comes first":   {&Claim{claimedAt: later, failure: "too_large"}, &Claim{claimedAt: earlier}, -1},
+		"rows claimed together tie":  {&Claim{claimedAt: earlier, id: "2"}, &Claim{claimedAt: earlier, id: "1"}, 0},
+	} {
+		expect(t, name, markingOrder(c.first, c.second), c.want)
+	}
+}

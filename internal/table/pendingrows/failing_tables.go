@@ -23,35 +23,36 @@ import (
 func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh bool) error {
 	t.layout = nil
 	unreadable := fresh && undecodable(err)
-	brief := mysqlconn.LockConflict(err) || outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeInterrupted)
+	transient := mysqlconn.LockConflict(err) || outbox.MetMigration(err) ||
+		mysqlconn.HasCode(err, mysqlconn.CodeInterrupted)
 	switch {
 	case unreadable:
 	case mysqlconn.Broken(err), p.conn.Confirm(ctx) != nil:
 		return fmt.Errorf("polling %s: %w", t.name, err)
 	case mysqlconn.TimedOut(err) && p.conn.ExtendQueryLimit(): // without an index, a search cannot be made smaller
 		return nil
-	case brief:
+	case transient:
 	case !fresh, errors.Is(err, errAltered), !t.failsAgain(ctx, p.conn):
 		p.refreshedAt = time.Time{} // it may have matched a pattern and been dropped
 		return nil
 	}
 	err = p.opts.Grants.Advise(p.conn.Conn, err, t.name)
 	t.queue = nil
-	t.vacant = !brief && !unreadable && p.isVacant(ctx, t)
+	t.vacant = !transient && !unreadable && p.isVacant(ctx, t)
 	t.halt = nil
-	if !brief { // a halt stands for every table, so its statements cover them
+	if !transient { // a halt stands for every table, so its statements cover them
 		t.halt = haltAt(t.name, p.opts.Grants.Advise(p.conn.Conn, err, p.namesStartingWith(t)...))
 	}
 	p.turn++
-	news := p.failingPolls.Failed(t.name, fmt.Errorf("table %s: %w", t.name, err))
-	switch othersFlow := p.failingPolls.Len() < len(p.tables); {
-	case othersFlow, t.vacant:
-	case brief:
+	isNew := p.failingPolls.Failed(t.name, fmt.Errorf("table %s: %w", t.name, err))
+	switch othersWork := p.failingPolls.Len() < len(p.tables); {
+	case othersWork, t.vacant:
+	case transient:
 		return fmt.Errorf("polling %s: %w", t.name, err)
 	default:
 		return t.halt
 	}
-	if news {
+	if isNew {
 		p.opts.Logger.Warn("cannot poll a table; retrying, and polling the others", trouble.LogAttrs(t.name, err)...)
 	}
 	t.nextScan = p.failingPolls.RetryAt(t.name)
@@ -129,10 +130,10 @@ func (p *Poller) tableProblems() []problem.Problem {
 		p.failingPolls.Problems("cannot poll", "its rows are not published until the table can be polled again"),
 		p.failingMarks.Problems("cannot mark the rows of",
 			"no further rows of this table are published until they can be marked again"))
-	waiting := p.failingTables()
+	failing := p.failingTables()
 	for i := range problems {
 		found := &problems[i]
-		found.Blocks = slices.ContainsFunc(waiting, func(t *table) bool { return t.name.String() == found.Subject })
+		found.Blocks = slices.ContainsFunc(failing, func(t *table) bool { return t.name.String() == found.Subject })
 		if !found.Blocks {
 			found.Effects[0] = "the table is empty, so no rows are waiting"
 		}

@@ -47,13 +47,11 @@ type keyFinder struct {
 }
 
 func newKeyFinder(o *Options) (*keyFinder, error) {
-	rules, err := router.New(o.Routes)
+	r, err := router.New(o.Routes)
 	if err != nil {
 		return nil, err
 	}
-	return &keyFinder{
-		router: rules, rowLimit: o.RowLimit, capacity: int(o.Memory / keyBytes), seed: maphash.MakeSeed(),
-	}, nil
+	return &keyFinder{router: r, rowLimit: o.RowLimit, capacity: int(o.Memory / keyBytes), seed: maphash.MakeSeed()}, nil
 }
 
 // expireCache must be called before each scan.
@@ -66,8 +64,8 @@ func (f *keyFinder) expireCache() {
 // invalidateCache makes the next scan read its rows again.
 func (f *keyFinder) invalidateCache() { f.expires = time.Time{} }
 
-// keysUnchanged reads rows again, and reports whether they still have their keys.
-func (f *keyFinder) keysUnchanged(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
+// sameKeys reads rows again, and reports whether they still have their keys.
+func (f *keyFinder) sameKeys(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
 	same := 0
 	for ids := range slices.Chunk(slices.Collect(maps.Values(rows)), batchRows) {
 		q := rowscan.Query{RowLimit: f.rowLimit}

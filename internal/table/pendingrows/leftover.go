@@ -1,13 +1,19 @@
 package pendingrows
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"outbox-relay/binlog"
 	"outbox-relay/internal/problem"
 	"outbox-relay/internal/problem/checks"
+	"outbox-relay/internal/support/backoff"
 	"outbox-relay/internal/support/quote"
+	"outbox-relay/internal/table/rowscan"
 )
 
 // CheckLeftovers warns of the tables that have had a pending row for at least age. Binlog mode marks only the rows that
@@ -42,4 +48,88 @@ func (o *Options) leftovers(ctx context.Context, c *conn, l *layout, age time.Du
 	}
 	n, _ := l.count(ctx, c, notIgnored(l.settings, l.byID.Layout().Columns), l.isUnpublished())
 	return n
+}
+
+// FindPassed returns the tables whose first pending row is still the same after a pause, for which the relay is given
+// time to mark it. Unlike Backlog it needs neither an index nor a time, so it may read whole tables.
+func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []binlog.TableName, _ error) {
+	o.SkipsSent = true
+	before, err := o.firstPendingRows(ctx)
+	if err != nil || len(before) == 0 {
+		return nil, err
+	}
+	if err := backoff.Sleep(ctx, pause); err != nil {
+		return nil, err
+	}
+	after, err := o.firstPendingRows(ctx)
+	for table, id := range before {
+		if later, pending := after[table]; pending && later == id {
+			tables = append(tables, table)
+		}
+	}
+	slices.SortFunc(tables, func(a, b binlog.TableName) int { return cmp.Compare(a.String(), b.String()) })
+	return tables, err
+}
+
+// FindPending returns the tables that have a pending row, with the time at which the first such row was written. The
+// time is zero if it is unknown. After an error, the result has the tables that were examined until then.
+func FindPending(ctx context.Context, o Options) (map[string]time.Time, error) {
+	found := map[string]time.Time{}
+	return found, o.eachLayout(ctx, func(c *conn, l *layout) error {
+		rows, err := o.firstPendingOf(ctx, c, l)
+		if len(rows) > 0 {
+			found[l.Name.String()] = time.Time{}
+			if rows[0].age > 0 {
+				found[l.Name.String()] = time.Now().Add(-rows[0].age)
+			}
+		}
+		return err
+	})
+}
+
+// firstPendingRows returns the first pending row of each table that has one, unless its rows wait on purpose.
+func (o *Options) firstPendingRows(ctx context.Context) (map[binlog.TableName]rowscan.RowID, error) {
+	first := map[binlog.TableName]rowscan.RowID{}
+	err := o.eachLayout(ctx, func(c *conn, l *layout) error {
+		if !l.Policy.Prompt() {
+			return nil
+		}
+		rows, err := o.firstPendingOf(ctx, c, l)
+		if err != nil {
+			return fmt.Errorf("table %s: %w", l.Name, err)
+		}
+		if len(rows) > 0 {
+			first[l.Name] = rows[0].id
+		}
+		return nil
+	})
+	return first, err
+}
+
+// firstPendingOf returns the first pending rows that the rules do not ignore.
+func (o *Options) firstPendingOf(ctx context.Context, c *conn, l *layout) (rows []dueRow, err error) {
+	if l.index.name != "" {
+		if rows, err = l.firstDue(ctx, c, maxRouted); err != nil {
+			return nil, err
+		}
+		return o.withoutIgnored(ctx, c, l, rows)
+	}
+	pending := l.filtered(l.isUnpublished(), "("+notIgnored(l.settings, l.byID.Layout().Columns)+")")
+	err = rowscan.Search(ctx, c.Conn, l.Described, pending, nil, func(from string) (err error) {
+		rows = nil
+		statement := fmt.Sprintf("SELECT %s%s LIMIT %d", strings.Join(l.byID.KeyExpressions(), ", "), from, maxRouted)
+		err = c.eachRow(ctx, statement, func(key [][]byte) error {
+			id, err := l.byID.IDOf(key)
+			rows = append(rows, dueRow{id: id})
+			return err
+		})
+		if err == nil {
+			rows, err = o.withoutIgnored(ctx, c, l, rows)
+		}
+		if err == nil && len(rows) > 0 {
+			return rowscan.ErrStop
+		}
+		return err
+	})
+	return rows, err
 }

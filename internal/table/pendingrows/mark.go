@@ -53,7 +53,8 @@ func (l *layout) irrelevantColumns(b *router.Binding) (names []string) {
 func (l *layout) selectVersions(ctx context.Context, c *conn, expression, where string) (versions, error) {
 	found := versions{}
 	list := strings.Join(l.byID.KeyExpressions(), ", ")
-	return found, c.eachRow(ctx, "SELECT "+expression+", "+list+" FROM "+l.viaPrimaryKey()+" WHERE "+where, func(v [][]byte) error {
+	query := "SELECT " + expression + ", " + list + " FROM " + l.viaPrimaryKey() + " WHERE " + where
+	return found, c.eachRow(ctx, query, func(v [][]byte) error {
 		id, err := l.byID.IDOf(v[1:])
 		found[id] = string(v[0])
 		return err
@@ -124,9 +125,10 @@ func (w *writer) markBatch(ctx context.Context, batch []*Claim) error {
 	l := batch[0].layout
 	o := l.outcomeOf(batch[0].failure)
 	write := func(claims []*Claim) error { return w.markUnchanged(ctx, claims, o) }
+	keep := func(c *Claim, cause error) error { return w.keepUndeletable(ctx, c, cause) }
 	var err error
 	if o.remove {
-		err = afterpublish.WriteBisecting(batch, write, func(c *Claim, cause error) error { return w.keepUndeletable(ctx, c, cause) })
+		err = afterpublish.WriteBisecting(batch, write, keep)
 	} else {
 		err = write(batch)
 	}
@@ -144,41 +146,46 @@ func (w *writer) markBatch(ctx context.Context, batch []*Claim) error {
 // markUnchanged writes an outcome to the rows that are as they were published. A row that has changed is polled again. So are
 // the later rows of its key, or the key would end on an older value.
 func (w *writer) markUnchanged(ctx context.Context, batch []*Claim, o outcome) error {
-	l, repeating := batch[0].layout, w.drainingKeys(batch[0].table)
-	var proven, again []*Claim
+	l, draining := batch[0].layout, w.drainingKeys(batch[0].table)
+	var unchanged, again []*Claim
 	err := w.transaction(ctx, batch[0], func(c *conn) error {
-		now, err := l.lockUnpublished(ctx, c, idsOf(batch))
+		current, err := l.lockUnpublished(ctx, c, idsOf(batch))
 		if err != nil {
 			return err
 		}
-		for _, claim := range batch {
-			switch version, unpublished := now[claim.id]; {
-			case !unpublished: // someone else has finished or deleted it
-			case version != claim.checksum, claim.key != nullKey && repeating[claim.key]:
-				again, repeating[claim.key] = append(again, claim), true
-			default:
-				proven = append(proven, claim)
-			}
-		}
-		return l.markOrDelete(ctx, c, idsOf(proven), o)
+		unchanged, again = splitByVersion(batch, current, draining)
+		return l.markOrDelete(ctx, c, idsOf(unchanged), o)
 	})
 	if err != nil {
 		return err
 	}
-	switch n := float64(len(proven)); {
+	switch n := float64(len(unchanged)); {
 	case o.remove:
 		w.opts.Marked.Deleted.Add(n)
 	case o.failure == "":
 		w.opts.Marked.Published.Add(n)
 	default:
 		w.opts.Marked.Failed.Add(n)
-		for _, c := range proven {
+		for _, c := range unchanged {
 			w.onFailed(c.Position)
 		}
 	}
 	w.republish(again, "they, or earlier rows of their keys, changed while they were being published")
 	w.Forget(batch...)
 	return nil
+}
+
+func splitByVersion(batch []*Claim, current versions, draining map[recordKey]bool) (unchanged, again []*Claim) {
+	for _, claim := range batch {
+		switch version, unpublished := current[claim.id]; {
+		case !unpublished: // someone else has finished or deleted it
+		case version != claim.checksum, claim.key != nullKey && draining[claim.key]:
+			again, draining[claim.key] = append(again, claim), true
+		default:
+			unchanged = append(unchanged, claim)
+		}
+	}
+	return unchanged, again
 }
 
 // keepUndeletable ends the claim of a published row that the server refuses to delete. The row is marked if the table can record

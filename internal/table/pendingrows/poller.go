@@ -36,10 +36,8 @@ type Hooks struct {
 type Poller struct {
 	*writer
 
-	hooks  Hooks
-	keys   *keyFinder
-	health *health
-
+	hooks        Hooks
+	keys         *keyFinder
 	moveInterval time.Duration
 
 	conn         *conn
@@ -59,10 +57,8 @@ func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := newHealth(reg)
-	return &Poller{
-		writer: newWriter(&o, hooks.Failed, h), hooks: hooks, keys: keys, health: h, moveInterval: mysqlconn.MoveInterval,
-	}, nil
+	w := newWriter(&o, hooks.Failed, newHealth(reg))
+	return &Poller{writer: w, hooks: hooks, keys: keys, moveInterval: mysqlconn.MoveInterval}, nil
 }
 
 // Run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
@@ -170,6 +166,10 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	if time.Since(p.refreshedAt) < refreshInterval {
 		return nil
 	}
+	return p.refreshTables(ctx)
+}
+
+func (p *Poller) refreshTables(ctx context.Context) error {
 	if err := p.conn.Confirm(ctx); err != nil {
 		return err
 	}
@@ -336,7 +336,7 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 }
 
 func (p *Poller) scan(ctx context.Context, t *table) error {
-	repeating := p.resumeDrainedKeys(t)
+	stillDraining := p.resumeDrainedKeys(t)
 	t.dropForgottenClaims()
 	if p.opts.ReadOnly && len(t.claimed) >= scanRows {
 		t.printedUpTo = t.lastSortKey
@@ -346,7 +346,7 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 		conn: p.conn, table: t, keys: p.keys,
 		availabilitySQL: t.layout.availabilitySQL(p.token), wantRows: max(scanRows/len(p.tables), 100),
 	}
-	s.stillDraining = repeating
+	s.stillDraining = stillDraining
 	s.aside, s.disowned = p.asideClaims(t)
 	result, err := s.run(ctx)
 	if err != nil {
@@ -378,15 +378,15 @@ func (p *Poller) CaughtUp() (at time.Time, once bool) {
 // wait for a lock. For a table that cannot be polled it returns a *binlog.SourceError.
 func (p *Poller) Finish(ctx context.Context) (bool, error) {
 	err := p.Drain(ctx)
-	if waiting := p.failingTables(); len(waiting) > 0 {
-		return false, cmp.Or(err, waiting[0].halt)
+	if failing := p.failingTables(); len(failing) > 0 {
+		return false, cmp.Or(err, failing[0].halt)
 	}
 	// A table whose marks have just succeeded may have further rows.
 	if _, caughtUp := p.CaughtUp(); !caughtUp {
 		return false, err
 	}
-	repeats := slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.drainingKeys(t)) > 0 })
-	return !repeats && p.keys.avoid == nil, err
+	draining := slices.ContainsFunc(p.tables, func(t *table) bool { return len(p.drainingKeys(t)) > 0 })
+	return !draining && p.keys.avoid == nil, err
 }
 
 // Held returns the number of rows that the last scans held back. Rows that have become due count until their table

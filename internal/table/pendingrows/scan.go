@@ -61,7 +61,7 @@ func (s *scanner) run(ctx context.Context) (scanResult, error) {
 	if err := s.scanPages(ctx); err != nil {
 		return s.scanResult, err
 	}
-	same, err := s.keys.keysUnchanged(ctx, s.conn, s.table, s.avoidedSamples)
+	same, err := s.keys.sameKeys(ctx, s.conn, s.table, s.avoidedSamples)
 	if err == nil && !same {
 		s.keys.invalidateCache()
 		err = s.scanPages(ctx)
@@ -87,9 +87,11 @@ func (s *scanner) scanPages(ctx context.Context) error {
 }
 
 func (s *scanner) reset() {
-	s.scanResult = scanResult{started: time.Now(), lastSortKey: slices.Clone(s.table.printedUpTo), hasMore: true, stillDraining: s.stillDraining}
+	s.scanResult = scanResult{
+		started: time.Now(), lastSortKey: slices.Clone(s.table.printedUpTo), hasMore: true,
+		stillDraining: s.stillDraining, avoided: map[string]int{},
+	}
 	s.blocked = map[recordKey]struct{}{}
-	s.avoided = map[string]int{}
 	s.avoidedSamples = map[recordKey]rowscan.RowID{}
 	for key := range s.stillDraining {
 		s.blocked[key] = struct{}{}
@@ -103,9 +105,8 @@ func (s *scanner) scanPage(ctx context.Context) error {
 		return err
 	}
 	for rows := range slices.Chunk(all, batchRows) {
-		waits := func(row scannedRow) bool { return row.availability != due }
-		if len(s.blocked)+len(s.aside) == 0 && !s.table.layout.settings.Ignores && s.keys.avoid == nil &&
-			!slices.ContainsFunc(rows, waits) {
+		needsKeys := len(s.blocked)+len(s.aside) > 0 || s.table.layout.settings.Ignores || s.keys.avoid != nil
+		if !needsKeys && !slices.ContainsFunc(rows, func(row scannedRow) bool { return row.availability != due }) {
 			for _, row := range rows {
 				s.queue = append(s.queue, row.id)
 			}
@@ -126,7 +127,7 @@ func (s *scanner) scanPage(ctx context.Context) error {
 }
 
 func (s *scanner) queueOrHold(row *scannedRow) {
-	waiting := s.aside[row.id]
+	aside := s.aside[row.id]
 	switch _, blocked := s.blocked[row.key]; {
 	case row.key == unknownKey: // if it was deleted, the next scan does not list it
 		s.blocker = cmp.Or(s.blocker, row.id)
@@ -134,10 +135,10 @@ func (s *scanner) queueOrHold(row *scannedRow) {
 	case row.key == ignoredRow:
 	case row.key >= firstAvoided && row.key < firstHash:
 		s.avoidedSamples[row.key] = cmp.Or(s.avoidedSamples[row.key], row.id)
-		if row.availability == due && waiting == nil {
+		if row.availability == due && aside == nil {
 			s.avoided[s.keys.avoidedTopics[row.key-firstAvoided]]++
 		}
-	case waiting != nil && waiting.key == row.key: // its claim still stands for it
+	case aside != nil && aside.key == row.key: // its claim still stands for it
 	case s.disowned[row.key]:
 		s.awaitsDisowned = true
 	case row.availability == due && !blocked:

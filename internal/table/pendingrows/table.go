@@ -34,12 +34,10 @@ type table struct {
 	layout           *layout        // nil until it is described
 	described        *catalog.Table // its last known definition; may be nil
 	binding          *router.Binding
-	indexProblem     *problem.Problem   // about its index, or nil
-	failedDefinition *string            // its definition after the last attempt, if that failed; see failsAgain
-	halt             error              // why it cannot be polled; nil if it can, or is only locked
-	vacant           bool               // it cannot be polled, but has no rows
-	outdated         atomic.Bool        // the writer's statements no longer fit
-	draining         map[recordKey]bool // see writer.republish; guarded by writer.mu
+	indexProblem     *problem.Problem // about its index, or nil
+	failedDefinition *string          // its definition after the last attempt, if that failed; see failsAgain
+	halt             error            // why it cannot be polled; nil if it can, or is only locked
+	vacant           bool             // it cannot be polled, but has no rows
 
 	announcedOn      *conn            // holds all the table's locks
 	rivalsCheckedAt  time.Time        // when they were last requested
@@ -62,6 +60,9 @@ type table struct {
 	heldAtCatchUp int           // the rows that were held back at caughtUpAt
 	blockedBy     rowscan.RowID // the blocker of the last finished queue
 	blockedSince  time.Time
+
+	outdated atomic.Bool        // the writer's statements no longer fit
+	draining map[recordKey]bool // see writer.republish; guarded by writer.mu
 }
 
 func newTable(name binlog.TableName) *table {
@@ -152,11 +153,12 @@ func (t *table) finishQueue() {
 		return // scan again at once, around the contended rows
 	}
 	clear(t.contended)
-	t.reachedEnd = t.reachedEnd || !t.hasMore && !t.queueCut
+	complete := !t.hasMore && !t.queueCut
+	t.reachedEnd = t.reachedEnd || complete
 	if t.blocker != t.blockedBy {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
-	if !t.hasMore && !t.queueCut && t.blocker == "" && !t.awaitsDisowned && len(t.stillDraining) == 0 {
+	if complete && t.blocker == "" && !t.awaitsDisowned && len(t.stillDraining) == 0 {
 		t.avoidedSince = cmp.Or(t.avoidedSince, t.caughtUpAt)
 		if len(t.avoided) == 0 {
 			t.avoidedSince = time.Time{}

@@ -175,10 +175,7 @@ func (w *writer) run(ctx context.Context) {
 func (w *writer) markSettled(ctx context.Context) error {
 	defer w.setAsidePostponed()
 	claims := w.settledToMark()
-	slices.SortStableFunc(claims, func(a, b *Claim) int {
-		// By age, so that a claim from before a reconnect or an ALTER is in an earlier batch than any from after it.
-		return cmp.Or(strings.Compare(b.failure, a.failure), a.claimedAt.Compare(b.claimedAt))
-	})
+	slices.SortStableFunc(claims, markingOrder)
 	failed := map[*table]bool{}
 	for _, batch := range batches(claims, func(c *Claim) string { return c.failure }) {
 		t := batch[0].table
@@ -198,6 +195,10 @@ func (w *writer) markSettled(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func markingOrder(a, b *Claim) int {
+	return cmp.Or(strings.Compare(b.failure, a.failure), a.claimedAt.Compare(b.claimedAt))
 }
 
 // renewLeases keeps other workers off rows that wait for Kafka. It leaves out rows that have changed.
