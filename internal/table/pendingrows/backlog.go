@@ -24,13 +24,13 @@ import (
 const (
 	// countLimit is where counting stops, so that its cost does not grow with the table.
 	countLimit = 100_000
-	// restFactor is how many times as long as a measurement took the next one waits.
+	// restFactor limits the load of a periodic search: the pause after it is this many times as long as the search.
 	restFactor = 20
-	// steadyRounds is how many intervals a measurement waits once that many in a row have found no change.
+	// steadyRounds is the number of unchanged measurements after which the pause grows to as many intervals.
 	steadyRounds = 3
-	// maxLayouts is the number of tables beyond which the idle ones are described again at each turn, to save memory.
+	// maxLayouts is the number of tables above which the layouts of idle tables are not kept, to save memory.
 	maxLayouts = 50
-	// backlogConnLife is how long a connection is used. The address may lead to another server by then.
+	// backlogConnLife limits how long a connection is used, because the address may come to lead to another server.
 	backlogConnLife = 5 * time.Minute
 )
 
@@ -49,25 +49,29 @@ func tableDesc(name, help string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, []string{"table"}, nil)
 }
 
+// series identifies one metric of one table.
 type series struct {
 	desc  *prometheus.Desc
 	table string
 }
 
-// Backlog exports the backlog of the tables whose rows are marked or deleted. What it cannot measure is absent.
+// Backlog measures the tables whose rows are marked or deleted, and exports the results as metrics. A value that cannot
+// be measured is absent, rather than zero.
 type Backlog struct {
 	opts   Options
-	labels labels.Bounded
-	values atomic.Pointer[map[series]float64]
+	labels labels.Bounded                     // belongs to Run
+	values atomic.Pointer[map[series]float64] // the last measurement, for Collect
 
+	// mu guards the four fields below, from which Stale finds leftover rows.
 	mu       sync.Mutex
 	first    map[string]firstPending // by table
 	behindAt time.Time               // when the relay was last known not to be caught up
-	rounds   int                     // the number of measurements since behind
+	rounds   int                     // the number of measurements since behindAt
 	latest   problem.Measurement     // Due before the first measurement, and Unmeasured after one that has failed
 
+	// These fields belong to Run.
 	conn       *conn
-	opened     time.Time // when conn was
+	opened     time.Time // when conn was opened
 	tables     map[binlog.TableName]*tableBacklog
 	idleTables afterpublish.IdleTables
 }
@@ -97,12 +101,14 @@ func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 	defer b.values.Store(nil)
 	defer func() { b.recordFirstPending(nil, problem.Due, time.Now()) }()
 	defer b.disconnect()
+
 	unchanged := 0
 	for failing := false; ctx.Err() == nil; {
 		started, values := time.Now(), map[series]float64{}
 		err := b.measure(ctx, values)
 		before := b.values.Swap(&values)
 		b.recordFirstPending(values, problem.MeasuredIf(err == nil), time.Now())
+
 		unchanged++
 		if before == nil || err != nil || !maps.Equal(*before, values) {
 			unchanged = 0
@@ -111,6 +117,7 @@ func (b *Backlog) Run(ctx context.Context, interval time.Duration) {
 		if unchanged >= steadyRounds {
 			rest = max(rest, steadyRounds*interval)
 		}
+
 		if err != nil {
 			b.disconnect()
 			if !failing && ctx.Err() == nil {
@@ -127,6 +134,8 @@ func (b *Backlog) disconnect() {
 	b.conn = nil
 }
 
+// measure adds the backlog of every table to values. After an error in one table, it continues with the others unless
+// the connection is broken, and returns the first error.
 func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err error) {
 	if b.conn != nil && time.Since(b.opened) > backlogConnLife {
 		b.disconnect()
@@ -140,12 +149,13 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 	if err := b.conn.Confirm(ctx); err != nil {
 		return err
 	}
+
 	names, err := b.opts.tables(ctx, b.conn)
 	known, resting := b.tables, b.idleTables.TablesToSkip(names)
 	b.tables = map[binlog.TableName]*tableBacklog{}
 	for _, name := range names {
 		m := cmp.Or(known[name], &tableBacklog{})
-		if !resting[name] {
+		if !resting[name] { // a table that is skipped keeps its last values
 			failed := b.measureTable(ctx, name, m)
 			b.idleTables.RecordVisit(name, failed == nil && m.values[pendingDesc] == 0)
 			if failed != nil {
@@ -163,12 +173,13 @@ func (b *Backlog) measure(ctx context.Context, values map[series]float64) (err e
 	return err
 }
 
-// tableBacklog is what was last seen of a table.
+// tableBacklog is the last measurement of one table.
 type tableBacklog struct {
 	layout *layout // may be nil
 	values map[*prometheus.Desc]float64
 }
 
+// addTo adds the table's values to those of a label. Tables share a label once there are too many of them.
 func (m *tableBacklog) addTo(values map[series]float64, label string) {
 	for desc, value := range m.values {
 		if s := (series{desc, label}); desc == oldestDesc {
@@ -187,9 +198,10 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *ta
 			return err
 		}
 	}
+
 	l := m.layout
 	if l.startsWithSentRow {
-		m.layout = nil // to notice when those rows are gone
+		m.layout = nil // describe the table again next time, to notice when the sent rows are gone
 		return nil
 	}
 
@@ -198,14 +210,16 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *ta
 		pendingDesc: {"TRUE", l.isUnpublished()}, failedDesc: {l.Failed(), l.MayHaveFailed()},
 		unknownDesc: {"TRUE", l.isUnknown()},
 	}
+	// With a delayed delete, published rows stay pending until their delay is over, so their count is no backlog.
 	if l.Policy.Delay > 0 {
 		delete(counted, pendingDesc)
 		delete(counted, unknownDesc)
 		b.addOverdue(l, m)
 	}
-	if l.index.name == "" {
+	if l.index.name == "" { // every measurement would read the whole table
 		return nil
 	}
+
 	for desc, rows := range counted {
 		n, err := l.count(ctx, b.conn, rows.condition, rows.among)
 		if err != nil {
@@ -224,7 +238,7 @@ func (b *Backlog) measureTable(ctx context.Context, name binlog.TableName, m *ta
 	return err
 }
 
-// addOverdue measures the pending rows of a table with a delay. Their age counts from its end.
+// addOverdue measures a table with a delayed delete. A row's age counts from the end of its delay.
 func (b *Backlog) addOverdue(l *layout, m *tableBacklog) {
 	if b.opts.Overdue == nil {
 		return
@@ -240,8 +254,9 @@ func (b *Backlog) addOverdue(l *layout, m *tableBacklog) {
 	}
 }
 
-// count returns the number of rows that meet a condition, among the first countLimit rows with a status.
-// Without an index it looks among all rows, and stops at countLimit.
+// count returns the number of rows that meet both conditions. among selects rows by status, through the index, and only
+// the first countLimit of those rows are examined. Without an index, count searches the whole table, and stops once it
+// has found countLimit rows.
 func (l *layout) count(ctx context.Context, c *conn, condition, among string) (int, error) {
 	if l.index.name == "" {
 		return rowscan.Count(ctx, c.Conn, l.Described, l.filtered(among, "("+condition+")"), countLimit, nil)

@@ -15,19 +15,19 @@ import (
 	"outbox-relay/router"
 )
 
-// newFinding returns the result of a check of the table. remedy may be empty.
+// newFinding returns the result of one check of the table. remedy may be empty.
 func (l *layout) newFinding(state checks.State, name, what, remedy string) *checks.Result {
 	return new(checks.New(state, name, l.Name.String(), what, problem.Hint(remedy)...))
 }
 
-// tableWarning returns a result for a place that does not show its table.
+// tableWarning converts a finding to a problem that names its table, for the status and the log.
 func tableWarning(r *checks.Result) problem.Problem {
 	p := r.Problem
 	p.Code, p.What = problem.SourceWarning, "table "+r.Subject+": "+r.What
 	return p
 }
 
-// Check reports, without changing a row, whether and how each table can be polled, and on which server.
+// Check reports whether and how each table can be polled, and on which server. It changes no row.
 func Check(ctx context.Context, o Options) (server string, findings []checks.Result, err error) {
 	rules, err := router.New(o.Routes)
 	if err != nil {
@@ -42,6 +42,7 @@ func Check(ctx context.Context, o Options) (server string, findings []checks.Res
 	if err != nil {
 		return "", nil, err
 	}
+
 	if doubt := o.Primary.Doubt(ctx, c.Session); doubt != "" {
 		findings = append(findings, checks.New(checks.Warning, "primary", "", doubt))
 	}
@@ -52,6 +53,7 @@ func Check(ctx context.Context, o Options) (server string, findings []checks.Res
 				problem.Do("check the pattern and the user's privileges")))
 		}
 	}
+
 	for _, name := range names {
 		t := newTable(name)
 		var found []checks.Result
@@ -67,7 +69,7 @@ func Check(ctx context.Context, o Options) (server string, findings []checks.Res
 		for _, doubt := range t.binding.Doubts() {
 			f := checks.New(checks.Warning, "rules of", name.String(), doubt.String())
 			if doubt.Certain {
-				f.State, f.Tolerated = checks.Failed, true // a running relay only warns of it
+				f.State, f.Tolerated = checks.Failed, true // a running relay only logs a warning
 			}
 			findings = append(findings, f)
 		}
@@ -75,7 +77,7 @@ func Check(ctx context.Context, o Options) (server string, findings []checks.Res
 	return c.Login.At() + " (" + c.GetServerVersion() + ")", findings, nil
 }
 
-// unpollable returns the result for a table that cannot be polled.
+// unpollable returns the finding for a table that cannot be polled. It adds steps if err has none.
 func unpollable(name binlog.TableName, err error) checks.Result {
 	r := checks.Failure(checks.Table, name.String(), err)
 	switch {
@@ -90,16 +92,18 @@ func unpollable(name binlog.TableName, err error) checks.Result {
 	return r
 }
 
-// checkPolling describes how a table that can be polled will be.
+// checkPolling returns the findings for a table that can be polled: how it will be polled, and what may go wrong.
 func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (findings []checks.Result, err error) {
 	add := func(state checks.State, name, what, remedy string) {
 		findings = append(findings, *l.newFinding(state, name, what, remedy))
 	}
+
 	order, claims := strings.Join(l.ordered.KeyNames(), ", "), "without lease columns, so no other worker may poll it"
 	if l.hasLeases() {
 		claims = "with leases in " + l.lockedBy.Name + " and " + l.lockedUntil.Name
 	}
 	add(checks.OK, checks.Table, "its columns fit the rules; polled in the order of "+order+", "+claims, "")
+
 	if f := l.indexWarning(); f != nil {
 		findings = append(findings, *f)
 	} else if n, err := l.count(ctx, c, "TRUE", l.isUnpublished()); err != nil {
@@ -110,6 +114,7 @@ func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (finding
 		add(checks.Warning, "backlog", fmt.Sprintf("%d or more pending rows will be published", n),
 			"if these rows were published before, mark them as published first")
 	}
+
 	if column := l.availableAt; column != nil {
 		now, err := c.Query(ctx, statementTimeout, "SELECT "+l.nowSQL(column, 0))
 		if err != nil {
@@ -118,6 +123,7 @@ func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (finding
 		now, _, _ = strings.Cut(now, ".")
 		add(checks.OK, "delay", fmt.Sprintf("rows wait until %s; the time in that column is now %s", column.Name, now), "")
 	}
+
 	r, err := l.findRival(ctx, o, c)
 	if err != nil {
 		return nil, err
@@ -134,6 +140,7 @@ func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (finding
 	case shared:
 		add(checks.Warning, "pollers", "two relays with different names poll its rows "+sharingRisk, sharingRemedy)
 	}
+
 	if f := l.defaultFinding(); f != nil {
 		findings = append(findings, *f)
 	}
@@ -141,9 +148,10 @@ func (l *layout) checkPolling(ctx context.Context, o *Options, c *conn) (finding
 	return slices.Concat(findings, l.cascadeFindings(), more), err
 }
 
+// review is one check of a table. It returns nil if it has nothing to report.
 type review func(context.Context, *conn) (*checks.Result, error)
 
-// collect returns the findings of several reviews.
+// collect runs reviews until one fails, and returns their findings.
 func collect(ctx context.Context, c *conn, reviews ...review) (findings []checks.Result, _ error) {
 	for _, run := range reviews {
 		f, err := run(ctx, c)
@@ -157,8 +165,8 @@ func collect(ctx context.Context, c *conn, reviews ...review) (findings []checks
 	return findings, nil
 }
 
-// CheckBacklog returns the warnings that matter in binlog mode too: missing indexes, unknown and failed rows, and the
-// time zone. It leaves errors to the check of marking.
+// CheckBacklog returns the warnings that also matter in binlog mode: those about a missing index, rows in an unknown
+// state, failed rows and the time zone. Errors are ignored, because the check of marking reports them.
 func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
 		reviews := []review{l.zoneFinding}
@@ -171,6 +179,7 @@ func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 			f.What = "no index returns its pending rows in order, so there are no backlog metrics"
 			findings = append(findings, *f)
 		}
+
 		more, _ := collect(ctx, c, reviews...)
 		passed := func(f checks.Result) bool { return f.State == checks.OK }
 		findings = append(findings, slices.DeleteFunc(more, passed)...)
@@ -179,9 +188,9 @@ func CheckBacklog(ctx context.Context, o Options) (findings []checks.Result) {
 	return findings
 }
 
-// CheckSwitch returns an error if a table has rows in an unknown state, which neither mode would publish after a
-// switch. It logs failed rows, and doubts about the time zone and the order. It leaves tables that cannot be polled to
-// the switch.
+// CheckSwitch returns an error if a table has rows in an unknown state, which neither mode would publish after a switch
+// of mode. It only logs failed rows, and doubts about the time zone or the order. It skips the tables that cannot be
+// polled, because the switch itself reports those.
 func CheckSwitch(ctx context.Context, o Options) error {
 	return o.eachLayout(ctx, func(c *conn, l *layout) error {
 		if l.checkPollable() != nil {
@@ -202,7 +211,8 @@ func CheckSwitch(ctx context.Context, o Options) error {
 	})
 }
 
-// eachLayout visits the tables that can be described, until visit returns an error.
+// eachLayout opens a connection and calls visit for each table, until visit returns an error. It skips the tables that
+// cannot be described.
 func (o *Options) eachLayout(ctx context.Context, visit func(*conn, *layout) error) error {
 	c, err := o.connectReader(ctx)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// The names of the checks that say whether the relay reads a table as its application means it.
+// The names of the checks that test whether the relay reads a table as the application intends.
 const (
 	reasonStatuses = "statuses"
 	reasonFailed   = "failed rows"
@@ -25,20 +25,21 @@ const (
 )
 
 const (
-	// sampleRows is how many of a table's last rows a review reads.
+	// sampleRows is how many of a table's last rows a check reads.
 	sampleRows = 100
-	// zoneSlack is less than the smallest difference between two time zones, and zoneSpan more than the largest.
+	// zoneSlack is less than the smallest difference between two time zones, and zoneSpan is more than the largest. Only a
+	// discrepancy between the two suggests a wrong zone.
 	zoneSlack = 10 * time.Minute
 	zoneSpan  = 27 * time.Hour
 )
 
-// sampleSQL returns a derived table of expressions over the last rows, by primary key.
+// sampleSQL returns a derived table that has the given expressions for the last rows by primary key.
 func (l *layout) sampleSQL(expressions ...string) string {
 	return fmt.Sprintf("(SELECT %s FROM %s ORDER BY %s DESC LIMIT %d) sample", strings.Join(expressions, ", "),
 		l.viaPrimaryKey(), strings.Join(l.byID.KeyExpressions(), " DESC, "), sampleRows)
 }
 
-// defaultFinding warns of a status that a row gets if its INSERT names none. It is nil if that is the pending one.
+// defaultFinding warns if a row that is inserted without a status would not be pending. Otherwise it returns nil.
 func (l *layout) defaultFinding() *checks.Result {
 	if l.Status == nil {
 		return nil
@@ -48,6 +49,7 @@ func (l *layout) defaultFinding() *checks.Result {
 		strings.EqualFold(members[0], l.Values.Published) { // the implicit default of an ENUM
 		initial = members[0]
 	}
+
 	if initial == "" || l.isPending(initial) {
 		return nil
 	}
@@ -71,7 +73,7 @@ func (l *layout) cascadeFindings() (findings []checks.Result) {
 	return findings
 }
 
-// failedFinding counts the failed rows. It is nil without any, or without an index that finds them.
+// failedFinding counts the failed rows. It returns nil if there are none, or if no index can find them.
 func (l *layout) failedFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	if !l.RecordsFailure() || l.index.name == "" {
 		return nil, nil
@@ -80,6 +82,7 @@ func (l *layout) failedFinding(ctx context.Context, c *conn) (*checks.Result, er
 	if n == 0 {
 		return nil, err
 	}
+
 	count, reset := strconv.Itoa(n), fmt.Sprintf("set it to %q", l.Values.Pending)
 	if n == countLimit {
 		count += " or more"
@@ -93,13 +96,14 @@ func (l *layout) failedFinding(ctx context.Context, c *conn) (*checks.Result, er
 			" in poll mode, or insert it again in binlog mode; see docs/fix/halts.md"), nil
 }
 
-// orderFinding says why rows may not be polled in the order in which they were written. It is nil without a reason.
+// orderFinding warns if rows may not be polled in the order in which they were written. Otherwise it returns nil.
 func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	keys := l.ordered.KeyNames()
 	column := findColumn(l.byID.Layout().Columns, keys[0])
 	is := func(other *event.Column) bool { return other != nil && other.Name == column.Name }
 	f := l.newFinding(checks.Warning, reasonOrder, "",
 		"set poll.order_by to an AUTO_INCREMENT column, or to a time with six fractional digits that never changes")
+
 	switch {
 	case l.Touches(column.Name):
 		f.What = column.Name + " has ON UPDATE, so any UPDATE moves a row after the later rows of its key"
@@ -107,7 +111,7 @@ func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, err
 		l.Status, l.PublishedAt, l.Attempts, l.LastError, l.lockedBy, l.lockedUntil,
 	}, is):
 		f.What = "the relay writes " + column.Name + ", so it does not show the order in which rows were written"
-	case l.byID.AutoIncrement(): // the key breaks ties rightly
+	case l.byID.AutoIncrement(): // the primary key breaks ties in the order of the inserts
 		return nil, nil
 	case l.settings.OrderBy == "":
 		f.What = strings.Join(keys, ", ") +
@@ -123,12 +127,12 @@ func (l *layout) orderFinding(ctx context.Context, c *conn) (*checks.Result, err
 	return f, nil
 }
 
-// isCoarseTime reports whether a column holds times in a larger unit than microseconds. An integer does if it is known
-// to be a time, or if its values are those of Unix seconds or milliseconds.
+// isCoarseTime reports whether a column holds times in a larger unit than microseconds. An integer column counts as
+// such if knownTime is true, or if its values are close to the current Unix time in seconds or milliseconds.
 func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column, knownTime bool) (bool, error) {
 	switch column.Type {
 	case event.ColumnDatetime, event.ColumnTimestamp, event.ColumnTime:
-		return column.Meta < 6, nil
+		return column.Meta < 6, nil // Meta is the number of fractional digits
 	case event.ColumnDate, event.ColumnYear:
 		return true, nil
 	case event.ColumnLong, event.ColumnLongLong:
@@ -142,13 +146,17 @@ func (l *layout) isCoarseTime(ctx context.Context, c *conn, column *event.Column
 	return false, nil
 }
 
-// zoneFinding compares the times of the last rows with the table's time zone. It is nil if no DATETIME matters.
+// zoneFinding tests whether the times in the last rows are plausible in the time zone that the relay assumes. Only a
+// DATETIME depends on that zone, so the result is nil if polling uses no such column.
 func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	columns := []*event.Column{l.createdAt, l.PublishedAt, l.availableAt, l.lockedUntil}
 	at := slices.IndexFunc(columns, func(c *event.Column) bool { return c != nil && c.Type == event.ColumnDatetime })
 	if at < 0 {
 		return nil, nil
 	}
+
+	// The query returns four values in seconds: the offset of the assumed zone from UTC, the smallest age by created_at,
+	// the smallest age by published_at, and the longest time by which a row was published before it was created.
 	rows, err := c.Rows(ctx, statementTimeout, fmt.Sprintf(
 		"SELECT TIMESTAMPDIFF(SECOND, NOW(6), %s), MIN(created), MIN(published), MAX(published - created) FROM %s",
 		l.Now(columns[at]), l.sampleSQL(l.ageSQL(l.createdAt)+" AS created", l.ageSQL(l.PublishedAt)+" AS published")))
@@ -161,10 +169,12 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 		times[i] = time.Duration(max(min(seconds, 1e9), -1e9)) * time.Second
 	}
 	offset, created, published, early := times[0], times[1], times[2], times[3]
+
 	sampled, newest := rows[0][1]+rows[0][2] != "", created
 	if rows[0][1] == "" || rows[0][2] != "" && published < created {
 		newest = published
 	}
+
 	zone := "the server's time zone"
 	if l.Policy.Zone != nil {
 		zone = l.Policy.Zone.String()
@@ -173,6 +183,7 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 		zone, time.Now().In(time.FixedZone("", int(offset.Seconds()))).Format("-07:00"))
 	f := l.newFinding(checks.Warning, reasonZone, what,
 		"set poll.time_zone to the zone in which the application writes them")
+
 	switch stamped := l.stampedInUTC(); {
 	case newest < -zoneSlack && newest > -zoneSpan:
 		f.What += fmt.Sprintf(", but the last rows are dated %s in the future", quote.Span(-newest.Round(time.Minute)))
@@ -192,7 +203,8 @@ func (l *layout) zoneFinding(ctx context.Context, c *conn) (*checks.Result, erro
 	return f, nil
 }
 
-// stampedInUTC returns a DATETIME column that a rule without a time_zone takes its timestamp from, or "".
+// stampedInUTC returns the name of a DATETIME column that a rule uses as the record's timestamp without setting a
+// time_zone, so that the router reads it as UTC. It returns "" if there is none.
 func (l *layout) stampedInUTC() (name string) {
 	for _, rule := range l.settings.Rules {
 		c := findColumn(l.byID.Layout().Columns, strings.Trim(rule.Timestamp, "{}"))

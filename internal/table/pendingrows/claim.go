@@ -16,7 +16,7 @@ import (
 // PositionPrefix begins the position of a polled row.
 const PositionPrefix = "poll:"
 
-// batchBytes is the size that a batch aims at. It has at most twice as much, or a single row.
+// batchBytes is the target size of a batch. A batch has at most twice that size, unless it consists of a single row.
 const batchBytes = 1 << 20
 
 // Row is a claimed row. It owns its cells.
@@ -26,26 +26,29 @@ type Row struct {
 	Claim *Claim
 }
 
-// Claim stands for a row from when it is read until it is marked.
+// Claim represents a row from when it is read for publishing until it is marked. The row is *in flight* for that time.
 type Claim struct {
 	Position []byte    // poll:schema.table:key
-	Since    time.Time // the row was not due before then
+	Since    time.Time // when the table had last caught up; the row was not due before then
 
 	id        rowscan.RowID
 	table     *table
-	layout    *layout
-	server    *mysqlconn.Login // where it was claimed
+	layout    *layout          // the table's layout when the row was claimed
+	server    *mysqlconn.Login // the login of the connection that claimed the row; compared by pointer
 	key       recordKey
-	checksum  string // the version that was published
+	checksum  string // of the version that was read; once the row is in flight, only the writer uses it
 	claimedAt time.Time
-	failure   string
-	forgotten atomic.Bool // scans that start from now on see what became of the row
+	failure   string // why the row could not be published, or empty; set by Settle
+	// forgotten is set once scans may list the row again. A claim that ends without it keeps its row hidden from scans,
+	// which is how a row that cannot be marked is kept from being returned again.
+	forgotten atomic.Bool
 }
 
-// errRetryClaim undoes a claim after the table's queue or batch size was adjusted.
+// errRetryClaim rolls back a claim's transaction. It is not a failure: the next poll tries again, usually with a
+// shorter queue or a smaller batch.
 var errRetryClaim = errors.New("the claim must be repeated")
 
-// claim takes rows from the head of the table's queue. It may take none.
+// claim takes one batch of rows from the head of the table's queue. It takes all rows of the batch or none.
 func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	c, l, ids := p.conn, t.layout, t.queue[:min(t.batchSize, len(t.queue))]
 	if p.opts.ReadOnly {
@@ -56,6 +59,7 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 			return err
 		})
 	}
+
 	switch {
 	case err == nil:
 		t.queue = t.queue[len(ids):]
@@ -63,17 +67,20 @@ func (p *Poller) claim(ctx context.Context, t *table) (rows []Row, err error) {
 	case errors.Is(err, errRetryClaim):
 	case c.skipLocked || !mysqlconn.LockConflict(err):
 		return nil, err
-	case len(ids) > 1: // without SKIP LOCKED, only smaller claims can find the locked row
+	case len(ids) > 1: // without SKIP LOCKED, only claims of single rows can show which row is locked
 		t.batchSize = 1
-	default:
+	default: // this single row is the locked one
 		t.cutQueue(ids, nil)
 	}
 	return nil, nil
 }
 
-// lockAndLease locks, reads and leases all the rows, or returns errRetryClaim.
+// lockAndLease locks and reads the rows, and leases them if the table has lease columns. It must run in a transaction.
+// It returns errRetryClaim unless it has obtained every row.
 func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID) ([]Row, error) {
 	c, l := p.conn, t.layout
+	// The scan took no locks, so its conditions are tested again. The rows are found by primary key under READ COMMITTED,
+	// which takes no gap locks and so does not block the application's inserts.
 	q := rowscan.Query{
 		Conditions: []string{l.isUnpublished(), fmt.Sprintf("%s = %c", l.availabilitySQL(p.token), due)},
 		Lock:       "FOR UPDATE",
@@ -81,16 +88,19 @@ func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID
 	if c.skipLocked {
 		q.Lock += " SKIP LOCKED"
 	}
-	if !l.hasLeases() { // writing a lease changes the checksum
+	if !l.hasLeases() { // writing a lease changes the checksum, so writeLease returns it instead
 		q.Extra = l.checksumSQL()
 	}
 	rows, err := p.readBatch(ctx, t, ids, q)
 	if err != nil {
 		return nil, err
 	}
+
+	// A missing row is locked, leased, delayed or gone. The rows after it may have its key, and must not overtake it.
 	if t.cutQueue(ids, rows) {
 		return nil, errRetryClaim
 	}
+
 	if l.hasLeases() {
 		leased, err := l.writeLease(ctx, c, ids, l.setClaimed(p.token, p.opts.Lease))
 		if err != nil {
@@ -100,20 +110,23 @@ func (p *Poller) lockAndLease(ctx context.Context, t *table, ids []rowscan.RowID
 			row.Claim.checksum = leased[row.Claim.id]
 		}
 	}
+	// The writer needs the ordinary key of each row, even if the row's topic is stalled.
 	for i := range rows {
 		rows[i].Claim.key = p.keys.keyOf(t.binding, &rows[i].Row, nil)
 	}
-	if !p.hooks.Allowed() { // after a freeze, these may be the rows of the next leader
+
+	// If this process was frozen, another instance may be the leader by now, and these may be its rows.
+	if !p.hooks.Allowed() {
 		return nil, errRetryClaim
 	}
 	return rows, nil
 }
 
-// readBatch copies rows into memory, in the order of ids, and fits the table's batch size to theirs. It returns errRetryClaim if
-// they are too large for one batch. q.Extra, if set, selects their checksums.
+// readBatch copies rows into memory, in the order of ids, and adapts the table's batch size to their size. It returns
+// errRetryClaim if they are too large for one batch. q.Extra, if set, must select each row's checksum.
 func (p *Poller) readBatch(ctx context.Context, t *table, ids []rowscan.RowID, q rowscan.Query) ([]Row, error) {
-	const cellBytes = 32
-	size, now := 1, time.Now()
+	const cellBytes = 32       // the memory of a cell, apart from its value
+	size, now := 1, time.Now() // size starts at 1 because it becomes a divisor
 	fits := func() bool { return size <= 2*batchBytes || len(ids) == 1 }
 	found := make(map[rowscan.RowID]Row, len(ids))
 	q.RowLimit = p.opts.RowLimit
@@ -122,8 +135,9 @@ func (p *Poller) readBatch(ctx context.Context, t *table, ids []rowscan.RowID, q
 		if !fits() {
 			return
 		}
+
 		kept := *row
-		if len(ids) > 1 { // no other row will overwrite a single one, which may be large
+		if len(ids) > 1 { // the next row would overwrite this one; a single row, which may be large, needs no copy
 			kept = cloneRow(kept, from.Bytes())
 		}
 		claim := &Claim{
@@ -138,10 +152,14 @@ func (p *Poller) readBatch(ctx context.Context, t *table, ids []rowscan.RowID, q
 	if err != nil {
 		return nil, err
 	}
+
+	// The batch size shrinks at once, but at most doubles, in case the next rows are large again.
 	t.batchSize = max(1, min(batchRows, 2*t.batchSize, len(ids)*batchBytes/size))
 	if !fits() {
 		return nil, errRetryClaim
 	}
+
+	// The query has no ORDER BY on the sort key, so the order of the queue is restored here.
 	rows := make([]Row, 0, len(ids))
 	for _, id := range ids {
 		if row, ok := found[id]; ok {
@@ -151,6 +169,7 @@ func (p *Poller) readBatch(ctx context.Context, t *table, ids []rowscan.RowID, q
 	return rows, nil
 }
 
+// cloneRow copies a row's values into one buffer. size is their expected total in bytes.
 func cloneRow(row binlog.Row, size int) binlog.Row {
 	image := make([]byte, 0, size)
 	row.Cells = slices.Clone(row.Cells)

@@ -13,11 +13,11 @@ import (
 
 const statementTimeout = 30 * time.Second
 
-// conn is a session on the primary. It is closed when the context of connect ends.
+// conn is a session on the primary. It is closed when the context with which it was opened ends.
 type conn struct {
 	*primary.Session
 
-	skipLocked     bool
+	skipLocked     bool // the server supports SKIP LOCKED
 	shortLockWaits bool // see adaptLockWait
 	types          rowscan.TypeConn
 }
@@ -30,6 +30,7 @@ func connectTo(ctx context.Context, primary primary.Finder) (*conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Keys arrive in their columns' character sets, as rowscan expects.
 	err = s.Exec(ctx, fmt.Sprintf("SET lock_wait_timeout = %d, net_write_timeout = 10, character_set_results = NULL",
 		mysqlsession.LockWait/time.Second))
@@ -53,7 +54,7 @@ func (o *Options) connectReader(ctx context.Context) (*conn, error) {
 	return c, nil
 }
 
-// close may be called on nil.
+// close closes the session. It may be called on nil.
 func (c *conn) close() {
 	if c != nil {
 		c.Close()
@@ -75,12 +76,13 @@ func (c *conn) resume() {
 	}
 }
 
-// eachRow visits the rows of a query. The values are valid during the call.
+// eachRow runs a query and calls visit for each row. The values are valid only during that call.
 func (c *conn) eachRow(ctx context.Context, query string, visit func(values [][]byte) error) error {
 	result, err := c.Select(ctx, statementTimeout, statementTimeout, query)
 	if err != nil {
 		return c.closeUnlessRefused(err)
 	}
+
 	values := make([][]byte, result.Columns())
 	for {
 		ok, err := result.Next(values)
@@ -93,7 +95,8 @@ func (c *conn) eachRow(ctx context.Context, query string, visit func(values [][]
 	}
 }
 
-// closeUnlessRefused closes the connection if err may have left a result half read. It returns err.
+// closeUnlessRefused closes the connection after any error that the server did not send, because such an error may have
+// left a result half read. It returns err.
 func (c *conn) closeUnlessRefused(err error) error {
 	if err != nil && !mysqlconn.Refused(err) {
 		c.close()
@@ -101,7 +104,8 @@ func (c *conn) closeUnlessRefused(err error) error {
 	return err
 }
 
-// adaptLockWait shortens the wait for a locked table if the connection serves several. The others wait as long.
+// adaptLockWait limits each wait for a lock to one second once the connection serves several tables, because all the
+// tables wait while one of them is locked.
 func (c *conn) adaptLockWait(ctx context.Context, tables int) error {
 	if c.shortLockWaits || tables < 2 {
 		return nil

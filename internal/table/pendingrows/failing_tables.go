@@ -16,33 +16,43 @@ import (
 	"outbox-relay/router"
 )
 
-// This file keeps a table that cannot be polled or marked out of the way of the others.
+// This file keeps a table that cannot be polled or marked from stopping the other tables. The failing table is retried
+// with a backoff, and its rows wait in order.
 
-// handlePollError returns nil if polling can go on, with this table or with the others. Otherwise it returns a
-// *binlog.SourceError if no table can be polled, or err. fresh says that the attempt began by describing the table.
+// handlePollError decides how to continue after a poll of t has failed. fresh is true if that poll began by describing
+// the table, so that an outdated layout cannot be the cause. The result is one of these:
+//   - nil: polling continues, with this table or with the others.
+//   - A *binlog.SourceError: no table can be polled, and the relay halts.
+//   - Any other error: Next reconnects and tries again.
 func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh bool) error {
-	t.layout = nil
+	t.layout = nil // the next attempt describes the table again
 	unreadable := fresh && undecodable(err)
 	transient := mysqlconn.LockConflict(err) || outbox.MetMigration(err) ||
 		mysqlconn.HasCode(err, mysqlconn.CodeInterrupted)
+
+	// The cases that return do not count as failures of the table. The empty cases do, and continue below.
 	switch {
-	case unreadable:
+	case unreadable: // tested first, because read may have closed the connection
 	case mysqlconn.Broken(err), p.conn.Confirm(ctx) != nil:
 		return fmt.Errorf("polling %s: %w", t.name, err)
-	case mysqlconn.TimedOut(err) && p.conn.ExtendQueryLimit(): // without an index, a search cannot be made smaller
+	case mysqlconn.TimedOut(err) && p.conn.ExtendQueryLimit(): // without an index, a scan cannot be made smaller
 		return nil
 	case transient:
 	case !fresh, errors.Is(err, errAltered), !t.failsAgain(ctx, p.conn):
-		p.refreshedAt = time.Time{} // it may have matched a pattern and been dropped
+		// A migration may explain the error, so try again at once. Refresh the list of tables first, in case the table
+		// matched a pattern and has been dropped.
+		p.refreshedAt = time.Time{}
 		return nil
 	}
+
 	err = p.opts.Grants.Advise(p.conn.Conn, err, t.name)
 	t.queue = nil
 	t.vacant = !transient && !unreadable && p.isVacant(ctx, t)
 	t.halt = nil
-	if !transient { // a halt stands for every table, so its statements cover them
+	if !transient { // a halt stops every table, so the GRANT statements in its advice cover them all
 		t.halt = haltAt(t.name, p.opts.Grants.Advise(p.conn.Conn, err, p.namesStartingWith(t)...))
 	}
+
 	p.turn++
 	isNew := p.failingPolls.Failed(t.name, fmt.Errorf("table %s: %w", t.name, err))
 	switch othersWork := p.failingPolls.Len() < len(p.tables); {
@@ -52,17 +62,18 @@ func (p *Poller) handlePollError(ctx context.Context, t *table, err error, fresh
 	default:
 		return t.halt
 	}
+
 	if isNew {
 		p.opts.Logger.Warn("cannot poll a table; retrying, and polling the others", trouble.LogAttrs(t.name, err)...)
 	}
 	t.nextScan = p.failingPolls.RetryAt(t.name)
-	if unreadable { // its result was left half read
+	if unreadable { // the result may have been left half read
 		p.Close()
 	}
 	return nil
 }
 
-// namesStartingWith returns the names of all tables, and first that of t.
+// namesStartingWith returns the name of t, followed by the names of all other tables.
 func (p *Poller) namesStartingWith(t *table) []binlog.TableName {
 	names := []binlog.TableName{t.name}
 	for _, other := range p.tables {
@@ -73,7 +84,8 @@ func (p *Poller) namesStartingWith(t *table) []binlog.TableName {
 	return names
 }
 
-// isVacant reports whether a table has come under a pattern and has no rows, as between a new tenant's migrations.
+// isVacant reports whether a table is empty and is matched only by a pattern. That is normal for a new tenant's table
+// between two of its migrations, and no reason to halt.
 func (p *Poller) isVacant(ctx context.Context, t *table) bool {
 	if slices.ContainsFunc(p.opts.Marking, func(r outbox.Rule) bool { return r.Table == t.name }) {
 		return false
@@ -82,13 +94,14 @@ func (p *Poller) isVacant(ctx context.Context, t *table) bool {
 	return err == nil && len(rows) == 0
 }
 
+// haltAt returns the error with which the relay halts if a table cannot be polled.
 func haltAt(table binlog.TableName, err error) error {
 	halt := &binlog.SourceError{
 		Reason: binlog.ReasonPoll, Detail: "cannot poll table " + table.String(), Err: err, Retry: true,
 	}
 	var advised *problem.Error
 	switch {
-	case errors.As(err, &advised) && !mysqlconn.Refused(err): // a misfit; a hint could not keep a command apart
+	case errors.As(err, &advised) && !mysqlconn.Refused(err): // the table does not fit the configuration
 		halt.Err, halt.Hint = advised.Err, advised.Steps.Line()
 	case errors.As(err, new(*router.ColumnError)):
 		halt.Hint = "correct the rule or the table"
@@ -96,12 +109,12 @@ func haltAt(table binlog.TableName, err error) error {
 	return halt
 }
 
-// isFailing reports whether a table is left out until it can be polled and marked again.
+// isFailing reports whether the table's last poll or its last mark has failed.
 func (p *Poller) isFailing(t *table) bool {
 	return p.failingPolls.Has(t.name) || p.failingMarks.Has(t.name)
 }
 
-// failingTables returns the tables that are left out and may have due rows.
+// failingTables returns the failing tables that may have due rows.
 func (p *Poller) failingTables() (tables []*table) {
 	if p.failingPolls.Len()+p.failingMarks.Len() == 0 {
 		return nil
@@ -114,7 +127,8 @@ func (p *Poller) failingTables() (tables []*table) {
 	return tables
 }
 
-// WaitingSince returns the time from which rows may be due in the tables that CaughtUp leaves out, or zero.
+// WaitingSince returns the earliest time from which rows may have been due in the failing tables, which CaughtUp leaves
+// out. It returns the zero time if there is no such table.
 func (p *Poller) WaitingSince() (since time.Time) {
 	for _, t := range p.failingTables() {
 		if since.IsZero() || t.caughtUpAt.Before(since) {
@@ -124,12 +138,13 @@ func (p *Poller) WaitingSince() (since time.Time) {
 	return since
 }
 
-// tableProblems returns the problems of the tables that are left out.
+// tableProblems returns the problems that report the failing tables.
 func (p *Poller) tableProblems() []problem.Problem {
 	problems := slices.Concat(
 		p.failingPolls.Problems("cannot poll", "its rows are not published until the table can be polled again"),
 		p.failingMarks.Problems("cannot mark the rows of",
 			"no further rows of this table are published until they can be marked again"))
+
 	failing := p.failingTables()
 	for i := range problems {
 		found := &problems[i]
@@ -142,13 +157,14 @@ func (p *Poller) tableProblems() []problem.Problem {
 	return problems
 }
 
-// tableError is the error of a statement on a table, rather than of the connection that it needed.
+// tableError wraps the error of a statement on a table, as opposed to an error in connecting or committing.
 type tableError struct{ error }
 
 func (e tableError) Unwrap() error { return e.error }
 
-// postponeMarks sets a table's claims aside if err is its own and another table can still be marked. They are marked
-// later, and the table is not polled until then.
+// postponeMarks records that the marks of t fail, and reports whether the writer may continue with the other tables.
+// That requires an error that is specific to t, and another table that can still be marked. t is not polled again until
+// its marks succeed.
 func (w *writer) postponeMarks(t *table, err error) bool {
 	others := int(w.tableCount.Load()) - w.failingMarks.Len()
 	if !w.failingMarks.Has(t.name) {
@@ -157,6 +173,7 @@ func (w *writer) postponeMarks(t *table, err error) bool {
 	if others <= 0 || !errors.As(err, new(tableError)) || !trouble.OfTable(err) {
 		return false
 	}
+
 	if w.failingMarks.Failed(t.name, err) {
 		w.opts.Logger.Warn("cannot mark the rows of a table; retrying, and polling the others",
 			trouble.LogAttrs(t.name, err)...)
@@ -164,7 +181,7 @@ func (w *writer) postponeMarks(t *table, err error) bool {
 	return true
 }
 
-// settledToMark returns the settled claims, without those of the tables whose next attempt is not due.
+// settledToMark returns the settled claims, except those whose marks are postponed to a later time.
 func (w *writer) settledToMark() []*Claim {
 	w.mu.Lock()
 	claims := slices.Clone(w.settled)
@@ -176,7 +193,8 @@ func (w *writer) settledToMark() []*Claim {
 	return slices.DeleteFunc(claims, func(c *Claim) bool { return w.failingMarks.RetryAt(c.table.name).After(now) })
 }
 
-// setAsidePostponed sets aside the settled claims of the tables that fail, and forgets the tables that have none left.
+// setAsidePostponed sets aside the claims whose marks are postponed, so that they do not use up maxInFlight and stop
+// the other tables. A table without such claims stops counting as failing.
 func (w *writer) setAsidePostponed() {
 	if w.failingMarks.Len() == 0 {
 		return
@@ -184,6 +202,7 @@ func (w *writer) setAsidePostponed() {
 	w.mu.Lock()
 	claims := slices.Clone(w.settled)
 	w.mu.Unlock()
+
 	left := map[binlog.TableName]bool{}
 	for _, c := range claims {
 		if w.failingMarks.Has(c.table.name) {

@@ -13,17 +13,19 @@ import (
 	"outbox-relay/router"
 )
 
-// filter lets the server leave out rows that the rules ignore. It may pass more rows than the rules match, for example
-// in another letter case, so the router still decides.
+// filter is a condition with which the server leaves out rows that the rules ignore. Those rows stay pending forever,
+// so every scan would otherwise read them. The filter may pass more rows than the rules match, for example under a
+// case-insensitive collation, so the router still decides.
 type filter struct {
 	condition string   // empty if every row passes
-	columns   []string // those that every rule tests, so that an index on them helps
+	columns   []string // the columns that every rule tests, so that an index on them helps
 }
 
 func newFilter(s Settings, columns []event.Column) (f filter) {
 	if !s.Ignores {
 		return filter{}
 	}
+
 	var rules []string
 	for i, rule := range s.Rules {
 		var tests, tested []string
@@ -34,7 +36,7 @@ func newFilter(s Settings, columns []event.Column) (f filter) {
 				tested = append(tested, c.Name)
 			}
 		}
-		if len(tests) == 0 {
+		if len(tests) == 0 { // as far as the server can tell, this rule may match any row
 			return filter{}
 		}
 		rules = append(rules, strings.Join(tests, " AND "))
@@ -47,8 +49,8 @@ func newFilter(s Settings, columns []event.Column) (f filter) {
 	return f
 }
 
-// notIgnored returns a condition that leaves out the rows which the rules certainly ignore. Unlike the filter it
-// covers when_not and NULL, for which no index helps.
+// notIgnored returns a condition that leaves out the rows which the rules certainly ignore. Unlike a filter, it
+// compares exactly and covers when_not and NULL, but it cannot use an index.
 func notIgnored(s Settings, columns []event.Column) string {
 	if !s.Ignores || len(s.Rules) == 0 {
 		return "TRUE"
@@ -62,7 +64,8 @@ func notIgnored(s Settings, columns []event.Column) string {
 	return "(" + strings.Join(rules, " OR ") + ")"
 }
 
-// exactTests returns those of a rule's conditions that the server can test as the router does, byte for byte.
+// exactTests returns SQL for those of a rule's conditions that the server can test as the router does, byte for byte.
+// outcome is appended to each test, and is "IS TRUE" or "IS NOT TRUE".
 func exactTests(columns []event.Column, conditions map[string][]string, outcome string) (tests []string) {
 	for _, name := range slices.Sorted(maps.Keys(conditions)) {
 		c := findColumn(columns, name)
@@ -71,6 +74,7 @@ func exactTests(columns []event.Column, conditions map[string][]string, outcome 
 		if !ok {
 			continue
 		}
+
 		value := quoted(c)
 		if !slices.Contains(integerTypes, c.Type) {
 			value = "CAST(CONVERT(" + value + " USING utf8mb4) AS BINARY)"
@@ -85,18 +89,20 @@ func exactTests(columns []event.Column, conditions map[string][]string, outcome 
 }
 
 var (
-	plainText    = regexp.MustCompile(`^[ -~]*$`) // any character set can take it
+	plainText    = regexp.MustCompile(`^[ -~]*$`) // printable ASCII, which every character set can represent
 	plainInteger = regexp.MustCompile(`^-?\d+$`)
 	integerTypes = []event.ColumnType{
 		event.ColumnTiny, event.ColumnShort, event.ColumnInt24, event.ColumnLong, event.ColumnLongLong,
 	}
 )
 
-// literals returns the values as SQL, if the server finds equal whatever the router does. c may be nil.
+// literals returns the values as a list of SQL literals. It reports false if c is nil, or if the server might not match
+// a value that the router would match.
 func literals(c *event.Column, values []string) (string, bool) {
 	if c == nil {
 		return "", false
 	}
+
 	text := c.Type == event.ColumnEnum || outbox.TextCapacity(c) > 0 && c.Collation != event.CollationBinary
 	var list []string
 	for _, v := range values {

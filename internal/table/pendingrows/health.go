@@ -18,19 +18,21 @@ import (
 const (
 	// writePatience is how long marking may fail before the relay is not ready.
 	writePatience = 10 * time.Second
-	maxWarnings   = 10
+	// maxWarnings bounds the number of tables' warnings in a status, and of tables in an error message.
+	maxWarnings = 10
 )
 
-// health is what a Poller reports about itself. Safe for concurrent use.
+// health is what a Poller reports about itself. It is safe for concurrent use.
 type health struct {
 	polls prometheus.Counter
 	held  prometheus.Gauge
 
+	// mu guards the fields below.
 	mu         sync.Mutex
-	reader     binlog.Status
+	reader     binlog.Status  // the state of the polling goroutine
 	avoided    map[string]int // see Poller.Avoided
-	writeErr   error
-	writeSince time.Time // of the first failure in a row
+	writeErr   error          // the error of the last attempt to mark rows, or nil
+	writeSince time.Time      // when the current series of failed marks began
 }
 
 func newHealth(reg prometheus.Registerer) *health {
@@ -69,7 +71,8 @@ func (h *health) recordPollError(err error) {
 	h.reader.FailingSince = cmp.Or(h.reader.FailingSince, time.Now())
 }
 
-// recordPoll records a successful poll and the state of the tables. serverWarning may be empty, and loginErr nil.
+// recordPoll records a successful poll, and copies the state of the tables for other goroutines to read. serverWarning
+// may be empty, and loginErr may be nil.
 func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverWarning string, loginErr error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -79,6 +82,7 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 	s.Stale = ""
 	s.Problems = troubles
 	clear(h.avoided)
+
 	for _, t := range tables {
 		for topic, n := range t.avoided {
 			h.avoided[topic] += n
@@ -90,6 +94,7 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 			}
 		}
 	}
+
 	if len(tables) == 0 {
 		s.Problems = append(s.Problems, problem.New(problem.SourceWarning, "no table matches the rules",
 			problem.Do("check the table patterns in the rules, and the privileges of the relay's user")))
@@ -101,10 +106,12 @@ func (h *health) recordPoll(tables []*table, troubles []problem.Problem, serverW
 		failing := problem.From(problem.SourceWarning, loginErr)
 		s.Problems = append(s.Problems, failing.Following([]problem.Code{problem.MySQLUnavailable}, problem.Implied))
 	}
+
 	s.Warnings = problem.Lines(s.Problems)
 	h.held.Set(float64(held))
 }
 
+// recordMark records the result of an attempt to mark rows. err is nil after a success.
 func (h *health) recordMark(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -17,23 +17,25 @@ import (
 // historyRows is how many rows one round of History.Mark covers.
 const historyRows = 100_000
 
-// History prepares tables for polling after another reader was responsible for them. Nothing shows whether Kafka has
-// the rows that this reader leaves pending, so by default they are an *UnmarkedError.
+// History prepares tables for a switch to poll mode. Polling would publish every pending row, including the rows that
+// the previous reader has already published without marking them. But nothing shows whether Kafka really has those
+// rows, so by default they cause an *UnmarkedError, and the operator has to choose.
 type History struct {
-	// Drain must return nil only once the other reader has passed everything that was committed before the call.
+	// Drain must return nil only once the previous reader has passed everything that was committed before the call. marked
+	// is the number of rows that have been marked or deleted so far.
 	Drain func(ctx context.Context, marked int) error
 
-	Keep               bool // leave the rows pending
-	MayMark, MayDelete bool // apply the table's action to them
+	Keep               bool // leave the rows pending, so that polling publishes them
+	MayMark, MayDelete bool // the rows may be marked, or deleted, if that is their table's action
 
 	roundRows int // 0 means historyRows
 }
 
 // UnmarkedError reports pending rows that History was not allowed to mark or delete.
 type UnmarkedError struct {
-	Deletes bool // the action of one of their tables is delete
+	Deletes bool // at least one of the rows' tables has action: delete
 
-	tables []string // with their counts
+	tables []string // each with its number of rows, as in "3 in app.outbox"
 }
 
 func (e *UnmarkedError) Error() string {
@@ -44,23 +46,26 @@ func (e *UnmarkedError) Error() string {
 	return "rows are still pending, and may be missing from Kafka: " + shown
 }
 
-// Mark marks or deletes pending rows and returns their number. Each round lists rows, calls Drain, and then marks
-// them. Rows that commit during the last round stay pending.
+// Mark marks or deletes pending rows, and returns their number. Each round lists rows, calls Drain, and only then marks
+// those rows. In this order, the previous reader has passed every row that is marked. Rows that commit during the last
+// round stay pending.
 func (h History) Mark(ctx context.Context, o Options) (int, error) {
 	keys, err := newKeyFinder(&o)
 	if err != nil {
 		return 0, err
 	}
+
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()
 	reader, err := o.connectReader(ctx)
 	if err != nil {
 		return 0, err
 	}
-	writer, err := o.connect(ctx) // never again: after a restart, the listed IDs may belong to other rows
+	writer, err := o.connect(ctx) // never reopened: after a restart, the listed IDs may belong to other rows
 	if err != nil {
 		return 0, err
 	}
+
 	names, err := o.tables(ctx, reader)
 	if err != nil {
 		return 0, err
@@ -72,14 +77,17 @@ func (h History) Mark(ctx context.Context, o Options) (int, error) {
 			return 0, fmt.Errorf("cannot poll table %s: %w", name, err)
 		}
 	}
+
 	if h.Keep || len(tables) == 0 {
 		return 0, h.Drain(ctx, 0)
 	}
 	want := max(cmp.Or(h.roundRows, historyRows)/len(tables), batchRows)
+	// The previous reader ignored delays and leases, so the scanner treats every row as due.
 	return h.rounds(ctx, writer, tables, scanner{conn: reader, keys: keys, availabilitySQL: string(due), wantRows: want})
 }
 
-// rounds makes one more round after the backlog is gone. That keeps the last one short, and so the duplicates few.
+// rounds repeats until two rounds have listed all pending rows. The second of them is short, so few rows commit during
+// it, and polling publishes few duplicates.
 func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner) (marked int, err error) {
 	for finished := 0; finished < 2; {
 		lists := make([]listing, len(tables))
@@ -89,12 +97,14 @@ func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner
 				return marked, fmt.Errorf("listing the pending rows of %s: %w", t.name, err)
 			}
 		}
+
 		if err := h.Drain(ctx, marked); err != nil {
 			return marked, err
 		}
 		if err := h.checkAllowed(ctx, c, lists); err != nil {
 			return marked, err
 		}
+
 		for _, l := range lists {
 			if !h.allows(l) {
 				continue
@@ -105,6 +115,7 @@ func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner
 				return marked, fmt.Errorf("marking the rows of %s: %w", l.Name, err)
 			}
 		}
+
 		if !slices.ContainsFunc(lists, func(l listing) bool { return l.hasMore }) {
 			finished++
 		}
@@ -112,6 +123,7 @@ func (h History) rounds(ctx context.Context, c *conn, tables []*table, s scanner
 	return marked, nil
 }
 
+// allows reports whether the action of the listing's table may be applied.
 func (h History) allows(l listing) bool {
 	if l.Policy.Action == outbox.Delete {
 		return h.MayDelete
@@ -146,12 +158,12 @@ func (h History) checkAllowed(ctx context.Context, c *conn, lists []listing) err
 	return nil
 }
 
-// listing is the first pending rows of a table.
+// listing holds the first pending rows of a table, as listed before a call of History.Drain.
 type listing struct {
 	*layout
 
-	batches []versions // so that a newer row that reuses an ID is left alone
-	hasMore bool
+	batches []versions // with checksums, so that a changed row, or a newer row with the same ID, is left alone
+	hasMore bool       // the table may have further pending rows
 }
 
 func newListing(ctx context.Context, c *conn, s scanner) (listing, error) {
@@ -172,13 +184,14 @@ func newListing(ctx context.Context, c *conn, s scanner) (listing, error) {
 	return l, nil
 }
 
-// unchanged returns the rows of a batch that are still pending in the same version. suffix ends its SELECT.
+// unchanged returns the rows of a batch that are still pending in the same version. suffix is appended to the SELECT.
 func (l listing) unchanged(ctx context.Context, c *conn, batch versions, suffix string) ([]rowscan.RowID, error) {
 	ids := slices.Collect(maps.Keys(batch))
 	now, err := l.selectVersions(ctx, c, l.checksumSQL(), l.unpublishedAmong(ids)+suffix)
 	return slices.DeleteFunc(ids, func(id rowscan.RowID) bool { return now[id] != batch[id] }), err
 }
 
+// count returns the number of listed rows that are still pending and unchanged.
 func (l listing) count(ctx context.Context, c *conn) (total int, _ error) {
 	for _, batch := range l.batches {
 		ids, err := l.unchanged(ctx, c, batch, "")
@@ -190,11 +203,14 @@ func (l listing) count(ctx context.Context, c *conn) (total int, _ error) {
 	return total, nil
 }
 
+// apply marks or deletes the listed rows that are unchanged, and returns their number. It retries after a lock
+// conflict.
 func (l listing) apply(ctx context.Context, c *conn) (marked int, _ error) {
 	const attempts = 20
 	if err := c.UseImage(ctx, l.Policy.MinimalRowImage); err != nil {
 		return 0, err
 	}
+
 	for _, batch := range l.batches {
 		var ids []rowscan.RowID
 		write := func() (err error) {

@@ -12,17 +12,19 @@ import (
 	"outbox-relay/internal/problem/checks"
 )
 
-// index is the one that leads to a table's pending rows in order.
+// index describes the index through which a table's pending rows are found in order.
 type index struct {
 	name     string // empty if there is none
-	filtered bool   // it also leaves out the rows that the rules ignore
-	// byTime, if not nil, is the column by which it sorts them instead. Such an index serves only the backlog metrics.
+	filtered bool   // the index also has columns of the filter, so it skips ignored rows
+	// byTime is set if the index sorts the rows by this time column, instead of in the order of polling. Such an index
+	// serves only the backlog metrics.
 	byTime *event.Column
 }
 
 // stateColumn returns the column that tells pending rows from published ones, or nil.
 func (l *layout) stateColumn() *event.Column { return cmp.Or(l.Status, l.PublishedAt) }
 
+// stateColumns returns the name of the state column as a list, which is empty if there is no such column.
 func (l *layout) stateColumns() []string {
 	if c := l.stateColumn(); c != nil {
 		return []string{c.Name}
@@ -30,6 +32,11 @@ func (l *layout) stateColumns() []string {
 	return nil
 }
 
+// findIndex chooses the index for scans. In a suitable index, the first sort column is preceded by the state column,
+// and otherwise only by columns that the filter tests. The index with the most such columns wins.
+//
+// For example, if the rules test type and rows are polled by id, (status, type) is better than (status). The index
+// (status, created_at) is not suitable.
 func (l *layout) findIndex() index {
 	indexes := map[string][]string{}
 	for _, x := range l.Described.Indexes {
@@ -37,6 +44,7 @@ func (l *layout) findIndex() index {
 			indexes[x.Name] = x.Columns
 		}
 	}
+
 	state := l.stateColumns()
 	tested := slices.Concat(state, l.filter.columns)
 	best, most := index{}, -1
@@ -50,11 +58,13 @@ func (l *layout) findIndex() index {
 	return best
 }
 
-// backlogIndex returns the index from which the backlog is measured.
+// backlogIndex returns the index from which the backlog is measured. Measuring does not need the order of polling, so
+// an index on the state and a time column also serves.
 func (l *layout) backlogIndex() index {
 	if l.index.name != "" {
 		return l.index
 	}
+
 	for _, c := range []*event.Column{l.createdAt, l.availableAt} {
 		if c == nil {
 			continue
@@ -73,7 +83,7 @@ func containsAll(set, items []string) bool {
 	return !slices.ContainsFunc(items, func(item string) bool { return !slices.Contains(set, item) })
 }
 
-// indexWarning returns what a missing index costs, or nil.
+// indexWarning returns a warning with the statement that adds a better index, or nil if the table needs none.
 func (l *layout) indexWarning() *checks.Result {
 	f := l.newFinding(checks.Warning, "index", "", "")
 	switch {
@@ -87,6 +97,7 @@ func (l *layout) indexWarning() *checks.Result {
 	default:
 		return nil
 	}
+
 	var columns []string
 	for _, name := range slices.Concat(l.stateColumns(), l.filter.columns, l.ordered.KeyNames()) {
 		name = sqlname.Quote(name)

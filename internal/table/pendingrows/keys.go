@@ -12,38 +12,40 @@ import (
 	"outbox-relay/router"
 )
 
-// recordKey is a hash of the topic and key of a row's record. A collision only delays a row.
+// recordKey identifies the rows whose order must be kept. It is a hash of the topic and key of a row's record, or one
+// of the special values below. A collision only makes a row wait needlessly.
 type recordKey uint64
 
 const (
-	unknownKey   recordKey = iota // not looked up, or the row is gone
-	ignoredRow                    // the row has no record
-	nullKey                       // the record has no order to keep
-	firstAvoided                  // the row waits for a stalled topic; one value for each topic
+	unknownKey   recordKey = iota // the key has not been looked up, or the row is gone
+	ignoredRow                    // the rules ignore the row
+	nullKey                       // the record has no key, and so no order to keep
+	firstAvoided                  // the row waits for a stalled topic; each such topic has its own value
 	firstHash    = firstAvoided + 1000
 )
 
 const (
-	// keyBytes is the memory of one remembered row and one blocked key.
+	// keyBytes is the memory for one cached row and one blocked key.
 	keyBytes = 48
-	// keyLifetime bounds how long a row that was changed or replaced keeps its former key.
+	// keyLifetime bounds how long the cache can return the former key of a row that was changed or replaced.
 	keyLifetime = time.Minute
 )
 
-// keyFinder finds the record keys of rows. Templates decide them, so it has to read and route each row. It remembers
-// the keys of rows that stay in the table, as far as its memory allows.
+// keyFinder finds the record keys of rows. The rules' templates decide a key, so SQL cannot compute it, and the row has
+// to be read and routed. Every scan lists the held-back rows again, so their keys are cached. A keyFinder is not safe
+// for concurrent use.
 type keyFinder struct {
 	router   *router.Router
 	rowLimit int64
-	capacity int
+	capacity int // the most entries in cache, and the most keys that a scan may block
 
 	seed    maphash.Seed
-	cache   map[uint64]recordKey
-	expires time.Time
-	record  router.Record
+	cache   map[uint64]recordKey // by cacheKey
+	expires time.Time            // when the whole cache is discarded
+	record  router.Record        // reused by keyOf
 
 	avoid         func(*router.Record) bool // see Poller.Avoid; may be nil
-	avoidedTopics []string                  // topics, by recordKey from firstAvoided
+	avoidedTopics []string                  // the topic at index i has the recordKey firstAvoided+i
 }
 
 func newKeyFinder(o *Options) (*keyFinder, error) {
@@ -54,7 +56,7 @@ func newKeyFinder(o *Options) (*keyFinder, error) {
 	return &keyFinder{router: r, rowLimit: o.RowLimit, capacity: int(o.Memory / keyBytes), seed: maphash.MakeSeed()}, nil
 }
 
-// expireCache must be called before each scan.
+// expireCache empties the cache if it is too old or was invalidated. It must be called before each scan.
 func (f *keyFinder) expireCache() {
 	if now := time.Now(); now.After(f.expires) {
 		f.cache, f.expires = map[uint64]recordKey{}, now.Add(keyLifetime)
@@ -64,7 +66,7 @@ func (f *keyFinder) expireCache() {
 // invalidateCache makes the next scan read its rows again.
 func (f *keyFinder) invalidateCache() { f.expires = time.Time{} }
 
-// sameKeys reads rows again, and reports whether they still have their keys.
+// sameKeys reads rows again, bypassing the cache, and reports whether each still exists and has its key.
 func (f *keyFinder) sameKeys(ctx context.Context, c *conn, t *table, rows map[recordKey]rowscan.RowID) (bool, error) {
 	same := 0
 	for ids := range slices.Chunk(slices.Collect(maps.Values(rows)), batchRows) {
@@ -81,6 +83,7 @@ func (f *keyFinder) sameKeys(ctx context.Context, c *conn, t *table, rows map[re
 	return same == len(rows), nil
 }
 
+// cacheKey includes the table's layout, so the cached keys no longer apply once the table has been described again.
 func (f *keyFinder) cacheKey(t *table, id rowscan.RowID) uint64 {
 	type row struct {
 		layout *layout
@@ -95,7 +98,8 @@ func (f *keyFinder) remember(t *table, row *scannedRow) {
 	}
 }
 
-// fillKeys sets the keys of at most batchRows rows.
+// fillKeys sets the keys of at most batchRows rows, from the cache or by reading the rows. A row that cannot be found
+// keeps unknownKey.
 func (f *keyFinder) fillKeys(ctx context.Context, c *conn, t *table, rows []scannedRow) error {
 	var ids []rowscan.RowID
 	wanted := map[rowscan.RowID]*scannedRow{}
@@ -109,6 +113,7 @@ func (f *keyFinder) fillKeys(ctx context.Context, c *conn, t *table, rows []scan
 	if len(ids) == 0 {
 		return nil
 	}
+
 	q := rowscan.Query{RowLimit: f.rowLimit}
 	return t.layout.read(ctx, c, ids, q, func(id rowscan.RowID, row *binlog.Row, _ *rowscan.Rows) {
 		if entry := wanted[id]; entry != nil {
@@ -117,10 +122,12 @@ func (f *keyFinder) fillKeys(ctx context.Context, c *conn, t *table, rows []scan
 	})
 }
 
+// keyOf routes a row and returns its key. If avoid is nil, a row of a stalled topic gets its ordinary key.
 func (f *keyFinder) keyOf(b *router.Binding, row *binlog.Row, avoid func(*router.Record) bool) recordKey {
 	rec := &f.record
 	defer rec.Release()
-	// A poison row keeps its place by as much of its record as could be made.
+
+	// The error is ignored: a poison row keeps its place in the order by as much of its record as could be built.
 	outcome, _ := f.router.Route(b, row.Cells, router.Meta{Size: int64(row.Size), Limit: row.Limit}, 0, rec)
 	switch {
 	case outcome == router.Ignored:

@@ -20,22 +20,24 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// layout is a table as it is defined now. It is immutable once a row has been claimed with it.
+// layout describes one definition of a table: its columns, its index, and how to build its statements. A migration
+// leads to a new layout. A layout must not change once a row has been claimed with it, because the writer's goroutine
+// then reads it too.
 type layout struct {
 	*afterpublish.Table
 
 	settings   Settings
-	definition string
-	byID       *rowscan.Plan
-	ordered    *rowscan.Plan
+	definition string        // the result of the function definition, to detect a migration
+	byID       *rowscan.Plan // reads rows by primary key
+	ordered    *rowscan.Plan // reads rows in the order of polling; the same as byID without poll.order_by
 
-	availableAt, createdAt, lockedBy, lockedUntil *event.Column // nil if absent
-	misfit                                        error         // the first of them that is missing or unusable
+	availableAt, createdAt, lockedBy, lockedUntil *event.Column // nil if the table has no such column
+	misfit                                        error         // why the settings do not fit the columns, or nil
 
 	processing string // the status of a claimed row; empty if the table has none
 	filter     filter
 	index      index
-	irrelevant []string // the columns that checksum leaves out
+	irrelevant []string // the columns that checksumSQL leaves out
 
 	startsWithSentRow bool // see leaveOutSent
 
@@ -45,8 +47,11 @@ type layout struct {
 // errAltered means that a layout is out of date.
 var errAltered = errors.New("the table was altered")
 
+// describe reads the layout of a table. It also succeeds for a table that cannot be polled, whose backlog binlog mode
+// may still measure; see checkPollable.
 func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) (_ *layout, err error) {
 	l := &layout{settings: o.Settings(name, c.FoldCase)}
+	// The definition is read first, so that checkUnaltered notices a migration between the following statements.
 	if l.definition, err = definition(ctx, c, name); err != nil {
 		return nil, err
 	}
@@ -56,6 +61,7 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	if l.byID, err = rowscan.PlanOf(l.Described, ""); err != nil {
 		return nil, err
 	}
+
 	l.ordered = l.byID
 	if l.settings.OrderBy != "" {
 		l.ordered, err = rowscan.PlanOf(l.Described, l.settings.OrderBy)
@@ -66,6 +72,7 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 			return nil, err
 		}
 	}
+
 	l.byID.Layout().FoldCase = c.FoldCase
 	l.findColumns()
 	l.filter = newFilter(l.settings, l.byID.Layout().Columns)
@@ -76,12 +83,13 @@ func (o *Options) describe(ctx context.Context, c *conn, name binlog.TableName) 
 	return l, nil
 }
 
+// autoIncrementOption matches the part of SHOW CREATE TABLE that changes with every INSERT.
 var autoIncrementOption = regexp.MustCompile(` AUTO_INCREMENT=\d+`)
 
-// definition returns a text that changes when the table is altered.
+// definition returns a text that changes whenever the table is altered.
 func definition(ctx context.Context, c *conn, name binlog.TableName) (string, error) {
 	rows, err := c.Rows(ctx, statementTimeout, "SHOW CREATE TABLE "+sqlname.QuoteTable(name))
-	if mysqlconn.TableDenied(err) { // for a view, the statement needs SHOW VIEW, but granting that would not help
+	if mysqlconn.TableDenied(err) { // for a view, the server asks for SHOW VIEW, but granting that would not help
 		err = cmp.Or(catalog.RejectView(ctx, c.Conn, statementTimeout, name), err)
 	}
 	if err != nil {
@@ -90,7 +98,7 @@ func definition(ctx context.Context, c *conn, name binlog.TableName) (string, er
 	return autoIncrementOption.ReplaceAllString(rows[0][1], ""), nil
 }
 
-// checkUnaltered returns errAltered if the layout is out of date.
+// checkUnaltered returns errAltered if the table no longer has this layout.
 func (l *layout) checkUnaltered(ctx context.Context, c *conn) error {
 	now, err := definition(ctx, c, l.Name)
 	if err == nil && now != l.definition {
@@ -99,11 +107,13 @@ func (l *layout) checkUnaltered(ctx context.Context, c *conn) error {
 	return err
 }
 
-// unused, as the name of a column or as a status, says that there is none.
+// settingNone, as the name of a column or as a status, means that the table has no such column or status.
 const settingNone = "none"
 
+// findColumns finds the columns and the status that only polling uses. It records the first mismatch in l.misfit.
 func (l *layout) findColumns() {
 	s, columns := &l.settings, l.byID.Layout().Columns
+	// key is the name of the setting, and also the column's default name. name is the configured name, if any.
 	find := func(key, name, kind string, fits func(*event.Column) bool) *event.Column {
 		switch c := findColumn(columns, cmp.Or(name, key)); {
 		case name == settingNone, name == "" && c == nil:
@@ -111,12 +121,13 @@ func (l *layout) findColumns() {
 			l.misfit = cmp.Or(l.misfit, outbox.Misfit(fmt.Sprintf("there is no column %q", name), "correct poll."+key))
 		case fits(c):
 			return c
-		case name != "" || key != "created_at": // that one only serves metrics
+		case name != "" || key != "created_at": // created_at only serves metrics, so an unfit default is ignored
 			l.misfit = cmp.Or(l.misfit, outbox.Misfit(fmt.Sprintf("column %q must be %s", c.Name, kind),
 				"set poll."+key+" to another column or to none"))
 		}
 		return nil
 	}
+
 	const instant = "DATETIME, TIMESTAMP or INT of Unix seconds"
 	l.availableAt = find("available_at", s.AvailableAt, "a "+instant, isInstant)
 	l.createdAt = find("created_at", s.CreatedAt, "a "+instant, isInstant)
@@ -138,7 +149,7 @@ func (l *layout) findColumns() {
 	}
 }
 
-// checkPollable returns why polling would miss rows, or could not mark them.
+// checkPollable returns an error if polling would miss rows of the table, or could not mark them.
 func (l *layout) checkPollable() error {
 	if l.misfit != nil {
 		return l.misfit
@@ -150,6 +161,9 @@ func (l *layout) checkPollable() error {
 	if !strings.Contains(l.definition, "ENGINE=InnoDB") {
 		return outbox.Misfit("polling needs transactions and row locks", "use an InnoDB table")
 	}
+
+	// A claim writes the status and the lease. A rule that tests those columns could match a row before its claim, but not
+	// after a crash has left the row claimed.
 	for _, rule := range l.settings.Rules {
 		tested := slices.Collect(maps.Keys(rule.When))
 		for name, values := range rule.WhenNot {
@@ -168,22 +182,24 @@ func (l *layout) checkPollable() error {
 	return l.checkDefaults()
 }
 
-// checkDefaults returns why new rows would not be pending.
+// checkDefaults returns an error if the columns' defaults would keep new rows from being pending.
 func (l *layout) checkDefaults() error {
 	if err := l.CheckNewRows(); err != nil {
 		return err
 	}
+
 	failed, initial := l.Status, l.Default(l.Status)
 	looksFailed := initial != "" && strings.EqualFold(initial, l.Values.Failed)
 	if l.Values.Failed == "" {
 		failed, looksFailed = l.LastError, l.Default(l.LastError) != ""
 	}
+
 	switch {
 	case looksFailed:
 		return outbox.Misfit(
 			fmt.Sprintf("the DEFAULT of column %q makes new rows look failed, so they would never be polled", failed.Name),
 			"remove that DEFAULT, or correct after_publish.columns or after_publish.values")
-	case l.Status == nil, l.Policy.Values.Pending != "":
+	case l.Status == nil, l.Policy.Values.Pending != "": // an explicitly configured pending status need not be the default
 	case !l.Holds(l.Values.Pending), initial != "" && !l.isPending(initial):
 		return outbox.Misfit(fmt.Sprintf("new rows do not get %q in column %q, so they would never be polled",
 			l.Values.Pending, l.Status.Name), "set after_publish.values.pending")
@@ -191,7 +207,7 @@ func (l *layout) checkDefaults() error {
 	return nil
 }
 
-// isPending reports whether the status column's collation takes a value for the pending one.
+// isPending reports whether a status equals the pending status under the status column's collation.
 func (l *layout) isPending(status string) bool {
 	if status == l.Values.Pending {
 		return true
@@ -207,15 +223,18 @@ func findColumn(columns []event.Column, name string) *event.Column {
 	return nil
 }
 
-// isInstant leaves out BIGINT, whose unit is unknown.
+// isInstant reports whether a column can hold a point in time. BIGINT is not accepted, because its unit is unknown.
 func isInstant(c *event.Column) bool {
 	return c.Type == event.ColumnDatetime || c.Type == event.ColumnTimestamp || c.Type == event.ColumnLong
 }
 
 func quoted(c *event.Column) string { return sqlname.Quote(c.Name) }
 
-// leaveOutSent keeps an earlier sender's rows from looking pending under action: delete in binlog mode, while the table
-// begins with one. No index is known to skip them, so the table is then searched in chunks, and is not measured.
+// leaveOutSent keeps the rows that a previous publisher has marked as sent from looking pending. It matters in binlog
+// mode, for a table that has action: delete and no status column.
+//
+// It applies only while the table's first row has such a mark. No index is known to skip those rows, so the table is
+// then searched in chunks, and its backlog is not measured.
 func (o *Options) leaveOutSent(ctx context.Context, c *conn, l *layout) error {
 	if o.SkipsSent {
 		l.learnSentStatuses()
@@ -237,7 +256,8 @@ func (o *Options) leaveOutSent(ctx context.Context, c *conn, l *layout) error {
 	return err
 }
 
-// learnSentStatuses keeps an earlier sender's word for "sent" from being an unknown state under action: delete.
+// learnSentStatuses keeps a previous publisher's status for sent rows from being reported as an unknown state, in a
+// table with action: delete.
 func (l *layout) learnSentStatuses() {
 	if l.Status == nil || l.Policy.Action != outbox.Delete {
 		return

@@ -16,8 +16,9 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// CheckLeftovers warns of the tables that have had a pending row for at least age. Binlog mode marks only the rows that
-// it publishes, so those from before after_publish was set stay pending. It leaves errors to the check of marking.
+// CheckLeftovers warns about the tables that have had a pending row for at least age. Binlog mode marks only the rows
+// that it publishes, so rows from before after_publish was set stay pending. Errors are ignored, because the check of
+// marking reports them.
 func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings []checks.Result) {
 	o.SkipsSent = true
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error {
@@ -36,7 +37,8 @@ func CheckLeftovers(ctx context.Context, o Options, age time.Duration) (findings
 	return findings
 }
 
-// leftovers counts the pending rows if the first one has reached age. It returns 0 if that is unknown.
+// leftovers counts the pending rows of a table if the first of them is at least as old as age. Otherwise, or if the age
+// is unknown, it returns 0.
 func (o *Options) leftovers(ctx context.Context, c *conn, l *layout, age time.Duration) int {
 	if age > 0 {
 		if l.index.name == "" { // every check would scan the table
@@ -50,8 +52,9 @@ func (o *Options) leftovers(ctx context.Context, c *conn, l *layout, age time.Du
 	return n
 }
 
-// FindPassed returns the tables whose first pending row is still the same after a pause, for which the relay is given
-// time to mark it. Unlike Backlog it needs neither an index nor a time, so it may read whole tables.
+// FindPassed returns the tables with a pending row that the relay has passed over: their first pending row is still the
+// same after a pause, in which the relay could have marked it. Unlike Backlog, it needs neither an index nor a time
+// column, so it may read whole tables.
 func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []binlog.TableName, _ error) {
 	o.SkipsSent = true
 	before, err := o.firstPendingRows(ctx)
@@ -61,6 +64,7 @@ func FindPassed(ctx context.Context, o Options, pause time.Duration) (tables []b
 	if err := backoff.Sleep(ctx, pause); err != nil {
 		return nil, err
 	}
+
 	after, err := o.firstPendingRows(ctx)
 	for table, id := range before {
 		if later, pending := after[table]; pending && later == id {
@@ -87,7 +91,8 @@ func FindPending(ctx context.Context, o Options) (map[string]time.Time, error) {
 	})
 }
 
-// firstPendingRows returns the first pending row of each table that has one, unless its rows wait on purpose.
+// firstPendingRows returns the first pending row of each table that has one. It leaves out the tables whose published
+// rows are meant to stay pending for a time.
 func (o *Options) firstPendingRows(ctx context.Context) (map[binlog.TableName]rowscan.RowID, error) {
 	first := map[binlog.TableName]rowscan.RowID{}
 	err := o.eachLayout(ctx, func(c *conn, l *layout) error {
@@ -114,6 +119,8 @@ func (o *Options) firstPendingOf(ctx context.Context, c *conn, l *layout) (rows 
 		}
 		return o.withoutIgnored(ctx, c, l, rows)
 	}
+
+	// Without an index, one query could run for too long, so the table is searched in chunks.
 	pending := l.filtered(l.isUnpublished(), "("+notIgnored(l.settings, l.byID.Layout().Columns)+")")
 	err = rowscan.Search(ctx, c.Conn, l.Described, pending, nil, func(from string) (err error) {
 		rows = nil

@@ -17,27 +17,29 @@ import (
 	"outbox-relay/router"
 )
 
-// versions holds the checksums of unpublished rows. A row is finished only while it has the one that it was read with.
+// versions holds the current checksums of some rows. A row is marked only if it still has the checksum of its claim.
 type versions map[rowscan.RowID]string
 
-// checksumSQL returns an expression that tells one version of a row from another, and from a later row with its ID.
+// checksumSQL returns an expression that tells one version of a row from another, and from a later row that reuses its
+// ID. It leaves out locked_until, which every renewal changes, and the irrelevant columns.
 func (l *layout) checksumSQL() string {
-	parts := []string{"' '"}
+	parts := []string{"' '"} // the separator of CONCAT_WS
 	for _, c := range l.byID.Layout().Columns {
 		value := quoted(&c)
 		switch {
 		case l.lockedUntil != nil && c.Name == l.lockedUntil.Name, slices.Contains(l.irrelevant, c.Name):
 			continue
-		case c.Type == event.ColumnFloat: // its text has six digits
+		case c.Type == event.ColumnFloat: // a FLOAT prints only six digits, so convert it to DOUBLE
 			value += " * 1e0"
 		}
+		// CONCAT_WS skips NULL, so without IFNULL a value could move to the next column unnoticed.
 		parts = append(parts, "IFNULL(CRC32("+value+"), -1)")
 	}
 	return "CONCAT_WS(" + strings.Join(parts, ", ") + ")"
 }
 
-// irrelevantColumns returns those that neither a record nor polling depends on. A migration may fill, rename or drop
-// them while rows are in flight.
+// irrelevantColumns returns the columns on which neither a record nor polling depends. A migration may fill, rename or
+// drop them while rows are in flight, without causing duplicates.
 func (l *layout) irrelevantColumns(b *router.Binding) (names []string) {
 	polled := []*event.Column{l.Status, l.lockedBy, l.availableAt, l.createdAt}
 	for i, c := range l.byID.Layout().Columns {
@@ -61,17 +63,18 @@ func (l *layout) selectVersions(ctx context.Context, c *conn, expression, where 
 	})
 }
 
-// unpublishedAmong returns the condition for those of the rows that are neither published nor failed.
+// unpublishedAmong returns a condition that selects those of the given rows that are neither published nor failed.
 func (l *layout) unpublishedAmong(ids []rowscan.RowID) string {
 	return l.byID.Among(ids) + " AND " + l.isUnpublished()
 }
 
-// lockUnpublished locks those of the rows that are unpublished, until the transaction ends, and returns their versions.
+// lockUnpublished locks those of the given rows that are unpublished, and returns their versions.
 func (l *layout) lockUnpublished(ctx context.Context, c *conn, ids []rowscan.RowID) (versions, error) {
 	return l.selectVersions(ctx, c, l.checksumSQL(), l.unpublishedAmong(ids)+" FOR UPDATE")
 }
 
-// writeLease applies assignments to locked rows and returns their new versions, since a trigger may change any column.
+// writeLease applies the assignments in set to rows that are already locked. It reads their versions afterwards,
+// because a trigger may have changed any column.
 func (l *layout) writeLease(ctx context.Context, c *conn, ids []rowscan.RowID, set string) (versions, error) {
 	among := l.byID.Among(ids)
 	if err := c.Exec(ctx, l.update(among, set)); err != nil {
@@ -80,13 +83,13 @@ func (l *layout) writeLease(ctx context.Context, c *conn, ids []rowscan.RowID, s
 	return l.selectVersions(ctx, c, l.checksumSQL(), among)
 }
 
-// outcome is what is written to finished rows.
+// outcome is what a mark does to its rows.
 type outcome struct {
-	failure string // empty if they are published
-	remove  bool
+	failure string // why the rows could not be published; empty if they were
+	remove  bool   // the rows are deleted instead of updated
 }
 
-// outcomeOf returns the outcome that the table's action asks for.
+// outcomeOf returns the outcome for the table's action. A failed row is never deleted.
 func (l *layout) outcomeOf(failure string) outcome {
 	return outcome{failure, failure == "" && l.Policy.Action == outbox.Delete}
 }
@@ -96,6 +99,7 @@ func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID,
 	if len(ids) == 0 {
 		return nil
 	}
+
 	var statements []string
 	switch among := l.byID.Among(ids); {
 	case o.remove:
@@ -109,10 +113,13 @@ func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID,
 	default:
 		statements = []string{l.update(among, append(l.setUnleased(), l.SetPublished())...)}
 	}
+
 	n, err := c.Write(ctx, statements...)
 	if err != nil || o.remove && n == len(ids) {
 		return err
 	}
+
+	// A trigger can undo an UPDATE without an error. Every scan would then find the row and publish it again.
 	left, err := l.selectVersions(ctx, c, "''", l.unpublishedAmong(ids)+" LIMIT 1")
 	for id := range left {
 		return fmt.Errorf("row %s stays unpublished: %w", id, afterpublish.ErrNoEffect)
@@ -120,7 +127,8 @@ func (l *layout) markOrDelete(ctx context.Context, c *conn, ids []rowscan.RowID,
 	return err
 }
 
-// markBatch writes the outcome of one batch and ends its claims. A row that cannot be deleted does not stop the others.
+// markBatch marks or deletes the rows of one batch, and ends their claims. A row that the server refuses to delete does
+// not stop the others. After an error, the claims that have not ended can be marked later.
 func (w *writer) markBatch(ctx context.Context, batch []*Claim) error {
 	l := batch[0].layout
 	o := l.outcomeOf(batch[0].failure)
@@ -132,6 +140,9 @@ func (w *writer) markBatch(ctx context.Context, batch []*Claim) error {
 	} else {
 		err = write(batch)
 	}
+
+	// In two cases, no retry could ever mark the rows: the primary has changed, or a migration has removed the table or a
+	// column of the statement. The rows are then published again.
 	switch {
 	case errors.Is(err, errMoved):
 	case (mysqlconn.TableMissing(err) || mysqlconn.StatementWrong(err)) && w.tableAltered(ctx, l):
@@ -143,8 +154,8 @@ func (w *writer) markBatch(ctx context.Context, batch []*Claim) error {
 	return nil
 }
 
-// markUnchanged writes an outcome to the rows that are as they were published. A row that has changed is polled again. So are
-// the later rows of its key, or the key would end on an older value.
+// markUnchanged writes an outcome to the rows that have not changed since they were claimed, in one transaction. It
+// then ends all claims of the batch, and has the changed rows published again.
 func (w *writer) markUnchanged(ctx context.Context, batch []*Claim, o outcome) error {
 	l, draining := batch[0].layout, w.drainingKeys(batch[0].table)
 	var unchanged, again []*Claim
@@ -159,6 +170,7 @@ func (w *writer) markUnchanged(ctx context.Context, batch []*Claim, o outcome) e
 	if err != nil {
 		return err
 	}
+
 	switch n := float64(len(unchanged)); {
 	case o.remove:
 		w.opts.Marked.Deleted.Add(n)
@@ -170,11 +182,15 @@ func (w *writer) markUnchanged(ctx context.Context, batch []*Claim, o outcome) e
 			w.onFailed(c.Position)
 		}
 	}
+
 	w.republish(again, "they, or earlier rows of their keys, changed while they were being published")
 	w.Forget(batch...)
 	return nil
 }
 
+// splitByVersion decides which rows of a batch may be marked, and which must be published again. current has the
+// versions of the rows that are still unpublished. A row is published again if it has changed or if its key is
+// draining. Its key is then added to draining, so that the later rows of that key follow it.
 func splitByVersion(batch []*Claim, current versions, draining map[recordKey]bool) (unchanged, again []*Claim) {
 	for _, claim := range batch {
 		switch version, unpublished := current[claim.id]; {
@@ -188,17 +204,18 @@ func splitByVersion(batch []*Claim, current versions, draining map[recordKey]boo
 	return unchanged, again
 }
 
-// keepUndeletable ends the claim of a published row that the server refuses to delete. The row is marked if the table can record
-// that. Otherwise this Poller remembers not to return it again.
+// keepUndeletable ends the claim of a published row that the server refuses to delete. The row is marked as published
+// if the table has a column for that. Otherwise it stays pending, and this Poller does not return it again.
 func (w *writer) keepUndeletable(ctx context.Context, c *Claim, cause error) error {
 	switch {
 	case c.layout.RecordsSuccess():
-		if err := w.markUnchanged(ctx, []*Claim{c}, outcome{}); err != nil {
+		if err := w.markUnchanged(ctx, []*Claim{c}, outcome{}); err != nil { // the zero outcome means published
 			return err
 		}
-	case w.keptRows == maxInFlight:
+	case w.keptRows == maxInFlight: // each kept row costs memory, and every scan has to step over it
 		return cause
 	default:
+		// The claim ends without being forgotten, so scans go on skipping the row.
 		w.keptRows++
 		w.mu.Lock()
 		w.untrackLocked(c)
@@ -206,13 +223,14 @@ func (w *writer) keepUndeletable(ctx context.Context, c *Claim, cause error) err
 		w.mu.Unlock()
 		async.Notify(w.roomSignal)
 	}
+
 	w.opts.Marked.Refused.Inc()
 	w.refusals.Warn(w.opts.Logger, c.layout.Name, string(c.id), cause)
 	return nil
 }
 
-// tableAltered reports whether the table itself has changed or is gone. A broken trigger or archive causes the same errors,
-// but polling again would then publish the same rows without end.
+// tableAltered reports whether the table itself has changed or is gone. A broken trigger or a missing archive table
+// causes the same errors in a mark, but polling again would then publish the same rows without end.
 func (w *writer) tableAltered(ctx context.Context, l *layout) bool {
 	c, err := w.opts.connect(ctx)
 	if err != nil {

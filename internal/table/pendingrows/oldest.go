@@ -13,22 +13,24 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// maxRouted is how many pending rows are read in search of one that the rules do not ignore.
+// maxRouted is the most pending rows that are read and routed to find one that the rules do not ignore.
 const maxRouted = 100
 
 // dueRow is an unpublished row that is not delayed.
 type dueRow struct {
 	id  rowscan.RowID
-	age time.Duration // for how long it has been due
+	age time.Duration // how long the row has been due
 }
 
-// oldestAge returns the age of the first due row, or 0 without one. Ignored rows stay pending for good, so they do not
-// count. The age is unknown if the table has no time, or too many ignored rows come first. c must be a reader.
+// oldestAge returns the age of the first due row, or 0 if there is none. Ignored rows stay pending forever, so they do
+// not count. The age is unknown if the table has no time column, or if maxRouted ignored rows come first. c must come
+// from connectReader.
 func (o *Options) oldestAge(ctx context.Context, c *conn, l *layout) (_ time.Duration, known bool, _ error) {
 	if cmp.Or(l.availableAt, l.createdAt) == nil {
 		return 0, false, nil
 	}
-	for _, limit := range []int{1, maxRouted} { // the first row usually settles it
+
+	for _, limit := range []int{1, maxRouted} { // the first row is usually enough
 		rows, err := l.firstDue(ctx, c, limit)
 		if err != nil {
 			return 0, false, err
@@ -47,7 +49,7 @@ func (o *Options) oldestAge(ctx context.Context, c *conn, l *layout) (_ time.Dur
 	return 0, false, nil
 }
 
-// firstDue lists the first due rows, without those that the server can tell are ignored.
+// firstDue lists the first due rows, without those that the server can recognize as ignored.
 func (l *layout) firstDue(ctx context.Context, c *conn, limit int) (rows []dueRow, err error) {
 	var ages []string
 	for _, column := range []*event.Column{l.availableAt, l.createdAt} {
@@ -59,9 +61,10 @@ func (l *layout) firstDue(ctx context.Context, c *conn, limit int) (rows []dueRo
 	if column := l.availableAt; column != nil {
 		conditions = append(conditions, "("+quoted(column)+" > "+l.nowSQL(column, 0)+") IS NOT TRUE")
 	}
+
 	selected := slices.Concat(ages, l.byID.KeyExpressions())
 	err = c.eachRow(ctx, l.firstUnpublished(selected, conditions, limit), func(values [][]byte) error {
-		values = values[len(values)-len(selected):]
+		values = values[len(values)-len(selected):] // skip the sort key
 		id, err := l.byID.IDOf(values[len(ages):])
 		rows = append(rows, dueRow{id: id, age: leastAge(values[:len(ages)])})
 		return err
@@ -69,7 +72,8 @@ func (l *layout) firstDue(ctx context.Context, c *conn, limit int) (rows []dueRo
 	return rows, err
 }
 
-// leastAge returns the least of some numbers of seconds, or 0 if all are NULL.
+// leastAge returns the smallest of some ages in seconds, or 0 if all are NULL. The smallest counts because a row is due
+// from the later of its two times.
 func leastAge(values [][]byte) time.Duration {
 	var ages []float64
 	for _, text := range values {
@@ -83,11 +87,13 @@ func leastAge(values [][]byte) time.Duration {
 	return time.Duration(slices.Min(ages) * float64(time.Second))
 }
 
-// withoutIgnored asks a router about the conditions that the server cannot test, such as JSON paths and filters.
+// withoutIgnored removes the rows that the rules ignore. It reads and routes the rows, because the server cannot test
+// conditions such as JSON paths and filters.
 func (o *Options) withoutIgnored(ctx context.Context, c *conn, l *layout, rows []dueRow) ([]dueRow, error) {
 	if !l.settings.Ignores || len(rows) == 0 {
 		return rows, nil
 	}
+
 	keys, err := newKeyFinder(o)
 	if err != nil {
 		return nil, err
@@ -96,6 +102,7 @@ func (o *Options) withoutIgnored(ctx context.Context, c *conn, l *layout, rows [
 	if err != nil {
 		return nil, err
 	}
+
 	var ids []rowscan.RowID
 	for _, row := range rows {
 		ids = append(ids, row.id)

@@ -18,25 +18,28 @@ import (
 
 // Options describe the tables of a relay and how to reach them.
 type Options struct {
-	// Name is the relay's. Its leader takes over the claims of its predecessors without waiting for them to expire.
+	// Name is the relay's name. A leader takes over the leases of earlier leaders with the same name, without waiting for
+	// them to expire.
 	Name     string
-	Cluster  string // names the Kafka cluster, to tell pollers with different destinations apart
+	Cluster  string // identifies the Kafka cluster, to tell pollers with different destinations apart
 	Primary  primary.Finder
 	Routes   router.Options
 	Marking  outbox.Rules
 	Settings func(table binlog.TableName, foldCase bool) Settings
 
 	Interval time.Duration // between polls of an idle table
-	Lease    time.Duration
-	RowLimit int64 // bytes
-	Memory   int64 // bytes for remembering rows that are held back
-	ReadOnly bool  // neither claim nor mark: for runs that only print
+	Lease    time.Duration // how long a claim keeps other workers away from a row, unless it is renewed
+	RowLimit int64         // bytes; a larger row is read without its large values
+	Memory   int64         // bytes for remembering the keys of rows that are held back
+	ReadOnly bool          // rows are neither leased nor marked, for runs that only print them
 
-	// SkipsSent leaves out the rows with an outbox.SentMark. It is only for binlog mode: a poller would publish them.
+	// SkipsSent leaves out the rows that an earlier publisher has marked with an outbox.SentMark. It is only for binlog
+	// mode, because a poller would publish those rows.
 	SkipsSent bool
 
-	// Overdue replaces the pending rows in the backlog of a table with a delay, where most of them are delivered. It
-	// returns those that stay although they are due, and when the first was written. It may be nil.
+	// Overdue supplies the backlog of a table with a delayed delete, where most pending rows are already delivered. It
+	// returns the number of rows that remain although their delay is over, and when the first of them was written. It may
+	// be nil.
 	Overdue func(binlog.TableName) (rows int64, oldest time.Time, known bool)
 
 	Marked *afterpublish.Metrics
@@ -44,8 +47,8 @@ type Options struct {
 	Grants trouble.Grants // may be nil
 }
 
-// ForDryRun returns read-only options that also take a table which cannot record an outcome. All its rows are pending.
-// Where a table has marks, they still count.
+// ForDryRun returns read-only options that also accept a table with no column for marks. All rows of such a table count
+// as pending. In a table that has marks, the marked rows are still left out.
 func (o Options) ForDryRun() Options {
 	o.ReadOnly = true
 	o.Marking = slices.Clone(o.Marking)
@@ -62,26 +65,29 @@ func (o Options) ForDryRun() Options {
 	return o
 }
 
-// Settings are those of one table. An empty column name means the usual one if the table has it, and "none" no column.
+// Settings are the poll settings of one table.
 type Settings struct {
+	// These are column names. An empty name selects the column with the default name, if the table has it, and "none"
+	// selects no column.
 	AvailableAt, CreatedAt, LockedBy, LockedUntil string
 
 	Processing string // the status of a claimed row; empty means PROCESSING
-	OrderBy    string // empty for the primary key
+	OrderBy    string // the column that gives the order of the rows; empty for the primary key
 
-	Rules       []router.Rule // those that cover the table
+	Rules       []router.Rule // the rules that cover the table
 	Ignores     bool          // rows that match no rule are left alone
-	PassesOver  bool          // a poison policy other than halt applies
-	LookUpTypes bool          // of JSON values; see rowscan.Query
+	PassesOver  bool          // a poison policy other than halt applies, so rows may have to be marked as failed
+	LookUpTypes bool          // the types of ambiguous JSON values are looked up; see rowscan.Query
 }
 
-// tables returns each table that has an action, spelled as in the binlog.
+// tables returns the tables that have an after_publish action, with their names spelled as in the binlog.
 func (o *Options) tables(ctx context.Context, c *conn) ([]binlog.TableName, error) {
 	names, _, err := o.listTables(ctx, c)
 	return names, err
 }
 
-// listTables is tables, and also returns all that the account can see. Those are nil unless a rule has a pattern.
+// listTables returns the same names as tables, and also every table that the account can see. visible is nil unless a
+// rule has a pattern.
 func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []binlog.TableName, _ error) {
 	rules := slices.Clone(o.Marking)
 	if c.FoldCase {
@@ -89,10 +95,12 @@ func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []bin
 			rules[i].Table = binlog.TableName{Schema: strings.ToLower(r.Table.Schema), Name: strings.ToLower(r.Table.Name)}
 		}
 	}
+
 	routes, err := router.New(o.Routes)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if visible, err = rules.Visible(ctx, c.Conn); err != nil {
 		return nil, nil, err
 	}
@@ -102,7 +110,8 @@ func (o *Options) listTables(ctx context.Context, c *conn) (names, visible []bin
 	}), visible, nil
 }
 
-// ignoredByName reports whether the rules ignore the rows of a table without looking at a column. t has none.
+// ignoredByName reports whether the rules ignore all rows of a table because of its name alone. t has no columns, so
+// binding fails if a rule needs a column.
 func ignoredByName(routes *router.Router, t *event.Table) bool {
 	b, err := routes.Bind(t)
 	if err != nil {

@@ -21,34 +21,39 @@ const (
 	refreshInterval = 5 * time.Second
 	// unknownCheckInterval is how often a table is searched for rows in an unknown state.
 	unknownCheckInterval = 15 * time.Second
-	minRetry             = 50 * time.Millisecond
-	maxRetry             = 2 * time.Second
+	// minRetry and maxRetry bound the pause after a failed poll or mark.
+	minRetry = 50 * time.Millisecond
+	maxRetry = 2 * time.Second
 )
 
-// Hooks connect a Poller to its session. They must be safe for concurrent use.
+// Hooks connect a Poller to the relay's session. They must be safe for concurrent use.
 type Hooks struct {
 	Allowed func() bool           // reports whether this instance is the leader
-	Failed  func(position []byte) // a row has been marked as failed
+	Failed  func(position []byte) // is called after a row has been marked as failed
 	Strays  Strays                // may be nil
 }
 
-// Poller claims the pending rows of a relay's tables. One goroutine calls Next, CaughtUp, Held and Close.
+// Poller claims the pending rows of a relay's tables, and marks them once they are published. It uses two goroutines,
+// each with its own connection:
+//   - The writer's goroutine calls Run.
+//   - The polling goroutine calls Next, and any other method that is not documented as safe for concurrent use. It
+//     owns the fields of Poller, except for the embedded writer, through which the two goroutines share the claims.
 type Poller struct {
 	*writer
 
 	hooks        Hooks
 	keys         *keyFinder
-	moveInterval time.Duration
+	moveInterval time.Duration // how often addressWatch checks the address
 
-	conn         *conn
-	addressWatch *mysqlconn.AddressWatch // of conn; nil without one
-	refreshedAt  time.Time
+	conn         *conn                   // nil while disconnected
+	addressWatch *mysqlconn.AddressWatch // notices if conn's address leads to another server; nil while disconnected
+	refreshedAt  time.Time               // when tables was last refreshed; zero forces a refresh
 	tables       []*table
-	failingPolls trouble.Tables
+	failingPolls trouble.Tables // the tables whose last poll failed
 	strays       strayWatch
-	turn         int  // the table to try first
-	reportedIdle bool // the caller knows that there is nothing to do
-	failures     int  // in a row
+	turn         int  // the index of the table to try first
+	reportedIdle bool // Next has just returned no rows, so the next call may sleep
+	failures     int  // the number of consecutive failed attempts
 }
 
 // New registers the metrics and starts nothing. Rows are marked only while Run is running.
@@ -64,27 +69,33 @@ func New(o Options, hooks Hooks, reg prometheus.Registerer) (*Poller, error) {
 // Run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
 func (p *Poller) Run(ctx context.Context) { p.run(ctx) }
 
-// Next blocks until it has claimed rows, which the caller must publish in order and then Settle. It returns no rows
-// each time that it runs out of work. A table that cannot be polled waits. If none can be, that is a retryable
-// *binlog.SourceError; other errors are retried until ctx ends. The end of ctx also closes the connection.
+// Next blocks until it has claimed rows, which the caller must publish in order and then pass to Settle. It returns
+// without rows each time that it runs out of work, so that the caller can note that it has caught up.
+//
+// A table that cannot be polled is retried later, while the others continue. If no table can be polled, Next returns a
+// retryable *binlog.SourceError. It retries all other errors until ctx ends, which also closes the connection.
 func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 	for {
 		rows, err := p.tryNext(ctx)
 		if err == nil {
 			p.failures = 0
 			p.health.recordPoll(p.tables, p.tableProblems(), p.conn.Warning(), mysqlconn.LoginFailure(p.addressWatch))
+			// The caller may now wait for Kafka for longer than the session's idle timeout.
 			p.conn.pause(ctx)
 			return rows, nil
 		}
+
 		p.Close()
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+
 		p.health.recordPollError(err)
 		p.failures++
 		if errors.As(err, new(*binlog.SourceError)) {
 			return nil, err
 		}
+
 		if p.failures%30 == failuresBeforeWarning(err) {
 			p.opts.Logger.Warn("cannot poll; retrying", "err", err.Error(), "attempts", p.failures)
 		}
@@ -92,7 +103,8 @@ func (p *Poller) Next(ctx context.Context) ([]Row, error) {
 	}
 }
 
-// failuresBeforeWarning returns after how many failures in a row err is logged. Migrations routinely cause one or two.
+// failuresBeforeWarning returns the number of consecutive failures at which err is first logged. A migration routinely
+// causes one or two failures, which need no warning.
 func failuresBeforeWarning(err error) int {
 	if outbox.MetMigration(err) || mysqlconn.HasCode(err, mysqlconn.CodeDeadlock) {
 		return 5
@@ -102,11 +114,15 @@ func failuresBeforeWarning(err error) int {
 
 var errNotLeader = errors.New("the leader lease is not held")
 
+// tryNext polls the tables in turn until it has rows. It returns the errors that require a new connection or a halt.
 func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 	for started := time.Now(); ; {
 		if err := p.prepare(ctx); err != nil {
 			return nil, err
 		}
+
+		// Return without rows once before each sleep, and after a second of polls that found nothing. The caller can update
+		// its lag only between two calls.
 		t, wait := p.nextTable()
 		if !p.reportedIdle && (t == nil || time.Since(started) > time.Second) {
 			p.reportedIdle = true
@@ -121,6 +137,7 @@ func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 			started = time.Now()
 			continue
 		}
+
 		fresh := t.layout == nil
 		rows, err := p.poll(ctx, t)
 		if err != nil {
@@ -129,6 +146,7 @@ func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 			}
 			continue
 		}
+
 		t.failedDefinition, t.halt, t.vacant = nil, nil, false
 		if p.failingPolls.Recovered(t.name) {
 			p.opts.Logger.Info("polling a table again", "table", t.name.String())
@@ -140,7 +158,8 @@ func (p *Poller) tryNext(ctx context.Context) ([]Row, error) {
 	}
 }
 
-// prepare waits for room in flight, and brings the connection and the list of tables up to date.
+// prepare waits until another batch fits under maxInFlight, and then brings the connection and the list of tables up to
+// date.
 func (p *Poller) prepare(ctx context.Context) (err error) {
 	p.conn.pause(ctx)
 	err = p.awaitInFlight(ctx, maxInFlight-batchRows)
@@ -148,9 +167,11 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if !p.hooks.Allowed() {
 		return errNotLeader
 	}
+
 	if p.addressWatch != nil && p.addressWatch.Moved() {
 		p.opts.Logger.Warn("the address now leads to another server; reconnecting", "address", p.conn.Login.Address)
 		p.Close()
@@ -163,12 +184,15 @@ func (p *Poller) prepare(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if time.Since(p.refreshedAt) < refreshInterval {
 		return nil
 	}
 	return p.refreshTables(ctx)
 }
 
+// refreshTables confirms that the server is still the primary, and expands the rules' patterns again. A table that is
+// still listed keeps its state.
 func (p *Poller) refreshTables(ctx context.Context) error {
 	if err := p.conn.Confirm(ctx); err != nil {
 		return err
@@ -180,6 +204,7 @@ func (p *Poller) refreshTables(ctx context.Context) error {
 	if err := p.reviewStrays(ctx, visible); err != nil {
 		return err
 	}
+
 	known := map[binlog.TableName]*table{}
 	for _, t := range p.tables {
 		known[t.name] = t
@@ -196,6 +221,8 @@ func (p *Poller) refreshTables(ctx context.Context) error {
 	return p.conn.adaptLockWait(ctx, len(names))
 }
 
+// reconnect opens the polling connection, and discards what the Poller knows about individual rows. It blocks until the
+// rows in flight have ended, except for those that are set aside.
 func (p *Poller) reconnect(ctx context.Context) (err error) {
 	if p.conn, err = p.opts.connectReader(ctx); err != nil {
 		return err
@@ -205,6 +232,7 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 		return err
 	}
 	p.addressWatch = mysqlconn.WatchAddress(ctx, p.conn.Login, instance, p.moveInterval)
+
 	p.health.connected(p.conn.Login)
 	if p.failures == 0 {
 		p.opts.Logger.Info("polling connected", "address", p.conn.Login.At(), "version", p.conn.GetServerVersion())
@@ -212,23 +240,28 @@ func (p *Poller) reconnect(ctx context.Context) (err error) {
 	if warning := p.conn.Warning(); warning != "" && p.failures%30 == 0 {
 		p.opts.Logger.Warn("polling a server that may be a replica", "reason", warning)
 	}
-	// After a failover or a restart, the IDs that are queued, remembered or in flight may belong to other rows.
+
+	// After a failover or a restart, the IDs that are queued, cached or in flight may belong to other rows.
 	p.refreshedAt = time.Time{}
 	p.keys.invalidateCache()
 	for _, t := range p.tables {
 		t.queue, t.rivalsCheckedAt = nil, time.Time{}
 	}
+
+	// Scans skip claimed IDs, so an old claim could hide a new row. A stall can last for hours, so the claims that are set
+	// aside are disowned instead of awaited.
 	err = p.awaitInFlight(ctx, 0)
 	p.disownAside()
 	return err
 }
 
-// nextTable returns the next table in turn that has work, or else how long to wait.
+// nextTable returns the next table in turn whose poll is due. If there is none, it returns how long to wait.
 func (p *Poller) nextTable() (*table, time.Duration) {
 	now, wait := time.Now(), refreshInterval
 	for range p.tables {
 		p.turn %= len(p.tables)
 		t := p.tables[p.turn]
+		// Further rows of a table whose marks fail could not be marked either, so its poll is put off.
 		if !t.nextScan.After(now) && p.failingMarks.Has(t.name) {
 			t.nextScan, t.caughtUp = now.Add(p.opts.Interval), false
 		}
@@ -241,13 +274,14 @@ func (p *Poller) nextTable() (*table, time.Duration) {
 	return nil, wait
 }
 
-// poll claims at most one batch, after a scan if the table's queue is empty.
+// poll claims at most one batch of a table's rows. If the table's queue is empty, a scan fills it first.
 func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 	if t.outdated.Swap(false) || t.layout == nil {
 		if err := p.open(ctx, t); err != nil {
 			return nil, err
 		}
 	}
+
 	if len(t.queue) == 0 {
 		if err := p.checkForMissedRows(ctx, t); err != nil {
 			return nil, err
@@ -256,6 +290,7 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 			return nil, err
 		}
 	}
+
 	if len(t.queue) > 0 {
 		if rows, err = p.claim(ctx, t); err != nil {
 			return nil, err
@@ -265,12 +300,14 @@ func (p *Poller) poll(ctx context.Context, t *table) (rows []Row, err error) {
 		t.claimed[row.Claim.id] = row.Claim
 	}
 	p.track(rows)
+
 	if len(t.queue) == 0 {
 		t.finishQueue()
 	}
 	return rows, nil
 }
 
+// open describes a table, for its first poll or after an error or a migration.
 func (p *Poller) open(ctx context.Context, t *table) error {
 	warned := t.indexProblem != nil
 	if err := t.open(ctx, p.opts, p.conn, p.keys.router); err != nil {
@@ -279,16 +316,18 @@ func (p *Poller) open(ctx context.Context, t *table) error {
 	if t.indexProblem != nil && !warned {
 		p.opts.Logger.Warn("a polled table lacks an index", "reason", t.indexProblem.What, "see", "outbox-relay status")
 	}
+
+	// Before the table's first scan, the lag starts from the age of its oldest row, so that a restart does not reset it.
 	if !t.started.IsZero() {
 		return nil
 	}
-	age, _, err := p.opts.oldestAge(ctx, p.conn, t.layout) // so that a restart does not reset the lag
+	age, _, err := p.opts.oldestAge(ctx, p.conn, t.layout)
 	t.caughtUpAt = time.Now().Add(-age)
 	return err
 }
 
-// checkForMissedRows looks, from time to time, for rows that this Poller would not see: those that another one takes, and those in
-// an unknown state.
+// checkForMissedRows looks, from time to time, for rows that this Poller would never publish: those that a rival takes,
+// and those in an unknown state. It returns an error if a rival takes rows to another destination.
 func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 	if !p.opts.ReadOnly && t.announcedOn != p.conn && time.Since(t.rivalsCheckedAt) > refreshInterval {
 		alone, err := t.layout.announce(ctx, p.opts, p.conn)
@@ -304,6 +343,7 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 				return err
 			}
 		}
+
 		if detail, remedy := r.describe(); r.splitsRows() {
 			return errors.New(detail + "; " + remedy)
 		}
@@ -311,10 +351,13 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 			r.warn(p.opts, t.name)
 		}
 		t.rival, t.rivalsCheckedAt = r, time.Now()
+		// Once this connection holds all the locks, the check is not repeated. A rival that starts later finds the locks
+		// taken, and reports the conflict itself.
 		if alone && !r.sharesRows() {
 			t.announcedOn = p.conn
 		}
 	}
+
 	began := time.Now()
 	if began.Before(t.nextUnknownCheck) {
 		return nil
@@ -323,6 +366,7 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 	if err != nil && !mysqlconn.TimedOut(err) {
 		return err
 	}
+
 	warned := t.unknownRows != nil
 	t.unknownRows, t.nextUnknownCheck = nil, began.Add(max(unknownCheckInterval, restFactor*time.Since(began)))
 	if f != nil {
@@ -335,13 +379,20 @@ func (p *Poller) checkForMissedRows(ctx context.Context, t *table) error {
 	return nil
 }
 
+// scan replaces the table's queue.
 func (p *Poller) scan(ctx context.Context, t *table) error {
+	// The order of these two calls matters. If it were reversed, the last claim of a draining key could end between them.
+	// The scan would then queue the other rows of that key, but still skip that row.
 	stillDraining := p.resumeDrainedKeys(t)
 	t.dropForgottenClaims()
+
+	// A read-only run marks nothing, so its claims stay in t.claimed. To bound their memory, later scans start after the
+	// printed rows, at the price of missing a row that commits late.
 	if p.opts.ReadOnly && len(t.claimed) >= scanRows {
 		t.printedUpTo = t.lastSortKey
 		clear(t.claimed)
 	}
+
 	s := scanner{
 		conn: p.conn, table: t, keys: p.keys,
 		availabilitySQL: t.layout.availabilitySQL(p.token), wantRows: max(scanRows/len(p.tables), 100),
@@ -352,13 +403,14 @@ func (p *Poller) scan(ctx context.Context, t *table) error {
 	if err != nil {
 		return err
 	}
+
 	t.startQueue(result, p.opts.Interval)
 	p.health.polls.Inc()
 	return nil
 }
 
-// CaughtUp returns a time by which every row that was due has been claimed, and whether each table has been polled to
-// its end at least once. It leaves out the tables that fail; see WaitingSince.
+// CaughtUp returns a time such that every row that was due by then has been claimed. It also reports whether each table
+// has caught up at least once. Both results leave out the failing tables, which WaitingSince covers.
 func (p *Poller) CaughtUp() (at time.Time, once bool) {
 	at, once = time.Now(), true
 	anyWaits := p.failingPolls.Len()+p.failingMarks.Len() > 0
@@ -374,13 +426,15 @@ func (p *Poller) CaughtUp() (at time.Time, once bool) {
 	return at, once
 }
 
-// Finish waits until every claimed row is marked. It returns false if rows must be published again, are avoided, or
-// wait for a lock. For a table that cannot be polled it returns a *binlog.SourceError.
+// Finish waits until every claimed row is marked, and reports whether polling is complete. It returns false if rows
+// must be published again, or wait for a stalled topic or a lock. For a table that cannot be polled, it returns a
+// *binlog.SourceError.
 func (p *Poller) Finish(ctx context.Context) (bool, error) {
 	err := p.Drain(ctx)
 	if failing := p.failingTables(); len(failing) > 0 {
 		return false, cmp.Or(err, failing[0].halt)
 	}
+
 	// A table whose marks have just succeeded may have further rows.
 	if _, caughtUp := p.CaughtUp(); !caughtUp {
 		return false, err
@@ -389,8 +443,8 @@ func (p *Poller) Finish(ctx context.Context) (bool, error) {
 	return !draining && p.keys.avoid == nil, err
 }
 
-// Held returns the number of rows that the last scans held back. Rows that have become due count until their table
-// has caught up again.
+// Held returns the number of rows that the last scans held back. A row that has become due still counts until its table
+// has caught up again, because it may not have been claimed yet.
 func (p *Poller) Held() (n int) {
 	for _, t := range p.tables {
 		n += max(t.held, t.heldAtCatchUp)
@@ -398,10 +452,10 @@ func (p *Poller) Held() (n int) {
 	return n
 }
 
-// Status returns the state of polling and marking. Safe for concurrent use.
+// Status returns the state of polling and marking. It is safe for concurrent use.
 func (p *Poller) Status() binlog.Status { return p.health.status() }
 
-// Close closes the connection of Next. It never fails.
+// Close closes the polling connection, and never fails. A later call of Next connects again.
 func (p *Poller) Close() error {
 	if p.addressWatch != nil {
 		p.addressWatch.Stop()

@@ -12,8 +12,11 @@ import (
 // batchRows bounds the rows of one statement. From 1,000 values on, MariaDB turns an IN list into a join.
 const batchRows = 500
 
-// read visits those of the rows that exist, one at a time. It then returns errAltered if what it decoded may be wrong.
-// q has the row limit, and may add conditions, an expression and a lock.
+// read calls visit for each of the given rows that exists. A row is valid only during its call. q must have the row
+// limit, and may add conditions, an expression and a lock.
+//
+// read returns errAltered if the table no longer has this layout. The caller must then discard the rows, because they
+// may have been decoded wrongly.
 func (l *layout) read(
 	ctx context.Context, c *conn, ids []rowscan.RowID, q rowscan.Query,
 	visit func(rowscan.RowID, *binlog.Row, *rowscan.Rows),
@@ -28,6 +31,7 @@ func (l *layout) read(
 	if err != nil {
 		return c.closeUnlessRefused(err)
 	}
+
 	var row binlog.Row
 	for {
 		var id rowscan.RowID
@@ -36,7 +40,7 @@ func (l *layout) read(
 			id, err = rows.RowID()
 		}
 		if err != nil {
-			if !rows.Ended() {
+			if !rows.Ended() { // the rest of the result would be taken for the answer to the next statement
 				c.close()
 			}
 			return err
@@ -48,7 +52,7 @@ func (l *layout) read(
 	}
 }
 
-// undecodable reports whether read failed at a value.
+// undecodable reports whether layout.read failed because it could not decode a value.
 func undecodable(err error) bool {
 	return errors.Is(err, value.ErrMalformed) || errors.As(err, new(*value.UnsupportedError))
 }

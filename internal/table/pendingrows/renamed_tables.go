@@ -13,39 +13,42 @@ import (
 	"outbox-relay/internal/table/rowscan"
 )
 
-// This file notices the tables that a rename takes away from a pattern. No binlog shows that to a poller. So it takes
-// a table for a renamed one if it appears just as a polled table with the same columns disappears.
+// This file notices when a rename takes a table out of the rules' patterns, which would leave its pending rows
+// unpublished. A poller sees no DDL. So it assumes a rename if a table appears just as a polled table with the same
+// columns disappears.
 
-// Strays keeps the tables that a rename has left without a rule. Its methods do not block.
+// Strays keeps track of the *strays*: the tables that a rename has left without a rule. Its methods must not block.
 type Strays interface {
 	// Renamed reports a rename, whether or not the new name has a rule.
 	Renamed(from, to binlog.TableName, foldCase bool)
-	// Among returns the strays among all tables that exist, and forgets the others.
+	// Among is given all tables that exist. It returns those that are strays, and forgets the strays that are gone.
 	Among(tables []binlog.TableName, foldCase bool) []binlog.TableName
-	// Pending reports whether one of those has unpublished rows.
+	// Pending is told whether a stray has unpublished rows.
 	Pending(table binlog.TableName, pending bool)
 }
 
 const (
-	// straysAtOnce is how many strays are searched between two polls.
+	// straysAtOnce is the most strays that are searched for pending rows in one refresh.
 	straysAtOnce = 20
 	// maxStrayPause is the longest time between two searches of a stray, unless searching it is slow.
 	maxStrayPause = time.Minute
 )
 
-// strayWatch belongs to the goroutine that calls Next.
+// strayWatch is the state of the search for strays. It belongs to the polling goroutine.
 type strayWatch struct {
-	visible  []binlog.TableName // at the last refresh; nil before the first
+	visible  []binlog.TableName // the tables that the account could see at the last refresh; nil before the first
 	searches map[binlog.TableName]straySearch
 }
 
+// straySearch schedules the searches of one stray, which become rarer over time.
 type straySearch struct {
-	count int
+	count int // the searches so far
 	due   time.Time
 }
 
-// reviewStrays compares the tables that the account can see with those of the last call. Call it before p.tables
-// changes. An error of the server leaves its table for later.
+// reviewStrays reports the renames since its last call, and searches the strays for pending rows. It must be called
+// before p.tables is refreshed, while that list still has the tables that have disappeared. If the server refuses a
+// statement, that table is skipped, so that polling continues.
 func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) error {
 	if p.hooks.Strays == nil || visible == nil {
 		return nil
@@ -54,6 +57,7 @@ func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) e
 		return err
 	}
 	p.strays.visible = visible
+
 	before, searched := p.strays.searches, 0
 	p.strays.searches = map[binlog.TableName]straySearch{}
 	for _, name := range p.hooks.Strays.Among(visible, p.conn.FoldCase) {
@@ -75,12 +79,14 @@ func (p *Poller) reviewStrays(ctx context.Context, visible []binlog.TableName) e
 	return nil
 }
 
+// findRenames matches the tables that have appeared with the polled tables that have disappeared.
 func (p *Poller) findRenames(ctx context.Context, visible []binlog.TableName) error {
 	exists := setOf(visible)
 	gone := slices.DeleteFunc(slices.Clone(p.tables), func(t *table) bool { return exists[t.name] || t.described == nil })
 	if len(gone) == 0 || p.strays.visible == nil {
 		return nil
 	}
+
 	existed := setOf(p.strays.visible)
 	for _, name := range visible {
 		if existed[name] {
@@ -98,7 +104,8 @@ func (p *Poller) findRenames(ctx context.Context, visible []binlog.TableName) er
 	return nil
 }
 
-// formerTable returns which of the tables that are gone a new one probably was, or -1. now may be nil.
+// formerTable returns the index in gone of the table that was probably renamed to now, or -1. The columns must be the
+// same, and a table of the same schema is preferred. now may be nil.
 func formerTable(gone []*table, now *catalog.Table) int {
 	fits := func(t *table) bool {
 		return now != nil && slices.EqualFunc(t.described.Columns, now.Columns, func(a, b catalog.Column) bool {
@@ -119,7 +126,8 @@ func setOf(names []binlog.TableName) map[binlog.TableName]bool {
 	return set
 }
 
-// hasPendingRows reads a table without a rule as the first pattern would whose marks fit its columns.
+// hasPendingRows reports whether a stray has a pending row. A stray has no policy, so it is read with that of the first
+// pattern that fits its columns.
 func (p *Poller) hasPendingRows(ctx context.Context, name binlog.TableName) (bool, error) {
 	described, err := catalog.Find(ctx, p.conn.Conn, statementTimeout, name)
 	if described == nil {

@@ -2,15 +2,21 @@ package pendingrows
 
 import "maps"
 
-// republish ends claims whose rows were published but cannot be marked, so that they are polled again. Their keys repeat:
-// no later row of them is marked or claimed until all that are in flight have ended. The next scan then has them in
-// order.
+// republish ends the claims of rows that were published but cannot be marked, so that the rows are polled again. All
+// claims must belong to one table.
+//
+// Publishing only those rows again would reorder their keys. Suppose that rows 1 and 2 have the same key, and row 1 is
+// updated while both are in flight. Kafka would get 1, 2 and the new 1, and consumers would end on the older event. So
+// the key starts *draining*: the writer marks no further row of it, and scans queue none. Once none of its rows is in
+// flight, a scan finds both rows unpublished, and Kafka gets 1, 2, the new 1, and 2.
 func (w *writer) republish(claims []*Claim, reason string) {
 	if len(claims) == 0 {
 		return
 	}
 	w.opts.Logger.Warn("publishing rows again", "table", claims[0].layout.Name.String(), "rows", len(claims),
 		"reason", reason)
+
+	// The keys must be draining before Forget lets a scan see the rows.
 	w.mu.Lock()
 	for _, c := range claims {
 		c.table.draining[c.key] = true
@@ -19,27 +25,30 @@ func (w *writer) republish(claims []*Claim, reason string) {
 	w.Forget(claims...)
 }
 
-// drainingKeys returns a copy of the table's keys that repeat.
+// drainingKeys returns a copy of the set of the table's draining keys.
 func (w *writer) drainingKeys(t *table) map[recordKey]bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return maps.Clone(t.draining)
 }
 
-// resumeDrainedKeys precedes a scan and its dropForgottenClaims. It returns the keys that the scan must hold back because they still
-// have rows in flight. The others stop repeating.
+// resumeDrainedKeys ends the draining of the keys that have no row in flight. It returns the other draining keys, which
+// the next scan must hold back. The polling goroutine calls it just before that scan.
 func (w *writer) resumeDrainedKeys(t *table) map[recordKey]bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(t.draining) == 0 {
 		return nil
 	}
+
 	waiting := map[recordKey]bool{}
 	for c := range w.inFlight {
 		if c.table == t && c.key != nullKey && t.draining[c.key] {
 			waiting[c.key] = true
 		}
 	}
+
+	// Rows are to be published again, so the table has to catch up anew.
 	t.draining, t.caughtUp = maps.Clone(waiting), false
 	return waiting
 }

@@ -12,11 +12,18 @@ import (
 	"outbox-relay/router"
 )
 
-// Pollers of one table notice each other by user-level locks. A scope stands for a part of the table's rows. Whoever
-// polls it asks for three locks: that of the scope, and those of the scope with its name and with its destination.
+// This file lets the pollers of one table notice each other. A row is published only by the poller that claims it, so
+// two relays with different destinations would each get a part of the rows, without any error.
+//
+// Pollers announce themselves with user-level locks (GET_LOCK). A *scope* names a set of the table's rows, and has
+// three locks: one for the scope alone, one for the scope and the relay's name, and one for the scope and the relay's
+// destination. If another session holds the first lock, it is a rival. The other two locks show whether the rival has
+// the same name, and the same destination.
+
+// The scopes that do not depend on the text of the rules' conditions.
 const (
-	allRows  = "all"
-	someRows = "some" // held besides the scope of the conditions themselves
+	allRows  = "all"  // the scope of a poller whose rules ignore no rows
+	someRows = "some" // the scope that every poller with conditions holds, besides that of its own conditions
 )
 
 // The risk and the remedy for relays that share a table's rows.
@@ -25,21 +32,21 @@ const (
 	sharingRemedy = "give both relays the same name, so that one becomes the standby"
 )
 
-// rival is another session that polls the table.
+// rival is another MySQL session that polls the same table.
 type rival struct {
-	connection                string // its ID on the server; empty if there is no rival
+	connection                string // the session's ID on the server; empty if there is no rival
 	sameName, sameDestination bool
-	overlaps                  bool // otherwise both have conditions, and they differ
+	overlaps                  bool // false if both pollers have conditions, and those differ
 }
 
-// splitsRows reports whether polling beside the rival would leave each destination with a part of the rows. A rival of the
-// same name is a former leader, or the one that a standby waits for.
+// splitsRows reports whether polling beside the rival would leave each destination with only a part of the rows. A
+// rival with the same name does not count: it is a former leader, or the leader for which a standby waits.
 func (r rival) splitsRows() bool { return r.overlaps && !r.sameName && !r.sameDestination }
 
 // sharesRows reports whether the rival is another relay that takes some of the same rows to the same destination.
 func (r rival) sharesRows() bool { return r.overlaps && !r.sameName && r.sameDestination }
 
-// describe returns what the operator should know of the rival, or two empty strings.
+// describe returns what the operator should know about the rival, or two empty strings if there is nothing to report.
 func (r rival) describe() (detail, remedy string) {
 	who := "another relay (MySQL connection " + r.connection + ")"
 	switch {
@@ -58,8 +65,8 @@ func (r rival) describe() (detail, remedy string) {
 		"make sure that no row matches the conditions of both relays, because only one relay would publish it"
 }
 
-// WarnOfOtherLeader logs the tables that the relay's leader polls for another destination than o has. It is for a
-// standby, which would divert the rows when it takes over. It reports whether it has seen the leader.
+// WarnOfOtherLeader logs a warning for each table that the relay's leader polls for a different destination than the
+// one in o. It is for a standby, which would divert the rows when it takes over. It reports whether it saw the leader.
 func WarnOfOtherLeader(ctx context.Context, o Options) (seen bool) {
 	_ = o.eachLayout(ctx, func(c *conn, l *layout) error { // the standby's lease reports an unreachable source
 		r, err := l.findRival(ctx, &o, c)
@@ -78,7 +85,7 @@ func (r rival) warn(o *Options, table binlog.TableName) {
 	}
 }
 
-// scope names the rows that the rules take.
+// scope returns a name for the set of rows that the rules match. Pollers with the same conditions get the same name.
 func (s *Settings) scope() string {
 	if !s.Ignores {
 		return allRows
@@ -86,17 +93,19 @@ func (s *Settings) scope() string {
 	return s.describeRules(func(r router.Rule) any { return []any{r.When, r.WhenNot} })
 }
 
+// describeRules returns a text for one part of each rule. The text does not depend on the order of the rules.
 func (s *Settings) describeRules(part func(router.Rule) any) string {
 	var parts []string
 	for _, r := range s.Rules {
-		text, _ := json.Marshal(part(r)) // plain data
+		text, _ := json.Marshal(part(r)) // plain data always encodes
 		parts = append(parts, string(text))
 	}
 	slices.Sort(parts)
 	return strings.Join(slices.Compact(parts), "")
 }
 
-// lockNames returns the SQL names of a scope's locks: with the relay's name, with its destination, and alone.
+// lockNames returns the quoted names of a scope's three locks, in this order: the lock for the relay's name, the lock
+// for its destination, and the lock for the scope alone.
 func (l *layout) lockNames(o *Options, scope string) []string {
 	topics := l.settings.describeRules(func(r router.Rule) any { return []any{r.Preset, r.Topic, r.Debezium} })
 	var names []string
@@ -106,21 +115,24 @@ func (l *layout) lockNames(o *Options, scope string) []string {
 	return names
 }
 
-// sharingLock is held by a poller that has found a rival which shares its rows. The other locks cannot show that to a
-// check, because the checked relay holds some of them itself.
+// sharingLock returns the name of the lock that a poller holds while a rival shares its rows. The check command cannot
+// tell that from the other locks, because the relay that it checks holds some of them itself.
 func (l *layout) sharingLock() string { return l.lockName(allRows, "shared") }
 
+// lockName returns a quoted name. It is a hash because MySQL limits the name of a lock to 64 characters.
 func (l *layout) lockName(scope, with string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q", l.Name, scope, with))
 	return fmt.Sprintf("'outbox-poll/%x'", sum[:20])
 }
 
-// takeLock returns the SQL that takes a lock if it is free. It takes none twice, so one release frees it.
+// takeLock returns an expression that takes a lock if it is free. GET_LOCK counts repeated calls, so the expression
+// skips a lock that the session already holds, and one RELEASE_LOCK frees it.
 func takeLock(name string) string {
 	return fmt.Sprintf("IF(IS_USED_LOCK(%s) = CONNECTION_ID(), 1, GET_LOCK(%[1]s, 0))", name)
 }
 
-// announce takes the table's locks that are free, for as long as c lives. It reports whether it has them all.
+// announce takes those of the table's locks that are free, and reports whether c holds them all. The locks last until c
+// is closed.
 func (l *layout) announce(ctx context.Context, o *Options, c *conn) (bool, error) {
 	locks := l.lockNames(o, l.settings.scope())
 	if l.settings.Ignores {
@@ -149,7 +161,7 @@ func (l *layout) isShared(ctx context.Context, c *conn) (bool, error) {
 	return holder != "", err
 }
 
-// findRival returns the other poller of the table that matters most. It takes no lock.
+// findRival returns another poller of the table, preferring one that splits the rows. It takes no lock.
 func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found rival, _ error) {
 	for _, scope := range slices.Compact([]string{l.settings.scope(), allRows, someRows}) {
 		holders := l.lockNames(o, scope)
@@ -160,6 +172,7 @@ func (l *layout) findRival(ctx context.Context, o *Options, c *conn) (found riva
 		if err != nil {
 			return rival{}, err
 		}
+
 		r := rival{connection: rows[0][2], sameName: rows[0][0] != "", sameDestination: rows[0][1] != ""}
 		r.overlaps = scope != someRows || !l.settings.Ignores
 		if r.connection != "" && (found.connection == "" || r.splitsRows()) {

@@ -14,53 +14,57 @@ const (
 	// scanRows is how many IDs the queues of all tables hold together. A scan starts at the head of the index, where
 	// InnoDB has yet to purge the entries of marked rows, so one scan must serve many claims.
 	scanRows = 20_000
-	// idBytes is the size per ID at which a page ends early.
+	// idBytes is the expected size of an ID. A page with longer IDs ends early, which bounds its memory.
 	idBytes = 200
 )
 
-// scannedRow is an unpublished row that is not in flight, or is set aside.
+// scannedRow is an unpublished row that a scan has listed. Claimed rows are not listed, unless they are set aside.
 type scannedRow struct {
 	id           rowscan.RowID
 	availability availability
-	key          recordKey
+	key          recordKey // unknownKey until keyFinder.fillKeys sets it
 }
 
-// scanResult is what a table held at one moment.
+// scanResult is what a scan found in one read view of a table.
 type scanResult struct {
 	started        time.Time
-	queue          []rowscan.RowID // may be published in this order
-	lastSortKey    json.RawMessage // the sort key of the last row seen
-	hasMore        bool            // there may be rows after end
-	held           int             // rows that are not due, or follow such a row of their key
-	blocker        rowscan.RowID   // the first row that another worker has, or that could not be read
-	tooManyBlocked bool            // the scan ended because too many keys are blocked
-	awaitsDisowned bool            // some rows wait for disowned claims
+	queue          []rowscan.RowID // the rows that may be published, in this order
+	lastSortKey    json.RawMessage // the sort key of the last row that was listed
+	hasMore        bool            // there may be rows after lastSortKey
+	held           int             // the rows that are not available, or follow such a row of their key
+	blocker        rowscan.RowID   // the first row that another worker holds, or that could not be read
+	tooManyBlocked bool            // the scan ended early, because it had no memory for more blocked keys
+	awaitsDisowned bool            // some rows wait for disowned claims; see writer.disownAside
 
-	stillDraining map[recordKey]bool // keys that wait for their rows in flight
-	avoided       map[string]int     // due rows of stalled topics
+	stillDraining map[recordKey]bool // the keys that wait for their rows in flight; see writer.republish
+	avoided       map[string]int     // the number of due rows of each stalled topic
 }
 
-// scanner makes one scanResult.
+// scanner carries out one scan. It keeps the order of each record key by blocking the key at its first row that cannot
+// be published yet. For example, if rows 1 and 3 have key A and row 1 is delayed, the queue contains only row 2.
 type scanner struct {
 	scanResult
 
 	conn            *conn
 	table           *table
 	keys            *keyFinder
-	availabilitySQL string // SQL
-	wantRows        int    // rows
-	blocked         map[recordKey]struct{}
-	aside           map[rowscan.RowID]*Claim // see writer.asideClaims
-	disowned        map[recordKey]bool
-	avoidedSamples  map[recordKey]rowscan.RowID // the first row of each avoided topic
+	availabilitySQL string // see layout.availabilitySQL
+	wantRows        int    // the size of a page; the scan ends once it has queued half as many rows
+
+	blocked        map[recordKey]struct{}      // the keys whose later rows must be held back
+	aside          map[rowscan.RowID]*Claim    // see writer.asideClaims
+	disowned       map[recordKey]bool          // the keys of the disowned claims
+	avoidedSamples map[recordKey]rowscan.RowID // the first row of each stalled topic
 }
 
-// run scans, and does so again if the waiting rows of a topic were corrected or replaced. By their remembered keys they
-// would go on waiting, and later rows of their new keys would overtake them.
+// run scans the table. It scans a second time if the first waiting row of a stalled topic has been corrected or
+// replaced. With their cached keys, such rows would go on waiting, and later rows of their new keys would overtake
+// them.
 func (s *scanner) run(ctx context.Context) (scanResult, error) {
 	if err := s.scanPages(ctx); err != nil {
 		return s.scanResult, err
 	}
+
 	same, err := s.keys.sameKeys(ctx, s.conn, s.table, s.avoidedSamples)
 	if err == nil && !same {
 		s.keys.invalidateCache()
@@ -69,14 +73,16 @@ func (s *scanner) run(ctx context.Context) (scanResult, error) {
 	return s.scanResult, err
 }
 
-// scanPages scans with one statement if it can. Otherwise they must share a read view: a transaction that commits between
-// two of them could have rows of one key in both.
+// scanPages lists pages until enough rows are queued or the table ends.
 func (s *scanner) scanPages(ctx context.Context) error {
 	s.keys.expireCache()
 	s.reset()
 	if err := s.scanPage(ctx); err != nil || !s.hasMore || len(s.queue) >= s.wantRows/2 {
 		return err
 	}
+
+	// One page was not enough, so start again within a transaction. The pages must share a read view. Otherwise a
+	// transaction could commit between two pages with rows of one key in both, and only its later rows would be queued.
 	s.reset()
 	return s.conn.Transaction(ctx, func() (err error) {
 		for err == nil && s.hasMore && !s.tooManyBlocked && len(s.queue) < s.wantRows/2 {
@@ -86,6 +92,8 @@ func (s *scanner) scanPages(ctx context.Context) error {
 	}, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
 }
 
+// reset starts the scan at the table's first unpublished row. There is no cursor from one scan to the next, because a
+// row can commit after rows with greater IDs.
 func (s *scanner) reset() {
 	s.scanResult = scanResult{
 		started: time.Now(), lastSortKey: slices.Clone(s.table.printedUpTo), hasMore: true,
@@ -98,13 +106,15 @@ func (s *scanner) reset() {
 	}
 }
 
-// scanPage queues or holds back the next rows.
+// scanPage lists the next page of rows, and queues or holds back each of them.
 func (s *scanner) scanPage(ctx context.Context) error {
 	all, err := s.listPage(ctx)
 	if err != nil {
 		return err
 	}
+
 	for rows := range slices.Chunk(all, batchRows) {
+		// Finding a row's key means reading and routing the row. Usually nothing can hold a row back, and no key is needed.
 		needsKeys := len(s.blocked)+len(s.aside) > 0 || s.table.layout.settings.Ignores || s.keys.avoid != nil
 		if !needsKeys && !slices.ContainsFunc(rows, func(row scannedRow) bool { return row.availability != due }) {
 			for _, row := range rows {
@@ -112,6 +122,7 @@ func (s *scanner) scanPage(ctx context.Context) error {
 			}
 			continue
 		}
+
 		if len(s.blocked) >= s.keys.capacity {
 			s.tooManyBlocked, s.hasMore = true, true
 			break
@@ -126,25 +137,28 @@ func (s *scanner) scanPage(ctx context.Context) error {
 	return nil
 }
 
+// queueOrHold decides whether a row may be published. It must be called for the rows in their order.
 func (s *scanner) queueOrHold(row *scannedRow) {
 	aside := s.aside[row.id]
 	switch _, blocked := s.blocked[row.key]; {
-	case row.key == unknownKey: // if it was deleted, the next scan does not list it
+	case row.key == unknownKey:
+		// The row was listed but could not be read, so the table has not caught up. If the row was merely deleted, the next
+		// scan does not list it.
 		s.blocker = cmp.Or(s.blocker, row.id)
 		return
-	case row.key == ignoredRow:
-	case row.key >= firstAvoided && row.key < firstHash:
+	case row.key == ignoredRow: // it stays pending, and holds nothing back
+	case row.key >= firstAvoided && row.key < firstHash: // its topic is stalled
 		s.avoidedSamples[row.key] = cmp.Or(s.avoidedSamples[row.key], row.id)
 		if row.availability == due && aside == nil {
 			s.avoided[s.keys.avoidedTopics[row.key-firstAvoided]]++
 		}
-	case aside != nil && aside.key == row.key: // its claim still stands for it
+	case aside != nil && aside.key == row.key: // it is already claimed; with another key, it would be claimed again
 	case s.disowned[row.key]:
 		s.awaitsDisowned = true
 	case row.availability == due && !blocked:
 		s.queue = append(s.queue, row.id)
 		return
-	default:
+	default: // the row is not available, or an earlier row has blocked its key
 		s.held++
 		if row.key != nullKey {
 			s.blocked[row.key] = struct{}{}
@@ -153,32 +167,42 @@ func (s *scanner) queueOrHold(row *scannedRow) {
 			s.blocker = cmp.Or(s.blocker, row.id)
 		}
 	}
+
+	// The row stays in the table, so the next scan will need its key again.
 	s.keys.remember(s.table, row)
 }
 
-// listPage selects the rows after s.lastSortKey, and moves it.
+// listPage selects one page of rows after s.lastSortKey, and advances s.lastSortKey and s.hasMore.
 func (s *scanner) listPage(ctx context.Context) (rows []scannedRow, err error) {
 	t, l := s.table, s.table.layout
 	after, err := l.ordered.Between(s.lastSortKey, nil)
 	if err != nil {
 		return nil, err
 	}
+
+	// Each result row begins with its sort key. If that is not the primary key, the primary key follows it.
 	values, idAt := []string{s.availabilitySQL}, 0
 	if l.ordered != l.byID {
 		values, idAt = append(l.byID.KeyExpressions(), values...), len(l.ordered.KeyNames())
 	}
+
+	// Claimed rows are still unpublished, so the query returns them too, and the limit must allow for them.
 	limit, room := s.wantRows+len(t.claimed), s.wantRows*idBytes
 	err = s.conn.eachRow(ctx, l.firstUnpublished(values, after, limit), func(values [][]byte) error {
 		limit--
 		if room <= 0 {
+			// The page is full, but the rest of the result must be read for the connection to stay usable.
 			return nil
 		}
+
 		s.lastSortKey = l.ordered.KeyOf(s.lastSortKey[:0], values)
 		id, err := l.byID.IDOf(values[idAt:])
 		if c := t.claimed[id]; err != nil || c != nil && c != s.aside[id] {
 			return err
 		}
+
 		row := scannedRow{id: id, availability: availability(values[len(values)-1][0])}
+		// A plain SELECT cannot see row locks, so the scan relies on what the last claims found.
 		if t.contended[id] {
 			row.availability = takenElsewhere
 		}

@@ -11,19 +11,20 @@ import (
 	"outbox-relay/internal/support/quote"
 )
 
-// This file lists the rows that stay pending in binlog mode, which marks only the rows that it publishes.
+// This file reports leftover rows from the backlog's measurements. Binlog mode marks only the rows that it publishes,
+// so a row that it has passed over stays pending forever.
 
-// firstPending is when the first pending row of a table was written.
+// firstPending describes the first pending row of a table. A measurement returns only the row's age, so the row is
+// recognized by the time at which it was written.
 type firstPending struct {
 	written time.Time
-	// seen is when a measurement first found that row there, and stays is set once another has.
-	seen  time.Time
-	stays bool
+	seen    time.Time // when a measurement first found this row
+	stays   bool      // a later measurement has found the same row
 }
 
-// recordFirstPending keeps the first pending rows of a measurement.
+// recordFirstPending remembers each table's first pending row from a measurement.
 func (b *Backlog) recordFirstPending(values map[series]float64, m problem.Measurement, now time.Time) {
-	const jitter = 5 * time.Second
+	const jitter = 5 * time.Second // how far two estimates of one row's time may differ
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.latest = m
@@ -38,6 +39,7 @@ func (b *Backlog) recordFirstPending(values map[series]float64, m problem.Measur
 			continue
 		}
 		f := firstPending{written: now.Add(-time.Duration(seconds * float64(time.Second))), seen: now}
+		// A row that was first seen while the relay was behind may only have been waiting for its turn.
 		if old, ok := before[s.table]; ok && f.written.Sub(old.written).Abs() < jitter && old.seen.After(b.behindAt) {
 			f, f.stays = old, true
 		}
@@ -45,7 +47,7 @@ func (b *Backlog) recordFirstPending(values map[series]float64, m problem.Measur
 	}
 }
 
-// Recount measures at once. Safe beside Run.
+// Recount measures at once, on its own connection, and updates the result of Stale. It may be called during Run.
 func (b *Backlog) Recount(ctx context.Context) {
 	once, values := NewBacklog(b.opts), map[series]float64{}
 	defer once.disconnect()
@@ -54,8 +56,8 @@ func (b *Backlog) Recount(ctx context.Context) {
 	}
 }
 
-// Stale returns a problem for each table whose first pending row is older than age, and has stayed while the relay
-// was caught up. It leaves out the tables for which ignore returns true.
+// Stale returns a problem for each table whose first pending row is older than age, and has stayed pending while the
+// relay was caught up. It leaves out the tables for which ignore returns true.
 //
 // Only a second measurement shows that an old row stays, so the result is Due until then. If every measurement finds
 // another old row, as in a busy table whose times are in the wrong zone, the result becomes Unmeasured instead.

@@ -12,28 +12,33 @@ import (
 	"outbox-relay/router"
 )
 
-// This file keeps the rows of stalled topics out of the way of the others.
+// This file keeps a stalled topic from stopping the other topics. Without it, the rows of that topic would use up
+// maxInFlight. So the rows that are already claimed are set aside, and scans avoid the rest: they leave them pending.
 
-// Avoid leaves the rows pending whose records match, until it is called again; with nil, none. All records of a key
-// must match alike. It belongs to the goroutine that calls Next.
+// Avoid makes scans leave a row pending if match returns true for its record. It replaces the previous function, and
+// nil avoids no row. match must give the same result for all records of a key.
 func (p *Poller) Avoid(match func(*router.Record) bool) {
 	p.keys.avoid, p.keys.avoidedTopics = match, nil
 	p.keys.invalidateCache()
-	for _, t := range p.tables { // only a whole scan has the rows of a key in order
+
+	// The old queues may lack rows that were avoided until now, and their later rows would overtake those.
+	for _, t := range p.tables {
 		t.queue = nil
 		t.nextScan = time.Time{}
 		t.caughtUp = false
 	}
 }
 
-// Avoided returns the number of rows that the last scans left pending, by topic. Safe for concurrent use.
+// Avoided returns, for each stalled topic, the number of due rows that the last scans left pending. It is safe for
+// concurrent use.
 func (p *Poller) Avoided() map[string]int {
 	p.health.mu.Lock()
 	defer p.health.mu.Unlock()
 	return maps.Clone(p.health.avoided)
 }
 
-// avoidedKey returns the recordKey of the avoided rows of a topic. Topics beyond the last key share it.
+// avoidedKey returns the recordKey for the rows of a stalled topic. If the reserved values run out, the remaining
+// topics share the last one.
 func (f *keyFinder) avoidedKey(topic string) recordKey {
 	i := slices.Index(f.avoidedTopics, topic)
 	if i < 0 {
@@ -42,8 +47,9 @@ func (f *keyFinder) avoidedKey(topic string) recordKey {
 	return min(firstAvoided+recordKey(i), firstHash-1)
 }
 
-// SetAside reports that a claimed row waits for a stalled topic. It stays claimed, but other rows need not wait for it.
-// The caller bounds their number with Return. It does not block and is safe for concurrent use.
+// SetAside reports that a claimed row waits for a stalled topic. The row stays in flight, but stops counting toward
+// maxInFlight, so the caller must limit the number of such rows with Return. It does not block, and is safe for
+// concurrent use.
 func (w *writer) SetAside(c *Claim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -53,8 +59,7 @@ func (w *writer) SetAside(c *Claim) {
 	}
 }
 
-// Return ends claims and sets their rows back to pending. Where that fails they stay leased, as after a crash. It
-// belongs to the goroutine that calls Next.
+// Return ends claims and sets their rows back to pending. If that write fails, the rows stay leased, as after a crash.
 func (p *Poller) Return(ctx context.Context, claims []*Claim) {
 	p.Forget(claims...)
 	for _, batch := range batches(claims, func(*Claim) string { return "" }) {
@@ -66,14 +71,15 @@ func (p *Poller) Return(ctx context.Context, claims []*Claim) {
 	}
 }
 
-// untrackLocked ends the time in flight of a claim. mu must be held.
+// untrackLocked removes a claim from the rows in flight.
 func (w *writer) untrackLocked(c *Claim) {
 	delete(w.inFlight, c)
 	delete(w.aside, c)
 }
 
-// disownAside makes the rows that are set aside visible to scans. After a reconnect, their IDs may belong to other
-// rows.
+// disownAside is called after a reconnect, when the IDs of the claims that are set aside may belong to other rows. It
+// removes those claims from table.claimed, which makes them *disowned*: they are still in flight, but cannot hide a row
+// from a scan.
 func (w *writer) disownAside() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -84,9 +90,10 @@ func (w *writer) disownAside() {
 	}
 }
 
-// asideClaims precedes a scan. It returns the table's claims that are set aside, and the keys of those that are disowned.
-// The rows of these keys must wait until the claims have ended: while they are being marked, a scan would repeat only
-// some of them, and a key could end on an older row.
+// asideClaims returns, for a scan, the table's claims that are set aside and the keys of the disowned ones.
+//
+// The scan must hold back the rows of those keys until the disowned claims have ended. Otherwise it could run while the
+// claims are being marked, and queue only some of their rows again. A key could then end on an older row.
 func (w *writer) asideClaims(t *table) (claims map[rowscan.RowID]*Claim, disowned map[recordKey]bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,6 +103,7 @@ func (w *writer) asideClaims(t *table) (claims map[rowscan.RowID]*Claim, disowne
 		if c.table != t {
 			continue
 		}
+		// An ID can have both a disowned claim and a newer one. The newer claim is the one that describes the row.
 		owned := t.claimed[c.id] == c
 		if owned || claims[c.id] == nil {
 			claims[c.id] = c
@@ -107,7 +115,8 @@ func (w *writer) asideClaims(t *table) (claims map[rowscan.RowID]*Claim, disowne
 	return claims, disowned
 }
 
-// Settled blocks until every claimed row is marked, except those that are set aside. It must not overlap with Next.
+// Settled blocks until every claimed row is marked, except for the rows that are set aside. It must not overlap with
+// Next.
 func (w *writer) Settled(ctx context.Context) error { return w.awaitInFlight(ctx, 0) }
 
 // Passed reports whether each table has been scanned to its end, even if rows were locked or held back.

@@ -12,12 +12,12 @@ import (
 	"outbox-relay/internal/mysql/sqlname"
 )
 
-// token is the locked_by of one session's claims: relay-<hash of the relay's name>-<random>.
+// token is the value that one Poller writes to locked_by: relay-<hash of the relay's name>-<random>.
 type token string
 
 const (
 	tokenLength = 32
-	ownerLength = 19 // the part that all sessions of a relay share
+	ownerLength = 19 // the length of the prefix that all Pollers of one relay share
 )
 
 func newToken(relay string) token {
@@ -25,16 +25,16 @@ func newToken(relay string) token {
 	return token(fmt.Sprintf("relay-%x-%s", sum[:6], rand.Text())[:tokenLength])
 }
 
-// availability is what a scan learns about an unpublished row.
+// availability says whether an unpublished row may be claimed. The values are the digits that the server returns.
 type availability byte
 
 const (
 	due            availability = '0'
-	delayed        availability = '1'
+	delayed        availability = '1' // its available_at is in the future
 	takenElsewhere availability = '2' // leased or locked by another worker
 )
 
-// nowSQL returns the server's time plus an offset, in the terms of a column.
+// nowSQL returns an expression for the server's time plus an offset, in the unit and time zone of a column.
 func (l *layout) nowSQL(c *event.Column, plus time.Duration) string {
 	if c.Type == event.ColumnLong {
 		return fmt.Sprintf("(UNIX_TIMESTAMP() + %d)", int(plus.Seconds()))
@@ -42,7 +42,7 @@ func (l *layout) nowSQL(c *event.Column, plus time.Duration) string {
 	return fmt.Sprintf("(%s + INTERVAL %d SECOND)", l.Now(c), int(plus.Seconds()))
 }
 
-// ageSQL returns the SQL for the seconds since the time in a column. c may be nil.
+// ageSQL returns an expression for the seconds since the time in a column, or NULL if c is nil.
 func (l *layout) ageSQL(c *event.Column) string {
 	switch {
 	case c == nil:
@@ -53,7 +53,7 @@ func (l *layout) ageSQL(c *event.Column) string {
 	return fmt.Sprintf("TIMESTAMPDIFF(MICROSECOND, %s, %s) / 1e6", quoted(c), l.Now(c))
 }
 
-// availabilitySQL returns the expression for a row's availability.
+// availabilitySQL returns an expression for a row's availability.
 func (l *layout) availabilitySQL(own token) string {
 	out := string(due)
 	if c := l.availableAt; c != nil {
@@ -62,6 +62,7 @@ func (l *layout) availabilitySQL(own token) string {
 	if c := l.lockedUntil; c != nil {
 		leased := fmt.Sprintf("%s IS NOT NULL AND %[1]s > %s", quoted(c), l.nowSQL(c, 0))
 		if l.lockedBy != nil {
+			// Only the leader polls, so a lease with this relay's prefix is its own or a former leader's, and can be taken.
 			leased += fmt.Sprintf(" AND COALESCE(%s, '') NOT LIKE '%s%%'", quoted(l.lockedBy), own[:ownerLength])
 		}
 		out = fmt.Sprintf("IF(%s, %c, %s)", leased, takenElsewhere, out)
@@ -69,7 +70,8 @@ func (l *layout) availabilitySQL(own token) string {
 	return out
 }
 
-// unpublishedConditions returns one condition for each status that a row can have before it is published.
+// unpublishedConditions returns one condition for each status that a row can have before it is published. The
+// processing status is among them, so that the rows of a crashed worker are found again.
 func (l *layout) unpublishedConditions() []string {
 	if l.processing == "" {
 		return []string{l.Pending()}
@@ -81,8 +83,8 @@ func (l *layout) isUnpublished() string {
 	return "(" + strings.Join(l.unpublishedConditions(), " OR ") + ")"
 }
 
-// searchClause returns the FROM and WHERE of a search by status. Without the hint the optimizer may serve ORDER BY and LIMIT
-// from the primary key, through all the published rows.
+// searchClause returns the FROM and WHERE clauses of a search by status. It forces the index, because the optimizer
+// might otherwise serve ORDER BY and LIMIT from the primary key, and read all the published rows.
 func (l *layout) searchClause(conditions ...string) string {
 	from := " FROM " + sqlname.QuoteTable(l.Name)
 	if l.index.name != "" {
@@ -91,7 +93,7 @@ func (l *layout) searchClause(conditions ...string) string {
 	return from + " WHERE " + l.filtered(conditions...)
 }
 
-// filtered joins conditions with the one that leaves out the rows that the rules ignore.
+// filtered joins conditions with AND, and adds the filter that leaves out ignored rows.
 func (l *layout) filtered(conditions ...string) string {
 	if l.filter.condition != "" {
 		conditions = append(slices.Clip(conditions), l.filter.condition)
@@ -99,14 +101,14 @@ func (l *layout) filtered(conditions ...string) string {
 	return strings.Join(conditions, " AND ")
 }
 
-// firstUnpublished selects, for the first unpublished rows that meet the conditions, the sort key and then values.
-// Each status has its own branch, which reads the index in order; status IN (...) would sort the whole backlog.
+// firstUnpublished returns a query for the first unpublished rows that meet the conditions. It selects each row's sort
+// key, followed by values.
 func (l *layout) firstUnpublished(values, conditions []string, limit int) string {
 	var list, order, branches []string
 	key := l.ordered.KeyExpressions()
 	if c := l.index.byTime; c != nil {
 		key = []string{quoted(c)}
-		if c == l.createdAt { // a row without it has no age, and would sort first
+		if c == l.createdAt { // a row with NULL has no age, but would sort first
 			conditions = append(slices.Clip(conditions), quoted(c)+" IS NOT NULL")
 		}
 	}
@@ -115,6 +117,9 @@ func (l *layout) firstUnpublished(values, conditions []string, limit int) string
 		list = append(list, expression+" AS "+alias)
 		order = append(order, alias)
 	}
+
+	// Each status gets its own branch, which reads the index in order. With status IN (...), the server would have to sort
+	// the whole backlog.
 	head := "SELECT " + strings.Join(append(list, values...), ", ")
 	tail := fmt.Sprintf(" ORDER BY %s LIMIT %d", strings.Join(order, ", "), limit)
 	for _, status := range l.unpublishedConditions() {
@@ -126,22 +131,25 @@ func (l *layout) firstUnpublished(values, conditions []string, limit int) string
 	return "(" + strings.Join(branches, ") UNION ALL (") + ")" + tail
 }
 
+// viaPrimaryKey returns the table's name with a hint to use the primary key. A statement that locks rows must use that
+// key, so that it does not wait for other rows, such as the application's uncommitted inserts.
 func (l *layout) viaPrimaryKey() string { return sqlname.QuoteTable(l.Name) + " FORCE INDEX (PRIMARY)" }
 
 func (l *layout) update(where string, set ...string) string {
 	return "UPDATE " + l.viaPrimaryKey() + " SET " + strings.Join(set, ", ") + " WHERE " + where
 }
 
-// hasLeases reports whether claims are written to the table.
+// hasLeases reports whether the table has both lease columns. Without them, a claim writes nothing to its rows.
 func (l *layout) hasLeases() bool { return l.lockedBy != nil && l.lockedUntil != nil }
 
-// hasToken is a condition or an assignment.
+// hasToken returns "locked_by = token", which serves both as a condition and as an assignment.
 func (l *layout) hasToken(own token) string { return quoted(l.lockedBy) + " = '" + string(own) + "'" }
 
 func (l *layout) setExpiry(lease time.Duration) string {
 	return quoted(l.lockedUntil) + " = " + l.nowSQL(l.lockedUntil, lease)
 }
 
+// setClaimed returns the assignments that lease a row, and give it the processing status if the table has one.
 func (l *layout) setClaimed(own token, lease time.Duration) string {
 	if l.processing == "" {
 		return l.Assign(l.hasToken(own), l.setExpiry(lease))
@@ -157,7 +165,7 @@ func (l *layout) setUnleased() []string {
 	return []string{quoted(l.lockedBy) + " = NULL", quoted(l.lockedUntil) + " = NULL"}
 }
 
-// setReleased returns the assignments that undo a claim.
+// setReleased returns the assignments that undo setClaimed.
 func (l *layout) setReleased() []string {
 	if l.processing == "" {
 		return l.setUnleased()
@@ -165,9 +173,10 @@ func (l *layout) setReleased() []string {
 	return append(l.setUnleased(), l.StatusIs(l.Values.Pending))
 }
 
+// markFailed returns the UPDATE that marks rows as failed.
 func (l *layout) markFailed(where, message string) string {
 	set := l.setUnleased()
-	if l.Values.Failed == "" { // only last_error records it
+	if l.Values.Failed == "" { // only last_error records the failure, so the status goes back to pending
 		set = l.setReleased()
 	}
 	return l.update(where, append(set, l.SetFailed(message))...)

@@ -20,48 +20,48 @@ import (
 const (
 	// busyInterval is the pause between two polls of a table that has new rows each time.
 	busyInterval = 5 * time.Millisecond
-	// maxScanDelay bounds the pause that a slow scan earns.
+	// maxScanDelay bounds the pause after a slow scan.
 	maxScanDelay = 5 * time.Second
 	// blockedLimit is how long another worker may hold one row before the relay is not ready.
 	blockedLimit = time.Minute
 )
 
-// table is the polling state of one table. All but outdated and repeats belongs to the goroutine that calls Next.
+// table is the polling state of one table. It belongs to the polling goroutine, except for its last two fields.
 type table struct {
-	scanResult // of the last scan, less the rows that were claimed since
+	scanResult // of the last scan; each claim removes its rows from the queue
 
 	name             binlog.TableName
-	layout           *layout        // nil until it is described
-	described        *catalog.Table // its last known definition; may be nil
+	layout           *layout        // nil until the table has been described, and after a failed poll
+	described        *catalog.Table // the last known definition, kept to recognize a rename; may be nil
 	binding          *router.Binding
-	indexProblem     *problem.Problem // about its index, or nil
-	failedDefinition *string          // its definition after the last attempt, if that failed; see failsAgain
-	halt             error            // why it cannot be polled; nil if it can, or is only locked
-	vacant           bool             // it cannot be polled, but has no rows
+	indexProblem     *problem.Problem // the warning about a missing index, or nil
+	failedDefinition *string          // the definition at the last attempt, if that failed; see failsAgain
+	halt             error            // why the table cannot be polled; nil if it can, or if the error is transient
+	vacant           bool             // the table cannot be polled, but has no rows; see Poller.isVacant
 
-	announcedOn      *conn            // holds all the table's locks
-	rivalsCheckedAt  time.Time        // when they were last requested
-	rival            rival            // as last seen
-	unknownRows      *problem.Problem // the rows in an unknown state, or nil
-	nextUnknownCheck time.Time        // of them
+	announcedOn      *conn            // the connection that holds all of the table's user-level locks, if any
+	rivalsCheckedAt  time.Time        // when those locks were last requested
+	rival            rival            // as of rivalsCheckedAt
+	unknownRows      *problem.Problem // the warning about rows in an unknown state, or nil
+	nextUnknownCheck time.Time        // when to search for such rows again
 
-	claimed     map[rowscan.RowID]*Claim
-	contended   map[rowscan.RowID]bool // could not be claimed since a queue was last finished
-	queueCut    bool                   // contention has shortened the queue
-	printedUpTo json.RawMessage        // read-only runs: rows up to here count as printed
-	batchSize   int
+	claimed     map[rowscan.RowID]*Claim // the rows that scans skip; see Claim.forgotten
+	contended   map[rowscan.RowID]bool   // the rows that claims could not obtain; see cutQueue
+	queueCut    bool                     // cutQueue has shortened the current queue
+	printedUpTo json.RawMessage          // in a read-only run, the sort key after which scans start
+	batchSize   int                      // the number of rows in the next claim
 
-	scanDelay     time.Duration // after the queue is finished
+	scanDelay     time.Duration // the pause between the end of the queue and the next scan
 	nextScan      time.Time
-	reachedEnd    bool          // a scan has reached the end
-	caughtUp      bool          // at least once
+	reachedEnd    bool          // a scan has reached the end of the table, and its queue was claimed
+	caughtUp      bool          // the table has caught up; reset when rows must be found again
 	caughtUpAt    time.Time     // every row that was due by then has been claimed
-	avoidedSince  time.Time     // caughtUpAt when that last included the avoided rows; zero if it does
-	heldAtCatchUp int           // the rows that were held back at caughtUpAt
+	avoidedSince  time.Time     // caughtUpAt from before rows were avoided; zero while none are
+	heldAtCatchUp int           // the number of rows that were held back at caughtUpAt
 	blockedBy     rowscan.RowID // the blocker of the last finished queue
-	blockedSince  time.Time
+	blockedSince  time.Time     // the start of the first scan that had this blocker
 
-	outdated atomic.Bool        // the writer's statements no longer fit
+	outdated atomic.Bool        // set by the writer when the layout no longer fits the table
 	draining map[recordKey]bool // see writer.republish; guarded by writer.mu
 }
 
@@ -72,7 +72,7 @@ func newTable(name binlog.TableName) *table {
 	}
 }
 
-// open describes the table and verifies that it can be polled.
+// open describes the table and verifies that it can be polled. It discards the queue.
 func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Router) error {
 	l, err := o.describe(ctx, c, t.name)
 	if mysqlconn.TableDenied(err) {
@@ -81,6 +81,7 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 	if err != nil {
 		return err
 	}
+
 	if err := l.checkPollable(); err != nil {
 		return err
 	}
@@ -95,6 +96,7 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 			return err
 		}
 	}
+
 	l.irrelevant = l.irrelevantColumns(t.binding)
 	t.layout, t.described = l, l.Described
 	t.queue = nil
@@ -105,8 +107,8 @@ func (t *table) open(ctx context.Context, o *Options, c *conn, rules *router.Rou
 	return nil
 }
 
-// failsAgain records a failed attempt, and reports whether the one before it failed under the same definition. One
-// failure proves nothing: describing a table takes several statements, and a migration can come between them.
+// failsAgain records a failed attempt, and reports whether the previous attempt failed with the same table definition.
+// One failure proves nothing: describing a table takes several statements, and a migration can come between them.
 func (t *table) failsAgain(ctx context.Context, c *conn) bool {
 	now, _ := definition(ctx, c, t.name) // empty for a table that is missing or denied
 	again := t.failedDefinition != nil && *t.failedDefinition == now
@@ -114,12 +116,15 @@ func (t *table) failsAgain(ctx context.Context, c *conn) bool {
 	return again
 }
 
-// dropForgottenClaims must precede the read view of a scan, which could otherwise show a forgotten row as unpublished.
+// dropForgottenClaims lets scans list the rows of forgotten claims again. It must be called before a scan opens its
+// read view, and never during the scan. An older view could still show a marked row as unpublished, and the row would
+// be published twice.
 func (t *table) dropForgottenClaims() {
 	maps.DeleteFunc(t.claimed, func(_ rowscan.RowID, c *Claim) bool { return c.forgotten.Load() })
 }
 
-// startQueue starts a new queue.
+// startQueue stores the result of a scan, and chooses the pause before the next scan. An idle table backs off to the
+// poll interval. A slow scan lengthens the pause, to limit the load on the server, unless a backlog is waiting.
 func (t *table) startQueue(r scanResult, interval time.Duration) {
 	t.scanResult, t.queueCut = r, false
 	switch took := time.Since(r.started); {
@@ -132,13 +137,19 @@ func (t *table) startQueue(r scanResult, interval time.Duration) {
 	}
 }
 
-// cutQueue ends the queue before the first of its leading ids that was not obtained, and reports whether there is one.
+// cutQueue compares the rows that a claim asked for, which are the head of the queue, with those that it obtained. It
+// ends the queue before the first missing row, and reports whether a row was missing.
+//
+// For example, a claim asks for rows 1, 2 and 3, and row 2 is locked. The queue shrinks to row 1, because row 3 may
+// have the key of row 2. The next scan treats row 2 as taken by another worker, and queues row 3 only if its key
+// differs.
 func (t *table) cutQueue(ids []rowscan.RowID, obtained []Row) (cut bool) {
 	for i, id := range ids {
 		if len(obtained) > 0 && obtained[0].Claim.id == id { // both are in the same order
 			obtained = obtained[1:]
 			continue
 		}
+
 		t.queue = t.queue[:min(i, len(t.queue))]
 		t.contended[id] = true
 		t.queueCut, cut = true, true
@@ -146,18 +157,23 @@ func (t *table) cutQueue(ids []rowscan.RowID, obtained []Row) (cut bool) {
 	return cut
 }
 
-// finishQueue schedules the next scan.
+// finishQueue is called when the queue is empty. It records how far the table has caught up, and schedules the next
+// scan.
 func (t *table) finishQueue() {
 	t.queue = nil
 	if t.queueCut && len(t.contended) < scanRows {
-		return // scan again at once, around the contended rows
+		return // scan again at once, to queue the rows that the contended rows do not block
 	}
+
 	clear(t.contended)
 	complete := !t.hasMore && !t.queueCut
 	t.reachedEnd = t.reachedEnd || complete
 	if t.blocker != t.blockedBy {
 		t.blockedBy, t.blockedSince = t.blocker, t.started
 	}
+
+	// Delayed rows do not keep a table from catching up, because they are not due. Neither do the rows of stalled topics,
+	// but avoidedSince keeps the lag growing while they wait.
 	if complete && t.blocker == "" && !t.awaitsDisowned && len(t.stillDraining) == 0 {
 		t.avoidedSince = cmp.Or(t.avoidedSince, t.caughtUpAt)
 		if len(t.avoided) == 0 {
@@ -170,7 +186,7 @@ func (t *table) finishQueue() {
 	t.nextScan = time.Now().Add(t.scanDelay)
 }
 
-// blockedReason returns why due rows of the table are not being published, or "".
+// blockedReason returns why due rows of the table are not being published, or "" if nothing blocks them for long.
 func (t *table) blockedReason() string {
 	switch {
 	case t.tooManyBlocked:

@@ -14,13 +14,17 @@ import (
 	"outbox-relay/router"
 )
 
+// This file reports rows in an unknown state, such as the status RETRY in a table where the relay expects PENDING or
+// PUBLISHED. No scan lists such a row, so without a report it would stay unpublished and unnoticed.
+
 const (
-	// unknownLimit is how many rows a report of unknown rows reads, and unknownValues how many values it names.
+	// unknownLimit is the most rows that a report counts, and unknownValues is the most values that it lists.
 	unknownLimit  = 1000
 	unknownValues = 5
 )
 
-// namesOtherStatuses reports whether a condition tests the status, and only for values that the relay never uses.
+// namesOtherStatuses reports whether a rule's condition tests the status column, and only for statuses that the relay
+// never uses. Claiming or marking a row cannot change the result of such a condition.
 func (l *layout) namesOtherStatuses(column string, values []string) bool {
 	used := []string{l.Values.Pending, l.Values.Published, l.Values.Failed, l.processing}
 	if l.Status == nil || !strings.EqualFold(column, l.Status.Name) {
@@ -32,7 +36,7 @@ func (l *layout) namesOtherStatuses(column string, values []string) bool {
 	})
 }
 
-// ignoredStatuses returns the statuses that every rule leaves out with when_not.
+// ignoredStatuses returns the statuses that every rule excludes with when_not. They do not count as unknown.
 func (l *layout) ignoredStatuses() (common []string) {
 	if !l.settings.Ignores {
 		return nil
@@ -52,12 +56,12 @@ func (l *layout) ignoredStatuses() (common []string) {
 	return common
 }
 
-// isUnknown returns the condition of rows that are not pending, claimed, published, failed or in an ignored status.
+// isUnknown returns a condition for the rows that are not pending, claimed, published, failed or in an ignored status.
 func (l *layout) isUnknown() string {
 	return l.Unknown(slices.Concat(l.ignoredStatuses(), l.sentStatuses, []string{l.processing})...)
 }
 
-// countUnknown counts the first unknownLimit rows in an unknown state, by their quoted value or NULL.
+// countUnknown counts up to unknownLimit rows in an unknown state. The keys of counts are quoted values, or NULL.
 func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]int, total int, err error) {
 	counts = map[string]int{}
 	count := func(from string) error {
@@ -75,6 +79,7 @@ func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]i
 		}
 		return err
 	}
+
 	if l.index.name != "" {
 		err = count(l.searchClause(l.isUnknown()))
 		return counts, total, err
@@ -88,7 +93,8 @@ func (l *layout) countUnknown(ctx context.Context, c *conn) (counts map[string]i
 	return counts, total, err
 }
 
-// describeUnknown names the states of the rows in an unknown one. It returns "" without any.
+// describeUnknown returns a sentence that lists the most common unknown states, or "" if no row has one. effect says
+// what follows for those rows.
 func (l *layout) describeUnknown(ctx context.Context, c *conn, effect string) (string, error) {
 	column := l.stateColumn()
 	if column == nil {
@@ -98,6 +104,7 @@ func (l *layout) describeUnknown(ctx context.Context, c *conn, effect string) (s
 	if err != nil || total == 0 {
 		return "", err
 	}
+
 	values := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
 		return cmp.Or(cmp.Compare(counts[b], counts[a]), strings.Compare(a, b))
 	})
@@ -111,8 +118,8 @@ func (l *layout) describeUnknown(ctx context.Context, c *conn, effect string) (s
 		column.Name, effect, strings.Join(values, ", ")), nil
 }
 
-// uncountedFinding is unknownFinding for binlog mode, which publishes a row whatever its status. A delayed delete does
-// not count its backlog by the status either.
+// uncountedFinding is unknownFinding for binlog mode. That mode publishes a row whatever its status, so an unknown
+// state affects only the backlog metrics. With a delayed delete, not even those depend on the status.
 func (l *layout) uncountedFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	if l.Policy.Delay > 0 {
 		return nil, nil
@@ -129,7 +136,7 @@ func (l *layout) uncountedFinding(ctx context.Context, c *conn) (*checks.Result,
 	return l.newFinding(checks.Warning, reasonStatuses, what, remedy), nil
 }
 
-// unknownFinding describes the rows in an unknown state. It is nil without any.
+// unknownFinding warns about rows in an unknown state. It returns nil if there are none.
 func (l *layout) unknownFinding(ctx context.Context, c *conn) (*checks.Result, error) {
 	what, err := l.describeUnknown(ctx, c, "polling never publishes them")
 	if what == "" {

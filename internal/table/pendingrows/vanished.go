@@ -13,19 +13,20 @@ import (
 )
 
 const (
-	// shortLife is the age up to which a deleted row has probably escaped polling. Some servers log whole seconds.
+	// shortLife is the age up to which a deleted row has probably escaped polling. It allows for servers that log commit
+	// times in whole seconds.
 	shortLife = 2 * time.Second
-	// maxInserts bounds each generation of remembered rows.
+	// maxInserts bounds each of the two generations of remembered inserts.
 	maxInserts = 100_000
 )
 
 // Vanished describes rows that were deleted too soon for polling to see them.
 type Vanished struct {
 	Rows int
-	// Of the last one:
+	// These fields describe the last such row.
 	Table     binlog.TableName
-	At        time.Time
-	Committed bool // it was deleted by a later transaction
+	At        time.Time // when the row was deleted
+	Committed bool      // the row was deleted by a later transaction than the one that inserted it
 }
 
 func (v *Vanished) String() string {
@@ -37,23 +38,26 @@ func (v *Vanished) String() string {
 		what, v.Rows, v.At.UTC().Format(time.RFC3339))
 }
 
-// VanishedSearch finds vanished rows in the binlog. It matches keys, so a transaction may delete older rows.
+// VanishedSearch finds vanished rows in the binlog. It matches each DELETE with an INSERT by primary key, so a
+// transaction that inserts one row and deletes an older one is not reported.
 type VanishedSearch struct {
-	Router *router.Router // rows that it ignores do not count
-	// Lasting reports whether no publisher deletes a table's rows at once. Only then do later transactions count.
+	Router *router.Router // the rows that its rules ignore do not count
+	// Lasting reports whether a table's rows normally stay for a while after they are published. Only then does a DELETE
+	// in a later transaction count, because otherwise it could be the publisher's own cleanup.
 	Lasting func(*event.Table) bool
 	Found   Vanished
 
 	seed                  maphash.Seed
-	inserts, olderInserts map[uint64]commitPoint // by the hash of table and key
+	inserts, olderInserts map[uint64]commitPoint // by keyOf; see recordInsert
 	bindings              map[*event.Table]*router.Binding
 	rec                   router.Record
 }
 
+// commitPoint identifies a transaction by its number within one Read, and by its commit time.
 type commitPoint struct{ transaction, micros int64 }
 
-// Read adds to Found the rows that were deleted from since on. It stops at until, or at the end of the binlog. The
-// reader needs binlog.Options.Deletes.
+// Read adds to Found the vanished rows that were deleted at or after since. It stops at until, or at the end of the
+// binlog. The reader must have been opened with binlog.Options.Deletes.
 func (s *VanishedSearch) Read(ctx context.Context, reader *binlog.Reader, since, until time.Time) error {
 	s.reset()
 	var row binlog.Row
@@ -62,6 +66,7 @@ func (s *VanishedSearch) Read(ctx context.Context, reader *binlog.Reader, since,
 		if err != nil {
 			return err
 		}
+
 		now := commitPoint{n, tx.CommitMicros}
 		for more := tx.HasRows; more && ctx.Err() == nil; {
 			if more, err = tx.NextRow(&row); err != nil {
@@ -90,6 +95,8 @@ func (s *VanishedSearch) recordInsert(row *binlog.Row, now commitPoint) {
 	if !ok || s.ignores(row) {
 		return
 	}
+
+	// Only recent inserts matter. Two generations bound the memory, and never drop the latest inserts.
 	if len(s.inserts) == maxInserts {
 		s.inserts, s.olderInserts = map[uint64]commitPoint{}, s.inserts
 	}
@@ -102,6 +109,7 @@ func (s *VanishedSearch) recordDelete(row *binlog.Row, now commitPoint) {
 	if !ok || born == (commitPoint{}) {
 		return
 	}
+
 	if born == now || now.micros-born.micros <= shortLife.Microseconds() && s.Lasting(row.Table) {
 		s.Found = Vanished{
 			Rows: s.Found.Rows + 1, Table: binlog.TableName{Schema: row.Table.Schema, Name: row.Table.Name},
@@ -110,7 +118,7 @@ func (s *VanishedSearch) recordDelete(row *binlog.Row, now commitPoint) {
 	}
 }
 
-// keyOf reports false if the row does not show a primary key.
+// keyOf returns a hash of the row's table and primary key. It reports false if the row's image lacks that key.
 func (s *VanishedSearch) keyOf(row *binlog.Row) (key uint64, ok bool) {
 	var h maphash.Hash
 	h.SetSeed(s.seed)
@@ -128,6 +136,7 @@ func (s *VanishedSearch) keyOf(row *binlog.Row) (key uint64, ok bool) {
 	return h.Sum64(), ok
 }
 
+// ignores reports whether the rules ignore a row. It returns false if the row's columns do not fit the rules.
 func (s *VanishedSearch) ignores(row *binlog.Row) bool {
 	const maxBindings = 1000
 	b, known := s.bindings[row.Table]

@@ -21,35 +21,39 @@ import (
 const (
 	// maxInFlight bounds the rows that are claimed and not marked, and so the duplicates after a crash.
 	maxInFlight = 5000
-	// markDelay lets acknowledgements gather into one statement.
+	// markDelay is how long the writer waits for more acknowledgements, so that one statement marks many rows.
 	markDelay = 20 * time.Millisecond
 	// stopTimeout bounds the last marks and the release of claims.
 	stopTimeout = 4 * time.Second
 )
 
-// writer owns claims from when they are taken: it renews, marks and releases them.
+// writer keeps track of the rows in flight. Its goroutine, run, renews their leases, marks them once they are settled,
+// and releases the rest when it stops. It has its own connection, so marking and polling do not wait for each other.
 type writer struct {
+	// These fields never change, or are safe for concurrent use.
 	opts         *Options
 	token        token
-	onFailed     func(position []byte)
+	onFailed     func(position []byte) // see Hooks.Failed
 	health       *health
-	primaryMoved atomic.Bool // Next may be connected to a former primary
+	primaryMoved atomic.Bool // tells the polling goroutine that it may be connected to a former primary
 
-	tableCount   atomic.Int64   // how many tables are polled
-	failingMarks trouble.Tables // those whose settled claims are set aside, because their marks fail
+	tableCount   atomic.Int64   // the number of polled tables
+	failingMarks trouble.Tables // the tables whose marks are postponed; see postponeMarks
 
-	// These belong to run.
+	// These fields belong to the writer's goroutine.
 	conn       *conn
 	connServer *mysqlconn.Login // the Claim.server for which conn was opened
 	refusals   afterpublish.RefusedDeleteLog
-	keptRows   int // published rows that could be neither deleted nor marked
+	keptRows   int // the number of published rows that could be neither deleted nor marked
 
-	mu         sync.Mutex
-	inFlight   map[*Claim]struct{}
-	aside      map[*Claim]struct{} // the part of inFlight that waits for stalled topics or for unmarked
-	settled    []*Claim            // in the order of their acknowledgements
-	markSignal chan struct{}
-	roomSignal chan struct{}
+	// mu guards the three fields below, and table.draining of every table.
+	mu       sync.Mutex
+	inFlight map[*Claim]struct{}
+	aside    map[*Claim]struct{} // the claims in inFlight that wait for a stalled topic or a postponed mark
+	settled  []*Claim            // the claims in inFlight that are ready to be marked, in the order of Settle
+
+	markSignal chan struct{} // wakes the writer's goroutine when there are rows to mark
+	roomSignal chan struct{} // wakes the polling goroutine when a claim has ended or was set aside
 }
 
 func newWriter(o *Options, failed func([]byte), h *health) *writer {
@@ -59,6 +63,7 @@ func newWriter(o *Options, failed func([]byte), h *health) *writer {
 	}
 }
 
+// track records that newly claimed rows are in flight.
 func (w *writer) track(rows []Row) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -67,12 +72,14 @@ func (w *writer) track(rows []Row) {
 	}
 }
 
-// Settle queues a row to be marked: as published, or as failed if failure is not empty. It does not block and is safe
-// for concurrent use. A row that cannot be marked so stays as it is, and this Poller does not return it again.
+// Settle queues a row to be marked as published, or as failed if failure is not empty. It does not block, and is safe
+// for concurrent use. If the Poller is read-only or the table cannot record the failure, the row stays as it is, and
+// this Poller does not return it again.
 func (w *writer) Settle(c *Claim, failure string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.opts.ReadOnly || failure != "" && !c.layout.RecordsFailure() {
+		// The claim is not forgotten, so scans go on skipping the row.
 		w.untrackLocked(c)
 		async.Notify(w.roomSignal)
 		return
@@ -81,7 +88,8 @@ func (w *writer) Settle(c *Claim, failure string) {
 	async.Notify(w.markSignal)
 }
 
-// Forget ends claims without a write. A row that is still unpublished is polled again.
+// Forget ends claims without writing to their rows. A row that is still unpublished is polled again. It is safe for
+// concurrent use.
 func (w *writer) Forget(claims ...*Claim) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -93,13 +101,15 @@ func (w *writer) Forget(claims ...*Claim) {
 	async.Notify(w.roomSignal)
 }
 
+// inFlightCount returns the number of rows that count toward maxInFlight, which are those that are not set aside.
 func (w *writer) inFlightCount() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return len(w.inFlight) - len(w.aside)
 }
 
-// awaitInFlight blocks until at most limit rows are in flight and not set aside. One goroutine may call it.
+// awaitInFlight blocks until inFlightCount is at most limit. Only the polling goroutine may call it, because roomSignal
+// wakes a single waiter.
 func (w *writer) awaitInFlight(ctx context.Context, limit int) error {
 	for ctx.Err() == nil && w.inFlightCount() > limit {
 		_ = async.Wait(ctx, w.roomSignal)
@@ -121,17 +131,21 @@ func (w *writer) hasClaims() bool {
 	return len(w.inFlight) > 0
 }
 
-// run marks rows and renews leases until ctx ends. Then it marks what is settled and releases the other claims.
+// run is the writer's goroutine. See Poller.Run.
 func (w *writer) run(ctx context.Context) {
 	if w.opts.ReadOnly {
 		return
 	}
+
+	// Statements may run for stopTimeout after ctx has ended, because every row that is marked then saves a duplicate.
 	writing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(stopTimeout, cancel) })()
 	renewal := time.NewTicker(w.opts.Lease / 4)
 	defer renewal.Stop()
+
 	for failures := 0; ctx.Err() == nil; {
+		// A postponed mark must be retried even if no further row is settled.
 		var retry <-chan time.Time
 		if w.failingMarks.Len() > 0 {
 			retry = time.After(minRetry)
@@ -145,6 +159,7 @@ func (w *writer) run(ctx context.Context) {
 				w.opts.Logger.Warn("cannot renew the leases of claimed rows; retrying", "err", err.Error())
 			}
 		case <-w.markSignal:
+			// With many rows in flight, the delay is skipped, because polling may soon have to wait for these marks.
 			if w.inFlightCount() < 2*batchRows {
 				_ = backoff.Sleep(ctx, markDelay)
 			}
@@ -154,6 +169,7 @@ func (w *writer) run(ctx context.Context) {
 				failures = 0
 				continue
 			}
+
 			failures++
 			if failures%30 == 1 {
 				w.opts.Logger.Warn("cannot mark polled rows; retrying", "err", err.Error(), "attempts", failures)
@@ -162,6 +178,7 @@ func (w *writer) run(ctx context.Context) {
 			_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxRetry))
 		}
 	}
+
 	err := w.markSettled(writing)
 	if err == nil {
 		err = cmp.Or(w.releaseLeases(writing), w.failingMarks.Err(1))
@@ -171,14 +188,17 @@ func (w *writer) run(ctx context.Context) {
 	}
 }
 
-// markSettled marks failed rows first and the others in order. So a crash repeats the latest rows of each key.
+// markSettled marks the settled rows, one batch per transaction. An error that affects only one table postpones that
+// table's marks. Any other error is returned, and the remaining rows stay settled for the next call.
 func (w *writer) markSettled(ctx context.Context) error {
 	defer w.setAsidePostponed()
 	claims := w.settledToMark()
 	slices.SortStableFunc(claims, markingOrder)
+
 	failed := map[*table]bool{}
 	for _, batch := range batches(claims, func(c *Claim) string { return c.failure }) {
 		t := batch[0].table
+		// Marking a later batch would leave only the earlier rows of a key to be published again after a crash.
 		if failed[t] {
 			continue
 		}
@@ -189,6 +209,7 @@ func (w *writer) markSettled(ctx context.Context) error {
 			failed[t] = true
 		}
 	}
+
 	for _, c := range claims {
 		if !failed[c.table] && w.failingMarks.Recovered(c.table.name) {
 			w.opts.Logger.Info("marking the rows of a table again", "table", c.table.name.String())
@@ -197,16 +218,24 @@ func (w *writer) markSettled(ctx context.Context) error {
 	return nil
 }
 
+// markingOrder sorts failed rows first, and then older claims before newer ones. With a stable sort, rows that were
+// claimed together keep the order of their acknowledgements. A crash between two batches therefore leaves the latest
+// rows of each key unmarked, and publishing those again keeps the key's order.
+//
+// Sorting by age also puts a claim from before a reconnect or an ALTER into an earlier batch than any claim from after
+// it. If the old claim must be published again, its key is then draining before the later rows could be marked.
 func markingOrder(a, b *Claim) int {
 	return cmp.Or(strings.Compare(b.failure, a.failure), a.claimedAt.Compare(b.claimedAt))
 }
 
-// renewLeases keeps other workers off rows that wait for Kafka. It leaves out rows that have changed.
+// renewLeases extends the leases of the rows that are still in flight, to keep other workers away from them.
 func (w *writer) renewLeases(ctx context.Context) error {
 	for _, batch := range w.leasedBatches(w.opts.Lease / 4) {
 		l := batch[0].layout
 		var renewed versions
 		err := w.transaction(ctx, batch[0], func(c *conn) error {
+			// A row that has changed is not renewed. Its claim would get the new checksum, and the unpublished change would then
+			// be marked as published.
 			now, err := l.lockUnpublished(ctx, c, idsOf(batch))
 			same := slices.DeleteFunc(slices.Clone(batch), func(c *Claim) bool { return now[c.id] != c.checksum })
 			if err == nil && len(same) > 0 {
@@ -217,6 +246,8 @@ func (w *writer) renewLeases(ctx context.Context) error {
 		if err != nil {
 			return ignoreMoved(err)
 		}
+
+		// A trigger may have changed other columns during the renewal.
 		for _, c := range batch {
 			c.checksum = cmp.Or(renewed[c.id], c.checksum)
 		}
@@ -224,7 +255,7 @@ func (w *writer) renewLeases(ctx context.Context) error {
 	return nil
 }
 
-// releaseLeases undoes the claims that nobody has taken over or finished.
+// releaseLeases sets the rows in flight back to pending, so that nobody has to wait for their leases to expire.
 func (w *writer) releaseLeases(ctx context.Context) error {
 	for _, batch := range w.leasedBatches(0) {
 		err := w.transaction(ctx, batch[0], func(c *conn) error { return w.unlease(ctx, c, batch) })
@@ -235,13 +266,15 @@ func (w *writer) releaseLeases(ctx context.Context) error {
 	return nil
 }
 
+// unlease releases the rows of one batch, except those that someone else has finished or taken over.
 func (w *writer) unlease(ctx context.Context, c *conn, batch []*Claim) error {
 	l := batch[0].layout
 	where := l.unpublishedAmong(idsOf(batch)) + " AND " + l.hasToken(w.token)
 	return c.Exec(ctx, l.update(where, l.Assign(l.setReleased()...)))
 }
 
-// leasedBatches returns the leased rows that have been in flight for at least age, in the tables that can be written.
+// leasedBatches returns the leased rows that have been in flight for at least age. It leaves out the tables whose marks
+// fail.
 func (w *writer) leasedBatches(age time.Duration) [][]*Claim {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -254,7 +287,8 @@ func (w *writer) leasedBatches(age time.Duration) [][]*Claim {
 	return batches(claims, func(*Claim) string { return "" })
 }
 
-// errMoved ends the claims of a former primary. Its successor may have other rows with their IDs.
+// errMoved means that claims come from a former primary. They must not be marked on the new primary, where their IDs
+// may belong to other rows.
 var errMoved = errors.New("the server on which they were claimed is no longer the primary")
 
 func ignoreMoved(err error) error {
@@ -264,11 +298,15 @@ func ignoreMoved(err error) error {
 	return err
 }
 
-// transaction runs f on the server where a row was claimed. It returns errMoved if another one is the primary now.
+// transaction runs f in a transaction on the server where claim was made. It returns errMoved if the primary has
+// another address by now. An error of f is wrapped in a tableError.
 func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) error) (err error) {
 	w.conn.resume()
 	defer func() { w.conn.pause(ctx) }()
-	if w.conn == nil || w.connServer != claim.server { // after a reconnect, the same address may be another server
+
+	// Each reconnect of the polling goroutine gives its claims a new server pointer. The writer then reconnects too,
+	// because the same address may lead to another server.
+	if w.conn == nil || w.connServer != claim.server {
 		w.conn.close()
 		w.conn, err = connectTo(ctx, w.opts.Primary.Preferring(*claim.server))
 		w.connServer = claim.server
@@ -281,6 +319,7 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 			err = w.conn.BeginImplicitly(ctx)
 		}
 	}
+
 	if err == nil {
 		err = w.conn.adaptLockWait(ctx, int(w.tableCount.Load()))
 	}
@@ -298,9 +337,11 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 	if err == nil {
 		return nil
 	}
+
 	if w.conn != nil {
 		err = w.opts.Grants.Advise(w.conn.Conn, err, claim.layout.Name)
 	}
+	// If the server only refused a row, the session is still good, and the caller may retry with fewer rows.
 	if !mysqlconn.RowRefused(err) {
 		w.conn.close()
 		w.conn = nil
@@ -309,14 +350,15 @@ func (w *writer) transaction(ctx context.Context, claim *Claim, f func(*conn) er
 	return fmt.Errorf("table %s: %w", claim.layout.Name, err)
 }
 
-// batches groups claims by layout, server and kind, keeping their order within a group.
+// batches groups claims by layout, server and kind, into batches of at most batchRows. The claims of a group keep their
+// order, and the batches are in the order of their first claims.
 func batches(claims []*Claim, kind func(*Claim) string) (out [][]*Claim) {
 	type group struct {
 		layout *layout
 		server *mysqlconn.Login
 		kind   string
 	}
-	open := map[group]int{}
+	open := map[group]int{} // the index in out of each group's last batch
 	for _, c := range claims {
 		g := group{c.layout, c.server, kind(c)}
 		i, ok := open[g]
