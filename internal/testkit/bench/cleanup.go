@@ -71,18 +71,26 @@ func cleanupCommand(ctx context.Context, g global, args []string) ([]*table, err
 	flags.IntVar(&f.rounds, "rounds", g.rounds(3), "measured runs of each contestant")
 	flags.StringVar(&f.contestants, "only", "", "contestants, with commas between them (default: all)")
 	flags.StringVar(&f.program, "relay", "", "the relay's program (default: built from the working tree)")
+	defineDistance(flags, &f.distance)
 	if err := flags.Parse(args); err != nil {
 		return nil, err
+	}
+	if f.distance > 0 && f.contestants == "" { // the job would not pass the proxy
+		f.contestants, f.commits = onBothSides("production"), false
 	}
 	s, err := startServers(ctx, g.broker)
 	if err != nil {
 		return nil, err
 	}
 	defer s.Close()
+	if err := s.moveAway(g.broker, f.distance); err != nil {
+		return nil, err
+	}
 	t, err := f.measure(ctx, s)
 	if err != nil {
 		return nil, err
 	}
+	s.link.describe(t)
 	return []*table{t}, nil
 }
 
@@ -106,6 +114,9 @@ func (f *cleanupFlags) cleaners() ([]cleaner, error) {
 	}
 	if f.contestants == "" {
 		return all, nil
+	}
+	if f.distance > 0 {
+		all = append(all, production("production"+besideKafka))
 	}
 	wanted := strings.Split(f.contestants, ",")
 	all = slices.DeleteFunc(all, func(c cleaner) bool { return !slices.Contains(wanted, c.name) })
@@ -210,6 +221,7 @@ func (s *servers) spent(ctx context.Context, db *sql.DB, c *child) (now spent, e
 func (c cleaner) run(
 	ctx context.Context, s *servers, w workload, prefix string, writes bool,
 ) (r cleanupRun, err error) {
+	s.link.place(c.name)
 	err = s.backlog(ctx, w, func(ctx context.Context, s *servers) error {
 		if c.text {
 			if err := s.mysql.Exec(ctx, "ALTER TABLE "+outboxOfBench+" MODIFY payload LONGTEXT NOT NULL"); err != nil {

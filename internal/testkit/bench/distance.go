@@ -5,6 +5,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -12,10 +13,14 @@ import (
 	"outbox-relay/internal/testkit/sandbox"
 )
 
-// This file puts a network between the contestants and the servers. The load and the consumer stay near the servers.
+// This file puts a long link between MySQL and Kafka. Each contestant runs on one side of the link. The load always
+// stays near MySQL, and the consumer near Kafka.
 
-// mysqlRoundTrip is the distance of MySQL whenever Kafka is distant.
-const mysqlRoundTrip = time.Millisecond
+// shortRoundTrip is the distance from a contestant to the server on its own side of the link.
+const shortRoundTrip = time.Millisecond
+
+// besideKafka ends the name of a contestant that runs on Kafka's side of the link. All others run on MySQL's side.
+const besideKafka = "-beside-kafka"
 
 // roundTrips are the median times of a trivial request, in milliseconds, through the proxies and without them.
 type roundTrips struct {
@@ -32,7 +37,8 @@ func (r roundTrips) String() string {
 
 func defineDistance(flags *flag.FlagSet, distance *time.Duration) {
 	flags.DurationVar(distance, "distance", 0,
-		"round trip to Kafka for the contestants with TLS, as in 2ms; MySQL is then 1ms away")
+		"round trip to Kafka for the contestants with TLS, as in 2ms; MySQL is then 1ms away. "+
+			"For a contestant whose name ends in "+besideKafka+", MySQL has this distance and Kafka is 1ms away")
 }
 
 // atDistance returns the name of a benchmark's table.
@@ -43,31 +49,78 @@ func atDistance(name string, distance time.Duration) string {
 	return fmt.Sprintf("%s-%v", name, distance)
 }
 
-// moveAway makes the contestants reach MySQL and Kafka's TLS listener through proxies, and measures the round trips.
-// It does nothing without a distance.
-func (s *servers) moveAway(b *broker, distance time.Duration) (err error) {
+// onBothSides returns a list of contestants, with commas between them, that has each of the names on both sides.
+func onBothSides(names ...string) string {
+	return strings.Join(names, ",") + "," + strings.Join(names, besideKafka+",") + besideKafka
+}
+
+// link is the network between MySQL and Kafka, which the contestants reach through proxies.
+type link struct {
+	roundTrip time.Duration
+	mysql     *sandbox.Proxy
+	brokers   []*sandbox.Proxy
+
+	fromMySQLSide, fromKafkaSide *roundTrips // as measured
+}
+
+// place puts the contestant of that name on its side of the link. It does nothing if there is no link.
+func (l *link) place(contestant string) {
+	if l == nil {
+		return
+	}
+
+	toMySQL, toKafka := shortRoundTrip, l.roundTrip
+	if strings.HasSuffix(contestant, besideKafka) {
+		toMySQL, toKafka = toKafka, toMySQL
+	}
+	l.mysql.Distance(toMySQL)
+	for _, broker := range l.brokers {
+		broker.Distance(toKafka)
+	}
+}
+
+// describe adds the link to the name and the figures of a table. It does nothing if there is no link.
+func (l *link) describe(t *table) {
+	if l != nil {
+		t.Name, t.RoundTrips, t.RoundTripsBesideKafka = atDistance(t.Name, l.roundTrip), l.fromMySQLSide, l.fromKafkaSide
+	}
+}
+
+// moveAway makes the contestants reach MySQL and Kafka's TLS listener through proxies, and measures the round trips
+// from both sides of the link. It does nothing without a distance.
+func (s *servers) moveAway(b *broker, distance time.Duration) error {
 	if distance == 0 {
 		return nil
 	}
-	if s.mysqlProxy, err = sandbox.NewProxy(s.MySQL); err != nil {
+
+	var direct roundTrips
+	var err error
+	if direct.KafkaDirect, direct.MySQLDirect, err = s.measureRoundTrips(); err != nil {
 		return err
-	}
-	s.mysqlProxy.Distance(mysqlRoundTrip)
-	for id := range s.Brokers {
-		b.kafka.Broker(id + 1).ListenerProxy(distantListener).Distance(distance)
 	}
 
-	var r roundTrips
-	if r.KafkaDirect, r.MySQLDirect, err = s.measureRoundTrips(); err != nil {
+	proxy, err := sandbox.NewProxy(s.MySQL)
+	if err != nil {
 		return err
 	}
-	s.MySQL, s.TLSBroker = s.mysqlProxy.Addr(), b.kafka.ListenerAddrs(distantListener)[0]
-	if r.Kafka, r.MySQL, err = s.measureRoundTrips(); err != nil {
+	s.link = &link{roundTrip: distance, mysql: proxy}
+	for id := range s.Brokers {
+		s.link.brokers = append(s.link.brokers, b.kafka.Broker(id+1).ListenerProxy(distantListener))
+	}
+	s.MySQL, s.TLSBroker = proxy.Addr(), b.kafka.ListenerAddrs(distantListener)[0]
+
+	measureFrom := func(side string) (_ *roundTrips, err error) {
+		s.link.place(side)
+		r := direct
+		r.Kafka, r.MySQL, err = s.measureRoundTrips()
+		say(r.String())
+		return &r, err
+	}
+	if s.link.fromKafkaSide, err = measureFrom(besideKafka); err != nil {
 		return err
 	}
-	s.roundTrips = &r
-	say(r.String())
-	return nil
+	s.link.fromMySQLSide, err = measureFrom("")
+	return err
 }
 
 // measureRoundTrips times ApiVersions requests and MySQL pings at the addresses that the contestants use.

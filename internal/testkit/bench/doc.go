@@ -4,7 +4,7 @@
 //	drain         drains a backlog with the relay, with a simple relay built on go-mysql and sarama, and with Debezium,
 //	              default and tuned; the upper limits are a packet counter and a producer of prepared records.
 //	              -only adds audited, production (the audit, TLS, the MySQL store and a delayed delete), tls, store,
-//	              cleanup and two-processors, -release an earlier release, and -distance a network to the servers
+//	              cleanup, snapshot and two-processors, and -release adds an earlier release
 //	cleanup       publishes a backlog and empties its table: with the production relay, also beside 40 running threads,
 //	              and with a DELETE job beside a plain relay
 //	cleanup-tables
@@ -17,7 +17,7 @@
 //	              for the kit's idempotency keys, and for random ones
 //	latency       measures commit-to-consumer time and CPU under a steady load; the lower limit is a writer that
 //	              publishes right after its commit. A job deletes the rows of all who have no cleanup.
-//	              -distance adds a network to the servers, and -replication uses three brokers that replicate slowly
+//	              -replication uses three brokers that replicate slowly
 //	idle          measures the cost of following an idle server
 //	memory        reports peak memory for a huge transaction on an unwatched table and one on an outbox table
 //	skip          compares the reader on unwatched rows with a packet counter, with and without checksums
@@ -28,6 +28,9 @@
 //	all           runs all of the above
 //	serve         keeps the servers and rows of drain for repeated runs of drain -state
 //	docs          rewrites the figures in README.md, docs/performance.md and RESULTS.md, and the plot
+//
+// In drain, cleanup and latency, -distance puts a long link between MySQL and Kafka. A contestant runs on MySQL's side
+// of the link, unless its name ends in -beside-kafka. One run can therefore compare both sides.
 //
 // Everything is measured from outside (rusage, /proc and Kafka), so the relay has no code for it. For -cpuprofile the
 // relay's main file is replaced at build time (go build -overlay).

@@ -171,7 +171,7 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 		return nil, errors.New("with -state, pass -distance to serve instead")
 	}
 	if f.distance > 0 && f.only == "" { // the others have no TLS, so they would not pass the proxy
-		f.only = "tls,production," + debeziumBacklog
+		f.only = onBothSides("tls", "production", debeziumBacklog, "snapshot")
 	}
 	if f.workload == headline && f.only == "" {
 		f.only = "tls,production,debezium-tuned," + debeziumSmall
@@ -236,7 +236,8 @@ func (f *drainFlags) drain(ctx context.Context, s *servers) (*table, error) {
 	}
 	t := drainTable(s.Workload, namesOf(contestants), results, !f.noVerify)
 	if f.distance > 0 { // the other targets are for one machine
-		t.Name, t.RoundTrips, t.Checks = atDistance(t.Name, f.distance), s.roundTrips, nil
+		s.link.describe(t)
+		t.Checks = nil
 		t.judge(figureRate+", tls", t.ratioOf("tls", figureRate, "production", 1, false))
 	}
 	return t, nil
@@ -298,7 +299,7 @@ func (f *drainFlags) prefix(c contestant, run int) string {
 
 // onRequest are the contestants that take part only if -only names them.
 var onRequest = append([]string{
-	"audited", "production", "two-processors", debeziumSmall, debeziumSteady, debeziumLatency,
+	"audited", "production", "two-processors", "snapshot", debeziumSmall, debeziumSteady, debeziumLatency,
 }, setupParts...)
 
 // wants tells whether a contestant takes part.
@@ -354,6 +355,12 @@ func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant,
 	all = append(all, thePackets(self), theProducer(self, ours))
 	for i, part := range setupParts { // beside the plain relay, since targets are for the first that takes part
 		all = slices.Insert(all, 1+i, thePart(part, f.program, f.cpuprofile, sets))
+	}
+	all = append(all, thePart("tls", f.program, "", append(slices.Clone(sets), "source.start=snapshot")).named("snapshot"))
+	for _, c := range all {
+		if f.distance > 0 {
+			all = append(all, c.named(c.name+besideKafka))
+		}
 	}
 	names := namesOf(all)
 	for name := range strings.SplitSeq(f.only, ",") {
@@ -474,6 +481,7 @@ func (f *drainFlags) warmUp(ctx context.Context, s *servers, c contestant, want 
 // drainOnce measures one run and checks what it published. The topic stays.
 func (f *drainFlags) drainOnce(ctx context.Context, s *servers, c contestant, prefix string, want truth) (r drainRun, err error) {
 	r.Rows = want.Rows
+	s.link.place(c.name)
 	if c.silent {
 		if err := s.rest(ctx); err != nil {
 			return r, err

@@ -31,8 +31,11 @@ const (
 
 // Targets of the production configuration at a distance: its latency as a part of Debezium's.
 const (
-	nearbyZone, wantInNearbyZone     = 2 * time.Millisecond, 1 / 1.25 // for the median and the p99
-	nearbyRegion, wantInNearbyRegion = 10 * time.Millisecond, 1.0     // for the median, with manyPartitions
+	nearbyZone, wantP50InZone, wantP99InZone = 2 * time.Millisecond, 1 / 1.5, 1 / 1.25
+
+	// In a nearby region, each program runs on its better side of the link.
+	nearbyRegion, wantP50InRegion, wantP99InRegion = 10 * time.Millisecond, 1 / 1.25, 1 / 1.1
+	wantP50WithManyPartitions                      = 1.0
 
 	defaultPartitions, manyPartitions = 4, 24
 )
@@ -115,6 +118,9 @@ func latencyCommand(ctx context.Context, o global, args []string) ([]*table, err
 	}
 	if f.distance > 0 && f.only == "" { // the others have no TLS, so they would not pass the proxy
 		f.only = "tls,production,direct," + debeziumLatency
+		if f.distance >= nearbyRegion {
+			f.only = onBothSides("production", debeziumLatency) + ",direct"
+		}
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(rareCollections))
 
@@ -227,7 +233,8 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 	if err != nil {
 		return nil, err
 	}
-	t := &table{Name: atDistance(fmt.Sprintf("latency-%d", f.rate), f.distance), RoundTrips: s.roundTrips}
+	t := &table{Name: fmt.Sprintf("latency-%d", f.rate)}
+	s.link.describe(t)
 	if f.partitions != defaultPartitions {
 		t.Name += fmt.Sprintf("-%d-partitions", f.partitions)
 	}
@@ -257,16 +264,20 @@ func (f *latencyFlags) measure(ctx context.Context, s *servers) (*table, error) 
 // judge adds the targets that apply to the run.
 func (f *latencyFlags) judge(t *table) {
 	against := func(figure string, want float64) {
-		t.judge(figure+", production", t.ratioOf("production", figure, debeziumLatency, want, true))
+		ours, theirs := t.onBetterSide(figure, "production"), t.onBetterSide(figure, debeziumLatency)
+		t.judge(figure+", "+ours, t.ratioOf(ours, figure, theirs, want, true))
 	}
 	switch {
 	case f.distance == 0 && f.broker.replication == 0:
 		f.judgeOnOneMachine(t)
 	case f.distance == nearbyZone:
-		against(figureP50, wantInNearbyZone)
-		against(figureP99, wantInNearbyZone)
+		against(figureP50, wantP50InZone)
+		against(figureP99, wantP99InZone)
 	case f.distance == nearbyRegion && f.partitions >= manyPartitions:
-		against(figureP50, wantInNearbyRegion)
+		against(figureP50, wantP50WithManyPartitions)
+	case f.distance == nearbyRegion:
+		against(figureP50, wantP50InRegion)
+		against(figureP99, wantP99InRegion)
 	}
 }
 
@@ -322,6 +333,11 @@ func (f *latencyFlags) followers(ctx context.Context, s *servers) ([]follower, e
 		for _, part := range setupParts {
 			all = append(all, follower{name: part, cleansUp: part == "cleanup", start: partsFollow(f.program, f.sets, part)})
 		}
+		for _, w := range all {
+			if w.name += besideKafka; f.distance > 0 && w.start != nil { // the direct writer is the load itself
+				all = append(all, w)
+			}
+		}
 		wanted := strings.Split(f.only, ",")
 		all = slices.DeleteFunc(all, func(w follower) bool { return !slices.Contains(wanted, w.name) })
 	}
@@ -345,6 +361,7 @@ func (w follower) follow(ctx context.Context, s *servers, p phases) (r latencyRu
 	if err := s.mysql.Exec(ctx, "TRUNCATE "+outboxOfBench); err != nil { // of the previous contestant's rows
 		return r, err
 	}
+	s.link.place(w.name)
 	l := newSteadyLoad(s, prefix)
 	measure := func() {}
 	output := func() string { return "" }

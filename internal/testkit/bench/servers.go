@@ -30,8 +30,7 @@ type servers struct {
 	first int            // id of the first outbox row, less 1
 	dir   string
 
-	mysqlProxy *sandbox.Proxy // nil without a distance
-	roundTrips *roundTrips    // likewise
+	link *link // nil without a distance
 
 	records string // topic with all records of the backlog, for the limit of publishing
 	history string // topic with the columns that Debezium knows
@@ -263,8 +262,8 @@ func (s *servers) Close() error {
 	for _, p := range s.peers {
 		all = append(all, p.Close())
 	}
-	if s.mysqlProxy != nil {
-		all = append(all, s.mysqlProxy.Close())
+	if s.link != nil {
+		all = append(all, s.link.mysql.Close())
 	}
 	if s.mysql != nil {
 		all = append(all, s.mysql.Close())

@@ -18,7 +18,9 @@ type table struct {
 	Figures     []figure `json:"figures"`
 	Checks      []check  `json:"checks,omitempty"`
 
-	RoundTrips *roundTrips `json:"roundTrips,omitempty"` // nil without a distance
+	// These were measured from MySQL's side of the link and from Kafka's. They are nil without a distance.
+	RoundTrips            *roundTrips `json:"roundTrips,omitempty"`
+	RoundTripsBesideKafka *roundTrips `json:"roundTripsBesideKafka,omitempty"`
 
 	Series map[string]series `json:"series,omitempty"` // by contestant
 }
@@ -117,6 +119,15 @@ func (t *table) median(name, contestant string) (float64, bool) {
 		}
 	}
 	return 0, false
+}
+
+// onBetterSide returns the name of a contestant on that side of the link where its figure is lower.
+func (t *table) onBetterSide(figure, contestant string) string {
+	besideMySQL, measured := t.median(figure, contestant)
+	if other, ok := t.median(figure, contestant+besideKafka); ok && (!measured || other < besideMySQL) {
+		return contestant + besideKafka
+	}
+	return contestant
 }
 
 // ratio bounds a figure of the first contestant against that of another one. Without either there is nothing to bound.
