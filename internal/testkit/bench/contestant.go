@@ -71,7 +71,7 @@ func profileEnv(dir, topic string) []string {
 	return []string{profileVariable + "=" + path}
 }
 
-// writeConfig writes a configuration with as little in it as a user needs; everything else is the default.
+// writeConfig writes a configuration with the rule and the compression that init chooses.
 func writeConfig(s *servers, dir, topic, table string) (string, error) {
 	port, err := freePort()
 	if err != nil {
@@ -88,9 +88,11 @@ func writeConfig(s *servers, dir, topic, table string) (string, error) {
 source: %s
 tables:
   - table: %s.%s
-    topic: "%s{aggregate_type}"
+    topic: "%s{aggregate_type|topic}"
+    headers: [{name: "*", value: "{headers}"}]
 kafka:
   brokers: [%s]
+  compression: none
 checkpoint: {path: %s}
 http: {address: "127.0.0.1:%d"}
 on_halt: exit

@@ -4,7 +4,7 @@
 //	drain         drains a backlog with the relay, with a simple relay built on go-mysql and sarama, and with Debezium,
 //	              default and tuned; the upper limits are a packet counter and a producer of prepared records.
 //	              -only adds audited, production (the audit, TLS, the MySQL store and a delayed delete), tls, store,
-//	              cleanup, snapshot and two-processors, and -release adds an earlier release
+//	              cleanup, snapshot, lz4 and two-processors, and -release adds an earlier release
 //	cleanup       publishes a backlog and empties its table: with the production relay, also beside 40 running threads,
 //	              and with a DELETE job beside a plain relay
 //	cleanup-tables

@@ -36,7 +36,7 @@ const (
 	wantHeadline = 11.0 // rate against Debezium tuned
 	wantAudited  = 3.5  // CPU with the audit, against the relay without it
 	// Of the production relay against Debezium tuned. The CPU includes that of MySQL and Kafka.
-	wantProductionRate, wantProductionCPU = 7.0, 0.4
+	wantProductionRate, wantProductionCPU = 6.5, 0.4
 	// wantProductionPart is its rate against the plain relay with TLS.
 	wantProductionPart = 0.8
 	// productionRetention keeps the backlog for the next run. The benchmark cleanup measures the deleting.
@@ -65,6 +65,7 @@ const (
 	figureTotal   = "µs CPU per row, with MySQL and Kafka"
 	figureFirst   = "s, start to first record"
 	figurePeak    = "MiB peak RSS"
+	figureStored  = "bytes per row in Kafka"
 )
 
 // drainRun is one run of one contestant.
@@ -72,6 +73,7 @@ type drainRun struct {
 	usage
 	progress
 	Rows    int64
+	Stored  int64   // bytes in the topic; 0 if the topic was not checked
 	Seconds float64 // of a contestant that publishes nothing: what it says of itself
 }
 
@@ -112,6 +114,14 @@ func (r drainRun) first() float64 {
 		return math.NaN()
 	}
 	return r.First.Seconds()
+}
+
+// storedPerRow is in bytes, or NaN if the topic was not checked.
+func (r drainRun) storedPerRow() float64 {
+	if r.Stored == 0 {
+		return math.NaN()
+	}
+	return float64(r.Stored) / float64(r.Rows)
 }
 
 // peak is in MiB; NaN for a process that was gone before anybody looked.
@@ -159,7 +169,7 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 	flags.Var(&f.releases, "release", "an earlier release to compare with, as in 0.3.0=PROGRAM; may be repeated")
 	flags.StringVar(&f.state, "state", "", "use the servers and rows of a running `bench serve -state FILE`")
 	flags.StringVar(&f.cpuprofile, "cpuprofile", "", "folder for CPU profiles of the relay, one per run")
-	flags.StringVar(&f.compression, "compression", "", "compression of all (default: each one's own default, lz4 for the relay and none for others)")
+	flags.StringVar(&f.compression, "compression", "", "compression of all (default: none)")
 	flags.BoolVar(&f.noVerify, "no-verify", false, "do not consume and compare what was published")
 	flags.StringVar(&f.program, "relay", "", "the relay's program (default: built from the working tree)")
 	flags.Var(&f.sets, "set", "configuration of the relay, as in -set kafka.linger=5ms; may be repeated")
@@ -174,7 +184,7 @@ func drainCommand(ctx context.Context, g global, args []string) ([]*table, error
 		f.only = onBothSides("tls", "production", debeziumBacklog, "snapshot")
 	}
 	if f.workload == headline && f.only == "" {
-		f.only = "tls,production,debezium-tuned," + debeziumSmall
+		f.only = "tls,production,lz4,debezium-tuned," + debeziumSmall
 	}
 	if slices.Contains(auditWorkloads, f.workload) && f.only == "" {
 		f.only = "relay,audited"
@@ -299,7 +309,7 @@ func (f *drainFlags) prefix(c contestant, run int) string {
 
 // onRequest are the contestants that take part only if -only names them.
 var onRequest = append([]string{
-	"audited", "production", "two-processors", "snapshot", debeziumSmall, debeziumSteady, debeziumLatency,
+	"audited", "production", "two-processors", "snapshot", "lz4", debeziumSmall, debeziumSteady, debeziumLatency,
 }, setupParts...)
 
 // wants tells whether a contestant takes part.
@@ -327,11 +337,10 @@ func (f *drainFlags) prepareRelay(ctx context.Context, s *servers) (err error) {
 }
 
 func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant, error) {
-	theirs, ours := "none", "lz4"
+	codec := cmp.Or(f.compression, "none")
 	var debezium []string
 	sets := slices.Clone(f.sets)
 	if f.compression != "" {
-		theirs, ours = f.compression, f.compression
 		sets = append(sets, "kafka.compression="+f.compression)
 		debezium = []string{"producer.override.compression.type=" + f.compression}
 	}
@@ -347,16 +356,17 @@ func (f *drainFlags) contestants(ctx context.Context, s *servers) ([]contestant,
 	production.production, production.retention = true, productionRetention
 	all := []contestant{
 		theRelay(f.program, f.cpuprofile, sets), theRelay(f.program, "", sets, "GOMAXPROCS=2").named("two-processors"),
-		audited.contestant("audited"), production.contestant("production"), theBaseline(self, theirs),
+		audited.contestant("audited"), production.contestant("production"), theBaseline(self, codec),
 	}
 	for _, name := range slices.Sorted(maps.Keys(tunings)) {
 		all = append(all, theDebezium(name, tunings[name].with(debezium...)))
 	}
-	all = append(all, thePackets(self), theProducer(self, ours))
+	all = append(all, thePackets(self), theProducer(self, codec))
 	for i, part := range setupParts { // beside the plain relay, since targets are for the first that takes part
 		all = slices.Insert(all, 1+i, thePart(part, f.program, f.cpuprofile, sets))
 	}
-	all = append(all, thePart("tls", f.program, "", append(slices.Clone(sets), "source.start=snapshot")).named("snapshot"))
+	tlsWith := func(set string) contestant { return thePart("tls", f.program, "", append(slices.Clone(sets), set)) }
+	all = append(all, tlsWith("source.start=snapshot").named("snapshot"), tlsWith("kafka.compression=lz4").named("lz4"))
 	for _, c := range all {
 		if f.distance > 0 {
 			all = append(all, c.named(c.name+besideKafka))
@@ -537,7 +547,8 @@ func (f *drainFlags) drainOnce(ctx context.Context, s *servers, c contestant, pr
 	if err := s.verify(ctx, topic, want); err != nil {
 		return r, fmt.Errorf("%s: %w; the end of its output:\n%s", c.name, err, p.output)
 	}
-	return r, nil
+	r.Stored, err = w.storedBytes()
+	return r, err
 }
 
 // drainTable compares the contestants.
@@ -566,6 +577,7 @@ func drainTable(w workload, contestants []string, results map[string][]drainRun,
 	t.add(figureTotal, 2, of(func(r drainRun) float64 { return r.cpuPerRow() + r.serversPerRow() }))
 	t.add(figureFirst, 3, of(drainRun.first))
 	t.add(figurePeak, 1, of(drainRun.peak))
+	t.add(figureStored, 0, of(drainRun.storedPerRow))
 	slower := "packets"
 	if p, ok := t.median(figureRate, "producer"); ok {
 		if q, ok := t.median(figureRate, slower); !ok || p < q {

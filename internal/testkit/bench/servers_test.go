@@ -96,6 +96,9 @@ func drainAll(ctx context.Context, t *testing.T, s *servers, f *drainFlags) {
 			t.Errorf("the rate of %s is %v rows/s", c, rate)
 		}
 	}
+	if stored, _ := table.median(figureStored, "production"); stored < 290 || stored > 600 {
+		t.Errorf("a row with 290 bytes of JSON takes %v bytes in Kafka", stored)
+	}
 	if first, ok := table.median(figureFirst, "relay"); !ok || first <= 0 {
 		t.Errorf("the relay's first record came after %v s", first)
 	}

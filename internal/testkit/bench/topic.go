@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -208,6 +209,24 @@ func (w *watcher) records() (int64, error) {
 		}
 	}
 	return n, nil
+}
+
+// storedBytes returns the size of the topics on the broker's disk.
+func (w *watcher) storedBytes() (sum int64, _ error) {
+	answer, err := w.broker.DescribeLogDirs(&sarama.DescribeLogDirsRequest{Version: 1})
+	if err != nil {
+		return 0, fmt.Errorf("asking for the size of %s: %w", w.topic, err)
+	}
+	for _, dir := range answer.LogDirs {
+		for _, topic := range dir.Topics {
+			for _, partition := range topic.Partitions {
+				if slices.Contains(w.topics, topic.Topic) {
+					sum += partition.Size
+				}
+			}
+		}
+	}
+	return sum, nil
 }
 
 func (w *watcher) close() { _ = w.broker.Close() } // of a read-only connection: nothing to do about an error
