@@ -145,7 +145,7 @@ type AuditHooks struct {
 
 func (s *session) auditHooks(ruleHistory string) AuditHooks {
 	losses := &s.saver.history.losses
-	save := func() { async.Notify(s.saver.wanted) }
+	save := func() { async.Notify(s.saver.requested) }
 	var forgotten *gtid.Set
 	if skip := s.halts.pendingSkip(); skip != nil {
 		forgotten = skip.plan.removeGTIDs
@@ -193,7 +193,7 @@ func (s *session) doneWith(transactions *gtid.Set, at time.Time) bool {
 	s.saved.update(func() { stored = s.saved.set.ContainsSet(transactions) })
 	if !stored {
 		s.progress.rotated.Store(true) // the relay's own transactions are not worth a save otherwise
-		async.Notify(s.saver.wanted)
+		async.Notify(s.saver.requested)
 	}
 	return stored
 }
@@ -206,8 +206,8 @@ func (s *session) describeAudit(st *Status, found *problemCollector) {
 	}
 }
 
-// evident reports whether the row and the rules alone show that it is poison.
-func (p *Poison) evident() bool {
+// isReproducible reports whether the row and the rules alone show that it is poison.
+func (p *Poison) isReproducible() bool {
 	routed, ok := errors.AsType[*router.Poison](p.Err)
 	return ok && routed.Reason != router.ReasonSchemaMismatch
 }

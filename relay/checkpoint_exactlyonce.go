@@ -21,18 +21,18 @@ type committer struct {
 	progress *progress
 	points   Points
 
-	enqueue   context.Context // the pump returns promptly once it ends
-	pumpEnded <-chan struct{}
+	enqueueCtx context.Context // the pump returns promptly once it ends
+	pumpEnded  <-chan struct{}
 
 	mu       sync.Mutex
-	open     checkpoint.Begun // the source transaction being enqueued; Rows is 0 if there is none
+	partial  checkpoint.Begun // the source transaction being enqueued; Rows is 0 if there is none
 	batch    RowBatch         // if not nil, open.Rows counts the rows of this batch instead
 	enqueued uint64           // records so far
 
-	busy      chan struct{}  // holds a token during a commit, and guards the next two fields
-	pending   *pendingCommit // cut but not committed
-	lastCut   uint64         // enqueued, at the last cut
-	committed atomic.Bool
+	commitSlot chan struct{}  // holds a token during a commit, and guards the next two fields
+	pending    *pendingCommit // cut but not committed
+	lastCut    uint64         // enqueued, at the last cut
+	committed  atomic.Bool
 }
 
 type pendingCommit struct {
@@ -42,7 +42,7 @@ type pendingCommit struct {
 }
 
 func newCommitter(sink Transactional, s *saver, p *progress, points Points) *committer {
-	return &committer{sink: sink, saver: s, progress: p, points: points, busy: make(chan struct{}, 1)}
+	return &committer{sink: sink, saver: s, progress: p, points: points, commitSlot: make(chan struct{}, 1)}
 }
 
 // hasCommitted reports whether any transaction was committed. c may be nil.
@@ -56,42 +56,42 @@ func (c *committer) due() <-chan struct{} {
 	return c.sink.Due()
 }
 
-// advance records that the pump is done with the first rows of a transaction or batch. mu must be held.
-func (c *committer) advance(from *origin, rows int) {
-	if from.batch == nil && c.open.GTID != string(from.name) {
-		c.open.GTID = string(from.name)
+// countRowsLocked records that the pump is done with the first rows of a transaction or batch. mu must be held.
+func (c *committer) countRowsLocked(from *origin, rows int) {
+	if from.batch == nil && c.partial.GTID != string(from.name) {
+		c.partial.GTID = string(from.name)
 	}
 	c.batch = from.batch
-	c.open.CommitMicros = from.commitMicros
-	c.open.Rows = rows
+	c.partial.CommitMicros = from.commitMicros
+	c.partial.Rows = rows
 	c.enqueued++
 }
 
 // commit makes everything enqueued visible, with the checkpoint after it. It blocks until then or until ctx ends.
 func (c *committer) commit(ctx context.Context) error {
 	select {
-	case c.busy <- struct{}{}:
-		defer func() { <-c.busy }()
+	case c.commitSlot <- struct{}{}:
+		defer func() { <-c.commitSlot }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	if c.pending != nil {
-		if err := c.finish(ctx); err != nil {
+		if err := c.commitPending(ctx); err != nil {
 			return err
 		}
 	}
 	if err := c.cut(ctx); err != nil || c.pending == nil {
 		return err
 	}
-	return c.finish(ctx)
+	return c.commitPending(ctx)
 }
 
 // cut closes the open Kafka transaction if there is anything to store.
 func (c *committer) cut(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.saver.ledger != nil {
-		if err := c.awaitOutcomes(ctx); err != nil {
+	if c.saver.marking != nil {
+		if err := c.awaitOutcomesLocked(ctx); err != nil {
 			return err
 		}
 	}
@@ -100,11 +100,11 @@ func (c *committer) cut(ctx context.Context) error {
 	switch {
 	case next == nil:
 		return err
-	case c.open.Rows == 0:
+	case c.partial.Rows == 0:
 	case c.batch == nil:
-		setPartialTransaction(next, c.open)
+		setPartialTransaction(next, c.partial)
 	default:
-		if next.Snapshot, err = snapshotAfter(c.batch, c.open.Rows); err != nil {
+		if next.Snapshot, err = snapshotAfter(c.batch, c.partial.Rows); err != nil {
 			return err
 		}
 	}
@@ -117,13 +117,13 @@ func (c *committer) cut(ctx context.Context) error {
 	return nil
 }
 
-// awaitOutcomes waits until no broker can reject a record of the open transaction, because its checkpoint must list the
+// awaitOutcomesLocked waits until no broker can reject a record of the open transaction, because its checkpoint must list the
 // failed rows. mu is held. It is released for a pump that has to end meanwhile.
-func (c *committer) awaitOutcomes(ctx context.Context) error {
+func (c *committer) awaitOutcomesLocked(ctx context.Context) error {
 	pumping, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(c.enqueue, cancel)()
-	if err := c.sink.Drain(pumping); err == nil || c.enqueue.Err() == nil {
+	defer context.AfterFunc(c.enqueueCtx, cancel)()
+	if err := c.sink.Drain(pumping); err == nil || c.enqueueCtx.Err() == nil {
 		return err
 	}
 	c.mu.Unlock()
@@ -132,12 +132,12 @@ func (c *committer) awaitOutcomes(ctx context.Context) error {
 	return c.sink.Drain(ctx)
 }
 
-// finish commits the transaction that was cut.
-func (c *committer) finish(ctx context.Context) error {
+// commitPending commits the transaction that was cut.
+func (c *committer) commitPending(ctx context.Context) error {
 	x := c.pending
 	err := c.sink.Commit(ctx)
 	c.points.hit(PointAfterSave)
-	if err := c.saver.stored(ctx, x.position, x.checkpoint, err); err != nil {
+	if err := c.saver.recordOutcome(ctx, x.position, x.checkpoint, err); err != nil {
 		return err
 	}
 	c.pending = nil

@@ -24,22 +24,22 @@ import (
 
 // history is what a process remembers of its checkpoint, so that source.start applies at most once.
 type history struct {
-	first   *gtid.Set                             // result of FirstPosition; used by Run's goroutine only
-	omitted *loss.Loss                            // result of Omitted; likewise
-	last    atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
+	firstPosition *gtid.Set                             // result of FirstPosition; used by Run's goroutine only
+	omitted       *loss.Loss                            // result of Omitted; likewise
+	last          atomic.Pointer[checkpoint.Checkpoint] // last loaded or saved; immutable
 
-	losses lossState
-	open   openCodes
+	losses    lossState
+	openCodes openCodes
 	// corrected has the positions of the rows that fix is publishing from their table. The relay passes over their
 	// INSERTs as it does over skipped rows, but must not log them as dropped. It forgets each row that it has passed.
 	corrected sync.Map
 
-	stoodBy atomic.Bool // another instance was the leader and may have published
-	peeked  atomic.Bool // the store had a checkpoint while this instance stood by
-	// unshared is set while Wiring.PeekStore shows that the leader saves elsewhere.
-	unshared atomic.Bool
-	// followed is set while the stored checkpoint may have been written by an instance with other rules.
-	followed atomic.Bool
+	stoodBy       atomic.Bool // another instance was the leader and may have published
+	sawCheckpoint atomic.Bool // the store had a checkpoint while this instance stood by
+	// storeUnshared is set while Wiring.PeekStore shows that the leader saves elsewhere.
+	storeUnshared atomic.Bool
+	// sawOtherLeader is set while the stored checkpoint may have been written by an instance with other rules.
+	sawOtherLeader atomic.Bool
 }
 
 // editable returns a copy of c whose position and lists may be changed.
@@ -57,26 +57,26 @@ type loader struct {
 	relay *Relay
 	store checkpoint.Store
 
-	token      uint64              // the last one saved or attempted; 0 before the first attempt
-	claimed    bool                // one of those saves has succeeded
-	fencedTerm uint64              // lease term in which this instance was fenced; 0 if it was not
-	known      *knownPoison        // where the next session halts
-	permit     *poisonrows.Permit  // from the request that has ended the last halt, or nil
-	purged     *binlog.SourceError // if set, the next session begins with a snapshot
-	gap        uint64              // number of purged transactions that the next session gives up
-	topicSkip  *topicSkipRequest   // what the next session gives up, if it is open
-	covered    *gtid.Set           // what the source had executed when the last such snapshot was stored; nil without one
+	token       uint64              // the last one saved or attempted; 0 before the first attempt
+	claimed     bool                // one of those saves has succeeded
+	fencedTerm  uint64              // lease term in which this instance was fenced; 0 if it was not
+	knownPoison *knownPoison        // where the next session halts
+	permit      *poisonrows.Permit  // from the request that has ended the last halt, or nil
+	purged      *binlog.SourceError // if set, the next session begins with a snapshot
+	gap         uint64              // number of purged transactions that the next session gives up
+	topicSkip   *topicSkipRequest   // what the next session gives up, if it is open
+	covered     *gtid.Set           // what the source had executed when the last such snapshot was stored; nil without one
 }
 
 // maxFencedClaims is how often a claim may be fenced before that counts as a takeover even without a newer token.
 const maxFencedClaims = 3
 
-// restarted takes over what a session that ran under the given lease term left for the next one.
-func (l *loader) restarted(again *restart, term uint64) {
+// carryOver takes over what a session that ran under the given lease term left for the next one.
+func (l *loader) carryOver(again *restart, term uint64) {
 	l.purged = again.purged
 	l.topicSkip = cmp.Or(again.topicSkip, l.topicSkip)
 	if again.poison != nil {
-		l.known = again.poison
+		l.knownPoison = again.poison
 	}
 	if again.fenced {
 		l.fencedTerm = term
@@ -88,10 +88,10 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 	r := l.relay
 	defer r.setStoreError(nil)
 	for failures, fenced, logged := 1, 0, false; ; failures++ {
-		if err := holdLease(ctx, r.o.Lease); err != nil {
+		if err := awaitHeldLease(ctx, r.opts.Lease); err != nil {
 			return nil, err
 		}
-		term := r.o.Lease.State().Term
+		term := r.opts.Lease.State().Term
 		s, err := l.claim(ctx, term)
 		var storeErr *checkpoint.Error
 		switch {
@@ -123,21 +123,21 @@ func (l *loader) newSession(ctx context.Context) (*session, error) {
 		default:
 			return nil, err
 		}
-		if err := backoff.Sleep(ctx, backoff.Delay(failures, minRetry, r.o.SaveInterval)); err != nil {
+		if err := backoff.Sleep(ctx, backoff.Delay(failures, minRetry, r.opts.SaveInterval)); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // isEstablished reports whether this process has led or stood by. A denial is then a change, and no wrong setup.
-func (l *loader) isEstablished() bool { return l.claimed || l.relay.history.followed.Load() }
+func (l *loader) isEstablished() bool { return l.claimed || l.relay.history.sawOtherLeader.Load() }
 
 // halt shows why no session can start. It returns nil when it is time to try again.
 func (l *loader) halt(ctx context.Context, h *HaltError, failures int) error {
 	r := l.relay
-	h.retrying = h.retryable() && !r.o.exitsOn(h)
+	h.retrying = h.retryable() && !r.opts.exitsOn(h)
 	r.halts.set(h)
-	if r.o.exitsOn(h) {
+	if r.opts.exitsOn(h) {
 		return h
 	}
 	var retry <-chan time.Time
@@ -165,21 +165,21 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		return nil, err
 	}
 	previous, lastSaved := c.Instance, c.Time
-	if l.token > 0 && savedByOther(c, l.token, r.o.Instance) {
+	if l.token > 0 && savedByOther(c, l.token, r.opts.Instance) {
 		if l.fencedTerm == term {
 			return nil, errTakenOver
 		}
 		r.halts.finishSkip(errors.New("another instance changed the checkpoint, so nothing was skipped"))
 		l.topicSkip.finish(errors.New("another instance changed the checkpoint, so nothing was skipped"))
-		skip, l.known, l.permit = nil, nil, nil
-		r.history.followed.Store(true)
+		skip, l.knownPoison, l.permit = nil, nil, nil
+		r.history.sawOtherLeader.Store(true)
 	}
 	if skip != nil {
 		skip.apply(c)
-		l.known, l.permit = nil, skip.plan.permit
+		l.knownPoison, l.permit = nil, skip.plan.permit
 	}
 	l.checkBehindKafka(ctx, c, r.history.last.Load() == nil)
-	if h := r.o.RuleHistory; h != nil && h.FollowRenames != nil {
+	if h := r.opts.RuleHistory; h != nil && h.FollowRenames != nil {
 		if err := h.FollowRenames(ctx, c); err != nil {
 			return nil, err
 		}
@@ -194,7 +194,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	}
 	l.dropOutdatedStall(c)
 	l.planTopicSkip(c)
-	c.RuleHistory = r.o.RuleHistory.Continue(ctx, c, time.Now())
+	c.RuleHistory = r.opts.RuleHistory.Continue(ctx, c, time.Now())
 	permit := l.planPermit(c)
 	l.token = c.FencingToken + 1
 	s, err := newSession(r, l.store, c, term)
@@ -207,11 +207,11 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 		}
 	}
 	r.history.losses.setLoaded(c.Losses)
-	r.history.open.add(c.OpenCodes...)
-	s.known, s.gap, s.permit = l.known, l.gap, permit
+	r.history.openCodes.add(c.OpenCodes...)
+	s.knownPoison, s.gap, s.permit = l.knownPoison, l.gap, permit
 	s.established = l.isEstablished()
 	if skip != nil {
-		s.read = skip.readBeforeHalt
+		s.readBeforeHalt = skip.readBeforeHalt
 	}
 	if err := s.saver.save(ctx); err != nil {
 		return nil, err
@@ -224,7 +224,7 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 	l.gap = 0
 	l.covered = covered
 	l.fencedTerm = 0
-	if r.history.followed.Swap(false) {
+	if r.history.sawOtherLeader.Swap(false) {
 		logTakeover(r.log, previous, lastSaved)
 	}
 	r.halts.clear()
@@ -240,14 +240,14 @@ func (l *loader) claim(ctx context.Context, term uint64) (*session, error) {
 // at. An instance that stops cleanly saves just before the takeover, whereas a lost host has not saved for a while.
 func logTakeover(log *slog.Logger, previous string, lastSaved time.Time) {
 	if !lastSaved.IsZero() { // zero if the previous instance never saved
-		log = log.With("previous", previous, "last_saved", clock(lastSaved), "ago", quote.Span(time.Since(lastSaved)))
+		log = log.With("previous", previous, "last_saved", formatUTC(lastSaved), "ago", quote.Span(time.Since(lastSaved)))
 	}
 	log.Info("this standby has taken over as the active instance")
 }
 
 // planPermit returns the permit for a session that continues from c, or nil. c gets only its range, for verify.
 func (l *loader) planPermit(c *checkpoint.Checkpoint) *poisonrows.PermitCursor {
-	read := l.relay.o.Wiring.StandIns
+	read := l.relay.opts.Wiring.StandIns
 	if l.permit == nil || read == nil || c.GTIDSet.ContainsSet(l.permit.Through) {
 		l.permit = nil
 		return nil
@@ -286,39 +286,41 @@ func (l *loader) load(ctx context.Context, skip *skipRequest) (*checkpoint.Check
 
 func (l *loader) firstCheckpoint(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	r := l.relay
-	if r.history.first == nil {
-		set, err := r.o.FirstPosition(ctx)
+	if r.history.firstPosition == nil {
+		set, err := r.opts.FirstPosition(ctx)
 		if err != nil {
 			return nil, err
 		}
-		r.history.first = set
-		if r.o.Omitted != nil {
-			r.history.omitted = r.o.Omitted(ctx)
+		r.history.firstPosition = set
+		if r.opts.Omitted != nil {
+			r.history.omitted = r.opts.Omitted(ctx)
 		}
 	}
-	c := &checkpoint.Checkpoint{Name: r.o.Name, GTIDSet: r.history.first.Clone(), Tables: r.o.Tables, Origin: r.o.Origin}
-	if r.o.FirstServers != nil {
-		c.Servers = r.o.FirstServers()
+	c := &checkpoint.Checkpoint{
+		Name: r.opts.Name, GTIDSet: r.history.firstPosition.Clone(), Tables: r.opts.Tables, Origin: r.opts.Origin,
+	}
+	if r.opts.FirstServers != nil {
+		c.Servers = r.opts.FirstServers()
 	}
 	if omitted := r.history.omitted; omitted != nil {
 		c.Losses = c.Losses.Add(*omitted, time.Now())
 	}
-	if r.o.OpenPoller != nil && r.o.NewAuditor != nil && r.history.followed.Load() { // in binlog mode, load halts
+	if r.opts.OpenPoller != nil && r.opts.NewAuditor != nil && r.history.sawOtherLeader.Load() {
 		c.Losses = c.Losses.Add(loss.Loss{
 			Reason: loss.Unaudited,
 			Detail: "this instance took over without the previous one's checkpoint, which holds the progress and the " +
 				"findings of the audit (all instances need the same checkpoint.store, mysql or kafka)",
 		}, time.Now())
 	}
-	if r.o.StartSnapshot {
-		return c, l.addToSnapshot(ctx, c, r.o.Tables)
+	if r.opts.StartSnapshot {
+		return c, l.addToSnapshot(ctx, c, r.opts.Tables)
 	}
 	return c, nil
 }
 
 // planSnapshot updates c's snapshot for added and removed tables.
 func (l *loader) planSnapshot(ctx context.Context, c *checkpoint.Checkpoint) error {
-	o, log := &l.relay.o, l.relay.log
+	o, log := &l.relay.opts, l.relay.log
 	added := slices.DeleteFunc(slices.Clone(o.Tables), func(t string) bool { return router.Watches(c.Tables, t) })
 	if len(added) > 0 && o.AddedTables != nil {
 		read, err := o.AddedTables(ctx, added)
@@ -363,18 +365,18 @@ func (l *loader) replaceGap(ctx context.Context, c *checkpoint.Checkpoint) (cove
 		r.log.Warn("more binlogs were purged during the snapshot, which covers them", "count", l.gap)
 		return l.covered, nil
 	}
-	if covered, err = r.o.Latest(ctx); err != nil {
+	if covered, err = r.opts.Latest(ctx); err != nil {
 		return nil, err
 	}
 	r.log.Warn("unread binlogs were purged; taking a snapshot of all tables, which misses rows deleted since "+
 		"(source.on_gap: snapshot)", "reason", l.purged.Detail, "count", l.gap, "position", c.GTIDSet.String())
 	c.Snapshot = nil
-	return covered, l.addToSnapshot(ctx, c, r.o.Tables)
+	return covered, l.addToSnapshot(ctx, c, r.opts.Tables)
 }
 
 // addToSnapshot adds the tables that match names to c's snapshot, starting one if needed.
 func (l *loader) addToSnapshot(ctx context.Context, c *checkpoint.Checkpoint, names []string) (err error) {
-	if expand := l.relay.o.TablesOf; expand != nil {
+	if expand := l.relay.opts.TablesOf; expand != nil {
 		if names, err = expand(ctx, names); err != nil {
 			return err
 		}

@@ -18,8 +18,8 @@ import (
 // for its INSERTs, and the first one becomes a possible loss. A drained table has none, and stays quiet.
 func (l *loader) retireTables(ctx context.Context, c *checkpoint.Checkpoint) {
 	r := l.relay
-	c.Retired = r.o.unwatched(c.Retired)
-	removed := r.o.unwatched(c.Tables)
+	c.Retired = r.opts.unwatched(c.Retired)
+	removed := r.opts.unwatched(c.Tables)
 	if len(removed) == 0 {
 		return
 	}
@@ -28,13 +28,13 @@ func (l *loader) retireTables(ctx context.Context, c *checkpoint.Checkpoint) {
 		l.reportPendingRows(ctx, c, removed)
 	} else {
 		c.Retired = slices.Compact(slices.Sorted(slices.Values(slices.Concat(c.Retired, removed))))
-		if _, unread := c.Snapshot.Only(r.o.isPublished); len(unread) > 0 {
+		if _, unread := c.Snapshot.Only(r.opts.isPublished); len(unread) > 0 {
 			c.Losses = c.Losses.Add(unwatchedLoss(time.Time{}, unread...), time.Now())
 		}
 	}
 
 	switch {
-	case r.history.followed.Load() && !c.Polling:
+	case r.history.sawOtherLeader.Load() && !c.Polling:
 		r.log.Info("no longer publishing tables that the previous instance watched", "tables", strings.Join(removed, ", "))
 	case l.token == 0:
 		r.log.Warn("the checkpoint has tables that no rule watches", "tables", strings.Join(removed, ", "))
@@ -44,18 +44,18 @@ func (l *loader) retireTables(ctx context.Context, c *checkpoint.Checkpoint) {
 // reportPendingRows adds a possible loss to c for each of the removed tables and patterns that has pending rows.
 func (l *loader) reportPendingRows(ctx context.Context, c *checkpoint.Checkpoint, removed []string) {
 	r := l.relay
-	if r.o.Wiring.PendingWithoutRule == nil {
+	if r.opts.Wiring.PendingWithoutRule == nil {
 		return
 	}
 
-	pending, err := r.o.Wiring.PendingWithoutRule(ctx, c)
+	pending, err := r.opts.Wiring.PendingWithoutRule(ctx, c)
 	if err != nil { // a table without a rule must not stop the others
 		r.log.Warn("cannot look for pending rows in the tables that have lost their rules", "err", Sentence(err))
 	}
 	for table, since := range pending {
 		// The loss names the pattern, because it has room for only a few names. A narrower rule may have replaced it.
 		i := slices.IndexFunc(removed, func(name string) bool { return router.Watches([]string{name}, table) })
-		if i >= 0 && !r.o.isPublished(table) {
+		if i >= 0 && !r.opts.isPublished(table) {
 			c.Losses = c.Losses.Add(unwatchedLoss(since, removed[i]), time.Now())
 		}
 	}
@@ -70,37 +70,37 @@ func unwatchedLoss(from time.Time, tables ...string) loss.Loss {
 
 // retiredTables keeps Checkpoint.Retired during a session.
 type retiredTables struct {
-	since time.Time // the commit time of the session's start
-	lost  func(loss.Loss)
-	idle  atomic.Pointer[[]string] // immutable
+	since      time.Time // the commit time of the session's start
+	recordLoss func(loss.Loss)
+	tables     atomic.Pointer[[]string] // immutable
 }
 
 func newRetiredTables(c *checkpoint.Checkpoint, lost func(loss.Loss)) *retiredTables {
-	t := &retiredTables{since: c.Last.CommitTime(), lost: lost}
-	t.idle.Store(new(c.Retired))
+	t := &retiredTables{since: c.Last.CommitTime(), recordLoss: lost}
+	t.tables.Store(new(c.Retired))
 	return t
 }
 
 // list returns the tables that have had no row. Safe for concurrent use.
-func (t *retiredTables) list() []string { return *t.idle.Load() }
+func (t *retiredTables) list() []string { return *t.tables.Load() }
 
 // forSource returns SourceHooks.Retired.
 func (t *retiredTables) forSource() (tables []binlog.RetiredTable) {
 	for _, table := range t.list() {
 		if name, err := router.ParseTableName(table); err == nil {
-			tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(name), Passed: func() { t.passed(table) }})
+			tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(name), Passed: func() { t.reportInsert(table) }})
 		}
 	}
 	return tables
 }
 
-// passed reports a table once, so that a dismissal lasts. Only the source calls it.
-func (t *retiredTables) passed(table string) {
+// reportInsert reports a table once, so that a dismissal lasts. Only the source calls it.
+func (t *retiredTables) reportInsert(table string) {
 	idle := t.list()
 	at := slices.Index(idle, table)
 	if at < 0 {
 		return
 	}
-	t.lost(unwatchedLoss(t.since, table)) // first, so that every checkpoint has the table or its loss
-	t.idle.Store(new(slices.Concat(idle[:at], idle[at+1:])))
+	t.recordLoss(unwatchedLoss(t.since, table)) // first, so that every checkpoint has the table or its loss
+	t.tables.Store(new(slices.Concat(idle[:at], idle[at+1:])))
 }

@@ -22,16 +22,16 @@ import (
 
 // saver builds a session's checkpoints and stores them.
 type saver struct {
-	o       *Options
-	log     *slog.Logger
-	metrics *metrics
-	pausing *pausing
-	history *history
-	pulse   *pulse
-	cluster *clusterWatch
-	retired *retiredTables
-	origin  string
-	rules   *rulehistory.Recorder // may be nil
+	opts     *Options
+	log      *slog.Logger
+	metrics  *metrics
+	pause    *pauseState
+	history  *history
+	activity *activity
+	cluster  *clusterWatch
+	retired  *retiredTables
+	origin   string
+	rules    *rulehistory.Recorder // may be nil
 
 	problems *stored.Session
 
@@ -44,8 +44,8 @@ type saver struct {
 	held       *hold.Ledger
 	token      uint64
 	saved      *savedState
-	ledger     ledger        // may be nil
-	wanted     chan struct{} // asks for a save before the interval is over
+	marking    markingState  // may be nil
+	requested  chan struct{} // asks for a save before the interval is over
 	trickle    trickle
 
 	auditState func() json.RawMessage // may be nil
@@ -58,13 +58,13 @@ type saver struct {
 	servers    json.RawMessage // as stored
 	audit      json.RawMessage // as stored
 	paused     time.Time       // as stored
-	written    time.Time
+	lastWrite  time.Time
 	failures   int
 	uncertain  bool // the last save failed or was canceled, and may have been stored
 }
 
-// ledger keeps Checkpoint.Marking.
-type ledger interface {
+// markingState keeps Checkpoint.Marking.
+type markingState interface {
 	// Changed reports whether a checkpoint should be saved even if the position is the same.
 	Changed() bool
 	// State returns the value for a checkpoint at position. acked is as in saver.build.
@@ -100,7 +100,7 @@ func (s *saver) save(ctx context.Context) error {
 	defer s.mu.Unlock()
 	// With the store on the source, each save is a transaction that the saved set cannot contain. Saving again after
 	// a rotation moves that transaction into the newest binlog, which cannot be purged.
-	refresh := s.progress.rotated.Swap(false) || time.Since(s.written) >= ownSaveInterval
+	refresh := s.progress.rotated.Swap(false) || time.Since(s.lastWrite) >= ownSaveInterval
 	server := ""
 	if s.source != nil {
 		server = s.source.Status().ServerUUID.String()
@@ -109,7 +109,7 @@ func (s *saver) save(ctx context.Context) error {
 	progress := s.held.Progress(server)
 	p := progress.Position
 	s.dirty = s.dirty || refresh && !s.saved.set.Equal(p.Set)
-	c, err := s.build(p, s.dirty, s.acked)
+	c, err := s.build(p, s.dirty, s.isAcked)
 	if c == nil {
 		return err
 	}
@@ -117,10 +117,10 @@ func (s *saver) save(ctx context.Context) error {
 	if p.Done {
 		c.SourceUUID = progress.Server // the position may be older than a failover
 	}
-	s.o.Points.hit(PointBeforeSave)
+	s.opts.Points.hit(PointBeforeSave)
 	err = s.store.Save(ctx, c)
-	s.o.Points.hit(PointAfterSave)
-	return s.stored(ctx, p, c, err)
+	s.opts.Points.hit(PointAfterSave)
+	return s.recordOutcome(ctx, p, c, err)
 }
 
 // build returns the checkpoint at p. Without force it returns nil if the stored one is up to date. acked reports
@@ -128,9 +128,9 @@ func (s *saver) save(ctx context.Context) error {
 func (s *saver) build(
 	p checkpoint.Position, force bool, acked func(seq uint64) bool,
 ) (_ *checkpoint.Checkpoint, err error) {
-	s.pulse.enter(phaseWorking)
-	defer s.pulse.enter(phaseWaiting)
-	columns, servers, paused := s.columns, s.servers, s.pausing.paused()
+	s.activity.enter(phaseWorking)
+	defer s.activity.enter(phaseWaiting)
+	columns, servers, paused := s.columns, s.servers, s.pause.pausedSince()
 	if s.source != nil {
 		if columns, err = s.source.Columns(p.Set); err != nil {
 			return nil, err
@@ -145,7 +145,7 @@ func (s *saver) build(
 	topics := s.currentTopicState() // likewise
 	cluster := s.cluster.check()
 	// A binlog position moves with its first row, and that save takes the cluster along. Polling has no position.
-	force = force || s.o.OpenPoller != nil && cluster != s.history.storedCluster()
+	force = force || s.opts.OpenPoller != nil && cluster != s.history.storedCluster()
 	var audit json.RawMessage
 	if s.auditState != nil {
 		audit = s.auditState() // after p for its skipped rows, and before the losses that it has found
@@ -157,20 +157,20 @@ func (s *saver) build(
 	same := bytes.Equal(columns, s.columns) && bytes.Equal(servers, s.servers) && paused.Equal(s.paused) &&
 		losses.Equal(storedLosses) && bytes.Equal(audit, s.audit)
 	force = force || s.uncertain || s.rules.Changed()
-	if same && !force && p.Generation == s.generation && !s.ledgerChanged() {
+	if same && !force && p.Generation == s.generation && !s.markingChanged() {
 		s.saved.update(func() { s.saved.at, s.saved.err = time.Now(), nil })
-		s.pausing.saved(paused) // a resume may have undone a pause before its save
+		s.pause.setSaved(paused) // a resume may have undone a pause before its save
 		s.history.losses.setSaved(losses)
 		return nil, nil
 	}
 	c := &checkpoint.Checkpoint{
-		Name: s.o.Name, Tables: s.o.Tables, FencingToken: s.token, Instance: s.o.Instance, Time: time.Now(),
+		Name: s.opts.Name, Tables: s.opts.Tables, FencingToken: s.token, Instance: s.opts.Instance, Time: time.Now(),
 		GTIDSet: p.Set, Begun: s.partial.remainingAfter(p.Set), Skips: s.skips.remainingAfter(p),
 		TopicSkips: s.topicSkips.remainingAfter(p),
 		Columns:    columns, Servers: servers, Paused: paused, KafkaCluster: cluster, Audit: audit,
 		BinlogFile: s.saved.file, BinlogPosition: s.saved.pos, SourceUUID: s.saved.server, Last: s.saved.last,
 		Origin: s.origin, Retired: retired, TopicIDs: topics.ids, TopicOffsets: topics.offsets,
-		OpenCodes: s.history.open.list(),
+		OpenCodes: s.history.openCodes.list(),
 	}
 	listed.Losses = losses
 	stored.CopyProblems(listed, c)
@@ -187,25 +187,25 @@ func (s *saver) build(
 	if x := p.Snapshot; x.Reading() || x != nil && !p.Set.ContainsSet(x.Ended) {
 		c.Snapshot = x
 	}
-	if s.ledger != nil {
-		if c.Marking, err = s.ledger.State(p.Set, acked); err != nil {
+	if s.marking != nil {
+		if c.Marking, err = s.marking.State(p.Set, acked); err != nil {
 			return nil, err
 		}
 	}
 	return c, nil
 }
 
-func (s *saver) ledgerChanged() bool {
-	return s.ledger != nil && (s.uncertain || s.ledger.Changed())
+func (s *saver) markingChanged() bool {
+	return s.marking != nil && (s.uncertain || s.marking.Changed())
 }
 
-func (s *saver) acked(seq uint64) bool {
+func (s *saver) isAcked(seq uint64) bool {
 	_, inFlight := s.progress.tracker.Lookup(seq)
 	return !inFlight && s.held.Passed(seq) // in this order: the ledger has a record before the tracker passes it
 }
 
-// stored records the outcome of saving c, and returns err. c must not change afterwards.
-func (s *saver) stored(ctx context.Context, p checkpoint.Position, c *checkpoint.Checkpoint, err error) error {
+// recordOutcome records the outcome of saving c, and returns err. c must not change afterwards.
+func (s *saver) recordOutcome(ctx context.Context, p checkpoint.Position, c *checkpoint.Checkpoint, err error) error {
 	s.uncertain = err != nil
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 		return err // the session is ending, which says nothing about the store
@@ -224,7 +224,7 @@ func (s *saver) stored(ctx context.Context, p checkpoint.Position, c *checkpoint
 	}
 	s.dirty = false
 	s.failures = 0
-	s.written = time.Now()
+	s.lastWrite = time.Now()
 	s.generation = p.Generation
 	s.columns = c.Columns
 	s.servers = c.Servers
@@ -234,19 +234,19 @@ func (s *saver) stored(ctx context.Context, p checkpoint.Position, c *checkpoint
 	s.history.last.Store(c) // before the audit can pass the position
 	s.saved.update(func() {
 		s.saved.set = p.Set
-		s.saved.at = s.written
+		s.saved.at = s.lastWrite
 		s.saved.last = c.Last
 		s.saved.err = nil
 		s.saved.file = c.BinlogFile
 		s.saved.pos = c.BinlogPosition
 		s.saved.server = c.SourceUUID
 	})
-	if s.ledger != nil {
-		s.ledger.Stored(p.Set)
+	if s.marking != nil {
+		s.marking.Stored(p.Set)
 	}
 	s.cluster.noteSaved(c)
 	s.history.losses.setSaved(c.Losses)
-	s.pausing.saved(c.Paused)
+	s.pause.setSaved(c.Paused)
 	s.metrics.saves.Inc()
 	return nil
 }
@@ -264,7 +264,7 @@ func (s *saver) verifyToken(ctx context.Context) error {
 	case err != nil:
 		s.saved.update(func() { s.saved.err = err })
 		return err
-	case savedByOther(c, s.token, s.o.Instance):
+	case savedByOther(c, s.token, s.opts.Instance):
 		return errTakenOver
 	case c.FencingToken < s.token:
 		s.dirty = true
@@ -277,19 +277,19 @@ func savedByOther(c *checkpoint.Checkpoint, token uint64, instance string) bool 
 	return c.FencingToken > token || c.FencingToken == token && c.Instance != instance
 }
 
-// settle prepares the store for the next start, after a clean stop with nothing in flight. It stores the transactions
+// saveBeforeStop prepares the store for the next start, after a clean stop with nothing in flight. It stores the transactions
 // of the relay's own saves, and restores a checkpoint that was deleted while the relay was idle.
-func (s *saver) settle() {
+func (s *saver) saveBeforeStop() {
 	ctx, cancel := context.WithTimeout(context.Background(), settleTimeout)
 	defer cancel()
 	err := s.verifyToken(ctx)
-	s.dirty = s.dirty || s.ledgerChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set) ||
+	s.dirty = s.dirty || s.markingChanged() || !s.saved.set.Equal(s.progress.tracker.Position().Set) ||
 		s.cluster.check() != s.history.storedCluster() || s.currentTopicState() != s.history.storedTopicState()
 	if last := s.history.last.Load(); last != nil { // while the relay runs, the open codes alone are not worth a save
-		s.dirty = s.dirty || !slices.Equal(last.OpenCodes, s.history.open.list())
+		s.dirty = s.dirty || !slices.Equal(last.OpenCodes, s.history.openCodes.list())
 	}
 	if err == nil && s.dirty {
-		ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), s.opts.DrainTimeout)
 		defer cancel()
 		err = s.save(ctx)
 	}
@@ -306,10 +306,10 @@ func (s *saver) saveLosses() {
 	if open.Equal(stored) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), s.o.DrainTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), s.opts.DrainTimeout)
 	defer cancel()
 	c, err := s.store.Load(ctx)
-	if err == nil && savedByOther(c, s.token, s.o.Instance) {
+	if err == nil && savedByOther(c, s.token, s.opts.Instance) {
 		err = errTakenOver
 	}
 	if err == nil {
@@ -362,31 +362,31 @@ const (
 
 // trickle recognizes a position that keeps moving while few records are published. Saves are worth little then.
 type trickle struct {
-	unsaved    atomic.Int64 // records that were acknowledged since the last save began
-	bytes      int          // of the last save, in the parts that grow with the number of tables
-	generation uint64       // of the position at the last interval
-	still      int          // intervals for which it has not moved
+	unsaved       atomic.Int64 // records that were acknowledged since the last save began
+	bytes         int          // of the last save, in the parts that grow with the number of tables
+	generation    uint64       // of the position at the last interval
+	idleIntervals int          // intervals for which it has not moved
 }
 
-// lasts is called once per interval, with the position's generation.
-func (t *trickle) lasts(generation uint64) bool {
-	t.still++
+// continues is called once per interval, with the position's generation.
+func (t *trickle) continues(generation uint64) bool {
+	t.idleIntervals++
 	if generation != t.generation {
 		t.generation = generation
-		t.still = 0
+		t.idleIntervals = 0
 	}
-	return t.still < trickleEnd && t.unsaved.Load() < int64(max(trickleRecords, t.bytes/trickleBytes))
+	return t.idleIntervals < trickleEnd && t.unsaved.Load() < int64(max(trickleRecords, t.bytes/trickleBytes))
 }
 
 // mayPostpone reports whether this interval's save can be left out. See Options.TrickleSaveInterval.
 func (s *saver) mayPostpone() bool {
-	if s.o.TrickleSaveInterval == 0 {
+	if s.opts.TrickleSaveInterval == 0 {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	trickles := s.trickle.lasts(s.progress.tracker.Position().Generation)
+	trickles := s.trickle.continues(s.progress.tracker.Position().Generation)
 	losses, storedLosses := s.history.losses.openAndStored()
 	urgent := s.dirty || s.failures > 0 || s.progress.rotated.Load() || !losses.Equal(storedLosses)
-	return trickles && !urgent && time.Since(s.written)+s.o.SaveInterval < s.o.TrickleSaveInterval
+	return trickles && !urgent && time.Since(s.lastWrite)+s.opts.SaveInterval < s.opts.TrickleSaveInterval
 }

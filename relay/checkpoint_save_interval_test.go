@@ -19,7 +19,7 @@ func TestATrickleEndsWithManyRecordsOrAStillPosition(t *testing.T) {
 		{5, 500, false},
 	} {
 		tr.unsaved.Store(step.unsaved)
-		if got := tr.lasts(step.generation); got != step.want {
+		if got := tr.continues(step.generation); got != step.want {
 			t.Errorf("interval %d: got %t", i, got)
 		}
 	}
@@ -29,7 +29,7 @@ func TestALargeCheckpointWaitsForMoreRecords(t *testing.T) {
 	tr := trickle{bytes: 50_000}
 	for unsaved, want := range map[int64]bool{199: true, 200: false} {
 		tr.unsaved.Store(unsaved)
-		if got := tr.lasts(uint64(unsaved)); got != want {
+		if got := tr.continues(uint64(unsaved)); got != want {
 			t.Errorf("%d records: got %t", unsaved, got)
 		}
 	}

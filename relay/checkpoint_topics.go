@@ -33,11 +33,11 @@ type topicIDsAndOffsets struct{ ids, offsets string }
 func (s *saver) currentTopicState() (w topicIDsAndOffsets) {
 	// Read the ids first. If a topic is re-created between the two reads, the opposite order would store the new topic's
 	// id with the old topic's offsets.
-	if s.o.TopicIDs != nil {
-		w.ids = s.o.TopicIDs.State()
+	if s.opts.TopicIDs != nil {
+		w.ids = s.opts.TopicIDs.State()
 	}
-	if s.o.Wiring.Topics != nil {
-		w.offsets = s.o.Wiring.Topics.Offsets()
+	if s.opts.Wiring.Topics != nil {
+		w.offsets = s.opts.Wiring.Topics.Offsets()
 	}
 	return w
 }
@@ -53,11 +53,11 @@ func (h *history) storedTopicState() topicIDsAndOffsets {
 
 // loadTopicState gives the publisher the ids and offsets of c, the checkpoint from which a new session starts.
 func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
-	if r.o.TopicIDs != nil {
-		r.o.TopicIDs.Load(c.TopicIDs)
+	if r.opts.TopicIDs != nil {
+		r.opts.TopicIDs.Load(c.TopicIDs)
 	}
 
-	topics := r.o.Wiring.Topics
+	topics := r.opts.Wiring.Topics
 	if topics == nil {
 		return
 	}
@@ -65,7 +65,7 @@ func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
 	// The publisher's offsets stay in memory between sessions. If another instance has been active since, that instance
 	// may already have reported a truncation, which these outdated offsets would reveal a second time. c.Instance is the
 	// instance that saved c, and ForgetEnds drops all offsets from memory.
-	if c.Instance != r.o.Instance {
+	if c.Instance != r.opts.Instance {
 		topics.ForgetEnds()
 	}
 
@@ -84,10 +84,10 @@ func (r *Relay) loadTopicState(c *checkpoint.Checkpoint) {
 // waits for a topic survey, which records a re-created topic as a loss of its own. The operator then sees the cause
 // before the missing rows.
 func (s *session) recordAuditLoss(l loss.Loss) {
-	if topics := s.o.Wiring.Topics; topics != nil && l.Reason == loss.Audit {
+	if topics := s.opts.Wiring.Topics; topics != nil && l.Reason == loss.Audit {
 		ctx, cancel := context.WithTimeout(s.ended, surveyWaitTimeout)
 		defer cancel()
 		topics.AwaitSurvey(ctx)
 	}
-	s.lost(l) // adds l to the relay's list of possible losses
+	s.recordLoss(l) // adds l to the relay's list of possible losses
 }

@@ -29,7 +29,7 @@ func TestASessionDropsOffsetsThatWouldRepeatALoss(t *testing.T) {
 		topics.Reached(key, 7)
 		cluster.KeepEnds("orders", conn.Ends{Offsets: []int64{8}})
 
-		r := &Relay{o: Options{Instance: "this", TopicIDs: topics, Wiring: wiring.Relay{Topics: topics}}}
+		r := &Relay{opts: Options{Instance: "this", TopicIDs: topics, Wiring: wiring.Relay{Topics: topics}}}
 		r.history = &history{losses: lossState{open: c.unsaved}}
 		r.loadTopicState(&checkpoint.Checkpoint{
 			Instance: c.savedBy, Losses: c.stored, TopicIDs: topics.State(), TopicOffsets: topics.Offsets(),

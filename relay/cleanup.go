@@ -22,16 +22,16 @@ const (
 	markingPoll = 10 * time.Millisecond
 	// markingGrace is how long a stop waits for marking. The next session does the rest.
 	markingGrace = time.Second
-	// presentLag is how far the relay may be behind before a delayed delete waits: it may have yet to read a TRUNCATE.
-	presentLag = time.Minute
+	// maxLagForDelete is how far the relay may be behind before a delayed delete waits: it may have yet to read a TRUNCATE.
+	maxLagForDelete = time.Minute
 )
 
 // marking connects a session to the marker of after_publish. It is the session's follower.
 type marking struct {
 	*afterpublish.Marker
 
-	s      *session
-	server *binlog.Server // of the connection that the marker knows
+	session *session
+	server  *binlog.Server // of the connection that the marker knows
 }
 
 // attachMarking attaches the retention and the marker of after_publish. It completes o and keeps it.
@@ -60,7 +60,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	if o.OpenReader == nil { // a poller marks its rows itself
 		return nil
 	}
-	if i := s.o.Isolation; i != nil && i.Router != nil {
+	if i := s.opts.Isolation; i != nil && i.Router != nil {
 		o.Evident = func(skips []checkpoint.TopicSkip) afterpublish.FailureClassifier {
 			return s.stalls.newFailureClassifier(skips, o.Renames)
 		}
@@ -72,11 +72,11 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	o.CatchUps = s.saver.rules.Renames().CatchUps(true)
 	o.Renames = sessionRenames{s}
 	marker, err := afterpublish.New(o, c)
-	m := &marking{Marker: marker, s: s}
+	m := &marking{Marker: marker, session: s}
 	s.tasks = append(s.tasks, func(ctx context.Context) { marker.Run(ctx, s.mayMark) })
 	s.follower = m
 	s.cleanups = append(s.cleanups, marker)
-	s.saver.ledger = marker
+	s.saver.marking = marker
 	s.poison.onFailed = marker.RecordFailure
 	s.amendStats = append(s.amendStats, m.amend)
 	s.stalls.failures = marker
@@ -85,13 +85,13 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 	return err
 }
 
-func (s *session) mayMark() bool { return s.allowed() && s.pausing.paused().IsZero() }
+func (s *session) mayMark() bool { return s.allowed() && s.pause.pausedSince().IsZero() }
 
-// readsPresent reports whether the relay has ended its snapshot, and has read the binlog up to a short while ago.
-func (s *session) readsPresent() bool {
+// isNearBinlogEnd reports whether the relay has ended its snapshot, and has read the binlog up to a short while ago.
+func (s *session) isNearBinlogEnd() bool {
 	p := s.progress
 	return p.caughtUp.Load() && !p.inSnapshot.Load() &&
-		(!p.unread.Load() || time.Since(time.UnixMicro(p.caughtUpAt.Load())) < presentLag)
+		(!p.unread.Load() || time.Since(time.UnixMicro(p.caughtUpAt.Load())) < maxLagForDelete)
 }
 
 var retentionWaits = problem.New(problem.RetentionFailing,
@@ -103,23 +103,23 @@ var retentionWaits = problem.New(problem.RetentionFailing,
 func (s *session) cleanupFacts() cleanup.ProcessFacts {
 	open, _ := s.saver.history.losses.openAndStored()
 	return cleanup.ProcessFacts{
-		Active: cleanup.MetIf(s.mayMark()), CaughtUp: cleanup.MetIf(s.readsPresent()), Losses: cleanup.OpenLosses(open),
+		Active: cleanup.MetIf(s.mayMark()), CaughtUp: cleanup.MetIf(s.isNearBinlogEnd()), Losses: cleanup.OpenLosses(open),
 	}
 }
 
 // finish marks the rows that a stopping session has published. It waits for all of them if the session has
 // caught up under UntilCaughtUp, and only briefly once ctx has ended.
 func (m *marking) finish(ctx, work context.Context) error {
-	if ctx.Err() != nil && !m.s.mayMark() {
+	if ctx.Err() != nil && !m.session.mayMark() {
 		return nil
 	}
 	grace, cancel := context.WithCancel(work)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(markingGrace, cancel) })()
-	if err := m.Drain(grace, m.s.mayMark); err != nil && ctx.Err() == nil {
+	if err := m.Drain(grace, m.session.mayMark); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("all rows are published, but not all are marked or deleted yet: %w", err)
 	} else if err != nil {
-		m.s.log.Info("stopping with published rows that are not marked or deleted yet; the next start continues")
+		m.session.log.Info("stopping with published rows that are not marked or deleted yet; the next start continues")
 	}
 	return nil
 }
@@ -141,14 +141,14 @@ func (m *marking) amend(stats *SinkStats) {
 		stats.stall(failing("published rows cannot be marked", err).
 			Following([]problem.Code{problem.TableFailing}, problem.Implied))
 	}
-	if ofSnapshot != nil && m.s.progress.inSnapshot.Load() && m.SnapshotFull() {
+	if ofSnapshot != nil && m.session.progress.inSnapshot.Load() && m.SnapshotFull() {
 		stats.stall(failing("the snapshot is waiting for its rows to be marked", ofSnapshot))
 	}
 }
 
 func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error {
 	if m.server == nil { // the session's first step
-		start := m.s.tracker.Position().Set
+		start := m.session.tracker.Position().Set
 		columns, err := from.Columns(start)
 		if err != nil {
 			return err
@@ -163,7 +163,7 @@ func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog
 	}
 	if server, _, _ := from.Source(); server != m.server {
 		m.server = server
-		m.Connected(from.Status().Login, gtid.Minus(server.Purged, m.s.tracker.Position().Set))
+		m.Connected(from.Status().Login, gtid.Minus(server.Purged, m.session.tracker.Position().Set))
 	}
 	if !tx.HasRows {
 		return nil
@@ -175,9 +175,9 @@ func (m *marking) beforeTransaction(ctx context.Context, from Source, tx *binlog
 // beforeBatch waits for room in the marker. Rows that are left to the sweeper need only Kafka's acknowledgement for
 // that, which is cheaper than a checkpoint. Under exactly-once the two come together.
 func (m *marking) beforeBatch(ctx context.Context) {
-	if s := m.s; s.committer == nil && m.SnapshotFull() {
+	if s := m.session; s.committer == nil && m.SnapshotFull() {
 		_ = s.progress.waitRoom(ctx, 2, s.sink) // the last batch may stay in flight
-		m.ForgetDelivered(s.saver.acked)
+		m.ForgetDelivered(s.saver.isAcked)
 	}
 	_ = m.await(ctx, m.SnapshotFull)
 }
@@ -185,8 +185,8 @@ func (m *marking) beforeBatch(ctx context.Context) {
 // await blocks while full returns true. It asks for checkpoints, since only stored rows are marked.
 func (m *marking) await(ctx context.Context, full func() bool) error {
 	for full() {
-		m.s.sink.Flush()
-		async.Notify(m.s.saver.wanted)
+		m.session.sink.Flush()
+		async.Notify(m.session.saver.requested)
 		if err := backoff.Sleep(ctx, markingPoll); err != nil {
 			return err
 		}
@@ -197,14 +197,14 @@ func (m *marking) await(ctx context.Context, full func() bool) error {
 // forget removes transactions that the source has lost from the marker and the position. Both must lose them at the
 // same moment, or the marker would take new transactions with these GTIDs for published ones.
 func (m *marking) forget(ctx context.Context, lost *gtid.Set) error {
-	s := m.s
+	s := m.session
 	if err := s.progress.waitRoom(ctx, 1, s.sink); err != nil {
 		return err
 	}
 	if c := s.committer; c != nil {
 		select {
-		case c.busy <- struct{}{}:
-			defer func() { <-c.busy }()
+		case c.commitSlot <- struct{}{}:
+			defer func() { <-c.commitSlot }()
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -213,6 +213,6 @@ func (m *marking) forget(ctx context.Context, lost *gtid.Set) error {
 	defer s.saver.mu.Unlock()
 	m.ForgetTransactions(lost)
 	s.stalls.held.Forget(lost)
-	s.progress.advanced(s.tracker.Forget(lost))
+	s.progress.wakeIfAdvanced(s.tracker.Forget(lost))
 	return nil
 }

@@ -92,10 +92,10 @@ func newIdleSession(t *testing.T) *idleSession {
 		t.Fatal(err)
 	}
 	r := &Relay{history: new(history), log: slog.New(slog.DiscardHandler)}
-	r.o = Options{
+	r.opts = Options{
 		Router: routes, Logger: r.log, MaxInFlight: 10, Lease: &steadyLease{state: LeaseState{Held: true, Term: 1}},
 	}
-	r.halts = haltState{o: &r.o, relay: r, requested: make(chan struct{})}
+	r.halts = haltState{opts: &r.opts, relay: r, requested: make(chan struct{})}
 	r.metrics = newMetrics(r, prometheus.NewRegistry())
 	if r.session, err = newSession(r, forgetfulStore{}, &checkpoint.Checkpoint{GTIDSet: readThrough(10)}, 1); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,9 @@ func (s *idleSession) stallOrders() *emptyStalledSink {
 func (s *idleSession) spool(t *testing.T, commitMicros int64) *emptyStalledSink {
 	t.Helper()
 	const room = 64 << 20
-	s.o.Isolation = &Isolation{Spool: room, Limits: hold.Limits{Dir: t.TempDir(), Disk: room, Memory: room, Window: room}}
+	s.opts.Isolation = &Isolation{
+		Spool: room, Limits: hold.Limits{Dir: t.TempDir(), Disk: room, Memory: room, Window: room},
+	}
 	sink := s.stallOrders()
 	s.stalls.holdingSink = newHoldingSink(s.stalls, s.out)
 	t.Cleanup(s.stalls.close)
@@ -169,8 +171,8 @@ func TestTheCleanupLearnsWhatKeepsItFromDeleting(t *testing.T) {
 		want   cleanup.Reason
 	}{
 		"the source is idle":      {func(*idleSession) {}, ""},
-		"the lease is lost":       {func(s *idleSession) { s.o.Lease = &steadyLease{} }, cleanup.Inactive},
-		"the relay is paused":     {func(s *idleSession) { s.pausing.loaded(time.Now()) }, cleanup.Inactive},
+		"the lease is lost":       {func(s *idleSession) { s.opts.Lease = &steadyLease{} }, cleanup.Inactive},
+		"the relay is paused":     {func(s *idleSession) { s.pause.setLoaded(time.Now()) }, cleanup.Inactive},
 		"it has never caught up":  {func(s *idleSession) { s.progress.caughtUp.Store(false) }, cleanup.BehindBinlog},
 		"it reads a snapshot":     {func(s *idleSession) { s.progress.inSnapshot.Store(true) }, cleanup.BehindBinlog},
 		"it lags almost a minute": {lagBy(time.Minute - time.Microsecond), ""},
@@ -205,7 +207,7 @@ func TestARowIsNotDoneWhileItIsInFlightOrSpooled(t *testing.T) {
 			s.acked([]uint64{seq})
 		}
 
-		if got := s.saver.acked(s.pump.from.seq); got != delivered {
+		if got := s.saver.isAcked(s.pump.from.seq); got != delivered {
 			t.Errorf("%s: the marker counts the row as acknowledged: %t", state, got)
 		}
 		for micros, want := range map[int64]bool{100: true, 101: delivered, 200: delivered, 201: false} {
@@ -241,7 +243,7 @@ func TestTheMarkerLearnsOfPurgedAndLostTransactions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &marking{Marker: marker, s: s.session}
+	m := &marking{Marker: marker, session: s.session}
 	s.source.server = &binlog.Server{Purged: readThrough(12)}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // so that a wait returns an error
@@ -284,7 +286,7 @@ func TestAnEarlierTopicIsWatchedWhileItsRowsWait(t *testing.T) {
 			return router.Options{Rules: []router.Rule{{Table: "app.o", Topic: topic}}}
 		}
 		s, topics := newIdleSession(t), &retiringTopics{lag: 10 * time.Second}
-		s.o.Wiring.Topics, s.cleanups = topics, []cleanupPart{topics, &retiringTopics{}}
+		s.opts.Wiring.Topics, s.cleanups = topics, []cleanupPart{topics, &retiringTopics{}}
 		go s.retireTopics(t.Context(), []cleanup.RulePeriod{{Routes: to("new")}, {Routes: to("old"), Until: time.Now()}})
 
 		for want, wait := range []time.Duration{10 * time.Second, retirePoll} {
@@ -314,7 +316,7 @@ func TestAFailureIsListedUnlessTheRulesFindItAgain(t *testing.T) {
 
 func TestTheRulesFindAnUnlistedFailureAgain(t *testing.T) {
 	s := newIdleSession(t)
-	s.o.Isolation = &Isolation{Router: s.o.Router}
+	s.opts.Isolation = &Isolation{Router: s.opts.Router}
 	skips := []checkpoint.TopicSkip{{Topic: "orders", Through: readThrough(11)}}
 	classify := s.stalls.newFailureClassifier(skips, sessionRenames{s.session})
 
@@ -332,9 +334,9 @@ func TestTheRulesFindAnUnlistedFailureAgain(t *testing.T) {
 
 func TestAPolledRowKeepsItsFirstFailureAndRemovesOnlyItsOwnSkip(t *testing.T) {
 	in := pollInput{claims: map[uint64]*pendingrows.Claim{1: {Position: []byte("a")}}, failures: map[string]string{}}
-	in.failed("a#0", "refused", "first")
-	in.failed("a#0", "refused", "second")
-	if _, failure := in.take(1); failure != "first" {
+	in.recordFailure("a#0", "refused", "first")
+	in.recordFailure("a#0", "refused", "second")
+	if _, failure := in.takeClaim(1); failure != "first" {
 		t.Errorf("the failure is %q", failure)
 	}
 
@@ -353,10 +355,10 @@ func TestTheEndOfAStaleBinlogCountsOnlyWhileAnIdleServerIsDrained(t *testing.T) 
 	for _, idle := range []bool{false, true} {
 		for _, draining := range []bool{false, true} {
 			s := newIdleSession(t)
-			s.source.status.Stale, s.source.status.Idle, s.o.UntilCaughtUp = "it is read-only", idle, draining
+			s.source.status.Stale, s.source.status.Idle, s.opts.UntilCaughtUp = "it is read-only", idle, draining
 
-			_ = s.in.step(t.Context(), t.Context(), &binlog.Transaction{CaughtUp: true})
-			if got := s.readsPresent(); got != (idle && draining) {
+			_ = s.in.handleTransaction(t.Context(), t.Context(), &binlog.Transaction{CaughtUp: true})
+			if got := s.isNearBinlogEnd(); got != (idle && draining) {
 				t.Errorf("idle %t, draining %t: the relay has caught up: %t", idle, draining, got)
 			}
 		}

@@ -27,7 +27,7 @@ type cleanupPart interface {
 
 // retireTopics forgets the written topics that no rule has named since the oldest row that waits, until ctx ends.
 func (s *session) retireTopics(ctx context.Context, eras []cleanup.RulePeriod) {
-	retirement, topics := cleanup.NewRetiredTopicFinder(eras), s.o.Wiring.Topics
+	retirement, topics := cleanup.NewRetiredTopicFinder(eras), s.opts.Wiring.Topics
 
 	for rest := retirePoll; backoff.Sleep(ctx, rest) == nil; {
 		oldest := time.Now()

@@ -34,7 +34,7 @@ func (r *Room) Begin(ctx context.Context, id gtid.Range) (seq uint64, err error)
 }
 
 // Close closes it, and Acked acknowledges its record from another goroutine.
-func (r *Room) Close(seq uint64)    { r.progress.advanced(r.progress.tracker.Close(seq)) }
+func (r *Room) Close(seq uint64)    { r.progress.wakeIfAdvanced(r.progress.tracker.Close(seq)) }
 func (r *Room) Acked(seqs []uint64) { r.progress.acked(seqs) }
 
 // Done returns how many rows of a transaction b counts as published.
@@ -78,5 +78,5 @@ func OpenPump(
 	ranges := []gtid.Range{{UUID: id.UUID, First: id.Number, Last: id.Number}}
 	s.pump.from = origin{seq: s.tracker.Begin(checkpoint.Transaction{Ranges: ranges}), name: []byte(transaction)}
 	s.pump.row, s.pump.from.fromBinlog, s.pump.from.countsAlone = row, true, alone
-	return s.pump.publish, nil
+	return s.pump.publishRow, nil
 }

@@ -32,7 +32,7 @@ type HaltError struct {
 	remedy       *problem.Steps // with the flags of the run in its commands; nil until the halt is set
 	noDeadLetter bool           // the dead-letter topic does not exist
 	relay        *Relay         // which waits in this halt; nil if it exits
-	widened      *loss.Loss     // replaces the Unread of the source's error; see Relay.extendHaltLoss
+	extendedLoss *loss.Loss     // replaces the Unread of the source's error; see Relay.extendHaltLoss
 }
 
 // HaltStatus describes a halt in /status.
@@ -118,7 +118,7 @@ func (h *HaltError) Reason() string {
 // unread returns the rows that a skip may pass without naming them, or nil if the source has described none.
 func (h *HaltError) unread() *loss.Loss {
 	if source, ok := errors.AsType[*binlog.SourceError](h.Source); ok {
-		return cmp.Or(h.widened, source.Unread)
+		return cmp.Or(h.extendedLoss, source.Unread)
 	}
 	return nil
 }
@@ -174,8 +174,8 @@ func (h *HaltError) cause() problem.Problem {
 	return found
 }
 
-// advised is cause, with the steps of remedyFor once the halt is set.
-func (h *HaltError) advised() problem.Problem {
+// causeWithRemedy is cause, with the steps of remedyFor once the halt is set.
+func (h *HaltError) causeWithRemedy() problem.Problem {
 	p := h.cause()
 	if h.remedy != nil {
 		p.Steps = *h.remedy
@@ -185,7 +185,7 @@ func (h *HaltError) advised() problem.Problem {
 
 // remedySteps returns the advice for a single line, in which nothing else warns of a restart.
 func (h *HaltError) remedySteps() problem.Steps {
-	steps := h.advised().Steps
+	steps := h.causeWithRemedy().Steps
 	if h.relay != nil && errors.Is(h.relay.purgedRowsError(), errWaitingRowsPurged) {
 		return slices.Concat(problem.Hint(errWaitingRowsPurged.Error()), steps.After("only then "))
 	}
@@ -197,12 +197,12 @@ func (h *HaltError) fixSteps() (steps problem.Steps) {
 	if h.Poison == nil || h.relay == nil || h.command == "" {
 		return nil
 	}
-	o := &h.relay.o
+	o := &h.relay.opts
 	listed := problem.List(o.Name, []problem.Problem{h.cause()})[0]
-	if step, ok := listed.FixRow(o.advice); ok {
+	if step, ok := listed.FixRow(o.withFlags); ok {
 		steps = append(steps, step)
 	}
-	return append(steps, problem.GiveUpRowStep(listed.ID, o.advice))
+	return append(steps, problem.GiveUpRowStep(listed.ID, o.withFlags))
 }
 
 // skipStep returns the step with the command that ends the halt.
@@ -219,7 +219,7 @@ func (h *HaltError) skipStep() problem.Step {
 
 // problem returns the halt for the list, with the flags of the run.
 func (h *HaltError) problem(since time.Time) problem.Problem {
-	p := h.advised()
+	p := h.causeWithRemedy()
 	p.Blocks, p.Since, p.Steps = true, since, slices.Clone(p.Steps)
 	if gtid := h.status().GTID; gtid != "" && h.Poison != nil {
 		p = p.After("halted at transaction " + gtid + ": ")
@@ -354,7 +354,7 @@ func storeHint(err error) string {
 
 // haltState is a relay's current halt and the operator's request to skip it. Safe for concurrent use.
 type haltState struct {
-	o     *Options
+	opts  *Options
 	relay *Relay
 
 	mu        sync.Mutex
@@ -367,15 +367,15 @@ type haltState struct {
 // set completes h and makes it the current halt. A retry that fails in the same way is not logged again. It may block
 // for topicTimeout and purgedQueryTimeout.
 func (s *haltState) set(h *HaltError) {
-	if !s.o.exitsOn(h) {
+	if !s.opts.exitsOn(h) {
 		h.relay = s.relay
 		s.relay.extendHaltLoss(h)
 		if current, _ := s.get(); current == nil { // the advice is logged once, so ask now what is purged
 			_ = s.relay.CanRestart(context.Background())
 		}
 	}
-	h.command = s.o.commandToResolve(h)
-	h.remedy, h.noDeadLetter = new(s.o.remedyFor(h)), s.o.missingTopic(context.Background(), h.Poison) != ""
+	h.command = s.opts.commandToResolve(h)
+	h.remedy, h.noDeadLetter = new(s.opts.remedyFor(h)), s.opts.missingTopic(context.Background(), h.Poison) != ""
 	now := h.status()
 	s.mu.Lock()
 	before := s.current
@@ -388,13 +388,13 @@ func (s *haltState) set(h *HaltError) {
 		return
 	}
 	attrs := []any{"reason", now.Reason, "err", now.Message}
-	if s.o.exitsOn(h) { // status will not be there to show the steps
+	if s.opts.exitsOn(h) { // status will not be there to show the steps
 		attrs = []any{"reason", now.Reason, "err", h}
 	}
 	if p := h.Poison; p != nil {
 		attrs = append(attrs, "gtid", p.GTID, "table", p.Table, "id", p.idText())
 	}
-	s.o.Logger.Error("halted", attrs...)
+	s.opts.Logger.Error("halted", attrs...)
 }
 
 func (s *haltState) clear() {

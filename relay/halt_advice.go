@@ -94,18 +94,18 @@ func (o *Options) remedyFor(h *HaltError) problem.Steps {
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	switch {
 	case !ok, o.SinkType == "stdout", steps.Has(problem.Find):
-	case h.unread() != nil && h.command != "" && !slices.Contains(mendableReasons, source.Reason):
+	case h.unread() != nil && h.command != "" && !slices.Contains(fixableReasons, source.Reason):
 		steps = append(steps, problem.Run(problem.Publish, "after a skip"+repair, h.unread().VerifyCommand()+fromTables))
 	case h.command == "" && !h.atStart && slices.Contains(unloggedReasons, source.Reason):
 		steps = append(steps, problem.Run(problem.Publish, "once the relay is ready"+repair,
 			"outbox-relay verify --loss unlogged"+fromTables))
 	}
-	return steps.Completed(o.advice)
+	return steps.Completed(o.withFlags)
 }
 
 var (
-	// mendableReasons have a remedy that publishes the rows, which is better than any repair.
-	mendableReasons = []binlog.Reason{
+	// fixableReasons have a remedy that publishes the rows, which is better than any repair.
+	fixableReasons = []binlog.Reason{
 		binlog.ReasonColumnsUnknown, binlog.ReasonTableNames, binlog.ReasonSpoolFull, binlog.ReasonPurged,
 	}
 	// unloggedReasons keep rows out of the binlog for as long as they last.

@@ -42,8 +42,8 @@ func (s *haltState) requestRetry(position string, permit *poisonrows.Permit) (*s
 		return s.skip, nil
 	case s.skip != nil:
 		return nil, errors.New("nothing was tried: a skip is still being saved; see outbox-relay status")
-	case h == nil || h.Poison == nil || h.Poison.Position != position || s.o.exitsOn(h):
+	case h == nil || h.Poison == nil || h.Poison.Position != position || s.opts.exitsOn(h):
 		return nil, fmt.Errorf("nothing was tried: this instance is not halted at row %q; see outbox-relay status", position)
 	}
-	return s.setPendingSkip(skipPlan{isRetry: true, permit: permit}, false), nil
+	return s.setPendingSkipLocked(skipPlan{isRetry: true, permit: permit}, false), nil
 }

@@ -15,22 +15,22 @@ import (
 type input interface {
 	// run passes rows to the pump. It returns nil when the next input should take over, errCaughtUp under
 	// UntilCaughtUp, and errPaused at a pause, after which it is called again.
-	run(c contexts) error
+	run(ctxs inputContexts) error
 	// Status returns the state of the connection. Safe for concurrent use.
 	Status() binlog.Status
 	// Close disconnects. It may be called more than once, but not during run.
 	Close() error
 }
 
-// contexts bound the work of an input. At a stop, read ends first and enqueue one drain timeout later, so that a
+// inputContexts bound the work of an input. At a stop, read ends first and enqueue one drain timeout later, so that a
 // transaction is enqueued whole.
-type contexts struct {
+type inputContexts struct {
 	read, enqueue context.Context
 	unpaused      context.Context // ends with read, or at a pause
 }
 
 // orPaused returns errPaused if a pause caused err, and otherwise err. Use it only where the input can continue later.
-func (c contexts) orPaused(err error) error {
+func (c inputContexts) orPaused(err error) error {
 	if errors.Is(err, context.Canceled) && errors.Is(context.Cause(c.unpaused), errPaused) && c.enqueue.Err() == nil {
 		return errPaused
 	}

@@ -58,16 +58,16 @@ func TestRowsThatWereCommittedAloneAreCountedOnce(t *testing.T) {
 		"it was not read before a halt came": {true, haltedAfter(10), 3},
 	} {
 		s, tx := newIdleSession(t), threeInserts(t)
-		s.o.Router, _ = router.New(router.Options{Rules: []router.Rule{
+		s.opts.Router, _ = router.New(router.Options{Rules: []router.Rule{
 			{Table: "app.o", Preset: "none", Topic: "orders", Key: "{k}", Value: "v"},
 		}})
-		s.in.repeats.o, tx.Alone = s.o, c.alone
+		s.in.duplicates.opts, tx.Alone = s.opts, c.alone
 		if c.prepare != nil {
 			c.prepare(s)
 		}
 
 		s.pump.decider.beginTransaction(tx)
-		if err := s.in.transaction(t.Context(), tx); err != nil {
+		if err := s.in.publishRows(t.Context(), tx); err != nil {
 			t.Fatal(err)
 		}
 		if got := aloneSeries(t, s); !slices.Equal(got, []float64{c.want}) {

@@ -17,9 +17,9 @@ type pollInput struct {
 	*pump
 	*pendingrows.Poller
 
-	holding  *holdingSink       // may be nil
-	avoiding *hold.Report       // what the poller was last told
-	claim    *pendingrows.Claim // of the current row
+	holding    *holdingSink       // may be nil
+	lastReport *hold.Report       // what the poller was last told
+	claim      *pendingrows.Claim // of the current row
 
 	mu       sync.Mutex                    // the sink's goroutines report outcomes too
 	claims   map[uint64]*pendingrows.Claim // by sequence number
@@ -32,17 +32,17 @@ func (s *session) openPolling() error {
 	if s.saver.rules != nil {
 		hooks.Strays = polledStrays{s}
 	}
-	poller, err := s.o.OpenPoller(hooks, s.reg)
+	poller, err := s.opts.OpenPoller(hooks, s.reg)
 	if err != nil {
 		return err
 	}
 	in := &pollInput{pump: s.pump, Poller: poller, claims: map[uint64]*pendingrows.Claim{}, failures: map[string]string{}}
 	s.input = in
 	s.onAck = in.acked
-	s.poison.onFailed = in.failed
+	s.poison.onFailed = in.recordFailure
 	s.tasks = append(s.tasks, poller.Run)
-	in.holding, in.avoiding = s.stalls.holdingSink, &hold.Report{}
-	s.stalls.onRecordHeld = in.moved
+	in.holding, in.lastReport = s.stalls.holdingSink, &hold.Report{}
+	s.stalls.onRecordHeld = in.renumberHeld
 	s.stalls.pendingRowCounts = poller.Avoided
 	s.stalls.skips.checkCanMarkFailed = func() error { return in.claim.CanFail() }
 	return nil
@@ -50,51 +50,51 @@ func (s *session) openPolling() error {
 
 // avoidStalled makes the poller leave the rows pending that would be held. Those that it has claimed wait in the
 // holding, so their order does not depend on when it learns of a change.
-func (p *pollInput) avoidStalled() {
-	if p.holding == nil {
+func (in *pollInput) avoidStalled() {
+	if in.holding == nil {
 		return
 	}
-	switch report := p.holding.report.Load(); {
-	case report.HoldsSame(p.avoiding):
+	switch report := in.holding.report.Load(); {
+	case report.HoldsSame(in.lastReport):
 	case len(report.Topics) == 0:
-		p.avoiding = report
-		p.Avoid(nil)
+		in.lastReport = report
+		in.Avoid(nil)
 	default:
-		p.avoiding = report
-		p.Avoid(report.Holds)
+		in.lastReport = report
+		in.Avoid(report.Holds)
 	}
 }
 
 // maxHeldClaims is about how many claimed rows wait for stalled topics. Each takes memory, and its lease is renewed.
 const maxHeldClaims = 10_000
 
-// forgetHeld leaves the waiting rows to their tables once there are too many. A new scan finds them in order.
-func (p *pollInput) forgetHeld(ctx context.Context) error {
-	if p.holding == nil || p.holding.report.Load().Spooled <= maxHeldClaims {
+// returnHeldRows leaves the waiting rows to their tables once there are too many. A new scan finds them in order.
+func (in *pollInput) returnHeldRows(ctx context.Context) error {
+	if in.holding == nil || in.holding.report.Load().Spooled <= maxHeldClaims {
 		return nil
 	}
-	seqs, err := p.holding.trim()
+	seqs, err := in.holding.trim()
 	if len(seqs) == 0 {
 		return err
 	}
 	claims := make([]*pendingrows.Claim, len(seqs))
 	for i, seq := range seqs {
-		claims[i], _ = p.take(hold.ID(seq))
+		claims[i], _ = in.takeClaim(hold.ID(seq))
 	}
-	p.Return(ctx, claims)
-	p.progress.advanced(p.tracker.Acked(p.holding.ackHeldRecords(seqs)))
-	p.avoiding = p.holding.report.Load()
-	p.Avoid(p.avoiding.Holds)
+	in.Return(ctx, claims)
+	in.progress.wakeIfAdvanced(in.tracker.Acked(in.holding.ackHeldRecords(seqs)))
+	in.lastReport = in.holding.report.Load()
+	in.Avoid(in.lastReport.Holds)
 	return nil
 }
 
-// moved follows a row that has begun to wait for a stalled topic.
-func (p *pollInput) moved(from, to uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.SetAside(p.claims[from])
-	p.claims[hold.ID(to)] = p.claims[from]
-	delete(p.claims, from)
+// renumberHeld follows a row that has begun to wait for a stalled topic.
+func (in *pollInput) renumberHeld(from, to uint64) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.SetAside(in.claims[from])
+	in.claims[hold.ID(to)] = in.claims[from]
+	delete(in.claims, from)
 }
 
 // isPolled reports whether a position is that of a polled row.
@@ -109,53 +109,53 @@ func (s *session) forgetSkip(position []byte) {
 	}
 }
 
-func (p *pollInput) run(c contexts) (err error) {
-	defer p.Close()
+func (in *pollInput) run(ctxs inputContexts) (err error) {
+	defer in.Close()
 	for err == nil {
-		err = p.nextBatch(c.unpaused, c.enqueue)
+		err = in.nextBatch(ctxs.unpaused, ctxs.enqueue)
 	}
-	return c.orPaused(err)
+	return ctxs.orPaused(err)
 }
 
 // nextBatch claims one batch and enqueues its rows. Commit times are unknown, so lag counts from when the relay was
 // last caught up.
-func (p *pollInput) nextBatch(read, enqueue context.Context) error {
-	if err := p.waitRoom(read); err != nil {
+func (in *pollInput) nextBatch(read, enqueue context.Context) error {
+	if err := in.waitRoom(read); err != nil {
 		return err
 	}
-	if err := p.forgetHeld(read); err != nil {
+	if err := in.returnHeldRows(read); err != nil {
 		return err
 	}
-	p.avoidStalled()
-	rows, err := p.Next(read)
+	in.avoidStalled()
+	rows, err := in.Next(read)
 	if err != nil {
-		return p.retry.await(read, err)
+		return in.retry.await(read, err)
 	}
-	p.retry.recovered()
-	caughtUpAt, caughtUp := p.CaughtUp()
+	in.retry.recovered()
+	caughtUpAt, caughtUp := in.CaughtUp()
 	now := time.Now().UnixMicro()
-	p.progress.polledAt.Store(now)
+	in.progress.polledAt.Store(now)
 	for _, row := range rows {
-		seq := p.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
-		p.claim, p.row, p.from = row.Claim, row.Row, origin{seq: seq, name: row.Claim.Position}
-		p.mu.Lock()
-		p.claims[seq] = row.Claim
-		p.mu.Unlock()
-		if enqueued, err := p.publish(enqueue, now); err != nil {
+		seq := in.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
+		in.claim, in.row, in.from = row.Claim, row.Row, origin{seq: seq, name: row.Claim.Position}
+		in.mu.Lock()
+		in.claims[seq] = row.Claim
+		in.mu.Unlock()
+		if enqueued, err := in.publishRow(enqueue, now); err != nil {
 			return err
 		} else if !enqueued {
-			p.dropped(seq)
+			in.settleDropped(seq)
 		}
-		p.closeOrigin(nil)
-		p.metrics.lastCommit.Store(now)
+		in.closeOrigin(nil)
+		in.metrics.lastCommit.Store(now)
 	}
-	p.row.Cells = nil // it may be large
-	p.sink.Flush()
-	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
-	p.progress.tableWaits.Store(max(p.WaitingSince().UnixMicro(), 0))
+	in.row.Cells = nil // it may be large
+	in.sink.Flush()
+	in.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
+	in.progress.tableWaits.Store(max(in.WaitingSince().UnixMicro(), 0))
 	// Every row that was waiting has been claimed.
-	if skip := p.decider.skips.pollRequest; skip.isPending() && p.Passed() {
-		if err := p.Settled(read); err != nil {
+	if skip := in.decider.skips.pollRequest; skip.isPending() && in.Passed() {
+		if err := in.Settled(read); err != nil {
 			return err
 		}
 		skip.finish(nil)
@@ -163,10 +163,10 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	if !caughtUp {
 		return nil
 	}
-	p.noteCaughtUp()
-	if p.o.UntilCaughtUp {
-		if done, err := p.Finish(read); err != nil {
-			return p.retry.await(read, err)
+	in.noteCaughtUp()
+	if in.opts.UntilCaughtUp {
+		if done, err := in.Finish(read); err != nil {
+			return in.retry.await(read, err)
 		} else if done {
 			return errCaughtUp
 		}
@@ -174,42 +174,42 @@ func (p *pollInput) nextBatch(read, enqueue context.Context) error {
 	return nil
 }
 
-// failed implements poisonHandler.failed.
-func (p *pollInput) failed(position, reason, message string) {
+// recordFailure implements poisonHandler.failed.
+func (in *pollInput) recordFailure(position, reason, message string) {
 	if reason == reasonParked { // equal messages are marked together
 		message = reason
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if name, _ := cutPosition(position); p.failures[name] == "" {
-		p.failures[name] = message
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if name, _ := cutPosition(position); in.failures[name] == "" {
+		in.failures[name] = message
 	}
 }
 
 // acked settles rows whose records or dead letters are acknowledged.
-func (p *pollInput) acked(seqs []uint64) {
+func (in *pollInput) acked(seqs []uint64) {
 	for _, seq := range seqs {
-		claim, failure := p.take(hold.ID(seq))
-		p.metrics.publishSeconds.Observe(time.Since(claim.Since).Seconds())
-		p.Settle(claim, failure)
+		claim, failure := in.takeClaim(hold.ID(seq))
+		in.metrics.publishSeconds.Observe(time.Since(claim.Since).Seconds())
+		in.Settle(claim, failure)
 	}
 }
 
-// dropped settles a row that the sink never had.
-func (p *pollInput) dropped(seq uint64) {
-	if claim, failure := p.take(seq); failure != "" {
-		p.Settle(claim, failure)
+// settleDropped settles a row that the sink never had.
+func (in *pollInput) settleDropped(seq uint64) {
+	if claim, failure := in.takeClaim(seq); failure != "" {
+		in.Settle(claim, failure)
 	} else { // an UPDATE since the scan has made the rules ignore it
-		p.Forget(claim)
+		in.Forget(claim)
 	}
 }
 
-func (p *pollInput) take(seq uint64) (claim *pendingrows.Claim, failure string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	claim = p.claims[seq]
-	failure = p.failures[string(claim.Position)]
-	delete(p.claims, seq)
-	delete(p.failures, string(claim.Position))
+func (in *pollInput) takeClaim(seq uint64) (claim *pendingrows.Claim, failure string) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	claim = in.claims[seq]
+	failure = in.failures[string(claim.Position)]
+	delete(in.claims, seq)
+	delete(in.failures, string(claim.Position))
 	return claim, failure
 }

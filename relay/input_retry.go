@@ -13,7 +13,7 @@ const msgLoginFails = "cannot log in to the source; retrying"
 
 // sourceRetry keeps an input trying while its server can recover without an operator. The pump's goroutine uses it.
 type sourceRetry struct {
-	o           *Options
+	opts        *Options
 	log         *slog.Logger
 	halts       *haltState
 	flush       func() // of the sink
@@ -29,9 +29,9 @@ func (r *sourceRetry) await(ctx context.Context, err error) error {
 		return r.awaitLogin(ctx, err)
 	}
 
-	err = r.o.classify(err)
+	err = r.opts.classify(err)
 	var h *HaltError
-	if !errors.As(err, &h) || !h.retryable() || r.o.exitsOn(h) {
+	if !errors.As(err, &h) || !h.retryable() || r.opts.exitsOn(h) {
 		return err
 	}
 

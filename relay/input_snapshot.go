@@ -29,24 +29,26 @@ type snapshotInput struct {
 	*pump
 	RowSource
 
-	saver    *saver
-	follower follower     // may be nil
-	then     *binlogInput // takes over after the last batch
-	since    time.Time    // when the last transaction of the position committed; zero if that is unknown
-	started  time.Time    // of the snapshot, which may be older than the session
-	wasReady atomic.Bool  // the relay has reported that it is ready
+	saver        *saver
+	follower     follower     // may be nil
+	successor    *binlogInput // takes over after the last batch
+	positionTime time.Time    // when the last transaction of the position committed; zero if that is unknown
+	started      time.Time    // of the snapshot, which may be older than the session
+	wasReady     atomic.Bool  // the relay has reported that it is ready
 }
 
-func (s *session) openSnapshot(start checkpoint.Position, then *binlogInput) (err error) {
-	in := &snapshotInput{pump: s.pump, saver: s.saver, follower: s.follower, then: then, started: start.Snapshot.Started}
-	if micros := s.saved.place().Micros; micros != 0 {
-		in.since = time.UnixMicro(micros)
+func (s *session) openSnapshot(start checkpoint.Position, successor *binlogInput) (err error) {
+	in := &snapshotInput{
+		pump: s.pump, saver: s.saver, follower: s.follower, successor: successor, started: start.Snapshot.Started,
 	}
-	if s.o.OpenRows != nil {
-		in.RowSource, err = s.o.OpenRows(start.Snapshot, start.Set, s.sink.Flush)
+	if micros := s.saved.place().Micros; micros != 0 {
+		in.positionTime = time.UnixMicro(micros)
+	}
+	if s.opts.OpenRows != nil {
+		in.RowSource, err = s.opts.OpenRows(start.Snapshot, start.Set, s.sink.Flush)
 	} else {
 		source := &snapshotSource{}
-		source.reader, err = s.o.OpenSnapshot(start.Snapshot, start.Set, s.sink.Flush)
+		source.reader, err = s.opts.OpenSnapshot(start.Snapshot, start.Set, s.sink.Flush)
 		in.RowSource = source
 	}
 	if err == nil {
@@ -56,92 +58,92 @@ func (s *session) openSnapshot(start checkpoint.Position, then *binlogInput) (er
 	return err
 }
 
-func (p *snapshotInput) run(c contexts) (err error) {
-	for err == nil && p.progress.inSnapshot.Load() {
-		err = p.nextBatch(c.unpaused, c.enqueue)
+func (in *snapshotInput) run(ctxs inputContexts) (err error) {
+	for err == nil && in.progress.inSnapshot.Load() {
+		err = in.nextBatch(ctxs.unpaused, ctxs.enqueue)
 	}
-	return c.orPaused(err)
+	return ctxs.orPaused(err)
 }
 
 // nextBatch reads one batch and enqueues its rows.
-func (p *snapshotInput) nextBatch(read, enqueue context.Context) error {
-	if p.follower != nil {
-		p.follower.beforeBatch(read) // Next must see the end of read, to disconnect
+func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
+	if in.follower != nil {
+		in.follower.beforeBatch(read) // Next must see the end of read, to disconnect
 	}
-	batch, err := p.Next(read)
+	batch, err := in.Next(read)
 	if err != nil {
-		p.describeUnread(err)
-		return p.retry.await(read, err)
+		in.describeUnread(err)
+		return in.retry.await(read, err)
 	}
-	p.retry.recovered()
-	if err := p.waitRoom(read); err != nil {
+	in.retry.recovered()
+	if err := in.waitRoom(read); err != nil {
 		return err
 	}
-	halt := p.batchRows(enqueue, batch)
-	if halt != nil && (!isHalt(halt) || p.from.done == 0) {
+	halt := in.publishRows(enqueue, batch)
+	if halt != nil && (!isHalt(halt) || in.from.rowsDone == 0) {
 		return halt
 	}
-	end, err := snapshotAfter(batch, p.from.done) // the rows before a halt count
+	end, err := snapshotAfter(batch, in.from.rowsDone) // the rows before a halt count
 	if err != nil {
 		return err
 	}
-	p.closeOrigin(end)
-	if p.from.done == 0 { // it has found where the tables end, and no record will prompt a commit
-		async.Notify(p.saver.wanted)
+	in.closeOrigin(end)
+	if in.from.rowsDone == 0 { // it has found where the tables end, and no record will prompt a commit
+		async.Notify(in.saver.requested)
 	}
 	if halt != nil || !batch.CaughtUp() {
 		return halt
 	}
-	p.held.SnapshotEnds(p.from.seq)
-	p.awaitCommit(read)
-	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
+	in.held.SnapshotEnds(in.from.seq)
+	in.awaitCommit(read)
+	in.log.Info("snapshot ends; reading the binlog from where the snapshot started",
 		"rows", end.Rows(), "tables", len(end.Done), "took", time.Since(end.Started).Round(time.Second))
-	p.progress.inSnapshot.Store(false)
-	p.then.overlap = newOverlap(end, p.tracker.Position().Set, p.log, p.metrics.overlap)
-	return p.Close()
+	in.progress.inSnapshot.Store(false)
+	in.successor.overlap = newOverlap(end, in.tracker.Position().Set, in.log, in.metrics.overlap)
+	return in.Close()
 }
 
 // awaitCommit blocks, under exactly-once, until the end of the snapshot is stored or ctx ends. Until then a restart may
 // take the snapshot again, and publish the rows since its start from both the table and the binlog.
-func (p *snapshotInput) awaitCommit(ctx context.Context) {
+func (in *snapshotInput) awaitCommit(ctx context.Context) {
 	const pause = 10 * time.Millisecond
-	for p.committer != nil && ctx.Err() == nil && p.saver.history.last.Load().Snapshot.Reading() {
-		async.Notify(p.saver.wanted)
+	for in.committer != nil && ctx.Err() == nil && in.saver.history.last.Load().Snapshot.Reading() {
+		async.Notify(in.saver.requested)
 		_ = backoff.Sleep(ctx, pause)
 	}
 }
 
 // describeUnread makes the skip of a divergence record a possible loss. A snapshot compares only GTID sets, so it
 // cannot tell a failover from a reset, and the skip forgets the last transaction, which would show the reset.
-func (p *snapshotInput) describeUnread(err error) {
+func (in *snapshotInput) describeUnread(err error) {
 	if e, ok := errors.AsType[*binlog.SourceError](err); ok && e.Lost != nil && e.Unread == nil {
 		e.Unread = &loss.Loss{
-			Reason: loss.BinlogReset, From: p.since,
+			Reason: loss.BinlogReset, From: in.positionTime,
 			Detail: fmt.Sprintf("a snapshot continued on a server that lacks %s and may have been reset", e.Lost),
 		}
 	}
 }
 
-func (p *snapshotInput) batchRows(ctx context.Context, batch RowBatch) error {
+func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error {
 	now := time.Now().UnixMicro()
-	p.from = origin{seq: p.tracker.BeginRows(now), batch: batch}
-	if p.follower != nil {
-		p.from.enqueued = p.follower.SnapshotRowEnqueued // not after publish, when a commit may already have passed the row
+	in.from = origin{seq: in.tracker.BeginRows(now), batch: batch}
+	if in.follower != nil {
+		in.from.onEnqueued = in.follower.SnapshotRowEnqueued // not after publish, when a commit may already have passed the row
 	}
-	for ; ; p.from.done++ {
-		ok, err := batch.NextRow(&p.row)
+	for ; ; in.from.rowsDone++ {
+		ok, err := batch.NextRow(&in.row)
 		if err != nil {
-			return p.o.classify(err)
+			return in.opts.classify(err)
 		}
 		if !ok {
-			p.o.Points.hit(PointStep)
+			in.opts.Points.hit(PointStep)
 			return nil
 		}
-		p.from.name = batch.Position()
-		if p.follower != nil {
-			p.follower.StageSnapshotRow(p.from.seq, p.from.name, &p.row)
+		in.from.name = batch.Position()
+		if in.follower != nil {
+			in.follower.StageSnapshotRow(in.from.seq, in.from.name, &in.row)
 		}
-		if _, err := p.publish(ctx, now); err != nil {
+		if _, err := in.publishRow(ctx, now); err != nil {
 			return err
 		}
 	}
@@ -218,8 +220,8 @@ func snapshotAfter(batch RowBatch, n int) (*checkpoint.Snapshot, error) {
 }
 
 // describe returns how far reading has come. stored is the acknowledged progress. Safe for concurrent use.
-func (p *snapshotInput) describe(stored *checkpoint.Snapshot) *SnapshotStatus {
-	s, ok := p.RowSource.(*snapshotSource)
+func (in *snapshotInput) describe(stored *checkpoint.Snapshot) *SnapshotStatus {
+	s, ok := in.RowSource.(*snapshotSource)
 	if !ok {
 		return &SnapshotStatus{TablesLeft: len(stored.Tables), Rows: stored.Rows(), Remaining: -1, StartedAt: stored.Started}
 	}
@@ -234,7 +236,7 @@ func (p *snapshotInput) describe(stored *checkpoint.Snapshot) *SnapshotStatus {
 type overlap struct {
 	log     *slog.Logger
 	counter prometheus.Counter
-	ended   *gtid.Set // transactions of the overlap that are still to be read
+	unread  *gtid.Set // transactions of the overlap that are still to be read
 	tables  map[string]*checkpoint.SnapshotTable
 	rows    int64
 }
@@ -248,12 +250,12 @@ func newOverlap(x *checkpoint.Snapshot, position *gtid.Set, log *slog.Logger, co
 	for i := range x.Done {
 		tables[x.Done[i].Table] = &x.Done[i]
 	}
-	return &overlap{log: log, counter: counter, ended: gtid.Minus(x.Ended, position), tables: tables}
+	return &overlap{log: log, counter: counter, unread: gtid.Minus(x.Ended, position), tables: tables}
 }
 
-// row counts a binlog row if the snapshot may have published it. o may be nil.
-func (o *overlap) row(id gtid.GTID, row *binlog.Row) {
-	if o == nil || !o.ended.Contains(id) {
+// countRow counts a binlog row if the snapshot may have published it. o may be nil.
+func (o *overlap) countRow(id gtid.GTID, row *binlog.Row) {
+	if o == nil || !o.unread.Contains(id) {
 		return
 	}
 	t := o.tables[tableName(row.Table)]
@@ -264,8 +266,8 @@ func (o *overlap) row(id gtid.GTID, row *binlog.Row) {
 	o.counter.Inc()
 }
 
-// passed removes ranges that were read. It returns o, or nil once the overlap is over.
-func (o *overlap) passed(ranges []gtid.Range) *overlap {
+// advance removes ranges that were read. It returns o, or nil once the overlap is over.
+func (o *overlap) advance(ranges []gtid.Range) *overlap {
 	if o == nil {
 		return nil
 	}
@@ -273,8 +275,8 @@ func (o *overlap) passed(ranges []gtid.Range) *overlap {
 	for _, r := range ranges {
 		gained.AddRange(r)
 	}
-	o.ended.Subtract(gained)
-	if !o.ended.IsEmpty() {
+	o.unread.Subtract(gained)
+	if !o.unread.IsEmpty() {
 		return o
 	}
 	if o.rows == 0 {

@@ -44,17 +44,17 @@ const firstSaveWait = 10 * time.Second
 func (r *Relay) watchLeader(ctx context.Context) {
 	switch h := r.history; {
 	case h.last.Load() != nil:
-	case r.o.PeekCheckpoint != nil:
-		if !r.o.SharedStore { // the leader's first save cannot be observed
+	case r.opts.PeekCheckpoint != nil:
+		if !r.opts.SharedStore { // the leader's first save cannot be observed
 			h.stoodBy.Store(true)
 		}
-		if r.awaitFirstSave(ctx, r.o.PeekCheckpoint, &h.stoodBy) {
-			h.peeked.Store(true)
+		if r.awaitFirstSave(ctx, r.opts.PeekCheckpoint, &h.stoodBy) {
+			h.sawCheckpoint.Store(true)
 			h.stoodBy.Store(true)
 		}
-	case r.o.SharedStore && r.o.Wiring.PeekStore != nil:
-		r.awaitFirstSave(ctx, r.o.Wiring.PeekStore, &h.unshared)
-		h.unshared.Store(false)
+	case r.opts.SharedStore && r.opts.Wiring.PeekStore != nil:
+		r.awaitFirstSave(ctx, r.opts.Wiring.PeekStore, &h.storeUnshared)
+		h.storeUnshared.Store(false)
 	}
 }
 
@@ -64,28 +64,28 @@ func (r *Relay) awaitFirstSave(ctx context.Context, peek func(context.Context) e
 		switch err := peek(ctx); {
 		case err == nil:
 			return true
-		case !errors.Is(err, checkpoint.ErrNotFound), !r.o.Lease.State().Other:
+		case !errors.Is(err, checkpoint.ErrNotFound), !r.opts.Lease.State().Other:
 			emptySince = time.Now()
 		case time.Since(emptySince) > firstSaveWait:
 			if !overdue.Swap(true) {
 				r.log.Warn("the active instance does not save to this standby's checkpoint store; see outbox-relay status")
 			}
 		}
-		_ = backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, r.o.Heartbeat))
+		_ = backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, r.opts.Heartbeat))
 	}
 	return false
 }
 
 // describeStandby adds to the probe's result what else would keep a standby from publishing.
 func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemCollector) {
-	if peeked := r.o.Wiring.Peeked; peeked != nil {
+	if peeked := r.opts.Wiring.Peeked; peeked != nil {
 		st.Checkpoint.LastSavedBy, st.Checkpoint.LastSavedAt = peeked()
 	}
 
-	found := r.health.ability.obstacle()
-	if cause, reason := r.takeoverReason(); reason != "" && lease.Other && found.Cause != CauseName {
+	found := r.health.check.obstacle()
+	if cause, reason := r.whyNoPosition(); reason != "" && lease.Other && found.Cause != CauseName {
 		if !found.Misconfigured { // otherwise the check has the better steps, as when it has found that checkpoint
-			lacking := problem.New(problem.StandbyUnfit, lacksCheckpoint, sharingSteps...).Completed(r.o.advice)
+			lacking := problem.New(problem.StandbyUnfit, lacksCheckpoint, sharingSteps...).Completed(r.opts.withFlags)
 			found.Problem = &lacking
 			found.Misconfigured = cause == CauseCheckpoint
 		}
@@ -102,8 +102,8 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemColle
 	}
 
 	// A standby that shares the leader's file waits for that file, and not for the lease.
-	ownFile := !r.o.SharedStore && r.o.Check != nil && r.o.OpenPoller == nil
-	apart := ownFile || r.history.unshared.Load()
+	ownFile := !r.opts.SharedStore && r.opts.Check != nil && r.opts.OpenPoller == nil
+	apart := ownFile || r.history.storeUnshared.Load()
 	if st.Reason == "" && lease.Other && apart {
 		list.addWithWarning(st, problem.New(problem.StandbyUnfit,
 			"the active instance does not use this standby's checkpoint store, "+
@@ -113,7 +113,7 @@ func (r *Relay) describeStandby(st *Status, lease LeaseState, list *problemColle
 	if !st.PausedSince.IsZero() {
 		list.add(problem.Problem{
 			Code: problem.Paused, Reason: "standby", Since: st.PausedSince,
-			What:  "this standby was paused at " + clock(st.PausedSince) + ", so it would publish nothing after a failover",
+			What:  "this standby was paused at " + formatUTC(st.PausedSince) + ", so it would publish nothing after a failover",
 			Steps: problem.Steps{problem.Run(problem.Fix, "to end its pause, run on this host", "outbox-relay resume")},
 		})
 	}
@@ -135,19 +135,19 @@ var sharingSteps = problem.Steps{
 
 // lacksLeadersFile reports whether this instance stood by with a file store that has never had a checkpoint.
 func (r *Relay) lacksLeadersFile() bool {
-	cause, _ := r.takeoverReason()
-	return cause == CauseCheckpoint && !r.o.SharedStore
+	cause, _ := r.whyNoPosition()
+	return cause == CauseCheckpoint && !r.opts.SharedStore
 }
 
 // hasCheckpoint reports whether a takeover now would have a position that skips no rows.
 func (r *Relay) hasCheckpoint(ctx context.Context) bool {
-	return r.o.PeekCheckpoint == nil || r.o.PeekCheckpoint(ctx) == nil
+	return r.opts.PeekCheckpoint == nil || r.opts.PeekCheckpoint(ctx) == nil
 }
 
-// takeoverReason returns why a standby has no position to take over from, if so.
-func (r *Relay) takeoverReason() (Cause, string) {
+// whyNoPosition returns why a standby has no position to take over from, if so.
+func (r *Relay) whyNoPosition() (Cause, string) {
 	switch h := r.history; {
-	case r.o.PeekCheckpoint == nil, h.peeked.Load(), h.last.Load() != nil:
+	case r.opts.PeekCheckpoint == nil, h.sawCheckpoint.Load(), h.last.Load() != nil:
 		return "", ""
 	case h.stoodBy.Load():
 		return CauseCheckpoint, lacksCheckpoint + "; " + shareCheckpoint
@@ -157,20 +157,20 @@ func (r *Relay) takeoverReason() (Cause, string) {
 
 // watchTables compares the checkpoint's tables with the rules while another instance is active, until ctx ends.
 func (r *Relay) watchTables(ctx context.Context) {
-	if r.o.PeekTables == nil {
+	if r.opts.PeekTables == nil {
 		return
 	}
-	for wait := min(time.Second, r.o.Heartbeat); backoff.Sleep(ctx, wait) == nil; {
+	for wait := min(time.Second, r.opts.Heartbeat); backoff.Sleep(ctx, wait) == nil; {
 		var unwatched []string
-		if r.history.followed.Load() && !r.active() {
+		if r.history.sawOtherLeader.Load() && !r.active() {
 			began := time.Now()
-			tables, err := r.o.PeekTables(ctx)
-			wait = max(r.o.Heartbeat, 20*time.Since(began))
+			tables, err := r.opts.PeekTables(ctx)
+			wait = max(r.opts.Heartbeat, 20*time.Since(began))
 			if err != nil { // a checkpoint topic can be long
 				wait = min(wait, time.Minute)
 				continue
 			}
-			unwatched = r.o.unwatched(tables)
+			unwatched = r.opts.unwatched(tables)
 		}
 		r.mu.Lock()
 		changed := !slices.Equal(unwatched, r.unwatched)

@@ -19,7 +19,7 @@ type lapsingLease interface {
 // outageBegan returns when an instance without the lease lost MySQL, given when that was noticed, which may be zero.
 // The binlog reader notices a silent server only after several heartbeats, so the last renewal is often earlier.
 func (r *Relay) outageBegan(noticed time.Time) time.Time {
-	if lease, ok := r.o.Lease.(lapsingLease); ok {
+	if lease, ok := r.opts.Lease.(lapsingLease); ok {
 		if renewed, _ := lease.Lapse(); noticed.IsZero() || renewed.Before(noticed) {
 			return renewed.UTC()
 		}
@@ -30,13 +30,13 @@ func (r *Relay) outageBegan(noticed time.Time) time.Time {
 // describeExpiredLease completes the status of an instance that has a session, but not the lease. It must run after the
 // problems have been merged, because several of them may have reported the outage.
 func (r *Relay) describeExpiredLease(st *Status) {
-	lease, ok := r.o.Lease.(lapsingLease)
+	lease, ok := r.opts.Lease.(lapsingLease)
 	if !ok {
 		return
 	}
 	_, ended := lease.Lapse()
 	// With a checkpoint file, the standby waits for this process to exit.
-	replaceable := r.o.SharedStore && !r.o.NoStandby
+	replaceable := r.opts.SharedStore && !r.opts.NoStandby
 	if replaceable {
 		st.LeaseExpiredAt = ended.UTC()
 	}
@@ -48,8 +48,8 @@ func (r *Relay) describeExpiredLease(st *Status) {
 		}
 		p.Since = r.outageBegan(p.Since)
 		if replaceable {
-			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, "the leader lease of this instance expired at "+clock(ended)+
-				", so if there is a standby, it may have taken over and be publishing every row")
+			p.Effects = slices.Insert(slices.Clone(p.Effects), 0, "the leader lease of this instance expired at "+
+				formatUTC(ended)+", so if there is a standby, it may have taken over and be publishing every row")
 			p.Steps = append(slices.Clip(p.Steps), problem.Step{
 				Kind: problem.Find, Text: "to see whether rows are being published, check the status of the standby",
 			})

@@ -24,7 +24,7 @@ type healthMonitor struct {
 	relay    *Relay
 	registry standbyRegistry // nil if the lease is none
 	wake     chan struct{}   // signalled when the relay's waitReason changes
-	ability  ability
+	check    takeoverCheck
 
 	passedAt time.Time // when a probe as a standby last succeeded; used by run only
 
@@ -50,9 +50,9 @@ const (
 var errNotProbed = errors.New("starting: checking that this standby could publish")
 
 func newHealthMonitor(r *Relay) *healthMonitor {
-	m := &healthMonitor{relay: r, wake: make(chan struct{}, 1), ability: ability{o: &r.o}}
-	m.registry, _ = r.o.Lease.(standbyRegistry)
-	if r.o.Probe != nil {
+	m := &healthMonitor{relay: r, wake: make(chan struct{}, 1), check: takeoverCheck{opts: &r.opts}}
+	m.registry, _ = r.opts.Lease.(standbyRegistry)
+	if r.opts.Probe != nil {
 		m.err = errNotProbed
 	}
 	return m
@@ -61,7 +61,7 @@ func newHealthMonitor(r *Relay) *healthMonitor {
 // run checks at every heartbeat and every change of role, until ctx ends or it has called yield.
 func (m *healthMonitor) run(ctx context.Context, yield func()) {
 	r := m.relay
-	if r.o.Probe == nil || r.o.NoStandby {
+	if r.opts.Probe == nil || r.opts.NoStandby {
 		return
 	}
 	offer := offering{registry: m.registry}
@@ -69,16 +69,16 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 
 	var strikes []time.Time // when each of the consecutive tests that favored the standby began
 	for ctx.Err() == nil {
-		began, changed := time.Now(), r.o.Lease.Changed()
-		lease, waiting := r.o.Lease.State(), r.waitReason()
+		began, changed := time.Now(), r.opts.Lease.Changed()
+		lease, waiting := r.opts.Lease.State(), r.waitReason()
 		if lease.Other || waiting != notWaiting {
 			m.testAsStandby(ctx, &offer, waiting)
 		} else {
 			offer.set(ctx, false)
 		}
 
-		interval := r.o.Heartbeat
-		if lease.Held && !m.isBlocked() && m.failure() == nil {
+		interval := r.opts.Heartbeat
+		if lease.Held && !m.isBlocked() && m.probeFailure() == nil {
 			interval /= looksPerHeartbeat // a takeover should not wait for the next heartbeat
 		}
 
@@ -88,7 +88,7 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 		}
 		if len(strikes) >= yieldAfter && m.confirmYield(ctx, strikes[0]) {
 			r.log.Warn("cannot publish; yielding to a standby that can", "err", Sentence(err))
-			m.record(ctx, err)
+			m.recordProbe(ctx, err)
 			yield()
 			return
 		}
@@ -106,11 +106,11 @@ func (m *healthMonitor) run(ctx context.Context, yield func()) {
 func (m *healthMonitor) testAsStandby(ctx context.Context, offer *offering, waiting waitReason) {
 	r := m.relay
 	// A standby with a checkpoint of its own would start elsewhere, and could skip rows.
-	cause, _ := r.takeoverReason()
+	cause, _ := r.whyNoPosition()
 	sameFile := waiting == waitingForStore && r.hasCheckpoint(ctx)
-	sameStore := r.o.SharedStore && cause != CauseCheckpoint && !r.history.unshared.Load()
+	sameStore := r.opts.SharedStore && cause != CauseCheckpoint && !r.history.storeUnshared.Load()
 
-	failedBefore := m.failure() != nil
+	failedBefore := m.probeFailure() != nil
 	err := m.probe(ctx)
 	if err != nil {
 		offer.set(ctx, false) // now, because the check may be slow
@@ -124,14 +124,14 @@ func (m *healthMonitor) testAsStandby(ctx context.Context, offer *offering, wait
 		return
 	}
 
-	passed := m.record(ctx, err)
-	if passed && failedBefore && m.ability.obstacle().Reason != "" {
-		m.ability.expire()
+	passed := m.recordProbe(ctx, err)
+	if passed && failedBefore && m.check.obstacle().Reason != "" {
+		m.check.expire()
 	}
-	m.ability.refresh(ctx)
+	m.check.refresh(ctx)
 
-	wouldPublish := passed && !m.ability.obstacle().Misconfigured && r.pausing.paused().IsZero()
-	offer.set(ctx, wouldPublish && (sameFile || sameStore) && !r.o.Lease.State().Held)
+	wouldPublish := passed && !m.check.obstacle().Misconfigured && r.pause.pausedSince().IsZero()
+	offer.set(ctx, wouldPublish && (sameFile || sameStore) && !r.opts.Lease.State().Held)
 }
 
 // isBlocked reports whether the active instance has stopped for a reason that the standby might not share. A paused
@@ -141,7 +141,7 @@ func (m *healthMonitor) isBlocked() bool {
 	case CauseSource, CauseKafka, CauseTopic, CauseStuck, CauseCheckpoint:
 		return true
 	case CauseHalted:
-		return m.relay.lacksLeadersFile() || m.ability.obstacle().Misconfigured
+		return m.relay.lacksLeadersFile() || m.check.obstacle().Misconfigured
 	}
 	return false
 }
@@ -156,9 +156,9 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 	if !lease.Held {
 		return nil
 	}
-	m.ability.tookOver()
-	if m.failure() != nil { // it took over while unhealthy
-		m.record(ctx, m.probe(ctx))
+	m.check.tookOver()
+	if m.probeFailure() != nil { // it took over while unhealthy
+		m.recordProbe(ctx, m.probe(ctx))
 	}
 	if !m.isBlocked() || !m.isOffered(ctx) {
 		return nil
@@ -168,9 +168,9 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 	}
 
 	err := m.probe(ctx)
-	if err == nil && m.ability.obstacle().Misconfigured && m.relay.purgedRowsError() == nil { // as a standby
-		m.ability.refresh(ctx)
-		if found := m.ability.obstacle(); found.Misconfigured {
+	if err == nil && m.check.obstacle().Misconfigured && m.relay.purgedRowsError() == nil { // as a standby
+		m.check.refresh(ctx)
+		if found := m.check.obstacle(); found.Misconfigured {
 			err = errors.New(found.Reason)
 		}
 	}
@@ -180,7 +180,7 @@ func (m *healthMonitor) reasonToYield(ctx context.Context, lease LeaseState) err
 // confirmYield makes the final decision. The standby's offer may date from before a fault that both instances share, so
 // it first waits until the standby must have tested the brokers again since firstStrike.
 func (m *healthMonitor) confirmYield(ctx context.Context, firstStrike time.Time) bool {
-	current := firstStrike.Add(staleOfferHeartbeats * m.relay.o.Heartbeat)
+	current := firstStrike.Add(staleOfferHeartbeats * m.relay.opts.Heartbeat)
 	if backoff.Sleep(ctx, time.Until(current)) != nil {
 		return false
 	}
@@ -191,7 +191,7 @@ func (m *healthMonitor) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	began := time.Now()
-	err := m.relay.o.Probe(ctx)
+	err := m.relay.opts.Probe(ctx)
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -210,8 +210,8 @@ func (m *healthMonitor) failureBegan() time.Time {
 	return m.failingSince
 }
 
-// record keeps the result of a probe that ctx did not cut short, and reports whether it succeeded.
-func (m *healthMonitor) record(ctx context.Context, err error) bool {
+// recordProbe keeps the result of a probe that ctx did not cut short, and reports whether it succeeded.
+func (m *healthMonitor) recordProbe(ctx context.Context, err error) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if ctx.Err() == nil {
@@ -220,16 +220,16 @@ func (m *healthMonitor) record(ctx context.Context, err error) bool {
 	return err == nil
 }
 
-// result returns the recorded result, or errNotProbed.
-func (m *healthMonitor) result() error {
+// probeResult returns the recorded result, or errNotProbed.
+func (m *healthMonitor) probeResult() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.err
 }
 
-// failure returns the recorded result if a probe has failed.
-func (m *healthMonitor) failure() error {
-	if err := m.result(); !errors.Is(err, errNotProbed) {
+// probeFailure returns the recorded result if a probe has failed.
+func (m *healthMonitor) probeFailure() error {
+	if err := m.probeResult(); !errors.Is(err, errNotProbed) {
 		return err
 	}
 	return nil

@@ -197,8 +197,8 @@ func (o *Options) exitsOn(h *HaltError) bool {
 	return o.UntilCaughtUp || o.ExitOnHalt && !mustStay
 }
 
-// advice returns one whole command with the flags of the run.
-func (o *Options) advice(command string) string {
+// withFlags returns one whole command with the flags of the run.
+func (o *Options) withFlags(command string) string {
 	if o.CompleteAdvice == nil || command == "" {
 		return command
 	}

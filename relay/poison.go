@@ -174,7 +174,7 @@ const (
 // The session sets the callbacks, each of which informs another component. Only onReproducibleFailure may be nil.
 // onFailed and onSkipped do nothing if their component is not running.
 type poisonHandler struct {
-	o       *Options
+	opts    *Options
 	metrics *metrics
 	skips   *rowSkips // the operator's skips of single rows
 
@@ -199,8 +199,8 @@ type poisonHandler struct {
 // policy returns the policy for a poison row. That is the policy of the given rule, unless the operator has skipped the
 // row or its topic. byOperator is true in that case.
 func (h *poisonHandler) policy(poison *Poison, rule int32) (policy PoisonPolicy, byOperator bool) {
-	if h.o.PoisonPolicy != nil {
-		policy = h.o.PoisonPolicy(int(rule))
+	if h.opts.PoisonPolicy != nil {
+		policy = h.opts.PoisonPolicy(int(rule))
 	}
 
 	// The skip of a topic is not in h.skips. It arrives in the row's error, and is treated like a skip of this row.
@@ -266,25 +266,25 @@ func (h *poisonHandler) apply(poison *Poison, rec *router.Record) (instead *rout
 	if !deadLettering {
 		// Warn, unless the skip came from fix, which publishes the row from its table.
 		if !byOperator || !h.takeCorrected(poison) {
-			h.o.Logger.Warn("poison record skipped", attrs...)
+			h.opts.Logger.Warn("poison record skipped", attrs...)
 		}
 		h.onDropped(poison)
 		return nil, true
 	}
 
 	h.metrics.deadLetters.WithLabelValues(poison.Reason).Inc()
-	if h.o.DeadLetters != nil {
-		h.o.DeadLetters.Added(policy.Topic)
+	if h.opts.DeadLetters != nil {
+		h.opts.DeadLetters.Added(policy.Topic)
 	}
 	if poison.Reason != reasonParked {
-		h.o.Logger.Warn("poison record becomes a dead letter", append(attrs, "dead_letter_topic", policy.Topic)...)
+		h.opts.Logger.Warn("poison record becomes a dead letter", append(attrs, "dead_letter_topic", policy.Topic)...)
 	}
 	// If the router rejected the row before it had built the value, the dead letter has no value. For a valid row of a
 	// skipped topic, a nil value is the row's real value.
 	if rec.Value == nil && poison.Reason != reasonTopicSkipped && errors.As(poison.Err, new(*router.Poison)) {
 		h.warnValueLost(poison)
 	}
-	return newDeadLetter(rec, poison, policy.Topic, h.o.Name, time.Now()), false
+	return newDeadLetter(rec, poison, policy.Topic, h.opts.Name, time.Now()), false
 }
 
 // takeCorrected reports whether fix publishes this row from its table, in which case no warning is needed. It removes
@@ -299,16 +299,16 @@ func (h *poisonHandler) takeCorrected(poison *Poison) (found bool) {
 // reportFailure reports a failed row to onReproducibleFailure if possible, and otherwise to onFailed.
 func (h *poisonHandler) reportFailure(poison *Poison) {
 	failed := h.onFailed
-	// evident is true if the router has rejected the row, or a skip of its topic covers it. It is false for a rejection by
+	// isReproducible is true if the router has rejected the row, or a skip of its topic covers it. It is false for a rejection by
 	// Kafka or by the schema, which routing the row again would not reveal. isPredictableFromBinlog accepts those of the
 	// schema and Kafka's size limit too, because fix also checks schemas and sizes.
-	if h.onReproducibleFailure != nil && poison.evident() {
+	if h.onReproducibleFailure != nil && poison.isReproducible() {
 		failed = h.onReproducibleFailure
 	}
 	failed(poison.Position, poison.Reason, poison.Reason+poison.detail())
 }
 
 func (h *poisonHandler) warnValueLost(poison *Poison) {
-	h.o.Logger.Warn("the dead letter does not keep the row's value; recover it from MySQL",
+	h.opts.Logger.Warn("the dead letter does not keep the row's value; recover it from MySQL",
 		"reason", poison.Reason, "position", poison.Position, "table", poison.Table, "id", poison.idText())
 }

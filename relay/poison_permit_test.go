@@ -37,10 +37,10 @@ func TestWhatAPermitDoesWithARow(t *testing.T) {
 		var told string
 		current := &currentRow{from: origin{name: []byte(server + "2"), id: id}}
 		p := &rowDecider{
-			log: slog.New(slog.DiscardHandler), pulse: new(pulse),
+			log: slog.New(slog.DiscardHandler), activity: new(activity),
 			held: hold.NewLedger(checkpoint.NewTracker(new(gtid.Set)), "", &checkpoint.Stalled{Through: published}),
 			poison: &poisonHandler{
-				o:         &Options{PoisonPolicy: func(int) PoisonPolicy { return PoisonPolicy{Action: c.policy} }},
+				opts:      &Options{PoisonPolicy: func(int) PoisonPolicy { return PoisonPolicy{Action: c.policy} }},
 				skips:     newRowSkips([]checkpoint.Skip{{Position: c.skip}}),
 				onFailed:  func(_, _, _ string) { told += "the marker, " },
 				onSkipped: func(string) { told += "the audit" },

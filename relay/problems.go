@@ -16,7 +16,7 @@ import (
 // is safe only in view of the whole: for example, "restart" must not be suggested while a restart would lose rows. Each
 // call of Status therefore creates a problemCollector, which works in three phases:
 //  1. The components add their problems. The collector removes unsafe steps, and adds the relay's flags (such as
-//     --config) to each command with c.o.advice. st.Warnings, the text field of earlier releases, gets some of the
+//     --config) to each command with Options.withFlags. st.Warnings, the text field of earlier releases, gets some of the
 //     problems too.
 //  2. finish calls problem.List, which sorts the problems and gives them ids. List merges a problem into the problem
 //     that causes it, or that has the same remedy. The merged problem becomes a line in the other's Effects, and its
@@ -30,7 +30,7 @@ import (
 
 // problemCollector collects the problems for one call of Relay.Status.
 type problemCollector struct {
-	o *Options
+	opts *Options
 	// purgedRowsErr is set if MySQL has purged the binlog of rows that wait for a stalled topic, so that the running
 	// session has their only copy. It is read once, so that all parts of the Status agree. It has two values:
 	//   - errWaitingRowsPurged: ending the stall would save the rows, and a restart would lose them.
@@ -69,12 +69,12 @@ func (c *problemCollector) addWithFlagsSet(p problem.Problem) {
 // add adds problems, after it has added the relay's flags to their commands.
 func (c *problemCollector) add(problems ...problem.Problem) {
 	for _, p := range problems {
-		if p.Code == problem.CheckpointFailing && len(p.Steps) == 0 && c.o.Wiring.StoreInKafka {
+		if p.Code == problem.CheckpointFailing && len(p.Steps) == 0 && c.opts.Wiring.StoreInKafka {
 			// The code's default step is about backups that lock a MySQL table.
 			p.Steps = problem.Hint("check that the brokers are running, and the network path and any firewalls between " +
 				"this host and Kafka; the checkpoint needs the leader of its topic and the transaction coordinator")
 		}
-		c.addWithFlagsSet(p.Completed(c.o.advice))
+		c.addWithFlagsSet(p.Completed(c.opts.withFlags))
 	}
 }
 
@@ -98,7 +98,7 @@ func (c *problemCollector) addStallWarning(st *Status, p problem.Problem) {
 // adds the reasons as problems, ahead of those collected so far, so that they come first among problems of the same
 // code.
 func (c *problemCollector) setReadiness(st *Status, reasons []blocker) {
-	st.Cause, st.Reason = firstReason(c.o, st, reasons)
+	st.Cause, st.Reason = firstReason(c.opts, st, reasons)
 
 	others := c.problems
 	c.problems = nil
@@ -115,25 +115,25 @@ var stdoutOnlyProblem = problem.New(problem.StdoutOnly,
 
 // finish adds the remaining problems, and sets st.Problems. The rest of st must be complete.
 func (c *problemCollector) finish(st *Status) {
-	if c.o.SinkType == "stdout" {
+	if c.opts.SinkType == "stdout" {
 		c.add(stdoutOnlyProblem)
 	}
 
 	// Check this before reading the dead letters' problems. If the count finished between the two calls, the opposite
 	// order would present an incomplete list as complete. A standby never lists dead letters.
-	if backlog := c.o.Wiring.DeadLetters; backlog != nil && (st.Role == RoleActive || st.Cause == CauseStarting) {
+	if backlog := c.opts.Wiring.DeadLetters; backlog != nil && (st.Role == RoleActive || st.Cause == CauseStarting) {
 		c.measurements.note(backlog.Measurement(), problem.DeadLetters)
 	}
-	if c.o.DeadLetters != nil && st.Role == RoleActive {
-		c.add(c.o.DeadLetters.Problems()...)
+	if c.opts.DeadLetters != nil && st.Role == RoleActive {
+		c.add(c.opts.DeadLetters.Problems()...)
 	}
-	if c.o.PendingRows != nil && st.Role == RoleActive {
+	if c.opts.PendingRows != nil && st.Role == RoleActive {
 		// Until the relay has caught up, it is normal that rows are pending.
 		caughtUp := st.Ready && st.Snapshot == nil && st.LagSeconds < time.Minute.Seconds()
-		if measurement := c.o.Wiring.PendingRowsMeasurement; measurement != nil { // first, as for the dead letters
+		if measurement := c.opts.Wiring.PendingRowsMeasurement; measurement != nil { // first, as for the dead letters
 			c.measurements.note(measurement(caughtUp), problem.RowsPending)
 		}
-		c.add(c.o.PendingRows.Problems(caughtUp)...)
+		c.add(c.opts.PendingRows.Problems(caughtUp)...)
 	}
 
 	if st.Stall != nil {
@@ -144,10 +144,10 @@ func (c *problemCollector) finish(st *Status) {
 	st.Problems = problem.List(st.Name, c.problems)
 	for i, p := range st.Problems {
 		// WithFix adds the fix commands that can resolve the problem, and hides the manual steps that they replace.
-		st.Problems[i] = p.WithFix(c.o.advice)
+		st.Problems[i] = p.WithFix(c.opts.withFlags)
 		// WithAnswer suggests "fix --nothing-deleted", which would be wrong if rows are known to have been deleted.
 		if !c.earlyDeletes.In(p.Rows.Table, p.Rows.From) {
-			st.Problems[i] = st.Problems[i].WithAnswer(c.o.advice)
+			st.Problems[i] = st.Problems[i].WithAnswer(c.opts.withFlags)
 		}
 	}
 

@@ -39,7 +39,7 @@ const purgeWarningDivisor = 2
 
 // headroomWatch queries the headroom, and keeps the latest result.
 type headroomWatch struct {
-	o            *Options
+	opts         *Options
 	log          *slog.Logger
 	saved        *savedState         // describes the stored checkpoint
 	tracker      *checkpoint.Tracker // has the position up to which rows are acknowledged or held
@@ -84,7 +84,7 @@ func (w *headroomWatch) lastServer(src binlog.Status) (login binlog.Login, uuid 
 // not list the binlogs.
 func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 	// Distance is the function that queries the source. Without it, the headroom is not monitored.
-	if w.o.Distance == nil {
+	if w.opts.Distance == nil {
 		return
 	}
 
@@ -168,7 +168,7 @@ func (w *headroomWatch) queryHeadroom(ctx context.Context) (binlog.Kept, error) 
 		return binlog.Kept{}, errHeadroomUnknown
 	}
 
-	kept, err := w.o.Distance(ctx, login, file, pos)
+	kept, err := w.opts.Distance(ctx, login, file, pos)
 	if usesTrackerPosition {
 		kept.Before = 0
 	}
@@ -196,7 +196,7 @@ func (w *headroomWatch) purgeNearProblem(lag time.Duration) (problem.Problem, bo
 		p.What = fmt.Sprintf("the source keeps binlogs for %s and the relay is %s behind, "+
 			"so binlogs that it needs may be purged in %s",
 			quote.Span(kept.Retention), quote.Span(lag), quote.Span(kept.Retention-lag))
-	case kept.Oldest && kept.Purged && lag > 3*w.o.Heartbeat:
+	case kept.Oldest && kept.Purged && lag > 3*w.opts.Heartbeat:
 		// The next purge would remove the position, and this server is known to purge. A relay that keeps up may also be in
 		// the oldest file for a moment, so the lag must be more than a few heartbeats too.
 		p.What = fmt.Sprintf("the relay's position is in the oldest binlog that the source keeps, %s from its beginning, "+

@@ -193,13 +193,13 @@ func (s *session) extendToUnauditedRows(l loss.Loss) loss.Loss {
 // extendHaltLoss applies extendToUnauditedRows to the loss that skipping the halt h would record. The id of a loss
 // depends on its time range, so the halt then shows the same range and id as the later loss.
 //
-// The result goes into h.widened, which h.unread returns from then on. The binlog reader's error in h is not modified,
+// The result goes into h.extendedLoss, which h.unread returns from then on. The binlog reader's error in h is not modified,
 // because a retry may return the same error value, which the status may be reading through the previous halt.
 func (r *Relay) extendHaltLoss(h *HaltError) {
 	// unread is the binlog reader's description of the rows that a skip may discard, or nil if there is none.
 	unread := h.unread()
 	if s := r.currentSession(); unread != nil && s != nil {
-		h.widened = new(s.extendToUnauditedRows(*unread))
+		h.extendedLoss = new(s.extendToUnauditedRows(*unread))
 	}
 }
 
@@ -213,7 +213,7 @@ func (r *Relay) logLoss(l loss.Loss) {
 func (r *Relay) describeLosses(st *Status, found *problemCollector) {
 	open, _ := r.history.losses.openAndStored()
 	for _, l := range open {
-		p := DescribeLoss(l, r.o.CompleteAdvice)
+		p := DescribeLoss(l, r.opts.CompleteAdvice)
 		st.PossibleLosses, st.Warnings = append(st.PossibleLosses, p), append(st.Warnings, p.Warning())
 		if !slices.ContainsFunc(open, func(cause loss.Loss) bool { return cause.Explains(l) }) {
 			found.addWithFlagsSet(p.problemWithEffects(open)) // DescribeLoss has completed the commands
@@ -339,7 +339,8 @@ type clusterWatch struct {
 
 func newClusterWatch(r *Relay, c *checkpoint.Checkpoint) *clusterWatch {
 	w := &clusterWatch{
-		currentCluster: r.o.KafkaCluster, recordLoss: r.recordLoss, canRewind: r.o.OpenPoller == nil, id: c.KafkaCluster,
+		currentCluster: r.opts.KafkaCluster, recordLoss: r.recordLoss,
+		canRewind: r.opts.OpenPoller == nil, id: c.KafkaCluster,
 	}
 	w.noteSaved(c)
 	return w

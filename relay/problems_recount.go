@@ -25,10 +25,10 @@ type pendingRows interface {
 // It returns nil if no audit is running.
 func (r *Relay) unknownRows() wiring.UnknownRows {
 	s := r.currentSession()
-	if s == nil || s.auditor == nil || r.o.Wiring.UnknownRowsOf == nil {
+	if s == nil || s.auditor == nil || r.opts.Wiring.UnknownRowsOf == nil {
 		return nil
 	}
-	return r.o.Wiring.UnknownRowsOf(s.auditor)
+	return r.opts.Wiring.UnknownRowsOf(s.auditor)
 }
 
 // recounterFor returns the component whose count produced the problem with that id. It returns nil if there is no such
@@ -38,9 +38,9 @@ func (r *Relay) recounterFor(id string) (c wiring.Recounter) {
 		switch {
 		case p.ID != id:
 		case p.Code == problem.DeadLetters:
-			c = r.o.Wiring.DeadLetters
+			c = r.opts.Wiring.DeadLetters
 		case p.Code == problem.RowsPending:
-			c = r.o.PendingRows
+			c = r.opts.PendingRows
 		}
 	}
 	return c

@@ -158,7 +158,7 @@ func (st *Status) countUpdated() (rows int64) {
 // It keeps two highest ids for each table. highestIDs serves to recognize dumps, and starts empty in each session.
 // checkpoint.HighestID serves to recognize reused ids on MySQL 5.7, and is stored so that it outlasts a restart.
 type duplicateWatch struct {
-	o        *Options
+	opts     *Options
 	log      *slog.Logger
 	problems *stored.Session // the problems for the next checkpoint
 
@@ -188,10 +188,10 @@ func (w *duplicateWatch) observeRow(ctx context.Context, tx *binlog.Transaction,
 	// deleted rows. wentBack is true if this is the table's first row in a later binlog file, as after a restart, and its
 	// id is not above the stored highest id (before). A new file can also be a plain rotation, so ReviewIDs returns a
 	// problem only if a restart explains the id, and otherwise nil.
-	if tx.FromMySQL57() && id > 0 && w.o.ReviewIDs != nil {
+	if tx.FromMySQL57() && id > 0 && w.opts.ReviewIDs != nil {
 		row := checkpoint.HighestID{ID: id, File: tx.File, CommitMicros: tx.CommitMicros}
 		if before, wentBack := w.problems.RecordHighestID(table, row); wentBack {
-			w.storeProblem(w.o.ReviewIDs(ctx, table, before, row))
+			w.storeProblem(w.opts.ReviewIDs(ctx, table, before, row))
 		}
 	}
 }
@@ -226,8 +226,8 @@ func (w *duplicateWatch) reportLoadedDump(table string, tx *binlog.Transaction, 
 	what := fmt.Sprintf("a dump was loaded into %s at %s; its rows are published like new ones, even if they are marked",
 		table, at.Format(time.RFC3339))
 	raise := problem.Do("if the dump is older than the last event, raise AUTO_INCREMENT above that event's id")
-	if highest > 0 && w.o.RaiseIDs != nil {
-		raise = w.o.RaiseIDs(table, highest+1)
+	if highest > 0 && w.opts.RaiseIDs != nil {
+		raise = w.opts.RaiseIDs(table, highest+1)
 	}
 	// The code CheckpointLost is used although no checkpoint was lost. It has the same consequence, which is that
 	// consumers get duplicates. The problem's id is derived from the code and the date in UTC, so a dump that is read

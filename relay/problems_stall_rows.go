@@ -50,9 +50,9 @@ func (c *problemCollector) addOldestRow(p *problem.Problem) {
 
 	// An id that begins with a hyphen must follow "--", and therefore also the flags that advice appends.
 	table := " --table " + quote.Shell(row.Table)
-	command := c.o.advice("outbox-relay trace " + quote.Shell(id) + table)
+	command := c.opts.withFlags("outbox-relay trace " + quote.Shell(id) + table)
 	if strings.HasPrefix(id, "-") {
-		command = c.o.advice("outbox-relay trace"+table) + " -- " + quote.Shell(id)
+		command = c.opts.withFlags("outbox-relay trace"+table) + " -- " + quote.Shell(id)
 	}
 
 	// The steps that make the topic work stay first. The operator should see the row before changing or discarding it.
@@ -69,12 +69,12 @@ func (c *problemCollector) addOldestRow(p *problem.Problem) {
 func (c *problemCollector) addSimilarTopic(p *problem.Problem) {
 	// Denied means that the topic itself is the cause of the stall, and not a broker.
 	t := c.waitingTopics[p.Topic]
-	if c.o.Wiring.Topics == nil || !t.Denied || t.Accepted {
+	if c.opts.Wiring.Topics == nil || !t.Denied || t.Accepted {
 		return
 	}
 
 	// Sorting makes the choice among equally similar names the same in every status.
-	written := slices.Sorted(slices.Values(c.o.Wiring.Topics.Names()))
+	written := slices.Sorted(slices.Values(c.opts.Wiring.Topics.Names()))
 	if slices.Contains(written, p.Topic) { // an earlier session has written to the topic
 		return
 	}

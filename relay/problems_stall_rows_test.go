@@ -24,7 +24,7 @@ func (w writtenNames) Names() []string { return w.names }
 func stallProblemOf(topic stall.Topic, written ...string) problem.Problem {
 	o := &Options{CompleteAdvice: problem.Flags{Config: " --config c.yaml"}.Complete}
 	o.Wiring.Topics = writtenNames{names: written}
-	found := &problemCollector{o: o, waitingTopics: map[string]hold.TopicReport{topic.Name: {Topic: topic}}}
+	found := &problemCollector{opts: o, waitingTopics: map[string]hold.TopicReport{topic.Name: {Topic: topic}}}
 	p := problem.New(problem.TopicStalled, "it does not exist", problem.Do("create it"))
 	p.Topic = topic.Name
 	found.add(p)

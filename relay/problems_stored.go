@@ -25,11 +25,11 @@ import (
 // comparison. first is true if the store had no checkpoint.
 func (l *loader) checkBehindKafka(ctx context.Context, c *checkpoint.Checkpoint, first bool) {
 	r := l.relay
-	if r.o.Review == nil {
+	if r.opts.Review == nil {
 		return
 	}
 
-	if found := r.o.Review(ctx, c, first); found != nil && stored.AddProblem(c, *found) {
+	if found := r.opts.Review(ctx, c, first); found != nil && stored.AddProblem(c, *found) {
 		r.log.Warn("the checkpoint is behind Kafka; see outbox-relay status",
 			"code", string(found.Code), "detail", found.What)
 	}
@@ -53,9 +53,9 @@ func (r *Relay) describeStoredProblems(st *Status, found *problemCollector) {
 	found.checkpointInSnapshot = c.Snapshot.Reading()
 
 	// withoutCorrectedRows hides the updated rows that a halt, a stall, a skip or a dead letter already reports.
-	found.add(stored.SessionProblems(r.o.withoutCorrectedRows(c, st))...)
+	found.add(stored.SessionProblems(r.opts.withoutCorrectedRows(c, st))...)
 	for _, n := range c.Updated {
-		u := DescribeUpdated(&n, r.o.advice)
+		u := DescribeUpdated(&n, r.opts.withFlags)
 		st.UpdatedRows = append(st.UpdatedRows, u)
 		st.Warnings = append(st.Warnings, u.Warning())
 	}

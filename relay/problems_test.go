@@ -20,7 +20,7 @@ func TestNoStepRestartsARelayThatHasTheOnlyCopy(t *testing.T) {
 	t.Parallel()
 	for _, onlyCopy := range []error{nil, errWaitingRowsPurged} {
 		st := &Status{Stall: &StallStatus{}}
-		found := &problemCollector{o: &Options{}, purgedRowsErr: onlyCopy}
+		found := &problemCollector{opts: &Options{}, purgedRowsErr: onlyCopy}
 		found.add(problem.New(problem.TopicStalled, "topic late does not exist", problem.Do("create it")))
 		found.addStallWarning(st, spoolProblem(spool.ErrFull).After("all topics will soon wait, because "))
 		found.addWithFlagsSet((&HaltError{Poison: &Poison{Reason: "too_large"}, command: "skip"}).problem(time.Now()))
@@ -40,11 +40,11 @@ func TestAFullDiskIsNotBlamedOnAKafkaOutage(t *testing.T) {
 	t.Parallel()
 	for transient, want := range map[bool]int{true: 1, false: 2} {
 		o, st := &Options{SaveInterval: time.Second, Heartbeat: time.Second}, &Status{}
-		e := evidence{
+		e := observations{
 			src: binlog.Status{Connected: true}, sink: SinkStats{LastAnswer: time.Now().Add(-time.Minute)},
 			store: &checkpoint.Error{Err: errors.New("no save"), Passing: transient},
 		}
-		found := &problemCollector{o: o}
+		found := &problemCollector{opts: o}
 		found.setReadiness(st, activeBlockers(o, st, e))
 		if found.finish(st); len(st.Problems) != want || st.Problems[0].Code != problem.KafkaUnavailable {
 			t.Errorf("transient %t: %+v", transient, st.Problems)
@@ -68,7 +68,7 @@ func TestThreeDeniedTopicsAreOneProblemWithOneCount(t *testing.T) {
 	t.Parallel()
 	for _, acceptedBefore := range []bool{true, false} {
 		st := &Status{Stall: &StallStatus{OthersFlow: true, HeadroomSeconds: new(719.9 * 3600)}}
-		found := &problemCollector{o: &Options{}, waitingTopics: map[string]hold.TopicReport{
+		found := &problemCollector{opts: &Options{}, waitingTopics: map[string]hold.TopicReport{
 			"a": {Topic: stall.Topic{OldestRow: stall.Row{Table: "shop.outbox", ID: "7"}}},
 		}}
 		for i, topic := range []string{"a", "b", "c"} {

@@ -17,12 +17,12 @@ import (
 
 // Relay is one instance of a relay. Run may be called once.
 type Relay struct {
-	o       Options
+	opts    Options
 	log     *slog.Logger
 	metrics *metrics
 	started time.Time
 
-	pausing pausing
+	pause   pauseState
 	halts   haltState
 	history *history
 	health  *healthMonitor
@@ -80,15 +80,15 @@ func New(o Options) (*Relay, error) {
 	if err := o.complete(); err != nil {
 		return nil, err
 	}
-	r := &Relay{o: o, log: o.Logger, started: time.Now(), history: &history{}}
+	r := &Relay{opts: o, log: o.Logger, started: time.Now(), history: &history{}}
 	if o.Previous != nil {
 		r.inherit(o.Previous)
-		r.o.Previous = nil
+		r.opts.Previous = nil
 	}
-	if lock, ok := r.o.Lease.(*lease.Lock); ok {
+	if lock, ok := r.opts.Lease.(*lease.Lock); ok {
 		lock.Announce(o.Tables)
 	}
-	r.halts = haltState{o: &r.o, relay: r, requested: make(chan struct{})}
+	r.halts = haltState{opts: &r.opts, relay: r, requested: make(chan struct{})}
 	r.health = newHealthMonitor(r)
 	r.metrics = newMetrics(r, o.Registerer)
 	return r, nil
@@ -100,7 +100,7 @@ func New(o Options) (*Relay, error) {
 func (r *Relay) Run(ctx context.Context) error { return r.supervise(ctx, r.run) }
 
 func (r *Relay) run(ctx context.Context) error {
-	defer background(ctx, r.watch)()
+	defer background(ctx, r.watchStatus)()
 	defer background(ctx, r.watchTables)()
 	for {
 		err := r.runOrYield(ctx)
@@ -109,9 +109,9 @@ func (r *Relay) run(ctx context.Context) error {
 		case !errors.Is(err, errTakenOver):
 			return err
 		default:
-			r.history.followed.Store(true)
+			r.history.sawOtherLeader.Store(true)
 			r.log.Warn("standing by: another instance has taken over")
-			if r.o.NoStandby {
+			if r.opts.NoStandby {
 				return ErrActive
 			}
 		}
@@ -153,15 +153,15 @@ func (r *Relay) runOrYield(ctx context.Context) error {
 func (r *Relay) acquireAndLead(ctx context.Context) (err error) {
 	t, err := r.beginTenure(ctx)
 	if err != nil {
-		return stopped(ctx, err)
+		return unlessStopped(ctx, err)
 	}
 	r.watchdog.tenure.Store(t)
 	defer func() { err = r.endTenure(ctx, t, err) }()
 	if err := r.waitLease(ctx, t.leaseEnded); err != nil {
-		return stopped(ctx, err)
+		return unlessStopped(ctx, err)
 	}
 	err = r.lead(ctx, t.store)
-	if errors.Is(err, errTakenOver) && r.o.Lease.State().Other {
+	if errors.Is(err, errTakenOver) && r.opts.Lease.State().Other {
 		return errLeaseTaken
 	}
 	return err
@@ -183,7 +183,7 @@ func (s *restart) Unwrap() error { return s.cause }
 // lead runs sessions for as long as each one asks for a restart.
 func (r *Relay) lead(ctx context.Context, store checkpoint.Store) (err error) {
 	defer func() {
-		r.pausing.inactive()
+		r.pause.setInactive()
 		r.history.losses.setLoaded(nil)
 		r.halts.finishSkip(errors.New("the relay stopped being active before it stored the skip; run it again"))
 		if !isHalt(err) {
@@ -197,20 +197,20 @@ func (r *Relay) lead(ctx context.Context, store checkpoint.Store) (err error) {
 	for failures := 0; ; failures++ {
 		s, err := loader.newSession(ctx)
 		if err != nil {
-			return stopped(ctx, err)
+			return unlessStopped(ctx, err)
 		}
 		var again *restart
 		if err := r.runSession(ctx, s); !errors.As(err, &again) {
 			return err
 		}
 		r.halts.clear()
-		loader.restarted(again, s.confirmed.Load())
+		loader.carryOver(again, s.confirmedTerm.Load())
 		if again.purged != nil || errors.Is(again, errSkipRequested) {
 			failures = -1
 			continue
 		}
-		if err := holdLease(ctx, r.o.Lease); err != nil {
-			return stopped(ctx, err)
+		if err := awaitHeldLease(ctx, r.opts.Lease); err != nil {
+			return unlessStopped(ctx, err)
 		}
 		r.log.Warn("starting over from the last checkpoint", "err", Sentence(again))
 		if again.committed {
@@ -223,7 +223,7 @@ func (r *Relay) lead(ctx context.Context, store checkpoint.Store) (err error) {
 }
 
 func (r *Relay) runSession(ctx context.Context, s *session) error {
-	reg := &Registrations{Registerer: r.o.Registerer}
+	reg := &Registrations{Registerer: r.opts.Registerer}
 	defer reg.UnregisterAll()
 	defer s.closeInputs()
 	if err := s.open(reg); err != nil {
@@ -241,7 +241,7 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 		return err
 	}
 	if err == nil && s.tracker.InFlight() == 0 {
-		s.saver.settle()
+		s.saver.saveBeforeStop()
 	}
 	if !errors.As(err, new(*restart)) && !errors.Is(err, errTakenOver) {
 		s.saver.saveLosses()
@@ -249,8 +249,8 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 	return err
 }
 
-// stopped turns the end of ctx into a clean stop.
-func stopped(ctx context.Context, err error) error {
+// unlessStopped turns the end of ctx into a clean stop.
+func unlessStopped(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -261,19 +261,19 @@ func stopped(ctx context.Context, err error) error {
 func (r *Relay) waitStore(ctx context.Context) (checkpoint.Store, error) {
 	defer r.setWaiting(notWaiting)
 	for attempt := 1; ; attempt++ {
-		store, err := r.o.OpenStore()
+		store, err := r.opts.OpenStore()
 		if !errors.Is(err, checkpoint.ErrHeld) {
 			if attempt > 1 { // this standby has waited for the file instead of the lease
 				lease.TakingOver()
 			}
 			return store, err
 		}
-		if r.o.NoStandby {
+		if r.opts.NoStandby {
 			return nil, fmt.Errorf("%w: %w", ErrActive, err)
 		}
 		if attempt == 1 {
 			r.setWaiting(waitingForStore)
-			r.history.followed.Store(true)
+			r.history.sawOtherLeader.Store(true)
 			r.log.Info("standing by", "err", Sentence(err))
 		}
 		if err := backoff.Sleep(ctx, backoff.Delay(attempt, minRetry, maxStoreWait)); err != nil {
@@ -287,15 +287,15 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 	stopWatching := func() {}
 	defer func() { stopWatching() }()
 	for logged := false; ; {
-		changed := r.o.Lease.Changed()
-		switch s := r.o.Lease.State(); {
+		changed := r.opts.Lease.Changed()
+		switch s := r.opts.Lease.State(); {
 		case s.Held:
 			return nil
-		case s.Other && r.o.NoStandby:
+		case s.Other && r.opts.NoStandby:
 			return ErrActive
 		case s.Other && !logged:
 			r.log.Info("standing by: another relay of this name holds the leader lease")
-			r.history.followed.Store(true)
+			r.history.sawOtherLeader.Store(true)
 			stopWatching = background(ctx, r.watchLeader)
 			logged = true
 		}
@@ -312,8 +312,8 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 	}
 }
 
-// holdLease waits until a lease that was held before is held again, or another instance has it.
-func holdLease(ctx context.Context, lease Lease) error {
+// awaitHeldLease waits until a lease that was held before is held again, or another instance has it.
+func awaitHeldLease(ctx context.Context, lease Lease) error {
 	for ctx.Err() == nil {
 		changed := lease.Changed()
 		switch s := lease.State(); {
@@ -383,7 +383,7 @@ func (r *Relay) beginTenure(ctx context.Context) (*tenure, error) {
 	if err != nil {
 		return nil, err
 	}
-	lease, ended := r.o.Lease, make(chan error, 1)
+	lease, ended := r.opts.Lease, make(chan error, 1)
 	stop := background(ctx, func(ctx context.Context) { ended <- lease.Run(ctx) })
 	return &tenure{store: store, stopLease: stop, leaseEnded: ended}, nil
 }
@@ -409,10 +409,10 @@ func (r *Relay) inherit(previous *Relay) {
 	r.history = previous.history
 	if previous.inherited != nil {
 		r.inherited, previous.inherited = previous.inherited, nil
-		r.o.Lease, r.started = previous.o.Lease, previous.started
+		r.opts.Lease, r.started = previous.opts.Lease, previous.started
 	}
-	previous.pausing.update(func() {
-		r.pausing.since = previous.pausing.since
-		r.pausing.unsaved = previous.pausing.unsaved
+	previous.pause.update(func() {
+		r.pause.since = previous.pause.since
+		r.pause.unsaved = previous.pause.unsaved
 	})
 }

@@ -11,28 +11,28 @@ import (
 	"outbox-relay/internal/support/async"
 )
 
-// pausing is whether publishing stands still because a person said so. The active instance keeps it in the checkpoint, so that it outlives
+// pauseState is whether publishing stands still because a person said so. The active instance keeps it in the checkpoint, so that it outlives
 // a restart and a takeover; what an instance is told while it is not active, it keeps for when it is.
-type pausing struct {
-	mu       sync.Mutex
-	since    time.Time     // zero while publishing goes on
-	unsaved  bool          // told, and not in the checkpoint yet
-	standing bool          // the pump waits: nothing is read, and the connection to the source is closed
-	stop     func()        // cancels the context from untilPause; nil without one
-	changed  chan struct{} // closed at the next change
+type pauseState struct {
+	mu        sync.Mutex
+	since     time.Time     // zero while publishing goes on
+	unsaved   bool          // told, and not in the checkpoint yet
+	pumpWaits bool          // the pump waits: nothing is read, and the connection to the source is closed
+	interrupt func()        // cancels the context from untilPause; nil without one
+	changed   chan struct{} // closed at the next change
 }
 
 // errPaused interrupts reading.
 var errPaused = errors.New("publishing is paused")
 
 // update changes the state. mu is held by it.
-func (p *pausing) update(f func()) {
+func (p *pauseState) update(f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f()
-	if !p.since.IsZero() && p.stop != nil {
-		p.stop()
-		p.stop = nil
+	if !p.since.IsZero() && p.interrupt != nil {
+		p.interrupt()
+		p.interrupt = nil
 	}
 	if p.changed != nil {
 		close(p.changed)
@@ -40,23 +40,23 @@ func (p *pausing) update(f func()) {
 	}
 }
 
-// next is closed at the next change. mu is held.
-func (p *pausing) next() <-chan struct{} {
+// changedLocked is closed at the next change. mu is held.
+func (p *pauseState) changedLocked() <-chan struct{} {
 	if p.changed == nil {
 		p.changed = make(chan struct{})
 	}
 	return p.changed
 }
 
-// paused is since when; zero while publishing goes on.
-func (p *pausing) paused() time.Time {
+// pausedSince is since when; zero while publishing goes on.
+func (p *pauseState) pausedSince() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.since
 }
 
-// loaded takes over what the checkpoint says, unless this instance was told otherwise since.
-func (p *pausing) loaded(since time.Time) {
+// setLoaded takes over what the checkpoint says, unless this instance was told otherwise since.
+func (p *pauseState) setLoaded(since time.Time) {
 	p.update(func() {
 		if !p.unsaved {
 			p.since = since
@@ -64,13 +64,13 @@ func (p *pausing) loaded(since time.Time) {
 	})
 }
 
-// saved notes what the checkpoint says now.
-func (p *pausing) saved(since time.Time) {
+// setSaved notes what the checkpoint says now.
+func (p *pauseState) setSaved(since time.Time) {
 	p.update(func() { p.unsaved = p.unsaved && !since.Equal(p.since) })
 }
 
-// inactive forgets what the checkpoint said, which the next active instance may change. What it does not say yet is kept.
-func (p *pausing) inactive() {
+// setInactive forgets what the checkpoint said, which the next active instance may change. What it does not say yet is kept.
+func (p *pauseState) setInactive() {
 	p.update(func() {
 		if !p.unsaved {
 			p.since = time.Time{}
@@ -79,31 +79,31 @@ func (p *pausing) inactive() {
 }
 
 // untilPause returns a context that ends with ctx, or with the cause errPaused at the next pause.
-func (p *pausing) untilPause(ctx context.Context) (context.Context, context.CancelFunc) {
+func (p *pauseState) untilPause(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	p.update(func() { p.stop = func() { cancel(errPaused) } })
+	p.update(func() { p.interrupt = func() { cancel(errPaused) } })
 	return ctx, func() {
-		p.update(func() { p.stop = nil })
+		p.update(func() { p.interrupt = nil })
 		cancel(nil)
 	}
 }
 
-// wait blocks until publishing goes on, or ctx ends.
-func (p *pausing) wait(ctx context.Context) error {
-	p.update(func() { p.standing = true })
-	defer p.update(func() { p.standing = false })
-	return p.until(ctx, func() bool { return p.since.IsZero() })
+// waitForResume blocks until publishing goes on, or ctx ends.
+func (p *pauseState) waitForResume(ctx context.Context) error {
+	p.update(func() { p.pumpWaits = true })
+	defer p.update(func() { p.pumpWaits = false })
+	return p.waitUntil(ctx, func() bool { return p.since.IsZero() })
 }
 
-// until blocks until ok, which is called with mu held, or ctx ends.
-func (p *pausing) until(ctx context.Context, ok func() bool) error {
+// waitUntil blocks until ok, which is called with mu held, or ctx ends.
+func (p *pauseState) waitUntil(ctx context.Context, ok func() bool) error {
 	for {
 		p.mu.Lock()
 		if ok() {
 			p.mu.Unlock()
 			return nil
 		}
-		changed := p.next()
+		changed := p.changedLocked()
 		p.mu.Unlock()
 		select {
 		case <-ctx.Done():
@@ -117,10 +117,10 @@ func (p *pausing) until(ctx context.Context, ok func() bool) error {
 // ctx ends. What was handed over before is still published; rows committed after Pause returned nil are not. The text says what was reached: an
 // instance that is not active pauses as soon as it is. Safe for concurrent use.
 func (r *Relay) Pause(ctx context.Context) (string, error) {
-	r.pausing.update(func() {
-		if r.pausing.since.IsZero() {
-			r.pausing.since = time.Now().UTC().Truncate(time.Millisecond)
-			r.pausing.unsaved = true
+	r.pause.update(func() {
+		if r.pause.since.IsZero() {
+			r.pause.since = time.Now().UTC().Truncate(time.Millisecond)
+			r.pause.unsaved = true
 		}
 	})
 	if !r.active() {
@@ -129,9 +129,9 @@ func (r *Relay) Pause(ctx context.Context) (string, error) {
 	r.saveSoon()
 	halted := r.Status().Halted != "" // nothing is read
 	done := func() bool {
-		return r.pausing.since.IsZero() || (r.pausing.standing || halted) && !r.pausing.unsaved
+		return r.pause.since.IsZero() || (r.pause.pumpWaits || halted) && !r.pause.unsaved
 	}
-	if err := r.pausing.until(ctx, done); err != nil {
+	if err := r.pause.waitUntil(ctx, done); err != nil {
 		return "", r.pauseError("paused", "a transaction is still being published")
 	}
 	return "paused", nil
@@ -141,13 +141,13 @@ func (r *Relay) Pause(ctx context.Context) (string, error) {
 // is halted, since publishing then does not continue. Safe for concurrent use.
 func (r *Relay) Resume(ctx context.Context) (string, error) {
 	active := r.active()
-	r.pausing.update(func() {
-		if !r.pausing.since.IsZero() {
-			r.pausing.since, r.pausing.unsaved = time.Time{}, active
+	r.pause.update(func() {
+		if !r.pause.since.IsZero() {
+			r.pause.since, r.pause.unsaved = time.Time{}, active
 		}
 	})
 	r.saveSoon()
-	unsaved := active && r.pausing.until(ctx, func() bool { return !r.pausing.unsaved }) != nil
+	unsaved := active && r.pause.waitUntil(ctx, func() bool { return !r.pause.unsaved }) != nil
 	switch h, _ := r.halts.get(); {
 	case h != nil:
 		return "", fmt.Errorf("resume does not end a halt, and the relay is %w", h)
@@ -166,16 +166,16 @@ func (r *Relay) active() bool { return r.currentSession() != nil }
 // saveSoon asks the session, if there is one, for a save before the interval is over.
 func (r *Relay) saveSoon() {
 	if s := r.currentSession(); s != nil {
-		async.Notify(s.saver.wanted)
+		async.Notify(s.saver.requested)
 	}
 }
 
 // pauseError says which part of a pause or resume did not finish in time.
 func (r *Relay) pauseError(state, why string) error {
 	s := r.Status()
-	r.pausing.mu.Lock()
-	unsaved := r.pausing.unsaved
-	r.pausing.mu.Unlock()
+	r.pause.mu.Lock()
+	unsaved := r.pause.unsaved
+	r.pause.mu.Unlock()
 	if unsaved {
 		return fmt.Errorf("%s, but that is not saved in the checkpoint yet, so a restart would forget it: %s",
 			state, cmp.Or(s.Checkpoint.Error, why))

@@ -35,59 +35,60 @@ const (
 	phases
 )
 
-// pulse shows the watchdog whether a goroutine has moved on. The zero value is waiting.
-type pulse struct{ beats atomic.Uint64 }
+// activity shows the watchdog whether a goroutine has moved on. The zero value is waiting.
+type activity struct{ state atomic.Uint64 }
 
-func (p *pulse) enter(next phase) {
-	p.beats.Store((p.beats.Load()/uint64(phases)+1)*uint64(phases) + uint64(next))
+func (a *activity) enter(next phase) {
+	a.state.Store((a.state.Load()/uint64(phases)+1)*uint64(phases) + uint64(next))
 }
 
-// since returns the phase if the goroutine has not left it since the previous call with last, and otherwise
+// stuckPhase returns the phase if the goroutine has not left it since the previous call with last, and otherwise
 // phaseWaiting.
-func (p *pulse) since(last *uint64) phase {
-	if now := p.beats.Load(); now != *last {
+func (a *activity) stuckPhase(last *uint64) phase {
+	if now := a.state.Load(); now != *last {
 		*last = now
 		return phaseWaiting
 	}
 	return phase(*last % uint64(phases))
 }
 
-// pulses are those of a session's goroutines.
-type pulses struct{ pump, acks, saver pulse }
+// activities are those of a session's goroutines.
+type activities struct{ pump, acks, saver activity }
 
 // watchdog decides whether a relay is frozen. Relay.watch feeds it, so a Status call that hangs starves it too.
 type watchdog struct {
-	starved  atomic.Int32           // checks since it was fed
-	suspect  atomic.Pointer[string] // the part that had made no progress at the last finished Status call, or nil
-	inSink   atomic.Int32           // calls to the Stats method of a sink that is not watched
-	frozen   atomic.Pointer[Status] // replaces the status once the relay has given up
-	tenure   atomic.Pointer[tenure] // whose lease is to be given up
-	lastBeat [3]uint64              // used by Relay.watch only
+	failedChecks atomic.Int32           // checks since it was fed
+	suspect      atomic.Pointer[string] // the part that had made no progress at the last finished Status call, or nil
+	inSink       atomic.Int32           // calls to the Stats method of a sink that is not watched
+	frozen       atomic.Pointer[Status] // replaces the status once the relay has given up
+	tenure       atomic.Pointer[tenure] // whose lease is to be given up
+	lastStates   [3]uint64              // used by Relay.watch only
 }
 
-// observedStatus returns the status, and feeds the watchdog if everything is moving.
-func (r *Relay) observedStatus() Status {
+// checkProgress returns the status, and feeds the watchdog if everything is moving.
+func (r *Relay) checkProgress() Status {
 	w := &r.watchdog
 	st := r.Status()
-	if part := r.motionless(&st); part != "" {
+	if part := r.stuckPart(&st); part != "" {
 		w.suspect.Store(&part)
 	} else {
 		w.suspect.Store(nil)
-		w.starved.Store(0)
+		w.failedChecks.Store(0)
 	}
 	return st
 }
 
-// motionless names a part that has had work and has not moved since the previous call, or returns "".
-func (r *Relay) motionless(st *Status) string {
+// stuckPart names a part that has had work and has not moved since the previous call, or returns "".
+func (r *Relay) stuckPart(st *Status) string {
 	s := r.currentSession()
 	if s == nil {
 		return ""
 	}
-	last := &r.watchdog.lastBeat
-	pump, acks, saver := s.pulses.pump.since(&last[0]), s.pulses.acks.since(&last[1]), s.pulses.saver.since(&last[2])
+	a, last := &s.activities, &r.watchdog.lastStates
+	pump, acks, saver := a.pump.stuckPhase(&last[0]), a.acks.stuckPhase(&last[1]), a.saver.stuckPhase(&last[2])
 	// The sink has no reason to hold the pump back.
-	idle := st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() && (s.committer == nil || len(s.committer.busy) == 0)
+	idle := st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() &&
+		(s.committer == nil || len(s.committer.commitSlot) == 0)
 	switch {
 	case pump == phaseWorking:
 		return "the pump"
@@ -95,7 +96,7 @@ func (r *Relay) motionless(st *Status) string {
 		return "the handling of acknowledgements"
 	case saver == phaseWorking:
 		return "the checkpoint"
-	case pump == phaseInSink && idle && r.o.WatchSink:
+	case pump == phaseInSink && idle && r.opts.WatchSink:
 		return "the publisher"
 	}
 	return ""
@@ -103,7 +104,7 @@ func (r *Relay) motionless(st *Status) string {
 
 // sinkStats returns the sink's state. Time spent in a sink that is not watched does not count.
 func (r *Relay) sinkStats(s *session) SinkStats {
-	if !r.o.WatchSink {
+	if !r.opts.WatchSink {
 		r.watchdog.inSink.Add(1)
 		defer r.watchdog.inSink.Add(-1)
 	}
@@ -129,8 +130,8 @@ func (r *Relay) supervise(ctx context.Context, run func(context.Context) error) 
 		case <-tick.C:
 		}
 		if w.inSink.Load() > 0 {
-			w.starved.Store(0)
-		} else if w.starved.Add(1) > frozenAfter {
+			w.failedChecks.Store(0)
+		} else if w.failedChecks.Add(1) > frozenAfter {
 			return r.giveUp()
 		}
 	}
@@ -145,22 +146,22 @@ func (r *Relay) giveUp() error {
 	err := fmt.Errorf("%w: %s has made no progress for %d s; restart it, and report the stacks in its log as a bug",
 		ErrFrozen, part, frozenAfter)
 	w.frozen.Store(&Status{
-		Name: r.o.Name, Instance: r.o.Instance, Role: RoleStandby, StartedAt: r.started,
+		Name: r.opts.Name, Instance: r.opts.Instance, Role: RoleStandby, StartedAt: r.started,
 		Cause: CauseFrozen, Reason: err.Error(), LastError: err.Error(),
 	})
-	briefly(func() {
+	runWithGrace(func() {
 		var stacks strings.Builder
 		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Builder does not fail
 		r.log.Error("frozen; giving up the leader lease", "part", part, "stacks", stacks.String())
 	})
 	if t := w.tenure.Load(); t != nil {
-		briefly(t.stopLease)
+		runWithGrace(t.stopLease)
 	}
 	return err
 }
 
-// briefly runs f, and waits for it for at most frozenGrace.
-func briefly(f func()) {
+// runWithGrace runs f, and waits for it for at most frozenGrace.
+func runWithGrace(f func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -175,9 +176,9 @@ func briefly(f func()) {
 // watchInterval is how often watch reads the status.
 const watchInterval = 500 * time.Millisecond
 
-// watch feeds the watchdog and logs changes of readiness and of role, until ctx ends. Starting is not logged,
+// watchStatus feeds the watchdog and logs changes of readiness and of role, until ctx ends. Starting is not logged,
 // and a halt has its own line.
-func (r *Relay) watch(ctx context.Context) {
+func (r *Relay) watchStatus(ctx context.Context) {
 	t := time.NewTicker(watchInterval)
 	defer t.Stop()
 	loggedCause, loggedRole, near := CauseStarting, RoleStandby, false
@@ -187,7 +188,7 @@ func (r *Relay) watch(ctx context.Context) {
 			return
 		case <-t.C:
 		}
-		s := r.observedStatus()
+		s := r.checkProgress()
 		switch {
 		case s.PurgeNear != "" && !near:
 			r.log.Warn("binlogs that a restart needs may soon be purged", "reason", s.PurgeNear)

@@ -18,7 +18,7 @@ import (
 // noteRenames is SourceHooks.SchemaChanged.
 func (s *session) noteRenames(change binlog.SchemaChange) {
 	s.reportRenamedStrays(change)
-	s.saver.rules.Note(change, s.o.Tables, s.tracker.Position().Set)
+	s.saver.rules.Note(change, s.opts.Tables, s.tracker.Position().Set)
 	for _, table := range s.straysForSource() {
 		change.Retire(table)
 	}
@@ -28,31 +28,31 @@ func (s *session) noteRenames(change binlog.SchemaChange) {
 }
 
 // sessionRenames implements afterpublish.Renames.
-type sessionRenames struct{ s *session }
+type sessionRenames struct{ session *session }
 
 func (r sessionRenames) RenamedTo(table binlog.TableName) (now binlog.TableName, awaited bool) {
-	if h := r.s.o.RuleHistory; h != nil {
+	if h := r.session.opts.RuleHistory; h != nil {
 		if to, awaited := h.Awaited[router.TableName(table)]; awaited {
 			return binlog.TableName(to), true
 		}
 	}
-	return r.s.saver.rules.Renames().RenamedTo(table), false
+	return r.session.saver.rules.Renames().RenamedTo(table), false
 }
 
 // transitTime allows for a heartbeat that was on its way when a statement was logged.
 const transitTime = time.Second
 
 func (r sessionRenames) KnownThrough(at time.Time) bool {
-	p := r.s.progress
-	if r.s.o.UntilCaughtUp && p.caughtUp.Load() {
+	p := r.session.progress
+	if r.session.opts.UntilCaughtUp && p.caughtUp.Load() {
 		return true
 	}
 	read := time.UnixMicro(p.caughtUpAt.Load() - max(p.lastAge.Load(), 0))
-	return read.Sub(at) > transitTime+r.s.currentInput().Status().ReplicaDelay
+	return read.Sub(at) > transitTime+r.session.currentInput().Status().ReplicaDelay
 }
 
 func (r sessionRenames) Bind(rules *router.Router, t *event.Table) (*router.Binding, error) {
-	return r.s.saver.rules.Renames().Bind(rules, t)
+	return r.session.saver.rules.Renames().Bind(rules, t)
 }
 
 // This file lists the tables that a rename has taken away from their rules, and that still get rows.
@@ -60,8 +60,8 @@ func (r sessionRenames) Bind(rules *router.Router, t *event.Table) (*router.Bind
 // straysForSource returns the part of SourceHooks.Retired that notices their first rows.
 func (s *session) straysForSource() (tables []binlog.RetiredTable) {
 	rules := s.saver.rules
-	for _, t := range rules.Renames().Strays(s.o.Tables) {
-		if _, awaited := s.o.RuleHistory.Awaited[t.From]; !awaited && !t.Written {
+	for _, t := range rules.Renames().Strays(s.opts.Tables) {
+		if _, awaited := s.opts.RuleHistory.Awaited[t.From]; !awaited && !t.Written {
 			tables = append(tables, binlog.RetiredTable{Name: binlog.TableName(t.To), Passed: func() { rules.NoteInsert(t.To) }})
 		}
 	}
@@ -86,7 +86,7 @@ func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
 				continue
 			}
 			now := router.TableName(e.Table).String()
-			s.lost(loss.Loss{
+			s.recordLoss(loss.Loss{
 				Reason: loss.UnwatchedTable, From: time.UnixMicro(t.Micros), Tables: []string{now},
 				Detail: fmt.Sprintf("%s received rows while it had no rule, and was then renamed to %s", t.To, now),
 			})
@@ -95,24 +95,25 @@ func (s *session) reportRenamedStrays(change binlog.SchemaChange) {
 }
 
 // polledStrays implements pendingrows.Strays.
-type polledStrays struct{ s *session }
+type polledStrays struct{ session *session }
 
 func (p polledStrays) Renamed(from, to binlog.TableName, foldCase bool) {
-	p.s.saver.rules.NotePolledRename(router.TableName(from), router.TableName(to), p.s.o.Tables, foldCase, time.Now())
+	p.session.saver.rules.NotePolledRename(router.TableName(from), router.TableName(to),
+		p.session.opts.Tables, foldCase, time.Now())
 }
 
 func (p polledStrays) Among(tables []binlog.TableName, foldCase bool) (strays []binlog.TableName) {
-	rules := p.s.saver.rules
+	rules := p.session.saver.rules
 	rules.KeepPolled(func(t router.TableName) bool { return slices.Contains(tables, binlog.TableName(t)) })
 	renames := rules.Renames()
 	dismissed := map[router.TableName]bool{}
-	for _, t := range renames.Strays(p.s.o.Tables) {
+	for _, t := range renames.Strays(p.session.opts.Tables) {
 		dismissed[t.To] = t.Dismissed || !t.Polled
 	}
 	for _, table := range tables {
 		name := router.TableName(table)
 		unwanted, known := dismissed[name]
-		if known && !unwanted || !known && renames.IsVacated(name, p.s.o.Tables, foldCase) {
+		if known && !unwanted || !known && renames.IsVacated(name, p.session.opts.Tables, foldCase) {
 			strays = append(strays, table)
 		}
 	}
@@ -120,17 +121,17 @@ func (p polledStrays) Among(tables []binlog.TableName, foldCase bool) (strays []
 }
 
 func (p polledStrays) Pending(table binlog.TableName, pending bool) {
-	p.s.saver.rules.NotePending(router.TableName(table), pending, time.Now())
+	p.session.saver.rules.NotePending(router.TableName(table), pending, time.Now())
 }
 
 // describeStrays adds one problem for all of them.
 func (s *session) describeStrays(found *problemCollector) {
 	if strays := s.strays(); len(strays) > 0 {
-		found.add(stored.OfUnwatchedRenames(strays, s.o.Tables))
+		found.add(stored.OfUnwatchedRenames(strays, s.opts.Tables))
 	}
 }
 
 // strays returns the renamed tables that the next checkpoint lists.
 func (s *session) strays() rulehistory.UnwatchedRenames {
-	return s.saver.rules.Renames().Strays(s.o.Tables).WithRows()
+	return s.saver.rules.Renames().Strays(s.opts.Tables).WithRows()
 }

@@ -26,24 +26,24 @@ import (
 
 // session runs an input, a sink and a saver from one loaded checkpoint until a stop, a restart or a takeover.
 type session struct {
-	o       *Options
-	log     *slog.Logger
-	metrics *metrics
-	pausing *pausing
-	halts   *haltState
-	lost    func(loss.Loss)
+	opts       *Options
+	log        *slog.Logger
+	metrics    *metrics
+	pause      *pauseState
+	halts      *haltState
+	recordLoss func(loss.Loss)
 
-	tracker  *checkpoint.Tracker
-	progress *progress
-	saver    *saver
-	saved    *savedState // the saver's
-	poison   *poisonHandler
-	stalls   *stalls
-	headroom *headroomWatch
-	known    *knownPoison             // where the pump must halt, or nil
-	permit   *poisonrows.PermitCursor // may be nil
-	read     *gtid.Set                // as in skipRequest; may be nil
-	gap      uint64                   // for SourceHooks.Gap
+	tracker        *checkpoint.Tracker
+	progress       *progress
+	saver          *saver
+	saved          *savedState // the saver's
+	poison         *poisonHandler
+	stalls         *stalls
+	headroom       *headroomWatch
+	knownPoison    *knownPoison             // where the pump must halt, or nil
+	permit         *poisonrows.PermitCursor // may be nil
+	readBeforeHalt *gtid.Set                // as in skipRequest; may be nil
+	gap            uint64                   // for SourceHooks.Gap
 
 	established bool      // see loader.isEstablished
 	created     time.Time // when the checkpoint was loaded
@@ -67,10 +67,10 @@ type session struct {
 	committer *committer       // nil unless the sink is Transactional
 	encoder   *retryingEncoder // nil without Options.Encoder
 
-	pulses       pulses
+	activities   activities
 	ruleWarnings ruleWarnings
 
-	confirmed atomic.Uint64 // lease term in which no other instance can have been active
+	confirmedTerm atomic.Uint64 // lease term in which no other instance can have been active
 
 	rejected atomic.Pointer[Poison] // the first row that the sink has refused under the halt policy
 
@@ -81,29 +81,31 @@ type session struct {
 
 // newSession prepares a session that continues from c under the given lease term. It does no I/O.
 func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term uint64) (*session, error) {
-	partial, err := loadPartialTransactions(c, r.o.Tables)
+	partial, err := loadPartialTransactions(c, r.opts.Tables)
 	if err != nil {
 		return nil, err
 	}
 	tracker := checkpoint.NewTracker(c.GTIDSet)
 	s := &session{
-		o: &r.o, log: r.log, metrics: r.metrics, pausing: &r.pausing, halts: &r.halts, lost: r.recordLoss,
+		opts: &r.opts, log: r.log, metrics: r.metrics, pause: &r.pause, halts: &r.halts, recordLoss: r.recordLoss,
 		tracker: tracker, progress: newProgress(tracker),
-		poison:      &poisonHandler{o: &r.o, metrics: r.metrics, skips: newRowSkips(c.Skips)},
+		poison:      &poisonHandler{opts: &r.opts, metrics: r.metrics, skips: newRowSkips(c.Skips)},
 		saved:       &savedState{file: c.BinlogFile, pos: c.BinlogPosition, server: c.SourceUUID, last: c.Last},
 		interrupted: make(chan error, 1), created: time.Now(),
 	}
 	s.poison.correctedPositions = &r.history.corrected
 	s.poison.onFailed, s.poison.onSkipped = func(_, _, _ string) {}, func(string) {}
-	held := hold.NewLedger(tracker, r.o.rulesFingerprint(), c.Stalled)
+	held := hold.NewLedger(tracker, r.opts.rulesFingerprint(), c.Stalled)
 	source := func() binlog.Status { return s.currentInput().Status() }
-	s.headroom = &headroomWatch{o: s.o, log: s.log, saved: s.saved, tracker: tracker, held: held, sourceStatus: source}
+	s.headroom = &headroomWatch{
+		opts: s.opts, log: s.log, saved: s.saved, tracker: tracker, held: held, sourceStatus: source,
+	}
 	s.stalls = &stalls{
-		o: s.o, log: s.log, pausing: s.pausing, tracker: tracker, progress: s.progress, saved: s.saved,
+		opts: s.opts, log: s.log, pause: s.pause, tracker: tracker, progress: s.progress, saved: s.saved,
 		poison: s.poison, binlogRetention: s.headroom, held: held, skips: topicSkips{stored: c.TopicSkips},
 		hooks: stallHooks{
-			acked: s.acked, poisoned: s.poisoned, recordLoss: s.lost, endSession: s.end,
-			allowed: s.allowed, lastSaveError: s.lastSave, sourceStatus: source,
+			acked: s.acked, poisoned: s.poisoned, recordLoss: s.recordLoss, endSession: s.end,
+			allowed: s.allowed, lastSave: s.lastSave, sourceStatus: source,
 		},
 	}
 	if loaded := r.history.last.Load(); loaded != nil {
@@ -112,16 +114,16 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	s.amendStats = append(s.amendStats, s.stalls.addWaitsToStats) // first, because readiness shows the first stall
 	s.ended, s.setEnded = context.WithCancelCause(context.Background())
 	s.saver = &saver{
-		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, history: r.history,
-		pulse: &s.pulses.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
-		retired: newRetiredTables(c, r.recordLoss), origin: c.Origin, rules: r.o.RuleHistory.NewRecorder(c),
-		problems: stored.NewSession(c, r.o.ignoresUpdates),
+		opts: s.opts, log: s.log, metrics: s.metrics, pause: s.pause, history: r.history,
+		activity: &s.activities.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
+		retired: newRetiredTables(c, r.recordLoss), origin: c.Origin, rules: r.opts.RuleHistory.NewRecorder(c),
+		problems: stored.NewSession(c, r.opts.ignoresUpdates),
 		store:    store, progress: s.progress, partial: partial, skips: s.poison.skips, saved: s.saved,
-		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, wanted: make(chan struct{}, 1),
+		token: c.FencingToken + 1, columns: c.Columns, servers: c.Servers, dirty: true, requested: make(chan struct{}, 1),
 	}
 	r.loadTopicState(c)
 	s.poison.onDropped = s.saver.recordDroppedRow
-	if letters := r.o.Wiring.DeadLetters; letters != nil {
+	if letters := r.opts.Wiring.DeadLetters; letters != nil {
 		letters.OnExpired(s.saver.problems.RecordSkipped)
 	}
 	tracker.Snapshot(c.Snapshot)
@@ -129,31 +131,31 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		s.saver.rules.Published(commitMicros)
 		s.metrics.publishSeconds.Observe(float64(max(s.progress.lastAck.Load()-commitMicros, 0)) / 1e6)
 	})
-	s.pausing.loaded(c.Paused)
-	s.confirmed.Store(term)
+	s.pause.setLoaded(c.Paused)
+	s.confirmedTerm.Store(term)
 	return s, s.attachAuditAndMarking(c)
 }
 
 // attachAuditAndMarking attaches what follows published rows, if the options ask for it.
 func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
-	if s.o.NewAuditor != nil {
-		s.auditor = s.o.NewAuditor(c.Audit, s.auditHooks(c.RuleHistory))
+	if s.opts.NewAuditor != nil {
+		s.auditor = s.opts.NewAuditor(c.Audit, s.auditHooks(c.RuleHistory))
 		s.tasks = append(s.tasks, s.auditor.Run)
 		s.saver.auditState = s.auditor.State
 		s.poison.onSkipped = s.auditor.Skipped
 	}
 	var eras []cleanup.RulePeriod
-	if s.o.Wiring.Eras != nil {
-		eras = s.o.Wiring.Eras(c)
+	if s.opts.Wiring.Eras != nil {
+		eras = s.opts.Wiring.Eras(c)
 		s.tasks = append(s.tasks, func(ctx context.Context) { s.retireTopics(ctx, eras) })
 	}
-	if s.o.AfterPublish == nil {
+	if s.opts.AfterPublish == nil {
 		if afterpublish.HasDelayedDeletes(c.Marking) {
 			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
 		}
 		return nil
 	}
-	o := *s.o.AfterPublish
+	o := *s.opts.AfterPublish
 	o.Audit = s.auditor
 	o.Eras = eras
 	o.Updated = s.saver.problems.Updated
@@ -166,21 +168,21 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 	if s.auditor != nil {
 		reg.MustRegister(s.auditor)
 	}
-	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.lost}
-	if s.sink, err = s.o.OpenSink(hooks, reg); err != nil {
+	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.recordLoss}
+	if s.sink, err = s.opts.OpenSink(hooks, reg); err != nil {
 		return err
 	}
 	if t, ok := s.sink.(Transactional); ok {
-		s.committer = newCommitter(t, s.saver, s.progress, s.o.Points)
+		s.committer = newCommitter(t, s.saver, s.progress, s.opts.Points)
 		s.tracker.Gather()
 	}
-	if s.o.Encoder != nil {
-		s.encoder = &retryingEncoder{encoder: s.o.Encoder, flush: s.sink.Flush, log: s.log}
+	if s.opts.Encoder != nil {
+		s.encoder = &retryingEncoder{encoder: s.opts.Encoder, flush: s.sink.Flush, log: s.log}
 		defer s.encoder.register(reg)
 	}
 	s.pump = newPump(s, s.stalls.wrapSink(s.sink, s.encoder))
 	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.headroom.run(ctx, reg) })
-	if s.o.OpenPoller != nil {
+	if s.opts.OpenPoller != nil {
 		return s.openPolling()
 	}
 	return s.openBinlog()
@@ -212,7 +214,7 @@ func (s *session) run(ctx context.Context) error {
 	read, cancelRead := context.WithCancel(ctx)
 	pumpEnded := make(chan struct{})
 	if s.committer != nil {
-		s.committer.enqueue, s.committer.pumpEnded = enqueue, pumpEnded
+		s.committer.enqueueCtx, s.committer.pumpEnded = enqueue, pumpEnded
 	}
 	var wg sync.WaitGroup
 	defer func() {
@@ -226,7 +228,7 @@ func (s *session) run(ctx context.Context) error {
 			s.end(fmt.Errorf("publishing: %w", err))
 		}
 	})
-	for _, task := range append(s.tasks, s.keepSaving, s.guard, s.o.Monitor) {
+	for _, task := range append(s.tasks, s.keepSaving, s.guardLease, s.opts.Monitor) {
 		if task != nil {
 			wg.Go(func() { task(work) })
 		}
@@ -240,7 +242,7 @@ func (s *session) run(ctx context.Context) error {
 		}
 	})
 
-	err := s.pump.run(read, enqueue, s.currentInput)
+	err := s.pump.runInputs(read, enqueue, s.currentInput)
 	close(pumpEnded)
 	if again := (*restart)(nil); errors.As(err, &again) && again.purged != nil {
 		s.drain(enqueue, true) // the next session starts after these records
@@ -261,7 +263,7 @@ func (s *session) run(ctx context.Context) error {
 
 	// The last save waits its turn behind a periodic one, which a silent store can keep busy for longer than a stop
 	// may take.
-	abandonSaves := time.AfterFunc(s.o.DrainTimeout, cancelWork)
+	abandonSaves := time.AfterFunc(s.opts.DrainTimeout, cancelWork)
 	err = s.lastSave()
 	abandonSaves.Stop()
 	if err != nil || s.follower == nil {
@@ -281,7 +283,7 @@ func (s *session) awaitEnd(ctx, work context.Context) {
 		select {
 		case <-s.ended.Done():
 		case <-work.Done():
-		case <-time.After(s.o.DrainTimeout):
+		case <-time.After(s.opts.DrainTimeout):
 		}
 	}
 }
@@ -305,14 +307,14 @@ func (s *session) hasEnded() bool { return s.ended.Err() != nil }
 
 // allowed reports whether records may be sent and checkpoints saved right now.
 func (s *session) allowed() bool {
-	l := s.o.Lease.State()
-	return l.Held && l.Term == s.confirmed.Load()
+	l := s.opts.Lease.State()
+	return l.Held && l.Term == s.confirmedTerm.Load()
 }
 
 func (s *session) acked(seqs []uint64) {
-	s.pulses.acks.enter(phaseWorking)
-	defer s.pulses.acks.enter(phaseWaiting)
-	s.o.Points.hit(PointAcked)
+	s.activities.acks.enter(phaseWorking)
+	defer s.activities.acks.enter(phaseWaiting)
+	s.opts.Points.hit(PointAcked)
 	if s.onAck != nil {
 		s.onAck(seqs)
 	}
@@ -335,14 +337,14 @@ func (s *session) poisoned(p *Poison) {
 // keepSaving stores the position at every interval, and commits whenever a Kafka transaction is due. A failed save
 // makes the relay not ready but does not stop publishing.
 func (s *session) keepSaving(ctx context.Context) {
-	t := time.NewTicker(s.o.SaveInterval)
+	t := time.NewTicker(s.opts.SaveInterval)
 	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-s.committer.due():
-		case <-s.saver.wanted:
+		case <-s.saver.requested:
 		case <-t.C:
 			if s.saver.mayPostpone() {
 				continue
@@ -403,7 +405,7 @@ func (s *session) drain(ctx context.Context, patient bool) {
 
 // lastSave stores the final position. A relay that lost its lease leaves the store to the next one.
 func (s *session) lastSave() error {
-	deadline := time.Now().Add(s.o.DrainTimeout)
+	deadline := time.Now().Add(s.opts.DrainTimeout)
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	if !s.allowed() {
@@ -424,17 +426,17 @@ func (s *session) lastSave() error {
 	return nil
 }
 
-// guard ends the session when another instance holds the lease. After the lease was lost and regained, the stored
+// guardLease ends the session when another instance holds the lease. After the lease was lost and regained, the stored
 // fencing token shows whether another instance was active meanwhile.
-func (s *session) guard(ctx context.Context) {
+func (s *session) guardLease(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
-		changed := s.o.Lease.Changed()
-		l := s.o.Lease.State()
+		changed := s.opts.Lease.Changed()
+		l := s.opts.Lease.State()
 		if l.Other {
 			s.end(errLeaseTaken)
 			return
 		}
-		if l.Held && l.Term != s.confirmed.Load() {
+		if l.Held && l.Term != s.confirmedTerm.Load() {
 			var err error
 			if s.committer == nil { // a transactional sink learns of a takeover with its next request
 				err = s.saver.verifyToken(ctx)
@@ -448,11 +450,11 @@ func (s *session) guard(ctx context.Context) {
 				if failures == 1 {
 					s.log.Warn("cannot load the checkpoint after regaining the lease; retrying", "err", Sentence(err))
 				}
-				_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.o.SaveInterval))
+				_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.opts.SaveInterval))
 				continue
 			}
 			failures = 0
-			s.confirmed.Store(l.Term)
+			s.confirmedTerm.Store(l.Term)
 			s.log.Info("leader lease regained")
 		}
 		_ = async.Wait(ctx, changed)

@@ -24,10 +24,10 @@ type boundTables struct {
 }
 
 type boundTable struct {
-	table   *event.Table
-	binding *router.Binding
-	rows    prometheus.Counter
-	alone   prometheus.Counter // nil unless the rows are from the binlog
+	table     *event.Table
+	binding   *router.Binding
+	rows      prometheus.Counter
+	aloneRows prometheus.Counter // nil unless the rows are from the binlog
 }
 
 // bind matches a table's columns to the rules. A source returns the same *Table while its definition is unchanged.
@@ -50,7 +50,7 @@ func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 		p.tables.last.rows = p.metrics.snapshotRows.WithLabelValues(tableName(t))
 	}
 	if p.from.fromBinlog { // in poll mode, a series that stays at 0 would claim that the rows were checked
-		p.tables.last.alone = p.metrics.aloneRows.WithLabelValues(label)
+		p.tables.last.aloneRows = p.metrics.aloneRows.WithLabelValues(label)
 	}
 	return nil
 }
@@ -58,26 +58,26 @@ func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 // bindRenamed binds a table whose columns may have other names than the rules use. The rename may still be unread, as
 // when a new rule is deployed together with its migration.
 func (p *pump) bindRenamed(ctx context.Context, t *event.Table) (*router.Binding, error) {
-	b, err := p.tables.rules.Renames().Bind(p.o.Router, t)
-	if p.tables.rules == nil || p.o.RuleHistory.Unread == nil || !errors.As(err, new(*router.ColumnError)) {
+	b, err := p.tables.rules.Renames().Bind(p.opts.Router, t)
+	if p.tables.rules == nil || p.opts.RuleHistory.Unread == nil || !errors.As(err, new(*router.ColumnError)) {
 		return b, err
 	}
 	if p.tables.searched != t { // an operator may skip many rows of one table
-		p.pulse.enter(phaseWaiting)
-		defer p.pulse.enter(phaseWorking)
+		p.activity.enter(phaseWaiting)
+		defer p.activity.enter(phaseWorking)
 		p.sink.Flush()
-		unread := p.o.RuleHistory.Unread(ctx, p.tracker.Position().Set, p.o.Tables)
+		unread := p.opts.RuleHistory.Unread(ctx, p.tracker.Position().Set, p.opts.Tables)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		p.tables.searched = t
 		p.tables.rules.Foresee(unread.Columns)
 	}
-	return p.tables.rules.Renames().Bind(p.o.Router, t)
+	return p.tables.rules.Renames().Bind(p.opts.Router, t)
 }
 
-// notBound halts at a row whose columns do not fit the rules, unless the operator has skipped it.
-func (p *pump) notBound(err error) error {
+// haltUnlessSkipped halts at a row whose columns do not fit the rules, unless the operator has skipped it.
+func (p *pump) haltUnlessSkipped(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
 	}

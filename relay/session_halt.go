@@ -16,7 +16,7 @@ import (
 
 // halt publishes and saves everything before the cause. Then it returns h, or waits for a skip or a stop.
 func (s *session) halt(ctx, work context.Context, h *HaltError) error {
-	if err := s.confirmKnown(ctx, h); err != nil {
+	if err := s.commitBeforeKnownPoison(ctx, h); err != nil {
 		return err
 	}
 	if h.Poison != nil {
@@ -29,10 +29,10 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 		s.halts.set(h)
 	}
 	s.closeInputs()
-	exits := s.o.exitsOn(h)
+	exits := s.opts.exitsOn(h)
 	if exits {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(work, s.o.DrainTimeout)
+		ctx, cancel = context.WithTimeout(work, s.opts.DrainTimeout)
 		defer cancel()
 	}
 	ctx, interrupt := context.WithCancelCause(ctx)
@@ -73,10 +73,10 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	return s.lastSave()
 }
 
-// confirmKnown commits the rows before known poison, and returns the restart if Kafka refuses one of them too. A halt
+// commitBeforeKnownPoison commits the rows before known poison, and returns the restart if Kafka refuses one of them too. A halt
 // that was shown meanwhile would get another id.
-func (s *session) confirmKnown(ctx context.Context, h *HaltError) (interruption error) {
-	if s.known == nil || h.Poison != s.known.poison {
+func (s *session) commitBeforeKnownPoison(ctx context.Context, h *HaltError) (interruption error) {
+	if s.knownPoison == nil || h.Poison != s.knownPoison.poison {
 		return nil
 	}
 
@@ -103,7 +103,7 @@ func (s *session) confirmKnown(ctx context.Context, h *HaltError) (interruption 
 // first because the source may no longer have what was read since the previous one.
 func (s *session) awaitSkip(ctx context.Context) bool {
 	for failures := 1; ctx.Err() == nil && (!s.allowed() || s.lastSave() != nil); failures++ {
-		_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.o.SaveInterval))
+		_ = backoff.Sleep(ctx, backoff.Delay(failures, minRetry, s.opts.SaveInterval))
 	}
 	return async.Wait(ctx, s.halts.skipRequested()) == nil
 }
@@ -112,8 +112,8 @@ func (s *session) awaitSkip(ctx context.Context) bool {
 func (s *session) readSoFar() *gtid.Set {
 	_, position := s.tracker.Mark()
 	read := position.Set
-	if s.read != nil {
-		read.AddSet(s.read)
+	if s.readBeforeHalt != nil {
+		read.AddSet(s.readBeforeHalt)
 	}
 	return read
 }

@@ -77,25 +77,25 @@ func (p *progress) blocked(oldest time.Duration) bool {
 	return p.enqueuing.Load() && oldest > blockedAfter && time.Since(time.UnixMicro(p.lastAck.Load())) > blockedAfter
 }
 
-// quiet returns for how long nothing was acknowledged, although the source may have more.
-func (p *progress) quiet() time.Duration {
+// quietFor returns for how long nothing was acknowledged, although the source may have more.
+func (p *progress) quietFor() time.Duration {
 	return time.Since(time.UnixMicro(max(p.lastAck.Load(), p.caughtUpAt.Load(), p.polledAt.Load())))
 }
 
 // acked records acknowledgements.
 func (p *progress) acked(seqs []uint64) {
 	p.lastAck.Store(time.Now().UnixMicro()) // first: the tracker's observer reads it
-	p.advanced(p.tracker.Acked(seqs))
+	p.wakeIfAdvanced(p.tracker.Acked(seqs))
 }
 
 // committed acknowledges everything before the mark.
 func (p *progress) committed(m checkpoint.Mark) {
 	p.lastAck.Store(time.Now().UnixMicro())
-	p.advanced(p.tracker.AckedThrough(m))
+	p.wakeIfAdvanced(p.tracker.AckedThrough(m))
 }
 
-// advanced wakes waitRoom if a call to the tracker made room.
-func (p *progress) advanced(a checkpoint.Advance) {
+// wakeIfAdvanced wakes waitRoom if a call to the tracker made room.
+func (p *progress) wakeIfAdvanced(a checkpoint.Advance) {
 	if a.Transactions > 0 {
 		async.Notify(p.room)
 	}

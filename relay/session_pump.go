@@ -22,11 +22,11 @@ import (
 type pump struct {
 	currentRow
 
-	o       *Options
-	log     *slog.Logger
-	metrics *metrics
-	pausing *pausing
-	pulse   *pulse
+	opts     *Options
+	log      *slog.Logger
+	metrics  *metrics
+	pause    *pauseState
+	activity *activity
 
 	sink      Sink
 	committer *committer // nil unless the sink is Transactional
@@ -60,9 +60,9 @@ type origin struct {
 	batch        RowBatch  // nil for a transaction
 	fromBinlog   bool      // it is a transaction, and not a batch or a polled row
 	countsAlone  bool      // its rows are counted as committed alone
-	done         int       // number of rows before the current one
+	rowsDone     int       // number of rows before the current one
 	// enqueued, if not nil, is called when the sink has taken a row, before any checkpoint can pass that row.
-	enqueued func()
+	onEnqueued func()
 }
 
 // errCaughtUp ends the pump under UntilCaughtUp.
@@ -70,22 +70,22 @@ var errCaughtUp = errors.New("caught up")
 
 func newPump(s *session, sink Sink) *pump {
 	return &pump{
-		o: s.o, log: s.log, metrics: s.metrics, pausing: s.pausing, pulse: &s.pulses.pump,
+		opts: s.opts, log: s.log, metrics: s.metrics, pause: s.pause, activity: &s.activities.pump,
 		sink: sink, committer: s.committer, tracker: s.tracker, progress: s.progress, held: s.stalls.held, poison: s.poison,
 
 		decider: newRowDecider(s),
 		tables: boundTables{
 			rules: s.saver.rules, ruleWarnings: &s.ruleWarnings, bindings: map[*event.Table]*router.Binding{},
 		},
-		retry: sourceRetry{o: s.o, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
+		retry: sourceRetry{opts: s.opts, log: s.log, halts: s.halts, flush: sink.Flush, established: s.established},
 	}
 }
 
-// run moves the rows of the current input until read ends or an error stops it.
-func (p *pump) run(read, enqueue context.Context, current func() input) error {
+// runInputs moves the rows of the current input until read ends or an error stops it.
+func (p *pump) runInputs(read, enqueue context.Context, current func() input) error {
 	for {
-		unpaused, release := p.pausing.untilPause(read)
-		err := current().run(contexts{read: read, enqueue: enqueue, unpaused: unpaused})
+		unpaused, release := p.pause.untilPause(read)
+		err := current().run(inputContexts{read: read, enqueue: enqueue, unpaused: unpaused})
 		release()
 		switch {
 		case err == nil:
@@ -96,19 +96,19 @@ func (p *pump) run(read, enqueue context.Context, current func() input) error {
 			return err
 		}
 		p.sink.Flush()
-		p.log.Info("paused: disconnected from the source until outbox-relay resume", "since", p.pausing.paused())
-		if err := p.pausing.wait(read); err != nil {
+		p.log.Info("paused: disconnected from the source until outbox-relay resume", "since", p.pause.pausedSince())
+		if err := p.pause.waitForResume(read); err != nil {
 			return err
 		}
 		p.log.Info("resumed")
 	}
 }
 
-// publish routes the current row and enqueues its record or dead letter. It reports whether the sink has taken one, so
+// publishRow routes the current row and enqueues its record or dead letter. It reports whether the sink has taken one, so
 // that an acknowledgement will follow. Otherwise, unless there is an error, the row was ignored or skipped.
-func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, _ error) {
-	p.pulse.enter(phaseWorking)
-	defer p.pulse.enter(phaseWaiting)
+func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ error) {
+	p.activity.enter(phaseWorking)
+	defer p.activity.enter(phaseWaiting)
 	if err := p.decider.haltIfKnownPoison(&p.currentRow); err != nil {
 		return false, err
 	}
@@ -117,19 +117,20 @@ func (p *pump) publish(ctx context.Context, micros int64) (enqueued bool, _ erro
 	table := &p.tables.last
 	if p.row.Table != table.table {
 		if err := p.bind(ctx, p.row.Table); err != nil {
-			return false, p.notBound(err)
+			return false, p.haltUnlessSkipped(err)
 		}
 	}
 	table.rows.Inc()
 	if p.from.countsAlone {
-		table.alone.Inc()
+		table.aloneRows.Inc()
 	}
-	outcome, err := p.o.Router.Route(table.binding, p.row.Cells, metaOf(&p.row, p.from.name, micros), p.row.Number, &p.rec)
+	meta := metaOf(&p.row, p.from.name, micros)
+	outcome, err := p.opts.Router.Route(table.binding, p.row.Cells, meta, p.row.Number, &p.rec)
 
 	// Decide what becomes of it.
 	d := p.decider.decide(ctx, &p.currentRow, outcome, err)
-	if p.o.Trace != nil && d.hasRecord() {
-		p.rec.Trace = p.o.Trace(&p.row, &p.rec, micros)
+	if p.opts.Trace != nil && d.hasRecord() {
+		p.rec.Trace = p.opts.Trace(&p.row, &p.rec, micros)
 	}
 
 	// Enqueue it.
@@ -157,26 +158,26 @@ func metaOf(row *binlog.Row, name []byte, micros int64) router.Meta {
 
 // enqueue is offer. Under exactly-once it also counts the row for the next commit, which cannot come in between.
 func (p *pump) enqueue(ctx context.Context, refused *Poison, skipped bool) (enqueued bool, err error) {
-	p.o.Points.hit(PointBeforePublish)
-	p.pulse.enter(phaseInSink)
+	p.opts.Points.hit(PointBeforePublish)
+	p.activity.enter(phaseInSink)
 	c := p.committer
 	if c == nil {
-		return p.offer(ctx, refused, skipped)
+		return p.sendToSink(ctx, refused, skipped)
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if enqueued, err = p.offer(ctx, refused, skipped); err != nil {
-		c.advance(&p.from, p.from.done) // a halt commits the rows before this one
+	if enqueued, err = p.sendToSink(ctx, refused, skipped); err != nil {
+		c.countRowsLocked(&p.from, p.from.rowsDone) // a halt commits the rows before this one
 		return false, err
 	}
-	c.advance(&p.from, p.from.done+1)
+	c.countRowsLocked(&p.from, p.from.rowsDone+1)
 	return enqueued, nil
 }
 
-// offer passes the current record to the sink, or its dead letter if the sink rejects it. A record that is skipped
+// sendToSink passes the current record to the sink, or its dead letter if the sink rejects it. A record that is skipped
 // with its topic must not queue there.
-func (p *pump) offer(ctx context.Context, refused *Poison, skipped bool) (enqueued bool, err error) {
+func (p *pump) sendToSink(ctx context.Context, refused *Poison, skipped bool) (enqueued bool, err error) {
 	seq := p.from.seq
 	p.tracker.Published(seq, 1)
 
@@ -191,10 +192,10 @@ func (p *pump) offer(ctx context.Context, refused *Poison, skipped bool) (enqueu
 		}
 		if err == nil {
 			p.rec.Release() // the sink has its copy
-			if p.from.enqueued != nil {
-				p.from.enqueued()
+			if p.from.onEnqueued != nil {
+				p.from.onEnqueued()
 			}
-			p.o.Points.hit(PointPublished)
+			p.opts.Points.hit(PointPublished)
 			return true, nil
 		}
 
@@ -204,7 +205,7 @@ func (p *pump) offer(ctx context.Context, refused *Poison, skipped bool) (enqueu
 		}
 		rec, err = p.applyPolicy(bad, rec)
 		if rec == nil {
-			p.progress.advanced(p.tracker.Acked([]uint64{seq})) // dropped or halted: the sink does not have it
+			p.progress.wakeIfAdvanced(p.tracker.Acked([]uint64{seq})) // dropped or halted: the sink does not have it
 			return false, err
 		}
 	}
@@ -264,9 +265,9 @@ func (p *pump) noteCaughtUp() (first bool) {
 
 // waitRoom blocks while the tracker is full.
 func (p *pump) waitRoom(ctx context.Context) error {
-	p.pulse.enter(phaseInSink)
-	defer p.pulse.enter(phaseWaiting)
-	return p.progress.waitRoom(ctx, p.o.MaxInFlight, p.sink)
+	p.activity.enter(phaseInSink)
+	defer p.activity.enter(phaseWaiting)
+	return p.progress.waitRoom(ctx, p.opts.MaxInFlight, p.sink)
 }
 
 // commitTimeOf returns the original commit time of a transaction in flight, or 0.
@@ -287,15 +288,15 @@ func (p *pump) commitTimeOf(name string) int64 {
 // closeOrigin tells the tracker that no more records follow. end is the progress after a batch, nil for a transaction.
 func (p *pump) closeOrigin(end *checkpoint.Snapshot) {
 	if c := p.committer; c != nil {
-		p.pulse.enter(phaseInSink)
-		defer p.pulse.enter(phaseWaiting)
+		p.activity.enter(phaseInSink)
+		defer p.activity.enter(phaseWaiting)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.open.Rows, c.batch = 0, nil
+		c.partial.Rows, c.batch = 0, nil
 	}
 	if end != nil {
-		p.progress.advanced(p.tracker.Read(p.from.seq, end))
+		p.progress.wakeIfAdvanced(p.tracker.Read(p.from.seq, end))
 	} else {
-		p.progress.advanced(p.tracker.Close(p.from.seq))
+		p.progress.wakeIfAdvanced(p.tracker.Close(p.from.seq))
 	}
 }

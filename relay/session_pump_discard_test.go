@@ -57,16 +57,18 @@ func TestAPermitDiscardsOnlyTheRowsThatWereCounted(t *testing.T) {
 
 func TestAnInterruptionDiscardsNoRow(t *testing.T) {
 	s := newIdleSession(t)
-	s.o.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: SkipPoison} }
+	s.opts.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: SkipPoison} }
 	s.poison.skips = newRowSkips([]checkpoint.Skip{{Position: trialRow, Table: "app.o"}})
 	s.out.err = context.Canceled
 	p := s.pump
 	p.from = origin{seq: s.tracker.BeginRows(0), name: []byte(trialGTID.String())}
 	p.row = (&rowTrial{words: []string{"sound"}}).row()
 
-	_, sending := p.publish(t.Context(), 0)
+	_, sending := p.publishRow(t.Context(), 0)
 	_, framing := p.reject(t.Context(), rowDecision{cause: context.Canceled})
-	for step, err := range map[string]error{"send": sending, "frame": framing, "bind": p.notBound(context.Canceled)} {
+	for step, err := range map[string]error{
+		"send": sending, "frame": framing, "bind": p.haltUnlessSkipped(context.Canceled),
+	} {
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("%s: got %v", step, err)
 		}
@@ -86,7 +88,7 @@ func TestADeadLetterLosesItsValueOnlyAsALastResort(t *testing.T) {
 		"its timestamp is rejected":   {router.Record{Topic: "dead", Headers: marked}, timestamp},
 	} {
 		s := newIdleSession(t)
-		s.o.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: DeadLetterPoison, Topic: "dead"} }
+		s.opts.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: DeadLetterPoison, Topic: "dead"} }
 		rec := &c.rec
 		rec.Value = []byte("v")
 
@@ -198,10 +200,10 @@ func TestAPartlyPublishedTransactionContinuesAtItsFirstUnpublishedRow(t *testing
 		"a replica has another commit time": {2, 99, true, "2"},
 	} {
 		s, tx := newIdleSession(t), threeInserts(t)
-		s.o.Router, _ = router.New(router.Options{Rules: []router.Rule{
+		s.opts.Router, _ = router.New(router.Options{Rules: []router.Rule{
 			{Table: "app.o", Preset: "none", Topic: "orders", Key: "{k}", Value: "v"},
 		}})
-		s.in.repeats.o = s.o
+		s.in.duplicates.opts = s.opts
 		s.in.partial = partialTransactions{
 			{Begun: checkpoint.Begun{GTID: trialGTID.String(), Rows: c.rows, CommitMicros: c.micros}},
 		}
@@ -209,7 +211,7 @@ func TestAPartlyPublishedTransactionContinuesAtItsFirstUnpublishedRow(t *testing
 			tx.Last = gtid.GTID{}
 		}
 
-		err := s.in.transaction(t.Context(), tx)
+		err := s.in.publishRows(t.Context(), tx)
 		if got := strings.Join(s.out.events, ""); got != c.want || err != nil {
 			t.Errorf("%s: published the rows %q, want %q; the error is %v", name, got, c.want, err)
 		}

@@ -73,17 +73,17 @@ type rowDecider struct {
 	skips        *topicSkips              // for step 3
 	permit       *poisonrows.PermitCursor // for step 4; nil if no row of a permit remains to be read
 
-	encoder *retryingEncoder // encodes values with their schema; nil without Options.Encoder
-	poison  *poisonHandler   // has the poison policies, and reports failed rows
-	held    *hold.Ledger     // tracks how far each topic is published during a stall
-	pulse   *pulse           // tells the watchdog when the pump is waiting for a server
-	log     *slog.Logger
+	encoder  *retryingEncoder // encodes values with their schema; nil without Options.Encoder
+	poison   *poisonHandler   // has the poison policies, and reports failed rows
+	held     *hold.Ledger     // tracks how far each topic is published during a stall
+	activity *activity        // tells the watchdog when the pump is waiting for a server
+	log      *slog.Logger
 }
 
 func newRowDecider(s *session) rowDecider {
 	return rowDecider{
-		knownPoison: s.known, rereadFilter: newRereadFilter(s.stalls), skips: &s.stalls.skips, permit: s.permit,
-		encoder: s.encoder, poison: s.poison, held: s.stalls.held, pulse: &s.pulses.pump, log: s.log,
+		knownPoison: s.knownPoison, rereadFilter: newRereadFilter(s.stalls), skips: &s.stalls.skips, permit: s.permit,
+		encoder: s.encoder, poison: s.poison, held: s.stalls.held, activity: &s.activities.pump, log: s.log,
 	}
 }
 
@@ -155,7 +155,7 @@ func (r *rowDecider) skipOrEncode(ctx context.Context, rec *router.Record, skip 
 
 	// The encoder may wait for the Schema Registry. The pump sets the phase again for its next step.
 	if r.encoder != nil {
-		r.pulse.enter(phaseWaiting)
+		r.activity.enter(phaseWaiting)
 		if err := r.encoder.encode(ctx, rec); err != nil {
 			return rowDecision{action: actionReject, cause: err}
 		}
@@ -192,7 +192,7 @@ func (r *rowDecider) applyPermit(ctx context.Context, c *currentRow, cause error
 	}
 
 	log := r.log.With("reason", poison.Reason, "position", poison.Position, "table", poison.Table, "id", poison.idText())
-	r.pulse.enter(phaseWaiting)
+	r.activity.enter(phaseWaiting)
 	// ConsumeRow may read the row from its table. The state is empty if the permit does not list the INSERT, and after any
 	// error, which includes a row that has changed since fix counted it.
 	state, rec, err := r.permit.ConsumeRow(ctx, insert)

@@ -92,7 +92,7 @@ func TestTheCleanupIsToldOfEachOversizedRowThatIsGivenUp(t *testing.T) {
 	e := rowDecider{permit: trial.permit()}
 
 	bad := e.predictPoison(&currentRow{from: origin{name: []byte(trialGTID.String())}}, nil)
-	if bad == nil || bad.evident() {
+	if bad == nil || bad.isReproducible() {
 		t.Errorf("got %+v", bad)
 	}
 }
@@ -156,13 +156,14 @@ func (r *rowTrial) run(t *testing.T, routes *router.Router, m *metrics) string {
 	in := binlogInput{pump: newPump(s, r)}
 	tx := committedAt(trialGTID.Number, 0)
 	tx.GTID = trialGTID
-	if err := in.step(t.Context(), t.Context(), tx); err != nil { // it has no rows, which only package binlog can add
+	// The transaction has no rows, which only package binlog can add.
+	if err := in.handleTransaction(t.Context(), t.Context(), tx); err != nil {
 		t.Fatal(err)
 	}
 
 	in.row = r.row()
 	in.from = origin{seq: s.tracker.BeginRows(0), name: []byte(trialGTID.String()), id: trialGTID}
-	enqueued, err := in.publish(t.Context(), 0)
+	enqueued, err := in.publishRow(t.Context(), 0)
 	if isHalt(err) {
 		r.note("halt")
 	} else if err != nil {
@@ -170,7 +171,7 @@ func (r *rowTrial) run(t *testing.T, routes *router.Router, m *metrics) string {
 	}
 
 	got := strings.Join(r.events, ", ")
-	uncommitted := enqueued && s.committer != nil && s.committer.open.Rows != 1
+	uncommitted := enqueued && s.committer != nil && s.committer.partial.Rows != 1
 	if enqueued != strings.Contains(got, "to ") || uncommitted {
 		return fmt.Sprintf("%s (enqueued: %t, uncommitted: %t)", got, enqueued, uncommitted)
 	}
@@ -194,11 +195,11 @@ func (r *rowTrial) session(routes *router.Router, m *metrics) *session {
 	o := &Options{Router: routes, Logger: slog.New(slog.DiscardHandler), MaxInFlight: 10, PoisonPolicy: r.policy}
 	tracker := checkpoint.NewTracker(readThrough(10))
 	s := &session{
-		o: o, log: o.Logger, metrics: m, tracker: tracker, progress: newProgress(tracker), saver: new(saver),
+		opts: o, log: o.Logger, metrics: m, tracker: tracker, progress: newProgress(tracker), saver: new(saver),
 		encoder: &retryingEncoder{encoder: r}, permit: r.permit(),
 		stalls: &stalls{log: o.Logger, held: hold.NewLedger(tracker, "", r.stalled()), skips: r.topicSkips()},
 		poison: &poisonHandler{
-			o: o, metrics: m, skips: newRowSkips(nil),
+			opts: o, metrics: m, skips: newRowSkips(nil),
 			onFailed:  func(_, _, _ string) { r.note("failed") },
 			onSkipped: func(string) { r.note("excused") },
 			onDropped: func(*Poison) { r.note("listed") },
@@ -206,7 +207,7 @@ func (r *rowTrial) session(routes *router.Router, m *metrics) *session {
 	}
 
 	if r.has("known") {
-		s.known = &knownPoison{poison: &Poison{GTID: trialGTID.String()}}
+		s.knownPoison = &knownPoison{poison: &Poison{GTID: trialGTID.String()}}
 	}
 	if r.has("row-skipped") {
 		s.poison.skips = newRowSkips([]checkpoint.Skip{{Position: trialRow, Table: "app.o"}})

@@ -34,7 +34,7 @@ type retryingEncoder struct {
 	flush   func() // of the sink
 	log     *slog.Logger
 	holding *holdingSink // if not nil, a record waits there for its schema, and the others flow
-	stall   atomic.Pointer[schemaWait]
+	wait    atomic.Pointer[schemaWait]
 }
 
 // schemaWait is a record that keeps the pump waiting for its schema.
@@ -49,26 +49,26 @@ type schemaWait struct {
 // awaitSchema adds a topic that waits for its schema.
 func (s *SinkStats) awaitSchema(topic string, since time.Time, err error) {
 	p := problem.From(problem.TopicStalled, err).
-		After(fmt.Sprintf("stalled since %s: topic %s is waiting for its schema: ", clock(since), topic))
+		After(fmt.Sprintf("stalled since %s: topic %s is waiting for its schema: ", formatUTC(since), topic))
 	p.Reason, p.Topic, p.Since = "schema", topic, since.UTC()
 	s.stall(p)
 	s.LastError, s.LastErr = quote.Terminal(p.Line()), nil
 }
 
-// waiting returns nil unless the pump waits for a schema, or has ended while it did. s may be nil.
-func (s *retryingEncoder) waiting() *schemaWait {
-	if s == nil {
+// waiting returns nil unless the pump waits for a schema, or has ended while it did. e may be nil.
+func (e *retryingEncoder) waiting() *schemaWait {
+	if e == nil {
 		return nil
 	}
-	return s.stall.Load()
+	return e.wait.Load()
 }
 
-// register adds the metric. s must not change afterwards.
-func (s *retryingEncoder) register(reg prometheus.Registerer) {
+// register adds the metric. e must not change afterwards.
+func (e *retryingEncoder) register(reg prometheus.Registerer) {
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "outbox_relay_schema_registry_stalled", Help: "1 while publishing waits for a schema from the registry.",
 	}, func() float64 {
-		if s.stall.Load() == nil && !s.holding.awaitsAnySchema() {
+		if e.wait.Load() == nil && !e.holding.awaitsAnySchema() {
 			return 0
 		}
 		return 1
@@ -77,42 +77,42 @@ func (s *retryingEncoder) register(reg prometheus.Registerer) {
 
 // encode retries until the record is encoded. It returns a *router.Poison or ctx's error otherwise. With
 // a holding, it leaves the record as it is instead of retrying.
-func (s *retryingEncoder) encode(ctx context.Context, rec *router.Record) error {
-	mayHold := s.holding != nil && rec.Subject != ""
-	if mayHold && s.holding.awaitsSchema(rec.Topic) {
+func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error {
+	mayHold := e.holding != nil && rec.Subject != ""
+	if mayHold && e.holding.awaitsSchema(rec.Topic) {
 		return nil
 	}
-	err := s.encoder.Encode(ctx, rec)
-	if !retryEncoding(err) {
+	err := e.encoder.Encode(ctx, rec)
+	if !isTransientEncodeError(err) {
 		return err
 	}
 	if mayHold {
-		s.holding.awaitSchema(rec, err)
+		e.holding.awaitSchema(rec, err)
 		return ctx.Err()
 	}
-	s.flush()
-	s.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", err)
+	e.flush()
+	e.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", err)
 	since := time.Now()
-	for failures := 1; retryEncoding(err); failures++ {
-		s.stall.Store(&schemaWait{rec.Topic, stall.RowOf(rec), rec.Rule, since, err})
+	for failures := 1; isTransientEncodeError(err); failures++ {
+		e.wait.Store(&schemaWait{rec.Topic, stall.RowOf(rec), rec.Rule, since, err})
 		if err := backoff.Sleep(ctx, backoff.Delay(failures, minRetry, maxEncodeRetry)); err != nil {
 			return err
 		}
-		err = s.encoder.Encode(ctx, rec)
+		err = e.encoder.Encode(ctx, rec)
 	}
-	s.stall.Store(nil)
-	s.log.Info("the schema is available; publishing continues", "topic", rec.Topic)
+	e.wait.Store(nil)
+	e.log.Info("the schema is available; publishing continues", "topic", rec.Topic)
 	return err
 }
 
-func retryEncoding(err error) bool {
+func isTransientEncodeError(err error) bool {
 	_, poison := errors.AsType[*router.Poison](err)
 	return err != nil && !poison
 }
 
-// amend adds the stall to stats. Safe for concurrent use.
-func (s *retryingEncoder) amend(stats *SinkStats) {
-	if w := s.stall.Load(); w != nil {
+// addWaitToStats adds the stall to stats. Safe for concurrent use.
+func (e *retryingEncoder) addWaitToStats(stats *SinkStats) {
+	if w := e.wait.Load(); w != nil {
 		stats.awaitSchema(w.topic, w.since, w.err)
 	}
 }

@@ -66,7 +66,7 @@ func (r *Relay) Skip(ctx context.Context, position string, deadLetter bool) (str
 	var warning string
 	if h, _ := r.halts.get(); deadLetter && h != nil && h.Poison != nil {
 		var err error
-		if warning, err = r.o.checkDeadLetter(ctx, h.Poison); err != nil {
+		if warning, err = r.opts.checkDeadLetter(ctx, h.Poison); err != nil {
 			return "", err
 		}
 	}
@@ -245,12 +245,12 @@ var dmlReasons = []binlog.Reason{
 func (o *Options) commandToResolve(h *HaltError) string {
 	// A relay that exits at the halt cannot receive a skip, so the operator must restore the lost checkpoint directly.
 	if last := h.lastStored(); last != nil && o.exitsOn(h) {
-		return o.advice("outbox-relay checkpoint set " + quote.Shell(last.GTIDSet.String()))
+		return o.withFlags("outbox-relay checkpoint set " + quote.Shell(last.GTIDSet.String()))
 	}
 	// stoodBy means that this instance took over from another, and has never seen a checkpoint. It cannot know what was
 	// published, so the command sets the empty position, which publishes everything in the binlogs again.
 	if lost, ok := errors.AsType[*lostCheckpoint](h.Source); ok && lost.stoodBy {
-		return o.advice("outbox-relay checkpoint set ''")
+		return o.withFlags("outbox-relay checkpoint set ''")
 	}
 
 	word := planSkip(h).position
@@ -395,7 +395,7 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 		return nil, fmt.Errorf("nothing was skipped: %q is not the halted position; the relay is %w", position, h)
 	case deadLetter && h.Poison == nil:
 		return nil, errors.New("nothing was skipped: this halt has no record to dead-letter; omit --dead-letter")
-	case s.o.exitsOn(h):
+	case s.opts.exitsOn(h):
 		return nil, errors.New("nothing was skipped: the relay is exiting; run the command again once it has")
 	case deadLetter:
 		plan.row.DeadLetter = true
@@ -406,18 +406,18 @@ func (s *haltState) requestSkip(position string, deadLetter, repair bool) (*skip
 		}
 	}
 
-	return s.setPendingSkip(plan, deadLetter), nil
+	return s.setPendingSkipLocked(plan, deadLetter), nil
 }
 
-// setPendingSkip creates the request for a plan, and wakes the halted session. The caller must have locked s.mu, and no
+// setPendingSkipLocked creates the request for a plan, and wakes the halted session. The caller must have locked s.mu, and no
 // request may be pending, because s.requested stays closed until finishSkip replaces it.
-func (s *haltState) setPendingSkip(plan skipPlan, deadLetter bool) *skipRequest {
+func (s *haltState) setPendingSkipLocked(plan skipPlan, deadLetter bool) *skipRequest {
 	s.skip = &skipRequest{
 		halt: s.current, plan: plan, deadLetter: deadLetter, acceptedAt: time.Now(), done: make(chan struct{}),
 	}
 	if plan.possibleLoss != nil && plan.possibleLoss.Reason == loss.Purged {
 		// The possible loss keeps the id under which the status has listed the halt.
-		s.skip.lossID = problem.List(s.o.Name, []problem.Problem{s.current.cause()})[0].ID
+		s.skip.lossID = problem.List(s.opts.Name, []problem.Problem{s.current.cause()})[0].ID
 	}
 
 	close(s.requested)

@@ -20,11 +20,11 @@ func poisonHalt() *HaltError {
 }
 
 func (s *idleSession) purgeThrough(last int64) {
-	s.o.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return readThrough(last), nil }
+	s.opts.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return readThrough(last), nil }
 }
 
 func (s *idleSession) denyDeadLetters() {
-	s.o.Wiring.DeadLetterACLs = func(context.Context, int) (problem.Steps, bool) { return nil, true }
+	s.opts.Wiring.DeadLetterACLs = func(context.Context, int) (problem.Steps, bool) { return nil, true }
 }
 
 func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
@@ -41,7 +41,7 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 	}
 	const ofRow, ofTopic = "skip letter retry ", "topic letters "
 	lettersTo := func(topic string) func(*idleSession) {
-		return func(s *idleSession) { s.o.Isolation = &Isolation{DeadLetterTopics: []string{topic}} }
+		return func(s *idleSession) { s.opts.Isolation = &Isolation{DeadLetterTopics: []string{topic}} }
 	}
 
 	for name, c := range map[string]struct {
@@ -56,7 +56,7 @@ func TestARequestIsAcceptedOnlyIfItDiscardsNoMoreThanItNames(t *testing.T) {
 		"the halt has no row": {
 			func(s *idleSession) { s.halts.current = &HaltError{Source: errors.New("unknown")} }, ofTopic,
 		},
-		"it is exiting":                  {func(s *idleSession) { s.o.ExitOnHalt = true }, ofTopic},
+		"it is exiting":                  {func(s *idleSession) { s.opts.ExitOnHalt = true }, ofTopic},
 		"it has no session":              {func(s *idleSession) { s.relay.session = nil }, ofRow},
 		"no topic is stalled":            {func(s *idleSession) { s.stalls.sink = nil }, ofRow},
 		"some partitions work":           {func(s *idleSession) { s.stallOrders().topics[0].Rejected = false }, ofRow},
@@ -168,8 +168,8 @@ func TestASkipPassesTheEarlierRowsOfItsTransactionOnlyIfKafkaHasThem(t *testing.
 			s.spool(t, 100)
 			s.stalls.holdingSink.releaseState.enter(haltedAtPoison)
 		} else if state == "aborted" {
-			s.committer = newCommitter(abortedSink{}, s.saver, s.progress, s.o.Points)
-			s.committer.enqueue = t.Context()
+			s.committer = newCommitter(abortedSink{}, s.saver, s.progress, s.opts.Points)
+			s.committer.enqueueCtx = t.Context()
 		} else if seq := s.send(100); state == "acknowledged" {
 			s.acked([]uint64{seq})
 		}
@@ -214,7 +214,7 @@ func TestAPermitEndsWithItsLastTransaction(t *testing.T) {
 	}
 
 	l.permit = permit
-	l.relay.o.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
+	l.relay.opts.Wiring.StandIns = func(context.Context, poisonrows.Rows) ([]poisonrows.TableVersion, error) {
 		return nil, nil
 	}
 	got := []bool{applies(10), applies(10), applies(11), applies(10)}
@@ -228,7 +228,7 @@ func TestALostCheckpointIsNeitherAFirstStartNorRestoredByASkipOfARow(t *testing.
 	for _, last := range []*checkpoint.Checkpoint{nil, {GTIDSet: readThrough(10)}} {
 		for _, stoodBy := range []bool{false, true} {
 			l := loader{relay: newIdleSession(t).relay, store: forgetfulStore{}}
-			l.relay.history.first = readThrough(99)
+			l.relay.history.firstPosition = readThrough(99)
 			l.relay.history.last.Store(last)
 			l.relay.history.stoodBy.Store(stoodBy)
 
@@ -253,7 +253,7 @@ func TestOnlyARejectedRowReplacesAHaltAtALaterRow(t *testing.T) {
 		"the source has halted":             {&HaltError{Source: errors.New("broken")}, poisonHalt().Poison, false},
 	} {
 		s := newIdleSession(t)
-		s.o.ExitOnHalt = true
+		s.opts.ExitOnHalt = true
 		s.rejected.Store(c.rejected)
 
 		got, ok := errors.AsType[*HaltError](s.halt(t.Context(), t.Context(), c.halt))

@@ -25,9 +25,9 @@ import (
 // stalls manages the stalled topics of one session: their held rows, their status and the operator's skips of topics.
 // Every session has a stalls value, even if its sink cannot isolate topics. The methods then do little or nothing.
 type stalls struct {
-	o               *Options
+	opts            *Options
 	log             *slog.Logger
-	pausing         *pausing            // whether the operator has paused the relay
+	pause           *pauseState         // whether the operator has paused the relay
 	tracker         *checkpoint.Tracker // counts the unacknowledged records of each transaction
 	progress        *progress           // wraps the tracker, and wakes the pump when the tracker has room
 	saved           *savedState         // describes the stored checkpoint
@@ -59,13 +59,13 @@ type stalls struct {
 
 // stallHooks are the functions of the session that stalls calls.
 type stallHooks struct {
-	acked         func(seqs []uint64) // counts records as acknowledged
-	poisoned      func(*Poison)       // halts the relay at a poison row
-	recordLoss    func(loss.Loss)     // records a possible loss
-	endSession    func(cause error)
-	allowed       func() bool  // reports whether this instance may publish and save
-	lastSaveError func() error // saves the session's final checkpoint, and returns the error
-	sourceStatus  func() binlog.Status
+	acked        func(seqs []uint64) // counts records as acknowledged
+	poisoned     func(*Poison)       // halts the relay at a poison row
+	recordLoss   func(loss.Loss)     // records a possible loss
+	endSession   func(cause error)
+	allowed      func() bool  // reports whether this instance may publish and save
+	lastSave     func() error // saves the session's final checkpoint, and returns the error
+	sourceStatus func() binlog.Status
 }
 
 // wrapSink returns the Sink that the pump must use. That is a holdingSink in front of sink if topics can be isolated,
@@ -83,12 +83,12 @@ func (s *stalls) wrapSink(sink Sink, encoder *retryingEncoder) Sink {
 	s.skips.sink = s.sink
 
 	// With exactly-once delivery, a Kafka transaction commits for all topics or for none, so no topic can be isolated.
-	if s.o.Isolation == nil || s.exactlyOnce {
+	if s.opts.Isolation == nil || s.exactlyOnce {
 		return sink
 	}
 
 	s.holdingSink = newHoldingSink(s, sink)
-	if encoder != nil && s.o.Isolation.Encoder != nil {
+	if encoder != nil && s.opts.Isolation.Encoder != nil {
 		// With a second encoder for held records, a record can also wait in the spool for an unavailable schema.
 		encoder.holding = s.holdingSink
 	}
@@ -105,7 +105,7 @@ func (s *stalls) run(ctx context.Context) {
 	if s.encoder != nil && s.encoder.holding != nil {
 		wg.Go(func() { s.holdingSink.runEncoder(ctx) })
 	}
-	if s.o.Purged != nil {
+	if s.opts.Purged != nil {
 		wg.Go(func() { s.watchPurges(ctx) })
 	}
 	wg.Wait()
@@ -139,7 +139,7 @@ func (s *stalls) recordHeld(from, to uint64) {
 		s.onRecordHeld(from, to)
 	}
 	// advanced wakes the pump if the acknowledgement has made room in the tracker.
-	s.progress.advanced(s.tracker.Acked([]uint64{from}))
+	s.progress.wakeIfAdvanced(s.tracker.Acked([]uint64{from}))
 }
 
 // ackHeldRecords takes the sequence numbers of records that Kafka has acknowledged. It accounts for the records that
@@ -184,7 +184,7 @@ func (s *stalls) addWaitsToStats(stats *SinkStats) {
 		s.holdingSink.addWaitsToStats(stats)
 	}
 	if s.encoder != nil {
-		s.encoder.amend(stats)
+		s.encoder.addWaitToStats(stats)
 	}
 	s.addLoadedStallToStats(stats)
 }

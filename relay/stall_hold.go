@@ -106,7 +106,7 @@ type holdingSink struct {
 }
 
 func newHoldingSink(s *stalls, sink Sink) *holdingSink {
-	o := s.o.Isolation
+	o := s.opts.Isolation
 	expired, cancel := context.WithCancel(context.Background())
 	cancel()
 
@@ -182,10 +182,10 @@ func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq
 	// encoded with its schema, which a remaining Subject shows. A poison record is not encoded.
 	needsSchema := rec.Subject != "" && poison == nil && h.stalls.encoder != nil
 	if h.holder.Holds(rec) || needsSchema {
-		return h.hold(rec, seq, poison)
+		return h.holdLocked(rec, seq, poison)
 	}
 
-	err := h.enqueue(ctx, rec, seq, poison)
+	err := h.enqueueLocked(ctx, rec, seq, poison)
 	if errors.Is(err, errNoRoom) {
 		h.setLastEnqueue(resultSinkFull)
 	} else {
@@ -194,8 +194,8 @@ func (h *holdingSink) holdOrEnqueue(ctx context.Context, rec *router.Record, seq
 	return err
 }
 
-// hold puts a record in the spool, or returns errNoRoom. The caller must have locked mu.
-func (h *holdingSink) hold(rec *router.Record, seq uint64, poison *Poison) error {
+// holdLocked puts a record in the spool, or returns errNoRoom. The caller must have locked mu.
+func (h *holdingSink) holdLocked(rec *router.Record, seq uint64, poison *Poison) error {
 	r := hold.Record{Record: rec, Seq: seq}
 	if poison != nil {
 		r.Refusal = marshalPoison(poison)
@@ -226,8 +226,8 @@ func (h *holdingSink) lastEnqueueIs(state enqueueState) bool {
 	return h.lastEnqueue.Load().state == state
 }
 
-// enqueue passes a record to the real sink. It returns errNoRoom if the sink stays full until ctx ends.
-func (h *holdingSink) enqueue(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) (err error) {
+// enqueueLocked passes a record to the real sink. It returns errNoRoom if the sink stays full until ctx ends.
+func (h *holdingSink) enqueueLocked(ctx context.Context, rec *router.Record, seq uint64, poison *Poison) (err error) {
 	if poison != nil {
 		err = h.Sink.Refuse(ctx, rec, seq, poison)
 	} else {
@@ -313,8 +313,8 @@ func (h *holdingSink) releaseBatch() (released int) {
 
 	for ; released < releaseBatchSize; released++ {
 		// false selects the queues that need no encoding, so there is no rejection by the encoder to pass to release.
-		next := h.nextToRelease(false)
-		if next == nil || !h.release(next, nil) {
+		next := h.nextToReleaseLocked(false)
+		if next == nil || !h.releaseLocked(next, nil) {
 			break
 		}
 	}
@@ -337,7 +337,7 @@ func (h *holdingSink) runEncoder(ctx context.Context) {
 func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) {
 	h.mu.Lock()
 	// true selects the queues that have records to encode. The first record of such a queue may be encoded already.
-	next := h.nextToRelease(true)
+	next := h.nextToReleaseLocked(true)
 	h.mu.Unlock()
 	if next == nil {
 		return false
@@ -347,10 +347,10 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	// earlier records may return to the front of its queue. Holder.Release detects both, and then sends nothing.
 	var err error
 	if next.Unframed() {
-		err = h.stalls.o.Isolation.Encoder.Encode(ctx, next.Record.Record)
+		err = h.stalls.opts.Isolation.Encoder.Encode(ctx, next.Record.Record)
 	}
-	// retryEncoding is true for any error other than a poison row, such as a Schema Registry that does not respond.
-	if retryEncoding(err) {
+	// Any error other than a poison row is transient, such as a Schema Registry that does not respond.
+	if isTransientEncodeError(err) {
 		if ctx.Err() == nil {
 			h.awaitSchema(next.Record.Record, err)
 		}
@@ -360,9 +360,9 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if poison, ok := errors.AsType[*router.Poison](err); ok {
-		return h.release(next, poisonFromRouter(poison))
+		return h.releaseLocked(next, poisonFromRouter(poison))
 	}
-	return h.release(next, nil)
+	return h.releaseLocked(next, nil)
 }
 
 // awaitSchema records that the schema for rec is unavailable. The records of its topic are then held, and the schema is
@@ -384,14 +384,14 @@ func (h *holdingSink) awaitsSchema(topic string) bool {
 	return h.holder.AwaitsSchema(topic)
 }
 
-// nextToRelease returns a copy of a record that can be released, or nil. The record stays in its queue until release
+// nextToReleaseLocked returns a copy of a record that can be released, or nil. The record stays in its queue until release
 // succeeds. The result is also nil while too many bytes of released records are unacknowledged. If framing (encoding
-// with a schema) is set, nextToRelease chooses among the queues of runEncoder, and otherwise among the other queues.
+// with a schema) is set, it chooses among the queues of runEncoder, and otherwise among the other queues.
 // The caller must have locked mu.
-func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
+func (h *holdingSink) nextToReleaseLocked(framing bool) *hold.Next {
 	// Release nothing after a halt or a spool error has stopped the releases, or while the operator has paused the relay.
 	// paused returns when the pause began, or the zero time.
-	if h.releaseState.isStopped() || !h.stalls.pausing.paused().IsZero() {
+	if h.releaseState.isStopped() || !h.stalls.pause.pausedSince().IsZero() {
 		return nil
 	}
 
@@ -403,14 +403,14 @@ func (h *holdingSink) nextToRelease(framing bool) *hold.Next {
 	return next
 }
 
-// release passes a held record to the real sink without blocking. If the record is poison, release applies the poison
+// releaseLocked passes a held record to the real sink without blocking. If the record is poison, release applies the poison
 // policy, as the pump would. poison is the encoder's rejection of the record, or nil. release returns false if the sink
 // is full or the policy halts the relay. The caller must have locked mu.
 //
 // Holder.Release removes the record from its queue only if the callback returns nil. If the partition has stalled
 // again, or earlier records have returned to the queue, Holder.Release skips the callback. release then returns true
 // although the record is still held.
-func (h *holdingSink) release(next *hold.Next, poison *Poison) bool {
+func (h *holdingSink) releaseLocked(next *hold.Next, poison *Poison) bool {
 	err := h.holder.Release(next, func(r hold.Record) error {
 		if r.Refusal != nil { // the record was already known to be poison when it was spooled
 			poison = unmarshalPoison(r.Refusal)
@@ -418,7 +418,7 @@ func (h *holdingSink) release(next *hold.Next, poison *Poison) bool {
 
 		// The loop repeats if the policy replaces the record with a dead letter, which the sink may reject too.
 		for rec := r.Record; ; poison = nil {
-			err := h.enqueue(h.canceledCtx, rec, r.Seq, poison)
+			err := h.enqueueLocked(h.canceledCtx, rec, r.Seq, poison)
 			rejected, ok := errors.AsType[*Poison](err)
 			if !ok {
 				return err
@@ -491,7 +491,7 @@ func (h *holdingSink) drain(ctx context.Context, waitForStalled bool) error {
 			// The real sink is empty, and either nothing is held or a halt at a poison row has ended the wait for held records.
 			return nil
 		case !waitForStalled && h.report.Load().Stalled() &&
-			(h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.o.DrainTimeout):
+			(h.onlyStalledTopicsRemain() || time.Since(began) > h.stalls.opts.DrainTimeout):
 			return errOnlyStalled
 		case err == nil:
 			// The real sink is empty, but held records remain. Give the releases some time.

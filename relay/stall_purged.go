@@ -36,7 +36,7 @@ const purgedQueryTimeout = 10 * time.Second
 func (r *Relay) CanRestart(ctx context.Context) error {
 	s := r.currentSession()
 	// Options.Purged queries the source. Without it, the waiting rows are assumed to be readable again.
-	if s == nil || s.o.Purged == nil {
+	if s == nil || s.opts.Purged == nil {
 		return nil
 	}
 
@@ -76,7 +76,7 @@ func (s *stalls) refreshPurged(ctx context.Context) {
 
 	ctx, cancel := context.WithTimeout(ctx, purgedQueryTimeout)
 	defer cancel()
-	if purged, err := s.o.Purged(ctx, login, s.restartPosition()); err == nil {
+	if purged, err := s.opts.Purged(ctx, login, s.restartPosition()); err == nil {
 		s.purged.Store(purged)
 	}
 }

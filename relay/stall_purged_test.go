@@ -48,11 +48,11 @@ func TestRowsInFlightCanBeTheOnlyCopy(t *testing.T) {
 		}
 		purged := func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return c.purged, nil }
 		s := &stalls{
-			o: &Options{Purged: purged}, tracker: tracker, held: hold.NewLedger(tracker, "", nil),
+			opts: &Options{Purged: purged}, tracker: tracker, held: hold.NewLedger(tracker, "", nil),
 			saved: &savedState{set: readThrough(10)}, binlogRetention: &headroomWatch{},
 			hooks: stallHooks{sourceStatus: connectedSource}, sink: stalledSink{topics: c.stalled},
 		}
-		r := &Relay{session: &session{o: s.o, stalls: s}}
+		r := &Relay{session: &session{opts: s.opts, stalls: s}}
 		if err := r.CanRestart(t.Context()); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}

@@ -82,13 +82,13 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 		var err error
 		// Each rule has its own dead-letter topic, so check the topic of a waiting row's rule.
 		row := &Poison{Err: &router.Poison{Rule: s.stalls.waitingRowRule(topic)}}
-		if warning, err = r.o.checkDeadLetter(ctx, row); err != nil {
+		if warning, err = r.opts.checkDeadLetter(ctx, row); err != nil {
 			return "", err
 		}
 	}
 
 	req := &topicSkipRequest{done: make(chan struct{}), permit: poisonrows.PermitFromContext(ctx)}
-	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.o.rulesFingerprint()
+	req.Topic, req.DeadLetter, req.Rules = topic, deadLetter, r.opts.rulesFingerprint()
 	if !s.stalls.skipRequest.CompareAndSwap(nil, req) {
 		return "", errors.New("nothing was skipped: another skip is being stored, or the relay is stopping; try again")
 	}
@@ -99,7 +99,7 @@ func (r *Relay) SkipTopic(ctx context.Context, topic string, deadLetter bool) (s
 	case <-ctx.Done():
 		// In binlog mode, the request stays pending. In poll mode, the skip ends here, with the rows that have been marked so
 		// far. finish does nothing if the request has just been finished, so req.err may still be nil.
-		if r.o.OpenPoller == nil {
+		if r.opts.OpenPoller == nil {
 			return "", errors.New("the skip is accepted but not stored yet, so a restart would forget it: " +
 				cmp.Or(r.Status().Checkpoint.Error, "see outbox-relay status"))
 		}
@@ -145,7 +145,7 @@ func (s *stalls) waitingRowRule(topic string) int {
 
 // checkSkippable returns an error if the waiting rows of a topic cannot be skipped.
 func (s *stalls) checkSkippable(t hold.TopicReport) error {
-	switch o := s.o.Isolation; {
+	switch o := s.opts.Isolation; {
 	case !t.Stalled:
 		return fmt.Errorf("topic %q is not stalled; see outbox-relay status", t.Name)
 	case o != nil && slices.Contains(o.DeadLetterTopics, t.Name):
@@ -256,7 +256,7 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	rows, refused := s.rowsToSkip(req.Topic)
 	// Only the isolated mode records where the waiting rows begin. In the mode that is not isolated, planTopicSkip later
 	// makes the skip cover the topic's rows from the checkpoint's position on.
-	if refused == nil && s.holdingSink != nil && s.o.OpenPoller == nil {
+	if refused == nil && s.holdingSink != nil && s.opts.OpenPoller == nil {
 		refused = s.recordFirstWaitingRows(&req.TopicSkip, err)
 	}
 	if refused != nil {
@@ -265,7 +265,7 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 	}
 
 	again.topicSkip = req
-	if s.o.OpenPoller != nil { // in poll mode, the next session finds and counts the rows
+	if s.opts.OpenPoller != nil { // in poll mode, the next session finds and counts the rows
 		return again
 	}
 
@@ -304,9 +304,9 @@ func (s *stalls) restartForTopicSkip(ctx context.Context, err error, unfinished 
 // of them was a poison row, that session will not notice, and the marker can learn of the failure only from the stored
 // checkpoint. The skip is therefore refused unless the final save of the ended session succeeds.
 func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error) error {
-	// The session must have ended cleanly, and this instance must still be allowed to save. lastSaveError then makes the
+	// The session must have ended cleanly, and this instance must still be allowed to save. lastSave then makes the
 	// final save.
-	if ended != nil || !s.hooks.allowed() || s.hooks.lastSaveError() != nil {
+	if ended != nil || !s.hooks.allowed() || s.hooks.lastSave() != nil {
 		return errors.New("the checkpoint could not be saved; see outbox-relay status, and run the command again")
 	}
 
@@ -329,7 +329,7 @@ func (s *stalls) recordFirstWaitingRows(skip *checkpoint.TopicSkip, ended error)
 // c.Stalled.
 func (l *loader) planTopicSkip(c *checkpoint.Checkpoint) {
 	c.TopicSkips = slices.DeleteFunc(slices.Clone(c.TopicSkips), func(s checkpoint.TopicSkip) bool {
-		stale := s.Rules != l.relay.o.rulesFingerprint()
+		stale := s.Rules != l.relay.opts.rulesFingerprint()
 		if stale {
 			l.relay.log.Warn("this run's rules differ from those of a skip; its rows may wait again", "topic", s.Topic)
 		}

@@ -95,7 +95,7 @@ func TestASkipCoversOnlyTheRowsThatWereWaiting(t *testing.T) {
 // Other rules may send a topic rows that the operator has never seen waiting for it.
 func TestASkipDoesNotDropTheRowsThatAReloadReroutes(t *testing.T) {
 	for rules, wantDropped := range map[string]bool{"same": true, "other": false} {
-		l := loader{relay: &Relay{o: Options{Isolation: &Isolation{Rules: rules}}, log: slog.New(slog.DiscardHandler)}}
+		l := loader{relay: &Relay{opts: Options{Isolation: &Isolation{Rules: rules}}, log: slog.New(slog.DiscardHandler)}}
 		c := &checkpoint.Checkpoint{
 			GTIDSet: readThrough(10), Stalled: &checkpoint.Stalled{Through: readThrough(50), Rules: "same"},
 			TopicSkips: []checkpoint.TopicSkip{{Topic: "t", Through: readThrough(50), Rules: "same"}},
@@ -144,7 +144,7 @@ func TestARestartDuringAStallRepeatsNothingWhateverTheCommitTimes(t *testing.T) 
 		held := hold.NewLedger(tracker, "", &checkpoint.Stalled{Through: readThrough(50)}) // keeps a claim in the saves
 		in := binlogInput{pump: &pump{tracker: tracker, progress: newProgress(tracker), held: held}}
 		for i, at := range micros {
-			if err := in.transaction(t.Context(), committedAt(11+int64(i), at)); err != nil {
+			if err := in.publishRows(t.Context(), committedAt(11+int64(i), at)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -47,7 +47,7 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, request := newIdleSession(t), requestToSkipOrders()
 			s.stalls.hooks.allowed = func() bool { return !c.standby }
-			s.stalls.hooks.lastSaveError = func() error { return c.saveErr }
+			s.stalls.hooks.lastSave = func() error { return c.saveErr }
 			if c.snapshot {
 				s.tracker.Snapshot(&checkpoint.Snapshot{})
 			}
@@ -58,7 +58,7 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 				sink.topics = nil
 			}
 			if c.polls {
-				s.o.OpenPoller = func(pendingrows.Hooks, prometheus.Registerer) (*pendingrows.Poller, error) { return nil, nil }
+				s.opts.OpenPoller = func(pendingrows.Hooks, prometheus.Registerer) (*pendingrows.Poller, error) { return nil, nil }
 			}
 			if c.counted > 0 {
 				request.permit = &poisonrows.Permit{Through: readThrough(c.counted), Rows: make(poisonrows.Rows, 1)}
@@ -76,7 +76,7 @@ func TestASkipOfATopicIsCheckedAgainOnceItsSessionHasEnded(t *testing.T) {
 			s.stalls.skipRequest.Store(request)
 			l, next := loader{relay: s.relay}, &checkpoint.Checkpoint{GTIDSet: readThrough(10)}
 			if again, ok := errors.AsType[*restart](s.stalls.restartForTopicSkip(ctx, c.ended, unfinished)); ok {
-				l.restarted(again, 1)
+				l.carryOver(again, 1)
 			}
 			l.planTopicSkip(next)
 			l.planTopicSkip(next) // as after a save with an unknown outcome
@@ -204,7 +204,7 @@ func TestSpooledRowsCanBeTheOnlyCopy(t *testing.T) {
 			if err := s.relay.CanRestart(t.Context()); !errors.Is(err, c.want) {
 				t.Errorf("%s, round %d: got %v, want %v", name, round, err, c.want)
 			}
-			s.o.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return nil, errors.New("down") }
+			s.opts.Purged = func(context.Context, binlog.Login, *gtid.Set) (*gtid.Set, error) { return nil, errors.New("down") }
 		}
 	}
 }
@@ -229,12 +229,12 @@ func TestASpooledPoisonRowIsDiscardedOnlyByItsPolicy(t *testing.T) {
 		DeadLetterPoison: {true, false, "in its turn, k"},
 	} {
 		s := newIdleSession(t)
-		s.o.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: action, Topic: "dead"} }
+		s.opts.PoisonPolicy = func(int) PoisonPolicy { return PoisonPolicy{Action: action, Topic: "dead"} }
 		s.spool(t, 100).topics = nil
 		h := s.stalls.holdingSink
 		h.refreshStalls()
 
-		h.release(h.nextToRelease(false), poisonHalt().Poison)
+		h.releaseLocked(h.nextToReleaseLocked(false), poisonHalt().Poison)
 		waits, sent := s.stalls.held.Has("orders"), strings.Join(s.out.events, ", ")
 		if waits != want.waits || s.hasEnded() != want.halts || sent != want.sent {
 			t.Errorf("action %d: the row waits: %t, the relay halts: %t, and sent %q", action, waits, s.hasEnded(), sent)

@@ -139,7 +139,8 @@ func (s *stalls) bufferFull(oldest time.Duration) bool {
 
 	// Without a holdingSink, the pump cannot be waiting for the spool. With one, the buffer is the cause if the real sink
 	// had no room for the latest record, or if the limit on unacknowledged transactions is reached.
-	return s.holdingSink == nil || s.holdingSink.lastEnqueueIs(enqueueSinkFull) || s.tracker.InFlight() >= s.o.MaxInFlight
+	return s.holdingSink == nil || s.holdingSink.lastEnqueueIs(enqueueSinkFull) ||
+		s.tracker.InFlight() >= s.opts.MaxInFlight
 }
 
 // addToStatus sets st.Stall if any topic has waiting rows, and adds the related problems and warnings to found.
@@ -163,7 +164,7 @@ func (s *stalls) addToStatus(st *Status, bufferIsFull bool, found *problemCollec
 		// Offer a skip only if the topic itself is the cause. checkSkippable also refuses a dead-letter topic and a topic
 		// that has recovered. A skip restarts the session, so it is not offered with purgedErr.
 		if t.Denied && s.checkSkippable(t) == nil && purgedErr == nil {
-			one.SkipCommand = s.o.advice("outbox-relay skip --topic " + quote.Shell(name))
+			one.SkipCommand = s.opts.withFlags("outbox-relay skip --topic " + quote.Shell(name))
 		}
 		if t.Accepted {
 			found.previouslyWrittenTopics = append(found.previouslyWrittenTopics, name)
@@ -268,7 +269,7 @@ func (s *stalls) whyBlocked(st *Status, kafkaIsUp, bufferIsFull bool) problem.Pr
 		why.What = "the source is not connected"
 	case st.Snapshot != nil && s.snapshotWaitsForMarker != nil && s.snapshotWaitsForMarker():
 		why.What = "the snapshot is waiting for its rows to be marked, and marking is waiting for the stall to end"
-	case s.progress.quiet() > max(stuckAfter, 3*s.o.Heartbeat): // no progress, for a cause that is not listed above
+	case s.progress.quietFor() > max(stuckAfter, 3*s.opts.Heartbeat): // no progress, for a cause that is not listed above
 		why.What = "nothing is being published, although the relay has not read all rows yet"
 	}
 	return why

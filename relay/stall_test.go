@@ -11,7 +11,7 @@ import (
 
 func TestOtherTopicsDoNotCountAsFlowingWhileNothingMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &stalls{o: &Options{Heartbeat: time.Second}, progress: newProgress(checkpoint.NewTracker(readThrough(1)))}
+		s := &stalls{opts: &Options{Heartbeat: time.Second}, progress: newProgress(checkpoint.NewTracker(readThrough(1)))}
 		expect := func(when string, flowing bool) {
 			if why := s.whyBlocked(&Status{Source: SourceStatus{Connected: true}}, true, false); (why.What == "") != flowing {
 				t.Errorf("%s: blocked by %q", when, why.What)

@@ -141,12 +141,12 @@ func (r *Relay) Status() Status {
 	r.mu.Lock()
 	s, storeErr, waiting := r.session, r.storeErr, r.waiting
 	r.mu.Unlock()
-	lease := r.o.Lease.State()
+	lease := r.opts.Lease.State()
 	st := Status{
-		Name: r.o.Name, Instance: r.o.Instance, Role: RoleStandby, StartedAt: r.started,
-		PausedSince: r.pausing.paused(), LeaseHeld: lease.Held, LeaseErr: Sentence(lease.Err),
+		Name: r.opts.Name, Instance: r.opts.Instance, Role: RoleStandby, StartedAt: r.started,
+		PausedSince: r.pause.pausedSince(), LeaseHeld: lease.Held, LeaseErr: Sentence(lease.Err),
 	}
-	found := &problemCollector{o: &r.o, purgedRowsErr: r.purgedRowsError(), measurements: measurements{}}
+	found := &problemCollector{opts: &r.opts, purgedRowsErr: r.purgedRowsError(), measurements: measurements{}}
 	if h, since := r.halts.get(); h != nil {
 		halt := h.status()
 		halt.Since = since
@@ -155,18 +155,18 @@ func (r *Relay) Status() Status {
 	}
 	if s == nil {
 		if storeErr != nil {
-			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.o.advice).Line()
+			st.Checkpoint.Error = problem.From(problem.CheckpointFailing, storeErr).Completed(r.opts.withFlags).Line()
 		}
-		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.failure()))
+		st.LastError = cmp.Or(st.Halted, st.LeaseErr, st.Checkpoint.Error, Sentence(r.health.probeFailure()))
 		found.addWithWarning(&st, r.standbyWarnings()...)
-		e := evidence{probe: r.health.result(), probeFailingSince: r.health.failureBegan(), store: storeErr}
+		e := observations{probe: r.health.probeResult(), probeFailingSince: r.health.failureBegan(), store: storeErr}
 		found.setReadiness(&st, idleBlockers(&st, lease, waiting != notWaiting, e))
 		if st.Halted == "" && (lease.Other || waiting != notWaiting) {
 			r.describeStandby(&st, lease, found)
 		}
 	} else {
 		in := s.currentInput()
-		e := evidence{src: in.Status(), sink: r.sinkStats(s), probe: r.health.failure(), lease: lease.Err}
+		e := observations{src: in.Status(), sink: r.sinkStats(s), probe: r.health.probeFailure(), lease: lease.Err}
 		if !e.src.Connected && !lease.Held && lease.Err != nil {
 			e.src.LastError = lease.Err // nothing is read without the lease
 			e.src.Since = r.outageBegan(e.src.Since)
@@ -182,12 +182,12 @@ func (r *Relay) Status() Status {
 		s.describeMeasurements(&st, e.sink, found.measurements)
 		found.setReadiness(&st, s.blockers(&st, in, e))
 	}
-	if r.o.OpenPoller != nil {
+	if r.opts.OpenPoller != nil {
 		st.Source.Mode, st.Source.ServerUUID = "poll", ""
 	}
 	r.describeLosses(&st, found)
-	st.Ready, st.Sink.Type = st.Reason == "", r.o.SinkType
-	st.Tables, st.Sink.Brokers = slices.Clone(r.o.Tables), slices.Clone(r.o.Wiring.Brokers)
+	st.Ready, st.Sink.Type = st.Reason == "", r.opts.SinkType
+	st.Tables, st.Sink.Brokers = slices.Clone(r.opts.Tables), slices.Clone(r.opts.Wiring.Brokers)
 	if c := r.history.last.Load(); c != nil {
 		found.earlyDeletes = c.EarlyDeletes
 	}
@@ -197,7 +197,7 @@ func (r *Relay) Status() Status {
 	}
 
 	// An empty list means that nothing is wrong, which is not known while a check is unfinished. nil is no list at all.
-	st.Checking = r.history.open.update(&st, found.measurements)
+	st.Checking = r.history.openCodes.update(&st, found.measurements)
 	if len(st.Checking) > 0 && len(st.Problems) == 0 {
 		st.Problems = nil
 	}
@@ -206,7 +206,7 @@ func (r *Relay) Status() Status {
 
 // describe fills in the fields that only an active instance has.
 func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found *problemCollector) {
-	caughtUp := s.progress.atEnd(3 * s.o.Heartbeat) // first, so that p has everything that was read by then
+	caughtUp := s.progress.atEnd(3 * s.opts.Heartbeat) // first, so that p has everything that was read by then
 	p := s.tracker.Position()
 	st.Role = RoleActive
 	for _, w := range problem.FromLines(src.Warnings, src.Problems, problem.SourceWarning) {
@@ -230,7 +230,7 @@ func (s *session) describe(st *Status, src binlog.Status, sink SinkStats, found 
 		Connected: sink.Connected, Stalled: sink.Stalled, LastError: sink.LastError,
 	}
 	following := src.Connected && src.Stale == "" && st.Halt == nil
-	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.o.Heartbeat
+	st.CaughtUp = following && caughtUp && src.ReplicaDelay <= 3*s.opts.Heartbeat
 	blocked := following && !caughtUp && s.stalls.bufferFull(sink.OldestAge)
 	if blocked {
 		found.addWithWarning(st, readingStopped(s.stalls.exactlyOnce))
@@ -279,7 +279,7 @@ func (s *session) lag(st *Status, following bool, p checkpoint.Position) time.Du
 	switch caughtUpAt := s.progress.caughtUpAt.Load(); {
 	case p.InFlight > 0:
 		return since(p.OldestCommitMicros)
-	case following && since(caughtUpAt) < 3*s.o.Heartbeat:
+	case following && since(caughtUpAt) < 3*s.opts.Heartbeat:
 		return 0
 	case max(caughtUpAt, p.LastCommitMicros) > 0:
 		return since(max(caughtUpAt, p.LastCommitMicros))

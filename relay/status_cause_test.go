@@ -18,7 +18,7 @@ func TestAMySQLShutdownIsNotBlamedOnTheCheckpoint(t *testing.T) {
 		st := &Status{LastAckedAt: time.Now(), LeaseErr: shutdown}
 		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-5 * time.Second), Error: "saving: connection refused"}
 		src := binlog.Status{Connected: connected, Address: "db1:3306", Since: time.Now(), LastError: errors.New(shutdown)}
-		e := evidence{src: src, lease: src.LastError, store: errors.New(st.Checkpoint.Error)}
+		e := observations{src: src, lease: src.LastError, store: errors.New(st.Checkpoint.Error)}
 		cause, reason := firstReason(o, st, activeBlockers(o, st, e))
 		if cause != CauseSource || !strings.Contains(reason, shutdown) {
 			t.Errorf("connected %t: the cause is %q: %s", connected, cause, reason)
@@ -38,7 +38,7 @@ func TestAReadOnlyPrimaryIsOneProblem(t *testing.T) {
 	} {
 		st := &Status{LastAckedAt: time.Now()}
 		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-time.Minute), Error: "cannot save"}
-		e := evidence{
+		e := observations{
 			src:   binlog.Status{Connected: true, Address: "db1:3306", Stale: "no new rows", Idle: c.idle},
 			store: &checkpoint.Error{Err: errors.New("cannot save"), Passing: c.transient},
 		}

@@ -31,7 +31,7 @@ func (c *rowProblemCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 
 	var ofLetters []string
-	if letters := c.relay.o.Wiring.DeadLetters; letters != nil {
+	if letters := c.relay.opts.Wiring.DeadLetters; letters != nil {
 		ofLetters = letters.Reasons()
 	}
 

@@ -16,7 +16,7 @@ func TestACheckpointThatWaitsForAQuotaLeavesTheRelayReady(t *testing.T) {
 		o := &Options{SaveInterval: time.Second, Heartbeat: time.Minute}
 		st := &Status{LastAckedAt: time.Now()}
 		st.Checkpoint = CheckpointStatus{SavedAt: time.Now().Add(-10 * time.Second), Error: c.saveError}
-		e := evidence{src: binlog.Status{Connected: true}, sink: SinkStats{Throttled: c.throttled}}
+		e := observations{src: binlog.Status{Connected: true}, sink: SinkStats{Throttled: c.throttled}}
 		got, why := firstReason(o, st, activeBlockers(o, st, e))
 		if got != c.want {
 			t.Errorf("%+v: %q, %s", c, got, why)

@@ -33,8 +33,8 @@ const (
 // stuckAfter is how long records may wait without any acknowledgement before the relay is not ready.
 const stuckAfter = 30 * time.Second
 
-// evidence is what readiness and the list of problems are made from, besides the Status.
-type evidence struct {
+// observations is what readiness and the list of problems are made from, besides the Status.
+type observations struct {
 	src                 binlog.Status
 	sink                SinkStats
 	probe, lease, store error
@@ -62,14 +62,14 @@ func firstReason(o *Options, st *Status, blockers []blocker) (Cause, string) {
 	}
 	for _, b := range blockers {
 		if !b.Latent {
-			return b.cause, b.Completed(o.advice).Line()
+			return b.cause, b.Completed(o.withFlags).Line()
 		}
 	}
 	return "", ""
 }
 
 // idleBlockers returns why an instance without a session is not ready. A standby that could take over is ready.
-func idleBlockers(st *Status, lease LeaseState, waiting bool, e evidence) []blocker {
+func idleBlockers(st *Status, lease LeaseState, waiting bool, e observations) []blocker {
 	// An instance that has yielded needs a second to see who holds the lease. Its problem has not ended meanwhile.
 	requestingAgain := !lease.Held && lease.Err == nil && e.probe != nil && !errors.Is(e.probe, errNotProbed)
 	switch {
@@ -111,13 +111,13 @@ func probeBlockers(err error) []blocker {
 }
 
 // activeBlockers returns the reasons why an active instance is not ready, apart from a halt.
-func activeBlockers(o *Options, st *Status, e evidence) (found []blocker) {
+func activeBlockers(o *Options, st *Status, e observations) (found []blocker) {
 	unsaved := time.Since(st.Checkpoint.SavedAt) > longestUnsaved(o, st) && !waitsForQuota(st, e.sink)
 	// Nothing is saved without the leader lease, so an outage of the source shows there first.
 	leaseLost := unsaved && e.lease != nil
 	reading := st.Halted == "" && st.PausedSince.IsZero()
 	if !st.PausedSince.IsZero() {
-		paused := problem.New(problem.Paused, "paused since "+clock(st.PausedSince),
+		paused := problem.New(problem.Paused, "paused since "+formatUTC(st.PausedSince),
 			problem.Run(problem.Fix, "to continue, run", "outbox-relay resume"))
 		paused.Since = st.PausedSince
 		found = append(found, blocking(CausePaused, paused))
@@ -138,24 +138,24 @@ func activeBlockers(o *Options, st *Status, e evidence) (found []blocker) {
 	return found
 }
 
-func clock(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func formatUTC(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 func overdue(t time.Time, patience time.Duration) bool {
 	return !t.IsZero() && time.Since(t) > patience
 }
 
-// failure returns err as a problem, or text if there is no error.
-func failure(code problem.Code, err error, text string) problem.Problem {
+// problemOrText returns err as a problem, or text if there is no error.
+func problemOrText(code problem.Code, err error, text string) problem.Problem {
 	if err == nil {
 		return problem.New(code, text)
 	}
 	return problem.From(code, err)
 }
 
-func sourceBlockers(patience time.Duration, e evidence, leaseLost bool) []blocker {
+func sourceBlockers(patience time.Duration, e observations, leaseLost bool) []blocker {
 	src := e.src
-	down := failure(problem.MySQLUnavailable, src.LastError, "still connecting")
-	disconnected := down.After("not connected to the source since " + clock(src.Since) + ": ")
+	down := problemOrText(problem.MySQLUnavailable, src.LastError, "still connecting")
+	disconnected := down.After("not connected to the source since " + formatUTC(src.Since) + ": ")
 	disconnected.Since = src.Since.UTC()
 	switch {
 	case down.Locked && !src.FailingSince.IsZero(): // the server is up
@@ -170,7 +170,7 @@ func sourceBlockers(patience time.Duration, e evidence, leaseLost bool) []blocke
 	case overdue(src.FailingSince, patience):
 		down.Since = src.FailingSince.UTC()
 		return []blocker{blocking(CauseSource,
-			down.After("every connection to the source has failed since "+clock(src.FailingSince)+": "))}
+			down.After("every connection to the source has failed since "+formatUTC(src.FailingSince)+": "))}
 	case !src.Connected && src.Address == "":
 		return []blocker{starting("starting: connecting to the source")}
 	case src.Stale != "":
@@ -195,7 +195,7 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 		found = append(found, blocking(CauseTopic, p))
 	}
 	if sink.Records > 0 && sink.OldestAge > stuckAfter && time.Since(st.LastAckedAt) > stuckAfter {
-		stuck := failure(problem.PublishingStuck, sink.LastErr, sink.LastError)
+		stuck := problemOrText(problem.PublishingStuck, sink.LastErr, sink.LastError)
 		if stuck.What != "" {
 			stuck = stuck.After(": ")
 		}
@@ -209,7 +209,7 @@ func sinkBlockers(patience time.Duration, st *Status, sink SinkStats) (found []b
 // kafkaOutage returns false while the brokers respond.
 func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.Problem, down bool) {
 	lastError := func(otherwise string) problem.Problem {
-		p := failure(problem.KafkaUnavailable, sink.LastErr, cmp.Or(sink.LastError, otherwise))
+		p := problemOrText(problem.KafkaUnavailable, sink.LastErr, cmp.Or(sink.LastError, otherwise))
 		if len(p.Steps) == 0 {
 			p.Steps = problem.Steps{problem.TraitsOf(p.Code).DefaultStep} // Status.Reason has it too
 		}
@@ -223,9 +223,10 @@ func kafkaOutage(patience time.Duration, st *Status, sink SinkStats) (p problem.
 	case unconnected && sink.Records > 0 && sink.OldestAge > patience:
 		return lastError("no broker is connected").After(kafkaHeading(sink.LastErr)), true
 	case overdue(sink.LastAnswer, patience):
-		return lastError("requests time out").After("Kafka has not responded since " + clock(sink.LastAnswer) + ": "), true
+		return lastError("requests time out").
+			After("Kafka has not responded since " + formatUTC(sink.LastAnswer) + ": "), true
 	case sink.Unreachable != "":
-		p = failure(problem.KafkaUnavailable, sink.UnreachableErr, sink.Unreachable).After("Kafka cannot be used: ")
+		p = problemOrText(problem.KafkaUnavailable, sink.UnreachableErr, sink.Unreachable).After("Kafka cannot be used: ")
 		p.Latent = !overdue(st.StartedAt, patience)
 		return p, true
 	case sink.Silent:
@@ -248,7 +249,7 @@ func kafkaHeading(err error) string {
 // unsavedProblem describes a checkpoint that is too old. An outage explains it, unless the store's error is permanent.
 // So does a primary that has become read-only, which makes the source idle.
 func unsavedProblem(err error, sourceIdle bool) problem.Problem {
-	p := failure(problem.CheckpointFailing, err, "the checkpoint has not been saved for three save intervals")
+	p := problemOrText(problem.CheckpointFailing, err, "the checkpoint has not been saved for three save intervals")
 	stored, isStores := errors.AsType[*checkpoint.Error](err)
 	switch {
 	case err == nil:
@@ -276,16 +277,16 @@ const shortSnapshot = 5 * time.Second
 // blockers is activeBlockers, except that a snapshot and the binlog after it make the relay ready once. After a short
 // snapshot, that is when the binlog's columns are known. A longer one stays ready while they are looked up. e.src is
 // the status of in.
-func (s *session) blockers(st *Status, in input, e evidence) []blocker {
+func (s *session) blockers(st *Status, in input, e observations) []blocker {
 	if s.snapshot != nil && in == s.input && s.snapshot.wasReady.Load() && e.src.Address == "" && e.src.LastError == nil {
 		e.src.Connected, e.src.LookingUpColumns = true, false
 	}
-	found := activeBlockers(s.o, st, e)
-	if _, reason := firstReason(s.o, st, found); reason != "" {
+	found := activeBlockers(s.opts, st, e)
+	if _, reason := firstReason(s.opts, st, found); reason != "" {
 		return found
 	}
 	switch {
-	case awaitsBrokers(3*s.o.Heartbeat, st, e.sink):
+	case awaitsBrokers(3*s.opts.Heartbeat, st, e.sink):
 		return append(found, starting("starting: connecting to Kafka"))
 	case s.snapshot == nil && s.awaitsFirstRow(st, e.src):
 		return append(found, starting("starting: reading the first rows"))

@@ -24,9 +24,9 @@ const (
 	maxCheckRetry = 6
 )
 
-// ability keeps the result of Options.Check. Only obstacle is safe for concurrent use.
-type ability struct {
-	o     *Options
+// takeoverCheck keeps the result of Options.Check. Only obstacle is safe for concurrent use.
+type takeoverCheck struct {
+	opts  *Options
 	found atomic.Pointer[Obstacle] // nil until a check has ended
 
 	due      time.Time
@@ -34,51 +34,51 @@ type ability struct {
 }
 
 // obstacle returns what the last check found.
-func (a *ability) obstacle() Obstacle {
-	switch found := a.found.Load(); {
+func (c *takeoverCheck) obstacle() Obstacle {
+	switch found := c.found.Load(); {
 	case found != nil:
 		return *found
-	case a.o.Check != nil:
+	case c.opts.Check != nil:
 		return Obstacle{Cause: CauseStarting, Reason: errNotProbed.Error()}
 	}
 	return Obstacle{}
 }
 
 // refresh runs the check if it is due.
-func (a *ability) refresh(ctx context.Context) {
-	if a.o.Check == nil || time.Now().Before(a.due) {
+func (c *takeoverCheck) refresh(ctx context.Context) {
+	if c.opts.Check == nil || time.Now().Before(c.due) {
 		return
 	}
 	bounded, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	found := a.o.Check(bounded)
+	found := c.opts.Check(bounded)
 	if ctx.Err() != nil {
 		return
 	}
-	before := a.obstacle()
-	a.found.Store(&found)
+	before := c.obstacle()
+	c.found.Store(&found)
 	if found.Reason == "" {
-		if a.failures > 0 {
-			a.o.Logger.Info("this standby can take over now")
+		if c.failures > 0 {
+			c.opts.Logger.Info("this standby can take over now")
 		}
-		a.failures = 0
-		a.due = time.Now().Add(a.o.CheckInterval)
+		c.failures = 0
+		c.due = time.Now().Add(c.opts.CheckInterval)
 		return
 	}
 	if found.Cause != before.Cause || found.Misconfigured != before.Misconfigured {
-		a.o.Logger.Warn("this standby could not publish after a takeover", "reason", found.Reason)
+		c.opts.Logger.Warn("this standby could not publish after a takeover", "reason", found.Reason)
 	}
-	a.failures++
-	a.due = time.Now().Add(time.Duration(min(a.failures, maxCheckRetry)) * a.o.Heartbeat)
+	c.failures++
+	c.due = time.Now().Add(time.Duration(min(c.failures, maxCheckRetry)) * c.opts.Heartbeat)
 }
 
 // expire makes the next check due.
-func (a *ability) expire() { a.due = time.Time{} }
+func (c *takeoverCheck) expire() { c.due = time.Time{} }
 
 // tookOver forgets the result, unless it may become a reason to yield.
-func (a *ability) tookOver() {
-	a.expire()
-	if !a.obstacle().Misconfigured {
-		a.found.Store(nil)
+func (c *takeoverCheck) tookOver() {
+	c.expire()
+	if !c.obstacle().Misconfigured {
+		c.found.Store(nil)
 	}
 }
