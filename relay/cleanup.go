@@ -69,7 +69,7 @@ func (s *session) attachMarking(o *afterpublish.Options, c *checkpoint.Checkpoin
 			o.Fingerprint += " " + build.Main.Version
 		}
 	}
-	o.CatchUps = s.saver.rules.Renames().CatchUps(true)
+	o.CatchUps = s.saver.rules.Renames().CatchUps(allCatchUps)
 	o.Renames = sessionRenames{s}
 	marker, err := afterpublish.New(o, c)
 	m := &marking{Marker: marker, session: s}

@@ -281,8 +281,7 @@ func haltRetryDelay(failures int) time.Duration {
 
 // lastStored returns this process's copy of a lost checkpoint, or nil.
 func (h *HaltError) lastStored() *checkpoint.Checkpoint {
-	var lost *lostCheckpoint
-	if errors.As(h.Source, &lost) {
+	if lost, ok := errors.AsType[*lostCheckpoint](h.Source); ok {
 		return lost.last
 	}
 	return nil
@@ -345,8 +344,7 @@ func Sentence(err error) string {
 }
 
 func storeHint(err error) string {
-	var c *checkpoint.Error
-	if errors.As(err, &c) {
+	if c, ok := errors.AsType[*checkpoint.Error](err); ok {
 		return c.Hint
 	}
 	return ""

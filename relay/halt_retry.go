@@ -45,5 +45,6 @@ func (s *haltState) requestRetry(position string, permit *poisonrows.Permit) (*s
 	case h == nil || h.Poison == nil || h.Poison.Position != position || s.opts.exitsOn(h):
 		return nil, fmt.Errorf("nothing was tried: this instance is not halted at row %q; see outbox-relay status", position)
 	}
-	return s.setPendingSkipLocked(skipPlan{isRetry: true, permit: permit}, false), nil
+	const deadLetter = false
+	return s.setPendingSkipLocked(skipPlan{isRetry: true, permit: permit}, deadLetter), nil
 }

@@ -13,9 +13,9 @@ import (
 
 // binlogInput reads the transactions of a Source. Each is one tracker entry.
 type binlogInput struct {
-	*pump
 	Source
 
+	pump       *pump
 	follower   follower // may be nil
 	partial    partialTransactions
 	overlap    *overlap // with the last snapshot, or nil
@@ -42,7 +42,7 @@ func (s *session) openBinlog() error {
 		BeforeWait: s.sink.Flush, Allowed: s.allowed, Lost: s.recordLoss,
 		Retired:       append(s.straysForSource(), s.saver.retired.forSource()...),
 		WatchUpdates:  detector.Watch,
-		SchemaChanged: s.noteRenames, CatchUps: s.saver.rules.Renames().CatchUps(false),
+		SchemaChanged: s.noteRenames, CatchUps: s.saver.rules.Renames().CatchUps(unfinishedCatchUps),
 		RenamedTo: s.saver.rules.Renames().RenamedTo,
 	}), s.reg)
 	if err != nil {
@@ -67,8 +67,8 @@ func (in *binlogInput) run(ctxs inputContexts) error {
 		tx, err := in.Next(ctxs.unpaused)
 		if err == nil {
 			err = in.handleTransaction(ctxs.read, ctxs.enqueue, tx)
-		} else if err = ctxs.orPaused(in.retry.await(ctxs.unpaused, err)); errors.Is(err, errPaused) {
-			in.progress.unread.Store(true)
+		} else if err = ctxs.orPaused(in.pump.retry.await(ctxs.unpaused, err)); errors.Is(err, errPaused) {
+			in.pump.progress.unread.Store(true)
 		}
 		if err != nil {
 			return err
@@ -77,47 +77,48 @@ func (in *binlogInput) run(ctxs inputContexts) error {
 }
 
 func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binlog.Transaction) error {
+	p := in.pump
 	// A disconnected source may still return what it read before the halt.
-	if in.retry.halted() && in.Status().Connected {
-		in.retry.recovered()
+	if p.retry.halted() && in.Status().Connected {
+		p.retry.recovered()
 	}
-	in.decider.beginTransaction(tx)
+	p.decider.beginTransaction(tx)
 	if in.follower != nil {
 		if err := in.follower.beforeTransaction(read, in.Source, tx); err != nil {
 			return err
 		}
 	} else if tx.Lost != nil {
-		in.held.Forget(tx.Lost)
-		in.progress.wakeIfAdvanced(in.tracker.Forget(tx.Lost))
+		p.held.Forget(tx.Lost)
+		p.progress.wakeIfAdvanced(p.tracker.Forget(tx.Lost))
 	}
 	if len(tx.Ranges) > 0 {
-		in.progress.beginTransaction()
-		if err := in.waitRoom(read); err != nil {
+		p.progress.beginTransaction()
+		if err := p.waitRoom(read); err != nil {
 			return err
 		}
 		if err := in.publishRows(enqueue, tx); err != nil {
 			return err
 		}
-		in.progress.endTransaction()
+		p.progress.endTransaction()
 		in.overlap = in.overlap.advance(tx.Ranges)
-		in.metrics.lastCommit.Store(tx.CommitMicros)
+		p.metrics.lastCommit.Store(tx.CommitMicros)
 	}
 	if !tx.CaughtUp {
 		return nil
 	}
 	if tx.File != in.file {
-		in.progress.rotated.Store(in.file != "")
+		p.progress.rotated.Store(in.file != "")
 		in.file = tx.File
 	}
 	// The end of a stale binlog is not the end of what was committed. A frozen primary can still be drained.
-	if s := in.Status(); s.Stale != "" && !(s.Idle && in.opts.UntilCaughtUp) {
+	if s := in.Status(); s.Stale != "" && !(s.Idle && p.opts.UntilCaughtUp) {
 		return nil
 	}
-	in.progress.reachedEnd(tx)
-	if in.opts.UntilCaughtUp && in.replicaLacksRows() {
+	p.progress.reachedEnd(tx)
+	if p.opts.UntilCaughtUp && in.replicaLacksRows() {
 		return nil
 	}
-	if in.noteCaughtUp() && in.opts.UntilCaughtUp {
+	if p.noteCaughtUp() && p.opts.UntilCaughtUp {
 		return errCaughtUp
 	}
 	return nil
@@ -132,61 +133,62 @@ func (in *binlogInput) replicaLacksRows() bool {
 	lacks := delay > 0 && delay+delayAge > time.Since(in.opened)
 	if lacks && !in.loggedReplicaWait {
 		in.loggedReplicaWait = true
-		in.log.Info("waiting for the replica to catch up with its source", "delay", delay.String())
+		in.pump.log.Info("waiting for the replica to catch up with its source", "delay", delay.String())
 	}
 	return lacks
 }
 
 // publishRows enqueues the rows of tx. After an error tx stays open in the tracker, so no checkpoint passes it.
 func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) error {
+	p := in.pump
 	t := checkpoint.Transaction{
 		Ranges: tx.Ranges, CommitMicros: tx.CommitMicros, BinlogFile: tx.File, BinlogPosition: tx.Position, Last: tx.Last,
 	}
-	in.held.Read(tx.CommitMicros)
+	p.held.Read(tx.CommitMicros)
 	if !tx.HasRows {
 		if tx.Own {
-			in.progress.wakeIfAdvanced(in.tracker.SkipOwn(t))
+			p.progress.wakeIfAdvanced(p.tracker.SkipOwn(t))
 		} else {
-			in.progress.wakeIfAdvanced(in.tracker.Skip(t))
+			p.progress.wakeIfAdvanced(p.tracker.Skip(t))
 		}
 		return nil
 	}
-	in.from = origin{seq: in.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
-	in.from.id, in.from.readMicros = tx.GTID, tx.CommitMicros
-	in.from.fromBinlog, in.from.countsAlone = true, tx.Alone && !in.wasReadEarlier(tx.GTID)
-	in.poison.skips.dropStale(tx.GTIDText, in.from.commitMicros)
-	published := in.partial.publishedRowCount(tx.GTIDText, in.from.commitMicros, in.log)
+	p.from = origin{seq: p.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
+	p.from.id, p.from.readMicros = tx.GTID, tx.CommitMicros
+	p.from.fromBinlog, p.from.countsAlone = true, tx.Alone && !in.wasReadEarlier(tx.GTID)
+	p.poison.skips.dropStale(tx.GTIDText, p.from.commitMicros)
+	published := in.partial.publishedRowCount(tx.GTIDText, p.from.commitMicros, p.log)
 	for {
-		ok, err := tx.NextRow(&in.row)
+		ok, err := tx.NextRow(&p.row)
 		if err != nil {
-			return in.opts.classify(err)
+			return p.opts.classify(err)
 		}
 		if !ok {
 			break
 		}
-		in.from.rowsDone = in.row.Number
-		if in.row.Number < published {
+		p.from.rowsDone = p.row.Number
+		if p.row.Number < published {
 			continue
 		}
-		enqueued, err := in.publishRow(ctx, tx.CommitMicros)
+		enqueued, err := p.publishRow(ctx, tx.CommitMicros)
 		if err != nil {
-			in.updates.adviseIfUpdated(err, &in.row)
-			in.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: in.from.rowsDone, CommitMicros: in.from.commitMicros}
+			in.updates.adviseIfUpdated(err, &p.row)
+			p.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: p.from.rowsDone, CommitMicros: p.from.commitMicros}
 			return err
 		}
 		if enqueued {
-			in.duplicates.observeRow(ctx, tx, in.rec.Table, in.rec.ID)
+			in.duplicates.observeRow(ctx, tx, p.rec.Table, p.rec.ID)
 		}
-		in.overlap.countRow(tx.GTID, &in.row)
+		in.overlap.countRow(tx.GTID, &p.row)
 	}
-	in.closeOrigin(nil)
+	p.closeOrigin(noCursor)
 	return nil
 }
 
 // wasReadEarlier reports whether an earlier session is known to have read a transaction and counted its rows. A stall,
 // or a row that Kafka has rejected, keeps the checkpoint from advancing, so the next session reads those rows again.
 func (in *binlogInput) wasReadEarlier(id gtid.GTID) bool {
-	return in.readBeforeHalt != nil && in.readBeforeHalt.Contains(id) || in.decider.wasReadDuringStall(id)
+	return in.readBeforeHalt != nil && in.readBeforeHalt.Contains(id) || in.pump.decider.wasReadDuringStall(id)
 }
 
 // originalCommitTime returns the commit time if it is the same on every server, and otherwise 0.

@@ -14,9 +14,9 @@ import (
 // pollInput reads the rows that a poller claims, and reports their outcomes to it. Each row is a tracker entry of its
 // own, so a stalled partition does not keep the rows of others from being marked.
 type pollInput struct {
-	*pump
 	*pendingrows.Poller
 
+	pump       *pump
 	holding    *holdingSink       // may be nil
 	lastReport *hold.Report       // what the poller was last told
 	claim      *pendingrows.Claim // of the current row
@@ -82,7 +82,7 @@ func (in *pollInput) returnHeldRows(ctx context.Context) error {
 		claims[i], _ = in.takeClaim(hold.ID(seq))
 	}
 	in.Return(ctx, claims)
-	in.progress.wakeIfAdvanced(in.tracker.Acked(in.holding.ackHeldRecords(seqs)))
+	in.pump.progress.wakeIfAdvanced(in.pump.tracker.Acked(in.holding.ackHeldRecords(seqs)))
 	in.lastReport = in.holding.report.Load()
 	in.Avoid(in.lastReport.Holds)
 	return nil
@@ -120,7 +120,8 @@ func (in *pollInput) run(ctxs inputContexts) (err error) {
 // nextBatch claims one batch and enqueues its rows. Commit times are unknown, so lag counts from when the relay was
 // last caught up.
 func (in *pollInput) nextBatch(read, enqueue context.Context) error {
-	if err := in.waitRoom(read); err != nil {
+	p := in.pump
+	if err := p.waitRoom(read); err != nil {
 		return err
 	}
 	if err := in.returnHeldRows(read); err != nil {
@@ -129,32 +130,32 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 	in.avoidStalled()
 	rows, err := in.Next(read)
 	if err != nil {
-		return in.retry.await(read, err)
+		return p.retry.await(read, err)
 	}
-	in.retry.recovered()
+	p.retry.recovered()
 	caughtUpAt, caughtUp := in.CaughtUp()
 	now := time.Now().UnixMicro()
-	in.progress.polledAt.Store(now)
+	p.progress.polledAt.Store(now)
 	for _, row := range rows {
-		seq := in.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
-		in.claim, in.row, in.from = row.Claim, row.Row, origin{seq: seq, name: row.Claim.Position}
+		seq := p.tracker.BeginRows(min(row.Claim.Since.UnixMicro(), caughtUpAt.UnixMicro()))
+		in.claim, p.row, p.from = row.Claim, row.Row, origin{seq: seq, name: row.Claim.Position}
 		in.mu.Lock()
 		in.claims[seq] = row.Claim
 		in.mu.Unlock()
-		if enqueued, err := in.publishRow(enqueue, now); err != nil {
+		if enqueued, err := p.publishRow(enqueue, now); err != nil {
 			return err
 		} else if !enqueued {
 			in.settleDropped(seq)
 		}
-		in.closeOrigin(nil)
-		in.metrics.lastCommit.Store(now)
+		p.closeOrigin(noCursor)
+		p.metrics.lastCommit.Store(now)
 	}
-	in.row.Cells = nil // it may be large
-	in.sink.Flush()
-	in.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
-	in.progress.tableWaits.Store(max(in.WaitingSince().UnixMicro(), 0))
+	p.row.Cells = nil // it may be large
+	p.sink.Flush()
+	p.progress.caughtUpAt.Store(caughtUpAt.UnixMicro())
+	p.progress.tableWaits.Store(max(in.WaitingSince().UnixMicro(), 0))
 	// Every row that was waiting has been claimed.
-	if skip := in.decider.skips.pollRequest; skip.isPending() && in.Passed() {
+	if skip := p.decider.skips.pollRequest; skip.isPending() && in.Passed() {
 		if err := in.Settled(read); err != nil {
 			return err
 		}
@@ -163,10 +164,10 @@ func (in *pollInput) nextBatch(read, enqueue context.Context) error {
 	if !caughtUp {
 		return nil
 	}
-	in.noteCaughtUp()
-	if in.opts.UntilCaughtUp {
+	p.noteCaughtUp()
+	if p.opts.UntilCaughtUp {
 		if done, err := in.Finish(read); err != nil {
-			return in.retry.await(read, err)
+			return p.retry.await(read, err)
 		} else if done {
 			return errCaughtUp
 		}
@@ -190,7 +191,7 @@ func (in *pollInput) recordFailure(position, reason, message string) {
 func (in *pollInput) acked(seqs []uint64) {
 	for _, seq := range seqs {
 		claim, failure := in.takeClaim(hold.ID(seq))
-		in.metrics.publishSeconds.Observe(time.Since(claim.Since).Seconds())
+		in.pump.metrics.publishSeconds.Observe(time.Since(claim.Since).Seconds())
 		in.Settle(claim, failure)
 	}
 }

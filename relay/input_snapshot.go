@@ -26,9 +26,9 @@ import (
 
 // snapshotInput reads the batches of a RowSource. Each is one tracker entry, which carries the cursor after it.
 type snapshotInput struct {
-	*pump
 	RowSource
 
+	pump         *pump
 	saver        *saver
 	follower     follower     // may be nil
 	successor    *binlogInput // takes over after the last batch
@@ -59,7 +59,7 @@ func (s *session) openSnapshot(start checkpoint.Position, successor *binlogInput
 }
 
 func (in *snapshotInput) run(ctxs inputContexts) (err error) {
-	for err == nil && in.progress.inSnapshot.Load() {
+	for err == nil && in.pump.progress.inSnapshot.Load() {
 		err = in.nextBatch(ctxs.unpaused, ctxs.enqueue)
 	}
 	return ctxs.orPaused(err)
@@ -67,39 +67,40 @@ func (in *snapshotInput) run(ctxs inputContexts) (err error) {
 
 // nextBatch reads one batch and enqueues its rows.
 func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
+	p := in.pump
 	if in.follower != nil {
 		in.follower.beforeBatch(read) // Next must see the end of read, to disconnect
 	}
 	batch, err := in.Next(read)
 	if err != nil {
 		in.describeUnread(err)
-		return in.retry.await(read, err)
+		return p.retry.await(read, err)
 	}
-	in.retry.recovered()
-	if err := in.waitRoom(read); err != nil {
+	p.retry.recovered()
+	if err := p.waitRoom(read); err != nil {
 		return err
 	}
 	halt := in.publishRows(enqueue, batch)
-	if halt != nil && (!isHalt(halt) || in.from.rowsDone == 0) {
+	if halt != nil && (!isHalt(halt) || p.from.rowsDone == 0) {
 		return halt
 	}
-	end, err := snapshotAfter(batch, in.from.rowsDone) // the rows before a halt count
+	end, err := snapshotAfter(batch, p.from.rowsDone) // the rows before a halt count
 	if err != nil {
 		return err
 	}
-	in.closeOrigin(end)
-	if in.from.rowsDone == 0 { // it has found where the tables end, and no record will prompt a commit
+	p.closeOrigin(end)
+	if p.from.rowsDone == 0 { // it has found where the tables end, and no record will prompt a commit
 		async.Notify(in.saver.requested)
 	}
 	if halt != nil || !batch.CaughtUp() {
 		return halt
 	}
-	in.held.SnapshotEnds(in.from.seq)
+	p.held.SnapshotEnds(p.from.seq)
 	in.awaitCommit(read)
-	in.log.Info("snapshot ends; reading the binlog from where the snapshot started",
+	p.log.Info("snapshot ends; reading the binlog from where the snapshot started",
 		"rows", end.Rows(), "tables", len(end.Done), "took", time.Since(end.Started).Round(time.Second))
-	in.progress.inSnapshot.Store(false)
-	in.successor.overlap = newOverlap(end, in.tracker.Position().Set, in.log, in.metrics.overlap)
+	p.progress.inSnapshot.Store(false)
+	in.successor.overlap = newOverlap(end, p.tracker.Position().Set, p.log, p.metrics.overlap)
 	return in.Close()
 }
 
@@ -107,7 +108,7 @@ func (in *snapshotInput) nextBatch(read, enqueue context.Context) error {
 // take the snapshot again, and publish the rows since its start from both the table and the binlog.
 func (in *snapshotInput) awaitCommit(ctx context.Context) {
 	const pause = 10 * time.Millisecond
-	for in.committer != nil && ctx.Err() == nil && in.saver.history.last.Load().Snapshot.Reading() {
+	for in.pump.committer != nil && ctx.Err() == nil && in.saver.history.last.Load().Snapshot.Reading() {
 		async.Notify(in.saver.requested)
 		_ = backoff.Sleep(ctx, pause)
 	}
@@ -125,25 +126,26 @@ func (in *snapshotInput) describeUnread(err error) {
 }
 
 func (in *snapshotInput) publishRows(ctx context.Context, batch RowBatch) error {
+	p := in.pump
 	now := time.Now().UnixMicro()
-	in.from = origin{seq: in.tracker.BeginRows(now), batch: batch}
+	p.from = origin{seq: p.tracker.BeginRows(now), batch: batch}
 	if in.follower != nil {
-		in.from.onEnqueued = in.follower.SnapshotRowEnqueued // not after publish, when a commit may already have passed the row
+		p.from.onEnqueued = in.follower.SnapshotRowEnqueued // not after publish, when a commit may already have passed the row
 	}
-	for ; ; in.from.rowsDone++ {
-		ok, err := batch.NextRow(&in.row)
+	for ; ; p.from.rowsDone++ {
+		ok, err := batch.NextRow(&p.row)
 		if err != nil {
-			return in.opts.classify(err)
+			return p.opts.classify(err)
 		}
 		if !ok {
-			in.opts.Points.hit(PointStep)
+			p.opts.Points.hit(PointStep)
 			return nil
 		}
-		in.from.name = batch.Position()
+		p.from.name = batch.Position()
 		if in.follower != nil {
-			in.follower.StageSnapshotRow(in.from.seq, in.from.name, &in.row)
+			in.follower.StageSnapshotRow(p.from.seq, p.from.name, &p.row)
 		}
-		if _, err := in.publishRow(ctx, now); err != nil {
+		if _, err := p.publishRow(ctx, now); err != nil {
 			return err
 		}
 	}

@@ -15,6 +15,9 @@ import (
 	"outbox-relay/router"
 )
 
+// These are the arguments of rulehistory.Renames.CatchUps.
+const unfinishedCatchUps, allCatchUps = false, true
+
 // noteRenames is SourceHooks.SchemaChanged.
 func (s *session) noteRenames(change binlog.SchemaChange) {
 	s.reportRenamedStrays(change)

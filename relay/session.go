@@ -244,15 +244,17 @@ func (s *session) run(ctx context.Context) error {
 
 	err := s.pump.runInputs(read, enqueue, s.currentInput)
 	close(pumpEnded)
-	if again := (*restart)(nil); errors.As(err, &again) && again.purged != nil {
-		s.drain(enqueue, true) // the next session starts after these records
-		_ = s.lastSave()       // if that fails, it finds a larger gap
+	if again, ok := errors.AsType[*restart](err); ok && again.purged != nil {
+		const waitForStalled = true
+		s.drain(enqueue, waitForStalled)
+		_ = s.lastSave()
 	}
 	if err != nil && read.Err() == nil {
 		s.end(err)
 	}
 	if !s.hasEnded() {
-		s.drain(enqueue, ctx.Err() == nil)
+		waitForStalled := ctx.Err() == nil
+		s.drain(enqueue, waitForStalled)
 	}
 	cause := context.Cause(s.ended)
 	if h, ok := errors.AsType[*HaltError](cause); ok {
@@ -382,15 +384,15 @@ func (s *session) save(ctx context.Context) error {
 	return s.saver.save(ctx)
 }
 
-// drain waits until every enqueued record is acknowledged, or ctx ends. Unless patient is set, it does not wait for
+// drain waits until every enqueued record is acknowledged, or ctx ends. Unless waitForStalled is set, it does not wait for
 // isolated topics.
-func (s *session) drain(ctx context.Context, patient bool) {
+func (s *session) drain(ctx context.Context, waitForStalled bool) {
 	s.sink.Flush()
 	var err error
 	if s.committer != nil {
 		err = s.committer.commit(ctx)
 	} else {
-		err = s.stalls.drain(ctx, s.sink, patient)
+		err = s.stalls.drain(ctx, s.sink, waitForStalled)
 	}
 	switch {
 	case err == nil || s.hasEnded():

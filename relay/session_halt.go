@@ -47,7 +47,8 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 
 	// Unless one transaction is the cause, the source may not have the waiting rows again.
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
-	s.drain(ctx, ok && !slices.Contains(dmlReasons, source.Reason))
+	waitForStalled := ok && !slices.Contains(dmlReasons, source.Reason)
+	s.drain(ctx, waitForStalled)
 	// Kafka may have refused an earlier row meanwhile. That one has to be settled first, or its key gets out of order.
 	p := s.rejected.Load()
 	if p != nil && p.GTID != "" && h.Poison != nil && h.Poison != p && s.halts.pendingSkip() == nil {

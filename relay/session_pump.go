@@ -136,9 +136,9 @@ func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ e
 	// Enqueue it.
 	switch d.action {
 	case actionPublish:
-		return p.enqueue(ctx, nil, false)
+		return p.enqueue(ctx, notRejected)
 	case actionSkipTopic:
-		return p.enqueue(ctx, topicSkipPoison(&p.currentRow, d.skip), true)
+		return p.enqueue(ctx, rejection{poison: topicSkipPoison(&p.currentRow, d.skip), topicSkipped: true})
 	case actionReject:
 		return p.reject(ctx, d)
 	case actionIgnore:
@@ -156,18 +156,27 @@ func metaOf(row *binlog.Row, name []byte, micros int64) router.Meta {
 	return meta
 }
 
+// rejection says why the current record cannot be published as it is.
+type rejection struct {
+	poison       *Poison
+	topicSkipped bool // the operator has skipped the record's topic
+}
+
+// notRejected is the rejection of a valid record.
+var notRejected rejection
+
 // enqueue is offer. Under exactly-once it also counts the row for the next commit, which cannot come in between.
-func (p *pump) enqueue(ctx context.Context, refused *Poison, skipped bool) (enqueued bool, err error) {
+func (p *pump) enqueue(ctx context.Context, rejected rejection) (enqueued bool, err error) {
 	p.opts.Points.hit(PointBeforePublish)
 	p.activity.enter(phaseInSink)
 	c := p.committer
 	if c == nil {
-		return p.sendToSink(ctx, refused, skipped)
+		return p.sendToSink(ctx, rejected)
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if enqueued, err = p.sendToSink(ctx, refused, skipped); err != nil {
+	if enqueued, err = p.sendToSink(ctx, rejected); err != nil {
 		c.countRowsLocked(&p.from, p.from.rowsDone) // a halt commits the rows before this one
 		return false, err
 	}
@@ -177,18 +186,18 @@ func (p *pump) enqueue(ctx context.Context, refused *Poison, skipped bool) (enqu
 
 // sendToSink passes the current record to the sink, or its dead letter if the sink rejects it. A record that is skipped
 // with its topic must not queue there.
-func (p *pump) sendToSink(ctx context.Context, refused *Poison, skipped bool) (enqueued bool, err error) {
+func (p *pump) sendToSink(ctx context.Context, rejected rejection) (enqueued bool, err error) {
 	seq := p.from.seq
 	p.tracker.Published(seq, 1)
 
-	for rec := &p.rec; ; refused = nil {
+	for rec := &p.rec; ; rejected = notRejected {
 		switch {
-		case refused == nil:
+		case rejected.poison == nil:
 			err = p.sink.Publish(ctx, rec, seq)
-		case skipped:
-			err = refused
+		case rejected.topicSkipped:
+			err = rejected.poison
 		default:
-			err = p.sink.Refuse(ctx, rec, seq, refused)
+			err = p.sink.Refuse(ctx, rec, seq, rejected.poison)
 		}
 		if err == nil {
 			p.rec.Release() // the sink has its copy
@@ -199,8 +208,8 @@ func (p *pump) sendToSink(ctx context.Context, refused *Poison, skipped bool) (e
 			return true, nil
 		}
 
-		var bad *Poison
-		if !errors.As(err, &bad) {
+		bad, isPoison := errors.AsType[*Poison](err)
+		if !isPoison {
 			return false, err
 		}
 		rec, err = p.applyPolicy(bad, rec)
@@ -230,7 +239,7 @@ func (p *pump) reject(ctx context.Context, d rowDecision) (enqueued bool, _ erro
 	}
 
 	if policy, _ := p.poison.policy(poison, p.rec.Rule); policy.Action == DeadLetterPoison {
-		return p.enqueue(ctx, poison, d.skip != nil) // the sink keeps the dead letter in the order of its key
+		return p.enqueue(ctx, rejection{poison: poison, topicSkipped: d.skip != nil})
 	}
 	_, err := p.applyPolicy(poison, &p.rec)
 	return false, err
@@ -285,8 +294,11 @@ func (p *pump) commitTimeOf(name string) int64 {
 	return 0
 }
 
+// noCursor is the argument of closeOrigin for a transaction or a polled row.
+var noCursor *checkpoint.Snapshot
+
 // closeOrigin tells the tracker that no more records follow. end is the progress after a batch, nil for a transaction.
-func (p *pump) closeOrigin(end *checkpoint.Snapshot) {
+func (p *pump) closeOrigin(cursor *checkpoint.Snapshot) {
 	if c := p.committer; c != nil {
 		p.activity.enter(phaseInSink)
 		defer p.activity.enter(phaseWaiting)
@@ -294,8 +306,8 @@ func (p *pump) closeOrigin(end *checkpoint.Snapshot) {
 		defer c.mu.Unlock()
 		c.partial.Rows, c.batch = 0, nil
 	}
-	if end != nil {
-		p.progress.wakeIfAdvanced(p.tracker.Read(p.from.seq, end))
+	if cursor != nil {
+		p.progress.wakeIfAdvanced(p.tracker.Read(p.from.seq, cursor))
 	} else {
 		p.progress.wakeIfAdvanced(p.tracker.Close(p.from.seq))
 	}

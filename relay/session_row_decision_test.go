@@ -161,9 +161,9 @@ func (r *rowTrial) run(t *testing.T, routes *router.Router, m *metrics) string {
 		t.Fatal(err)
 	}
 
-	in.row = r.row()
-	in.from = origin{seq: s.tracker.BeginRows(0), name: []byte(trialGTID.String()), id: trialGTID}
-	enqueued, err := in.publishRow(t.Context(), 0)
+	in.pump.row = r.row()
+	in.pump.from = origin{seq: s.tracker.BeginRows(0), name: []byte(trialGTID.String()), id: trialGTID}
+	enqueued, err := in.pump.publishRow(t.Context(), 0)
 	if isHalt(err) {
 		r.note("halt")
 	} else if err != nil {

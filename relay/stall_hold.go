@@ -73,6 +73,12 @@ const (
 	releaseBatchSize = 64
 )
 
+// These select the queues of runReleaser or those of runEncoder.
+const releaserQueues, encoderQueues = false, true
+
+// noPoison is the poison argument for a record that nothing has rejected.
+var noPoison *Poison
+
 var (
 	errNoRoom         = errors.New("no room")
 	errOnlyStalled    = errors.New("only stalled topics have records left")
@@ -143,7 +149,7 @@ func validTopicOrEmpty(name string) string {
 // Publish implements Sink. If rec.Subject is still set, the value has not been encoded with its schema yet, and the
 // record is held until the schema is available.
 func (h *holdingSink) Publish(ctx context.Context, rec *router.Record, seq uint64) error {
-	return h.Refuse(ctx, rec, seq, nil)
+	return h.Refuse(ctx, rec, seq, noPoison)
 }
 
 // Refuse implements Sink. With a nil poison, it also implements Publish. It blocks until the record is in the spool or
@@ -312,9 +318,8 @@ func (h *holdingSink) releaseBatch() (released int) {
 	defer h.mu.Unlock()
 
 	for ; released < releaseBatchSize; released++ {
-		// false selects the queues that need no encoding, so there is no rejection by the encoder to pass to release.
-		next := h.nextToReleaseLocked(false)
-		if next == nil || !h.releaseLocked(next, nil) {
+		next := h.nextToReleaseLocked(releaserQueues)
+		if next == nil || !h.releaseLocked(next, noPoison) {
 			break
 		}
 	}
@@ -336,8 +341,7 @@ func (h *holdingSink) runEncoder(ctx context.Context) {
 // if the caller should try the next record, which includes the case that this record's schema is still unavailable.
 func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) {
 	h.mu.Lock()
-	// true selects the queues that have records to encode. The first record of such a queue may be encoded already.
-	next := h.nextToReleaseLocked(true)
+	next := h.nextToReleaseLocked(encoderQueues)
 	h.mu.Unlock()
 	if next == nil {
 		return false
@@ -362,7 +366,7 @@ func (h *holdingSink) encodeAndReleaseNext(ctx context.Context) (released bool) 
 	if poison, ok := errors.AsType[*router.Poison](err); ok {
 		return h.releaseLocked(next, poisonFromRouter(poison))
 	}
-	return h.releaseLocked(next, nil)
+	return h.releaseLocked(next, noPoison)
 }
 
 // awaitSchema records that the schema for rec is unavailable. The records of its topic are then held, and the schema is
