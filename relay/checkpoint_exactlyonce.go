@@ -3,7 +3,6 @@ package relay
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"sync"
 	"sync/atomic"
 
@@ -151,13 +150,6 @@ func (c *committer) commitPending(ctx context.Context) error {
 type knownPoison struct {
 	poison *Poison
 	row    int
-}
-
-// rowOf returns the number of a poison row in its transaction, or 0 if its position has none.
-func rowOf(p *Poison) int {
-	_, text := cutPosition(p.Position)
-	n, _ := strconv.Atoi(text)
-	return n
 }
 
 // reached reports whether a row is the poison row or a later one of its transaction. k may be nil.

@@ -336,8 +336,8 @@ func Sentence(err error) string {
 	if err == nil {
 		return ""
 	}
-	var h *HaltError
-	if hint := storeHint(err); hint != "" && (!errors.As(err, &h) || storeHint(h) == "") {
+	h, halted := errors.AsType[*HaltError](err)
+	if hint := storeHint(err); hint != "" && (!halted || storeHint(h) == "") {
 		return problem.Join(err.Error(), hint)
 	}
 	return err.Error()

@@ -30,8 +30,8 @@ func (r *sourceRetry) await(ctx context.Context, err error) error {
 	}
 
 	err = r.opts.classify(err)
-	var h *HaltError
-	if !errors.As(err, &h) || !h.retryable() || r.opts.exitsOn(h) {
+	h, halts := errors.AsType[*HaltError](err)
+	if !halts || !h.retryable() || r.opts.exitsOn(h) {
 		return err
 	}
 

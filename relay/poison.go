@@ -130,8 +130,7 @@ func (p *Poison) Error() string {
 // empty.
 func (p *Poison) detail() (text string) {
 	cause := p.Err
-	var routed *router.Poison
-	if errors.As(cause, &routed) { // routed.Error() would repeat the row and the reason
+	if routed, ok := errors.AsType[*router.Poison](cause); ok { // routed.Error() would repeat the row and the reason
 		if routed.Field != "" {
 			text += fmt.Sprintf(": tables[%d].%s", routed.Rule, routed.Field)
 		}

@@ -122,8 +122,7 @@ func (w *headroomWatch) run(ctx context.Context, reg prometheus.Registerer) {
 		}
 
 		// A SourceError, such as a missing privilege, needs an operator, so it is logged once. Other errors are only retried.
-		var refused *binlog.SourceError
-		if errors.As(err, &refused) && !warned {
+		if errors.As(err, new(*binlog.SourceError)) && !warned {
 			w.log.Warn("cannot read the binlog retention headroom", "err", err)
 			warned = true
 		}

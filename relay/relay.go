@@ -94,7 +94,7 @@ func New(o Options) (*Relay, error) {
 // Run relays until ctx ends; then it drains, saves the checkpoint and returns nil. It returns a *HaltError under
 // ExitOnHalt or UntilCaughtUp, ErrActive under NoStandby, ErrFrozen from its watchdog, and other errors when it cannot
 // work at all.
-func (r *Relay) Run(ctx context.Context) error { return r.supervise(ctx, r.runLifecycle) }
+func (r *Relay) Run(ctx context.Context) error { return r.supervise(ctx) }
 
 // background runs f until the returned function is called, which waits for it. The end of ctx does not stop f.
 func background(ctx context.Context, f func(context.Context)) (stop func()) {

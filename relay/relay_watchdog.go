@@ -116,11 +116,11 @@ func (r *Relay) sinkStats(s *session) SinkStats {
 }
 
 // supervise returns the result of run, or ErrFrozen without waiting for it.
-func (r *Relay) supervise(ctx context.Context, run func(context.Context) error) error {
+func (r *Relay) supervise(ctx context.Context) error {
 	ctx, abandon := context.WithCancel(ctx)
 	defer abandon()
 	ended := make(chan error, 1)
-	go func() { ended <- run(ctx) }()
+	go func() { ended <- r.runLifecycle(ctx) }()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for w := &r.watchdog; ; {

@@ -333,7 +333,8 @@ func (s *session) poisoned(p *Poison) {
 		return
 	}
 	// The Kafka transaction also holds later records, so it cannot be committed.
-	s.end(&restart{cause: p, poison: &knownPoison{p, rowOf(p)}, committed: s.committer.hasCommitted()})
+	_, row, _ := parseRowPosition(p.Position)
+	s.end(&restart{cause: p, poison: &knownPoison{p, row}, committed: s.committer.hasCommitted()})
 }
 
 // keepSaving stores the position at every interval, and commits whenever a Kafka transaction is due. A failed save
