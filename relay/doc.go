@@ -9,4 +9,6 @@
 // polling or built-in audit: only the outbox-relay command builds those from a configuration.
 //
 // Decoding, Kafka's protocol and storage are in the packages binlog, router, relay/kafka and checkpoint.
+//
+// To read the code, start with the main loop in input_binlog.go, and with the changes of role in relay_lifecycle.go.
 package relay

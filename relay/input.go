@@ -22,8 +22,8 @@ type input interface {
 	Close() error
 }
 
-// inputContexts bound the work of an input. At a stop, read ends first and enqueue one drain timeout later, so that a
-// transaction is enqueued whole.
+// inputContexts bound the work of an input. At a stop, read ends first. enqueue ends one drain timeout later, so that
+// the transaction that has been read can be enqueued whole.
 type inputContexts struct {
 	read, enqueue context.Context
 	unpaused      context.Context // ends with read, or at a pause
@@ -37,13 +37,15 @@ func (c inputContexts) orPaused(err error) error {
 	return err
 }
 
-// follower acts on the rows of the binlog and of snapshots after they are published. The inputs announce those rows.
+// follower acts on the rows of the binlog and of snapshots after they are published, and the inputs announce those rows
+// to it. The only implementation is marking, for after_publish.
 type follower interface {
 	// beforeTransaction precedes the rows of tx, and removes tx.Lost from the position. It may hold the pump back.
 	beforeTransaction(ctx context.Context, from Source, tx *binlog.Transaction) error
 	// beforeBatch holds a snapshot back while the follower is full, or until ctx ends.
 	beforeBatch(ctx context.Context)
-	// StageSnapshotRow precedes the routing of a snapshot row, and Enqueued follows if the sink takes it.
+	// StageSnapshotRow precedes the routing of a snapshot row, and SnapshotRowEnqueued follows if the sink takes the
+	// row.
 	StageSnapshotRow(seq uint64, position []byte, row *binlog.Row)
 	SnapshotRowEnqueued()
 	// finish lets the follower catch up after the last save of a clean stop. ctx is that of Run.

@@ -11,31 +11,43 @@ import (
 	"outbox-relay/internal/table/rowdiff"
 )
 
-// binlogInput reads the transactions of a Source. Each is one tracker entry.
+// This file has the relay's main loop, binlogInput.run. A row from the binlog takes this path, all on one goroutine:
+//
+//	run                    reads the next transaction from the Source
+//	  handleTransaction    waits for room in the tracker
+//	    publishRows        opens a tracker entry, and decodes each row into the pump
+//	      pump.publishRow  routes the row, counts its record in the tracker, and passes the record to the sink
+//
+// The sink's acknowledgements arrive on other goroutines, in session.acked. The tracker advances past a transaction
+// once its entry is closed and all of its records are acknowledged, and session.keepSaving stores that position.
+
+// binlogInput reads the transactions of a Source, and passes their rows to the pump.
 type binlogInput struct {
 	Source
 
 	pump       *pump
-	follower   follower // may be nil
-	partial    partialTransactions
-	overlap    *overlap // with the last snapshot, or nil
+	follower   follower            // may be nil
+	partial    partialTransactions // the transactions whose first rows an earlier session has published
+	overlap    *overlap            // counts rows that the last snapshot may have published too; may be nil
 	updates    *updatedRowRecorder
 	duplicates duplicateWatch
-	file       string // binlog of the previous transaction
+	file       string // the binlog file in which the input last caught up
 
 	readBeforeHalt *gtid.Set // the transactions that the previous, halted session has read; may be nil
 
 	opened            time.Time
-	loggedReplicaWait bool // that was logged
+	loggedReplicaWait bool
 }
 
-// openBinlog creates the input of binlog mode, and before it that of an unfinished snapshot.
+// openBinlog creates the binlog input. If the checkpoint has an unfinished snapshot, it also creates the snapshot
+// input, which is read first.
 func (s *session) openBinlog() error {
 	updates := &updatedRowRecorder{
 		problems: s.saver.problems, log: s.log, metrics: s.metrics, pump: s.pump, readBeforeHalt: s.readBeforeHalt,
 	}
 	detector := rowdiff.New(s.opts.Updates, s.opts.Router, updates.add)
 	detector.OnEarlyDelete = s.saver.problems.RecordEarlyDelete
+
 	start := s.tracker.Position()
 	source, err := s.opts.OpenSource(start.Set, s.stalls.shareSpool(SourceHooks{
 		Columns: s.saver.columns, Servers: s.saver.servers, Place: s.saved.place(), Gap: s.gap,
@@ -48,6 +60,7 @@ func (s *session) openBinlog() error {
 	if err != nil {
 		return err
 	}
+
 	in := &binlogInput{
 		pump: s.pump, Source: source, follower: s.follower, partial: s.saver.partial, updates: updates,
 		duplicates: duplicateWatch{opts: s.opts, log: s.log, problems: s.saver.problems, highestIDs: map[string]uint64{}},
@@ -55,19 +68,23 @@ func (s *session) openBinlog() error {
 	in.overlap = newOverlap(start.Snapshot, start.Set, s.log, s.metrics.overlap)
 	in.opened, in.readBeforeHalt = time.Now(), s.readBeforeHalt
 	s.input, s.saver.source = in, source
+
 	if start.Snapshot.Reading() {
 		return s.openSnapshot(start, in)
 	}
 	return nil
 }
 
-// run lets a pause take effect only between transactions, because the source does not return one twice.
+// run is the main loop: it reads one transaction after another, and enqueues the records of their rows. A pause
+// interrupts only the wait for the next transaction, because the source never returns a transaction twice.
 func (in *binlogInput) run(ctxs inputContexts) error {
 	for {
+		// If reading fails for a cause that may go away, retry.await waits and returns nil, and the loop reads again.
 		tx, err := in.Next(ctxs.unpaused)
 		if err == nil {
 			err = in.handleTransaction(ctxs.read, ctxs.enqueue, tx)
 		} else if err = ctxs.orPaused(in.pump.retry.await(ctxs.unpaused, err)); errors.Is(err, errPaused) {
+			// The relay will not see the rows that are committed during the pause, so it is not caught up.
 			in.pump.progress.unread.Store(true)
 		}
 		if err != nil {
@@ -76,13 +93,21 @@ func (in *binlogInput) run(ctxs inputContexts) error {
 	}
 }
 
+// handleTransaction processes one result of Source.Next. Besides rows, the result may report GTIDs that the source has
+// lost, or that the source has nothing more to send. It may also merely advance the position.
 func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binlog.Transaction) error {
 	p := in.pump
-	// A disconnected source may still return what it read before the halt.
+
+	// Clear a halt that was being retried, but only once the source is connected. A disconnected source may still
+	// return what it read before the halt.
 	if p.retry.halted() && in.Status().Connected {
 		p.retry.recovered()
 	}
+
 	p.decider.beginTransaction(tx)
+
+	// Lost GTIDs must leave the position before it gains those of tx, because the server may use them again. A follower
+	// removes them itself, together with its own record of them.
 	if in.follower != nil {
 		if err := in.follower.beforeTransaction(read, in.Source, tx); err != nil {
 			return err
@@ -91,6 +116,8 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 		p.held.Forget(tx.Lost)
 		p.progress.wakeIfAdvanced(p.tracker.Forget(tx.Lost))
 	}
+
+	// Even a transaction without rows goes through the tracker, so that the position advances in binlog order.
 	if len(tx.Ranges) > 0 {
 		p.progress.beginTransaction()
 		if err := p.waitRoom(read); err != nil {
@@ -103,18 +130,24 @@ func (in *binlogInput) handleTransaction(read, enqueue context.Context, tx *binl
 		in.overlap = in.overlap.advance(tx.Ranges)
 		p.metrics.lastCommit.Store(tx.CommitMicros)
 	}
+
+	// The rest applies only at the end of the binlog.
 	if !tx.CaughtUp {
 		return nil
 	}
+
+	// After a rotation, the next save must refresh the position, which may depend on a file that can now be purged.
 	if tx.File != in.file {
 		p.progress.rotated.Store(in.file != "")
 		in.file = tx.File
 	}
+
 	// The end of a stale binlog is not the end of what was committed. A frozen primary can still be drained.
 	if s := in.Status(); s.Stale != "" && !(s.Idle && p.opts.UntilCaughtUp) {
 		return nil
 	}
 	p.progress.reachedEnd(tx)
+	// Likewise, the end of a replica's binlog may be behind its source.
 	if p.opts.UntilCaughtUp && in.replicaLacksRows() {
 		return nil
 	}
@@ -138,27 +171,36 @@ func (in *binlogInput) replicaLacksRows() bool {
 	return lacks
 }
 
-// publishRows enqueues the rows of tx. After an error tx stays open in the tracker, so no checkpoint passes it.
+// publishRows enqueues the rows of tx. After an error, the transaction's tracker entry stays open, so no checkpoint can
+// advance past it.
 func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) error {
 	p := in.pump
 	t := checkpoint.Transaction{
 		Ranges: tx.Ranges, CommitMicros: tx.CommitMicros, BinlogFile: tx.File, BinlogPosition: tx.Position, Last: tx.Last,
 	}
 	p.held.Read(tx.CommitMicros)
+
 	if !tx.HasRows {
-		if tx.Own {
+		if tx.Own { // the relay's own save must not cause another save
 			p.progress.wakeIfAdvanced(p.tracker.SkipOwn(t))
 		} else {
 			p.progress.wakeIfAdvanced(p.tracker.Skip(t))
 		}
 		return nil
 	}
+
+	// Open the tracker entry, and tell the pump where the following rows come from.
 	p.from = origin{seq: p.tracker.Begin(t), name: tx.GTIDText, commitMicros: originalCommitTime(&t)}
 	p.from.id, p.from.readMicros = tx.GTID, tx.CommitMicros
 	p.from.fromBinlog, p.from.countsAlone = true, tx.Alone && !in.wasReadEarlier(tx.GTID)
+
+	// The checkpoint may refer to single rows of this transaction: skipped rows, and first rows that are already
+	// published. The commit time must match too, because a server can reuse a GTID.
 	p.poison.skips.dropStale(tx.GTIDText, p.from.commitMicros)
 	published := in.partial.publishedRowCount(tx.GTIDText, p.from.commitMicros, p.log)
+
 	for {
+		// Each row is decoded into the pump's own buffer, so that publishing a row does not allocate.
 		ok, err := tx.NextRow(&p.row)
 		if err != nil {
 			return p.opts.classify(err)
@@ -170,9 +212,11 @@ func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) 
 		if p.row.Number < published {
 			continue
 		}
+
 		enqueued, err := p.publishRow(ctx, tx.CommitMicros)
 		if err != nil {
 			in.updates.adviseIfUpdated(err, &p.row)
+			// After a skip of this row or its topic, the next session may continue here instead of at the first row.
 			p.unfinished = checkpoint.Begun{GTID: string(tx.GTIDText), Rows: p.from.rowsDone, CommitMicros: p.from.commitMicros}
 			return err
 		}
@@ -181,6 +225,7 @@ func (in *binlogInput) publishRows(ctx context.Context, tx *binlog.Transaction) 
 		}
 		in.overlap.countRow(tx.GTID, &p.row)
 	}
+
 	p.closeOrigin(noCursor)
 	return nil
 }

@@ -21,13 +21,14 @@ type Relay struct {
 
 	pause   pauseState
 	halts   haltState
-	history *history
+	history *history // outlives a reload
 	health  *healthMonitor
 
 	watchdog watchdog
 
 	inherited *tenure // passes from one relay to the next during a reload
 
+	// mu guards the four fields below. The lifecycle and watchTables write them, and Status reads them.
 	mu        sync.Mutex
 	session   *session // nil unless active
 	unwatched []string // tables of the active instance's checkpoint that this standby has no rule for
@@ -58,17 +59,19 @@ var (
 	// ErrTables is returned when the tables may not be changed now.
 	ErrTables = errors.New("the tables cannot be changed yet")
 
+	// errTakenOver ends a session or a claim because another instance has become active.
 	errTakenOver = errors.New("another instance of this relay has taken over")
 	// errLeaseTaken is a takeover by an instance that was seen holding the lease.
 	errLeaseTaken = fmt.Errorf("%w: it holds the leader lease", errTakenOver)
-	errYielded    = errors.New("yielded to a standby")
+	// errYielded is the cause with which the health monitor cancels a candidacy.
+	errYielded = errors.New("yielded to a standby")
 )
 
 const (
-	minRetry     = 100 * time.Millisecond
-	maxRestart   = 5 * time.Second
-	maxStoreWait = 250 * time.Millisecond
-	// failoverWait bounds how long a replaced instance leaves the lease alone.
+	minRetry     = 100 * time.Millisecond // the first delay of most retries
+	maxRestart   = 5 * time.Second        // the longest delay before a new session or login
+	maxStoreWait = 250 * time.Millisecond // the longest delay between two attempts to open the store
+	// failoverWait bounds how long an instance that has yielded or was fenced leaves the lease alone.
 	failoverWait = 7 * time.Second
 )
 
@@ -77,23 +80,25 @@ func New(o Options) (*Relay, error) {
 	if err := o.complete(); err != nil {
 		return nil, err
 	}
+
 	r := &Relay{opts: o, log: o.Logger, started: time.Now(), history: &history{}}
 	if o.Previous != nil {
 		r.inherit(o.Previous)
-		r.opts.Previous = nil
+		r.opts.Previous = nil // otherwise each reload would keep all earlier relays in memory
 	}
 	if lock, ok := r.opts.Lease.(*lease.Lock); ok {
 		lock.Announce(o.Tables)
 	}
+
 	r.halts = haltState{opts: &r.opts, relay: r, requested: make(chan struct{})}
 	r.health = newHealthMonitor(r)
 	r.metrics = newMetrics(r, o.Registerer)
 	return r, nil
 }
 
-// Run relays until ctx ends; then it drains, saves the checkpoint and returns nil. It returns a *HaltError under
-// ExitOnHalt or UntilCaughtUp, ErrActive under NoStandby, ErrFrozen from its watchdog, and other errors when it cannot
-// work at all.
+// Run publishes rows, or stands by, until ctx ends. It then drains, saves the checkpoint and returns nil. It returns a
+// *HaltError under ExitOnHalt or UntilCaughtUp, ErrActive under NoStandby, ErrFrozen from its watchdog, and other
+// errors when it cannot work at all.
 func (r *Relay) Run(ctx context.Context) error { return r.supervise(ctx) }
 
 // background runs f until the returned function is called, which waits for it. The end of ctx does not stop f.
@@ -101,6 +106,8 @@ func background(ctx context.Context, f func(context.Context)) (stop func()) {
 	return async.Start(context.WithoutCancel(ctx), f)
 }
 
+// setWaiting records why the relay is not asking for the lease, and wakes the health monitor, whose tests depend on
+// that.
 func (r *Relay) setWaiting(reason waitReason) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -138,10 +145,10 @@ func (r *Relay) setStoreError(err error) {
 // caller must then create and run a relay with this one as Options.Previous, which inherits and later releases both.
 var ErrReload = errors.New("the configuration is being reloaded")
 
-// inherit takes over from the relay that r replaces.
+// inherit takes over the state of the relay that r replaces.
 func (r *Relay) inherit(previous *Relay) {
 	r.history = previous.history
-	if previous.inherited != nil {
+	if previous.inherited != nil { // the inherited lease is still running, so it replaces the new one
 		r.inherited, previous.inherited = previous.inherited, nil
 		r.opts.Lease, r.started = previous.opts.Lease, previous.started
 	}

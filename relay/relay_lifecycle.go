@@ -191,15 +191,16 @@ func (c *candidacy) resign(err error) error {
 	return err
 }
 
-// standAside leaves the lease alone for a while. A standby needs time to take it. And an instance that took over may
-// hold a lease on another server: if both competed at once, they would end each other's binlog dumps in turn.
+// standAside leaves the lease alone for some seconds. After a yield, the standby needs that time to take the lease.
+// After a fencing, the other instance may hold a lease on another server. If both instances competed at once, they
+// would end each other's binlog dumps in turn.
 func (r *Relay) standAside(ctx context.Context) {
 	r.setWaiting(waitingAfterFailover)
 	defer background(ctx, func(ctx context.Context) { r.health.run(ctx, func() {}) })()
 	_ = backoff.Sleep(ctx, backoff.Delay(1, failoverWait, failoverWait))
 }
 
-// restart ends a session that another one follows, from the stored checkpoint.
+// restart is the error with which a session asks for another session, which continues from the stored checkpoint.
 type restart struct {
 	cause     error
 	committed bool                // the session committed a Kafka transaction
@@ -212,7 +213,9 @@ type restart struct {
 func (s *restart) Error() string { return s.cause.Error() }
 func (s *restart) Unwrap() error { return s.cause }
 
+// runSession opens and runs a session whose checkpoint has been claimed. Status reports the role active meanwhile.
 func (r *Relay) runSession(ctx context.Context, s *session) error {
+	// The next session registers metrics with the same names.
 	reg := &Registrations{Registerer: r.opts.Registerer}
 	defer reg.UnregisterAll()
 	defer s.closeInputs()
@@ -220,6 +223,8 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 		return err
 	}
 	defer s.stalls.close()
+
+	// A skip of a topic stops only the session, and restartForTopicSkip turns that stop into a restart.
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	s.stop = stop
@@ -227,19 +232,22 @@ func (r *Relay) runSession(ctx context.Context, s *session) error {
 	defer r.setSession(nil)
 	err := s.run(running)
 	err = s.stalls.restartForTopicSkip(ctx, err, s.pump.unfinished)
+
+	// The rest writes to the store, which requires the lease.
 	if !s.allowed() {
 		return err
 	}
 	if err == nil && s.tracker.InFlight() == 0 {
 		s.saver.saveBeforeStop()
 	}
+	// After a restart, the next session saves the possible losses. After a takeover, this instance may not save.
 	if !errors.As(err, new(*restart)) && !errors.Is(err, errTakenOver) {
 		s.saver.saveLosses()
 	}
 	return err
 }
 
-// unlessStopped turns the end of ctx into a clean stop.
+// unlessStopped returns err, or nil if ctx has ended, because an error that a stop has caused is no failure.
 func unlessStopped(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -262,16 +270,20 @@ func (r *Relay) beginTenure(ctx context.Context) (*tenure, error) {
 		r.inherited = nil
 		return t, nil
 	}
+
 	store, err := r.waitStore(ctx)
 	if err != nil {
 		return nil, err
 	}
+
+	// The lease outlives ctx, because a relay that is stopping needs the lease to drain and to save.
 	lease, ended := r.opts.Lease, make(chan error, 1)
 	stop := background(ctx, func(ctx context.Context) { ended <- lease.Run(ctx) })
 	return &tenure{store: store, stopLease: stop, leaseEnded: ended}, nil
 }
 
-// endTenure releases t, or keeps it for a reload. It returns the result of the leadership that ended with err.
+// endTenure releases the lease and closes the store, or keeps both for a reload. err is the error with which the
+// candidacy ended. endTenure returns nil if it keeps t, and otherwise err or the error from closing the store.
 func (r *Relay) endTenure(ctx context.Context, t *tenure, err error) error {
 	if errors.Is(context.Cause(ctx), ErrReload) && !isHalt(err) && !errors.Is(err, errTakenOver) {
 		if err != nil {
@@ -280,6 +292,7 @@ func (r *Relay) endTenure(ctx context.Context, t *tenure, err error) error {
 		r.inherited = t
 		return nil
 	}
+
 	t.stopLease()
 	if closeErr := t.store.Close(); err == nil {
 		return closeErr
@@ -317,6 +330,7 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 	stopWatching := func() {}
 	defer func() { stopWatching() }()
 	for logged := false; ; {
+		// Get the channel before the state, so that no change between the two calls is missed.
 		changed := r.opts.Lease.Changed()
 		switch s := r.opts.Lease.State(); {
 		case s.Held:
@@ -329,6 +343,7 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 			stopWatching = background(ctx, r.watchLeader)
 			logged = true
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -342,7 +357,8 @@ func (r *Relay) waitLease(ctx context.Context, ended <-chan error) error {
 	}
 }
 
-// awaitHeldLease waits until a lease that was held before is held again, or another instance has it.
+// awaitHeldLease waits until a lease that was held before is held again. It returns errLeaseTaken if another instance
+// has the lease.
 func awaitHeldLease(ctx context.Context, lease Lease) error {
 	for ctx.Err() == nil {
 		changed := lease.Changed()

@@ -11,13 +11,13 @@ import (
 	"outbox-relay/internal/support/async"
 )
 
-// pauseState is whether publishing stands still because a person said so. The active instance keeps it in the checkpoint, so that it outlives
-// a restart and a takeover; what an instance is told while it is not active, it keeps for when it is.
+// pauseState records whether an operator has paused publishing. The active instance stores a pause in the checkpoint,
+// so that the pause survives a restart and a takeover. A standby keeps its pause in memory until it becomes active.
 type pauseState struct {
-	mu        sync.Mutex
-	since     time.Time     // zero while publishing goes on
-	unsaved   bool          // told, and not in the checkpoint yet
-	pumpWaits bool          // the pump waits: nothing is read, and the connection to the source is closed
+	mu        sync.Mutex    // guards all fields
+	since     time.Time     // when the pause began; zero unless paused
+	unsaved   bool          // the checkpoint does not have the latest pause or resume yet
+	pumpWaits bool          // the pump has stopped reading, and the source is disconnected
 	interrupt func()        // cancels the context from untilPause; nil without one
 	changed   chan struct{} // closed at the next change
 }
@@ -25,11 +25,12 @@ type pauseState struct {
 // errPaused interrupts reading.
 var errPaused = errors.New("publishing is paused")
 
-// update changes the state. mu is held by it.
+// update calls f with mu held. It then interrupts the input if the relay is paused, and wakes all waiters.
 func (p *pauseState) update(f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f()
+
 	if !p.since.IsZero() && p.interrupt != nil {
 		p.interrupt()
 		p.interrupt = nil
@@ -40,7 +41,7 @@ func (p *pauseState) update(f func()) {
 	}
 }
 
-// changedLocked is closed at the next change. mu is held.
+// changedLocked returns a channel that is closed at the next change.
 func (p *pauseState) changedLocked() <-chan struct{} {
 	if p.changed == nil {
 		p.changed = make(chan struct{})
@@ -48,14 +49,14 @@ func (p *pauseState) changedLocked() <-chan struct{} {
 	return p.changed
 }
 
-// pausedSince is since when; zero while publishing goes on.
+// pausedSince returns when the pause began, or the zero time if the relay is not paused.
 func (p *pauseState) pausedSince() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.since
 }
 
-// setLoaded takes over what the checkpoint says, unless this instance was told otherwise since.
+// setLoaded adopts the pause of a loaded checkpoint, unless this instance has an unsaved pause or resume of its own.
 func (p *pauseState) setLoaded(since time.Time) {
 	p.update(func() {
 		if !p.unsaved {
@@ -64,12 +65,12 @@ func (p *pauseState) setLoaded(since time.Time) {
 	})
 }
 
-// setSaved notes what the checkpoint says now.
+// setSaved records the pause that the stored checkpoint has. A pause or resume that came during the save stays unsaved.
 func (p *pauseState) setSaved(since time.Time) {
 	p.update(func() { p.unsaved = p.unsaved && !since.Equal(p.since) })
 }
 
-// setInactive forgets what the checkpoint said, which the next active instance may change. What it does not say yet is kept.
+// setInactive forgets a stored pause, because the next active instance may end it. An unsaved pause is kept.
 func (p *pauseState) setInactive() {
 	p.update(func() {
 		if !p.unsaved {
@@ -88,14 +89,14 @@ func (p *pauseState) untilPause(ctx context.Context) (context.Context, context.C
 	}
 }
 
-// waitForResume blocks until publishing goes on, or ctx ends.
+// waitForResume blocks the pump until the pause is over, or until ctx ends.
 func (p *pauseState) waitForResume(ctx context.Context) error {
 	p.update(func() { p.pumpWaits = true })
 	defer p.update(func() { p.pumpWaits = false })
 	return p.waitUntil(ctx, func() bool { return p.since.IsZero() })
 }
 
-// waitUntil blocks until ok, which is called with mu held, or ctx ends.
+// waitUntil blocks until ok returns true, or until ctx ends. It calls ok with mu held.
 func (p *pauseState) waitUntil(ctx context.Context, ok func() bool) error {
 	for {
 		p.mu.Lock()
@@ -113,9 +114,10 @@ func (p *pauseState) waitUntil(ctx context.Context, ok func() bool) error {
 	}
 }
 
-// Pause stops publishing until Resume, also over restarts and takeovers. It blocks until nothing more is read and the checkpoint says so, or until
-// ctx ends. What was handed over before is still published; rows committed after Pause returned nil are not. The text says what was reached: an
-// instance that is not active pauses as soon as it is. Safe for concurrent use.
+// Pause stops publishing until Resume is called, even across restarts and takeovers. It blocks until reading has
+// stopped and the pause is stored in the checkpoint, or until ctx ends. Records that were already enqueued are still
+// published, but rows that are committed after Pause has succeeded are not. An instance that is not active pauses as
+// soon as it becomes active. The result is a message for the operator. Pause is safe for concurrent use.
 func (r *Relay) Pause(ctx context.Context) (string, error) {
 	r.pause.update(func() {
 		if r.pause.since.IsZero() {
@@ -126,8 +128,9 @@ func (r *Relay) Pause(ctx context.Context) (string, error) {
 	if !r.active() {
 		return "this instance is not active: it will pause if it takes over; the active one keeps publishing", nil
 	}
+
 	r.saveSoon()
-	halted := r.Status().Halted != "" // nothing is read
+	halted := r.Status().Halted != "" // a halted relay reads nothing, although its pump does not wait for a resume
 	done := func() bool {
 		return r.pause.since.IsZero() || (r.pause.pumpWaits || halted) && !r.pause.unsaved
 	}
@@ -146,6 +149,7 @@ func (r *Relay) Resume(ctx context.Context) (string, error) {
 			r.pause.since, r.pause.unsaved = time.Time{}, active
 		}
 	})
+
 	r.saveSoon()
 	unsaved := active && r.pause.waitUntil(ctx, func() bool { return !r.pause.unsaved }) != nil
 	switch h, _ := r.halts.get(); {

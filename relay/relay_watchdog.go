@@ -29,21 +29,23 @@ const (
 type phase uint64
 
 const (
-	phaseWaiting phase = iota // for a server, an operator or a caller's code; this may take for ever
+	phaseWaiting phase = iota // for a server, an operator or a caller's code, which may take any time
 	phaseWorking              // on memory or the spool
 	phaseInSink               // for room in the sink, which is a wait only while something is in flight
-	phases
+	phases                    // the number of phases
 )
 
-// activity shows the watchdog whether a goroutine has moved on. The zero value is waiting.
+// activity shows the watchdog whether a goroutine is making progress. Its state is the number of calls of enter, times
+// phases, plus the current phase. So the state changes even if the same phase is entered again. The zero value is
+// waiting.
 type activity struct{ state atomic.Uint64 }
 
 func (a *activity) enter(next phase) {
 	a.state.Store((a.state.Load()/uint64(phases)+1)*uint64(phases) + uint64(next))
 }
 
-// stuckPhase returns the phase if the goroutine has not left it since the previous call with last, and otherwise
-// phaseWaiting.
+// stuckPhase returns the goroutine's phase if enter has not been called since the state was *last. Otherwise it updates
+// *last and returns phaseWaiting, which never counts as frozen.
 func (a *activity) stuckPhase(last *uint64) phase {
 	if now := a.state.Load(); now != *last {
 		*last = now
@@ -55,17 +57,18 @@ func (a *activity) stuckPhase(last *uint64) phase {
 // activities are those of a session's goroutines.
 type activities struct{ pump, acks, saver activity }
 
-// watchdog decides whether a relay is frozen. Relay.watch feeds it, so a Status call that hangs starves it too.
+// watchdog decides whether a relay is frozen. Relay.supervise increments failedChecks every second, and
+// Relay.checkProgress resets the count while all parts make progress. A call of Status that hangs therefore counts too.
 type watchdog struct {
-	failedChecks atomic.Int32           // checks since it was fed
+	failedChecks atomic.Int32           // seconds since progress was last seen
 	suspect      atomic.Pointer[string] // the part that had made no progress at the last finished Status call, or nil
 	inSink       atomic.Int32           // calls to the Stats method of a sink that is not watched
 	frozen       atomic.Pointer[Status] // replaces the status once the relay has given up
 	tenure       atomic.Pointer[tenure] // whose lease is to be given up
-	lastStates   [3]uint64              // used by Relay.watch only
+	lastStates   [3]uint64              // of the three activities; used only by Relay.stuckPart
 }
 
-// checkProgress returns the status, and feeds the watchdog if everything is moving.
+// checkProgress returns the status, and resets the watchdog's count unless a part is stuck.
 func (r *Relay) checkProgress() Status {
 	w := &r.watchdog
 	st := r.Status()
@@ -78,15 +81,17 @@ func (r *Relay) checkProgress() Status {
 	return st
 }
 
-// stuckPart names a part that has had work and has not moved since the previous call, or returns "".
+// stuckPart names a part that has had work and has made no progress since the previous call, or returns "".
 func (r *Relay) stuckPart(st *Status) string {
 	s := r.currentSession()
 	if s == nil {
 		return ""
 	}
+
 	a, last := &s.activities, &r.watchdog.lastStates
 	pump, acks, saver := a.pump.stuckPhase(&last[0]), a.acks.stuckPhase(&last[1]), a.saver.stuckPhase(&last[2])
-	// The sink has no reason to hold the pump back.
+
+	// While the relay is idle, the sink has no reason to block the pump.
 	idle := st.Ready && st.Sink.InFlightRecords == 0 && s.allowed() &&
 		(s.committer == nil || len(s.committer.commitSlot) == 0)
 	switch {
@@ -115,12 +120,14 @@ func (r *Relay) sinkStats(s *session) SinkStats {
 	return stats
 }
 
-// supervise returns the result of run, or ErrFrozen without waiting for it.
+// supervise runs the lifecycle on another goroutine, and returns its result. If the relay freezes, supervise abandons
+// that goroutine and returns ErrFrozen.
 func (r *Relay) supervise(ctx context.Context) error {
 	ctx, abandon := context.WithCancel(ctx)
 	defer abandon()
 	ended := make(chan error, 1)
 	go func() { ended <- r.runLifecycle(ctx) }()
+
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for w := &r.watchdog; ; {
@@ -149,6 +156,7 @@ func (r *Relay) giveUp() error {
 		Name: r.opts.Name, Instance: r.opts.Instance, Role: RoleStandby, StartedAt: r.started,
 		Cause: CauseFrozen, Reason: err.Error(), LastError: err.Error(),
 	})
+
 	runWithGrace(func() {
 		var stacks strings.Builder
 		_ = pprof.Lookup("goroutine").WriteTo(&stacks, 2) // a Builder does not fail
@@ -176,8 +184,8 @@ func runWithGrace(f func()) {
 // watchInterval is how often watch reads the status.
 const watchInterval = 500 * time.Millisecond
 
-// watchStatus feeds the watchdog and logs changes of readiness and of role, until ctx ends. Starting is not logged,
-// and a halt has its own line.
+// watchStatus checks the progress for the watchdog, and logs changes of readiness and of role, until ctx ends. A start
+// is not logged, and a halt has its own line.
 func (r *Relay) watchStatus(ctx context.Context) {
 	t := time.NewTicker(watchInterval)
 	defer t.Stop()
@@ -188,7 +196,9 @@ func (r *Relay) watchStatus(ctx context.Context) {
 			return
 		case <-t.C:
 		}
+
 		s := r.checkProgress()
+
 		switch {
 		case s.PurgeNear != "" && !near:
 			r.log.Warn("binlogs that a restart needs may soon be purged", "reason", s.PurgeNear)
@@ -196,6 +206,7 @@ func (r *Relay) watchStatus(ctx context.Context) {
 			r.log.Info("the binlogs that a restart needs are no longer about to be purged")
 		}
 		near = s.PurgeNear != ""
+
 		switch {
 		case s.Cause == loggedCause && s.Role == loggedRole, s.Cause == CauseStarting:
 			continue

@@ -24,7 +24,8 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// session runs an input, a sink and a saver from one loaded checkpoint until a stop, a restart or a takeover.
+// session is one period of publishing. It runs an input, a sink and a saver from one loaded checkpoint, until a stop, a
+// restart or a takeover. A halt stops the input, but the session continues to exist while it waits for the operator.
 type session struct {
 	opts       *Options
 	log        *slog.Logger
@@ -36,13 +37,13 @@ type session struct {
 	tracker        *checkpoint.Tracker
 	progress       *progress
 	saver          *saver
-	saved          *savedState // the saver's
+	saved          *savedState // describes the stored checkpoint
 	poison         *poisonHandler
 	stalls         *stalls
 	headroom       *headroomWatch
 	knownPoison    *knownPoison             // where the pump must halt, or nil
 	permit         *poisonrows.PermitCursor // may be nil
-	readBeforeHalt *gtid.Set                // as in skipRequest; may be nil
+	readBeforeHalt *gtid.Set                // see skipRequest.readBeforeHalt; may be nil
 	gap            uint64                   // for SourceHooks.Gap
 
 	established bool      // see loader.isEstablished
@@ -70,7 +71,8 @@ type session struct {
 	activities   activities
 	ruleWarnings ruleWarnings
 
-	confirmedTerm atomic.Uint64 // lease term in which no other instance can have been active
+	// confirmedTerm is the lease term in which this session is known to be the only active one. See guardLease.
+	confirmedTerm atomic.Uint64
 
 	rejected atomic.Pointer[Poison] // the first row that the sink has refused under the halt policy
 
@@ -85,6 +87,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	if err != nil {
 		return nil, err
 	}
+
 	tracker := checkpoint.NewTracker(c.GTIDSet)
 	s := &session{
 		opts: &r.opts, log: r.log, metrics: r.metrics, pause: &r.pause, halts: &r.halts, recordLoss: r.recordLoss,
@@ -95,6 +98,7 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	}
 	s.poison.correctedPositions = &r.history.corrected
 	s.poison.onFailed, s.poison.onSkipped = func(_, _, _ string) {}, func(string) {}
+
 	held := hold.NewLedger(tracker, r.opts.rulesFingerprint(), c.Stalled)
 	source := func() binlog.Status { return s.currentInput().Status() }
 	s.headroom = &headroomWatch{
@@ -112,7 +116,9 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 		s.stalls.loadedStall = loaded.Stalled
 	}
 	s.amendStats = append(s.amendStats, s.stalls.addWaitsToStats) // first, because readiness shows the first stall
+
 	s.ended, s.setEnded = context.WithCancelCause(context.Background())
+	// The saver starts dirty and with a higher fencing token, so that its first save claims the checkpoint.
 	s.saver = &saver{
 		opts: s.opts, log: s.log, metrics: s.metrics, pause: s.pause, history: r.history,
 		activity: &s.activities.saver, cluster: newClusterWatch(r, c), held: held, topicSkips: &s.stalls.skips,
@@ -126,17 +132,19 @@ func newSession(r *Relay, store checkpoint.Store, c *checkpoint.Checkpoint, term
 	if letters := r.opts.Wiring.DeadLetters; letters != nil {
 		letters.OnExpired(s.saver.problems.RecordSkipped)
 	}
+
 	tracker.Snapshot(c.Snapshot)
 	tracker.Observe(func(commitMicros int64) {
 		s.saver.rules.Published(commitMicros)
 		s.metrics.publishSeconds.Observe(float64(max(s.progress.lastAck.Load()-commitMicros, 0)) / 1e6)
 	})
+
 	s.pause.setLoaded(c.Paused)
 	s.confirmedTerm.Store(term)
 	return s, s.attachAuditAndMarking(c)
 }
 
-// attachAuditAndMarking attaches what follows published rows, if the options ask for it.
+// attachAuditAndMarking attaches the audit and after_publish, if the options ask for them.
 func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 	if s.opts.NewAuditor != nil {
 		s.auditor = s.opts.NewAuditor(c.Audit, s.auditHooks(c.RuleHistory))
@@ -144,18 +152,20 @@ func (s *session) attachAuditAndMarking(c *checkpoint.Checkpoint) error {
 		s.saver.auditState = s.auditor.State
 		s.poison.onSkipped = s.auditor.Skipped
 	}
+
 	var eras []cleanup.RulePeriod
 	if s.opts.Wiring.Eras != nil {
 		eras = s.opts.Wiring.Eras(c)
 		s.tasks = append(s.tasks, func(ctx context.Context) { s.retireTopics(ctx, eras) })
 	}
+
 	if s.opts.AfterPublish == nil {
 		if afterpublish.HasDelayedDeletes(c.Marking) {
 			s.log.Warn("after_publish was removed, so the rows that waited to be deleted stay; see docs/run/cleanup.md")
 		}
 		return nil
 	}
-	o := *s.opts.AfterPublish
+	o := *s.opts.AfterPublish // a copy, because each session completes it with its own parts
 	o.Audit = s.auditor
 	o.Eras = eras
 	o.Updated = s.saver.problems.Updated
@@ -168,18 +178,20 @@ func (s *session) open(reg prometheus.Registerer) (err error) {
 	if s.auditor != nil {
 		reg.MustRegister(s.auditor)
 	}
+
 	hooks := SinkHooks{Acked: s.acked, Judge: s.poison.apply, Poisoned: s.poisoned, Allowed: s.allowed, Lost: s.recordLoss}
 	if s.sink, err = s.opts.OpenSink(hooks, reg); err != nil {
 		return err
 	}
 	if t, ok := s.sink.(Transactional); ok {
 		s.committer = newCommitter(t, s.saver, s.progress, s.opts.Points)
-		s.tracker.Gather()
+		s.tracker.Gather() // a commit acknowledges many transactions at once, so they can share an entry
 	}
 	if s.opts.Encoder != nil {
 		s.encoder = &retryingEncoder{encoder: s.opts.Encoder, flush: s.sink.Flush, log: s.log}
 		defer s.encoder.register(reg)
 	}
+
 	s.pump = newPump(s, s.stalls.wrapSink(s.sink, s.encoder))
 	s.tasks = append(s.tasks, s.stalls.run, func(ctx context.Context) { s.headroom.run(ctx, reg) })
 	if s.opts.OpenPoller != nil {
@@ -206,9 +218,12 @@ func (s *session) closeInputs() {
 	}
 }
 
-// run blocks until the session ends. It returns nil after a clean stop.
+// run starts the session's goroutines, runs the pump on the calling goroutine, and then drains and saves. It returns
+// nil after a clean stop, and otherwise the cause with which the session ended.
 func (s *session) run(ctx context.Context) error {
-	// At a stop, read ends first, enqueue one drain timeout later, and work last.
+	// A stop ends three contexts in turn. read ends with ctx, so no further transaction is read. enqueue lasts one
+	// drain timeout longer, so that the current transaction is published whole. work keeps the sink and the saver
+	// running until the last save.
 	work, cancelWork := context.WithCancel(context.WithoutCancel(ctx))
 	enqueue, cancelEnqueue := context.WithCancel(work)
 	read, cancelRead := context.WithCancel(ctx)
@@ -216,6 +231,7 @@ func (s *session) run(ctx context.Context) error {
 	if s.committer != nil {
 		s.committer.enqueueCtx, s.committer.pumpEnded = enqueue, pumpEnded
 	}
+
 	var wg sync.WaitGroup
 	defer func() {
 		cancelRead()
@@ -223,6 +239,7 @@ func (s *session) run(ctx context.Context) error {
 		cancelWork()
 		wg.Wait()
 	}()
+
 	wg.Go(func() {
 		if err := s.sink.Run(work); err != nil && work.Err() == nil {
 			s.end(fmt.Errorf("publishing: %w", err))
@@ -237,25 +254,33 @@ func (s *session) run(ctx context.Context) error {
 		s.awaitEnd(ctx, work)
 		cancelRead()
 		cancelEnqueue()
+		// A halted session still publishes the records before the halt. After any other end, they are dropped at once.
 		if s.hasEnded() && !isHalt(context.Cause(s.ended)) {
 			cancelWork()
 		}
 	})
 
+	// This is where the session spends its life. For the binlog, the main loop is binlogInput.run.
 	err := s.pump.runInputs(read, enqueue, s.currentInput)
 	close(pumpEnded)
+
+	// The next session replaces purged binlogs with a snapshot, and could not read the records in flight again. If they
+	// cannot be published and saved now, that session finds a larger gap.
 	if again, ok := errors.AsType[*restart](err); ok && again.purged != nil {
 		const waitForStalled = true
 		s.drain(enqueue, waitForStalled)
 		_ = s.lastSave()
 	}
+	// If read has ended, the pump's error is only the effect of a stop or of an earlier cause.
 	if err != nil && read.Err() == nil {
 		s.end(err)
 	}
 	if !s.hasEnded() {
+		// Without a stop, the pump has caught up under UntilCaughtUp, which must publish every row.
 		waitForStalled := ctx.Err() == nil
 		s.drain(enqueue, waitForStalled)
 	}
+
 	cause := context.Cause(s.ended)
 	if h, ok := errors.AsType[*HaltError](cause); ok {
 		return s.halt(ctx, work, h)
@@ -290,13 +315,17 @@ func (s *session) awaitEnd(ctx, work context.Context) {
 	}
 }
 
-// end ends the session. The first cause wins.
+// end ends the session with the given cause, unless it has already ended. It is safe for concurrent use.
 func (s *session) end(cause error) {
+	// These errors need not be final. The loader reads the store again, and finds out whether another instance took
+	// over.
 	fenced := errors.Is(cause, ErrSinkFenced)
 	if fenced || errors.Is(cause, ErrSinkAborted) || errors.Is(cause, checkpoint.ErrLost) {
 		cause = &restart{cause: cause, fenced: fenced, committed: s.committer.hasCommitted()}
 	}
 	s.setEnded(cause)
+
+	// A halted session already has its cause, so it learns of a takeover or a restart through this channel.
 	if errors.Is(cause, errTakenOver) || errors.As(cause, new(*restart)) {
 		select {
 		case s.interrupted <- cause:
@@ -313,10 +342,12 @@ func (s *session) allowed() bool {
 	return l.Held && l.Term == s.confirmedTerm.Load()
 }
 
+// acked implements SinkHooks.Acked. It passes Kafka's acknowledgements to the tracker, whose position then advances.
 func (s *session) acked(seqs []uint64) {
 	s.activities.acks.enter(phaseWorking)
 	defer s.activities.acks.enter(phaseWaiting)
 	s.opts.Points.hit(PointAcked)
+
 	if s.onAck != nil {
 		s.onAck(seqs)
 	}
@@ -324,15 +355,19 @@ func (s *session) acked(seqs []uint64) {
 	s.saver.trickle.unsaved.Add(int64(len(seqs)))
 }
 
+// poisoned implements SinkHooks.Poisoned. It halts the session at a record that the sink has rejected.
 func (s *session) poisoned(p *Poison) {
 	p.fillGTID()
 	s.stalls.notePoisonHalt(p)
+
 	if s.committer == nil || p.GTID == "" { // without a row, another session would get no further
 		s.rejected.CompareAndSwap(nil, p)
 		s.end(&HaltError{Poison: p})
 		return
 	}
-	// The Kafka transaction also holds later records, so it cannot be committed.
+
+	// With exactly-once delivery, the Kafka transaction also holds later records, so it cannot be committed. The next
+	// session reads the rows again, commits those before this row, and then halts.
 	_, row, _ := parseRowPosition(p.Position)
 	s.end(&restart{cause: p, poison: &knownPoison{p, row}, committed: s.committer.hasCommitted()})
 }
@@ -353,9 +388,11 @@ func (s *session) keepSaving(ctx context.Context) {
 				continue
 			}
 		}
+
 		if !s.allowed() {
 			continue
 		}
+		// With exactly-once delivery, the checkpoint is a part of the Kafka transaction.
 		if s.committer != nil {
 			if err := s.committer.commit(ctx); err != nil && ctx.Err() == nil {
 				s.end(fmt.Errorf("publishing: %w", err))
@@ -368,6 +405,7 @@ func (s *session) keepSaving(ctx context.Context) {
 	}
 }
 
+// endsSession reports whether an error of the store ends the session. Any other error is retried with the next save.
 func endsSession(storeErr error) bool {
 	return errors.Is(storeErr, errTakenOver) || errors.Is(storeErr, checkpoint.ErrLost)
 }
@@ -385,8 +423,8 @@ func (s *session) save(ctx context.Context) error {
 	return s.saver.save(ctx)
 }
 
-// drain waits until every enqueued record is acknowledged, or ctx ends. Unless waitForStalled is set, it does not wait for
-// isolated topics.
+// drain waits until every enqueued record is acknowledged, or until ctx ends. Unless waitForStalled is set, it does not
+// wait for isolated topics. A failure is only logged, because the checkpoint stays before the unacknowledged records.
 func (s *session) drain(ctx context.Context, waitForStalled bool) {
 	s.sink.Flush()
 	var err error
@@ -395,6 +433,7 @@ func (s *session) drain(ctx context.Context, waitForStalled bool) {
 	} else {
 		err = s.stalls.drain(ctx, s.sink, waitForStalled)
 	}
+
 	switch {
 	case err == nil || s.hasEnded():
 	case s.stalls.purgedRowsError() != nil:
@@ -411,10 +450,12 @@ func (s *session) lastSave() error {
 	deadline := time.Now().Add(s.opts.DrainTimeout)
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
+
 	if !s.allowed() {
 		s.log.Warn("not saving the checkpoint: the leader lease is not held")
 		return nil
 	}
+	// With exactly-once delivery, it is the drain's commit that stores the position.
 	if s.committer == nil {
 		earlier := s.saved.failure()
 		if err := s.save(ctx); err != nil {
@@ -429,8 +470,10 @@ func (s *session) lastSave() error {
 	return nil
 }
 
-// guardLease ends the session when another instance holds the lease. After the lease was lost and regained, the stored
-// fencing token shows whether another instance was active meanwhile.
+// guardLease ends the session when another instance holds the lease.
+//
+// If the lease is lost and regained, its term changes, and allowed returns false. Another instance may have been active
+// meanwhile, so guardLease checks the stored fencing token before it confirms the new term.
 func (s *session) guardLease(ctx context.Context) {
 	for failures := 0; ctx.Err() == nil; {
 		changed := s.opts.Lease.Changed()
@@ -439,6 +482,7 @@ func (s *session) guardLease(ctx context.Context) {
 			s.end(errLeaseTaken)
 			return
 		}
+
 		if l.Held && l.Term != s.confirmedTerm.Load() {
 			var err error
 			if s.committer == nil { // a transactional sink learns of a takeover with its next request

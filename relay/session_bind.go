@@ -11,18 +11,17 @@ import (
 	"outbox-relay/router"
 )
 
-// This file matches the columns of the pump's rows to the rules.
-
-// boundTables has the bindings that a pump has made.
+// boundTables caches the pump's bindings. A binding matches the columns of one table definition to the rules.
 type boundTables struct {
-	rules        *rulehistory.Recorder // may be nil
+	rules        *rulehistory.Recorder // knows the renamed columns; may be nil
 	ruleWarnings *ruleWarnings
 
 	bindings map[*event.Table]*router.Binding
 	last     boundTable   // of the previous row
-	searched *event.Table // the last one whose columns were looked for in the unread binlog
+	searched *event.Table // the last table for which the unread binlog was searched for renames
 }
 
+// boundTable holds what publishRow needs for a table, so that a row costs no map lookup.
 type boundTable struct {
 	table     *event.Table
 	binding   *router.Binding
@@ -37,7 +36,7 @@ func (p *pump) bind(ctx context.Context, t *event.Table) (err error) {
 		if b, err = p.bindRenamed(ctx, t); err != nil {
 			return err
 		}
-		if len(p.tables.bindings) > 1000 {
+		if len(p.tables.bindings) > 1000 { // the bindings of outdated definitions are not removed otherwise
 			clear(p.tables.bindings)
 		}
 		p.tables.bindings[t] = b
@@ -62,7 +61,9 @@ func (p *pump) bindRenamed(ctx context.Context, t *event.Table) (*router.Binding
 	if p.tables.rules == nil || p.opts.RuleHistory.Unread == nil || !errors.As(err, new(*router.ColumnError)) {
 		return b, err
 	}
-	if p.tables.searched != t { // an operator may skip many rows of one table
+
+	// Search the unread binlog for a rename, but only once, because an operator may skip many rows of one table.
+	if p.tables.searched != t {
 		p.activity.enter(phaseWaiting)
 		defer p.activity.enter(phaseWorking)
 		p.sink.Flush()
@@ -81,6 +82,7 @@ func (p *pump) haltUnlessSkipped(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
+
 	e := &columnsError{position: p.position(), table: tableName(p.row.Table), err: err}
 	if p.poison.skips.find(e.position, e.table, "") != nil {
 		p.poison.onFailed(e.position, "skipped", "skipped: "+err.Error())

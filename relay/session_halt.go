@@ -12,23 +12,27 @@ import (
 	"outbox-relay/internal/support/backoff"
 )
 
-// This file ends a session at a halt.
-
-// halt publishes and saves everything before the cause. Then it returns h, or waits for a skip or a stop.
+// halt is the halted state of a session. It publishes and saves everything before the cause of h, and then waits for a
+// skip, a stop or a takeover. If the relay exits at this halt, it returns h instead of waiting.
 func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	if err := s.commitBeforeKnownPoison(ctx, h); err != nil {
 		return err
 	}
+
 	if h.Poison != nil {
 		s.metrics.poison.WithLabelValues(h.Poison.Reason).Inc()
 		if h.commitMicros == 0 && s.committer == nil {
 			h.commitMicros = s.pump.commitTimeOf(h.Poison.GTID)
 		}
 	}
+	// A skip is already pending if the operator has skipped a halt that the input was retrying.
 	if s.halts.pendingSkip() == nil {
 		s.halts.set(h)
 	}
 	s.closeInputs()
+
+	// A relay that exits gives the drain one timeout. Otherwise only a stop, a takeover or a restart ends the waits
+	// below.
 	exits := s.opts.exitsOn(h)
 	if exits {
 		var cancel context.CancelFunc
@@ -45,18 +49,23 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 		}
 	})()
 
-	// Unless one transaction is the cause, the source may not have the waiting rows again.
+	// After an error of the source, a new session may be unable to read the held rows again, so wait for stalled topics
+	// too. That is unnecessary if the error concerns only one transaction.
 	source, ok := errors.AsType[*binlog.SourceError](h.Source)
 	waitForStalled := ok && !slices.Contains(dmlReasons, source.Reason)
 	s.drain(ctx, waitForStalled)
-	// Kafka may have refused an earlier row meanwhile. That one has to be settled first, or its key gets out of order.
+
+	// Kafka may have rejected an earlier row during the drain. The operator must resolve that row first, or its key
+	// would get out of order.
 	p := s.rejected.Load()
 	if p != nil && p.GTID != "" && h.Poison != nil && h.Poison != p && s.halts.pendingSkip() == nil {
 		s.metrics.poison.WithLabelValues(p.Reason).Inc()
 		h = &HaltError{Poison: p, commitMicros: s.pump.commitTimeOf(p.GTID)}
 		s.halts.set(h)
 	}
+
 	if !exits && s.awaitSkip(ctx) {
+		// If every record is acknowledged, the next session need not repeat the first rows of the halted transaction.
 		if s.committer == nil && s.tracker.Position().Records == 0 && s.stalls.held.Passed(s.pump.from.seq) {
 			s.halts.pendingSkip().published = s.pump.unfinished
 		}
@@ -65,6 +74,7 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 		}
 		return &restart{cause: errSkipRequested}
 	}
+
 	if cause := context.Cause(ctx); errors.Is(cause, errTakenOver) || errors.As(cause, new(*restart)) {
 		return cause
 	}
@@ -74,8 +84,8 @@ func (s *session) halt(ctx, work context.Context, h *HaltError) error {
 	return s.lastSave()
 }
 
-// commitBeforeKnownPoison commits the rows before known poison, and returns the restart if Kafka refuses one of them too. A halt
-// that was shown meanwhile would get another id.
+// commitBeforeKnownPoison commits the rows before a known poison row, and returns the restart if Kafka rejects one of
+// those too. It runs before the halt is shown, because the halt would then move to the earlier row and change its id.
 func (s *session) commitBeforeKnownPoison(ctx context.Context, h *HaltError) (interruption error) {
 	if s.knownPoison == nil || h.Poison != s.knownPoison.poison {
 		return nil
@@ -109,7 +119,7 @@ func (s *session) awaitSkip(ctx context.Context) bool {
 	return async.Wait(ctx, s.halts.skipRequested()) == nil
 }
 
-// readSoFar returns the transactions that this session has read, or the halted ones before it.
+// readSoFar returns the transactions that this session and the halted sessions before it have read.
 func (s *session) readSoFar() *gtid.Set {
 	_, position := s.tracker.Mark()
 	read := position.Set

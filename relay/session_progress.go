@@ -10,7 +10,7 @@ import (
 	"outbox-relay/internal/support/async"
 )
 
-// progress is how far a session has come. The pump, the sink and Status share it.
+// progress records how far a session has read and published. The pump, the sink's goroutines and Status share it.
 type progress struct {
 	tracker *checkpoint.Tracker
 	room    chan struct{} // signalled when fewer transactions are in flight
@@ -18,13 +18,13 @@ type progress struct {
 	inSnapshot atomic.Bool  // the RowSource is being read, not yet the binlog
 	caughtUp   atomic.Bool  // at least once; see atEnd for the present
 	enqueuing  atomic.Bool  // the pump is passing a transaction to the sink
-	unread     atomic.Bool  // a transaction has come since caughtUpAt, or may have
+	unread     atomic.Bool  // a transaction has arrived since caughtUpAt, or may have been committed
 	lastAge    atomic.Int64 // age in µs of the transaction that was read at caughtUpAt; 0 for a heartbeat
 	tableWaits atomic.Int64 // Unix µs since when rows may wait in a table that cannot be polled; 0 without one
 	caughtUpAt atomic.Int64 // Unix µs when the source last had nothing more to send; 0 if never
 	polledAt   atomic.Int64 // Unix µs of the last poll; at first, when the session began
 	lastAck    atomic.Int64 // Unix µs of the last acknowledgement
-	rotated    atomic.Bool  // the source has moved to another binlog file since the last save
+	rotated    atomic.Bool  // the next save must store even the relay's own transactions; see saver.save
 }
 
 func newProgress(tracker *checkpoint.Tracker) *progress {
@@ -59,20 +59,22 @@ func (p *progress) reachedEnd(tx *binlog.Transaction) {
 	p.unread.Store(false)
 }
 
-// atEnd reports whether everything that the source has was read a moment ago. An idle source confirms that within
-// patience.
+// atEnd reports whether the relay had read everything that the source has a moment ago. patience is the time within
+// which an idle source confirms that with a heartbeat.
 func (p *progress) atEnd(patience time.Duration) bool {
 	unread, quiet := p.unread.Load(), time.Since(time.UnixMicro(p.caughtUpAt.Load()))
 	switch {
 	case !p.caughtUp.Load(), quiet >= patience:
 		return false
-	case quiet < settleTime: // on a slow link, nothing is buffered after each transaction of a backlog
+	case quiet < settleTime:
+		// On a slow link, the reader runs out of data after each transaction of a backlog. The transaction's age
+		// reveals that.
 		return p.lastAge.Load() < patience.Microseconds()
 	}
 	return !unread
 }
 
-// blocked reports whether the pump waits for room that no acknowledgement makes. oldest is SinkStats.OldestAge.
+// blocked reports whether the pump is waiting for room while nothing is acknowledged. oldest is SinkStats.OldestAge.
 func (p *progress) blocked(oldest time.Duration) bool {
 	return p.enqueuing.Load() && oldest > blockedAfter && time.Since(time.UnixMicro(p.lastAck.Load())) > blockedAfter
 }
@@ -94,7 +96,7 @@ func (p *progress) committed(m checkpoint.Mark) {
 	p.wakeIfAdvanced(p.tracker.AckedThrough(m))
 }
 
-// wakeIfAdvanced wakes waitRoom if a call to the tracker made room.
+// wakeIfAdvanced takes the result of a call to the tracker, and wakes waitRoom if that call has made room.
 func (p *progress) wakeIfAdvanced(a checkpoint.Advance) {
 	if a.Transactions > 0 {
 		async.Notify(p.room)
@@ -104,7 +106,7 @@ func (p *progress) wakeIfAdvanced(a checkpoint.Advance) {
 // waitRoom blocks while limit transactions are in flight. A stalled topic would otherwise grow the tracker unbounded.
 func (p *progress) waitRoom(ctx context.Context, limit int, sink Sink) error {
 	for p.tracker.InFlight() >= limit {
-		sink.Flush()
+		sink.Flush() // no record follows for now, so the sink should not wait to fill its batches
 		select {
 		case <-p.room:
 		case <-ctx.Done():

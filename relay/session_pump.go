@@ -16,9 +16,14 @@ import (
 	"outbox-relay/router"
 )
 
-// pump routes the rows of an input and enqueues their records. One goroutine uses it. Start reading at publish.
+// pump turns each row into a record and passes the record to the sink. The loop over the rows belongs to the input,
+// such as binlogInput.run, so the pump works in the same way for the binlog, a snapshot and polling. One goroutine runs
+// both.
 //
-// An input opens a tracker entry and sets from, then sets row and calls publish for each row, and calls closeOrigin.
+// For each transaction or batch, the input:
+// 1. opens a tracker entry, and describes it in from;
+// 2. reads each row into row, and calls publishRow;
+// 3. calls closeOrigin, after which the tracker can advance past the entry.
 type pump struct {
 	currentRow
 
@@ -28,7 +33,7 @@ type pump struct {
 	pause    *pauseState
 	activity *activity
 
-	sink      Sink
+	sink      Sink       // a holdingSink if stalled topics are isolated
 	committer *committer // nil unless the sink is Transactional
 	tracker   *checkpoint.Tracker
 	progress  *progress
@@ -48,18 +53,19 @@ type currentRow struct {
 	rec  router.Record // valid once the row is routed
 }
 
+// position returns the text that identifies the row in messages and skips, such as GTID#3.
 func (c *currentRow) position() string { return fmt.Sprintf("%s#%d", c.from.name, c.row.Number) }
 
 // origin is the transaction or batch that the current row belongs to.
 type origin struct {
-	seq          uint64    // in the tracker
+	seq          uint64    // the number of its tracker entry, which comes back with each acknowledgement
 	name         []byte    // the GTID, or the position of a selected row
 	commitMicros int64     // tells transactions with the same GTID apart; 0 if unknown
 	id           gtid.GTID // of a transaction
 	readMicros   int64     // its commit time as read, which on some servers is not the original one
-	batch        RowBatch  // nil for a transaction
+	batch        RowBatch  // the snapshot's batch; nil for a transaction or a polled row
 	fromBinlog   bool      // it is a transaction, and not a batch or a polled row
-	countsAlone  bool      // its rows are counted as committed alone
+	countsAlone  bool      // the metric counts its rows as committed without a change of another table
 	rowsDone     int       // number of rows before the current one
 	// enqueued, if not nil, is called when the sink has taken a row, before any checkpoint can pass that row.
 	onEnqueued func()
@@ -81,20 +87,22 @@ func newPump(s *session, sink Sink) *pump {
 	}
 }
 
-// runInputs moves the rows of the current input until read ends or an error stops it.
+// runInputs runs the current input, and then the next one, until read ends or an error stops the pump. During a pause
+// it waits, and then runs the same input again.
 func (p *pump) runInputs(read, enqueue context.Context, current func() input) error {
 	for {
 		unpaused, release := p.pause.untilPause(read)
 		err := current().run(inputContexts{read: read, enqueue: enqueue, unpaused: unpaused})
 		release()
 		switch {
-		case err == nil:
+		case err == nil: // the snapshot has ended, and current returns the binlog input
 			continue
 		case errors.Is(err, errCaughtUp):
 			return nil
 		case !errors.Is(err, errPaused):
 			return err
 		}
+
 		p.sink.Flush()
 		p.log.Info("paused: disconnected from the source until outbox-relay resume", "since", p.pause.pausedSince())
 		if err := p.pause.waitForResume(read); err != nil {
@@ -104,8 +112,11 @@ func (p *pump) runInputs(read, enqueue context.Context, current func() input) er
 	}
 }
 
-// publishRow routes the current row and enqueues its record or dead letter. It reports whether the sink has taken one, so
-// that an acknowledgement will follow. Otherwise, unless there is an error, the row was ignored or skipped.
+// publishRow routes the current row, and enqueues its record or dead letter. It blocks while the sink is full. micros
+// is the row's commit time, or the time at which the row was selected.
+//
+// enqueued reports whether the sink has taken a record, so that an acknowledgement will follow. If it is false without
+// an error, the row was ignored or skipped.
 func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ error) {
 	p.activity.enter(phaseWorking)
 	defer p.activity.enter(phaseWaiting)
@@ -113,7 +124,7 @@ func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ e
 		return false, err
 	}
 
-	// Route the row.
+	// Route the row. Consecutive rows usually have the same table, so the binding of its columns to the rules is kept.
 	table := &p.tables.last
 	if p.row.Table != table.table {
 		if err := p.bind(ctx, p.row.Table); err != nil {
@@ -127,13 +138,12 @@ func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ e
 	meta := metaOf(&p.row, p.from.name, micros)
 	outcome, err := p.opts.Router.Route(table.binding, p.row.Cells, meta, p.row.Number, &p.rec)
 
-	// Decide what becomes of it.
+	// A routing error is not returned yet, because a skip, a permit or the poison policy may deal with the row.
 	d := p.decider.decide(ctx, &p.currentRow, outcome, err)
 	if p.opts.Trace != nil && d.hasRecord() {
 		p.rec.Trace = p.opts.Trace(&p.row, &p.rec, micros)
 	}
 
-	// Enqueue it.
 	switch d.action {
 	case actionPublish:
 		return p.enqueue(ctx, notRejected)
@@ -148,6 +158,7 @@ func (p *pump) publishRow(ctx context.Context, micros int64) (enqueued bool, _ e
 	return false, nil
 }
 
+// metaOf returns what the router needs to know about a row besides its columns.
 func metaOf(row *binlog.Row, name []byte, micros int64) router.Meta {
 	meta := router.Meta{Position: name, CommitMicros: micros}
 	if row.Limit > 0 {
@@ -165,7 +176,8 @@ type rejection struct {
 // notRejected is the rejection of a valid record.
 var notRejected rejection
 
-// enqueue is offer. Under exactly-once it also counts the row for the next commit, which cannot come in between.
+// enqueue passes the current record to the sink. With exactly-once delivery, it also counts the row for the next
+// commit.
 func (p *pump) enqueue(ctx context.Context, rejected rejection) (enqueued bool, err error) {
 	p.opts.Points.hit(PointBeforePublish)
 	p.activity.enter(phaseInSink)
@@ -174,6 +186,8 @@ func (p *pump) enqueue(ctx context.Context, rejected rejection) (enqueued bool, 
 		return p.sendToSink(ctx, rejected)
 	}
 
+	// A Kafka transaction can be cut between any two rows. The lock makes sure that its checkpoint counts exactly the
+	// rows whose records are in that transaction.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if enqueued, err = p.sendToSink(ctx, rejected); err != nil {
@@ -184,19 +198,25 @@ func (p *pump) enqueue(ctx context.Context, rejected rejection) (enqueued bool, 
 	return enqueued, nil
 }
 
-// sendToSink passes the current record to the sink, or its dead letter if the sink rejects it. A record that is skipped
-// with its topic must not queue there.
+// sendToSink passes the current record to the sink. If the record is rejected, it applies the poison policy, which may
+// replace the record with a dead letter.
 func (p *pump) sendToSink(ctx context.Context, rejected rejection) (enqueued bool, err error) {
+	// Count the record first, because its acknowledgement can arrive before Publish returns. This count is what keeps
+	// the checkpoint from advancing past an unacknowledged row.
 	seq := p.from.seq
 	p.tracker.Published(seq, 1)
 
+	// The loop repeats with a dead letter, which the sink may reject too.
 	for rec := &p.rec; ; rejected = notRejected {
 		switch {
 		case rejected.poison == nil:
 			err = p.sink.Publish(ctx, rec, seq)
 		case rejected.topicSkipped:
+			// The record must not queue behind its skipped topic, so the policy applies at once.
 			err = rejected.poison
 		default:
+			// The sink delays the policy until the key's earlier records are acknowledged, which keeps the key in
+			// order.
 			err = p.sink.Refuse(ctx, rec, seq, rejected.poison)
 		}
 		if err == nil {
@@ -214,13 +234,14 @@ func (p *pump) sendToSink(ctx context.Context, rejected rejection) (enqueued boo
 		}
 		rec, err = p.applyPolicy(bad, rec)
 		if rec == nil {
-			p.progress.wakeIfAdvanced(p.tracker.Acked([]uint64{seq})) // dropped or halted: the sink does not have it
+			// The row is discarded or halts the relay, so no acknowledgement will come. Take back the count.
+			p.progress.wakeIfAdvanced(p.tracker.Acked([]uint64{seq}))
 			return false, err
 		}
 	}
 }
 
-// reject applies the poison policy to a row that has no complete record. It returns what publish does.
+// reject applies the poison policy to a row that has no complete record. Its results are those of publishRow.
 func (p *pump) reject(ctx context.Context, d rowDecision) (enqueued bool, _ error) {
 	bad, isPoison := errors.AsType[*router.Poison](d.cause)
 	if !isPoison {
@@ -238,6 +259,8 @@ func (p *pump) reject(ctx context.Context, d rowDecision) (enqueued bool, _ erro
 		poison.Advise(problem.Do(ruleRemedy(bad)), tableRemedy(bad.Table, &p.row))
 	}
 
+	// A dead letter must stay in the order of its key, so it goes through the sink. A halt or a discard takes effect at
+	// once.
 	if policy, _ := p.poison.policy(poison, p.rec.Rule); policy.Action == DeadLetterPoison {
 		return p.enqueue(ctx, rejection{poison: poison, topicSkipped: d.skip != nil})
 	}
@@ -272,7 +295,7 @@ func (p *pump) noteCaughtUp() (first bool) {
 	return first
 }
 
-// waitRoom blocks while the tracker is full.
+// waitRoom blocks while the tracker has Options.MaxInFlight entries.
 func (p *pump) waitRoom(ctx context.Context) error {
 	p.activity.enter(phaseInSink)
 	defer p.activity.enter(phaseWaiting)
@@ -297,15 +320,18 @@ func (p *pump) commitTimeOf(name string) int64 {
 // noCursor is the argument of closeOrigin for a transaction or a polled row.
 var noCursor *checkpoint.Snapshot
 
-// closeOrigin tells the tracker that no more records follow. end is the progress after a batch, nil for a transaction.
+// closeOrigin tells the tracker that no more records follow for the current entry. cursor is the snapshot's progress
+// after its batch, or noCursor.
 func (p *pump) closeOrigin(cursor *checkpoint.Snapshot) {
 	if c := p.committer; c != nil {
 		p.activity.enter(phaseInSink)
 		defer p.activity.enter(phaseWaiting)
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		// From here on, the tracker's position covers these rows, so a commit must not also store them as partial.
 		c.partial.Rows, c.batch = 0, nil
 	}
+
 	if cursor != nil {
 		p.progress.wakeIfAdvanced(p.tracker.Read(p.from.seq, cursor))
 	} else {

@@ -18,16 +18,6 @@ import (
 // and applying them in the wrong order would lose or duplicate the row. This file therefore decides them in one place.
 //
 // For each row, the pump calls haltIfKnownPoison, routes the row, calls decide, and carries out the returned action.
-// The argument currentRow holds the row (row), its origin (from) and its Kafka record (rec). There are two origins:
-//   - A transaction from the binlog (from.batch == nil). from.id is its GTID, and from.name is the text of that GTID.
-//   - A batch that a snapshot or the poller has selected. There is no GTID, and from.name is the row's position.
-//
-// Routing has one of these outcomes, which also says what is in rec:
-//   - Routed: the record is complete, except that its value is not yet encoded with a schema.
-//   - Ignored: there is no record and no error.
-//   - Unmatched or Rejected: the error is a *router.Poison. The record has the parts that could be rendered, for a dead
-//     letter, and its Topic is empty unless the topic is valid.
-//   - 0: the error is not about a poison row, and rec may still hold the previous row's record.
 
 // rowAction is what the pump does with a routed row.
 type rowAction uint8
@@ -110,8 +100,13 @@ func (r *rowDecider) haltIfKnownPoison(c *currentRow) error {
 	return nil
 }
 
-// decide applies steps 2 to 4 to the current row. outcome and routeErr are the results of routing the row. decide may
-// encode or replace c.rec, and may block for the network to do so.
+// decide applies steps 2 to 4 to the current row. It may encode or replace c.rec, and may block for the network to do
+// so. outcome and routeErr are the results of routing the row. The outcome also says what is in c.rec:
+//   - Routed: the record is complete, except that its value is not yet encoded with a schema.
+//   - Ignored: there is no record and no error.
+//   - Unmatched or Rejected: routeErr is a *router.Poison. The record has the parts that could be rendered, for a dead
+//     letter, and its Topic is empty unless the topic is valid.
+//   - 0: routeErr is not about a poison row, and c.rec may still hold the previous row's record.
 func (r *rowDecider) decide(ctx context.Context, c *currentRow, outcome router.Outcome, routeErr error) rowDecision {
 	// Step 2. Look up the skip for step 3 first, because step 2 needs publishedBeforeSkip: the row's topic was skipped,
 	// but this row was no longer waiting by then. In poll mode, find also counts the row as skipped. alreadyPublished has

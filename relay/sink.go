@@ -13,7 +13,7 @@ import (
 	"outbox-relay/router"
 )
 
-// Sink publishes records.
+// Sink publishes records, and keeps the records of each key in order. It reports acknowledgements through SinkHooks.
 type Sink interface {
 	// Run publishes until ctx ends, then drops unacknowledged records and returns promptly.
 	Run(ctx context.Context) error
@@ -74,15 +74,15 @@ type SinkStats struct {
 	// Throttled is set while a quota slows the sink, so that its commits may be late.
 	Throttled bool
 
-	// The rest is optional. Problems are what Stalled and Warnings were written from, and LastErr and UnreachableErr are
-	// what LastError and Unreachable were.
+	// The remaining fields are optional. Problems has the structured form of Stalled and Warnings. LastErr and
+	// UnreachableErr are the errors whose texts are in LastError and Unreachable.
 	Problems                []problem.Problem
 	LastErr, UnreachableErr error
 	// Silent is set while no server is connected, and the latest attempt has failed.
 	Silent bool
 }
 
-// stall adds p to Stalled.
+// stall adds p to Stalled. It appends to copies, because the slices may belong to the sink.
 func (s *SinkStats) stall(p problem.Problem) {
 	s.Problems = append(slices.Clip(s.Problems), p)
 	s.Stalled = append(slices.Clip(s.Stalled), quote.Terminal(p.Line()))

@@ -27,13 +27,13 @@ type Encoder interface {
 
 const maxEncodeRetry = 5 * time.Second
 
-// retryingEncoder stalls while its Encoder fails. The pump calls encode without the committer's lock, so that the
-// records before a stall are still committed.
+// retryingEncoder retries an Encoder that fails, for example while the Schema Registry is down. The pump calls encode
+// without the committer's lock, so that the records before such a stall are still committed.
 type retryingEncoder struct {
 	encoder Encoder
 	flush   func() // of the sink
 	log     *slog.Logger
-	holding *holdingSink // if not nil, a record waits there for its schema, and the others flow
+	holding *holdingSink // if not nil, a record waits there for its schema, and other topics continue
 	wait    atomic.Pointer[schemaWait]
 }
 
@@ -75,13 +75,15 @@ func (e *retryingEncoder) register(reg prometheus.Registerer) {
 	}))
 }
 
-// encode retries until the record is encoded. It returns a *router.Poison or ctx's error otherwise. With
-// a holding, it leaves the record as it is instead of retrying.
+// encode retries until the record is encoded, and otherwise returns a *router.Poison or ctx's error. If e.holding is
+// set, encode does not retry. It leaves rec.Subject set, which makes the holdingSink hold the record.
 func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error {
 	mayHold := e.holding != nil && rec.Subject != ""
+	// The topic's records are already waiting for a schema, so this record joins them without another request.
 	if mayHold && e.holding.awaitsSchema(rec.Topic) {
 		return nil
 	}
+
 	err := e.encoder.Encode(ctx, rec)
 	if !isTransientEncodeError(err) {
 		return err
@@ -90,6 +92,8 @@ func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 		e.holding.awaitSchema(rec, err)
 		return ctx.Err()
 	}
+
+	// The record cannot be held, so the pump waits here, and all topics wait with it.
 	e.flush()
 	e.log.Warn("cannot get the schema of a record; retrying", "topic", rec.Topic, "err", err)
 	since := time.Now()
@@ -100,6 +104,7 @@ func (e *retryingEncoder) encode(ctx context.Context, rec *router.Record) error 
 		}
 		err = e.encoder.Encode(ctx, rec)
 	}
+
 	e.wait.Store(nil)
 	e.log.Info("the schema is available; publishing continues", "topic", rec.Topic)
 	return err
@@ -110,7 +115,7 @@ func isTransientEncodeError(err error) bool {
 	return err != nil && !poison
 }
 
-// addWaitToStats adds the stall to stats. Safe for concurrent use.
+// addWaitToStats reports in stats that the pump is waiting for a schema, if it is. It is safe for concurrent use.
 func (e *retryingEncoder) addWaitToStats(stats *SinkStats) {
 	if w := e.wait.Load(); w != nil {
 		stats.awaitSchema(w.topic, w.since, w.err)
